@@ -145,7 +145,8 @@ fn paths(health: &Health, to: &mut Finder<'_>) {
         let severity = match found.severity {
             _ if is_intended || found.may_be_strangers => Warning,
             _ if has_stopped && (is_gone || is_unrouted) => Critical,
-            severity => severity,
+            Critical => Critical,
+            Warning => Warning,
         };
         let cause = match source {
             _ if !is_gone => "Check the routes, their IP rules, http.prefix and the TLS settings.",

@@ -40,6 +40,8 @@ pub struct Entries {
     pub violations: Vec<String>,
     /// The faults, and the kinds of the items that were needed.
     pub counts: BTreeMap<&'static str, usize>,
+    /// The source whose old id is no longer configured.
+    pub renamed: Option<&'static str>,
     pub moods: BTreeMap<&'static str, Mood>,
     /// By body: the source of each accepted hook that no worker has, and the time from which it must be reported.
     pub undelivered: BTreeMap<String, (&'static str, Instant)>,
@@ -115,11 +117,19 @@ impl Ledger {
 
     /// Checks the first property against a list.
     pub fn check(&self, source: &'static str, items: &[Item]) {
+        let (mut entries, now) = (self.lock(), Instant::now());
+        // Only the store has the old id of a renamed source, so no item can name it while the store is unreadable.
+        let is_unknown = items.iter().any(|item| item.id == "health_unknown");
+        let unknown = (is_unknown && entries.renamed == Some(source)).then_some("health_unknown");
         let naming = |kinds: &[&str], name: &str| {
             let names = |item: &&Item| item.title.contains(name) || item.detail.contains(name);
-            items.iter().filter(names).map(|item| item.kind).find(|kind| kinds.contains(kind))
+            items
+                .iter()
+                .filter(names)
+                .map(|item| item.kind)
+                .find(|kind| kinds.contains(kind))
+                .or(unknown)
         };
-        let (mut entries, now) = (self.lock(), Instant::now());
         let mut missed = Vec::new();
         if let Some(since) = entries.refused.get(source).copied() {
             if let Some(kind) = naming(OF_REFUSALS, source) {

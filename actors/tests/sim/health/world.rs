@@ -199,11 +199,15 @@ impl World {
                     Err(outgoing) => outgoing,
                 }
             };
+            let is_removed = || ledger.lock().renamed == Some(source);
             match timeout(PROVIDER_TIMEOUT, response).await.map(|it| it.answer) {
                 Ok(answer) if format!("{answer:?}").contains("duplicate") => {}
                 Ok(answer) if answer.status() == Some(201) => {
                     ledger.accepted(source, body, late_after)
                 }
+                // The source was removed during the request, and its items with it.
+                Ok(answer) if answer.status() != Some(404) && is_removed() => {}
+                Err(_elapsed) if is_removed() => {}
                 other => ledger.refused(source, &format!("{:?}", other.map(|it| it.status()))),
             }
         });
@@ -213,7 +217,8 @@ impl World {
         assert!(self.process.node().handles().ingest.begin(&head(method, path, "")).is_err());
     }
 
-    pub fn rename(&mut self, source: Option<&str>) {
+    pub fn rename(&mut self, source: Option<&'static str>) {
+        self.ledger.lock().renamed = source;
         self.ledger.note(&format!("renamed: {source:?}"));
         self.set_sources(source);
         self.admin().reconfigure(&self.bench.sources, &self.bench.settings.rate_limits);
