@@ -1307,8 +1307,12 @@ backup:
   # Time between the starts of two backups, in milliseconds, > 0. A lost host loses the hooks of up to one
   # interval plus one upload. Default 60000.
   interval_ms: 60000
-  # Backups kept in each store, 1 to 1000. Those at a start or after an administrative change count too. Default 3.
+  # Scheduled or requested backups kept in each store, 1 to 1000. Up to as many are kept of those between them, which
+  # follow a start or an administrative change. Default 3.
   keep: 3
+  # Also keep a backup per hour for a day, and per day for this many days, 1 to 1000. They use more of the bucket, and keep
+  # erased hooks for as long. Default null.
+  keep_days: null
   # The limit of each object store call and of each part of an upload, in milliseconds, > 0. Default 120000.
   timeout_ms: 120000
   # The limit of the backup at a clean stop, in milliseconds, > 0. Default 20000.

@@ -132,7 +132,7 @@ impl Handles {
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
         let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
         let Ports { cpu, events, .. } = ports;
-        let backup = BackupHandle::new(options.backup.as_ref(), (cpu, events), audit.changes());
+        let backup = backup(ports, options, &audit);
         let archive = archive(ports, options, &store);
         let (mark, restore_watcher) = (SyncedMark::default(), Slot::default());
         Self {
@@ -248,6 +248,11 @@ fn direct(mode: &Mode) -> Option<DirectHandle> {
         Mode::Direct(config) => Some(DirectHandle::new(config)),
         Mode::Disk | Mode::Dual => None,
     }
+}
+
+fn backup(ports: &Ports, options: &NodeOptions, audit: &AuditHandle) -> BackupHandle {
+    let setup = (options.backup.as_ref(), options.backup_keep_days);
+    BackupHandle::new(setup, (&ports.cpu, &ports.events), audit.changes())
 }
 
 fn archive(ports: &Ports, options: &NodeOptions, store: &StoreHandle) -> Option<Archive> {

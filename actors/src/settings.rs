@@ -93,6 +93,8 @@ pub struct NodeOptions {
     pub audit: AuditConfig,
     /// Without it, backups are disabled.
     pub backup: Option<BackupSetup>,
+    /// `backup.keep_days`.
+    pub backup_keep_days: Option<u32>,
     /// The backup of a store that is passed to [`prepare_store`](crate::node::prepare_store).
     pub restored_from: Option<RestoredFrom>,
     /// The node only delivers its backlog. It reads the targets of `backup`, and writes nothing to them.

@@ -20,6 +20,7 @@ storage:
 # A lost host is replaced by starting this configuration on an empty volume.
 backup:
   enabled: true
+  keep_days: 7
   verify_interval_ms: 86400000
   max_age_ms: 300000
 

@@ -83,7 +83,7 @@ pub(super) fn run(BackupArgs { common, command }: &BackupArgs) -> ExitCode {
                 let verification = Verification::of(target, &session.progress);
                 verifications.push(session.with_bar("verifying", verification).await);
             }
-            session.warn(None);
+            session.warn(None).await;
             Ok(show_verification(&verification_report(&verifications), common.json))
         }),
         // A rehearsal must fail if a replacement would.
@@ -160,12 +160,15 @@ impl Session {
     }
 
     /// Prints and returns the limits of a check that passes. `only` is the target, if the check has read only one.
-    fn warn(&self, only: Option<&str>) -> Vec<String> {
+    async fn warn(&self, only: Option<&str>) -> Vec<String> {
         let mut warnings = on_store_disk(&self.config);
         if !self.is_enabled {
             let text =
                 "backup.enabled is false, so this configuration neither takes nor restores backups";
             warnings.push(text.to_owned());
+        }
+        if let Some(target) = self.targets.iter().find(|it| Some(it.name.as_str()) == only) {
+            warnings.extend(target.missing_permissions(false).await);
         }
         let names = self.targets.iter().map(|target| target.name.as_str());
         warnings.extend(names.filter(|name| only.is_some_and(|only| only != *name)).map(|name| {
@@ -273,7 +276,7 @@ impl Session {
         let (mut report, recount) = rehearsed?;
         report["rows"] = json!(recount.counted.rows);
         report["wrong_counters"] = json!(recount.counted.wrong.len());
-        let warnings = self.warn(report["target"].as_str());
+        let warnings = self.warn(report["target"].as_str()).await;
         if json {
             report["warnings"] = json!(warnings);
         }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::ports::{BlobError, MultipartConditions};
+use ankusa_actors::ports::{BlobError, Cpu, MultipartConditions};
 use tokio::time::Instant;
 
 use super::handover::Handover;
@@ -12,7 +12,7 @@ use super::{ConfigFile, print, print_error, run_to_completion};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
 use crate::config::{Config, Needs};
-use crate::host::{self, NoEvents};
+use crate::host::{self, HostCpu, NoEvents};
 use crate::node::stores::{self, Distinct};
 use crate::telemetry;
 
@@ -45,7 +45,8 @@ async fn check(config: &Config) -> Result<bool, String> {
     let world = host::world(Arc::new(NoEvents));
     let entropy = Arc::clone(&world.entropy);
     let mut all_safe = true;
-    for Distinct { names, shown, prefix, store, .. } in stores::open(config, &world)?.distinct {
+    let opened = stores::open(config, &world)?;
+    for Distinct { names, shown, prefix, store, .. } in opened.distinct {
         // A closed standard output is not a failure of the store.
         let _ = print(&format!("{names}: {shown}\n"));
         let key = probe_key(&prefix, entropy.as_ref())
@@ -60,6 +61,16 @@ async fn check(config: &Config) -> Result<bool, String> {
         };
         let _ = print(&lines(&report, &multipart));
         all_safe &= is_safe;
+    }
+    // A store that has failed may deny everything.
+    if config.backup.enabled && all_safe {
+        let cpu: Arc<dyn Cpu> =
+            Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
+        for target in opened.backup.targets(&cpu) {
+            for missing in target.missing_permissions(true).await {
+                let _ = print(&format!("WARNING: {missing}\n"));
+            }
+        }
     }
     Ok(all_safe)
 }

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use ankusa_actors::admin::Remaining;
 use ankusa_actors::model::backup::BackupId;
 use clap::Args;
 use serde_json::json;
@@ -14,7 +13,7 @@ use super::backup::{parse_id, restore_into, show};
 use super::handover::Handover;
 use super::{ConfigFile, print_error};
 use crate::config::{Config, Needs};
-use crate::node::drain;
+use crate::node::drain::{self, Left};
 use crate::rocks::Contents;
 use crate::telemetry;
 
@@ -28,6 +27,9 @@ pub(super) struct DrainArgs {
     /// Also resume paused sinks, replay the dead letters, and release the quarantined hooks that now verify
     #[arg(long)]
     all: bool,
+    /// With --all: exit 0 although dead letters or quarantined hooks are left. They are lost with the volume
+    #[arg(long, requires = "all")]
+    abandon: bool,
     /// Serve the pull sinks at this port instead of pull.port. With --backup, they are served only with this option
     #[arg(long, value_name = "PORT")]
     pull_port: Option<u16>,
@@ -50,17 +52,23 @@ pub(super) fn run(args: &DrainArgs) -> ExitCode {
     let drained = runtime.map_err(|error| error.to_string());
     let drained = drained.and_then(|it| it.block_on(drain(config, &store, args)));
     telemetry::logs::flush();
-    let remaining = match drained {
-        Ok(remaining) => remaining,
+    let left = match drained {
+        Ok(left) => left,
         Err(why) => {
             print_error(why);
             return ExitCode::FAILURE;
         }
     };
-    let printed = show(&json!(remaining), args.json);
-    if let Some(advice) = advice(remaining, args.all) {
+    let printed = show(&json!(left.rows), args.json);
+    if let Some(advice) = advice(left, args) {
         print_error(format_args!("{} still has {advice}", store.display()));
         return ExitCode::FAILURE;
+    }
+    if left.rows.dead > 0 || left.rows.quarantined > 0 {
+        let (dead, quarantined) = (left.rows.dead, left.rows.quarantined);
+        print_error(format_args!(
+            "warning: not delivered: {dead} dead letters and {quarantined} quarantined hooks"
+        ));
     }
     if args.backup.is_some()
         && let Err(error) = std::fs::remove_dir_all(&store)
@@ -70,7 +78,7 @@ pub(super) fn run(args: &DrainArgs) -> ExitCode {
     printed
 }
 
-async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Remaining, String> {
+async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Left, String> {
     if let Some(port) = args.pull_port {
         config.pull.as_mut().ok_or("--pull-port requires the section pull")?.port = port;
     }
@@ -92,16 +100,27 @@ async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Rem
     drain::run(config, store, args.all, may_listen, &stopped).await
 }
 
-/// After `--all`, a hook is still quarantined only if no secret verifies it. One forged request must not fail every drain.
-fn advice(left: Remaining, is_all: bool) -> Option<&'static str> {
-    let kinds = [
-        (left.deliveries > 0, "unfinished deliveries; run the command again to continue"),
-        (left.dead > 0, "dead letters; run the command with --all to send them again"),
-        (left.unarchived > 0, "hooks to archive; run the command again with a working archive"),
+/// A quarantined hook that no secret verifies does not count: one forged request must not fail every drain.
+fn advice(Left { rows, unreleased, is_complete }: Left, args: &DrainArgs) -> Option<&'static str> {
+    let (dead, quarantined) = if args.all {
         (
-            left.quarantined > 0 && !is_all,
+            "dead letters, which failed again. Fix the worker and repeat the command. If the current store has these hooks \
+             too, or you do not need them, add --abandon; `ankusa inspect` lists them",
+            "quarantined hooks that were not released. Repeat the command, with their sources and sinks in the \
+             configuration. If you do not need them, add --abandon; `ankusa inspect` lists them",
+        )
+    } else {
+        (
+            "dead letters; run the command with --all to send them again",
             "quarantined hooks; run the command with --all to release those that verify",
-        ),
+        )
+    };
+    let abandons = args.abandon && is_complete;
+    let kinds = [
+        (rows.deliveries > 0, "unfinished deliveries; run the command again to continue"),
+        (rows.dead > 0 && !abandons, dead),
+        (rows.unarchived > 0, "hooks to archive; run the command again with a working archive"),
+        (unreleased > 0 && !abandons, quarantined),
     ];
     kinds.into_iter().find_map(|(is_left, advice)| is_left.then_some(advice))
 }

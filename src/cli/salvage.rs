@@ -7,6 +7,8 @@ use std::process::ExitCode;
 use ankusa_actors::admin::describe_hook;
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::ids::{HookId, Seq};
+use ankusa_actors::ports::Clock;
+use ankusa_actors::store::salvage_loss;
 use clap::Args;
 use serde_json::json;
 
@@ -14,6 +16,7 @@ use super::handover::Handover;
 use super::output::Stdout;
 use super::{ConfigFile, print, print_error};
 use crate::config::Needs;
+use crate::host::HostClock;
 use crate::node;
 use crate::rocks::{HookState, RocksOptions, SalvageReport, StoreReader};
 
@@ -44,8 +47,11 @@ pub(super) fn run(args: &SalvageArgs) -> ExitCode {
         },
     };
     let _handover = Handover::to_owner_of(&store).with_store(&args.to).also_on_signal();
-    let salvaged = StoreReader::open(&store)
-        .and_then(|reader| reader.salvage(&args.to, options, args.keep_undecided));
+    let salvaged = StoreReader::open(&store).and_then(|reader| {
+        reader.salvage_recording(&args.to, options, args.keep_undecided, &|store, hooks, period| {
+            salvage_loss(store, hooks, period, HostClock.now_ms())
+        })
+    });
     let report = match salvaged {
         Ok(report) => report,
         Err(error) => {

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use ankusa_actors::admin::{Admin, Remaining, ReplayRequestError, SinkError};
 use ankusa_actors::backup::{BackupError, Target};
+use ankusa_actors::model::replay::SkipReason;
 use ankusa_actors::node::{Handles, Node, NodeOptions, Ports};
 use ankusa_actors::ports::Clock;
 use ankusa_actors::tree::{Front, MakeFront};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -30,6 +31,28 @@ use crate::telemetry::metrics::Metrics;
 const POLL: Duration = Duration::from_millis(100);
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
+/// The wait before a release continues that has paused itself, because its deliveries fail.
+const RESUME_AFTER: Duration = Duration::from_secs(1);
+
+/// The contents of a store after a drain.
+#[derive(Clone, Copy)]
+pub(crate) struct Left {
+    pub(crate) rows: Remaining,
+    /// The quarantined hooks that were not shown to fail their verification.
+    pub(crate) unreleased: usize,
+    /// The drain was not interrupted.
+    pub(crate) is_complete: bool,
+}
+
+/// The hooks that a complete release has left in the quarantine pen.
+#[derive(Clone, Copy)]
+struct Unreleased {
+    /// They do not verify, or are not hooks to deliver.
+    rejected: usize,
+    /// They may verify: their source is missing, for example.
+    undecided: usize,
+}
+
 /// Delivers the backlog of the store in the directory `store`, until it is empty or `stop` is raised. Returns what is left.
 /// `is_all` includes paused sinks, dead letters and quarantined hooks. The pull port is opened only if `may_listen`.
 pub(crate) async fn run(
@@ -38,7 +61,7 @@ pub(crate) async fn run(
     is_all: bool,
     may_listen: bool,
     stop: &watch::Receiver<bool>,
-) -> Result<Remaining, String> {
+) -> Result<Left, String> {
     config.node.roles.retain(|role| *role == Role::Storage);
     // Without a listener, the edge role only runs the quarantine pen.
     config.node.roles.extend([Role::Edge, Role::Dispatch]);
@@ -68,17 +91,22 @@ pub(crate) async fn run(
     let node = Node::start_with(ports, settings.clone(), options, sources, front).await;
     let mut node = node.map_err(|error| error.to_string())?;
     let admin = Admin::new(node.handles().clone(), settings, assembly::VERSION);
+    let mut release = None;
     let delivered = tokio::select! {
         biased;
-        () = stopped(stop.clone()) => Ok(()),
+        () = stopped(stop.clone()) => Ok(false),
         () = node.gave_up() => Err("the supervision tree failed".to_owned()),
-        delivered = deliver(&admin, is_all, is_listening) => delivered,
+        delivered = deliver(&admin, is_all, is_listening, &mut release) => delivered.map(|()| true),
     };
     log_expired(&admin).await;
     let remaining = admin.remaining().await.map_err(|error| error.to_string());
     let limit = node.stop_limit();
     node.stop(limit).await;
-    delivered.and(remaining)
+    let (is_complete, rows) = (delivered?, remaining?);
+    let unreleased = |it: Unreleased| {
+        rows.quarantined.saturating_sub(it.rejected).max(it.undecided.min(rows.quarantined))
+    };
+    Ok(Left { rows, is_complete, unreleased: release.map_or(rows.quarantined, unreleased) })
 }
 
 /// Serves the pull port, without which the deliveries of pull sinks would never finish.
@@ -127,7 +155,12 @@ async fn check_reachable(targets: &[Target]) -> Result<(), String> {
     })
 }
 
-async fn deliver(admin: &Admin, is_all: bool, is_listening: bool) -> Result<(), String> {
+async fn deliver(
+    admin: &Admin,
+    is_all: bool,
+    is_listening: bool,
+    release: &mut Option<Unreleased>,
+) -> Result<(), String> {
     while admin.handles.sources.table().now().is_loading {
         sleep(POLL).await;
     }
@@ -139,7 +172,7 @@ async fn deliver(admin: &Admin, is_all: bool, is_listening: bool) -> Result<(), 
         }
     })?;
     if is_all {
-        release_quarantine(admin).await.map_err(|error| error.to_string())?;
+        *release = release_quarantine(admin).await.map_err(|error| error.to_string())?;
     }
     let (mut log_at, mut ended) = (Instant::now(), Ok(()));
     // After an error the store is reopened.
@@ -184,12 +217,36 @@ async fn log_expired(admin: &Admin) {
     }
 }
 
-/// Queues the quarantined hooks that the present secrets verify.
-async fn release_quarantine(admin: &Admin) -> Result<(), ReplayRequestError> {
-    let (mut job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await?;
-    while job["state"] == "running" {
-        sleep(POLL).await;
-        job = admin.replay_job(job["id"].as_str().unwrap_or_default())?;
+/// Queues the quarantined hooks that the present secrets verify. Returns `None` if the job has not examined them all.
+async fn release_quarantine(admin: &Admin) -> Result<Option<Unreleased>, ReplayRequestError> {
+    let request = json!({"kind": "quarantine"});
+    let id_of = |job: &Value| job["id"].as_str().unwrap_or_default().to_owned();
+    let (mut job, is_new) = admin.create_replay(&request).await?;
+    // An earlier job has passed some hooks with the secrets of its time.
+    if !is_new {
+        let _ = admin.update_replay(&id_of(&job), &json!({"state": "cancelled"})).await;
+        job = admin.create_replay(&request).await?.0;
     }
-    Ok(())
+    let id = id_of(&job);
+    while job["state"] == "running" || job["state"] == "paused" {
+        if job["state"] == "paused" {
+            warn!("the deliveries of released hooks are failing; continuing. Ctrl-C stops");
+            sleep(RESUME_AFTER).await;
+            admin.update_replay(&id, &json!({"state": "running"})).await?;
+        }
+        sleep(POLL).await;
+        job = admin.replay_job(&id)?;
+    }
+    let count = |value: &Value| value.as_u64().and_then(|it| usize::try_from(it).ok()).unwrap_or(0);
+    let skipped = |reason: SkipReason| count(&job["skipped_by"][reason.as_str()]);
+    let rejected = [SkipReason::Unverified, SkipReason::Handshake, SkipReason::TenantErased]
+        .map(skipped)
+        .iter()
+        .sum();
+    let undecided =
+        count(&job["skipped"]).saturating_sub(rejected + skipped(SkipReason::Duplicate));
+    if undecided > 0 {
+        warn!(skipped_by = %job["skipped_by"], "some quarantined hooks cannot be released");
+    }
+    Ok((job["state"] == "done").then_some(Unreleased { rejected, undecided }))
 }

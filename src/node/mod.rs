@@ -29,7 +29,7 @@ mod volume;
 mod watched_file;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -146,7 +146,7 @@ async fn run(
     info!(took_ms = started.elapsed().as_millis(), "started");
     if told_to_stop {
         systemd::stopping();
-        return stop_node(node, signals).await;
+        return stop_node(node, signals, &live.now().control_socket()).await;
     }
     serve(node, &live, signals, hangups, stop_requested, unsafe_found).await
 }
@@ -188,7 +188,7 @@ async fn serve(
             () = tokio::time::sleep(Duration::from_millis(lame_duck_ms)) => {}
         }
     }
-    let stopped = stop_node(node, signals).await;
+    let stopped = stop_node(node, signals, &config.now().control_socket()).await;
     code.unwrap_or(stopped)
 }
 
@@ -197,13 +197,26 @@ fn gave_up() -> ExitCode {
     ExitCode::from(EXIT_GAVE_UP)
 }
 
-async fn stop_node(node: Node, mut signals: Signals) -> ExitCode {
-    let limit = node.stop_limit();
+/// The file next to the control socket in which a stop leaves the error of its final backup, for `ctl stop --wait`.
+pub(crate) fn final_backup_error_file(socket: &Path) -> PathBuf {
+    socket.with_added_extension("backup-failed")
+}
+
+async fn stop_node(node: Node, mut signals: Signals, socket: &Path) -> ExitCode {
+    let (limit, backup, file) =
+        (node.stop_limit(), node.handles().backup.clone(), final_backup_error_file(socket));
+    // The log has the error too.
+    let report = |error: Option<String>| {
+        let _ =
+            error.map_or_else(|| std::fs::remove_file(&file), |error| std::fs::write(&file, error));
+    };
+    report(backup.settings().map(|_| "the node exited before it".to_owned()));
     tokio::select! {
         biased;
         () = signals.received() => exit_at_once(),
         stopped = node.stop(limit) => {
             if stopped {
+                report(backup.status().last_error);
                 info!("stopped");
                 ExitCode::SUCCESS
             } else {

@@ -62,6 +62,7 @@ pub(crate) fn options(
         history: config.history,
         health: config.health_settings(),
         backup: (config.backup.enabled && config.has_store()).then(|| objects.backup.clone()),
+        backup_keep_days: config.backup.keep_days,
         claims: Some(objects.claims.clone()),
         intake: super::recovery::open_log(config)?,
         key_client: Some(rules.key_client()),

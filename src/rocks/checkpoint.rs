@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::error::{class_of_io, kv_error};
 use super::probe::make_private;
-use super::{checkpoint_in_place, guard};
+use super::{checkpoint_in_place, guard, salvage};
 
 const NAME: &str = "store.checkpoint";
 
@@ -150,5 +150,12 @@ impl BlobSource for CheckpointFile {
         });
         let read = read.await.unwrap_or_else(|error| Err(io::Error::other(error)));
         read.map_err(|error| BlobError::Transport(format!("{}: {error}", self.path.display())))
+    }
+
+    async fn is_intact(&self) -> Result<bool, BlobError> {
+        let path = self.path.clone();
+        let checked = tokio::task::spawn_blocking(move || salvage::is_intact(&path)).await;
+        let checked = checked.unwrap_or_else(|error| Err(io::Error::other(error)));
+        checked.map_err(|error| BlobError::Transport(error.to_string()))
     }
 }

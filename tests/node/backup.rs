@@ -370,3 +370,46 @@ async fn an_old_volume_is_not_current_and_its_hooks_are_drained() {
     let discarded = node.ctl(&["--json", "backup", "discard", &newer]).await.value();
     assert_eq!(discarded, json!({"discarded": [{"target": "primary", "id": newer}]}));
 }
+
+#[tokio::test]
+async fn a_hook_that_the_disk_damaged_is_set_aside_and_returns_with_a_restore() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({"backup": {"keep": 1}})).await;
+    for _ in 0..5 {
+        let body: Vec<u8> = (0..16 << 10).map(|_| rand::random()).collect();
+        node.ask(&request("POST", "/webhooks/demo", &[], &body)).await.unwrap();
+    }
+    assert_eq!(node.ctl(&["backup", "now", "--keep", "1h"]).await.code, Some(0));
+    assert_eq!(node.stop().await, Some(0));
+    let mut files = fs::read_dir(node.path(STORE)).unwrap().map(|it| it.unwrap().path());
+    let path = files.find(|path| path.extension() == Some("blob".as_ref())).unwrap();
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[20_000] ^= 1;
+    fs::write(path, bytes).unwrap();
+
+    node.configure(json!({"node": {"roles": ["edge", "dispatch"]}}));
+    node.boot().await;
+    until("the damage is reported", async || {
+        let status = node.ctl(&["status"]).await.out;
+        let is_shown = status.contains("1 damaged hook") && status.contains("corrupt file");
+        (is_shown && worker.seen().len() == 4).then_some(())
+    })
+    .await;
+    back_up(&node).await;
+    assert_eq!(node.ctl(&["backup", "verify"]).await.code, Some(0));
+    assert!(node.ctl(&["backup", "list"]).await.out.contains("scheduled, until 2"));
+
+    fs::rename(node.path("primary"), node.path("away")).unwrap();
+    let stopped = node.ctl(&["--json", "stop", "--wait"]).await;
+    assert!(stopped.value()["final_backup_error"].is_string(), "{stopped:?}");
+    fs::rename(node.path("away"), node.path("primary")).unwrap();
+    assert_eq!(node.exit().await.code(), Some(0));
+    fs::remove_dir_all(node.path(STORE)).unwrap();
+    node.boot().await;
+    assert_eq!(node.ctl(&["dlq", "replay", "--source", "demo"]).await.code, Some(0));
+    until("the hook is delivered", async || {
+        let seen = worker.seen().into_iter().map(|seen| seen.body);
+        (seen.collect::<std::collections::BTreeSet<_>>().len() == 5).then_some(())
+    })
+    .await;
+}

@@ -18,6 +18,7 @@ mod dedupe_http;
 mod direct;
 mod dlq_limits;
 mod docs;
+mod drain;
 mod erase;
 mod exposure;
 mod filters;

@@ -105,6 +105,11 @@ async fn one_flipped_byte_in_the_wal_loses_one_hook_and_the_others_are_delivered
 
     node.boot().await;
     node.assert_sound().await;
+    let status = node.ctl(&["status"]).await.out;
+    assert!(
+        status.contains("1 damaged hook (salvage-") && status.contains("received from 20"),
+        "{status}"
+    );
     assert_eq!(node.admin(&format!("{SOURCES}/orders")).await.status, 200);
     assert_eq!(send(&node, 0).await["duplicate"], true);
     ids.push(send(&node, 4).await["id"].as_str().unwrap().to_owned());

@@ -1,6 +1,7 @@
 //! Checkpoints of a real database.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use ankusa_actors::model::batch::Batch;
@@ -39,6 +40,36 @@ async fn a_checkpoint_has_the_unsynced_rows_of_its_moment_and_outlives_a_reopen(
     let restored = engine(copied.path()).open().await.unwrap();
     let has = |key: &[u8]| restored.get(Cf::Audit, key).unwrap().is_some();
     assert_eq!((has(b"before"), has(b"after")), (true, false));
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_a_table_a_blob_file_or_the_manifest_is_detected() {
+    let dir = tempfile::tempdir().unwrap();
+    let kv = engine(&dir.path().join("store")).open().await.unwrap();
+    let mut batch = Batch::default();
+    batch.put(Cf::Hooks, b"small", b"value");
+    batch.put(Cf::Hooks, b"large", &[7; 64 << 10]);
+    kv.apply(batch, Lane::Commit).await.unwrap();
+    let mut kinds = 0;
+    for (name, file) in kv.checkpoint().await.unwrap() {
+        assert!(file.is_intact().await.unwrap(), "{name}");
+        if ![".sst", ".blob", "MANIFEST-"].iter().any(|kind| name.contains(kind)) {
+            continue;
+        }
+        kinds += 1;
+        let path = dir.path().join("store.checkpoint").join(&name);
+        let (bytes, disk) =
+            (fs::read(&path).unwrap(), fs::File::options().write(true).open(path).unwrap());
+        // A blob file's header has no checksum for its column family and its compression type.
+        for (at, byte) in
+            (0..).zip(bytes).filter(|(at, _)| !(name.contains(".blob") && [8, 13].contains(at)))
+        {
+            disk.write_all_at(&[byte ^ 0x10], at).unwrap();
+            assert!(!file.is_intact().await.unwrap(), "{name} at {at}");
+            disk.write_all_at(&[byte], at).unwrap();
+        }
+    }
+    assert!(kinds >= 3);
 }
 
 #[tokio::test]

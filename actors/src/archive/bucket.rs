@@ -68,6 +68,8 @@ pub async fn sibling_prefixes(
     Ok(prefixes)
 }
 
+pub(super) type Salvaged = (HookId, Location, Option<(Envelope, Bytes)>);
+
 impl Bucket {
     pub(super) fn new(setup: &ArchiveSetup, cpu: Arc<dyn Cpu>) -> Self {
         let layout = Layout { key_prefix: setup.config.key_prefix.clone() };
@@ -224,6 +226,29 @@ impl Bucket {
         let object = self.range(key, 0, u64::MAX).await?;
         let segment = blocking(&*self.cpu, move || Segment::decode(&object)).await?;
         segment.map_err(|reason| ArchiveError::corrupt(key, reason))
+    }
+
+    /// Reads a corrupt segment by its index, in the order of the frames. Each hook has a value if its frame is intact.
+    pub(super) async fn salvage(
+        &self,
+        key: &str,
+        index: Index,
+    ) -> Result<Vec<Salvaged>, ArchiveError> {
+        let object = self.range(key, 0, u64::MAX).await?;
+        let read = move |(id, at): (String, Location)| {
+            let hook = || {
+                let start = usize::try_from(at.offset).ok()?;
+                let frame = object.get(start..)?.get(..usize::try_from(at.length).ok()?)?;
+                let value = decode_frame(&object.slice_ref(frame)).ok()?;
+                Some((decode_hook(&value).ok().filter(|hook| hook.id.as_str() == id)?, value))
+            };
+            Some((HookId::parse(&id)?, at, hook()))
+        };
+        let mut hooks: Vec<_> =
+            blocking(&*self.cpu, move || index.entries.into_iter().filter_map(read).collect())
+                .await?;
+        hooks.sort_by_key(|(_, at, _)| at.offset);
+        Ok(hooks)
     }
 
     /// Checks that `index` describes `segment`, and returns the index.

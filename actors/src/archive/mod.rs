@@ -50,7 +50,7 @@ pub use reconcile::{NodeFilter, ReconcileReport};
 pub(crate) use replaced::Protection;
 pub(crate) use selection::SelectedSegment;
 pub(crate) use survey::{Rank, Survey, Surveyed};
-pub(crate) use unseen::{ArchivedHook, KnownHooks};
+pub(crate) use unseen::{ArchivedHook, KnownHooks, Wanted};
 pub use verify::{BadObject, VerifyReport};
 
 use self::bucket::Bucket;

@@ -197,8 +197,8 @@ impl Archive {
         const CHUNK: usize = 64;
         let mut found = Vec::new();
         for chunk in pending.chunks(CHUNK) {
-            let keys = chunk.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
-            let values = self.store.multi_get(Cf::Hooks, keys).await?;
+            let keys = || chunk.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
+            let values = self.store.read_each(Cf::Hooks, keys).await?;
             let id =
                 |value: Option<Vec<u8>>| Some(Envelope::decode_shared(&value?.into()).ok()?.id);
             let ids = move || values.into_iter().map(id).collect::<Vec<_>>();

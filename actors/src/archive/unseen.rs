@@ -13,7 +13,9 @@ use super::error::unless_corrupt;
 use super::lineage::Lineage;
 use super::reconcile::MAX_PLAUSIBLE_SEQ;
 use super::{Archive, ArchiveError, ArchiveHandle, ReconcileReport, blocking};
-use crate::model::archive::{Day, Index, Segment, SegmentName, SegmentRow, decode_hook};
+use crate::model::archive::{
+    Day, FormatError, Index, Segment, SegmentName, SegmentRow, decode_hook,
+};
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::{ArchiveKey, META_ARCHIVE_RECONCILE, SegmentKey};
@@ -40,6 +42,14 @@ pub(crate) struct ArchivedHook {
     pub(crate) survivor: Survivor,
 }
 
+/// The hooks of a segment that a search wants.
+#[derive(Default)]
+pub(crate) struct Wanted {
+    pub(crate) hooks: Vec<ArchivedHook>,
+    /// Set if the segment is corrupt: the hooks whose own frames are.
+    pub(crate) damaged: Option<Vec<HookId>>,
+}
+
 /// The hooks that the store has committed, as far as a search can meet them.
 pub(crate) struct KnownHooks {
     unarchived: BTreeSet<HookId>,
@@ -47,6 +57,10 @@ pub(crate) struct KnownHooks {
 }
 
 impl KnownHooks {
+    pub(crate) fn has_unarchived(&self, id: HookId) -> bool {
+        self.unarchived.contains(&id)
+    }
+
     pub(crate) fn add_hook(&mut self, id: HookId) {
         self.unarchived.insert(id);
     }
@@ -206,22 +220,47 @@ impl Archive {
         timed.into_iter().map(|(_, segment)| segment).collect()
     }
 
-    /// Reads the hooks of a segment that `search` wants. They count as archived only if the index is intact: the host may
-    /// have been lost before it wrote the index.
+    /// Reads the hooks of a segment that `search` wants. They count as archived only if the segment and the index are
+    /// intact. The host may have been lost before it wrote the index.
     pub(crate) async fn wanted_hooks(
         &self,
         Listed { name, .. }: &Listed,
         search: &ArchiveSearch,
-    ) -> Result<Vec<ArchivedHook>, ArchiveError> {
+    ) -> Result<Wanted, ArchiveError> {
         let index = unless_corrupt(self.bucket.index(&name.index_key()).await)?.ok();
         if index.as_ref().is_some_and(|index| !search.wants_any(index)) {
-            return Ok(Vec::new());
+            return Ok(Wanted::default());
         }
-        let (segment, owned) = (self.bucket.segment(&name.key()).await?, name.clone());
-        let mut hooks =
-            blocking(&*self.bucket.cpu, move || hooks_of(&owned, segment, index)).await??;
-        hooks.retain(|hook| search.wants(hook.survivor.envelope.id, hook.seq));
-        Ok(hooks)
+        let (mut wanted, owned) = (Wanted::default(), name.clone());
+        match (self.bucket.segment(&name.key()).await, index) {
+            (Err(ArchiveError::Corrupt { key, reason }), Some(index))
+                if reason != FormatError::UnsupportedFormat =>
+            {
+                let damaged = wanted.damaged.insert(Vec::new());
+                for (position, (id, at, hook)) in
+                    self.bucket.salvage(&key, index).await?.into_iter().enumerate()
+                {
+                    let Some((envelope, value)) = hook else {
+                        damaged.extend(search.wants(id, at.seq).then_some(id));
+                        continue;
+                    };
+                    let survivor = Survivor { envelope, value, is_archived: false };
+                    wanted.hooks.push(ArchivedHook {
+                        position,
+                        seq: at.seq.min(name.last),
+                        is_seq_exact: true,
+                        survivor,
+                    });
+                }
+            }
+            (segment, index) => {
+                let segment = segment?;
+                wanted.hooks =
+                    blocking(&*self.bucket.cpu, move || hooks_of(&owned, segment, index)).await??;
+            }
+        }
+        wanted.hooks.retain(|hook| search.wants(hook.survivor.envelope.id, hook.seq));
+        Ok(wanted)
     }
 
     pub(crate) async fn known_hooks(

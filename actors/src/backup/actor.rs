@@ -40,6 +40,10 @@ pub enum BackupMsg {
     Now(RpcReplyPort<RunResult>),
     /// Like `Now`, after making this store the current one.
     TakeOver(RpcReplyPort<RunResult>),
+    /// Like `Now`, and keep the backup for at least this time.
+    Keep(Duration, RpcReplyPort<RunResult>),
+    /// Like `Now`, but the backup replaces no scheduled one.
+    Extra(RpcReplyPort<RunResult>),
     /// An administrative change has been committed.
     Changed,
     /// The task of the current run is ending.
@@ -97,6 +101,7 @@ pub struct BackupState {
     callers: Vec<RpcReplyPort<RunResult>>,
     repairs: Vec<(TargetName, Option<String>)>,
     purpose: Purpose,
+    keep: Option<Duration>,
     /// A change or a repair has arrived since the last run began.
     is_urgent: bool,
     timer: u64,
@@ -139,6 +144,7 @@ impl Actor for Backup {
             callers: Vec::new(),
             repairs: Vec::new(),
             purpose: Purpose::Scheduled,
+            keep: None,
             is_urgent: false,
             timer: 0,
             due: Instant::now(),
@@ -157,6 +163,11 @@ impl Actor for Backup {
             BackupMsg::Tick { .. } => {}
             BackupMsg::Now(caller) => state.request(Purpose::Requested, caller, &myself),
             BackupMsg::TakeOver(caller) => state.request(Purpose::TakeOver, caller, &myself),
+            BackupMsg::Keep(keep, caller) => {
+                state.keep = state.keep.max(Some(keep));
+                state.request(Purpose::Requested, caller, &myself);
+            }
+            BackupMsg::Extra(caller) => state.request(Purpose::Needed, caller, &myself),
             BackupMsg::Changed => state.hurry(&myself),
             BackupMsg::Finished => state.finish_run(&myself).await?,
             BackupMsg::Repair { target, key } => {
@@ -200,6 +211,7 @@ impl BackupState {
         for (target, key) in self.repairs.drain(..) {
             uploader.destinations.entry(target).or_default().corrupt.insert(key);
         }
+        uploader.keep = self.keep.take();
         Some(uploader)
     }
 
@@ -259,7 +271,9 @@ impl BackupState {
         let Some((uploader, Some(result))) = run.task.join_next().await.transpose()? else {
             return Err("a backup run ended without a result".into());
         };
+        let has_published = uploader.has_published;
         self.uploader = Some(uploader);
+        let until_next = self.args.settings.interval.saturating_sub(run.started.elapsed());
         let before = self.args.handle.status();
         let result = self.record(result);
         let wait = match &result {
@@ -269,12 +283,13 @@ impl BackupState {
                 } else {
                     debug!(%id, bytes, uploaded_bytes, "backup complete");
                 }
-                self.args.settings.interval.saturating_sub(run.started.elapsed())
+                until_next
             }
             Err(error) => {
                 let failures = before.failures.saturating_add(1);
                 error!(%error, failures, "backup failed; retrying");
-                self.backoff(failures)
+                // A target that works keeps its schedule.
+                self.backoff(failures).min(if has_published { until_next } else { Duration::MAX })
             }
         };
         for caller in run.callers {

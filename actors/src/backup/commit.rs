@@ -2,13 +2,14 @@
 
 use tracing::{info, warn};
 
+use super::access::is_forbidden;
 use super::head::Head;
 use super::run::Uploader;
 use super::standing::{Identity, behind};
 use super::target::{backup_ids, manifest_key};
-use super::{BackupError, Target, TargetName};
+use super::{Access, BackupError, Target, TargetName};
 use crate::model::backup::lineage::LineageRecord;
-use crate::model::backup::{BackupId, Manifest};
+use crate::model::backup::{BackupId, LATEST_KEY, Manifest};
 
 /// The attempts to create a record. One can lose to a late write of a cancelled run of this process.
 const MAX_ATTEMPTS: usize = 3;
@@ -24,6 +25,25 @@ pub(super) struct Admitted {
 }
 
 impl Uploader {
+    /// Returns the targets from the first one that admits the store, and that admission.
+    pub(super) async fn first_admitted<'a>(
+        &mut self,
+        identity: &mut Identity,
+        targets: &'a [&'a Target],
+        is_forced: bool,
+        outage: &mut Option<BackupError>,
+    ) -> Result<(&'a [&'a Target], Admitted), BackupError> {
+        for (at, target) in targets.iter().enumerate() {
+            match self.admit(identity, target, is_forced).await {
+                Ok(admitted) => return Ok((&targets[at..], admitted)),
+                Err(error) => {
+                    self.pass_outage(identity, target, (error, is_forced), outage).await?
+                }
+            }
+        }
+        Err(outage.take().unwrap_or(BackupError::Interrupted("backups are disabled")))
+    }
+
     /// Checks that the store is current in `target`, and takes it over if the store was restored or `is_forced`.
     pub(super) async fn admit(
         &mut self,
@@ -37,7 +57,8 @@ impl Uploader {
         let is_behind = matches!(checked, Err(BackupError::PrefixShared { .. }));
         let mut unproven = if is_refused && is_forced { None } else { checked? };
         // A backup that has appeared since this process's last record is not from this store.
-        let has_recorded = head.record.as_ref().is_some_and(|it| {
+        let is_denied = self.args.handle.is_denied(target.name, Access::Records);
+        let has_recorded = head.record.as_ref().filter(|_| !is_denied).is_some_and(|it| {
             Some(it.token) <= self.last_id
                 && Some(it.token.writer_bits()) == self.last_id.map(BackupId::writer_bits)
         });
@@ -71,31 +92,41 @@ impl Uploader {
             let token = self.next_id(identity, &head);
             head = self.commit(identity, target, head, (token, false), is_forced).await?;
         }
-        if takes_over {
+        if takes_over && !self.args.handle.is_denied(target.name, Access::Records) {
             let (target, latest) = (target.name.as_str(), head.latest().map(|id| id.to_string()));
             info!(target, latest, "took over the backups; no other store can publish here");
         }
         Ok(Admitted { head, unproven })
     }
 
-    /// Records the error of a target, and returns it as the error of the run. A store that is behind stays so across a
-    /// restart, even if the target is down by then.
-    pub(super) async fn failed_in(
+    /// Records the error of a target. The run continues after an outage, and the first one is kept in `outage`. A store that
+    /// is behind stays so across a restart, even if the target is down by then.
+    pub(super) async fn pass_outage(
         &self,
         identity: &mut Identity,
         target: &Target,
-        error: BackupError,
-    ) -> BackupError {
+        (error, is_forced): (BackupError, bool),
+        outage: &mut Option<BackupError>,
+    ) -> Result<(), BackupError> {
         if matches!(error, BackupError::PrefixShared { .. }) {
             identity.lineage.behind_in.insert(target.name.as_str().to_owned());
             // The store reports its own failures.
             let _ = identity.save(&self.args.source.store).await;
         }
         self.args.handle.failed_in(target.name, &error);
-        match target.name {
+        let is_down = matches!(
+            error,
+            BackupError::Unreachable { .. }
+                | BackupError::Upload { .. }
+                | BackupError::NoSpace { .. }
+        );
+        let may_continue =
+            is_down && !is_forced && !identity.lineage.behind_in.contains(target.name.as_str());
+        let first = outage.get_or_insert(match target.name {
             TargetName::Primary => error,
             TargetName::Secondary => BackupError::Secondary(error.into()),
-        }
+        });
+        if may_continue { Ok(()) } else { Err(first.clone()) }
     }
 
     pub(super) async fn head(&mut self, target: &Target) -> Result<Head, BackupError> {
@@ -133,7 +164,8 @@ impl Uploader {
         Ok(())
     }
 
-    /// Creates the next record, which publishes the backup `token` or only takes over. Returns the new state.
+    /// Creates the next record, which publishes the backup `token` or only takes over. Returns the new state, which
+    /// is unchanged if the policy denies records.
     ///
     /// # Errors
     /// `prefix_shared` or `foreign_backup` if another store was first, unless `is_forced`.
@@ -145,20 +177,30 @@ impl Uploader {
         (token, is_backup): (BackupId, bool),
         is_forced: bool,
     ) -> Result<Head, BackupError> {
-        let store = &self.args.source.store;
         identity.lineage.ancestors.extend([token]);
-        identity.save(store).await?;
+        identity.save(&self.args.source.store).await?;
         for _ in 0..MAX_ATTEMPTS {
-            let appended = target.append(&head, &identity.record(&head, token, is_backup)).await;
-            self.destinations.entry(target.name).or_default().rejects_records = appended.is_err();
+            let record = identity.record(&head, token, is_backup);
+            let appended =
+                if head.is_denied { None } else { Some(target.append(&head, &record).await) };
+            // Only a record can end another store's claim.
+            let needs_record = is_forced && head.record.is_some();
+            let appended =
+                appended.filter(|it| needs_record || !it.as_ref().is_err_and(is_forbidden));
+            self.destinations.entry(target.name).or_default().rejects_records =
+                matches!(appended, Some(Err(_)));
+            let Some(appended) = appended else {
+                // Credentials that have just become invalid fail here.
+                target.read(LATEST_KEY, 1).await?;
+                self.args.handle.note_access(target, Access::Records, true);
+                return Ok(head);
+            };
             let is_highest;
             (head, is_highest) = appended?;
             if is_highest {
                 self.destinations.entry(target.name).or_default().number = head.number;
-                self.args.handle.became_current_in(target.name);
-                identity.lineage.taking_over.remove(target.name.as_str());
-                identity.lineage.behind_in.remove(target.name.as_str());
-                identity.save(store).await?;
+                self.args.handle.note_access(target, Access::Records, false);
+                self.become_current(identity, target).await?;
                 return Ok(head);
             }
             if !is_forced {
@@ -179,5 +221,16 @@ impl Uploader {
             }
         }
         Err(BackupError::Interrupted("the target's records kept changing"))
+    }
+
+    pub(super) async fn become_current(
+        &self,
+        identity: &mut Identity,
+        target: &Target,
+    ) -> Result<(), BackupError> {
+        self.args.handle.became_current_in(target.name);
+        identity.lineage.taking_over.remove(target.name.as_str());
+        identity.lineage.behind_in.remove(target.name.as_str());
+        Ok(identity.save(&self.args.source.store).await?)
     }
 }

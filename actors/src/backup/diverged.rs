@@ -5,21 +5,28 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use tracing::warn;
 
-use super::target::{backup_ids, manifest_key};
+use super::retention::{Backups, Mark};
+use super::target::manifest_key;
 use super::{BackupError, BackupHandle, Target};
 use crate::model::backup::BackupId;
 
 impl Target {
-    /// The backups that the current store does not descend from. The latest is never among them.
-    pub(super) async fn diverged(&self) -> Result<BTreeSet<BackupId>, BackupError> {
+    /// Returns every backup, and those that have diverged from the current store. The latest is never among these.
+    pub(super) async fn diverged(&self) -> Result<(Backups, BTreeSet<BackupId>), BackupError> {
         // In this order, so that the record knows every listed backup of its store, except one that is being published.
-        let (objects, head) = (self.objects().await?, self.head(0).await?);
-        let Some(record) = &head.record else { return Ok(BTreeSet::new()) };
+        let (backups, head) = (Backups::of(&self.objects().await?), self.head(0).await?);
         let is_diverged = |id: &BackupId| {
-            let is_being_published = id.writer_bits() == record.token.writer_bits();
-            !record.ancestors.contains(*id) && !is_being_published && Some(*id) != head.latest()
+            let is_foreign = head.record.as_ref().is_some_and(|record| {
+                !record.ancestors.contains(*id) && id.writer_bits() != record.token.writer_bits()
+            });
+            // A store that may not write records has descendants that the last record does not know.
+            let is_unrecorded = head.unrecorded().is_some()
+                && head.record.as_ref().is_some_and(|it| *id > it.newest);
+            ((is_foreign && !is_unrecorded) || backups.has(*id, Mark::Diverged))
+                && Some(*id) != head.latest()
         };
-        Ok(backup_ids(&objects).filter(is_diverged).collect())
+        let diverged = backups.0.keys().copied().filter(is_diverged).collect();
+        Ok((backups, diverged))
     }
 }
 
@@ -31,10 +38,10 @@ impl BackupHandle {
     /// A backup or a delete failed. A store that is not current deletes nothing.
     pub async fn discard(&self, ids: &[BackupId]) -> Result<Vec<Value>, BackupError> {
         // Proves that this store is current, and puts its ancestors in the records.
-        self.run_now().await?;
+        self.run_extra().await?;
         let mut discarded = Vec::new();
         for target in self.targets() {
-            let diverged = target.diverged().await?;
+            let (_, diverged) = target.diverged().await?;
             for id in diverged.into_iter().filter(|id| ids.is_empty() || ids.contains(id)) {
                 target.delete(&manifest_key(id)).await?;
                 warn!(target = target.name.as_str(), %id, "discarded a diverged backup");
@@ -43,7 +50,7 @@ impl BackupHandle {
         }
         if !discarded.is_empty() {
             // Its purge deletes their files.
-            self.run_now().await?;
+            self.run_extra().await?;
         }
         Ok(discarded)
     }

@@ -3,6 +3,9 @@
 //!
 //! The key is `<key_prefix>erased/<tenant>.<erased_at in Unix milliseconds>`. The content is the signature of the key
 //! without the prefix, and empty without a signing key.
+//!
+//! A node also signs each marker with its present key, as an empty object `<key of the marker>.<signature>`. Earlier
+//! signatures stay, so that both the new key and an old volume's key verify the erase.
 
 use bytes::Bytes;
 use tracing::error;
@@ -12,19 +15,21 @@ use crate::model::erase::Erased;
 use crate::model::ids::{DEFAULT_TENANT, is_name};
 use crate::ports::{BlobError, BlobKey};
 
-const DIRECTORY: &str = "erased/";
+pub(super) const ERASED_DIRECTORY: &str = "erased/";
 
 /// The most bytes of a marker that are read.
 const MAX_BYTES: u64 = 128;
 
 fn name(tenant: &str, at_ms: u64) -> String {
-    format!("{DIRECTORY}{tenant}.{at_ms}")
+    format!("{ERASED_DIRECTORY}{tenant}.{at_ms}")
 }
 
-fn parse(key: &str) -> Option<(&str, u64)> {
-    let (tenant, at_ms) = key.split_once('.')?;
-    let at_ms = at_ms.parse().ok().filter(|at_ms| *at_ms < Erased::EVERYTHING)?;
-    (is_name(tenant) && tenant != DEFAULT_TENANT).then_some((tenant, at_ms))
+/// Returns the tenant, the time, and the signature if the key has one.
+fn parse(key: &str) -> Option<(&str, u64, Option<&str>)> {
+    let mut parts = key.splitn(3, '.');
+    let tenant = parts.next().filter(|tenant| is_name(tenant) && *tenant != DEFAULT_TENANT)?;
+    let at_ms = parts.next()?.parse().ok().filter(|at_ms| *at_ms < Erased::EVERYTHING)?;
+    Some((tenant, at_ms, parts.next()))
 }
 
 impl Target {
@@ -36,6 +41,23 @@ impl Target {
         let name = name(tenant, at_ms);
         let signature = Bytes::from(self.keys.sign(&name).unwrap_or_default());
         self.blob.put(&self.marker_key(&name)?, signature.into(), self.deadline()).await
+    }
+
+    /// Adds the signature of the first signing key. Does nothing without a key.
+    pub(crate) async fn sign_erase_marker(
+        &self,
+        tenant: &str,
+        at_ms: u64,
+    ) -> Result<(), BlobError> {
+        let name = name(tenant, at_ms);
+        let Some(signature) = self.keys.sign(&name) else { return Ok(()) };
+        self.blob
+            .put(
+                &self.marker_key(&format!("{name}.{signature}"))?,
+                Bytes::new().into(),
+                self.deadline(),
+            )
+            .await
     }
 
     /// Whether the marker exists and, if a signing key is set, has a valid signature.
@@ -59,20 +81,36 @@ impl Target {
         Ok(is_valid)
     }
 
-    /// Adds the markers to `found`, which keeps them after an error. Signatures are read only of erases that are not `known`.
+    /// Adds the markers to `found`, which keeps them after an error, and to `signed` those that need no further signature.
+    /// An object is read only for an erase that is not `known`.
     pub(crate) async fn read_erase_markers(
         &self,
         known: &Erased,
         found: &mut Erased,
+        signed: &mut Erased,
     ) -> Result<(), BlobError> {
-        let directory = self.sibling(DIRECTORY).root;
-        for entry in self.blob.list(&directory, self.deadline()).await? {
-            let Some((tenant, at_ms)) = entry.key.strip_prefix(&directory).and_then(parse) else {
+        let directory = self.sibling(ERASED_DIRECTORY).root;
+        // In reverse, a marker follows its signatures.
+        for entry in self.blob.list(&directory, self.deadline()).await?.iter().rev() {
+            let Some((tenant, at_ms, signature)) =
+                entry.key.strip_prefix(&directory).and_then(parse)
+            else {
                 continue;
             };
-            let is_known = entry.bytes > 0 && known.covers(tenant, at_ms);
-            if self.keys.is_empty() || is_known || self.has_erase_marker(tenant, at_ms).await? {
+            let is_valid = match signature {
+                _ if self.keys.is_empty() => true,
+                Some(signature) => self.keys.verifies(&name(tenant, at_ms), signature),
+                None if found.covers(tenant, at_ms) => continue,
+                None => {
+                    (entry.bytes > 0 && known.covers(tenant, at_ms))
+                        || self.has_erase_marker(tenant, at_ms).await?
+                }
+            };
+            if is_valid {
                 found.raise(tenant, at_ms);
+                if self.keys.sign(&name(tenant, at_ms)).is_none_or(|own| signature == Some(&own)) {
+                    signed.raise(tenant, at_ms);
+                }
             }
         }
         Ok(())

@@ -86,7 +86,7 @@ impl BackupHandle {
         for target in self.targets().iter().filter(|it| self.is_current_in(it.name) == Some(true)) {
             let head = timeout(HEAD_TIMEOUT, target.head(0)).await.ok().and_then(Result::ok);
             if head.and_then(|it| it.record).is_some_and(|it| !ancestors.contains(it.token)) {
-                let _ = self.run_now().await;
+                let _ = self.run_extra().await;
             }
         }
         Ok(())

@@ -11,7 +11,9 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::actor::BackupMsg;
-use super::{BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, Verification};
+use super::{
+    Access, BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, Verification,
+};
 use crate::model::backup::BackupId;
 use crate::model::backup::lineage::Lineage;
 use crate::ports::{BackupEvent, Cpu, Event, Events};
@@ -70,6 +72,9 @@ pub(super) struct Standing {
     /// The targets in which another copy of the store is current, and the advice.
     superseded: BTreeMap<TargetName, String>,
     diverged: BTreeMap<TargetName, usize>,
+    pub(super) denied: BTreeSet<(TargetName, Access)>,
+    /// The store's files that the last run found corrupt.
+    pub(super) corrupt: BTreeSet<String>,
     /// The number of runs that have begun, and the last of them that reached the home.
     runs: u64,
     secured: u64,
@@ -89,6 +94,8 @@ pub(crate) struct RestoreObstacles {
 pub struct BackupHandle {
     /// `None` if backups are disabled.
     enabled: Option<Arc<(BackupSettings, Vec<Target>)>>,
+    /// `backup.keep_days`.
+    pub(super) keep_days: Option<u32>,
     events: Arc<dyn Events>,
     pub(super) status: watch::Sender<BackupStatus>,
     pub(super) progress: watch::Sender<Progress>,
@@ -104,11 +111,12 @@ pub struct BackupHandle {
 
 impl BackupHandle {
     pub(crate) fn new(
-        setup: Option<&BackupSetup>,
+        (setup, keep_days): (Option<&BackupSetup>, Option<u32>),
         (cpu, events): (&Arc<dyn Cpu>, &Arc<dyn Events>),
         changes: watch::Receiver<()>,
     ) -> Self {
         Self {
+            keep_days,
             enabled: setup.map(|setup| Arc::new((setup.settings.clone(), setup.targets(cpu)))),
             events: Arc::clone(events),
             status: watch::Sender::new(BackupStatus {
@@ -126,6 +134,8 @@ impl BackupHandle {
                 is_current: BTreeMap::new(),
                 superseded: BTreeMap::new(),
                 diverged: BTreeMap::new(),
+                denied: BTreeSet::new(),
+                corrupt: BTreeSet::new(),
                 runs: 0,
                 secured: 0,
             }),
@@ -173,7 +183,18 @@ impl BackupHandle {
         self.call(BackupMsg::Now).await
     }
 
-    /// Like [`Self::run_now`], but needs only the target that a restore reads.
+    /// Like [`Self::run_now`], and keeps the backup for at least `keep`.
+    #[doc(hidden)]
+    pub async fn run_and_keep(&self, keep: Duration) -> Result<RunReport, BackupError> {
+        self.call(|reply| BackupMsg::Keep(keep, reply)).await
+    }
+
+    /// Like [`Self::run_now`], but the backup replaces no scheduled one.
+    pub(super) async fn run_extra(&self) -> Result<RunReport, BackupError> {
+        self.call(BackupMsg::Extra).await
+    }
+
+    /// Like [`Self::run_now`], but needs only the target that a restore reads, and replaces no scheduled backup.
     ///
     /// # Errors
     /// The run's error.
@@ -183,7 +204,7 @@ impl BackupHandle {
         tokio::select! {
             biased;
             Ok(()) = async { standing.wait_for(|it| it.secured > begun).await.map(drop) } => Ok(()),
-            result = self.run_now() => result.map(drop),
+            result = self.run_extra() => result.map(drop),
         }
     }
 
@@ -197,7 +218,7 @@ impl BackupHandle {
 
     async fn call(
         &self,
-        message: fn(RpcReplyPort<Result<RunReport, BackupError>>) -> BackupMsg,
+        message: impl FnOnce(RpcReplyPort<Result<RunReport, BackupError>>) -> BackupMsg,
     ) -> Result<RunReport, BackupError> {
         let not_running = || BackupError::Interrupted("the Backup actor is not running");
         self.slot.call(message).await.ok_or_else(not_running)?
@@ -237,6 +258,11 @@ impl BackupHandle {
         self.standing.borrow().diverged.get(&target).copied().unwrap_or(0)
     }
 
+    /// The store's files that the last backup found corrupt.
+    pub(crate) fn corrupt_files(&self) -> BTreeSet<String> {
+        self.standing.borrow().corrupt.clone()
+    }
+
     /// The error of the last attempt to check the archive for a rollback of the volume, if it failed.
     pub fn rollback_check_error(&self) -> Option<String> {
         self.obstacles.borrow().rollback_check_error.clone()
@@ -256,8 +282,11 @@ impl BackupHandle {
 
     pub(super) fn published_in(&self, target: TargetName, run: u64) {
         self.status.send_modify(|status| status.published.extend([target]));
-        // The home is written first.
-        self.standing.send_modify(|standing| standing.secured = run);
+        self.standing.send_modify(|standing| {
+            if target == standing.home || target == TargetName::Primary {
+                standing.secured = run;
+            }
+        });
     }
 
     /// Continues from what the store remembers.

@@ -2,6 +2,7 @@
 
 use tracing::{debug, warn};
 
+use super::access::is_forbidden;
 use super::target::manifest_key;
 use super::{BackupError, Target};
 use crate::model::backup::lineage::{LINEAGE_DIRECTORY, LINEAGE_MAX_BYTES, LineageRecord};
@@ -26,6 +27,8 @@ pub(super) struct Head {
     pub(super) pointer: Option<BackupId>,
     /// The error, if `LATEST` contains no id.
     pub(super) bad_pointer: Option<BackupError>,
+    /// The policy denies the listing of the records.
+    pub(super) is_denied: bool,
     /// The numbers that were listed.
     listed: Vec<u64>,
 }
@@ -53,23 +56,18 @@ impl Target {
     /// # Errors
     /// `backup_unreachable`, or `manifest_invalid` if `LATEST` does not contain an id.
     pub async fn latest(&self) -> Result<Option<BackupId>, BackupError> {
-        let head = self.read_head(0, true).await?;
+        let head = self.head(0).await?;
         head.bad_pointer.clone().map_or(Ok(head.latest()), Err)
     }
 
     /// `known` is a number that has existed, or 0. It keeps the listing short in a bucket that forbids deletes.
     pub(super) async fn head(&self, known: u64) -> Result<Head, BackupError> {
-        self.read_head(known, false).await
-    }
-
-    /// A reader can do without the records: a store that it restores from an outdated `LATEST` does not become current.
-    async fn read_head(&self, known: u64, is_reader: bool) -> Result<Head, BackupError> {
         let mut head = Head::default();
         // First, because it is written last: it then names no backup that the record does not know.
         let pointer = self.read(LATEST_KEY, LATEST_MAX_BYTES).await?;
         match self.read_record(known, &mut head).await {
-            Err(error) if is_reader && is_forbidden(&error) => {
-                warn!(%error, "cannot list the records; using LATEST");
+            Err(error) if is_forbidden(&error) => {
+                head = Head { is_denied: true, ..Head::default() }
             }
             read => read?,
         }
@@ -184,8 +182,4 @@ impl Target {
     fn records(&self) -> Self {
         self.sibling(LINEAGE_DIRECTORY)
     }
-}
-
-const fn is_forbidden(error: &BackupError) -> bool {
-    matches!(error, BackupError::Unreachable { error: BlobError::Forbidden(_), .. })
 }

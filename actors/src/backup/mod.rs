@@ -14,7 +14,9 @@
 //!    [record](crate::model::backup::lineage). It publishes by creating the next record, so two stores cannot both succeed.
 //! 5. A purge deletes only backups that the current store descends from.
 //! 6. A target that cannot be read is an error, never an empty target.
+//! 7. A corrupt file never replaces an intact copy, and a backup that has one never expires a backup that has none.
 
+mod access;
 pub mod actor;
 mod checkpoint;
 mod commit;
@@ -23,6 +25,7 @@ mod diverged;
 mod download;
 mod erase_markers;
 mod error;
+mod files;
 mod fork;
 mod handle;
 mod head;
@@ -30,6 +33,7 @@ mod publish;
 mod purge;
 mod report;
 mod restored;
+mod retention;
 mod run;
 mod sha256;
 mod standing;
@@ -37,6 +41,7 @@ mod target;
 mod upload;
 pub mod verifier;
 
+pub(crate) use access::Access;
 pub use checkpoint::CheckpointSource;
 pub use config::{BackupSettings, BackupSetup};
 pub use download::Progress;

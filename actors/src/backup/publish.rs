@@ -1,16 +1,28 @@
 //! Publishes a checkpoint to one target: the files, the manifest, the record and `LATEST`. A purge follows.
 
+use bytes::Bytes;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::commit::Admitted;
-use super::run::Uploader;
+use super::retention::{Backups, Mark, Marks};
+use super::run::{Purpose, Uploader};
 use super::standing::{Identity, behind, could_have_written};
 use super::target::{Objects, backup_ids, manifest_key};
 use super::upload::{Destination, put};
 use super::{BackupError, Target, TargetName};
 use crate::model::backup::lineage::Fork;
-use crate::model::backup::{LATEST_KEY, Manifest};
+use crate::model::backup::{BackupId, LATEST_KEY, Manifest};
+use crate::model::cf::Cf;
+use crate::model::keys::meta::META_SALVAGED;
+use crate::model::units::millis;
 use crate::ports::{BackupEvent, Checkpoint, Event};
+
+/// The result of a publication.
+pub(super) struct Published {
+    pub(super) bytes: u64,
+    pub(super) is_scheduled: bool,
+}
 
 impl Uploader {
     /// Compares the checkpoint with a latest backup that no record covers.
@@ -36,34 +48,38 @@ impl Uploader {
         Ok(self.record_take_over(identity, target).await?)
     }
 
-    /// Returns the bytes uploaded.
     pub(super) async fn publish(
         &mut self,
         identity: &mut Identity,
         target: &Target,
         Admitted { head: before, .. }: Admitted,
         (manifest, checkpoint): (&Manifest, &Checkpoint),
-        run: u64,
-    ) -> Result<u64, BackupError> {
+        (purpose, run): (Purpose, u64),
+    ) -> Result<Published, BackupError> {
         let (args, mut manifest, id) = (&self.args.clone(), manifest.clone(), manifest.id);
         // A failed listing prevents the purge, but not the backup.
-        let objects = target.objects().await;
+        let (objects, began) = (target.objects().await, Instant::now());
+        let mut own = self.own_backups(identity, target, objects.as_ref().ok()).await?;
+        self.read_previous(target, before.latest()).await?;
+        let mut marks = self.marks(target, objects.is_ok().then_some(&own), &manifest, purpose);
         let destination = self.destinations.entry(target.name).or_default();
-        if let Some(latest) = before.latest()
-            && destination.previous.as_ref().is_none_or(|previous| previous.id != latest)
-        {
-            // Without it every file is uploaded again, so one failed read only fails the run.
-            let read = target.manifest(latest).await;
-            let is_unreachable = matches!(read, Err(BackupError::Unreachable { .. }));
-            let is_first = !std::mem::replace(&mut destination.has_missed_previous, is_unreachable);
-            destination.previous = match read {
-                Err(error) if is_unreachable && is_first => return Err(error),
-                read => read.ok().map(|it| it.manifest),
-            };
+        if !self.files.corrupt.is_empty() {
+            let listed = (objects.as_ref().map_err(Clone::clone)?, &own);
+            let is_intact =
+                destination.replace_corrupt(listed, &self.files.corrupt, &mut manifest)?;
+            marks.extend((!is_intact).then_some(Mark::Damaged));
         }
         let (object, bytes) = destination
-            .upload((args, target), objects.as_ref().ok(), &mut manifest, checkpoint)
+            .upload(
+                (args, target),
+                objects.as_ref().ok(),
+                &mut manifest,
+                (checkpoint, &mut self.files),
+            )
             .await?;
+        for mark in &marks {
+            target.put(&mark.key(id), Bytes::new().into()).await?;
+        }
 
         // The upload may have taken long. Without this check, a store that has lost would leave a manifest behind.
         let head = self.head(target).await?;
@@ -75,35 +91,138 @@ impl Uploader {
         identity.lineage.ancestors.extend([id]);
         identity.save(&args.source.store).await?;
         put(args, target, &manifest_key(id), object.into()).await?;
-        self.commit(identity, target, head, (id, true), false).await?;
-        self.destinations.entry(target.name).or_default().published(&manifest);
-        let (at_ms, next_seq) = (Some(manifest.created_at_ms), manifest.next_seq.unwrap_or(1));
-        let (base, all) =
-            (Fork { backup: Some(id), at_ms, next_seq }, args.handle.targets().iter());
-        identity.lineage.published(base, target.name.as_str(), all.map(|it| it.name.as_str()));
-        identity.lineage.follows_secondary &= target.name != TargetName::Primary;
-        identity.save(&args.source.store).await?;
-        let pointed = target.put(LATEST_KEY, id.to_string().into_bytes().into()).await;
+        let head = self.commit(identity, target, head, (id, true), false).await?;
+        let point = async || target.put(LATEST_KEY, id.to_string().into_bytes().into()).await;
+        // Without a record, LATEST publishes the backup.
+        let is_recorded = head.record.is_some_and(|record| record.token == id);
+        if !is_recorded {
+            point().await?;
+            self.become_current(identity, target).await?;
+        }
+        let is_scheduled = !marks.contains(&Mark::Extra);
+        self.destinations
+            .entry(target.name)
+            .or_default()
+            .published(&manifest, is_scheduled.then_some(began));
+        self.move_base(identity, target, &manifest).await?;
+        let pointed = if is_recorded { point().await } else { Ok(()) };
         args.handle.published_in(target.name, run);
-        self.purge(identity, target, objects, &manifest).await;
-        pointed.map(|()| bytes)
+        self.has_published = true;
+        own.0.insert(id, marks);
+        self.purge(target, objects, &own, &manifest).await;
+        pointed.map(|()| Published { bytes, is_scheduled })
+    }
+
+    async fn move_base(
+        &self,
+        identity: &mut Identity,
+        target: &Target,
+        manifest: &Manifest,
+    ) -> Result<(), BackupError> {
+        let (at_ms, next_seq) = (Some(manifest.created_at_ms), manifest.next_seq.unwrap_or(1));
+        let base = Fork { backup: Some(manifest.id), at_ms, next_seq };
+        let all = self.args.handle.targets().iter().map(|it| it.name.as_str());
+        identity.lineage.published(base, target.name.as_str(), all);
+        identity.lineage.follows_secondary &= target.name != TargetName::Primary;
+        Ok(identity.save(&self.args.source.store).await?)
+    }
+
+    /// Reads the latest manifest. Without it every file is uploaded again, so one failed read only fails the run.
+    async fn read_previous(
+        &mut self,
+        target: &Target,
+        latest: Option<BackupId>,
+    ) -> Result<(), BackupError> {
+        let destination = self.destinations.entry(target.name).or_default();
+        if let Some(latest) = latest
+            && destination.previous.as_ref().is_none_or(|previous| previous.id != latest)
+        {
+            let read = target.manifest(latest).await;
+            let is_unreachable = matches!(read, Err(BackupError::Unreachable { .. }));
+            let is_first = !std::mem::replace(&mut destination.has_missed_previous, is_unreachable);
+            // It also names the intact copies of corrupt files.
+            let is_needed = is_first || !self.files.corrupt.is_empty();
+            destination.previous = match read {
+                Err(error) if is_unreachable && is_needed => return Err(error),
+                read => read.ok().map(|it| it.manifest),
+            };
+        }
+        Ok(())
+    }
+
+    /// Returns the backups that a purge may delete. Those from before a salvage that lost hooks are marked as diverged.
+    async fn own_backups(
+        &self,
+        identity: &Identity,
+        target: &Target,
+        objects: Option<&Objects>,
+    ) -> Result<Backups, BackupError> {
+        let mut own = objects.map(Backups::of).unwrap_or_default();
+        own.0.retain(|id, marks| {
+            let is_ancestor =
+                identity.lineage.ancestors.contains(*id) || crate::canary::STALE_PUBLISHES.is_on();
+            is_ancestor && !marks.contains(&Mark::Diverged)
+        });
+        let row = self.args.source.store.get(Cf::Default, META_SALVAGED)?;
+        let salvaged = row.and_then(|row| str::from_utf8(&row).ok()?.parse::<BackupId>().ok());
+        while let Some(oldest) = own.0.first_entry().filter(|it| Some(*it.key()) <= salvaged) {
+            target.put(&Mark::Diverged.key(oldest.remove_entry().0), Bytes::new().into()).await?;
+        }
+        Ok(own)
+    }
+
+    /// Returns the marks of a new backup. `own` is `None` if the listing failed.
+    fn marks(
+        &self,
+        target: &Target,
+        own: Option<&Backups>,
+        manifest: &Manifest,
+        purpose: Purpose,
+    ) -> Marks {
+        // The timer of the next run starts before this run's checkpoint.
+        let (now_ms, spacing) = (manifest.created_at_ms, self.args.settings.interval / 10 * 9);
+        let is_due = match self.destinations.get(&target.name).and_then(|it| it.scheduled_at) {
+            Some(at) => at.elapsed() >= spacing,
+            None => own.is_some_and(|own| {
+                own.scheduled()
+                    .next()
+                    .is_none_or(|id| id.at_ms().abs_diff(now_ms) >= millis(spacing))
+            }),
+        };
+        let mut marks: Marks = self
+            .keep
+            .iter()
+            .map(|keep| Mark::Until(now_ms.saturating_add(millis(*keep))))
+            .collect();
+        // While the store is corrupt, no backup replaces a scheduled, hourly or daily one.
+        let is_sound = self.files.corrupt.is_empty();
+        if !is_sound || !(is_due || purpose >= Purpose::Requested) {
+            marks.insert(Mark::Extra);
+        }
+        if let Some(own) = own.filter(|_| is_sound && self.args.handle.keep_days.is_some()) {
+            marks.extend(own.new_periods(now_ms));
+        }
+        marks
     }
 
     async fn purge(
         &mut self,
-        identity: &Identity,
         target: &Target,
         objects: Result<Objects, BackupError>,
+        own: &Backups,
         published: &Manifest,
     ) {
-        let (ancestors, args) = (&identity.lineage.ancestors, &self.args);
-        let Destination { backups, purger, .. } = self.destinations.entry(target.name).or_default();
+        let (now_ms, args) = (self.args.clock.retention_ms(), &self.args);
+        let expired = own.expired(self.retention(), now_ms);
+        let Destination { backups, purger, held_until_ms, .. } =
+            self.destinations.entry(target.name).or_default();
+        *held_until_ms = own.holds_ms().filter(|until_ms| *until_ms > now_ms).min();
         let purged = async {
             let objects = objects?;
             *backups = backup_ids(&objects).chain([published.id]).collect();
-            let diverged = backups.iter().filter(|id| !ancestors.contains(**id)).count();
+            let diverged = backups.iter().filter(|id| !own.0.contains_key(id)).count();
             args.handle.found_diverged(target.name, diverged);
-            purger.purge(target, &objects, (published, ancestors), args.settings.keep).await
+            purger.purge(target, &objects, published, &expired).await
         };
         if let Err(error) = purged.await {
             let target = target.name.as_str();

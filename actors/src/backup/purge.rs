@@ -1,4 +1,4 @@
-//! Deletes the ancestors beyond `backup.keep`, and the files that no backup lists.
+//! Deletes the backups that [retention](super::retention) has expired, and the files that no backup lists.
 //!
 //! A purge follows this store's record, and uses a listing from before it. Files that another store was uploading can
 //! then be deleted, because that store can no longer publish them.
@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::target::{Objects, backup_ids, manifest_key};
 use super::{BackupError, Target};
-use crate::model::backup::lineage::Ancestors;
 use crate::model::backup::{BackupId, FileKind, Manifest, SHARED_DIRECTORY};
 
 /// The failed deletes after which a pass leaves the remaining manifests, or the remaining files, to later passes.
@@ -36,8 +35,8 @@ impl Purger {
         &mut self,
         target: &Target,
         objects: &Objects,
-        (published, ancestors): (&Manifest, &Ancestors),
-        keep: usize,
+        published: &Manifest,
+        expired: &[BackupId],
     ) -> Result<(), BackupError> {
         let mut backups: BTreeSet<_> = backup_ids(objects).collect();
         (self.pass, self.error) = (self.pass + 1, None);
@@ -46,11 +45,8 @@ impl Purger {
         self.failed.retain(|key, _| objects.contains_key(key));
 
         // Manifests first, so that an interrupted purge leaves no backup with missing files.
-        let own = backups
-            .iter()
-            .rev()
-            .filter(|id| ancestors.contains(**id) || crate::canary::STALE_PUBLISHES.is_on());
-        let expired = own.skip(keep.saturating_sub(1)).map(|id| manifest_key(*id)).collect();
+        let expired =
+            expired.iter().filter(|id| **id != published.id).map(|id| manifest_key(*id)).collect();
         let deleted = self.delete(target, expired).await;
         backups.retain(|id| !deleted.contains(&manifest_key(*id)));
 

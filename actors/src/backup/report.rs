@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use super::retention::Mark;
 use super::{BackupError, ListedBackup, Progress, Target, TargetName};
 use crate::model::backup::Manifest;
 
@@ -16,11 +17,16 @@ pub struct Verification {
 impl Verification {
     /// Reads the latest backup of `target` and checks every byte. A target without a backup fails with `no_backup`.
     pub async fn of(target: &Target, progress: &watch::Sender<Progress>) -> Self {
-        let result = target.download(None, None, progress).await;
-        Self {
-            target: target.name,
-            result: result.and_then(|it| it.ok_or_else(|| target.no_backup())),
-        }
+        let verified = async {
+            let backup = target.download(None, None, progress).await?;
+            let backup = backup.ok_or_else(|| target.no_backup())?;
+            if target.read(&Mark::Damaged.key(backup.id), 1).await?.is_some() {
+                let why = format!("{} contains a file that was corrupt in the store", backup.id);
+                return Err(BackupError::CheckpointIncomplete(why));
+            }
+            Ok(backup)
+        };
+        Self { target: target.name, result: verified.await }
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -51,10 +57,11 @@ pub async fn list_backups(targets: &[Target]) -> Value {
 }
 
 async fn list(target: &Target) -> Result<Vec<Value>, BackupError> {
-    let (listed, diverged) = (target.list().await?, target.diverged().await?);
+    let (listed, (backups, diverged)) = (target.list().await?, target.diverged().await?);
     let row = |backup: &ListedBackup| {
         let mut row = json!(backup);
         row["diverged"] = json!(diverged.contains(&backup.id));
+        row["kept_as"] = json!(backups.describe(backup.id));
         row
     };
     Ok(listed.iter().map(row).collect())

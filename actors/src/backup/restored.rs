@@ -6,7 +6,8 @@ use futures_util::future::try_join;
 use tokio::time::timeout;
 
 use super::standing::read_lineage;
-use super::{RestoredFrom, Target, TargetName};
+use super::{BackupError, RestoredFrom, Target, TargetName};
+use crate::model::backup::BackupId;
 use crate::model::backup::lineage::{Fork, META_BACKED_UP_AT, META_LINEAGE};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -19,19 +20,31 @@ use crate::store::StoreHandle;
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the targets in the order in which a restore tries them: primary first, unless the secondary has a newer backup
-/// of the same store. That happens after a node was restored from the secondary while the primary was down.
+/// of the same store. That happens while the primary is down.
 pub async fn restore_order(targets: &[Target]) -> Vec<Target> {
     let mut order = targets.to_vec();
     if let [primary, secondary] = targets
         && let Ok(Ok((first, second))) =
-            timeout(COMPARE_TIMEOUT, try_join(primary.head(0), secondary.head(0))).await
-        && let Some(record) = &second.record
-        && first.record.as_ref().is_none_or(|it| it.store_id == record.store_id)
-        && first.latest().is_some_and(|latest| second.latest() > Some(latest))
+            timeout(COMPARE_TIMEOUT, try_join(latest(primary), latest(secondary))).await
+        && let Some(((first, first_store), (second, second_store))) = first.zip(second)
+        && second > first
+        && second_store.is_some()
+        && first_store.is_none_or(|id| Some(id) == second_store)
     {
         order.reverse();
     }
     order
+}
+
+/// Returns the latest backup of a target, and its store id if that is known.
+async fn latest(target: &Target) -> Result<Option<(BackupId, Option<String>)>, BackupError> {
+    let head = target.head(0).await?;
+    let Some(id) = head.latest() else { return Ok(None) };
+    let store_id = match head.record {
+        Some(record) => Some(record.store_id),
+        None => target.manifest(id).await.ok().and_then(|it| it.manifest.store_id),
+    };
+    Ok(Some((id, store_id)))
 }
 
 /// Records in `batch` that a restored store descends from its backup, and takes over at its first boot. A store whose

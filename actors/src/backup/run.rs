@@ -3,24 +3,28 @@
 //! 1. Check that the store is current in its home target, which is normally the primary.
 //! 2. End here if the store is idle and every target still has the last backup. A store is idle once all kept backups have
 //!    its present data, so that deleted hooks and replaced secrets leave the targets as they do on a busy node.
-//! 3. Take a checkpoint, and hash the files that have not been hashed before.
+//! 3. Take a checkpoint, and check and hash its new [files](super::files).
 //! 4. For each target, home first: upload the files that it lacks and the manifest, create the record, write `LATEST`, and
 //!    purge.
 //!
-//! The other target is first contacted after the home has its backup, so its outage cannot prevent that.
+//! The outage of one target fails the run, but only after the other has its backup.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::actor::BackupArgs;
-use super::sha256::{CHUNK_BYTES, Sha256};
+use super::commit::Admitted;
+use super::files::Files;
+use super::publish::Published;
+use super::retention::{HOUR_MS, Retention};
 use super::standing::Identity;
 use super::upload::Destination;
-use super::{BackupError, Progress, RunReport, Target, TargetName};
-use crate::model::backup::{BackupFile, BackupId, FileKind, Manifest};
+use super::{Access, BackupError, Progress, RunReport, Target, TargetName};
+use crate::model::backup::{BackupId, Manifest};
 use crate::model::ops::STORE_FORMAT;
-use crate::ports::{BlobSource, Checkpoint};
+use crate::ports::Checkpoint;
 use crate::spans;
 use crate::store::Changes;
 
@@ -30,6 +34,9 @@ pub(super) enum Purpose {
     /// Uploads nothing if the store is idle.
     #[default]
     Scheduled,
+    /// The node needs a backup of its present state.
+    Needed,
+    /// The backup counts as a scheduled one.
     Requested,
     /// Makes the store current, whichever store is current now.
     TakeOver,
@@ -42,8 +49,11 @@ pub(super) struct Uploader {
     pub(super) writer_bits: u128,
     pub(super) last_id: Option<BackupId>,
     pub(super) destinations: BTreeMap<TargetName, Destination>,
-    /// The SHA-256 of shared files by name and size. RocksDB does not reuse a live file's name while the node runs.
-    digests: BTreeMap<(String, u64), String>,
+    pub(super) files: Files,
+    /// The least time for which the backup of this run is kept.
+    pub(super) keep: Option<Duration>,
+    /// Whether this run has reached a target.
+    pub(super) has_published: bool,
     /// The store's next seq before the first run.
     pub(super) first_seq: Option<u64>,
     complete: Option<Complete>,
@@ -53,7 +63,8 @@ pub(super) struct Uploader {
 #[derive(Clone, Copy)]
 struct Complete {
     report: RunReport,
-    /// The state of the store before its checkpoint, and the number of consecutive backups of that state.
+    created_at_ms: u64,
+    /// The state of the store before its checkpoint, and the number of consecutive scheduled backups of that state.
     changes: Changes,
     repeats: usize,
     /// The size of the store's files. A compaction frees space without a write.
@@ -73,7 +84,9 @@ impl Uploader {
             writer_bits: args.entropy.bits(),
             last_id: None,
             destinations: BTreeMap::new(),
-            digests: BTreeMap::new(),
+            files: Files::default(),
+            keep: None,
+            has_published: false,
             first_seq: args.source.next_seq().ok(),
             complete: None,
             args,
@@ -81,7 +94,14 @@ impl Uploader {
     }
 
     pub(super) async fn run(&mut self, purpose: Purpose) -> Result<RunReport, BackupError> {
-        spans::run(spans::backup(), self.back_up(purpose)).await
+        self.has_published = false;
+        let result = spans::run(spans::backup(), self.back_up(purpose)).await;
+        self.args.handle.standing.send_modify(|it| it.corrupt.clone_from(&self.files.corrupt));
+        result
+    }
+
+    pub(super) const fn retention(&self) -> Retention {
+        Retention { keep: self.args.settings.keep, days: self.args.handle.keep_days }
     }
 
     async fn back_up(&mut self, purpose: Purpose) -> Result<RunReport, BackupError> {
@@ -117,16 +137,26 @@ impl Uploader {
         let (last, store) = (self.complete?, &self.args.source.store);
         let has_shrunk = last.exceeds(store.stats().await.ok()?.disk_bytes);
         let is_unchanged = last.changes == store.changes() && !has_shrunk;
-        (is_unchanged && last.repeats >= self.args.settings.keep).then_some(last.report)
+        // Only a new hourly or daily backup expires an old one.
+        let is_new_hour = self.args.handle.keep_days.is_some()
+            && last.created_at_ms / HOUR_MS != self.args.clock.now_ms() / HOUR_MS;
+        (is_unchanged && !is_new_hour && last.repeats >= self.args.settings.keep)
+            .then_some(last.report)
     }
 
     /// Whether `id` is complete and the latest in every target, and no other store has taken over.
     async fn is_everywhere(&mut self, id: BackupId, targets: &[&Target]) -> bool {
         for target in targets {
             let Ok(head) = self.head(target).await else { return false };
-            let is_latest =
-                head.pointer == Some(id) && head.record.is_some_and(|it| it.token == id);
-            let is_intact = |objects| self.destinations[&target.name].is_intact(id, &objects);
+            let is_recorded = head.record.as_ref().is_some_and(|it| it.token == id);
+            let is_unrecorded = head.unrecorded().is_some()
+                && self.args.handle.is_denied(target.name, Access::Records);
+            let (destination, now_ms) =
+                (&self.destinations[&target.name], self.args.clock.retention_ms());
+            let is_latest = head.pointer == Some(id)
+                && (is_recorded || is_unrecorded)
+                && destination.held_until_ms.is_none_or(|until_ms| now_ms < until_ms);
+            let is_intact = |objects| destination.is_intact(id, &objects);
             if !is_latest || !target.objects().await.is_ok_and(is_intact) {
                 return false;
             }
@@ -142,12 +172,10 @@ impl Uploader {
         run: u64,
     ) -> Result<RunReport, BackupError> {
         let BackupArgs { source, clock, archive_node, writer, .. } = self.args.clone();
-        let (home, is_forced) = (targets[0], purpose == Purpose::TakeOver);
-        let earlier = self.complete.take();
-        let admitted = match self.admit(identity, home, is_forced).await {
-            Ok(admitted) => admitted,
-            Err(error) => return Err(self.failed_in(identity, home, error).await),
-        };
+        let (is_forced, earlier) = (purpose == Purpose::TakeOver, self.complete.take());
+        let mut outage = None;
+        let (targets, admitted) =
+            self.first_admitted(identity, targets, is_forced, &mut outage).await?;
         let (taken_at, created_at_ms) = (Instant::now(), clock.now_ms());
         let (changes, intake_offset) = (source.store.changes(), source.intake_offset()?);
         let (checkpoint, next_seq) = source.take().await?;
@@ -165,25 +193,17 @@ impl Uploader {
         };
         let checkpoint_bytes = checkpoint.values().map(|file| file.bytes()).sum();
         let upload = async {
-            manifest.files = self.describe(home, &checkpoint).await?;
-            let (mut admitted, mut bytes) = (Some(admitted), 0);
-            for target in targets {
-                let published = async {
-                    let admitted = match admitted.take() {
-                        Some(admitted) => admitted,
-                        None => self.admit(identity, target, is_forced).await?,
-                    };
-                    self.prove(identity, target, &admitted, &manifest, is_forced).await?;
-                    self.publish(identity, target, admitted, (&manifest, &checkpoint), run).await
-                };
-                match published.await {
-                    Ok(uploaded) => bytes += uploaded,
-                    Err(error) => return Err(self.failed_in(identity, target, error).await),
-                }
-            }
-            Ok(bytes)
+            manifest.files = self.files.describe(&*targets[0].cpu, &checkpoint).await?;
+            self.publish_each(
+                identity,
+                (targets, admitted),
+                (&manifest, &checkpoint),
+                (purpose, run),
+                outage,
+            )
+            .await
         };
-        let uploaded_bytes = tokio::select! {
+        let Published { bytes: uploaded_bytes, is_scheduled } = tokio::select! {
             biased;
             uploaded = upload => uploaded,
             () = source.must_release(checkpoint_bytes) => Err(BackupError::Interrupted(
@@ -197,43 +217,41 @@ impl Uploader {
         let took = taken_at.elapsed();
         let report = RunReport { id, files, bytes, uploaded_bytes, taken_at, took };
         let earlier = earlier.filter(|it| it.changes == changes && !it.exceeds(disk_bytes));
-        let repeats = earlier.map_or(1, |earlier| earlier.repeats + 1);
-        self.complete = Some(Complete { report, changes, repeats, disk_bytes });
+        let repeats = earlier.map_or(0, |earlier| earlier.repeats) + usize::from(is_scheduled);
+        self.complete = Some(Complete { report, created_at_ms, changes, repeats, disk_bytes });
         Ok(report)
     }
 
-    /// Lists the files of a checkpoint in manifest order, without their keys.
-    async fn describe(
+    /// `admitted` is of the first target. `outage` is the error of a target that the run has passed.
+    async fn publish_each(
         &mut self,
-        target: &Target,
-        checkpoint: &Checkpoint,
-    ) -> Result<Vec<BackupFile>, BackupError> {
-        self.digests.retain(|(name, _), _| checkpoint.contains_key(name));
-        let mut files = Vec::new();
-        for (name, source) in checkpoint {
-            let unknown = || BackupError::CheckpointIncomplete(format!("unknown file {name:?}"));
-            let (kind, size) = (FileKind::of(name).ok_or_else(unknown)?, source.bytes());
-            let sha256 = match self.digests.get(&(name.clone(), size)) {
-                Some(known) => known.clone(),
-                None => hash(target, &**source).await?,
+        identity: &mut Identity,
+        (targets, admitted): (&[&Target], Admitted),
+        backup: (&Manifest, &Checkpoint),
+        (purpose, run): (Purpose, u64),
+        mut outage: Option<BackupError>,
+    ) -> Result<Published, BackupError> {
+        let (mut admitted, is_forced) = (Some(admitted), purpose == Purpose::TakeOver);
+        let mut all = Published { bytes: 0, is_scheduled: true };
+        for target in targets {
+            let published = async {
+                let admitted = match admitted.take() {
+                    Some(admitted) => admitted,
+                    None => self.admit(identity, target, is_forced).await?,
+                };
+                self.prove(identity, target, &admitted, backup.0, is_forced).await?;
+                self.publish(identity, target, admitted, backup, (purpose, run)).await
             };
-            if kind == FileKind::Shared {
-                self.digests.insert((name.clone(), size), sha256.clone());
+            match published.await {
+                Ok(Published { bytes, is_scheduled }) => {
+                    all.bytes += bytes;
+                    all.is_scheduled &= is_scheduled;
+                }
+                Err(error) => {
+                    self.pass_outage(identity, target, (error, is_forced), &mut outage).await?
+                }
             }
-            files.push(BackupFile { kind, name: name.clone(), key: String::new(), sha256, size });
         }
-        files.sort_by_key(|file| file.kind);
-        Ok(files)
+        outage.map_or(Ok(all), Err)
     }
-}
-
-async fn hash(target: &Target, source: &dyn BlobSource) -> Result<String, BackupError> {
-    let (mut sha256, mut offset) = (Sha256::new(), 0);
-    while offset < source.bytes() {
-        let end = source.bytes().min(offset + CHUNK_BYTES);
-        let chunk = source.read(offset..end).await;
-        let chunk = chunk.map_err(|error| BackupError::Checkpoint(error.to_string()))?;
-        (sha256, offset) = (sha256.update(&*target.cpu, chunk).await?, end);
-    }
-    Ok(sha256.hex())
 }

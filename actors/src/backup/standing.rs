@@ -113,7 +113,10 @@ impl Identity {
             return Ok(None);
         }
         // In the target that a store was restored from, a backup that it does not know was published later.
+        // Without records, so was one that follows this store's own.
+        let own = self.lineage.base.and_then(|base| base.backup);
         if (is_restored && target.name == self.home())
+            || (head.record.is_none() && own.is_some_and(|own| own < id))
             || self.lineage.behind_in.contains(target.name.as_str())
         {
             return Err(behind(target, id));

@@ -10,8 +10,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use super::actor::BackupArgs;
+use super::files::{Files, corrupt_file};
 use super::purge::Purger;
+use super::retention::{Backups, Mark};
 use super::target::{Objects, manifest_key};
 use super::{BackupError, Target};
 use crate::model::backup::{BackupFile, BackupId, FileKind, Manifest, SHARED_DIRECTORY};
@@ -34,10 +38,43 @@ pub(super) struct Destination {
     pub(super) corrupt: BTreeSet<Option<String>>,
     /// The backups that the target had after the last run.
     pub(super) backups: BTreeSet<BackupId>,
+    /// The time of this process's last scheduled backup.
+    pub(super) scheduled_at: Option<Instant>,
+    /// The next time at which a backup's [`Mark::Until`] ends, in Unix milliseconds.
+    pub(super) held_until_ms: Option<u64>,
     pub(super) purger: Purger,
 }
 
 impl Destination {
+    /// Makes `manifest` list the target's copy of each `corrupt` file. Returns whether all those copies are intact.
+    ///
+    /// # Errors
+    /// A file can be neither read nor replaced.
+    pub(super) fn replace_corrupt(
+        &self,
+        (objects, own): (&Objects, &Backups),
+        corrupt: &BTreeSet<String>,
+        manifest: &mut Manifest,
+    ) -> Result<bool, BackupError> {
+        let previous = self.previous.as_ref().filter(|previous| own.0.contains_key(&previous.id));
+        let mut is_intact = !previous.is_some_and(|previous| own.has(previous.id, Mark::Damaged));
+        for file in manifest.files.iter_mut().filter(|file| corrupt.contains(&file.name)) {
+            let copy = previous.into_iter().flat_map(|previous| &previous.files).find(|copy| {
+                (&copy.name, copy.size) == (&file.name, file.size)
+                    && objects.get(copy.relative_key()) == Some(&copy.size)
+                    && !self.corrupt.contains(&None)
+                    && !self.corrupt.iter().flatten().any(|key| key.ends_with(copy.relative_key()))
+            });
+            is_intact &= copy.is_some_and(|copy| copy.sha256 != file.sha256);
+            match copy {
+                Some(copy) => file.sha256.clone_from(&copy.sha256),
+                None if file.sha256.is_empty() => return Err(corrupt_file(&file.name)),
+                None => {}
+            }
+        }
+        Ok(is_intact)
+    }
+
     /// Sets the keys of `manifest`, and uploads the files that the target lacks. `objects` is `None` if the listing failed.
     /// Returns the encoded manifest, and the bytes of the upload including it.
     pub(super) async fn upload(
@@ -45,7 +82,7 @@ impl Destination {
         (args, target): (&BackupArgs, &Target),
         objects: Option<&Objects>,
         manifest: &mut Manifest,
-        checkpoint: &Checkpoint,
+        (checkpoint, files): (&Checkpoint, &mut Files),
     ) -> Result<(Vec<u8>, u64), BackupError> {
         let missing = self.assign_keys(target, objects, manifest);
         let object = manifest.encode(&target.keys);
@@ -60,6 +97,7 @@ impl Destination {
         {
             args.source.check_space(target.name, remaining).await?;
             remaining -= file.size;
+            files.check_again(&file.name, &**source).await?;
             put(args, target, file.relative_key(), BlobBody::of_source(Arc::clone(source))).await?;
             if file.kind == FileKind::Shared {
                 self.uploaded.insert(file.relative_key().to_owned());
@@ -107,7 +145,8 @@ impl Destination {
         digest.unwrap_or_default() ^ self.number
     }
 
-    pub(super) fn published(&mut self, manifest: &Manifest) {
+    pub(super) fn published(&mut self, manifest: &Manifest, scheduled_at: Option<Instant>) {
+        self.scheduled_at = scheduled_at.or(self.scheduled_at);
         self.previous = Some(manifest.clone());
         self.uploaded.clear();
         self.corrupt.clear();

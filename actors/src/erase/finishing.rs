@@ -5,7 +5,9 @@ use std::ops::RangeInclusive;
 
 use futures_util::future::join_all;
 
+use super::markers::unless_denied;
 use super::stage::{Incomplete, Pages, StageRun};
+use crate::backup::Access;
 use crate::model::cf::Cf;
 use crate::model::erase::Stage;
 use crate::model::ids::Seq;
@@ -73,12 +75,15 @@ impl StageRun {
             })?;
         }
         for (target, _) in targets.iter().zip(found).filter(|(_, found)| *found != Ok(true)) {
-            target.put_erase_marker(tenant, at_ms).await.map_err(|error| {
-                format!(
-                    "cannot write the erase marker to the {} backup store: {error}",
-                    target.name.as_str()
-                )
-            })?;
+            let written = target.put_erase_marker(tenant, at_ms).await;
+            unless_denied(backup, target, Access::WriteMarkers, written).await.map_err(
+                |error| {
+                    format!(
+                        "cannot write the erase marker to the {} backup store: {error}",
+                        target.name.as_str()
+                    )
+                },
+            )?;
         }
         Ok(())
     }

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ractor::ActorRef;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
 use super::stage::{Incomplete, Pages};
 use super::{EraseHandle, EraserArgs, EraserMsg};
-use crate::backup::{BackupHandle, Target};
+use crate::backup::{Access, BackupHandle, Target};
 use crate::model::audit::Caller;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -30,9 +30,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The time between two attempts while the policy of a target denies the markers.
+const DENIED_INTERVAL: Duration = Duration::from_secs(600);
+
 /// The markers of one target.
 pub(super) struct Markers {
     pub(super) found: Erased,
+    /// Those that the present signing key has signed.
+    signed: Erased,
     /// If set, `found` is incomplete.
     error: Option<BlobError>,
 }
@@ -52,21 +57,40 @@ async fn tombstones(store: &StoreHandle) -> Result<Erased, KvError> {
 }
 
 /// Reads the targets concurrently, so that one that hangs does not hide the other.
-async fn read(store: &StoreHandle, targets: &[Target], limit: Duration) -> Vec<Markers> {
+async fn read(store: &StoreHandle, backup: &BackupHandle, limit: Duration) -> Vec<Markers> {
+    let targets = backup.targets();
     if targets.is_empty() {
         return Vec::new();
     }
     let known = &tombstones(store).await.unwrap_or_default();
     join_all(targets.iter().map(|target| async move {
-        let mut found = Erased::default();
-        let read = timeout(limit, target.read_erase_markers(known, &mut found)).await;
-        Markers { found, error: read.unwrap_or(Err(BlobError::Deadline)).err() }
+        let (mut found, mut signed) = Default::default();
+        let read = timeout(limit, async {
+            let read = target.read_erase_markers(known, &mut found, &mut signed).await;
+            unless_denied(backup, target, Access::ListMarkers, read).await
+        });
+        let error = read.await.unwrap_or(Err(BlobError::Deadline)).err();
+        Markers { found, signed, error }
     }))
     .await
 }
 
+/// Turns a denial by the bucket's policy into a warning.
+pub(super) async fn unless_denied(
+    backup: &BackupHandle,
+    target: &Target,
+    access: Access,
+    result: Result<(), BlobError>,
+) -> Result<(), BlobError> {
+    match &result {
+        Err(error) if !target.is_denied_by_policy(error).await => return result,
+        result => backup.note_access(target, access, result.is_err()),
+    }
+    Ok(())
+}
+
 pub(super) async fn read_at_start(store: &StoreHandle, backup: &BackupHandle) -> Vec<Markers> {
-    let read = read(store, backup.targets(), START_TIMEOUT).await;
+    let read = read(store, backup, START_TIMEOUT).await;
     for (target, markers) in backup.targets().iter().zip(&read) {
         if let Some(error) = &markers.error {
             let target = target.name.as_str();
@@ -155,9 +179,9 @@ impl EraseHandle {
     ) -> Result<bool, KvError> {
         let is_any_read = |read: &[Markers]| read.iter().any(|markers| markers.error.is_none());
         // The short limit keeps a target that hangs from delaying the caller.
-        let mut found = read(store, backup.targets(), START_TIMEOUT).await;
+        let mut found = read(store, backup, START_TIMEOUT).await;
         if !is_any_read(&found) {
-            found = read(store, backup.targets(), READ_TIMEOUT).await;
+            found = read(store, backup, READ_TIMEOUT).await;
         }
         let markers = merged(&found);
         if !adoption(store, &markers)?.is_empty() {
@@ -172,13 +196,20 @@ impl EraseHandle {
 /// the backups, because that store can erase a tenant at any time.
 pub(super) async fn follow(args: EraserArgs, eraser: ActorRef<EraserMsg>, mut last: Vec<Markers>) {
     let EraserArgs { store, backup, .. } = &args;
-    let (mut is_complete, mut was_superseded) = (false, false);
+    let (mut is_complete, mut was_superseded, mut read_at) = (false, false, Instant::now());
     loop {
         sleep(READ_INTERVAL).await;
+        let is_denied = backup.targets().iter().any(|it| {
+            [Access::ListMarkers, Access::WriteMarkers]
+                .iter()
+                .any(|access| backup.is_denied(it.name, *access))
+        });
+        let retries_denied = is_denied && read_at.elapsed() >= DENIED_INTERVAL;
         let is_superseded = !backup.superseded_in().is_empty();
         let is_unread = last.is_empty() || last.iter().any(|markers| markers.error.is_some());
-        if is_unread || is_superseded || was_superseded {
-            last = read(store, backup.targets(), READ_TIMEOUT).await;
+        if is_unread || is_superseded || was_superseded || retries_denied {
+            read_at = Instant::now();
+            last = read(store, backup, READ_TIMEOUT).await;
             let _ = eraser.cast(EraserMsg::Markers(merged(&last)));
             is_complete = false;
         }
@@ -194,22 +225,37 @@ pub(super) async fn follow(args: EraserArgs, eraser: ActorRef<EraserMsg>, mut la
     }
 }
 
-/// Writes the markers of erases that ended before a target was configured, or under a release that wrote none.
+/// Writes the markers of erases that ended before a target was configured, or under a release that wrote none. Signs
+/// them with a new key.
 async fn write_missing(args: &EraserArgs, read: &[Markers]) -> Result<(), Incomplete> {
     if !Pages::new(Cf::Default, FinishingKey::all()).all(&args.store).await?.is_empty() {
         return Err("an erase is finishing".into());
     }
     let (erased, mut is_current) = (tombstones(&args.store).await?, false);
-    for (target, markers) in
-        args.backup.targets().iter().zip(read).filter(|(_, it)| it.error.is_none())
-    {
-        for (tenant, at_ms) in erased.iter().filter(|(id, at_ms)| !markers.found.covers(id, *at_ms))
+    let backup = &args.backup;
+    for (target, markers) in backup.targets().iter().zip(read) {
+        if markers.error.is_some() || backup.is_denied(target.name, Access::ListMarkers) {
+            continue;
+        }
+        for (tenant, at_ms) in
+            erased.iter().filter(|(id, at_ms)| !markers.signed.covers(id, *at_ms))
         {
-            if !is_current {
-                args.backup.secure().await?;
+            let is_missing = !markers.found.covers(tenant, at_ms);
+            // A marker proves that a backup has the erase.
+            if is_missing && !is_current {
+                backup.secure().await?;
                 is_current = true;
             }
-            target.put_erase_marker(tenant, at_ms).await?;
+            let written = async {
+                if is_missing {
+                    target.put_erase_marker(tenant, at_ms).await?;
+                }
+                target.sign_erase_marker(tenant, at_ms).await
+            };
+            unless_denied(backup, target, Access::WriteMarkers, written.await).await?;
+            if backup.is_denied(target.name, Access::WriteMarkers) {
+                break;
+            }
         }
     }
     Ok(())

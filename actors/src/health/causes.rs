@@ -77,10 +77,16 @@ fn store(health: &Health, to: &mut Finder<'_>) {
         to.add(Kind::DiskLow, Warning, Subject::Node).title("Disk space is low").detail(detail);
     }
     // A new round starts without findings, so those of the last round count until it ends.
-    if !health.scrub.findings.is_empty() || health.scrub.last.is_some_and(|it| it.findings > 0) {
+    let scrubbed = health.scrub.findings.iter().map(|finding| &finding.file);
+    let file = scrubbed.chain(health.backup.iter().flat_map(|it| &it.corrupt_files)).next();
+    if file.is_some() || health.scrub.last.is_some_and(|it| it.findings > 0) {
+        let file = file.filter(|file| !file.is_empty()).map_or("it", String::as_str);
         to.add(Kind::StoreCorrupt, Critical, Subject::Node)
             .title("The store has a corrupt file")
-            .detail("Reads of the hooks in it fail. `ankusa ctl scrub` names the file.");
+            .detail(format!(
+                "Reads of the rows in {file} may fail. If `ankusa ctl backup now` and `ankusa ctl backup verify` succeed, \
+                 restore that backup. Otherwise salvage the store."
+            ));
     }
     if health.intake.as_ref().is_some_and(|it| it.is_retention_at_risk) {
         to.add(Kind::IntakeRetention, Critical, Subject::Node)
@@ -183,6 +189,15 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
     for (target, error) in backup.verification_errors() {
         let finding = to.add(Kind::BackupCorrupt, Critical, Subject::Part(target));
         finding.title(format!("The {target} backup failed verification")).detail(error);
+    }
+    if !backup.denials.is_empty() {
+        to.add(Kind::BackupAccessDenied, Warning, Subject::Node)
+            .title("The bucket's policy weakens the backups")
+            .detail(format!(
+                "Grant the permissions that `ankusa blob-check` names: {}.",
+                backup.denials.join("; ")
+            ))
+            .dismissible(backup.denials.len() as u64, 0);
     }
     if let Some(error) = &backup.rollback_check_error {
         let finding = to.add(Kind::RollbackCheckFailing, Warning, Subject::Node);

@@ -58,6 +58,8 @@ pub(crate) struct BackupHealth {
     pub(crate) diverged: u64,
     pub(super) rollback_check_error: Option<String>,
     pub(super) awaits_erase_markers: bool,
+    pub(super) denials: Vec<String>,
+    pub(super) corrupt_files: Vec<String>,
 }
 
 impl BackupHealth {
@@ -73,6 +75,8 @@ impl BackupHealth {
             diverged: backup.targets().iter().map(|it| backup.diverged_in(it.name) as u64).sum(),
             rollback_check_error: backup.rollback_check_error(),
             awaits_erase_markers: backup.awaits_erase_markers(),
+            denials: backup.denials(),
+            corrupt_files: backup.corrupt_files().into_iter().collect(),
             status,
         }
     }

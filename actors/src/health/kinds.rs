@@ -98,6 +98,7 @@ kinds! {
     BackupStale "backup_stale", "backup", "backups", Own;
     BackupsDiverged "backups_diverged", "backup", "backups", Own;
     BackupCorrupt "backup_corrupt", "backup", "backups", Own;
+    BackupAccessDenied "backup_access_denied", "backup", "backups", Own;
     RestoreNeedsResend "restore_needs_resend", "backup", "backups", Own;
     StoreReplaced "store_replaced", "backup", "", Own;
     RestoreIncomplete "restore_incomplete", "backup", "backups", Own;
@@ -111,6 +112,7 @@ kinds! {
         Hooks("expired message", "A message is deleted undelivered after expire_after_ms.");
     HooksMissing "hooks_missing", "queue", "",
         Hooks("missing hook", "The store had a delivery without its hook. Check it with `ankusa ctl scrub`.");
+    HooksDamaged "hooks_damaged", "queue", "", Own;
     QuarantinedHooks "quarantined_hooks", "metrics", "quarantine", Own;
     QuarantineExpired "quarantine_expired", "metrics", "quarantine",
         Hooks("expired quarantined hook", "A hook is deleted undelivered after quarantine.retention_days.");

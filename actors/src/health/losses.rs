@@ -126,8 +126,11 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
         // A later release may have recorded another kind.
         let kind = Kind::ALL.iter().copied().find(|kind| kind.name() == key.kind);
         let (kind, id) = (kind.unwrap_or(Kind::HooksMissing), &key.source_id);
-        let subject =
-            if key.name.is_empty() { Subject::Source(id) } else { Subject::Sink(id, &key.name) };
+        let subject = match (id.as_str(), key.name.as_str()) {
+            (id, "") => Subject::Source(id),
+            ("", part) => Subject::Part(part),
+            (id, sink_id) => Subject::Sink(id, sink_id),
+        };
         let seen = health.dismissals.get(&key).map_or(0, |dismissal| dismissal.seen.count);
         let hooks = loss.hooks.saturating_sub(seen).max(1);
         let (first, last) = (format_instant(loss.first_ms), format_instant(loss.last_ms));
@@ -136,6 +139,12 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
             (Critical, format!("Catch-up abandoned {}. {remedy}", count(hooks, "hook")))
         } else if kind == Kind::CatchUpGap {
             (Critical, format!("Catch-up could not check the deliveries from {first} to {last}."))
+        } else if kind == Kind::HooksDamaged {
+            let from =
+                if loss.first_ms > 0 { format!("from {first} to") } else { "before".to_owned() };
+            let remedy =
+                "Get them from a backup or the archive, or have the providers resend them.";
+            (Critical, format!("The hooks were received {from} {last}. {remedy}"))
         } else {
             let is_many = kind == Kind::DeadLettersEvicted && hooks >= MANY_DEAD;
             (
@@ -143,7 +152,13 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
                 format!("{hooks}, the last at {last}"),
             )
         };
+        let place = if id.is_empty() { key.name.clone() } else { format!("{id} → {}", key.name) };
         to.add(kind, severity, subject)
+            .title(if kind == Kind::HooksDamaged {
+                format!("{} ({place})", count(hooks, "damaged hook"))
+            } else {
+                String::new()
+            })
             .detail(detail)
             .dismissible(loss.hooks, loss.last_ms)
             .hooks = hooks;

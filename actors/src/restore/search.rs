@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use tracing::warn;
+use tracing::{error, warn};
 
 use crate::archive::{
-    Archive, ArchiveError, ArchiveHandle, ArchivedHook, KnownHooks, Listed, ReconcileReport,
+    Archive, ArchiveError, ArchiveHandle, ArchivedHook, KnownHooks, Listed, ReconcileReport, Wanted,
 };
 use crate::model::archive::Day;
-use crate::model::ids::Seq;
+use crate::model::ids::{HookId, Seq};
 use crate::model::ops::Ops;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Lane};
 use crate::queue::{ReplayCommitter, Requeued, Requeuer};
 use crate::sources::SourceTable;
+use crate::store::losses::{DAMAGED, Key, Loss};
 use crate::store::restore_record::{ArchiveSearch, RestoreRecord};
 use crate::store::{Demand, StoreHandle};
 
@@ -27,6 +28,7 @@ const CHUNK_HOOKS: usize = 512;
 const CHUNK_BYTES: usize = 2 << 20;
 
 const MAX_UNREAD_KEYS: usize = 5;
+const MAX_LOGGED_IDS: usize = 100;
 
 /// The way in which hooks enter the queue.
 pub(crate) enum Queue<'a> {
@@ -122,11 +124,12 @@ impl Pass<'_> {
     /// Queues the missing hooks of one segment, and then catalogues it.
     async fn read(&mut self, segment: &Listed, state: &mut State) -> Result<(), ArchiveError> {
         let (archive, key) = (self.archive, segment.name.key());
-        let mut hooks = self.patiently(state, archive.wanted_hooks(segment, &state.search)).await?;
+        let Wanted { mut hooks, damaged } =
+            self.patiently(state, archive.wanted_hooks(segment, &state.search)).await?;
         let resume = state.search.resume.as_ref().filter(|(resumed, _)| *resumed == key);
         let done = resume.map_or(0, |(_, done)| *done);
         hooks.retain(|hook| hook.position >= done);
-        if !hooks.is_empty() {
+        if !hooks.is_empty() || damaged.is_some() {
             let known = match state.known.take() {
                 Some(known) => known,
                 None => archive.known_hooks(&state.search).await?,
@@ -147,6 +150,9 @@ impl Pass<'_> {
             self.queue(&key, chunk, bytes, state).await?;
         }
         state.progressed_at = Instant::now();
+        if let Some(damaged) = damaged {
+            return self.set_aside(key, damaged, state).await;
+        }
         let row = self.patiently(state, archive.catalogue_unseen(self.compactor, segment)).await?;
         match (row, &mut state.known) {
             (Some(row), known) => {
@@ -157,6 +163,27 @@ impl Pass<'_> {
         }
         state.search.resume.take_if(|(resumed, _)| *resumed == key);
         Ok(())
+    }
+
+    /// Ends the work on a corrupt segment, whose intact hooks are queued and will be archived again.
+    async fn set_aside(
+        &self,
+        key: String,
+        mut damaged: Vec<HookId>,
+        state: &mut State,
+    ) -> Result<(), ArchiveError> {
+        damaged.retain(|id| !state.known.as_ref().is_some_and(|known| known.has_unarchived(*id)));
+        let ids: Vec<_> = damaged.iter().take(MAX_LOGGED_IDS).map(HookId::as_str).collect();
+        error!(key, damaged = damaged.len(), ?ids, "a segment is corrupt; queued its intact hooks");
+        let (mut ops, loss) =
+            (Ops::default(), damaged.iter().map(|id| Loss::at(id.at_ms())).reduce(Loss::plus));
+        // The intake log has these hooks too, or reports a gap.
+        if let Some(loss) = loss.filter(|_| !state.record.was_logged) {
+            loss.put(&Key::new("", DAMAGED, &key), ops.batch_mut());
+        }
+        state.search.resume.take_if(|(resumed, _)| *resumed == key);
+        state.search.uncatalogued.push(key);
+        self.save(state, ops).await
     }
 
     /// Queues a chunk of the segment `key`, and records the progress. Offline, both are one batch.

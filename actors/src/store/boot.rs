@@ -104,5 +104,5 @@ async fn is_empty(kv: &dyn Kv) -> Result<bool, KvError> {
 }
 
 async fn has_rows(kv: &dyn Kv, cf: Cf) -> Result<bool, KvError> {
-    Ok(format::has_rows(cf, &kv.scan(format::first_rows(cf)).await?))
+    format::has_rows_or_damage(cf, kv.scan(format::first_rows(cf)).await)
 }

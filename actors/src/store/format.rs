@@ -1,6 +1,7 @@
 //! Determines the format of a store from its rows.
 
 use super::BootError;
+use super::damage::is_corruption;
 use crate::model::cf::Cf;
 use crate::model::keys::{
     META_FORMAT_VERSION, META_MIGRATION, META_NEXT_ORD, META_NEXT_SEQ, META_SYNCED_THROUGH,
@@ -18,7 +19,7 @@ pub(super) const DEPENDS_ON: [(Cf, Cf); 3] =
 
 /// Runs the boot's check for a lost column family, which must precede a migration.
 pub(crate) fn check_families(store: &dyn Moment) -> Result<(), BootError> {
-    let has_rows = |cf| store.scan(first_rows(cf)).map(|page| has_rows(cf, &page));
+    let has_rows = |cf| has_rows_or_damage(cf, store.scan(first_rows(cf)));
     for (of, needs) in DEPENDS_ON {
         if has_rows(of)? && !has_rows(needs)? {
             return Err(BootError::FamilyLost(of.name(), needs.name()));
@@ -81,6 +82,11 @@ pub(super) fn declared(
 pub(super) fn first_rows(cf: Cf) -> Scan {
     let range = Vec::new()..vec![0xff; 64];
     Scan { cf, range, direction: Direction::Forward, max_rows: 64, max_bytes: 1_024 }
+}
+
+/// Like [`has_rows`]. A corrupt hook counts as a row, because Dispatch and the Compactor set it aside.
+pub(super) fn has_rows_or_damage(cf: Cf, first: Result<Page, KvError>) -> Result<bool, KvError> {
+    if cf == Cf::Hooks && is_corruption(&first) { Ok(true) } else { Ok(has_rows(cf, &first?)) }
 }
 
 /// Whether the result of [`first_rows`] has a real row.

@@ -19,6 +19,7 @@ use crate::ports::{KvError, Moment};
 pub(crate) const EXPIRED: &str = "hooks_expired";
 pub(crate) const EVICTED: &str = "dead_letters_evicted";
 pub(crate) const MISSING: &str = "hooks_missing";
+pub(crate) const DAMAGED: &str = "hooks_damaged";
 pub(crate) const UNVERIFIED: &str = "quarantine_expired";
 pub(crate) const ABANDONED: &str = "catch_up_abandoned";
 pub(crate) const UNLISTED: &str = "catch_up_gap";
@@ -73,6 +74,15 @@ impl Default for Loss {
 impl Loss {
     pub(crate) const fn at(at_ms: u64) -> Self {
         Self { hooks: 1, first_ms: at_ms, last_ms: at_ms }
+    }
+
+    /// Replaces the stored loss.
+    pub(crate) fn put(&self, key: &Key, batch: &mut Batch) {
+        batch.put(
+            Cf::Default,
+            &key.encode(META_LOST),
+            &serde_json::to_vec(self).unwrap_or_default(),
+        );
     }
 
     pub(crate) fn plus(self, other: Self) -> Self {
@@ -131,9 +141,9 @@ impl Losses {
     /// Adds these losses to the stored ones. A corrupt row is replaced, so that it does not stop the writer's work.
     pub(crate) fn write(&self, store: &StoreHandle, batch: &mut Batch) -> Result<(), KvError> {
         for (key, loss) in &self.0 {
-            let key = key.encode(META_LOST);
-            let sum = read(store, &key)?.map_or(*loss, |stored| loss.plus(stored));
-            batch.put(Cf::Default, &key, &serde_json::to_vec(&sum).unwrap_or_default());
+            read(store, &key.encode(META_LOST))?
+                .map_or(*loss, |stored| loss.plus(stored))
+                .put(key, batch);
         }
         Ok(())
     }

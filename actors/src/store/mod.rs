@@ -14,6 +14,7 @@ mod budget;
 mod changes;
 mod checkpoint;
 mod config;
+pub(crate) mod damage;
 mod disk_monitor;
 mod format;
 pub(crate) mod gaps;
@@ -44,6 +45,8 @@ pub use boot::BootError;
 pub(crate) use budget::SpaceBudget;
 pub(crate) use changes::Changes;
 pub use config::StoreConfig;
+#[doc(hidden)]
+pub use damage::salvage_loss;
 pub(crate) use format::check_families;
 pub use format::{check_current, format_of};
 pub use handle::{Lease, OpenNotes, StoreFailure, StoreHandle, StoreState};

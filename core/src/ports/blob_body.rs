@@ -20,6 +20,12 @@ pub trait BlobSource: Send + Sync + 'static {
     /// # Errors
     /// The read failed.
     async fn read(&self, range: Range<u64>) -> Result<Bytes, BlobError>;
+
+    /// Checks the bytes against the checksums that they contain, if their format has any.
+    #[doc(hidden)]
+    async fn is_intact(&self) -> Result<bool, BlobError> {
+        Ok(true)
+    }
 }
 
 /// The bytes of an object to be written.

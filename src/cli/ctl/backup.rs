@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use ankusa_actors::model::backup::BackupId;
+use ankusa_actors::model::input::duration_ms;
 use clap::Subcommand;
 use hyper::Method;
 use serde_json::{Value, json};
@@ -13,11 +14,16 @@ use super::client::Client;
 use super::confirm::{Confirm, Plan, counted};
 use super::jobs::{last_line, object, request};
 use super::render;
+use crate::config::sections::backup::MAX_KEEP_MS;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupVerb {
     /// Take a backup that includes every hook accepted so far, and wait for it
-    Now,
+    Now {
+        /// Keep this backup for at least this time, such as 12h or 7d. At most 1000d
+        #[arg(long, value_name = "DURATION", value_parser = parse_keep)]
+        keep: Option<u64>,
+    },
     /// Show the age of the last backup, the last error and the last verifications
     Status,
     /// List the backups in each target, newest first
@@ -40,6 +46,11 @@ pub(super) enum BackupVerb {
         #[command(flatten)]
         confirm: Confirm,
     },
+}
+
+fn parse_keep(text: &str) -> Result<u64, String> {
+    let keep_ms = Some(duration_ms(text)?).filter(|ms| (1..=MAX_KEEP_MS).contains(ms));
+    keep_ms.ok_or_else(|| format!("{text:?} must be more than 0 and at most 1000d"))
 }
 
 /// Returns the exit code if the verb must not proceed.
@@ -74,7 +85,9 @@ async fn confirm(
             let plan = Plan::new(action, json!({"backups": diverged}));
             confirm.check(client, json, async || Ok(plan)).await
         }
-        BackupVerb::Now | BackupVerb::Status | BackupVerb::List | BackupVerb::Verify => Ok(None),
+        BackupVerb::Now { .. } | BackupVerb::Status | BackupVerb::List | BackupVerb::Verify => {
+            Ok(None)
+        }
     }
 }
 
@@ -86,15 +99,19 @@ pub(super) async fn run(
     if let Some(code) = confirm(client, verb, json).await? {
         return Ok(code);
     }
-    let discard;
+    let with_query;
     let (method, target, activity) = match verb {
         BackupVerb::TakeOver { .. } => (Method::POST, "/v1/backup/take-over", Some("uploading")),
         BackupVerb::Discard { ids, all, .. } => {
             let ids = ids.iter().map(BackupId::to_string).collect::<Vec<_>>().join(",");
-            discard = format!("/v1/backup/discard?ids={}", if *all { "all" } else { &ids });
-            (Method::POST, discard.as_str(), Some("uploading"))
+            with_query = format!("/v1/backup/discard?ids={}", if *all { "all" } else { &ids });
+            (Method::POST, with_query.as_str(), Some("uploading"))
         }
-        BackupVerb::Now => (Method::POST, "/v1/backup/now", Some("uploading")),
+        BackupVerb::Now { keep: Some(keep_ms) } => {
+            with_query = format!("/v1/backup/now?keep_ms={keep_ms}");
+            (Method::POST, with_query.as_str(), Some("uploading"))
+        }
+        BackupVerb::Now { keep: None } => (Method::POST, "/v1/backup/now", Some("uploading")),
         BackupVerb::Status => (Method::GET, "/v1/backup", None),
         BackupVerb::List => (Method::GET, "/v1/backup/list", None),
         BackupVerb::Verify => (Method::POST, "/v1/backup/verify", Some("verifying")),
@@ -125,7 +142,7 @@ pub(super) async fn run(
             "discarded backups",
             &json!({"discarded backups": report["discarded"]}),
         )),
-        BackupVerb::Now
+        BackupVerb::Now { .. }
         | BackupVerb::Status
         | BackupVerb::TakeOver { .. }
         | BackupVerb::Discard { .. } => show(&report, json),

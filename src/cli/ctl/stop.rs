@@ -17,12 +17,14 @@ use super::call::{Call, LONG_LIMIT};
 use super::client::Client;
 use super::socket;
 use super::sources::render_value;
+use crate::cli::print_error;
+use crate::node::final_backup_error_file;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Args)]
 pub(super) struct StopArgs {
-    /// Wait until the node's process has exited
+    /// Wait until the node's process has exited, and warn if its final backup failed
     #[arg(long)]
     wait: bool,
     /// Exit 1 if the node is still running after this time, such as 90s. Default: no limit
@@ -46,7 +48,14 @@ pub(super) async fn run(client: &Client, args: &StopArgs, json: bool) -> Result<
         }
         sleep(POLL_INTERVAL).await;
     }
-    Ok(print(&render_value(&json!({"status": "stopped"}), json)))
+    let mut result = json!({"status": "stopped"});
+    if let Ok(error) = fs::read_to_string(final_backup_error_file(path)) {
+        print_error(format_args!("warning: the final backup failed, so keep the volume: {error}"));
+        if json {
+            result["final_backup_error"] = json!(error);
+        }
+    }
+    Ok(print(&render_value(&result, json)))
 }
 
 /// A process that has exited counts as stopped even if its parent has not reaped it yet.

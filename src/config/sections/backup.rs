@@ -15,6 +15,9 @@ use crate::config::key::element;
 use crate::config::schema::{Kind, MAX_MS, MS, over_zero};
 use crate::config::{Config, ConfigError, NamedStore, ObjectStore, Role, Secret};
 
+/// The longest time for which a backup is kept: 1,000 days.
+pub(crate) const MAX_KEEP_MS: u64 = 1_000 * 86_400_000;
+
 /// The keys are described at [`BackupSettings`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -22,6 +25,8 @@ pub struct BackupConfig {
     pub enabled: bool,
     pub interval_ms: u64,
     pub keep: usize,
+    /// Also keeps a backup per hour for a day, and per day for this many days.
+    pub keep_days: Option<u32>,
     pub timeout_ms: u64,
     pub final_timeout_ms: u64,
     pub verify_interval_ms: Option<u64>,
@@ -48,6 +53,7 @@ impl Default for BackupConfig {
             enabled: false,
             interval_ms: millis(settings.interval),
             keep: settings.keep,
+            keep_days: None,
             timeout_ms: millis(settings.timeout),
             final_timeout_ms: millis(settings.final_timeout),
             verify_interval_ms: None,
@@ -65,6 +71,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("enabled", Kind::Flag),
     ("interval_ms", MS),
     ("keep", over_zero(1_000)),
+    ("keep_days", Kind::WholeOrNull { min: 1, max: 1_000 }),
     ("timeout_ms", MS),
     ("final_timeout_ms", MS),
     ("verify_interval_ms", Kind::WholeOrNull { min: 1, max: 30 * MAX_MS }),

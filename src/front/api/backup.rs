@@ -1,5 +1,7 @@
 //! Admin routes for backups.
 
+use std::time::Duration;
+
 use ankusa_actors::admin::describe_run;
 use ankusa_actors::backup::{BackupError, BackupHandle, list_backups, verification_report};
 use ankusa_actors::model::audit::Entry;
@@ -19,6 +21,7 @@ use super::queue::Answer;
 use super::refusal::Refusal;
 use super::router::{Api, Control};
 use super::table::{GET, Table};
+use crate::config::sections::backup::MAX_KEEP_MS;
 
 pub(super) fn routes() -> Table<Api> {
     Table::new().row(GET, "/v1/backup", status, "backup:read", &[200, 400]).row(
@@ -54,14 +57,30 @@ fn enabled(api: Api, RawQuery(query): RawQuery) -> Result<BackupHandle, Refusal>
     Ok(backup)
 }
 
-async fn now(State(control): State<Control>, query: RawQuery) -> Result<Response, Refusal> {
+async fn now(
+    State(control): State<Control>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Refusal> {
+    let parse = |text: &str| text.parse().ok().filter(|ms| (1..=MAX_KEEP_MS).contains(ms));
+    let fields = Fields::read(query.as_deref(), &["keep_ms"])?;
+    let keep_ms = fields
+        .text("keep_ms")
+        .map(|text| parse(text).ok_or_else(|| InvalidFilter::of("keep_ms")))
+        .transpose()?;
     let audit = control.api.admin.handles.audit.clone();
-    let backup = enabled(control.api, query)?;
+    let backup = enabled(control.api, RawQuery(None))?;
     // Not pending: the backup would contain it, and a restore would report it as interrupted.
-    audit.record(Entry::new("backup.request", "backup")).await;
+    let entry = Entry::new("backup.request", "backup");
+    audit
+        .record(if keep_ms.is_some() { entry.detail(json!({"keep_ms": keep_ms})) } else { entry })
+        .await;
     let progress = backup.progress();
     let job = async move {
-        match backup.run_now().await {
+        let run = match keep_ms {
+            Some(keep_ms) => backup.run_and_keep(Duration::from_millis(keep_ms)).await,
+            None => backup.run_now().await,
+        };
+        match run {
             Ok(run) => done(describe_run(&run)),
             Err(error) => error.to_json(),
         }

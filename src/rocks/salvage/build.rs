@@ -2,13 +2,15 @@
 //! interrupted salvage cannot be mistaken for a complete one.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::{fs, io};
 
+use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::ids::{Seq, TenantOrd};
 use ankusa_actors::model::keys::Held;
 use ankusa_actors::model::ops::Ops;
-use ankusa_actors::ports::{Engine, Kv, Lane};
+use ankusa_actors::ports::{Engine, Kv, KvError, Lane};
 use tokio::runtime::Runtime;
 
 use super::walk::{self, Item};
@@ -19,11 +21,15 @@ use crate::rocks::{RocksEngine, RocksOptions};
 /// The size at which a batch is written.
 const BATCH_BYTES: usize = 4 << 20;
 
+/// Returns the rows that record a loss in the new store, given the number of hooks and the period of their receipt.
+pub(super) type RecordLoss = dyn Fn(&dyn Kv, u64, Range<u64>) -> Result<Batch, KvError>;
+
 pub(super) fn run(
     store: &StoreReader,
     to: &Path,
     options: RocksOptions,
     keep_undecided: bool,
+    record_loss: &RecordLoss,
 ) -> io::Result<SalvageReport> {
     check_destination(&store.directory, to)?;
     // A missing directory is created private by the open.
@@ -38,6 +44,15 @@ pub(super) fn run(
     writer.ops.set_synced_through(Seq(0));
     writer.write_synced()?;
     let report = walk::run(store, keep_undecided, &mut |item| writer.add(item, keep_undecided))?;
+    let omitted = if keep_undecided { 0 } else { report.undecided.count() };
+    let lost =
+        [report.lost.count(), report.possibly_lost.count(), report.quarantined_lost, omitted];
+    if let hooks @ 1.. = lost.into_iter().fold(0, u64::saturating_add) {
+        writer.write()?;
+        let rows = record_loss(&*kv, hooks, report.lost_period.clone());
+        let written = rows.and_then(|rows| runtime.block_on(kv.apply(rows, Lane::Background)));
+        written.map_err(io::Error::other)?;
+    }
     writer.ops.set_next_seq(Seq(report.next_seq));
     writer.ops.set_synced_through(Seq(report.next_seq.saturating_sub(1)));
     writer.ops.stamp_format();

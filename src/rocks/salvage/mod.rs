@@ -34,6 +34,7 @@ use rustix::io::Errno;
 
 use self::catalog::Catalog;
 pub use self::format::fuzz_store_files;
+pub(super) use self::format::is_intact;
 use self::gaps::Gaps;
 pub use self::report::{FileDamage, HookState, SalvageReport, SeqRanges};
 use self::rows::Rows;
@@ -129,7 +130,18 @@ impl StoreReader {
         options: RocksOptions,
         keep_undecided: bool,
     ) -> io::Result<SalvageReport> {
-        build::run(self, to, options, keep_undecided)
+        self.salvage_recording(to, options, keep_undecided, &|_, _, _| Ok(Default::default()))
+    }
+
+    /// Like [`Self::salvage`], and stores a loss before the new store becomes usable.
+    pub(crate) fn salvage_recording(
+        &self,
+        to: &Path,
+        options: RocksOptions,
+        keep_undecided: bool,
+        record_loss: &build::RecordLoss,
+    ) -> io::Result<SalvageReport> {
+        build::run(self, to, options, keep_undecided, record_loss)
     }
 }
 

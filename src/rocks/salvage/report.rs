@@ -76,6 +76,9 @@ pub struct SalvageReport {
     pub dedupe_keys_dropped: u64,
     /// The first seq that the new store assigns.
     pub next_seq: u64,
+    /// The period in which the lost hooks were received, in Unix milliseconds. Either end may be unbounded.
+    #[serde(skip)]
+    pub(super) lost_period: Range<u64>,
 }
 
 /// A set of seqs. Serialized as `[first, last]` pairs, where a `last` of null means that the end is unknown.
@@ -90,6 +93,11 @@ impl SeqRanges {
     pub fn contains(&self, seq: u64) -> bool {
         let index = self.0.partition_point(|range| range.end <= seq);
         self.0.get(index).is_some_and(|range| range.contains(&seq))
+    }
+
+    /// A range without an end counts as one seq.
+    pub(super) fn count(&self) -> u64 {
+        self.pairs().map(|(first, last)| last.map_or(1, |last| last - first + 1)).sum()
     }
 
     /// Adds `seqs`. An end of `u64::MAX` is unknown.

@@ -67,6 +67,8 @@ struct Walk<'a, 'v> {
     /// The periods in which the lost hooks were received, in Unix milliseconds.
     lost_periods: Vec<Range<u64>>,
     last_received_ms: u64,
+    /// The first seq that a gap in the WAL may have taken, and the time of the last readable hook below it.
+    wal_gap: Option<(u64, u64)>,
     /// The damage may have taken the deletes of an erase.
     erased: Erased,
     /// The quarantine jobs. The hooks that they released got their seqs long after they were received.
@@ -80,6 +82,7 @@ pub(super) fn run(
     visit: &mut Visit<'_>,
 ) -> io::Result<SalvageReport> {
     let (damage, next_seq) = (store.damage.clone(), store.next_seq);
+    let in_wal = store.gaps.of((Cf::Hooks, &[])).filter(|gap| !gap.is_in_table());
     let mut walk = Walk {
         store,
         visit,
@@ -91,6 +94,7 @@ pub(super) fn run(
         omitted: HashSet::new(),
         lost_periods: Vec::new(),
         last_received_ms: 0,
+        wal_gap: in_wal.map(|gap| (gap.commits.start, 0)).min(),
         erased: Erased::default(),
         releases: Vec::new(),
     };
@@ -254,6 +258,10 @@ impl<'a> Walk<'a, '_> {
             || self.may_be_released(&hook.envelope.source_id, hook.envelope.id);
         if !is_replayed {
             self.last_received_ms = hook.envelope.id.at_ms();
+            if let Some((_, before_ms)) = self.wal_gap.as_mut().filter(|(first, _)| seq.0 < *first)
+            {
+                *before_ms = self.last_received_ms.saturating_sub(RECEIPT_SKEW_MS);
+            }
             if let Some(period) = self.lost_periods.last_mut().filter(|it| it.end == u64::MAX) {
                 period.end = self.last_received_ms + RECEIPT_SKEW_MS;
             }
@@ -395,6 +403,15 @@ impl<'a> Walk<'a, '_> {
                 }
             }
         }
+        // Only the hooks around a lost one show its time.
+        let is_unplaced =
+            report.quarantined_lost > 0 || (!has_witness && !report.possibly_lost.is_empty());
+        let unplaced_ms =
+            if is_unplaced { Some(0) } else { self.wal_gap.map(|(_, before_ms)| before_ms) };
+        let periods =
+            self.lost_periods.into_iter().chain(unplaced_ms.map(|from_ms| from_ms..u64::MAX));
+        report.lost_period =
+            periods.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end)).unwrap_or(0..u64::MAX);
         report.damage.extend(self.corrupt_blobs.into_iter().map(|(file, values)| {
             FileDamage::new(
                 format!("{file:06}.blob"),

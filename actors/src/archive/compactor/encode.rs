@@ -11,6 +11,7 @@ use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::HookKey;
 use crate::ports::{KvError, Moment};
+use crate::store::damage::read_each;
 use crate::store::scan;
 
 /// The average size of one read. It is small so that hooks are still in the CPU's cache when they are copied.
@@ -28,7 +29,9 @@ pub(super) struct Encoded {
     pub(super) index_object: Vec<u8>,
 }
 
-/// Hooks that are missing or undecodable, each with the reason.
+pub(super) const CORRUPT: &str = "corrupt";
+
+/// Hooks that are missing, corrupt or undecodable, each with the reason.
 pub(super) type Unreadable = Vec<(Seq, &'static str)>;
 
 /// Encodes the longest prefix of `pending` that was received within two consecutive days, which is as far as a day scan
@@ -84,12 +87,15 @@ fn read(store: &dyn Moment, hooks: &[Obligation]) -> Result<Vec<Option<Vec<u8>>>
     {
         return Ok(page.pairs.into_iter().map(|(_, value)| Some(value)).collect());
     }
-    store.multi_get(Cf::Hooks, &keys)
+    read_each(store, Cf::Hooks, &keys)
 }
 
 /// Checks that a stored value is a hook, and returns it with its id.
 fn identify(value: Option<Vec<u8>>) -> Result<(HookId, Bytes), &'static str> {
     let value = Bytes::from(value.ok_or("missing")?);
+    if value.is_empty() {
+        return Err(CORRUPT);
+    }
     let id = Envelope::decode_shared(&value).map_err(|error| error.as_str())?.id;
     Ok((id, value))
 }

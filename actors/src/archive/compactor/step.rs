@@ -23,18 +23,19 @@ use super::super::ArchiveError;
 use super::CompactorState;
 use super::backlog::{Backlog, Obligation, obligations};
 use super::directory::OpenDirectory;
-use super::encode::{Encoded, Unreadable, encode};
+use super::encode::{CORRUPT, Encoded, Unreadable, encode};
 use crate::model::archive::{FORMAT, SegmentName, SegmentRow};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{Seq, TenantOrd};
-use crate::model::keys::{HookKey, META_ARCHIVE_UPLOAD, SegmentKey};
+use crate::model::keys::{META_ARCHIVE_UPLOAD, SegmentKey};
 use crate::model::ops::Ops;
 use crate::ports::{ArchiveEvent, BlobError, Lane};
 use crate::queue::reclaim;
 use crate::spans;
 use crate::store::Demand;
+use crate::store::losses::{DAMAGED, Key, Loss, Losses};
 
 /// The rule for a segment that is not full.
 #[derive(Clone, Copy, Debug)]
@@ -164,9 +165,8 @@ impl CompactorState {
         let mark = self.args.handle.mark.get();
         self.backlog.fill(&archive.store, mark, archive.config.roll_bytes).await?;
         if self.backlog.first() != self.oldest {
-            let key = self.backlog.first().map(|seq| HookKey(seq).encode().to_vec());
-            let value = match key {
-                Some(key) => archive.store.multi_get(Cf::Hooks, vec![key]).await?.pop().flatten(),
+            let value = match self.backlog.first() {
+                Some(seq) => archive.store.read_hook(seq).await?,
                 None => None,
             };
             let hook = value.and_then(|value| Envelope::decode_shared(&value.into()).ok());
@@ -183,10 +183,21 @@ impl CompactorState {
     /// Drops the obligations of hooks that can never be archived, so that they do not block the rest.
     async fn skip(&mut self, unreadable: &Unreadable) -> Result<(), ArchiveError> {
         let seqs: BTreeSet<Seq> = unreadable.iter().map(|(seq, _)| *seq).collect();
-        let mut ops = Ops::default();
+        let (archive, mut ops, mut losses) =
+            (&self.args.archive, Ops::default(), Losses::default());
+        let corrupt: BTreeSet<_> =
+            unreadable.iter().filter(|it| it.1 == CORRUPT).map(|it| it.0).collect();
         for (seq, tenant) in self.still_pending(&seqs).await? {
             ops.drop_archive(seq, tenant);
+            if corrupt.contains(&seq) {
+                let first_ms = archive.store.received_after_ms(seq).await?;
+                losses.add(
+                    Key::new("", DAMAGED, "unarchived"),
+                    Loss { first_ms, ..Loss::at(archive.clock.now_ms()) },
+                );
+            }
         }
+        losses.write(&archive.store, ops.batch_mut())?;
         self.rows.apply(ops.finish()).await?;
         self.backlog.remove(|seq| seqs.contains(&seq));
         for (seq, reason) in unreadable {

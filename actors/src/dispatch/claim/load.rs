@@ -27,7 +27,7 @@ use crate::model::pull::PULL_MODULE;
 use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Sink};
 use crate::store::StoreHandle;
-use crate::store::losses::{Key, Loss, Losses, MISSING};
+use crate::store::losses::{DAMAGED, Key, Loss, Losses, MISSING};
 
 /// The metrics label for a row without a sink.
 const NO_SINK: &str = "none";
@@ -42,7 +42,14 @@ pub(crate) struct Loaded {
     /// The lane that this row heads, if any.
     lane: Option<LaneKey>,
     /// Shared by the rows of one hook.
-    hook: Option<Result<Arc<Envelope>, EnvelopeError>>,
+    hook: Option<Result<Arc<Envelope>, Unreadable>>,
+}
+
+#[derive(Clone)]
+enum Unreadable {
+    Undecodable(EnvelopeError),
+    /// The disk has damaged the hook. It was received after this time, in Unix milliseconds.
+    Corrupt(u64),
 }
 
 /// A delivery row as read from the store.
@@ -79,18 +86,25 @@ impl StoredRow {
 
 /// Reads the rows and their hooks. All are synced, so anything missing is missing permanently.
 pub(crate) async fn load(store: &StoreHandle, dues: Vec<Due>) -> Result<Vec<Loaded>, KvError> {
-    let mut hooks: BTreeMap<Seq, Option<Result<Arc<Envelope>, EnvelopeError>>> =
+    let mut hooks: BTreeMap<Seq, Option<Result<Arc<Envelope>, Unreadable>>> =
         dues.iter().map(|due| (due.key.seq, None)).collect();
-    let rows = dues.iter().map(|due| due.key.row().encode().to_vec()).collect();
-    let hook_keys = hooks.keys().map(|seq| HookKey(*seq).encode().to_vec()).collect();
+    let rows = || dues.iter().map(|due| due.key.row().encode().to_vec()).collect();
+    let hook_keys = || hooks.keys().map(|seq| HookKey(*seq).encode().to_vec()).collect();
     let (rows, values) =
-        tokio::join!(store.multi_get(Cf::Deliveries, rows), store.multi_get(Cf::Hooks, hook_keys));
+        tokio::join!(store.read_each(Cf::Deliveries, rows), store.read_each(Cf::Hooks, hook_keys));
     let values = match values {
         Err(_) if canary::MISS_ON_ERROR.is_on() => vec![None; hooks.len()],
         values => values?,
     };
-    for (hook, value) in hooks.values_mut().zip(values) {
-        *hook = value.map(|value| Envelope::decode_shared(&Bytes::from(value)).map(Arc::new));
+    for ((seq, hook), value) in hooks.iter_mut().zip(values) {
+        *hook = match value.map(Bytes::from) {
+            Some(value) if value.is_empty() => {
+                Some(Err(Unreadable::Corrupt(store.received_after_ms(*seq).await?)))
+            }
+            value => value.map(|it| {
+                Envelope::decode_shared(&it).map(Arc::new).map_err(Unreadable::Undecodable)
+            }),
+        };
     }
     let mut loaded = Vec::with_capacity(dues.len());
     for (due, row) in dues.into_iter().zip(rows?) {
@@ -191,7 +205,7 @@ impl Claiming<'_> {
                     .map_err(|no_target| self.unbound(*no_target, is_head))
             }
             (StoredRow::Read(row), Some(Err(error))) => {
-                Err(Change::Dead(self.unreadable_hook(claimed.sink, row, &error)))
+                Err(Change::Dead(self.unreadable_hook(&due, row, &error, &mut into.losses)))
             }
             (StoredRow::Unreadable(row, error), Some(hook)) => {
                 Err(Change::Dead(self.unreadable_row(row, hook.ok(), &error)))
@@ -367,9 +381,26 @@ impl Claiming<'_> {
         into.parked_until_ms.extend(settled.due_ms());
     }
 
-    fn unreadable_hook(&self, sink: u16, row: DeliveryRow, error: &EnvelopeError) -> DeadLetter {
-        let source_id = row.source_id.clone().unwrap_or_default();
-        self.dead(sink, row, source_id, String::new(), format!("{}: {error}", error.as_str()))
+    fn unreadable_hook(
+        &self,
+        due: &Due,
+        row: DeliveryRow,
+        why: &Unreadable,
+        losses: &mut Losses,
+    ) -> DeadLetter {
+        let (sink, source_id) = (due.key.sink, row.source_id.clone().unwrap_or_default());
+        let reason = match *why {
+            Unreadable::Undecodable(ref error) => format!("{}: {error}", error.as_str()),
+            Unreadable::Corrupt(after_ms) => {
+                let last_ms = self.attempts.shown_ms(row.at_ms.min(self.now_ms));
+                let first_ms =
+                    if is_as_committed(&row, due.key.at_ms) { last_ms } else { after_ms };
+                let key = Key::new(&source_id, DAMAGED, &stored_sink_id(RowSink::of(sink, &row)));
+                losses.add(key, Loss { hooks: 1, first_ms, last_ms });
+                format!("corrupt: the hook with seq {} is damaged on the disk", due.key.seq)
+            }
+        };
+        self.dead(sink, row, source_id, String::new(), reason)
     }
 
     fn dead(

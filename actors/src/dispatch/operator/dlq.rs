@@ -25,6 +25,7 @@ use crate::model::keys::{
 };
 use crate::model::reason::{ReasonClass, TRANSFORM, class_name};
 use crate::ports::{Direction, KvError, Moment, Pair, Scan};
+use crate::store::damage::read_each;
 use crate::store::{StoreHandle, after, scan};
 
 /// Dead rows read at a time.
@@ -358,7 +359,7 @@ fn read(store: &dyn Moment, found: &[Found]) -> Result<Vec<(DeadEntry, DeadRow)>
     let rows: Vec<_> = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
     let hooks: Vec<_> = found.iter().map(|dead| HookKey(dead.key.seq).encode().to_vec()).collect();
     let (rows, hooks) =
-        (store.multi_get(Cf::Deliveries, &rows), store.multi_get(Cf::Hooks, &hooks));
+        (read_each(store, Cf::Deliveries, &rows), read_each(store, Cf::Hooks, &hooks));
     let mut names = BTreeMap::new();
     for tenant in found.iter().filter_map(|dead| dead.tenant) {
         if let Entry::Vacant(name) = names.entry(tenant) {

@@ -13,6 +13,7 @@ use crate::model::keys::{ClaimedKey, DeliveryKey, DueKey, DueValue, HookKey, Lan
 use crate::model::ops::Ops;
 use crate::model::pull::QueueId;
 use crate::ports::{KvError, Moment};
+use crate::store::damage::or_empty;
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Rows examined in one batch.
@@ -87,7 +88,7 @@ fn rows_of_source(
             Some(id) => id == source_id,
             // The row is in an older format or undecodable: read the source id from its hook.
             None => {
-                let hook = store.get(Cf::Hooks, &HookKey(key.seq).encode())?;
+                let hook = or_empty(store.get(Cf::Hooks, &HookKey(key.seq).encode()))?;
                 let envelope = hook.and_then(|hook| Envelope::decode(&hook).ok());
                 envelope.is_some_and(|envelope| envelope.source_id == source_id)
             }

@@ -42,6 +42,7 @@ use crate::ports::KvError;
 use crate::queue::closed_through;
 use crate::queue::received_through;
 use crate::queue::reclaim::Owed;
+use crate::store::damage::or_empty;
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Rows removed in one batch.
@@ -318,7 +319,7 @@ pub(crate) fn tenant_id(store: &StoreHandle, tenant: TenantOrd) -> Result<String
 
 /// The stored size of a hook, for a row that cannot be decoded.
 pub(crate) fn hook_size(store: &StoreHandle, seq: Seq) -> Result<u32, KvError> {
-    let hook = store.get(Cf::Hooks, &HookKey(seq).encode())?;
+    let hook = or_empty(store.get(Cf::Hooks, &HookKey(seq).encode()))?;
     Ok(hook.map_or(0, |hook| u32::try_from(hook.len()).unwrap_or(u32::MAX)))
 }
 

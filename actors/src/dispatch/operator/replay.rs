@@ -21,7 +21,7 @@ use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, TenantOrd};
-use crate::model::keys::{DeadKey, HookKey};
+use crate::model::keys::DeadKey;
 use crate::model::ops::Ops;
 use crate::model::replay::{JobCursor, JobStatus, ReplayJob, SkipReason};
 use crate::model::sink_binding::RowSink;
@@ -255,13 +255,13 @@ impl Replaying<'_> {
         Ok(())
     }
 
-    /// Reads the hook only if it was unreadable at dead-lettering, which may have been under another release.
+    /// Reads the hook only if it was unreadable at dead-lettering, which may have been under another release or before a
+    /// restore.
     async fn has_a_readable_hook(&self, dead: &Found) -> Result<bool, KvError> {
         if !dead.hook_id.is_empty() {
             return Ok(true);
         }
-        let key = HookKey(dead.key.seq).encode().to_vec();
-        let hook = self.store.multi_get(Cf::Hooks, vec![key]).await?.pop().flatten();
+        let hook = self.store.read_hook(dead.key.seq).await?;
         Ok(hook.is_some_and(|hook| Envelope::decode(&hook).is_ok()))
     }
 }

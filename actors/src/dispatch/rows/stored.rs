@@ -14,6 +14,7 @@ use crate::model::keys::{
     DeliveryKey, HookKey, META_NEXT_SEQ, TenantNameKey, is_sentinel, read_u64,
 };
 use crate::ports::{KvError, Moment};
+use crate::store::damage::or_empty;
 use crate::store::scan;
 
 /// Rows read at a time.
@@ -99,9 +100,9 @@ pub(crate) fn next_seq(store: &dyn Moment) -> Result<Seq, KvError> {
     Ok(stored.as_deref().and_then(read_u64).map_or(Seq::FIRST, Seq))
 }
 
-/// Returns `None` if the hook is missing or undecodable.
+/// Returns `None` if the hook is missing, corrupt or undecodable.
 pub(crate) fn read_hook(store: &dyn Moment, seq: Seq) -> Result<Option<Envelope>, KvError> {
-    let value = store.get(Cf::Hooks, &HookKey(seq).encode())?;
+    let value = or_empty(store.get(Cf::Hooks, &HookKey(seq).encode()))?;
     Ok(value.and_then(|value| Envelope::decode_shared(&Bytes::from(value)).ok()))
 }
 

@@ -20,7 +20,7 @@ use crate::common::{Bench, millis, secs};
 const LINEAGE: &[u8] = b"m:backup_lineage";
 
 /// A snapshot of the volume, for a process with its own random numbers.
-async fn snapshot(rig: &Rig, seed: u64) -> Bench {
+pub(super) async fn snapshot(rig: &Rig, seed: u64) -> Bench {
     let mut bench = Bench::default();
     bench.entropy = Arc::new(SimEntropy::seeded(seed));
     let mut batch = Batch::default();
@@ -38,12 +38,12 @@ async fn write(bench: &Bench, batch: Batch) {
 }
 
 /// Takes a backup, and returns it with a volume that has its content.
-async fn download(rig: &Rig, seed: u64) -> (Bench, RestoredFrom) {
+pub(super) async fn download(rig: &Rig, seed: u64) -> (Bench, RestoredFrom) {
     let bench = snapshot(rig, seed).await;
     (bench, RestoredFrom::new(rig.backup().run_now().await.unwrap().id))
 }
 
-async fn restore((bench, from): (Bench, RestoredFrom)) -> Bench {
+pub(super) async fn restore((bench, from): (Bench, RestoredFrom)) -> Bench {
     let ports = Ports {
         engine: Arc::new(SimEngine::on(&bench.disk)),
         clock: bench.clock.clone(),
@@ -59,7 +59,7 @@ async fn restore((bench, from): (Bench, RestoredFrom)) -> Bench {
     bench
 }
 
-async fn boot(bench: Bench, beside: &Rig) -> Rig {
+pub(super) async fn boot(bench: Bench, beside: &Rig) -> Rig {
     Rig::on(bench, &beside.primary, None, BackupSettings::default()).await
 }
 
@@ -69,7 +69,7 @@ async fn readiness(rig: &Rig) -> (bool, String) {
     (is_ready, body["reasons"]["backup"].as_str().unwrap_or("ok").to_owned())
 }
 
-async fn diverged(rig: &Rig) -> Vec<BackupId> {
+pub(super) async fn diverged(rig: &Rig) -> Vec<BackupId> {
     let listed = list_backups(rig.backup().targets()).await;
     let rows = listed["backups"].as_array().unwrap().iter().filter(|row| row["diverged"] == true);
     rows.map(|row| row["id"].as_str().unwrap().parse().unwrap()).collect()
@@ -263,7 +263,7 @@ async fn without_records_only_a_store_that_could_have_written_the_latest_backup_
     assert_eq!(restarted.run().await, "prefix_shared", "its seqs have caught up");
 
     let own = boot(own, &rig).await;
-    assert_eq!([own.run().await, own.run().await], ["ok", "ok"]);
+    assert_eq!([own.run().await, own.run().await, own.run().await], ["ok"; 3]);
     assert!(!rig.primary.keys().iter().any(|key| key.contains(&earlier.to_string())));
 }
 
@@ -314,7 +314,7 @@ async fn a_target_that_restricts_records_still_restores_and_does_not_fill_up() {
     refuse(BlobVerb::List, forbidden());
     assert_eq!(target.latest().await.unwrap(), Some(latest(blob).id));
 
-    refuse(BlobVerb::PutIfAbsent, forbidden());
+    refuse(BlobVerb::PutIfAbsent, BlobError::Deadline);
     assert_eq!(rig.run().await, "upload_failed");
     let before = blob.keys();
     assert_eq!((rig.run().await, blob.keys()), ("upload_failed".to_owned(), before));

@@ -1,20 +1,25 @@
 //! Backups on a simulated disk and buckets.
 
+mod access;
 mod checkpoint;
+mod damage;
 mod lifecycle;
 mod lineage;
+mod retention;
 mod targets;
 mod verifier;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use ankusa_actors::backup::{BackupError, BackupHandle, BackupSettings, BackupSetup};
+use ankusa_actors::admin::Admin;
+use ankusa_actors::backup::{BackupError, BackupHandle, BackupSettings, BackupSetup, list_backups};
 use ankusa_actors::model::backup::Manifest;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::sim::{BlobFault, SimBlob, SimEntropy};
 use ankusa_actors::ports::{BlobError, BlobVerb};
 
-use crate::common::{Bench, millis};
+use crate::common::{Bench, attention, millis};
 
 const LATEST: &str = "backup/LATEST";
 
@@ -98,6 +103,32 @@ impl Rig {
     async fn verify(&self) -> Vec<String> {
         let verifications = self.backup().verify(&Default::default()).await;
         verifications.iter().map(|verification| code(&verification.result)).collect()
+    }
+
+    /// Stops the node, and starts it on the same volume and primary.
+    async fn restart(self, change: impl FnOnce(&mut Bench)) -> Self {
+        let Self { mut bench, primary, node } = self;
+        assert!(node.stop(Duration::from_secs(60)).await);
+        change(&mut bench);
+        let settings = bench.options.backup.take().unwrap().settings;
+        Self::on(bench, &primary, None, settings).await
+    }
+
+    /// The id and the column `kept_as` of each backup, newest first.
+    async fn kept(&self) -> Vec<(String, String)> {
+        let listed = list_backups(self.backup().targets()).await;
+        let text = |row: &serde_json::Value, name| row[name].as_str().unwrap().to_owned();
+        listed["backups"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|row| (text(row, "id"), text(row, "kept_as")))
+            .collect()
+    }
+
+    async fn shows(&self, kind: &str) -> bool {
+        let admin = Admin::new(self.node.handles().clone(), self.bench.settings.clone(), "0");
+        attention(&admin).await.iter().any(|item| item.kind == kind)
     }
 
     fn events(&self, text: &str) -> usize {

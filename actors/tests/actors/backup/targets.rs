@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ankusa_actors::backup::BackupSettings;
+use ankusa_actors::backup::{BackupSettings, TargetName, restore_order};
 use ankusa_actors::model::backup::{Manifest, SigningKeys};
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::ports::sim::{BlobFault, SimBlob};
@@ -184,6 +184,28 @@ async fn a_failing_secondary_fails_the_run_but_not_the_primary() {
     assert_eq!((rig.run().await.as_str(), shared_uploads(&primary)), ("ok", 1));
     assert_eq!(latest(&primary).id, latest(&secondary).id);
     assert_eq!(rig.verify().await, ["ok", "ok"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_secondary_keeps_its_schedule_while_the_primary_is_down() {
+    for verb in [BlobVerb::GetRange, BlobVerb::Put] {
+        let (primary, secondary) = (SimBlob::empty(), SimBlob::empty());
+        let settings =
+            BackupSettings { interval: Duration::from_secs(5), ..BackupSettings::default() };
+        let rig = Rig::on(Bench::default(), &primary, Some(&secondary), settings).await;
+        primary.fail(down(verb));
+        rig.accept("one").await;
+        secs(300).await;
+        for body in ["two", "three", "four"] {
+            rig.accept(body).await;
+            secs(6).await;
+            assert!(key_with(&secondary, body).is_some() && key_with(&primary, body).is_none());
+        }
+        assert!(rig.shows("backup_failing").await && rig.backup().secure().await.is_err());
+        primary.heal();
+        assert_eq!(restore_order(rig.backup().targets()).await[0].name, TargetName::Secondary);
+        assert_eq!(rig.run().await, "ok");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -254,6 +254,10 @@ pub const UNAVAILABLE: CommitAnswer = CommitAnswer::Refused(Refusal::StoreUnavai
 pub const OVERLOAD: CommitAnswer = CommitAnswer::Refused(Refusal::Overload);
 
 /// Sleeps in virtual time.
+pub async fn attention(admin: &ankusa_actors::admin::Admin) -> Vec<ankusa_actors::health::Item> {
+    admin.check(ankusa_actors::health::Probe::Skip).await.findings.items(|_| true)
+}
+
 pub async fn secs(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }

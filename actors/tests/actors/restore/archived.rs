@@ -8,6 +8,8 @@ use ankusa_actors::archive::NodeFilter;
 use ankusa_actors::intake::recovery::RecoveryRequest;
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::ids::Seq;
+use ankusa_actors::model::keys::HookKey;
 use ankusa_actors::node::recover;
 use ankusa_actors::ports::sim::{SimBlob, SimLog};
 use ankusa_actors::ports::{BlobError, BlobVerb, Clock};
@@ -17,11 +19,18 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::{Host, fault, source};
-use crate::common::{millis, secs};
+use crate::common::{attention, millis, secs};
 
 /// More than the longest interval between two passes.
 const LONGEST_WAIT_S: u64 = 660;
 const DAY_MS: i64 = 86_400_000;
+
+/// Archives the backlog, and returns the number of its hooks.
+async fn flushed(host: &Host) -> u64 {
+    let report = watch::Sender::default();
+    host.node().handles().archive.flush(&report).await.unwrap();
+    report.borrow().hooks
+}
 
 #[tokio::test(start_paused = true)]
 async fn they_are_queued_with_their_keys_before_newer_hooks_and_reported() {
@@ -57,6 +66,40 @@ async fn they_are_queued_with_their_keys_before_newer_hooks_and_reported() {
         (b.report(), b.bench.disk.rows(Cf::Audit).iter().filter(is_report).count()),
         (report, 1)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_frame_costs_one_hook_and_the_others_are_archived_again() {
+    let a = Host::first().await;
+    let backup = a.backup().await;
+    let key = a.archive("1 damaged 3").await;
+    let at = a.blob.objects()[&key].windows(7).position(|it| it == b"damaged").unwrap();
+    assert!(a.blob.damage(&key, at));
+    let b = a.next("a").delivering().restored(&backup).await;
+    secs(LONGEST_WAIT_S).await;
+    assert_eq!(b.delivered().await, "1 3");
+    assert_eq!(flushed(&b).await, 2);
+    let items = attention(&b.started().await.admin()).await;
+    assert!(items.iter().any(|item| item.title == format!("1 damaged hook ({key})")), "{items:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_hook_stops_neither_deliveries_nor_the_archive() {
+    let a = Host::first().await;
+    a.accept("1 2 3 4").await;
+    a.bench.disk.corrupt_row(Some((Cf::Hooks, HookKey(Seq(2)).encode().to_vec())));
+    let a = a.delivering().started().await;
+    assert_eq!(a.delivered().await, "1 3 4");
+    assert_eq!(flushed(&a).await, 3);
+    let items = attention(&a.admin()).await;
+    assert_eq!(items.iter().filter(|item| item.kind == "hooks_damaged").count(), 3, "{items:?}");
+    let replay = async || a.admin().replay(Default::default()).await.unwrap();
+    replay().await;
+    assert_eq!(a.delivered().await, "1 3 4");
+    // As after the restore of an intact file.
+    a.bench.disk.corrupt_row(None);
+    replay().await;
+    assert_eq!(a.delivered().await, "1 3 4 2");
 }
 
 #[tokio::test(start_paused = true)]

@@ -163,6 +163,39 @@ async fn with_a_signing_key_only_a_signed_marker_erases() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_rotation_the_old_and_the_new_key_both_verify_an_erase() {
+    const NEW_KEY: &str = "fedcba9876543210fedcba9876543210";
+    let (targets, (key, signature)) =
+        ([SimBlob::empty(), SimBlob::empty()], GOLDEN.trim().split_once(' ').unwrap());
+    targets[0].plant(key, signature.as_bytes().to_vec());
+    let world = World::start().await.backing_up(&targets, &[SIGNING_KEY]).await;
+    secs(60).await;
+    assert_eq!(markers(&targets[0]), [key.to_owned(), format!("{key}.{signature}")]);
+    let _current = world.backing_up(&targets, &[NEW_KEY]).await;
+    secs(60).await;
+    for key in [SIGNING_KEY, NEW_KEY] {
+        World::start().await.backing_up(&targets, &[key]).await.until("state", "erased").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erase_ends_if_the_policy_denies_its_marker_and_writes_it_later() {
+    let targets = [SimBlob::empty(), SimBlob::empty()];
+    for verb in [BlobVerb::Put, BlobVerb::GetRange] {
+        let denied = BlobFault::refuse(verb, BlobError::Forbidden("denied".to_owned()));
+        targets[0].fail(denied.below("erased/").until_healed());
+    }
+    let world = World::start().await.backing_up(&targets, &[]).await;
+    world.fill(4).await;
+    assert_eq!(world.admin().erase_tenant(GONE).await, Ok(true));
+    world.until("state", "erased").await;
+    assert_eq!(targets.each_ref().map(|it| markers(it).len()), [0, 1]);
+    targets[0].heal();
+    secs(700).await;
+    assert_eq!(markers(&targets[0]), markers(&targets[1]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_erase_that_another_copy_finished_earlier_takes_that_time() {
     let targets = [SimBlob::empty(), SimBlob::empty()];
     let world = World::start().await.backing_up(&targets, &[]).await;

@@ -150,14 +150,20 @@ impl Kv for SimKv {
     async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
         let image = self.disk.read(self.open, "checkpoint", Image::clone)?;
         self.disk.pass_read().await;
-        let mut files = vec![(CURRENT.to_owned(), b"MANIFEST-000001\n".to_vec())];
+        let source = |content: Vec<u8>, is_intact| {
+            Arc::new(SimFile(content.into(), is_intact)) as Arc<dyn BlobSource>
+        };
+        let mut files =
+            Checkpoint::from([(CURRENT.to_owned(), source(b"MANIFEST-000001\n".to_vec(), true))]);
         for cf in Cf::ALL.into_iter().filter(|cf| !image.family(*cf).is_empty()) {
-            let (file, mut hasher) = (image.file(cf), DefaultHasher::new());
+            let (mut file, mut hasher) = (image.file(cf), DefaultHasher::new());
             hasher.write(&file);
-            files.push((format!("{}.sst", hasher.finish()), file));
+            let is_intact =
+                self.disk.check_rows(cf, image.family(cf).keys().map(Vec::as_slice)).is_ok();
+            file.last_mut().into_iter().for_each(|byte| *byte ^= u8::from(!is_intact));
+            files.insert(format!("{}.sst", hasher.finish()), source(file, is_intact));
         }
-        let source = |content: Vec<u8>| Arc::new(SimFile(content.into())) as Arc<dyn BlobSource>;
-        Ok(files.into_iter().map(|(name, content)| (name, source(content))).collect())
+        Ok(files)
     }
 
     /// The image keeps no replaced values.
@@ -184,7 +190,8 @@ impl Kv for SimKv {
     }
 }
 
-struct SimFile(Bytes);
+/// The content of a file, and whether it is intact.
+struct SimFile(Bytes, bool);
 
 #[async_trait]
 impl BlobSource for SimFile {
@@ -195,6 +202,10 @@ impl BlobSource for SimFile {
     async fn read(&self, range: Range<u64>) -> Result<Bytes, BlobError> {
         let index = |at| usize::try_from(at).unwrap_or(usize::MAX);
         Ok(self.0.slice(index(range.start)..index(range.end)))
+    }
+
+    async fn is_intact(&self) -> Result<bool, BlobError> {
+        Ok(self.1)
     }
 }
 

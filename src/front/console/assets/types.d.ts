@@ -36,7 +36,7 @@ interface Restore {
 interface BackupList {
   backups: {
     target: string; id: string; latest: boolean; created_at_ms: number | null; files: number | null; bytes: number | null;
-    error: string | null; diverged: boolean;
+    error: string | null; diverged: boolean; kept_as: string | null;
   }[];
   errors: { target: string; message: string }[];
 }

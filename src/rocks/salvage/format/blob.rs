@@ -8,6 +8,11 @@ use crate::rocks::guard::checksum;
 const FILE_HEADER_BYTES: u64 = 30;
 const RECORD_HEADER_BYTES: u64 = 32;
 
+const FOOTER_BYTES: u64 = 32;
+
+/// The magic number and the version.
+const FILE_START: [u8; 8] = [0x37, 0x8f, 0x24, 0, 1, 0, 0, 0];
+
 /// The offset of the compression type in the file header.
 const COMPRESSION_AT: u64 = 13;
 
@@ -30,11 +35,16 @@ impl BlobRef {
 
     /// Reads the value, if its record is intact and belongs to `key`.
     pub(crate) fn read(self, file: &impl ReadAt, key: &[u8]) -> Option<Vec<u8>> {
+        let record = self.record(file, key)?;
+        block::decompress(record.get(4..)?.strip_prefix(key)?, self.compression)
+    }
+
+    /// Returns the checksum, the key and the stored value, if they match.
+    fn record(self, file: &impl ReadAt, key: &[u8]) -> Option<Vec<u8>> {
         let prefix = 4 + key.len() as u64;
         let record = file.range(self.offset.checked_sub(prefix)?, self.len.checked_add(prefix)?)?;
         let (stored, covered) = record.split_first_chunk::<4>()?;
-        is_checksum(*stored, covered).then_some(())?;
-        block::decompress(covered.strip_prefix(key)?, self.compression)
+        is_checksum(*stored, covered).then_some(record)
     }
 }
 
@@ -58,6 +68,22 @@ pub(crate) fn scan(file: &impl ReadAt, number: u64) -> impl Iterator<Item = (Vec
         at = offset.checked_add(len)?;
         Some((key, BlobRef { file: number, offset, len, compression: compression? }))
     })
+}
+
+/// Returns `None` if the file is corrupt.
+pub(super) fn check(file: &impl ReadAt) -> Option<()> {
+    // The header has no checksum. Only the column family's id and the compression type vary.
+    let header = file.range(0, FILE_HEADER_BYTES)?;
+    let is_zero = header.get(9..13)?.iter().chain(header.get(14..)?).all(|byte| *byte == 0);
+    (header.starts_with(&FILE_START) && is_zero).then_some(())?;
+    let mut end = FILE_HEADER_BYTES;
+    for (key, blob) in scan(file, 0) {
+        blob.record(file, &key)?;
+        end = blob.offset + blob.len;
+    }
+    let footer = file.range(end, FOOTER_BYTES).filter(|_| end + FOOTER_BYTES == file.size())?;
+    let (covered, stored) = footer.split_last_chunk::<4>()?;
+    is_checksum(*stored, covered).then_some(())
 }
 
 #[cfg(test)]

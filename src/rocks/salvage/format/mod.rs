@@ -12,7 +12,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use self::blob::BlobRef;
-use crate::rocks::guard::log::LogReader;
+use crate::rocks::guard::log::{LogItem, LogReader};
 use crate::rocks::guard::{batch, manifest};
 
 /// The unit in which a disk fails to read.
@@ -120,6 +120,28 @@ impl<F: ReadAt> Read for Pages<'_, F> {
     }
 }
 
+/// Checks every checksum of a table, a blob file or a manifest. A part that the disk cannot read is corrupt.
+///
+/// # Errors
+/// The file cannot be opened.
+pub(crate) fn is_intact(path: &Path) -> io::Result<bool> {
+    let (file, name) =
+        (DataFile::open(path)?, path.file_name().unwrap_or_default().to_string_lossy());
+    if manifest::number(&name).is_some() {
+        let mut log = log_reader(&file);
+        while let Some(item) = log.next()? {
+            if matches!(item, LogItem::Damage(_)) {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(match name.rsplit_once('.') {
+        Some((_, "sst")) => table::check(&file).is_some(),
+        Some((_, "blob")) => blob::check(&file).is_some(),
+        Some(_) | None => true,
+    })
+}
+
 /// Passes `bytes` to every decoder of a store's files, both with and without the enclosing checksum.
 #[doc(hidden)]
 pub fn fuzz_store_files(bytes: &[u8]) {
@@ -133,6 +155,7 @@ pub fn fuzz_store_files(bytes: &[u8]) {
         let _ = blob.read(&bytes, &key);
     }
     let _ = BlobRef::decode(bytes).map(|blob| blob.read(&bytes, b"key"));
+    let _ = (table::check(&bytes), blob::check(&bytes));
     let _ = manifest::Edit::parse(bytes);
     let _ = batch::parse(bytes).map(|(_, _, changes)| changes.count());
     let mut log = log_reader(&bytes);
@@ -142,7 +165,6 @@ pub fn fuzz_store_files(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rocks::guard::log::LogItem;
     use crate::rocks::guard::log::tests::file_of;
 
     /// A file whose second page cannot be read.

@@ -10,6 +10,13 @@ use crate::rocks::guard::bytes::Bytes;
 
 const FOOTER_BYTES: u64 = 53;
 
+/// The last bytes of every footer.
+const MAGIC: [u8; 8] = 0x88e2_41b7_85f4_cff7_u64.to_le_bytes();
+
+/// The first byte of a footer whose checksums are XXH3, and the bytes that follow it since table format 6.
+const XXH3: u8 = 4;
+const EXTENDED_MAGIC: [u8; 4] = [0x3e, 0, 0x7a, 0];
+
 /// The largest data block that is found without the index.
 const SEARCH_BYTES: u64 = 256 << 10;
 
@@ -61,17 +68,9 @@ impl Layout {
 
     /// Returns whether the footer and every block other than the data blocks is intact.
     fn read_metadata(&mut self, file: &impl ReadAt) -> Option<bool> {
-        let footer_at = file.size().checked_sub(FOOTER_BYTES)?;
-        let mut footer = file.range(footer_at, FOOTER_BYTES)?;
-        let mut fields = Bytes(footer.get(5..)?);
-        let mut field = || fields.array().map(u32::from_le_bytes);
-        let (stored, salt, len) = (field()?, field()?, u64::from(field()?));
+        let (salt, mut is_intact, metaindex) = read_footer(file)?;
         self.salt = salt;
-        footer.get_mut(5..9)?.fill(0);
-        let (last_byte, head) = footer.split_last()?;
-        let mut is_intact = block::checksum(head, *last_byte, salt, footer_at) == stored;
-        let offset = footer_at.checked_sub(len + TRAILER_BYTES as u64)?;
-        let metaindex = read_block(file, salt, Handle { offset, len })?;
+        let metaindex = read_block(file, salt, metaindex?)?;
         for (name, handle) in block::entries(&metaindex)? {
             let Some(block) = read_block(file, salt, Handle::decode(&mut Bytes(handle))?) else {
                 is_intact = false;
@@ -97,6 +96,43 @@ impl Layout {
             offset += len + TRAILER_BYTES as u64;
         }
     }
+}
+
+/// Returns the salt, whether the footer is intact, and the position of the metaindex.
+fn read_footer(file: &impl ReadAt) -> Option<(u32, bool, Option<Handle>)> {
+    let footer_at = file.size().checked_sub(FOOTER_BYTES)?;
+    let mut footer = file.range(footer_at, FOOTER_BYTES)?;
+    let mut fields = Bytes(footer.get(5..)?);
+    let mut field = || fields.array().map(u32::from_le_bytes);
+    let (stored, salt, len) = (field()?, field()?, u64::from(field()?));
+    footer.get_mut(5..9)?.fill(0);
+    let (last_byte, head) = footer.split_last()?;
+    let is_intact = block::checksum(head, *last_byte, salt, footer_at) == stored;
+    let offset = footer_at.checked_sub(len + TRAILER_BYTES as u64);
+    Some((salt, is_intact, offset.map(|offset| Handle { offset, len })))
+}
+
+/// Returns `None` if a checksum is wrong. The Elixir implementation may have used options that this reader does not know,
+/// so a part that has the right checksum and cannot be parsed is only skipped.
+pub(super) fn check(file: &impl ReadAt) -> Option<()> {
+    let footer = file.range(file.size().checked_sub(FOOTER_BYTES)?, FOOTER_BYTES)?;
+    let (head, version) = footer.strip_suffix(&MAGIC)?.split_last_chunk::<4>()?;
+    let is_older = u32::from_le_bytes(*version) < 6 && head.get(1..5)? != EXTENDED_MAGIC;
+    let (salt, is_intact, metaindex) = read_footer(file)?;
+    if is_older || (!is_intact && (1..XXH3).contains(head.first()?)) {
+        return Some(());
+    }
+    let metaindex = with_block(file, salt, metaindex.filter(|_| is_intact)?, decompress)?;
+    for (name, handle) in metaindex.as_deref().and_then(block::entries).unwrap_or_default() {
+        let Some(handle) = Handle::decode(&mut Bytes(handle)) else { continue };
+        let index = with_block(file, salt, handle, |it| {
+            (name == b"rocksdb.index").then(|| decompress(it))
+        })?;
+        for handle in index.flatten().as_deref().and_then(index_handles).unwrap_or_default() {
+            with_block(file, salt, handle, |_| ())?;
+        }
+    }
+    Some(())
 }
 
 fn window(file: &impl ReadAt, offset: u64) -> Option<Vec<u8>> {
@@ -132,10 +168,23 @@ fn derive_salt(file: &impl ReadAt) -> Option<u32> {
 }
 
 fn read_block(file: &impl ReadAt, salt: u32, handle: Handle) -> Option<Vec<u8>> {
+    with_block(file, salt, handle, decompress)?
+}
+
+fn decompress(block: Stored<'_>) -> Option<Vec<u8>> {
+    block::decompress(block.payload, block.compression)
+}
+
+/// Passes a block to `read`, if its checksum is right.
+fn with_block<T>(
+    file: &impl ReadAt,
+    salt: u32,
+    handle: Handle,
+    read: impl FnOnce(Stored<'_>) -> T,
+) -> Option<T> {
     let bytes = file.range(handle.offset, handle.len.checked_add(TRAILER_BYTES as u64)?)?;
     let block = Stored::at_start(&bytes, bytes.len() - TRAILER_BYTES)?;
-    block.is_intact(salt, handle.offset).then_some(())?;
-    block::decompress(block.payload, block.compression)
+    block.is_intact(salt, handle.offset).then(|| read(block))
 }
 
 fn family_of(properties: &[u8]) -> Option<Cf> {

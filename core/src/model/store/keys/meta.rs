@@ -165,6 +165,9 @@ table! {
     pub const META_FORK_TAKE_OVER = b"m:fork:take_over", "backup", Needed, Deleted, Kept;
     /// JSON: the point from which another copy may have continued before a start.
     pub const META_FORK_START = b"m:fork:start", "backup", Needed, Deleted, Kept;
+    /// Text: the id of the newest backup before a salvage that lost hooks. The backups up to it have diverged.
+    #[doc(hidden)]
+    pub const META_SALVAGED = b"m:fork:salvage", "backup", Needed, Kept, Kept;
     /// u64: the time at which every backup store last had the data; before that, the first start with backups.
     pub const META_BACKED_UP_AT = b"m:ran:backup", "backup", Housekeeping, Written, Kept;
     /// u64: the time of the last complete verification of the backups.

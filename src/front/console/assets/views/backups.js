@@ -42,7 +42,7 @@ function stored({ backups: rows, errors }) {
       : table(rows.toSorted((a, b) => b.id.localeCompare(a.id)), [
         ['Backup', (row) => [h('span.mono', {}, row.id), ' ', row.latest && badge('latest'), row.diverged && badge('diverged'), failure(row.error, null)]],
         ['Store', (row) => row.target], ['Created', (row) => time(row.created_at_ms)],
-        ['Files', (row) => number(row.files)], ['Size', (row) => bytes(row.bytes)],
+        ['Kept as', (row) => row.kept_as], ['Files', (row) => number(row.files)], ['Size', (row) => bytes(row.bytes)],
       ]))];
 }
 

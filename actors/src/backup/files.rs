@@ -1,0 +1,86 @@
+//! Checks and hashes the files of a checkpoint, and keeps corrupt ones out of a backup.
+//!
+//! A SHA-256 only proves that a backup has what the disk had. Each file is therefore first checked against its own
+//! checksums: when this process first sees it, and again before a later upload.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::BackupError;
+use super::sha256::{CHUNK_BYTES, Sha256};
+use crate::model::backup::{BackupFile, FileKind};
+use crate::ports::{BlobSource, Checkpoint, Cpu};
+
+#[derive(Default)]
+pub(super) struct Files {
+    /// The SHA-256 of intact shared files by name and size. RocksDB does not reuse a live file's name while the node runs.
+    digests: BTreeMap<(String, u64), String>,
+    /// The files that the current run has checked, and those of them that are corrupt.
+    checked: BTreeSet<String>,
+    pub(super) corrupt: BTreeSet<String>,
+}
+
+pub(super) fn corrupt_file(name: &str) -> BackupError {
+    BackupError::Checkpoint(format!("the store's file {name} is corrupt"))
+}
+
+impl Files {
+    /// Lists the files in manifest order, without their keys. A corrupt file that cannot be read has an empty digest.
+    pub(super) async fn describe(
+        &mut self,
+        cpu: &dyn Cpu,
+        checkpoint: &Checkpoint,
+    ) -> Result<Vec<BackupFile>, BackupError> {
+        self.digests.retain(|(name, _), _| checkpoint.contains_key(name));
+        (self.checked, self.corrupt) = Default::default();
+        let mut files = Vec::new();
+        for (name, source) in checkpoint {
+            let unknown = || BackupError::CheckpointIncomplete(format!("unknown file {name:?}"));
+            let (kind, size) = (FileKind::of(name).ok_or_else(unknown)?, source.bytes());
+            let sha256 = match self.digests.get(&(name.clone(), size)).cloned() {
+                Some(known) => known,
+                None if self.check(name, &**source).await? => hash(cpu, &**source).await?,
+                // No backup would open without it.
+                None if kind == FileKind::Private => return Err(corrupt_file(name)),
+                None => hash(cpu, &**source).await.unwrap_or_default(),
+            };
+            if kind == FileKind::Shared && !self.corrupt.contains(name) {
+                self.digests.insert((name.clone(), size), sha256.clone());
+            }
+            files.push(BackupFile { kind, name: name.clone(), key: String::new(), sha256, size });
+        }
+        files.sort_by_key(|file| file.kind);
+        Ok(files)
+    }
+
+    /// Fails if a file has become corrupt since an earlier run hashed it. The next run then treats it as corrupt.
+    pub(super) async fn check_again(
+        &mut self,
+        name: &str,
+        source: &dyn BlobSource,
+    ) -> Result<(), BackupError> {
+        if self.checked.contains(name) || self.check(name, source).await? {
+            return Ok(());
+        }
+        self.digests.remove(&(name.to_owned(), source.bytes()));
+        Err(corrupt_file(name))
+    }
+
+    async fn check(&mut self, name: &str, source: &dyn BlobSource) -> Result<bool, BackupError> {
+        let is_intact =
+            source.is_intact().await.map_err(|error| BackupError::Checkpoint(error.to_string()))?;
+        self.checked.insert(name.to_owned());
+        self.corrupt.extend((!is_intact).then(|| name.to_owned()));
+        Ok(is_intact)
+    }
+}
+
+async fn hash(cpu: &dyn Cpu, source: &dyn BlobSource) -> Result<String, BackupError> {
+    let (mut sha256, mut offset) = (Sha256::new(), 0);
+    while offset < source.bytes() {
+        let end = source.bytes().min(offset + CHUNK_BYTES);
+        let chunk = source.read(offset..end).await;
+        let chunk = chunk.map_err(|error| BackupError::Checkpoint(error.to_string()))?;
+        (sha256, offset) = (sha256.update(cpu, chunk).await?, end);
+    }
+    Ok(sha256.hex())
+}

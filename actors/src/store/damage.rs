@@ -1,0 +1,98 @@
+//! Reads past corrupt rows, so that damage costs only the hooks that it touched.
+//!
+//! A corrupt row reads as an empty value. That decodes as neither a hook nor a delivery, so every reader sets it aside like
+//! any other undecodable row. All other errors remain errors, because a retry may succeed.
+
+use std::ops::Range;
+
+use super::StoreHandle;
+use super::losses::{DAMAGED, Key, Loss};
+use crate::model::backup::lineage::Lineage;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::envelope::Envelope;
+use crate::model::failure::FailureClass;
+use crate::model::ids::Seq;
+use crate::model::keys::HookKey;
+use crate::model::keys::meta::{META_LINEAGE, META_SALVAGED};
+use crate::ports::{Kv, KvError, Moment};
+
+/// The allowance for hooks that are committed in another order than they were received.
+const SKEW_MS: u64 = 60_000;
+
+type Values = Vec<Option<Vec<u8>>>;
+
+pub(super) fn is_corruption<T>(result: &Result<T, KvError>) -> bool {
+    result.as_ref().is_err_and(|error| error.class == FailureClass::Corruption)
+}
+
+/// Turns the result of reading one corrupt row into an empty value.
+pub(crate) fn or_empty(read: Result<Option<Vec<u8>>, KvError>) -> Result<Option<Vec<u8>>, KvError> {
+    if is_corruption(&read) { Ok(Some(Vec::new())) } else { read }
+}
+
+pub(crate) fn read_each(store: &dyn Moment, cf: Cf, keys: &[Vec<u8>]) -> Result<Values, KvError> {
+    let values = store.multi_get(cf, keys);
+    if is_corruption(&values) {
+        keys.iter().map(|key| or_empty(store.get(cf, key))).collect()
+    } else {
+        values
+    }
+}
+
+impl StoreHandle {
+    /// `keys` is called again after corruption, so that an intact read copies none.
+    pub(crate) async fn read_each(
+        &self,
+        cf: Cf,
+        keys: impl Fn() -> Vec<Vec<u8>>,
+    ) -> Result<Values, KvError> {
+        let values = self.multi_get(cf, keys()).await;
+        if !is_corruption(&values) {
+            return values;
+        }
+        let keys = keys();
+        self.read_live(move |store| read_each(store, cf, &keys)).await
+    }
+
+    pub(crate) async fn read_hook(&self, seq: Seq) -> Result<Option<Vec<u8>>, KvError> {
+        Ok(self
+            .read_each(Cf::Hooks, || vec![HookKey(seq).encode().to_vec()])
+            .await?
+            .pop()
+            .flatten())
+    }
+
+    /// Returns a time before the receipt of a corrupt hook, from an earlier hook; 0 if none is readable.
+    pub(crate) async fn received_after_ms(&self, seq: Seq) -> Result<u64, KvError> {
+        for earlier in (0..u64::BITS).map_while(|power| seq.0.checked_sub(1 << power)) {
+            if let Some(Ok(hook)) =
+                self.read_hook(Seq(earlier)).await?.as_deref().map(Envelope::decode)
+            {
+                return Ok(hook.received_at_ms.saturating_sub(SKEW_MS));
+            }
+        }
+        Ok(0)
+    }
+}
+
+/// Returns the rows that record the loss of a salvage, and keep the earlier backups. `store` is the new store.
+///
+/// # Errors
+/// The new store cannot be read.
+#[doc(hidden)]
+pub fn salvage_loss(
+    store: &dyn Kv,
+    hooks: u64,
+    period_ms: Range<u64>,
+    now_ms: u64,
+) -> Result<Batch, KvError> {
+    let mut batch = Batch::default();
+    let loss = Loss { hooks, first_ms: period_ms.start, last_ms: period_ms.end.min(now_ms) };
+    loss.put(&Key::new("", DAMAGED, &format!("salvage-{now_ms}")), &mut batch);
+    let lineage = store.get(Cf::Default, META_LINEAGE)?.as_deref().and_then(Lineage::decode);
+    if let Some(newest) = lineage.and_then(|lineage| lineage.ancestors.newest()) {
+        batch.put(Cf::Default, META_SALVAGED, newest.to_string().as_bytes());
+    }
+    Ok(batch)
+}

@@ -1,0 +1,61 @@
+//! The exit code and the advice of `ankusa drain`.
+
+use serde_json::{Value, json};
+
+use crate::common::http::request;
+use crate::common::node::{TestNode, Told, run, sink};
+use crate::common::worker::{Answer, Worker};
+
+async fn drain(node: &TestNode, args: &[&str]) -> Told {
+    let mut command = node.command();
+    command.arg("drain").args(args).arg("--config").arg(node.config_file());
+    run(command).await
+}
+
+/// A stopped node with quarantined hooks.
+async fn with_quarantined(worker: &Worker, hooks: usize) -> TestNode {
+    let verify = json!({"type": "github", "secret": "a-mistyped-secret-0123456789"});
+    let source =
+        json!({"verify": verify, "on_verify_failure": "quarantine", "sinks": [sink(worker)]});
+    let quarantine = json!({"rate": 10_000, "burst": 10_000});
+    let mut node =
+        TestNode::start(json!({"quarantine": quarantine, "sources": {"demo": source}})).await;
+    let signature = format!("sha256={}", "0".repeat(64));
+    for n in 0..hooks {
+        let hook = request(
+            "POST",
+            "/webhooks/demo",
+            &[("x-hub-signature-256", &signature)],
+            n.to_string().as_bytes(),
+        );
+        assert_eq!(node.ask(&hook).await.unwrap().status, 202);
+    }
+    assert_eq!(node.stop().await, Some(0));
+    node
+}
+
+#[tokio::test]
+async fn a_release_that_pauses_itself_continues_and_the_advice_leads_to_exit_0() {
+    let worker = Worker::start(Answer::status(400)).await;
+    let mut node = with_quarantined(&worker, 400).await;
+    let forged = drain(&node, &["--all"]).await;
+    assert!(forged.code == Some(0) && forged.err.contains("400 quarantined hooks"), "{forged:?}");
+
+    let open = json!({"verify": Value::Null});
+    node.configure(json!({"sources": {"demo": open}, "dispatch": {"breaker_failures": 0}}));
+    let rejected = drain(&node, &["--all", "--json"]).await;
+    assert_eq!(
+        (&rejected.value()["quarantined"], &rejected.value()["dead"]),
+        (&json!(0), &json!(400))
+    );
+    assert!(rejected.code == Some(1) && rejected.err.contains("add --abandon"), "{rejected:?}");
+    assert_eq!(drain(&node, &["--all", "--abandon"]).await.code, Some(0));
+}
+
+#[tokio::test]
+async fn a_quarantined_hook_that_cannot_be_verified_again_fails_the_drain() {
+    let mut node = with_quarantined(&Worker::start(Answer::status(200)).await, 1).await;
+    node.configure(json!({"sources": {"demo": {"enabled": false}}}));
+    let left = drain(&node, &["--all"]).await;
+    assert!(left.code == Some(1) && left.err.contains("were not released"), "{left:?}");
+}
