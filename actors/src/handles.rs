@@ -131,8 +131,7 @@ impl Handles {
         let check_in = options.claims.as_ref().map(|stores| check_in(stores, ports));
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
         let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
-        let Ports { cpu, events, .. } = ports;
-        let backup = backup(ports, options, &audit);
+        let (Ports { cpu, .. }, backup) = (ports, backup(ports, options, &audit));
         let archive = archive(ports, options, &store);
         let (mark, restore_watcher) = (SyncedMark::default(), Slot::default());
         Self {

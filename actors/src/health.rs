@@ -76,6 +76,8 @@ pub struct Health {
     pub(crate) tree: Vec<ChildReport>,
     pub(crate) disk: Option<DiskRoom>,
     pub(crate) scrub: ScrubSnapshot,
+    /// The error of a read that met corruption.
+    corruption: Option<String>,
     /// The last synced seq, while a later hook waits for its fsync.
     pub(crate) committing_after: Option<u64>,
     pub(crate) intake: Option<IntakeHealth>,

@@ -101,8 +101,14 @@ async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Lef
 }
 
 /// A quarantined hook that no secret verifies does not count: one forged request must not fail every drain.
-fn advice(Left { rows, unreleased, is_complete }: Left, args: &DrainArgs) -> Option<&'static str> {
-    let (dead, quarantined) = if args.all {
+fn advice(
+    Left { rows, unreleased, is_complete, is_corrupt }: Left,
+    args: &DrainArgs,
+) -> Option<&'static str> {
+    let (dead, quarantined) = if args.all && is_corrupt {
+        let advice = "hooks that may be corrupt. A backup or `ankusa salvage` may recover them; to give them up, add --abandon";
+        (advice, advice)
+    } else if args.all {
         (
             "dead letters, which failed again. Fix the worker and repeat the command. If the current store has these hooks \
              too, or you do not need them, add --abandon; `ankusa inspect` lists them",

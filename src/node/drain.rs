@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::{Admin, Remaining, ReplayRequestError, SinkError};
 use ankusa_actors::backup::{BackupError, Target};
+use ankusa_actors::model::failure::SALVAGE_ADVICE;
 use ankusa_actors::model::replay::SkipReason;
 use ankusa_actors::node::{Handles, Node, NodeOptions, Ports};
 use ankusa_actors::ports::Clock;
@@ -42,6 +43,7 @@ pub(crate) struct Left {
     pub(crate) unreleased: usize,
     /// The drain was not interrupted.
     pub(crate) is_complete: bool,
+    pub(crate) is_corrupt: bool,
 }
 
 /// The hooks that a complete release has left in the quarantine pen.
@@ -96,6 +98,7 @@ pub(crate) async fn run(
         biased;
         () = stopped(stop.clone()) => Ok(false),
         () = node.gave_up() => Err("the supervision tree failed".to_owned()),
+        error = stopped_by_corruption(&admin) => Err(error),
         delivered = deliver(&admin, is_all, is_listening, &mut release) => delivered.map(|()| true),
     };
     log_expired(&admin).await;
@@ -106,7 +109,12 @@ pub(crate) async fn run(
     let unreleased = |it: Unreleased| {
         rows.quarantined.saturating_sub(it.rejected).max(it.undecided.min(rows.quarantined))
     };
-    Ok(Left { rows, is_complete, unreleased: release.map_or(rows.quarantined, unreleased) })
+    Ok(Left {
+        rows,
+        is_complete,
+        is_corrupt: admin.handles.store.corruption().is_some(),
+        unreleased: release.map_or(rows.quarantined, unreleased),
+    })
 }
 
 /// Serves the pull port, without which the deliveries of pull sinks would never finish.
@@ -199,6 +207,21 @@ async fn deliver(
         warn!(%error, "cannot archive the remaining hooks");
     }
     ended
+}
+
+/// Returns once the store has met corruption and the drain no longer progresses.
+async fn stopped_by_corruption(admin: &Admin) -> String {
+    let mut before = None;
+    loop {
+        sleep(LOG_EVERY).await;
+        let Some(detail) = admin.handles.store.corruption() else { continue };
+        let now = admin.remaining().await.ok();
+        if before.replace(now) == Some(now) {
+            return format!(
+                "the store is corrupt, and the drain does not progress: {detail}. {SALVAGE_ADVICE}, and drain that"
+            );
+        }
+    }
 }
 
 /// Returns the messages of pull sinks and their leases, or `None` without such sinks.

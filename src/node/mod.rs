@@ -216,7 +216,8 @@ async fn stop_node(node: Node, mut signals: Signals, socket: &Path) -> ExitCode 
         () = signals.received() => exit_at_once(),
         stopped = node.stop(limit) => {
             if stopped {
-                report(backup.status().last_error);
+                let damaged = backup.is_damaged().then(|| "it contains a corrupt file".to_owned());
+                report(damaged.or(backup.status().last_error));
                 info!("stopped");
                 ExitCode::SUCCESS
             } else {

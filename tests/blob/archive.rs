@@ -53,8 +53,9 @@ async fn round_trip(kind: &str, spec: Value) {
     std::fs::remove_dir_all(node.path("data")).unwrap();
     node.boot().await;
     assert_eq!(node.hooks().await[0]["id"], pending);
+    let kept = node.ctl(&["--json", "backup", "now"]).await.value();
     let listed = node.ctl(&["--json", "backup", "list"]).await.value();
-    assert_eq!(listed["backups"].as_array().unwrap().len(), 1, "{listed}");
+    assert_eq!(listed["backups"].as_array().unwrap().last().unwrap()["id"], kept["id"], "{listed}");
     assert_fetched(&node, &hooks).await;
 }
 

@@ -13,7 +13,7 @@ async fn drain(node: &TestNode, args: &[&str]) -> Told {
 }
 
 /// A stopped node with quarantined hooks.
-async fn with_quarantined(worker: &Worker, hooks: usize) -> TestNode {
+async fn with_quarantined(worker: &Worker, hooks: usize, bytes: usize) -> TestNode {
     let verify = json!({"type": "github", "secret": "a-mistyped-secret-0123456789"});
     let source =
         json!({"verify": verify, "on_verify_failure": "quarantine", "sinks": [sink(worker)]});
@@ -21,13 +21,9 @@ async fn with_quarantined(worker: &Worker, hooks: usize) -> TestNode {
     let mut node =
         TestNode::start(json!({"quarantine": quarantine, "sources": {"demo": source}})).await;
     let signature = format!("sha256={}", "0".repeat(64));
-    for n in 0..hooks {
-        let hook = request(
-            "POST",
-            "/webhooks/demo",
-            &[("x-hub-signature-256", &signature)],
-            n.to_string().as_bytes(),
-        );
+    for _ in 0..hooks {
+        let body: Vec<u8> = (0..bytes).map(|_| rand::random()).collect();
+        let hook = request("POST", "/webhooks/demo", &[("x-hub-signature-256", &signature)], &body);
         assert_eq!(node.ask(&hook).await.unwrap().status, 202);
     }
     assert_eq!(node.stop().await, Some(0));
@@ -37,7 +33,7 @@ async fn with_quarantined(worker: &Worker, hooks: usize) -> TestNode {
 #[tokio::test]
 async fn a_release_that_pauses_itself_continues_and_the_advice_leads_to_exit_0() {
     let worker = Worker::start(Answer::status(400)).await;
-    let mut node = with_quarantined(&worker, 400).await;
+    let mut node = with_quarantined(&worker, 400, 8).await;
     let forged = drain(&node, &["--all"]).await;
     assert!(forged.code == Some(0) && forged.err.contains("400 quarantined hooks"), "{forged:?}");
 
@@ -54,8 +50,28 @@ async fn a_release_that_pauses_itself_continues_and_the_advice_leads_to_exit_0()
 
 #[tokio::test]
 async fn a_quarantined_hook_that_cannot_be_verified_again_fails_the_drain() {
-    let mut node = with_quarantined(&Worker::start(Answer::status(200)).await, 1).await;
+    let mut node = with_quarantined(&Worker::start(Answer::status(200)).await, 1, 8).await;
     node.configure(json!({"sources": {"demo": {"enabled": false}}}));
     let left = drain(&node, &["--all"]).await;
     assert!(left.code == Some(1) && left.err.contains("were not released"), "{left:?}");
+}
+
+#[tokio::test]
+async fn a_corrupt_quarantined_hook_stops_no_other_release() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = with_quarantined(&worker, 5, 16 << 10).await;
+    // An open moves the hooks from the WAL to a blob file.
+    node.boot().await;
+    assert_eq!(node.stop().await, Some(0));
+    let mut files =
+        std::fs::read_dir(node.path("data/default/store")).unwrap().map(|it| it.unwrap().path());
+    let path = files.find(|path| path.extension() == Some("blob".as_ref())).unwrap();
+    let mut bytes = std::fs::read(&path).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    node.configure(json!({"sources": {"demo": {"verify": Value::Null}}}));
+    let left = drain(&node, &["--all"]).await;
+    assert!(left.code == Some(1) && left.err.contains("may be corrupt"), "{left:?}");
+    assert_eq!(worker.seen().len(), 4);
 }

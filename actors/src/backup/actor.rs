@@ -191,6 +191,8 @@ impl Actor for Backup {
         // A restart of the store also stops this actor, and must not wait for a backup.
         let is_clean_stop = *state.args.stopping.borrow();
         if let Some(mut uploader) = state.take_uploader().filter(|_| is_clean_stop) {
+            // A target that hangs must leave time for the other.
+            uploader.patience = Some(state.args.settings.final_timeout / 2);
             let timed_out = BackupError::Interrupted("backup.final_timeout_ms has elapsed");
             let result =
                 timeout(state.args.settings.final_timeout, uploader.run(Purpose::Scheduled)).await;

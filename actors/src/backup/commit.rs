@@ -1,5 +1,8 @@
 //! The steps of a run that change which store is current in a target: the check, the takeover and the publication.
 
+use std::time::Duration;
+
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::access::is_forbidden;
@@ -10,6 +13,7 @@ use super::target::{backup_ids, manifest_key};
 use super::{Access, BackupError, Target, TargetName};
 use crate::model::backup::lineage::LineageRecord;
 use crate::model::backup::{BackupId, LATEST_KEY, Manifest};
+use crate::ports::BlobError;
 
 /// The attempts to create a record. One can lose to a late write of a cancelled run of this process.
 const MAX_ATTEMPTS: usize = 3;
@@ -34,7 +38,13 @@ impl Uploader {
         outage: &mut Option<BackupError>,
     ) -> Result<(&'a [&'a Target], Admitted), BackupError> {
         for (at, target) in targets.iter().enumerate() {
-            match self.admit(identity, target, is_forced).await {
+            let patience = self.patience.filter(|_| at + 1 < targets.len());
+            let admitted =
+                timeout(patience.unwrap_or(Duration::MAX), self.admit(identity, target, is_forced))
+                    .await;
+            match admitted
+                .unwrap_or_else(|_| Err(target.unreachable(LATEST_KEY, BlobError::Deadline)))
+            {
                 Ok(admitted) => return Ok((&targets[at..], admitted)),
                 Err(error) => {
                     self.pass_outage(identity, target, (error, is_forced), outage).await?

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::BackupError;
 use super::sha256::{CHUNK_BYTES, Sha256};
-use crate::model::backup::{BackupFile, FileKind};
+use crate::model::backup::{BackupFile, FileKind, Manifest};
 use crate::ports::{BlobSource, Checkpoint, Cpu};
 
 #[derive(Default)]
@@ -17,6 +17,8 @@ pub(super) struct Files {
     /// The files that the current run has checked, and those of them that are corrupt.
     checked: BTreeSet<String>,
     pub(super) corrupt: BTreeSet<String>,
+    /// The files that pass their own check, but differ from an earlier backup's.
+    changed: BTreeSet<String>,
 }
 
 pub(super) fn corrupt_file(name: &str) -> BackupError {
@@ -31,7 +33,8 @@ impl Files {
         checkpoint: &Checkpoint,
     ) -> Result<Vec<BackupFile>, BackupError> {
         self.digests.retain(|(name, _), _| checkpoint.contains_key(name));
-        (self.checked, self.corrupt) = Default::default();
+        self.changed.retain(|name| checkpoint.contains_key(name));
+        (self.checked, self.corrupt) = (BTreeSet::new(), self.changed.clone());
         let mut files = Vec::new();
         for (name, source) in checkpoint {
             let unknown = || BackupError::CheckpointIncomplete(format!("unknown file {name:?}"));
@@ -50,6 +53,23 @@ impl Files {
         }
         files.sort_by_key(|file| file.kind);
         Ok(files)
+    }
+
+    /// Marks the blob files as corrupt that have changed since `earlier`, because their headers have no checksum.
+    pub(super) fn compare(&mut self, earlier: &Manifest, now: &Manifest) {
+        let earlier: BTreeMap<_, _> =
+            earlier.files.iter().map(|it| ((&it.name, it.size), &it.sha256)).collect();
+        let is_same =
+            |file: &BackupFile| earlier.get(&(&file.name, file.size)).map(|it| **it == file.sha256);
+        let named = |suffix| now.files.iter().filter(move |file| file.name.ends_with(suffix));
+        // A salvaged store issues the same names again. A table has its database's random id, so it shares none.
+        if named(".sst").any(|file| is_same(file) == Some(true)) {
+            for file in named(".blob").filter(|file| is_same(file) == Some(false)) {
+                if self.corrupt.insert(file.name.clone()) {
+                    self.changed.insert(file.name.clone());
+                }
+            }
+        }
     }
 
     /// Fails if a file has become corrupt since an earlier run hashed it. The next run then treats it as corrupt.
@@ -83,4 +103,37 @@ async fn hash(cpu: &dyn Cpu, source: &dyn BlobSource) -> Result<String, BackupEr
         (sha256, offset) = (sha256.update(cpu, chunk).await?, end);
     }
     Ok(sha256.hex())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::backup::BackupId;
+
+    fn manifest(table: &str, blob: &str) -> Manifest {
+        let file = |(name, sha256): (&str, &str)| {
+            let (name, sha256) = (name.to_owned(), sha256.to_owned());
+            BackupFile { kind: FileKind::Shared, name, key: String::new(), sha256, size: 1 }
+        };
+        Manifest {
+            id: BackupId::after(None, 0, 0),
+            created_at_ms: 0,
+            store_id: None,
+            writer: None,
+            format_version: None,
+            intake_offset: None,
+            next_seq: None,
+            archive_node: None,
+            files: [("1.sst", table), ("2.blob", blob)].map(file).into(),
+        }
+    }
+
+    #[test]
+    fn a_changed_blob_file_is_corrupt_unless_the_database_is_another() {
+        for (table, blob, is_corrupt) in [("a", "b", false), ("a", "x", true), ("x", "x", false)] {
+            let mut files = Files::default();
+            files.compare(&manifest("a", "b"), &manifest(table, blob));
+            assert_eq!(files.corrupt.contains("2.blob"), is_corrupt);
+        }
+    }
 }

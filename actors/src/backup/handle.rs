@@ -75,6 +75,8 @@ pub(super) struct Standing {
     pub(super) denied: BTreeSet<(TargetName, Access)>,
     /// The store's files that the last run found corrupt.
     pub(super) corrupt: BTreeSet<String>,
+    /// The last backup in the home contains one of them.
+    is_damaged: bool,
     /// The number of runs that have begun, and the last of them that reached the home.
     runs: u64,
     secured: u64,
@@ -136,6 +138,7 @@ impl BackupHandle {
                 diverged: BTreeMap::new(),
                 denied: BTreeSet::new(),
                 corrupt: BTreeSet::new(),
+                is_damaged: false,
                 runs: 0,
                 secured: 0,
             }),
@@ -258,6 +261,12 @@ impl BackupHandle {
         self.standing.borrow().diverged.get(&target).copied().unwrap_or(0)
     }
 
+    /// Whether the last backup contains a file that is corrupt.
+    #[doc(hidden)]
+    pub fn is_damaged(&self) -> bool {
+        self.standing.borrow().is_damaged
+    }
+
     /// The store's files that the last backup found corrupt.
     pub(crate) fn corrupt_files(&self) -> BTreeSet<String> {
         self.standing.borrow().corrupt.clone()
@@ -280,11 +289,11 @@ impl BackupHandle {
         self.standing.borrow().runs
     }
 
-    pub(super) fn published_in(&self, target: TargetName, run: u64) {
+    pub(super) fn published_in(&self, target: TargetName, run: u64, is_damaged: bool) {
         self.status.send_modify(|status| status.published.extend([target]));
         self.standing.send_modify(|standing| {
             if target == standing.home || target == TargetName::Primary {
-                standing.secured = run;
+                (standing.secured, standing.is_damaged) = (run, is_damaged);
             }
         });
     }

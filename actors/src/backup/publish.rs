@@ -10,7 +10,7 @@ use super::run::{Purpose, Uploader};
 use super::standing::{Identity, behind, could_have_written};
 use super::target::{Objects, backup_ids, manifest_key};
 use super::upload::{Destination, put};
-use super::{BackupError, Target, TargetName};
+use super::{Access, BackupError, Target, TargetName};
 use crate::model::backup::lineage::Fork;
 use crate::model::backup::{BackupId, LATEST_KEY, Manifest};
 use crate::model::cf::Cf;
@@ -61,14 +61,8 @@ impl Uploader {
         let (objects, began) = (target.objects().await, Instant::now());
         let mut own = self.own_backups(identity, target, objects.as_ref().ok()).await?;
         self.read_previous(target, before.latest()).await?;
-        let mut marks = self.marks(target, objects.is_ok().then_some(&own), &manifest, purpose);
+        let marks = self.prepare(target, (&objects, &own), &mut manifest, purpose)?;
         let destination = self.destinations.entry(target.name).or_default();
-        if !self.files.corrupt.is_empty() {
-            let listed = (objects.as_ref().map_err(Clone::clone)?, &own);
-            let is_intact =
-                destination.replace_corrupt(listed, &self.files.corrupt, &mut manifest)?;
-            marks.extend((!is_intact).then_some(Mark::Damaged));
-        }
         let (object, bytes) = destination
             .upload(
                 (args, target),
@@ -106,7 +100,7 @@ impl Uploader {
             .published(&manifest, is_scheduled.then_some(began));
         self.move_base(identity, target, &manifest).await?;
         let pointed = if is_recorded { point().await } else { Ok(()) };
-        args.handle.published_in(target.name, run);
+        args.handle.published_in(target.name, run, marks.contains(&Mark::Damaged));
         self.has_published = true;
         own.0.insert(id, marks);
         self.purge(target, objects, &own, &manifest).await;
@@ -150,25 +144,58 @@ impl Uploader {
         Ok(())
     }
 
-    /// Returns the backups that a purge may delete. Those from before a salvage that lost hooks are marked as diverged.
+    /// Returns the backups that a purge may delete, and marks the diverged ones that no record shows.
     async fn own_backups(
         &self,
         identity: &Identity,
         target: &Target,
         objects: Option<&Objects>,
     ) -> Result<Backups, BackupError> {
-        let mut own = objects.map(Backups::of).unwrap_or_default();
-        own.0.retain(|id, marks| {
-            let is_ancestor =
-                identity.lineage.ancestors.contains(*id) || crate::canary::STALE_PUBLISHES.is_on();
-            is_ancestor && !marks.contains(&Mark::Diverged)
-        });
         let row = self.args.source.store.get(Cf::Default, META_SALVAGED)?;
         let salvaged = row.and_then(|row| str::from_utf8(&row).ok()?.parse::<BackupId>().ok());
-        while let Some(oldest) = own.0.first_entry().filter(|it| Some(*it.key()) <= salvaged) {
-            target.put(&Mark::Diverged.key(oldest.remove_entry().0), Bytes::new().into()).await?;
+        let (mut own, has_records) =
+            (Backups::default(), !self.args.handle.is_denied(target.name, Access::Records));
+        for (id, marks) in objects.map(Backups::of).unwrap_or_default().0 {
+            let is_ancestor =
+                identity.lineage.ancestors.contains(id) || crate::canary::STALE_PUBLISHES.is_on();
+            if marks.contains(&Mark::Diverged) || (!is_ancestor && has_records) {
+                continue;
+            }
+            if is_ancestor && Some(id) > salvaged {
+                own.0.insert(id, marks);
+            } else {
+                target.put(&Mark::Diverged.key(id), Bytes::new().into()).await?;
+            }
         }
         Ok(own)
+    }
+
+    /// Keeps corrupt files out of `manifest` where the target has intact ones, and returns the marks of the backup.
+    fn prepare(
+        &mut self,
+        target: &Target,
+        (objects, own): (&Result<Objects, BackupError>, &Backups),
+        manifest: &mut Manifest,
+        purpose: Purpose,
+    ) -> Result<Marks, BackupError> {
+        let previous = self.destinations.get(&target.name).and_then(|it| it.previous.as_ref());
+        // An intact file differs from the copy in a damaged backup.
+        let is_sound =
+            |it: &&Manifest| own.0.contains_key(&it.id) && !own.has(it.id, Mark::Damaged);
+        previous
+            .filter(is_sound)
+            .into_iter()
+            .for_each(|previous| self.files.compare(previous, manifest));
+        let mut marks = self.marks(target, objects.is_ok().then_some(own), manifest, purpose);
+        if !self.files.corrupt.is_empty() {
+            let (listed, destination) = (
+                (objects.as_ref().map_err(Clone::clone)?, own),
+                self.destinations.entry(target.name).or_default(),
+            );
+            let is_intact = destination.replace_corrupt(listed, &self.files.corrupt, manifest)?;
+            marks.extend((!is_intact).then_some(Mark::Damaged));
+        }
+        Ok(marks)
     }
 
     /// Returns the marks of a new backup. `own` is `None` if the listing failed.
@@ -195,7 +222,8 @@ impl Uploader {
             .map(|keep| Mark::Until(now_ms.saturating_add(millis(*keep))))
             .collect();
         // While the store is corrupt, no backup replaces a scheduled, hourly or daily one.
-        let is_sound = self.files.corrupt.is_empty();
+        let is_sound =
+            self.files.corrupt.is_empty() && self.args.source.store.corruption().is_none();
         if !is_sound || !(is_due || purpose >= Purpose::Requested) {
             marks.insert(Mark::Extra);
         }

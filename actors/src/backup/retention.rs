@@ -26,7 +26,7 @@ pub(super) enum Mark {
     Until(u64),
     /// It contains a file that was corrupt in the store.
     Damaged,
-    /// A salvage has since lost hooks that it may have.
+    /// It has diverged although no record shows that: a salvage has since lost hooks, or the policy denies records.
     Diverged,
 }
 

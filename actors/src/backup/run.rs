@@ -52,6 +52,8 @@ pub(super) struct Uploader {
     pub(super) files: Files,
     /// The least time for which the backup of this run is kept.
     pub(super) keep: Option<Duration>,
+    /// The longest wait for a target's state while another target follows.
+    pub(super) patience: Option<Duration>,
     /// Whether this run has reached a target.
     pub(super) has_published: bool,
     /// The store's next seq before the first run.
@@ -86,6 +88,7 @@ impl Uploader {
             destinations: BTreeMap::new(),
             files: Files::default(),
             keep: None,
+            patience: None,
             has_published: false,
             first_seq: args.source.next_seq().ok(),
             complete: None,

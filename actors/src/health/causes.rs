@@ -78,15 +78,24 @@ fn store(health: &Health, to: &mut Finder<'_>) {
     }
     // A new round starts without findings, so those of the last round count until it ends.
     let scrubbed = health.scrub.findings.iter().map(|finding| &finding.file);
-    let file = scrubbed.chain(health.backup.iter().flat_map(|it| &it.corrupt_files)).next();
-    if file.is_some() || health.scrub.last.is_some_and(|it| it.findings > 0) {
-        let file = file.filter(|file| !file.is_empty()).map_or("it", String::as_str);
+    let mut files = scrubbed.chain(health.backup.iter().flat_map(|it| &it.corrupt_files));
+    let cause = files.find(|file| !file.is_empty()).or(health.corruption.as_ref());
+    let has_findings =
+        !health.scrub.findings.is_empty() || health.scrub.last.is_some_and(|it| it.findings > 0);
+    if cause.is_some() || has_findings {
+        let remedy = match &health.backup {
+            None => "Salvage the store.",
+            Some(backup) if backup.is_damaged => {
+                "The last backup has it too. Salvage the store, and drain a backup that is not `damaged` in `ankusa ctl backup list`."
+            }
+            Some(_) => {
+                "If `ankusa ctl backup now` and `ankusa ctl backup verify` succeed, restore that backup. Otherwise salvage the store."
+            }
+        };
+        let cause = cause.map_or("see `ankusa ctl scrub`", String::as_str);
         to.add(Kind::StoreCorrupt, Critical, Subject::Node)
             .title("The store has a corrupt file")
-            .detail(format!(
-                "Reads of the rows in {file} may fail. If `ankusa ctl backup now` and `ankusa ctl backup verify` succeed, \
-                 restore that backup. Otherwise salvage the store."
-            ));
+            .detail(format!("Reads of its rows fail ({cause}). {remedy}"));
     }
     if health.intake.as_ref().is_some_and(|it| it.is_retention_at_risk) {
         to.add(Kind::IntakeRetention, Critical, Subject::Node)

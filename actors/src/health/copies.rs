@@ -60,6 +60,7 @@ pub(crate) struct BackupHealth {
     pub(super) awaits_erase_markers: bool,
     pub(super) denials: Vec<String>,
     pub(super) corrupt_files: Vec<String>,
+    pub(super) is_damaged: bool,
 }
 
 impl BackupHealth {
@@ -75,6 +76,7 @@ impl BackupHealth {
             diverged: backup.targets().iter().map(|it| backup.diverged_in(it.name) as u64).sum(),
             rollback_check_error: backup.rollback_check_error(),
             awaits_erase_markers: backup.awaits_erase_markers(),
+            is_damaged: backup.is_damaged(),
             denials: backup.denials(),
             corrupt_files: backup.corrupt_files().into_iter().collect(),
             status,

@@ -152,7 +152,7 @@ impl Health {
 
     fn add_work(&mut self, handles: &Handles) {
         self.disk = handles.store.state().room;
-        self.scrub = handles.scrub.snapshot();
+        (self.scrub, self.corruption) = (handles.scrub.snapshot(), handles.store.corruption());
         self.committing_after = (handles.ledger.open_groups() > 0).then(|| handles.mark.get().0);
         self.intake = handles.ledger.intake().map(IntakeHealth::read);
         self.quarantined = handles.quarantine.size().map_or(0, |size| size.entries);

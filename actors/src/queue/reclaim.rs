@@ -26,6 +26,7 @@ use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ArchiveKey, ClaimRefKey, ClearedKey, DeliveryKey, is_sentinel};
 use crate::model::ops::Ops;
 use crate::ports::{KvError, Lane};
+use crate::store::damage::is_corruption;
 use crate::store::{Lease, RowWriter, StoreHandle, after, scan};
 
 /// Markers checked in one step of a sweep.
@@ -97,7 +98,7 @@ async fn check_marked(
     for seq in seqs {
         if owed.only(seq, &no_rows) {
             owed.delete(seq, &mut ops);
-        } else if owns_rows {
+        } else if owns_rows && !owed.corrupt.contains(&seq) {
             owed.markers_of(seq).for_each(|marker| ops.unmark_cleared(marker));
         }
     }
@@ -111,6 +112,8 @@ pub struct Owed {
     rows: BTreeSet<DeliveryKey>,
     claim_refs: BTreeSet<Seq>,
     markers: Cleared,
+    /// The hooks whose rows cannot be read. They stay, and keep their markers for a later sweep.
+    corrupt: BTreeSet<Seq>,
     /// Prevents a reopen before the write: a reopen can lose an unsynced delete that these reads relied on.
     _lease: Lease,
 }
@@ -131,8 +134,7 @@ impl Owed {
         seqs: &BTreeSet<Seq>,
     ) -> Result<Self, KvError> {
         let others: BTreeSet<Seq> = seqs.difference(&archive).copied().collect();
-        let lowest_row = |seq| DeliveryKey { seq, sink: 0 }.encode();
-        let rows = keys_of(store, Cf::Deliveries, &others, lowest_row).await?;
+        let (rows, corrupt) = rows_of(store, &others).await?;
         // Dispatch can add a claim row for as long as the hook has a delivery row, so this order misses none.
         let (refs, marker_keys) = tokio::join!(
             with(store, &others, |seq| ClaimRefKey(seq).encode()),
@@ -144,6 +146,7 @@ impl Owed {
             archive,
             rows: rows.iter().filter_map(|key| DeliveryKey::decode(key)).collect(),
             claim_refs: refs?,
+            corrupt,
             markers: by_hook(markers.filter(|marker| others.contains(&marker.seq))),
             _lease: lease,
         })
@@ -158,7 +161,8 @@ impl Owed {
         markers: impl IntoIterator<Item = ClearedKey>,
         ops: &mut Ops,
     ) {
-        markers.into_iter().for_each(|marker| ops.unmark_cleared(marker));
+        let decided = markers.into_iter().filter(|marker| !self.corrupt.contains(&marker.seq));
+        decided.for_each(|marker| ops.unmark_cleared(marker));
         let mut seqs: Vec<Seq> = going.iter().map(|row| row.seq).collect();
         seqs.dedup();
         for seq in seqs.into_iter().filter(|seq| self.only(*seq, going)) {
@@ -180,7 +184,9 @@ impl Owed {
     /// Whether the hook has no obligation other than the rows in `going`.
     fn only(&self, seq: Seq, going: &BTreeSet<DeliveryKey>) -> bool {
         let every = DeliveryKey { seq, sink: 0 }..=DeliveryKey { seq, sink: u16::MAX };
-        !self.archive.contains(&seq) && self.rows.range(every).all(|row| going.contains(row))
+        !self.archive.contains(&seq)
+            && !self.corrupt.contains(&seq)
+            && self.rows.range(every).all(|row| going.contains(row))
     }
 
     fn delete(&self, seq: Seq, ops: &mut Ops) {
@@ -198,6 +204,28 @@ fn by_hook(markers: impl Iterator<Item = ClearedKey>) -> Cleared {
         cleared.entry(marker.seq).or_default().insert(marker);
     }
     cleared
+}
+
+/// Returns the keys of the hooks' delivery rows, and the hooks for which they are corrupt.
+async fn rows_of(
+    store: &StoreHandle,
+    seqs: &BTreeSet<Seq>,
+) -> Result<(Vec<Vec<u8>>, BTreeSet<Seq>), KvError> {
+    let lowest = |seq| DeliveryKey { seq, sink: 0 }.encode();
+    let (all, mut corrupt) = (keys_of(store, Cf::Deliveries, seqs, lowest).await, BTreeSet::new());
+    if !is_corruption(&all) {
+        return Ok((all?, corrupt));
+    }
+    let mut rows = Vec::new();
+    for seq in seqs {
+        let own = keys_of(store, Cf::Deliveries, &BTreeSet::from([*seq]), lowest).await;
+        if is_corruption(&own) {
+            corrupt.insert(*seq);
+        } else {
+            rows.extend(own?);
+        }
+    }
+    Ok((rows, corrupt))
 }
 
 /// Those of `seqs` whose key is in the index.

@@ -170,8 +170,8 @@ async fn read(args: &ReplayerArgs, hooks: Vec<HeldKey>) -> Result<Vec<(HeldKey, 
     if !(pen.barrier().await && pen.slot().is_running()) {
         return Err(Blocked::by("the quarantine pen is recovering from a failure"));
     }
-    let keys = hooks.iter().map(|held| held.of(QuarantinePart::Body)).collect();
-    let values = args.store.multi_get(Cf::Quarantine, keys).await.map_err(Blocked::by)?;
+    let keys = || hooks.iter().map(|held| held.of(QuarantinePart::Body)).collect();
+    let values = args.store.read_each(Cf::Quarantine, keys).await.map_err(Blocked::by)?;
     let found = hooks.into_iter().zip(values);
     Ok(found.filter_map(|(held, value)| Some((held, value?.into()))).collect())
 }

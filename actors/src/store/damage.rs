@@ -22,7 +22,7 @@ const SKEW_MS: u64 = 60_000;
 
 type Values = Vec<Option<Vec<u8>>>;
 
-pub(super) fn is_corruption<T>(result: &Result<T, KvError>) -> bool {
+pub(crate) fn is_corruption<T>(result: &Result<T, KvError>) -> bool {
     result.as_ref().is_err_and(|error| error.class == FailureClass::Corruption)
 }
 
@@ -41,6 +41,24 @@ pub(crate) fn read_each(store: &dyn Moment, cf: Cf, keys: &[Vec<u8>]) -> Result<
 }
 
 impl StoreHandle {
+    /// Publishes the corruption that a read has met.
+    pub(super) fn noted<T>(&self, read: Result<T, KvError>) -> Result<T, KvError> {
+        if let Some(error) = read.as_ref().err().filter(|_| is_corruption(&read)) {
+            self.set_corruption(Some(error.detail.clone()));
+        }
+        read
+    }
+
+    pub(crate) fn set_corruption(&self, detail: Option<String>) {
+        self.db.corruption.send_replace(detail);
+    }
+
+    /// The last corruption that this process has met, unless a later scrub found none.
+    #[doc(hidden)]
+    pub fn corruption(&self) -> Option<String> {
+        self.db.corruption.borrow().clone()
+    }
+
     /// `keys` is called again after corruption, so that an intact read copies none.
     pub(crate) async fn read_each(
         &self,

@@ -84,9 +84,13 @@ pub(super) fn first_rows(cf: Cf) -> Scan {
     Scan { cf, range, direction: Direction::Forward, max_rows: 64, max_bytes: 1_024 }
 }
 
-/// Like [`has_rows`]. A corrupt hook counts as a row, because Dispatch and the Compactor set it aside.
+/// Like [`has_rows`]. A corrupt hook or delivery counts as a row, because its readers set it aside.
 pub(super) fn has_rows_or_damage(cf: Cf, first: Result<Page, KvError>) -> Result<bool, KvError> {
-    if cf == Cf::Hooks && is_corruption(&first) { Ok(true) } else { Ok(has_rows(cf, &first?)) }
+    if matches!(cf, Cf::Hooks | Cf::Deliveries) && is_corruption(&first) {
+        Ok(true)
+    } else {
+        Ok(has_rows(cf, &first?))
+    }
 }
 
 /// Whether the result of [`first_rows`] has a real row.

@@ -147,6 +147,8 @@ pub(super) struct SharedDb {
     notes: watch::Sender<OpenNotes>,
     state: watch::Sender<StoreState>,
     pub(super) writes: WriteCounter,
+    /// The error of a read that met corruption, until a scrub finds none.
+    pub(super) corruption: watch::Sender<Option<String>>,
 }
 
 impl SharedDb {
@@ -257,6 +259,7 @@ impl StoreHandle {
             notes: watch::Sender::default(),
             state: watch::channel(StoreState::CLOSED).0,
             writes: WriteCounter::default(),
+            corruption: watch::Sender::default(),
         };
         Self { db: Arc::new(db), slot: Slot::default(), shared_volume, keeps_history }
     }
@@ -320,7 +323,7 @@ impl StoreHandle {
     }
 
     pub fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.lease()?.kv().get(cf, key)
+        self.noted(self.lease()?.kv().get(cf, key))
     }
 
     pub async fn multi_get(
@@ -328,11 +331,11 @@ impl StoreHandle {
         cf: Cf,
         keys: Vec<Vec<u8>>,
     ) -> Result<Vec<Option<Vec<u8>>>, KvError> {
-        self.lease()?.kv().multi_get(cf, keys).await
+        self.noted(self.lease()?.kv().multi_get(cf, keys).await)
     }
 
     pub async fn scan(&self, scan: Scan) -> Result<Page, KvError> {
-        self.lease()?.kv().scan(scan).await
+        self.noted(self.lease()?.kv().scan(scan).await)
     }
 
     pub async fn stats(&self) -> Result<StoreStats, KvError> {

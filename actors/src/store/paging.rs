@@ -35,7 +35,7 @@ impl StoreHandle {
         &self,
         read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
     ) -> Result<T, KvError> {
-        recount::at_one_moment(self.lease()?.kv(), read).await
+        self.noted(recount::at_one_moment(self.lease()?.kv(), read).await)
     }
 
     /// Runs `read` off the runtime without a snapshot: for the only writer of the rows it reads, or for a caller that
@@ -44,6 +44,6 @@ impl StoreHandle {
         &self,
         read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
     ) -> Result<T, KvError> {
-        recount::undisturbed(self.lease()?.kv(), read).await
+        self.noted(recount::undisturbed(self.lease()?.kv(), read).await)
     }
 }

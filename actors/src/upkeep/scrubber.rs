@@ -75,6 +75,8 @@ struct Round {
     number: u64,
     began: Instant,
     saved: Instant,
+    /// It reads the whole store, and began after a read met corruption.
+    is_recheck: bool,
     cf: Cf,
     from: Vec<u8>,
 }
@@ -171,8 +173,9 @@ impl ScrubberState {
         }
         self.rounds += 1;
         let (number, now, [first, ..]) = (self.rounds, Instant::now(), Cf::ALL);
+        let is_recheck = cursor.is_none() && self.args.store.corruption().is_some();
         let (first, from) = cursor.unwrap_or((first, Vec::new()));
-        self.round = Some(Round { number, began: now, saved: now, cf: first, from });
+        self.round = Some(Round { number, began: now, saved: now, is_recheck, cf: first, from });
         let disk_bytes = self.args.store.stats().await.map_or(0, |stats| stats.disk_bytes);
         self.args.handle.snapshot.send_modify(|snapshot| {
             let last = snapshot.last.take();
@@ -240,6 +243,7 @@ impl ScrubberState {
         if let Some(Finding { family, file, detail }) = found {
             let family = family.name();
             error!(family, file, detail, "scrub found a corrupt store file");
+            self.args.store.set_corruption(Some(detail));
             self.args.events.emit(&Event::ScrubFound);
         }
     }
@@ -254,6 +258,9 @@ impl ScrubberState {
             info!(rows = last.rows, bytes = last.bytes, findings, "scrub complete");
             snapshot.last = Some(last);
         });
+        if round.is_recheck && self.args.handle.snapshot.borrow().findings.is_empty() {
+            self.args.store.set_corruption(None);
+        }
         self.args.events.emit(&Event::ScrubFinished);
     }
 }

@@ -190,6 +190,7 @@ impl CompactorState {
         for (seq, tenant) in self.still_pending(&seqs).await? {
             ops.drop_archive(seq, tenant);
             if corrupt.contains(&seq) {
+                archive.store.set_corruption(Some(format!("the hook with seq {seq} is corrupt")));
                 let first_ms = archive.store.received_after_ms(seq).await?;
                 losses.add(
                     Key::new("", DAMAGED, "unarchived"),

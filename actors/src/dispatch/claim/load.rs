@@ -32,7 +32,7 @@ use crate::store::losses::{DAMAGED, Key, Loss, Losses, MISSING};
 /// The metrics label for a row without a sink.
 const NO_SINK: &str = "none";
 
-/// The delay before a row whose source cannot be read is due again.
+/// The delay before a row is due again that is corrupt, or whose source cannot be read.
 const WAIT_MS: u64 = 30_000;
 
 /// A due key with its row and hook.
@@ -182,6 +182,13 @@ impl Claiming<'_> {
             return;
         }
         let Loaded { due, row, lane, hook } = loaded;
+        // The row is not overwritten, because a backup may have it intact.
+        if matches!(&row, StoredRow::Unreadable(value, _) if value.is_empty()) {
+            let until_ms = self.now_ms.saturating_add(WAIT_MS);
+            ops.move_due(&due.key, due.value, until_ms);
+            into.parked_until_ms.push(until_ms);
+            return;
+        }
         if matches!(row, StoredRow::Missing) && lane.is_none() {
             ops.drop_due(&due.key, due.value);
             return;

@@ -13,7 +13,7 @@ use crate::model::keys::{ClaimedKey, DeliveryKey, DueKey, DueValue, HookKey, Lan
 use crate::model::ops::Ops;
 use crate::model::pull::QueueId;
 use crate::ports::{KvError, Moment};
-use crate::store::damage::or_empty;
+use crate::store::damage::{or_empty, read_each};
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Rows examined in one batch.
@@ -81,7 +81,7 @@ fn rows_of_source(
 ) -> Result<BTreeMap<DeliveryKey, Option<DeliveryRow>>, KvError> {
     let encoded: Vec<_> = keys.iter().map(|key| key.encode().to_vec()).collect();
     let mut rows = BTreeMap::new();
-    for (key, value) in keys.iter().zip(store.multi_get(Cf::Deliveries, &encoded)?) {
+    for (key, value) in keys.iter().zip(read_each(store, Cf::Deliveries, &encoded)?) {
         let Some(value) = value else { continue };
         let row = DeliveryRow::decode(&value).ok();
         let is_own = match row.as_ref().and_then(|row| row.source_id.as_deref()) {

@@ -280,9 +280,10 @@ struct Rows {
 impl Rows {
     async fn read(store: &StoreHandle, chosen: &Chosen) -> Result<Self, KvError> {
         let keys: Vec<DeliveryKey> = chosen.rows().collect();
-        let encoded = keys.iter().map(|key| key.encode().to_vec()).collect();
+        let encoded = || keys.iter().map(|key| key.encode().to_vec()).collect();
+        let rows = store.read_each(Cf::Deliveries, encoded).await?;
         let (mut sizes, mut lanes) = (BTreeMap::new(), BTreeMap::new());
-        for (key, row) in keys.into_iter().zip(store.multi_get(Cf::Deliveries, encoded).await?) {
+        for (key, row) in keys.into_iter().zip(rows) {
             let Some(row) = row else { continue };
             let size = match DeliveryRow::decode(&row) {
                 Ok(row) => {

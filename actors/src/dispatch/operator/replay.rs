@@ -191,8 +191,8 @@ impl Replaying<'_> {
         sinks: Option<SinkChoice>,
     ) -> Result<(Vec<Found>, u64), KvError> {
         let Some(sinks) = sinks else { return Ok((found, 0)) };
-        let keys = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
-        let rows = self.store.multi_get(Cf::Deliveries, keys).await?;
+        let keys = || found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+        let rows = self.store.read_each(Cf::Deliveries, keys).await?;
         let (sources, mut kept, mut unbound) = (self.sources.now(), Vec::new(), 0);
         for (dead, row) in found.into_iter().zip(rows) {
             // The cursor must not pass a row whose sink is only unknown for now.
@@ -214,8 +214,8 @@ impl Replaying<'_> {
     async fn revive_all(&self, id: HookId, found: &[Found]) -> Result<Revived, KvError> {
         let chunk = ReplayChunk { id, moved: 0, skipped: 0, next: None };
         let mut revived = Revived { chunk, ops: Ops::default(), tenants: BTreeSet::new() };
-        let keys = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
-        for (dead, row) in found.iter().zip(self.store.multi_get(Cf::Deliveries, keys).await?) {
+        let keys = || found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+        for (dead, row) in found.iter().zip(self.store.read_each(Cf::Deliveries, keys).await?) {
             self.revive(dead, row.as_deref(), &mut revived).await?;
         }
         Ok(revived)

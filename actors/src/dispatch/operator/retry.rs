@@ -69,7 +69,7 @@ impl Retrying {
         cursor: Option<RowCursor>,
     ) -> Result<(Vec<Due>, RetryChunk), KvError> {
         let cursor = cursor.unwrap_or(RowCursor::over(Seq::FIRST..next_seq(store)?));
-        let (rows, next) = cursor.read(store)?;
+        let (rows, next) = cursor.read_past_damage(store)?;
         let (mut found, mut chunk) = (Vec::new(), RetryChunk { next, ..RetryChunk::default() });
         let (mut tenant, mut hook_bytes) = (None, 0);
         for (key, row) in rows {

@@ -14,7 +14,7 @@ use crate::model::keys::{
     DeliveryKey, HookKey, META_NEXT_SEQ, TenantNameKey, is_sentinel, read_u64,
 };
 use crate::ports::{KvError, Moment};
-use crate::store::damage::or_empty;
+use crate::store::damage::{is_corruption, or_empty};
 use crate::store::scan;
 
 /// Rows read at a time.
@@ -52,6 +52,21 @@ impl RowCursor {
 
     pub(crate) fn contains(self, key: DeliveryKey) -> bool {
         self.from <= key && key.seq < self.end
+    }
+
+    /// Like [`Self::read`], and skips a hook whose rows are corrupt.
+    pub(crate) fn read_past_damage(self, store: &dyn Moment) -> Result<Rows, KvError> {
+        let mut part = self;
+        loop {
+            let (read, hooks) = (part.read(store), part.end.0.saturating_sub(self.from.seq.0));
+            if is_corruption(&read) && hooks > 1 {
+                part.end = self.from.seq.plus(hooks / 2);
+                continue;
+            }
+            let (rows, next) = if is_corruption(&read) { Rows::default() } else { read? };
+            let rest = (part.end < self.end).then_some(DeliveryKey { seq: part.end, sink: 0 });
+            return Ok((rows, next.map(|next| next.from).or(rest).map(|from| self.at(from))));
+        }
     }
 
     pub(crate) fn read(self, store: &dyn Moment) -> Result<Rows, KvError> {

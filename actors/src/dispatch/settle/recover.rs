@@ -57,8 +57,8 @@ async fn recover_chunk(
     if orphans.is_empty() {
         return Ok(0);
     }
-    let keys = orphans.iter().map(|claimed| claimed.row().encode().to_vec()).collect();
-    let rows = writer.store().multi_get(Cf::Deliveries, keys).await?;
+    let keys = || orphans.iter().map(|claimed| claimed.row().encode().to_vec()).collect();
+    let rows = writer.store().read_each(Cf::Deliveries, keys).await?;
     let rows: Vec<_> = rows.into_iter().map(|row| Some(DeliveryRow::decode(&row?))).collect();
     let heads = heads_among(writer.store(), orphans, &rows).await?;
     let mut ops = Ops::default();

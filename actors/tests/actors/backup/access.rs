@@ -4,7 +4,7 @@ use ankusa_actors::backup::BackupSettings;
 use ankusa_actors::ports::sim::{BlobFault, SimBlob};
 use ankusa_actors::ports::{BlobError, BlobVerb};
 
-use super::lineage::{boot, download, restore};
+use super::lineage::{boot, diverged, download, restore};
 use super::{LATEST, Rig, key_with, latest};
 use crate::common::{Bench, secs};
 
@@ -34,12 +34,17 @@ async fn backups_and_replacements_continue_with_a_warning() {
         let new = boot(restore(download(&old, 1).await).await, &old).await;
         old.accept("stale").await;
         assert_eq!([new.run().await, old.run().await], ["ok", "prefix_shared"]);
-        assert_eq!(old.restart(|_| ()).await.run().await, "prefix_shared");
+        let old = old.restart(|_| ()).await;
+        assert_eq!(old.run().await, "prefix_shared");
+        let other = latest(&blob).id;
+        old.backup().take_over().await.unwrap();
+        assert!(diverged(&old).await.contains(&other));
+        assert!(!old.backup().discard(&[]).await.unwrap().is_empty());
 
         blob.heal();
         secs(700).await;
-        assert_eq!(new.run().await, "ok");
-        assert!(!new.shows("backup_access_denied").await);
+        assert_eq!(old.run().await, "ok");
+        assert!(!old.shows("backup_access_denied").await);
     }
 }
 

@@ -205,6 +205,13 @@ async fn the_secondary_keeps_its_schedule_while_the_primary_is_down() {
         primary.heal();
         assert_eq!(restore_order(rig.backup().targets()).await[0].name, TargetName::Secondary);
         assert_eq!(rig.run().await, "ok");
+        primary.slow(Duration::from_secs(100));
+        rig.accept("last").await;
+        assert!(rig.node.stop(Duration::from_secs(60)).await);
+        assert!(
+            key_with(&secondary, "last").is_some(),
+            "the final backup does not wait for the primary"
+        );
     }
 }
 

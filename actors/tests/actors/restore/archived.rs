@@ -9,7 +9,7 @@ use ankusa_actors::intake::recovery::RecoveryRequest;
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::Seq;
-use ankusa_actors::model::keys::HookKey;
+use ankusa_actors::model::keys::{DeliveryKey, HookKey};
 use ankusa_actors::node::recover;
 use ankusa_actors::ports::sim::{SimBlob, SimLog};
 use ankusa_actors::ports::{BlobError, BlobVerb, Clock};
@@ -100,6 +100,25 @@ async fn a_corrupt_hook_stops_neither_deliveries_nor_the_archive() {
     a.bench.disk.corrupt_row(None);
     replay().await;
     assert_eq!(a.delivered().await, "1 3 4 2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_delivery_row_waits_unchanged_and_stops_only_its_lane() {
+    let a = Host::first().await;
+    a.accept("1 2 3").await;
+    flushed(&a).await;
+    let key = DeliveryKey { seq: Seq(3), sink: 0 }.encode().to_vec();
+    a.bench.disk.corrupt_row(Some((Cf::Deliveries, key)));
+    let a = a.delivering().started().await;
+    a.accept("4").await;
+    secs(100).await;
+    assert_eq!(a.sinks.each_ref().map(|sink| sink.deliveries().len()), [2, 4]);
+    assert!(attention(&a.admin()).await.iter().any(|item| item.kind == "store_corrupt"));
+    a.bench.disk.corrupt_row(None);
+    secs(100).await;
+    assert_eq!(a.delivered().await, "1 2 3 4");
+    flushed(&a).await;
+    assert_eq!(a.bench.stored(), []);
 }
 
 #[tokio::test(start_paused = true)]
