@@ -32,6 +32,9 @@ use crate::telemetry::metrics::Metrics;
 const POLL: Duration = Duration::from_millis(100);
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
+/// Longer than the wait of a delivery whose row is corrupt, so that each period reads it again.
+const CORRUPTION_POLL: Duration = Duration::from_secs(35);
+
 /// The wait before a release continues that has paused itself, because its deliveries fail.
 const RESUME_AFTER: Duration = Duration::from_secs(1);
 
@@ -93,12 +96,12 @@ pub(crate) async fn run(
     let node = Node::start_with(ports, settings.clone(), options, sources, front).await;
     let mut node = node.map_err(|error| error.to_string())?;
     let admin = Admin::new(node.handles().clone(), settings, assembly::VERSION);
-    let mut release = None;
+    let (mut release, mut is_corrupt) = (None, false);
     let delivered = tokio::select! {
         biased;
         () = stopped(stop.clone()) => Ok(false),
         () = node.gave_up() => Err("the supervision tree failed".to_owned()),
-        error = stopped_by_corruption(&admin) => Err(error),
+        error = stopped_by_corruption(&admin, &mut is_corrupt) => Err(error),
         delivered = deliver(&admin, is_all, is_listening, &mut release) => delivered.map(|()| true),
     };
     log_expired(&admin).await;
@@ -112,7 +115,7 @@ pub(crate) async fn run(
     Ok(Left {
         rows,
         is_complete,
-        is_corrupt: admin.handles.store.corruption().is_some(),
+        is_corrupt: is_corrupt || admin.handles.store.take_corruption().is_some(),
         unreleased: release.map_or(rows.quarantined, unreleased),
     })
 }
@@ -209,18 +212,19 @@ async fn deliver(
     ended
 }
 
-/// Returns once the store has met corruption and the drain no longer progresses.
-async fn stopped_by_corruption(admin: &Admin) -> String {
+/// Returns once reads keep meeting corruption, and the drain no longer progresses.
+async fn stopped_by_corruption(admin: &Admin, is_corrupt: &mut bool) -> String {
     let mut before = None;
     loop {
-        sleep(LOG_EVERY).await;
-        let Some(detail) = admin.handles.store.corruption() else { continue };
-        let now = admin.remaining().await.ok();
-        if before.replace(now) == Some(now) {
+        sleep(CORRUPTION_POLL).await;
+        let (met, now) = (admin.handles.store.take_corruption(), admin.remaining().await.ok());
+        *is_corrupt |= met.is_some();
+        if let Some(detail) = met.filter(|_| before == Some(now)) {
             return format!(
                 "the store is corrupt, and the drain does not progress: {detail}. {SALVAGE_ADVICE}, and drain that"
             );
         }
+        before = Some(now);
     }
 }
 

@@ -103,8 +103,8 @@ impl Admin {
         for _ in 0..DEAD_PAGES {
             let (found, next) =
                 find(store, &filter, Direction::Forward, after, DEAD_PAGE_ROWS).await?;
-            let keys = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
-            let rows = store.multi_get(Cf::Deliveries, keys).await?;
+            let keys = || found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+            let rows = store.read_each(Cf::Deliveries, keys).await?;
             for (dead, row) in found.iter().zip(rows) {
                 let Some(Ok(row)) = row.as_deref().map(DeliveryRow::decode) else { continue };
                 if change.redirects(RowSink::of(dead.key.sink, &row)) {

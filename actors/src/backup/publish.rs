@@ -61,7 +61,7 @@ impl Uploader {
         let (objects, began) = (target.objects().await, Instant::now());
         let mut own = self.own_backups(identity, target, objects.as_ref().ok()).await?;
         self.read_previous(target, before.latest()).await?;
-        let marks = self.prepare(target, (&objects, &own), &mut manifest, purpose)?;
+        let marks = self.prepare(identity, target, (&objects, &own), &mut manifest, purpose)?;
         let destination = self.destinations.entry(target.name).or_default();
         let (object, bytes) = destination
             .upload(
@@ -173,19 +173,16 @@ impl Uploader {
     /// Keeps corrupt files out of `manifest` where the target has intact ones, and returns the marks of the backup.
     fn prepare(
         &mut self,
+        identity: &Identity,
         target: &Target,
         (objects, own): (&Result<Objects, BackupError>, &Backups),
         manifest: &mut Manifest,
         purpose: Purpose,
     ) -> Result<Marks, BackupError> {
         let previous = self.destinations.get(&target.name).and_then(|it| it.previous.as_ref());
-        // An intact file differs from the copy in a damaged backup.
-        let is_sound =
-            |it: &&Manifest| own.0.contains_key(&it.id) && !own.has(it.id, Mark::Damaged);
-        previous
-            .filter(is_sound)
-            .into_iter()
-            .for_each(|previous| self.files.compare(previous, manifest));
+        if let Some(previous) = previous.filter(|it| identity.lineage.ancestors.contains(it.id)) {
+            self.files.compare(previous, manifest);
+        }
         let mut marks = self.marks(target, objects.is_ok().then_some(own), manifest, purpose);
         if !self.files.corrupt.is_empty() {
             let (listed, destination) = (

@@ -205,8 +205,9 @@ impl CheckIns {
         let rows = self.waiting.iter().map(|waiting| &waiting.job.claimed);
         let rows = rows.chain(self.uploading.values());
         let rows: Vec<_> = rows.filter(|row| self.unrecorded.contains_key(&row.seq)).collect();
-        let keys = rows.iter().map(|row| row.row().encode().to_vec()).collect();
-        let found = rows.into_iter().zip(store.multi_get(Cf::Deliveries, keys).await?);
+        let keys = || rows.iter().map(|row| row.row().encode().to_vec()).collect();
+        let values = store.read_each(Cf::Deliveries, keys).await?;
+        let found = rows.into_iter().zip(values);
         let live: BTreeMap<Seq, TenantOrd> =
             found.filter_map(|(row, value)| value.map(|_| (row.seq, row.tenant))).collect();
         // A reused claim has its lease, and so has one whose failed write was applied.

@@ -53,9 +53,14 @@ impl StoreHandle {
         self.db.corruption.send_replace(detail);
     }
 
-    /// The last corruption that this process has met, unless a later scrub found none.
+    /// Returns the corruption that was met since the last call. Only for a drain, which takes no backup and shows no health.
     #[doc(hidden)]
-    pub fn corruption(&self) -> Option<String> {
+    pub fn take_corruption(&self) -> Option<String> {
+        self.db.corruption.send_replace(None)
+    }
+
+    /// The last corruption that this process has met, unless a later scrub found none.
+    pub(crate) fn corruption(&self) -> Option<String> {
         self.db.corruption.borrow().clone()
     }
 

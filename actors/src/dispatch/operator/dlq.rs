@@ -346,7 +346,7 @@ impl<'a> Search<'a> {
         let Some(class) = class else { return Ok(matches) };
         let candidates = rows.iter().zip(&matches).filter(|(_, matches)| **matches);
         let keys: Vec<_> = candidates.map(|(row, _)| row.key.row().encode().to_vec()).collect();
-        let mut stored = self.store.multi_get(Cf::Deliveries, &keys)?.into_iter();
+        let mut stored = read_each(self.store, Cf::Deliveries, &keys)?.into_iter();
         for matches in matches.iter_mut().filter(|matches| **matches) {
             let row = stored.next().flatten();
             *matches = class_name(&reason(row)) == class;

@@ -140,9 +140,9 @@ pub(crate) async fn evict(
 ) -> Result<DlqSize, KvError> {
     let store = writer.store();
     let listed = step.keys.iter().map(|key| key.encode().to_vec()).collect();
-    let rows = step.keys.iter().map(|key| key.row().encode().to_vec()).collect();
+    let rows = || step.keys.iter().map(|key| key.row().encode().to_vec()).collect();
     let (listed, rows) =
-        tokio::join!(store.multi_get(Cf::Index, listed), store.multi_get(Cf::Deliveries, rows));
+        tokio::join!(store.multi_get(Cf::Index, listed), store.read_each(Cf::Deliveries, rows));
     let (before, mut evicted) = (DlqSize::read(store)?, DlqSize::default());
     let (mut ops, mut deleted, mut markers) = (Ops::default(), BTreeSet::new(), Vec::new());
     let (mut groups, mut losses) =

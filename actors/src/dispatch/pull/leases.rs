@@ -17,6 +17,7 @@ use crate::model::keys::{ClaimedKey, DeliveryKey, LaneKey, SizeValue};
 use crate::model::ops::Claimed;
 use crate::model::pull::{MAX_LEASE_MS, PULL_MODULE, QueueId, Receipt};
 use crate::ports::{KvError, Moment};
+use crate::store::damage::or_empty;
 use crate::store::{StoreHandle, scan};
 
 pub(crate) struct Lease {
@@ -136,7 +137,7 @@ impl Leases {
 
 /// Returns `None` for another sink's row, and if the row or its hook is unreadable. Such a claim is an orphan.
 fn stored(store: &dyn Moment, claimed: Claimed, now_ms: u64) -> Result<Option<Lease>, KvError> {
-    let row = store.get(Cf::Deliveries, &claimed.row().encode())?;
+    let row = or_empty(store.get(Cf::Deliveries, &claimed.row().encode()))?;
     let row = row.and_then(|row| DeliveryRow::decode(&row).ok());
     let Some(mut row) = row.filter(|row| row.module.as_deref() == Some(PULL_MODULE)) else {
         return Ok(None);

@@ -104,12 +104,12 @@ async fn a_corrupt_hook_stops_neither_deliveries_nor_the_archive() {
 
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_delivery_row_waits_unchanged_and_stops_only_its_lane() {
-    let a = Host::first().await;
+    let a = Host::first().await.delivering().started().await;
+    a.sinks.iter().for_each(|sink| sink.slow(Duration::from_secs(1)));
     a.accept("1 2 3").await;
     flushed(&a).await;
     let key = DeliveryKey { seq: Seq(3), sink: 0 }.encode().to_vec();
     a.bench.disk.corrupt_row(Some((Cf::Deliveries, key)));
-    let a = a.delivering().started().await;
     a.accept("4").await;
     secs(100).await;
     assert_eq!(a.sinks.each_ref().map(|sink| sink.deliveries().len()), [2, 4]);
