@@ -211,6 +211,12 @@ impl Claiming<'_> {
                 self.bind(claimed, lane, row, envelope)
                     .map_err(|no_target| self.unbound(*no_target, is_head))
             }
+            // A restore may repair the hook before the pause ends.
+            (StoredRow::Read(row), Some(Err(Unreadable::Corrupt(_))))
+                if self.is_paused(&due, &row) =>
+            {
+                Err(self.pause(row, is_head))
+            }
             (StoredRow::Read(row), Some(Err(error))) => {
                 Err(Change::Dead(self.unreadable_hook(&due, row, &error, &mut into.losses)))
             }
@@ -352,14 +358,21 @@ impl Claiming<'_> {
                 let until_ms = self.now_ms.saturating_add(WAIT_MS);
                 self.rules.park(row, is_head, until_ms, why)
             }
-            Unbound::Paused => {
-                self.rules.park(row, is_head, self.now_ms.saturating_add(PAUSED_MS), SINK_PAUSED)
-            }
+            Unbound::Paused => self.pause(row, is_head),
             Unbound::Gone(reason) => {
                 let (source_id, hook_id) = (envelope.source_id.clone(), envelope.id.to_string());
                 Change::Dead(self.dead(sink, row, source_id, hook_id, reason))
             }
         }
+    }
+
+    fn is_paused(&self, due: &Due, row: &DeliveryRow) -> bool {
+        let bind = |id| self.targets.bind(id, RowSink::of(due.key.sink, row));
+        matches!(row.source_id.as_deref().map(bind), Some(Err(Unbound::Paused)))
+    }
+
+    fn pause(&self, row: DeliveryRow, is_head: bool) -> Change {
+        self.rules.park(row, is_head, self.now_ms.saturating_add(PAUSED_MS), SINK_PAUSED)
     }
 
     /// Binds a queued job again, after its source has changed. The job loses its claim.

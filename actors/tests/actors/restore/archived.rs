@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::archive::NodeFilter;
+use ankusa_actors::dispatch::SinkSelection;
 use ankusa_actors::intake::recovery::RecoveryRequest;
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::cf::Cf;
@@ -18,7 +19,7 @@ use ankusa_actors::sources::Source;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{Host, fault, source};
+use super::{Host, SOURCE, fault, source};
 use crate::common::{attention, millis, secs};
 
 /// More than the longest interval between two passes.
@@ -100,6 +101,19 @@ async fn a_corrupt_hook_stops_neither_deliveries_nor_the_archive() {
     a.bench.disk.corrupt_row(None);
     replay().await;
     assert_eq!(a.delivered().await, "1 3 4 2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_hook_of_a_paused_sink_waits() {
+    let a = Host::first().await.delivering().started().await;
+    let sinks = || SinkSelection { source_id: SOURCE.to_owned(), sink_id: String::new() };
+    a.admin().set_paused(sinks(), true).await.unwrap();
+    a.bench.disk.corrupt_row(Some((Cf::Hooks, HookKey(Seq::FIRST).encode().to_vec())));
+    a.accept("1 2").await;
+    secs(10).await;
+    a.bench.disk.corrupt_row(None);
+    a.admin().set_paused(sinks(), false).await.unwrap();
+    assert_eq!(a.delivered().await, "1 2");
 }
 
 #[tokio::test(start_paused = true)]
