@@ -175,6 +175,10 @@ async fn a_corrupt_table_stops_writes_once_and_other_column_families_are_still_r
     delete(&*kv, Cf::Hooks, 0..BACKLOG_BYTES / (2 << 10) - 1).await;
     let stats = async |kv: &dyn Kv| kv.stats().await.unwrap();
     until("a compaction fails", async || stats(&*kv).await.background_errors > 0).await;
+    // As in a node, a failed write precedes the reopen. An earlier close could cancel the search for the corrupt file.
+    let mut batch = Batch::default();
+    batch.put(Cf::Audit, b"row", b"value");
+    until("a write fails", async || kv.apply(batch.clone(), Lane::Commit).await.is_err()).await;
 
     let kv = reopen(&engine, kv).await;
     fill(&*kv, Cf::Quarantine, MIB).await;
