@@ -109,7 +109,7 @@ def quarantine():
         assert post("/webhooks/held", b"unsigned") == 202
         (entry,) = admin.list_quarantined({"limit": 5})["entries"]
         assert (entry["source_id"], entry["reason"]) == ("held", ":missing_signature"), entry
-        assert admin.list_quarantined({"limit": 0}) == {"entries": []}
+        assert admin.list_quarantined({"limit": 0}) == {"entries": [], "more": True}
 
 
 def sources(url, got):
