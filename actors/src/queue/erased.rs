@@ -8,7 +8,6 @@ use crate::model::erase::{EraseKey, Erased, FinishingKey};
 use crate::model::ids::{DEFAULT_TENANT, Seq};
 use crate::model::keys::HookKey;
 use crate::ports::KvError;
-use crate::store::damage::or_empty;
 use crate::store::{StoreHandle, scan};
 
 /// Returns the receive time up to which a tenant's hooks are erased, if any are.
@@ -41,7 +40,7 @@ pub(crate) async fn received_through(
     let read = store.read_live(move |store| {
         let mut found = BTreeSet::new();
         for seq in seqs {
-            let hook = or_empty(store.get(Cf::Hooks, &HookKey(seq).encode()))?;
+            let hook = store.get(Cf::Hooks, &HookKey(seq).encode())?;
             let hook = hook.and_then(|hook| Envelope::decode(&hook).ok());
             found.extend(hook.filter(|hook| hook.received_at_ms <= through_ms).map(|_| seq));
         }
