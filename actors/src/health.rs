@@ -111,6 +111,10 @@ pub struct Health {
     pub restore: Option<RestoreHealth>,
     /// The periods of earlier stores that were not restored, oldest first.
     pub(crate) replaced: Vec<Period>,
+    /// The segments that were the newest at a start, and that the archive lacks.
+    pub(crate) archive_missing: Vec<Period>,
+    /// The latest known time, while the clock is far ahead of it.
+    pub(crate) clock_doubt_ms: Option<u64>,
     /// The store has not been compared with the archive since its start.
     pub(crate) suspects_rollback: bool,
     /// The status of the publisher, and the number of changes that it has not passed.

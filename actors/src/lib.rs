@@ -23,6 +23,8 @@ pub mod lifecycle;
 pub mod migrate;
 mod monitor;
 pub mod node;
+#[doc(hidden)]
+pub mod presence;
 pub mod queue;
 pub mod replay;
 mod restore;
@@ -32,6 +34,7 @@ pub mod spans;
 pub mod steady;
 pub mod store;
 pub mod supervision;
+mod survivors;
 mod sync;
 pub mod tree;
 pub mod upkeep;

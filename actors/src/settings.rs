@@ -17,6 +17,7 @@ use crate::lifecycle::LifecycleSink;
 use crate::model::value_version::ValueVersion;
 use crate::monitor::HealthSettings;
 use crate::ports::{Clock, Cpu, Engine, Entropy, Events, KeyClient};
+use crate::presence::Presence;
 use crate::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use crate::store::StoreConfig;
 use crate::upkeep::DlqConfig;
@@ -119,4 +120,10 @@ pub struct NodeOptions {
     pub secrets: SecretsSetup,
     #[doc(hidden)]
     pub health: HealthSettings,
+    /// The store is new, although the backup store or the data directory shows an earlier one.
+    #[doc(hidden)]
+    pub has_predecessor: bool,
+    /// The records with which the node keeps a second one from using its keys.
+    #[doc(hidden)]
+    pub presence: Vec<Presence>,
 }

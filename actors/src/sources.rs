@@ -4,6 +4,7 @@
 //! publishes a new [`SourceSet`] in the [`SourceTable`]. A lookup takes no lock and never waits, and the set that it
 //! returns is immutable.
 
+mod recovered;
 mod table;
 pub(crate) mod tallies;
 pub(crate) mod tally;

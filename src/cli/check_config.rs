@@ -11,6 +11,7 @@ use clap::Args;
 
 use super::{ConfigFile, print, print_error};
 use crate::config::{Config, Environment, Role};
+use crate::node::predecessor;
 use crate::node::sink_history;
 
 #[derive(Debug, Args)]
@@ -56,6 +57,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     let mut warnings = config.warnings();
     warnings.extend(config.proxy_warning(&Environment::of_the_process()));
     warnings.extend(sink_history::warnings(config));
+    warnings.extend(predecessor::warnings(config));
     warnings
 }
 

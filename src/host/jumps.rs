@@ -3,6 +3,8 @@
 //! A *jump* is a change of the wall clock that the monotonic clock does not share. A node cannot tell a fault from its
 //! correction, so the wall clock is *settled* only once it has run for [`SETTLES_AFTER`] without a jump.
 //!
+//! A clock that is [far ahead](FAR_AHEAD_MS) of the last known time never settles by itself: an operator must confirm it.
+//!
 //! An unsettled jump is noted in a file, so that a restart does not settle it. Each version of the time is kept as its offset from the monotonic clock.
 
 use std::fs;
@@ -26,6 +28,9 @@ const JUMP_MS: u64 = 2_000;
 /// A start this long after the store's last write may be the result of a wrong clock.
 const LONG_DOWNTIME_MS: i64 = 86_400_000;
 
+/// A longer distance from the last known time is more likely a wrong clock than a downtime.
+const FAR_AHEAD_MS: i64 = 31 * 86_400_000;
+
 /// The interval of the check, so that an idle node logs jumps too.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
@@ -33,12 +38,16 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// wall clock to the settled and to the lowest time.
 const NOTE: &str = "clock-jump";
 
+/// The file with the last known time, while the clock is far ahead of it.
+const KNOWN_NOTE: &str = "clock-ahead";
+
 /// A wall clock whose jumps are logged, and settle.
 pub(crate) struct WatchedClock {
     wall: Arc<dyn Clock>,
     events: Arc<dyn Events>,
     origin: Instant,
     offsets: Mutex<Offsets>,
+    known_note: PathBuf,
 }
 
 /// In milliseconds.
@@ -51,19 +60,26 @@ struct Offsets {
     lowest: i64,
     /// `None` while the clock is settled.
     settles_at: Option<Instant>,
+    /// The last known time, while the wall clock is far ahead of it.
+    known: Option<i64>,
 }
 
 impl Offsets {
+    /// Converts an offset to a time, which is not later than the last known one.
+    fn time(&self, offset: i64, now_ms: u64) -> u64 {
+        let offset = self.known.map_or(offset, |known| known.min(offset));
+        now_ms.saturating_add_signed(offset.saturating_sub(self.wall))
+    }
+
     /// Continues a noted jump. A long downtime also delays retention, because the host may have booted with a wrong clock.
     fn at_start(wall: i64, instance: &Path) -> Self {
-        let note = fs::File::open(instance.join(NOTE));
-        let note = note.and_then(|file| io::read_to_string(file.take(1_024))).unwrap_or_default();
-        let note: Vec<i64> = note.split_whitespace().map_while(|it| it.parse().ok()).collect();
+        let note = read_note(&instance.join(NOTE));
         let unsettled = |[settled, lowest]: [i64; 2], left| Self {
             wall,
             settled: wall.saturating_add(settled),
             lowest: wall.saturating_add(lowest),
             settles_at: Some(Instant::now() + left),
+            known: None,
         };
         if let [at_ms, settled, lowest] = note[..]
             && let Ok(age_ms) = u64::try_from(wall.saturating_sub(at_ms))
@@ -78,7 +94,7 @@ impl Offsets {
             );
             return unsettled([0, written_ms - wall], SETTLES_AFTER);
         }
-        Self { wall, settled: wall, lowest: wall, settles_at: None }
+        Self { wall, settled: wall, lowest: wall, settles_at: None, known: None }
     }
 }
 
@@ -91,7 +107,15 @@ impl WatchedClock {
     ) -> Arc<Self> {
         let origin = Instant::now();
         let offsets = Offsets::at_start(signed(wall.now_ms()), instance);
-        let clock = Arc::new(Self { wall, events, origin, offsets: Mutex::new(offsets) });
+        let (offsets, known_note) = (Mutex::new(offsets), instance.join(KNOWN_NOTE));
+        let noted = read_note(&known_note).first().and_then(|ms| u64::try_from(*ms).ok());
+        let clock = Arc::new(Self { wall, events, origin, offsets, known_note });
+        for known_ms in noted.into_iter().chain(last_write_ms(&instance.join("store"))) {
+            clock.compare_with(known_ms);
+        }
+        if noted.is_some() && clock.far_ahead_of_ms().is_none() {
+            clock.confirm();
+        }
         tokio::spawn(Self::watch(Arc::downgrade(&clock), instance.join(NOTE)));
         clock
     }
@@ -122,6 +146,27 @@ impl WatchedClock {
         (offsets.settles_at, format!("{at_ms} {settled} {lowest}\n"))
     }
 
+    /// Keeps the offset `known` if the wall clock is far ahead of it. The note is written at once, because the store's next
+    /// write destroys the evidence.
+    fn set_known(&self, offsets: &mut Offsets, known: Option<i64>, now_ms: u64) {
+        let known = known.filter(|known| offsets.wall.saturating_sub(*known) > FAR_AHEAD_MS);
+        if std::mem::replace(&mut offsets.known, known) == known {
+            return;
+        }
+        // Without the file, the next start only waits for an hour.
+        let _ = match known {
+            Some(known) => {
+                let known_ms = offsets.time(known, now_ms);
+                warn!(
+                    known_ms,
+                    "the system clock is far ahead of the store; nothing expires by that difference until it is confirmed"
+                );
+                fs::write(&self.known_note, format!("{known_ms}\n"))
+            }
+            None => fs::remove_file(&self.known_note),
+        };
+    }
+
     /// Returns the wall-clock time, and the offsets that include it.
     fn read(&self) -> (u64, MutexGuard<'_, Offsets>) {
         let mut offsets = lock(&self.offsets);
@@ -142,6 +187,8 @@ impl WatchedClock {
             );
             self.events.emit(&Event::ClockJumped);
             offsets.settles_at = Some(now + SETTLES_AFTER);
+            let known = offsets.known.unwrap_or(wall.saturating_sub(by_ms));
+            self.set_known(&mut offsets, Some(known), now_ms);
         }
         offsets.settles_at.take_if(|at| *at <= now);
         if offsets.settles_at.is_none() {
@@ -162,13 +209,40 @@ impl Clock for WatchedClock {
 
     fn settled_ms(&self) -> u64 {
         let (now_ms, offsets) = self.read();
-        now_ms.saturating_add_signed(offsets.settled.saturating_sub(offsets.wall))
+        offsets.time(offsets.settled, now_ms)
     }
 
     fn retention_ms(&self) -> u64 {
         let (now_ms, offsets) = self.read();
-        now_ms.saturating_add_signed(offsets.lowest.saturating_sub(offsets.wall))
+        offsets.time(offsets.lowest, now_ms)
     }
+
+    fn compare_with(&self, recorded_ms: u64) {
+        let (now_ms, mut offsets) = self.read();
+        let recorded = offsets.wall.saturating_add(signed(recorded_ms) - signed(now_ms));
+        let known = offsets.known.unwrap_or(recorded);
+        self.set_known(&mut offsets, Some(known), now_ms);
+    }
+
+    fn far_ahead_of_ms(&self) -> Option<u64> {
+        let (now_ms, offsets) = self.read();
+        offsets.known.map(|known| offsets.time(known, now_ms))
+    }
+
+    fn confirm(&self) {
+        let (_, mut offsets) = self.read();
+        if offsets.known.take().is_some() {
+            // The watcher then removes the note of the jump.
+            offsets.settles_at = None;
+        }
+        // A note that stays asks for the confirmation again after a restart.
+        let _ = fs::remove_file(&self.known_note);
+    }
+}
+
+fn read_note(file: &Path) -> Vec<i64> {
+    let note = fs::File::open(file).and_then(|file| io::read_to_string(file.take(1_024)));
+    note.unwrap_or_default().split_whitespace().map_while(|it| it.parse().ok()).collect()
 }
 
 fn signed(ms: u64) -> i64 {
@@ -231,6 +305,32 @@ mod tests {
         assert_eq!(days(&clock), [3, 0, -5]);
         sleep(3 * CHECK_EVERY).await;
         assert_eq!(days(&clock), [3, 3, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_that_is_far_ahead_expires_nothing_until_it_is_confirmed_or_corrected() {
+        let instance = tempfile::tempdir().unwrap();
+        let (.., clock) = watched(instance.path());
+        clock.compare_with(START_MS.saturating_add_signed(-30 * DAY_MS));
+        assert_eq!(days(&clock), [0, 0, 0]);
+        clock.compare_with(START_MS.saturating_add_signed(-365 * DAY_MS));
+        drop(clock);
+        let (wall, events, clock) = watched(instance.path());
+        sleep(2 * SETTLES_AFTER).await;
+        assert_eq!(days(&clock), [0, -365, -365]);
+        clock.confirm();
+        assert_eq!(days(&clock), [0, 0, 0]);
+        for (by_ms, expected) in [(365 * DAY_MS, [365, 0, 0]), (-365 * DAY_MS, [0, 0, 0])] {
+            wall.step_ms(by_ms);
+            sleep(2 * SETTLES_AFTER).await;
+            let restarted = WatchedClock::start(
+                Arc::clone(&wall) as _,
+                Arc::clone(&events) as _,
+                instance.path(),
+            );
+            assert_eq!([days(&clock), days(&restarted)], [expected; 2]);
+            assert_eq!(restarted.far_ahead_of_ms().is_some(), by_ms > 0);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,11 +18,11 @@ use tracing::warn;
 use super::limits::ConnectionLimits;
 use super::listeners::{Certificates, FrontParts, Reloadable};
 use super::parts::{options, rocks_options, settings, sources};
-use super::probing::{self, Unsafe};
+use super::probing::{self, Prober, Unsafe};
 use super::restore::{self, Booted};
 use super::sockets::Sockets;
 use super::upgrade::Upgrading;
-use super::{keys, memory, recovery, sink_history, stores, volume};
+use super::{keys, memory, predecessor, presence, recovery, sink_history, stores, volume};
 use crate::config::{Config, Role};
 use crate::front::api::reload::LiveConfig;
 use crate::front::starting::{self, Phase};
@@ -60,8 +60,8 @@ pub(super) async fn start(
     let is_first_boot = !store.join("CURRENT").exists();
     let engine = engine(config, &store, is_first_boot).await?;
     let ports = ports(config, engine, cpu, &metrics);
-    let (settings, options) = (settings(config), options(config, &objects, secrets, &rules)?);
-    let parts = FrontParts {
+    let (settings, mut options) = (settings(config), options(config, &objects, secrets, &rules)?);
+    let mut parts = FrontParts {
         config: config.clone(),
         reloadable: Reloadable::new(given, file),
         connections,
@@ -76,6 +76,7 @@ pub(super) async fn start(
         claims: objects.claims,
         cpu: Arc::clone(&ports.cpu),
         handover: watch::Sender::default(),
+        prober: None,
     };
     if !config.has_store() {
         let started = start_tree(parts, ports, options, sources).await;
@@ -86,9 +87,13 @@ pub(super) async fn start(
     let mut early = JoinSet::new();
     let listeners = parts.early_listeners(may_restore || options.intake.is_some())?;
     early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
-    let unknown = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
-    let presence =
-        super::presence::at_boot(config, &parts.stores, is_first_boot, found_unsafe).await?;
+    let stores = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
+    parts.prober = Some(Prober { stores, entropy, found: Arc::clone(found_unsafe), is_first_boot });
+    options.presence =
+        presence::at_boot(config, &parts.stores, is_first_boot, found_unsafe).await?;
+    let _held: JoinSet<()> =
+        options.presence.iter().map(|it| it.clone().hold_during_boot()).collect();
+    options.has_predecessor = predecessor::earlier_store(config).is_some();
     let (node, stop) = ((ports.clone(), settings, options.clone()), parts.stop.subscribe());
     let booted = restore::at_boot(&store, node.clone(), &sources, &phase, &stop).await?;
     let recovered = recovery::at_boot(node, &sources, &parts, &phase, &stop);
@@ -98,13 +103,11 @@ pub(super) async fn start(
     // The start would take over the backups of a node that has since shown that it is running.
     found_unsafe.borrow().clone().map_or(Ok(()), Err)?;
     phase.send_replace(opening(&ports).await);
+    // A restore has recorded it, or has found the predecessor's backup.
+    options.has_predecessor &= !may_restore;
     let (node, live) = start_tree(parts, ports, options, sources).await?;
-    presence.send_replace(Some(node.handles().backup.clone()));
     unless_started.forget();
-    after_start(config, &store, &node, booted);
-    sink_history::record(&live.now());
-    super::left_dual::report(&node, may_restore);
-    probing::continue_in_background(unknown, &entropy, found_unsafe, is_first_boot);
+    after_start(&live.now(), &store, &node, (booted, may_restore));
     Ok(Some((node, live)))
 }
 
@@ -165,12 +168,15 @@ fn create_instance_dir(directory: &Path) -> Result<(), String> {
         .map_err(|error| format!("node.data_dir: cannot create {}: {error}", directory.display()))
 }
 
-fn after_start(config: &Config, store: &Path, node: &Node, booted: Booted) {
+fn after_start(config: &Config, store: &Path, node: &Node, (booted, may_restore): (Booted, bool)) {
     if booted == Booted::PrimaryIsCorrupt {
         node.handles().backup.upload_again(TargetName::Primary);
     }
     warn_of_public_store(store);
     warn_of_unarchived_hooks(config, node);
+    sink_history::record(config);
+    predecessor::record(config);
+    super::left_dual::report(node, may_restore);
 }
 
 /// Warns if every user can enter the store's directory. The node does not change the mode of an existing store.

@@ -1,4 +1,4 @@
-//! The children of `front`: the reloader, the listeners and the gauge sampler.
+//! The children of `front`: the reloader, the prober, the listeners and the gauge sampler.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::assembly::{BootError, VERSION};
 use super::limits::ConnectionLimits;
+use super::probing::Prober;
 use super::reloader::Reloader;
 use super::sockets::Sockets;
 use crate::config::{self, Config, HttpConfig};
@@ -66,6 +67,8 @@ pub(super) struct FrontParts {
     pub(super) cpu: Arc<dyn Cpu>,
     /// Raised to end [`crate::front::starting::serve`], which drops its receiver when the sockets are free.
     pub(super) handover: watch::Sender<bool>,
+    /// `None` on a node without a store.
+    pub(super) prober: Option<Prober>,
 }
 
 /// The state of `front` that a reload changes. It outlives the children.
@@ -150,6 +153,7 @@ impl FrontParts {
             async move { handover.closed().await }
         });
         let mut before = vec![self.reloader(&admin), control, self.gauges(&admin)];
+        before.extend(self.prober.as_ref().map(Prober::child));
         before.extend(self.admin(&admin));
         before.extend(self.routes(&admin));
         before.extend(self.claim_gateway(&admin).into_iter().flatten());

@@ -11,6 +11,7 @@ mod limits;
 mod listeners;
 mod memory;
 pub(crate) mod parts;
+pub(crate) mod predecessor;
 mod presence;
 mod probing;
 pub(crate) mod recovery;

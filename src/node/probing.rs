@@ -7,13 +7,19 @@
 //!
 //! Only the first boot of a store waits for the probe. Later boots run it in the background, so a bucket that is down does
 //! not delay them.
+//!
+//! * **Owns:** nothing that must survive. After a restart it probes the same stores again.
+//! * **Talks to:** the object stores.
+//! * **Supervised by:** `front`, one_for_one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::ports::{BlobError, Entropy};
+use ankusa_actors::supervision::{ChildSpec, Crash, Shutdown, Slot, told_to_crash};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::stores::Distinct;
@@ -29,6 +35,9 @@ const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Initial and maximum delay before a retry. The delay doubles each time.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
+
+/// A probe can be interrupted, so a stop does not wait for a slow bucket.
+const STOP: Shutdown = Shutdown::Stop(Duration::from_millis(200));
 
 /// The reason that the node must not run, if any.
 pub(super) type Unsafe = Option<String>;
@@ -62,30 +71,69 @@ pub(super) async fn at_boot(
 }
 
 /// Probes the stores without a verdict in the background, until each has one.
-pub(super) fn continue_in_background(
-    stores: Vec<Distinct>,
-    entropy: &Arc<dyn Entropy>,
-    found: &Arc<watch::Sender<Unsafe>>,
-    is_first_boot: bool,
-) {
-    for store in stores {
-        let (entropy, found) = (Arc::clone(entropy), Arc::clone(found));
-        tokio::spawn(async move {
-            let mut wait = if is_first_boot { FIRST_WAIT } else { Duration::ZERO };
-            loop {
-                sleep(wait).await;
-                wait = (wait * 2).clamp(FIRST_WAIT, LONGEST_WAIT);
-                let verdict = verdict(&store, &entropy, Instant::now() + BACKGROUND_TIMEOUT).await;
-                match summarize(&store, &verdict) {
-                    Summary::Safe => return,
-                    Summary::Unsafe(why) => {
-                        found.send_replace(Some(why));
-                        return;
-                    }
-                    Summary::Unknown => {}
-                }
+#[derive(Clone)]
+pub(super) struct Prober {
+    pub(super) stores: Vec<Distinct>,
+    pub(super) entropy: Arc<dyn Entropy>,
+    pub(super) found: Arc<watch::Sender<Unsafe>>,
+    pub(super) is_first_boot: bool,
+}
+
+pub(super) enum ProberMsg {
+    /// Probe the store with this index. It has waited this long since its last probe.
+    Probe(usize, Duration),
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for ProberMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+impl Prober {
+    pub(super) fn child(&self) -> ChildSpec {
+        let prober = self.clone();
+        ChildSpec::new("store_prober", STOP, &Slot::default(), move || (prober.clone(), ()))
+    }
+}
+
+impl Actor for Prober {
+    type Msg = ProberMsg;
+    type State = ();
+    type Arguments = ();
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<ProberMsg>,
+        (): (),
+    ) -> Result<(), ActorProcessingErr> {
+        let wait = if self.is_first_boot { FIRST_WAIT } else { Duration::ZERO };
+        for index in 0..self.stores.len() {
+            myself.send_after(wait, move || ProberMsg::Probe(index, wait));
+        }
+        Ok(())
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<ProberMsg>,
+        message: ProberMsg,
+        (): &mut (),
+    ) -> Result<(), ActorProcessingErr> {
+        let ProberMsg::Probe(index, waited) = message else { told_to_crash() };
+        let Some(store) = self.stores.get(index) else { return Ok(()) };
+        let verdict = verdict(store, &self.entropy, Instant::now() + BACKGROUND_TIMEOUT).await;
+        match summarize(store, &verdict) {
+            Summary::Safe => {}
+            Summary::Unsafe(why) => drop(self.found.send_replace(Some(why))),
+            Summary::Unknown => {
+                let wait = (waited * 2).clamp(FIRST_WAIT, LONGEST_WAIT);
+                myself.send_after(wait, move || ProberMsg::Probe(index, wait));
             }
-        });
+        }
+        Ok(())
     }
 }
 

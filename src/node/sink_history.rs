@@ -55,6 +55,6 @@ fn read(config: &Config) -> Summaries {
     file.and_then(|file| serde_json::from_reader(BufReader::new(file)).ok()).unwrap_or_default()
 }
 
-fn path(config: &Config) -> PathBuf {
+pub(super) fn path(config: &Config) -> PathBuf {
     config.instance_dir().join("sinks.json")
 }

@@ -189,7 +189,8 @@ async fn a_volume_that_was_rolled_back_or_lost_without_a_backup_is_a_loss_and_a_
     // A reconcile waits for the check of the start, which must not report the rollback again.
     node.stop().await;
     node.boot().await;
-    assert_eq!(node.ctl(&["archive", "reconcile"]).await.code, Some(0));
+    let reconciled = node.ctl(&["archive", "reconcile"]).await;
+    assert_eq!(reconciled.code, Some(0), "{reconciled:?}");
     assert_eq!(critical(&node).await, [""; 0]);
     node.stop().await;
     fs::remove_dir_all(&data).unwrap();

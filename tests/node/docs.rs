@@ -90,8 +90,10 @@ async fn the_architecture_page_shows_the_tree_of_a_running_node() {
         ancestors.push(id);
     }
 
+    let bucket = tempfile::tempdir().unwrap();
     let node = TestNode::start(json!({
-        "storage": {"type": "local"},
+        "storage": {"type": "local", "local": {"root": bucket.path()}},
+        "intake": {"node_id": "node-a"},
         "source_store": {"type": "persistent"},
         "routes": {"enabled": true},
         "node": {"roles": ["edge", "dispatch", "storage", "claim_check"]},

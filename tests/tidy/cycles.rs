@@ -29,6 +29,8 @@ pub(crate) const ORDER: &[&str] = &[
     "edge",
     "backup",
     "archive",
+    "survivors",
+    "presence",
     "intake",
     "upkeep",
     "replay",

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
+use crate::health::Kind;
 use crate::health::{Health, Probe};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
@@ -59,6 +60,9 @@ impl Admin {
         let result = json!({"dismissed": dismissed[..dismissed.len().min(NAMED)], "total": dismissed.len(), "hooks": hooks});
         let entry = Entry::new("attention.dismiss", id).detail(result.clone());
         self.handles.audit.commit(batch, [entry]).await.map_err(AdminError::from)?;
+        if id == Kind::ClockAhead.name() {
+            self.handles.ingest.clock.confirm();
+        }
         Ok(result)
     }
 }

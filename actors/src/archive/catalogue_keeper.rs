@@ -1,8 +1,9 @@
 //! Maintains the catalogue in the background: applies retention every hour, and on a new volume catalogues the segments of
-//! the node's predecessor. It also checks whether a store without backups was rolled back.
+//! the node's predecessor. It also checks whether a store without backups was rolled back, and whether the archive is
+//! still there.
 //!
-//! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile`, `m:gap:archive_expired` and,
-//!   after the boot, `m:gap:store_replaced`.
+//! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile`, `m:gap:archive_expired`,
+//!   `m:gap:archive_missing` and, after the boot, `m:gap:store_replaced`.
 //! * **Talks to:** the store, the object store, and the Compactor, which inserts the rows.
 //! * **Supervised by:** `services`, one_for_one. Both jobs can be interrupted at any point and repeated.
 
@@ -16,6 +17,7 @@ use tracing::{info, warn};
 use super::{Archive, ArchiveError, ArchiveHandle, NodeFilter, ReconcileReport};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::ids::Seq;
 use crate::model::keys::META_ARCHIVE_RECONCILE;
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
 use crate::store::SOON;
@@ -50,6 +52,8 @@ pub struct CatalogueKeeperArgs {
 
 pub struct CatalogueKeeperState {
     args: CatalogueKeeperArgs,
+    /// The slot of the newest segment at the start.
+    newest: Option<Seq>,
 }
 
 pub struct CatalogueKeeper;
@@ -67,7 +71,9 @@ impl Actor for CatalogueKeeper {
         myself.cast(CatalogueKeeperMsg::Reconcile)?;
         // With a full interval, a node that restarts every hour would never apply it.
         myself.send_after(SOON, || CatalogueKeeperMsg::ApplyRetention);
-        Ok(CatalogueKeeperState { args })
+        // The store reports a failure.
+        let newest = args.archive.newest_slot().await.ok().flatten();
+        Ok(CatalogueKeeperState { args, newest })
     }
 
     async fn handle(
@@ -105,6 +111,8 @@ impl CatalogueKeeperState {
                     warn!(%error, "archive retention failed; retrying in an hour");
                     events.emit(&Event::Archive(ArchiveEvent::Failed));
                 }
+                // The next pass repeats a check that fails.
+                let _ = archive.check_present(None).await;
                 myself.send_after(RETENTION_INTERVAL, || CatalogueKeeperMsg::ApplyRetention);
             }
             CatalogueKeeperMsg::Crash => told_to_crash(),
@@ -113,6 +121,7 @@ impl CatalogueKeeperState {
 
     async fn reconcile(&self, report: &watch::Sender<ReconcileReport>) -> Result<(), ArchiveError> {
         let CatalogueKeeperArgs { archive, compactor, .. } = &self.args;
+        archive.check_present(self.newest).await?;
         if !archive.is_reconcile_pending()? {
             return archive.check_replaced().await;
         }

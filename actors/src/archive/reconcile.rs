@@ -6,9 +6,10 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::bucket::Listed;
+use super::bucket::{Bucket, Listed};
 use super::compactor::{Adopted, CompactorMsg, Obligation, obligations};
 use super::fetch::Deferred;
+use super::lineage::Lineage;
 use super::unseen::EMPTY_LISTING;
 use super::{Archive, ArchiveError, ArchiveHandle, blocking};
 use crate::backup::open_forks;
@@ -22,7 +23,8 @@ use crate::store::restore_record::{ArchiveSearch, RestoreRecord};
 
 pub(super) const MAX_PLAUSIBLE_SEQ: u64 = u64::MAX / 2;
 
-/// The nodes whose segments are catalogued. Segments in the undated layout name no node and always are.
+/// The nodes whose segments are catalogued. Segments in the undated layout name no node and always are. A named node that
+/// has none under this node's key prefix is looked for under its siblings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeFilter {
     Own,
@@ -58,6 +60,33 @@ struct Reconciler<'a> {
 }
 
 impl Reconciler<'_> {
+    /// Reconciles the matching directories under one key prefix. Returns whether there was one.
+    async fn days(
+        &mut self,
+        bucket: &Bucket,
+        filter: &NodeFilter,
+        lineage: &Lineage,
+    ) -> Result<bool, ArchiveError> {
+        let (days, mut is_found) = (bucket.days().await?, false);
+        self.report.send_modify(|report| report.days += days.len());
+        for day in days {
+            for directory in bucket.directories(day).await? {
+                let is_of_lineage = lineage.has(Some(&directory.node));
+                let matches = match filter {
+                    NodeFilter::Own => is_of_lineage,
+                    NodeFilter::Named(node) => is_same_node(&directory.node, node),
+                    NodeFilter::All => true,
+                };
+                if matches {
+                    is_found = true;
+                    self.prefix(&directory.prefix, is_of_lineage).await?;
+                }
+            }
+            self.report.send_modify(|report| report.days_done += 1);
+        }
+        Ok(is_found)
+    }
+
     async fn prefix(&mut self, prefix: &str, is_of_lineage: bool) -> Result<(), ArchiveError> {
         let Self { archive, compactor, report, .. } = *self;
         // In reverse: of two segments with the same first seq, the longer one contains the other.
@@ -111,25 +140,20 @@ impl Archive {
             let now_ms = self.clock.now_ms();
             search.get_or_insert_with(|| ArchiveSearch::new(now_ms, now_ms, None)).cover(fork);
         }
-        let (lineage, days) = (self.registered_lineage().await?, self.bucket.days().await?);
-        report.send_modify(|report| report.days = days.len());
-        let transient = Deferred::default();
+        let (lineage, transient) = (self.registered_lineage().await?, Deferred::default());
+        report.send_modify(|report| (report.days, report.days_done) = (0, 0));
         let mut reconciler = Reconciler { archive: self, compactor, report, search, transient };
         reconciler.prefix(&self.bucket.layout.undated(), true).await?;
-        for day in days {
-            for directory in self.bucket.directories(day).await? {
-                let is_of_lineage = lineage.has(Some(&directory.node));
-                let matches = match filter {
-                    NodeFilter::Own => is_of_lineage,
-                    NodeFilter::Named(node) => is_same_node(&directory.node, node),
-                    NodeFilter::All => true,
-                };
-                if matches {
-                    reconciler.prefix(&directory.prefix, is_of_lineage).await?;
-                }
+        // Under another prefix, a node with this store's name is another node, whose segments retention must not delete.
+        if !reconciler.days(&self.bucket, filter, &lineage).await?
+            && self.config.search_siblings
+            && matches!(filter, NodeFilter::Named(node) if !lineage.has(Some(node)))
+        {
+            for sibling in self.bucket.siblings().await? {
+                reconciler.days(&sibling, filter, &lineage).await?;
             }
-            report.send_modify(|report| report.days_done += 1);
         }
+        self.check_present(None).await?;
         reconciler.transient.finish()
     }
 

@@ -12,7 +12,7 @@ use super::compactor::obligations;
 use super::error::unless_corrupt;
 use super::lineage::Lineage;
 use super::reconcile::MAX_PLAUSIBLE_SEQ;
-use super::{Archive, ArchiveError, ArchiveHandle, ReconcileReport, blocking};
+use super::{Archive, ArchiveError, ArchiveHandle, Catalogued, ReconcileReport, blocking};
 use crate::model::archive::{
     Day, FormatError, Index, Segment, SegmentName, SegmentRow, decode_hook,
 };
@@ -53,7 +53,7 @@ pub(crate) struct Wanted {
 /// The hooks that the store has committed, as far as a search can meet them.
 pub(crate) struct KnownHooks {
     unarchived: BTreeSet<HookId>,
-    segments: Vec<SegmentRow>,
+    segments: Catalogued,
 }
 
 impl KnownHooks {
@@ -66,7 +66,24 @@ impl KnownHooks {
     }
 
     pub(crate) fn add_segment(&mut self, row: SegmentRow) {
-        self.segments.push(row);
+        self.segments.add(row);
+    }
+
+    /// Reads the catalogue for [`Self::remove_from`].
+    pub(crate) async fn load(&mut self, hooks: &[ArchivedHook]) -> Result<(), ArchiveError> {
+        self.segments.load(&hooks.iter().map(|hook| hook.survivor.envelope.id).collect()).await
+    }
+
+    /// A hook that cannot be checked stays, because a second delivery is better than none.
+    pub(crate) async fn remove_from(
+        &mut self,
+        hooks: &mut Vec<ArchivedHook>,
+    ) -> Result<(), ArchiveError> {
+        let id = |hook: &ArchivedHook| hook.survivor.envelope.id;
+        hooks.retain(|hook| !self.unarchived.contains(&id(hook)));
+        let archived = self.segments.among(&hooks.iter().map(id).collect()).await?;
+        hooks.retain(|hook| !archived.contains(&id(hook)));
+        Ok(())
     }
 }
 
@@ -263,47 +280,11 @@ impl Archive {
         Ok(wanted)
     }
 
-    pub(crate) async fn known_hooks(
-        &self,
-        search: &ArchiveSearch,
-    ) -> Result<KnownHooks, ArchiveError> {
-        // In this order: a hook is catalogued when its obligation is cleared.
+    /// The catalogue is read later than the obligations, because a hook is catalogued when its obligation is cleared.
+    pub(crate) async fn known_hooks(&self) -> Result<KnownHooks, ArchiveError> {
         let pending = obligations(&self.store, Seq::FIRST..=Seq(MAX_PLAUSIBLE_SEQ)).await?;
         let unarchived = self.ids_of(&pending).await?.into_iter().map(|(_, id)| id).collect();
-        let (mut scan, mut segments) = (self.all_rows(), Vec::new());
-        while let Some(rows) = self.next_rows(&mut scan).await? {
-            let is_recent = |row: &SegmentRow| {
-                HookId::parse(&row.max_id).is_some_and(|id| search.wants(id, row.last_seq))
-            };
-            segments.extend(rows.into_iter().flatten().filter(is_recent));
-        }
-        Ok(KnownHooks { unarchived, segments })
-    }
-
-    /// A hook that cannot be checked stays, because a second delivery is better than none.
-    pub(crate) async fn remove_known(
-        &self,
-        known: &KnownHooks,
-        hooks: &mut Vec<ArchivedHook>,
-    ) -> Result<(), ArchiveError> {
-        hooks.retain(|hook| !known.unarchived.contains(&hook.survivor.envelope.id));
-        let ids = || hooks.iter().map(|hook| hook.survivor.envelope.id);
-        let Some((oldest, newest)) = ids().min().zip(ids().max()) else { return Ok(()) };
-        for row in &known.segments {
-            if row.max_id.as_str() < oldest.as_str() || row.min_id.as_str() > newest.as_str() {
-                continue;
-            }
-            match self.bucket.index(&row.idx_key).await {
-                Ok(index) => {
-                    hooks.retain(|hook| {
-                        !index.entries.contains_key(hook.survivor.envelope.id.as_str())
-                    });
-                }
-                Err(error) if error.is_transient() => return Err(error),
-                Err(_) => {}
-            }
-        }
-        Ok(())
+        Ok(KnownHooks { unarchived, segments: Catalogued::new(self) })
     }
 
     /// Catalogues a segment whose hooks are queued. Returns its row; `None` if it cannot have one.

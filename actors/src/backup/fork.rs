@@ -22,6 +22,7 @@ use crate::ports::{Direction, KvError, Lane, Scan};
 use crate::store::{StoreHandle, scan};
 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+const FIRST_BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The reason for a stored fork.
 #[derive(Clone, Copy)]
@@ -80,8 +81,12 @@ pub(crate) fn open_forks(store: &StoreHandle) -> Result<Vec<Fork>, KvError> {
 }
 
 impl BackupHandle {
-    /// Makes a store that another copy has displaced find that out now, instead of at its next backup.
+    /// Makes a store that another copy has displaced find that out now, instead of at its next backup. So does one that has
+    /// just started, and whose first backup has not ended.
     pub(crate) async fn check_standing(&self, store: &StoreHandle) -> Result<(), KvError> {
+        if self.settings().is_some() && self.is_current_at_home().is_none() {
+            let _ = timeout(FIRST_BACKUP_TIMEOUT, self.run_extra()).await;
+        }
         let ancestors = read_lineage(store)?.ancestors;
         for target in self.targets().iter().filter(|it| self.is_current_in(it.name) == Some(true)) {
             let head = timeout(HEAD_TIMEOUT, target.head(0)).await.ok().and_then(Result::ok);

@@ -60,6 +60,11 @@ impl Target {
         head.bad_pointer.clone().map_or(Ok(head.latest()), Err)
     }
 
+    /// Whether a store has ever published here, even if its backups or `LATEST` are gone.
+    pub(crate) async fn has_been_used(&self) -> Result<bool, BackupError> {
+        Ok(self.head(0).await?.number > 0 || !self.list().await?.is_empty())
+    }
+
     /// `known` is a number that has existed, or 0. It keeps the listing short in a bucket that forbids deletes.
     pub(super) async fn head(&self, known: u64) -> Result<Head, BackupError> {
         let mut head = Head::default();

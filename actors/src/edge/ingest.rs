@@ -233,6 +233,7 @@ impl Ingest {
             share_percent,
             sink_names: source.sink_names(),
             selection: selection.clone(),
+            record: Some(source.record(&selection)),
             summary: batcher.filter(|batcher| batcher.keeps_history()).map(|_| {
                 let has_row = |sink: u16| {
                     usize::from(sink) < hook.sinks.len() && selection.contains(sink.into())

@@ -290,6 +290,9 @@ impl EraserState {
     /// The time of a tombstone. It is permanent: a wrong one would leave archived hooks readable, or reject new hooks.
     fn tombstone_ms(&self) -> Result<u64, Incomplete> {
         let clock = &*self.args.clock;
+        if clock.far_ahead_of_ms().is_some() {
+            return Err("the system clock is far ahead of the store; waiting until it is corrected or confirmed".into());
+        }
         if clock.now_ms().abs_diff(clock.settled_ms()) > SMALL_JUMP_MS {
             return Err(
                 "the system clock has jumped; waiting until it is corrected, or stable for an hour"

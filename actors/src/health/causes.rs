@@ -8,6 +8,7 @@ use super::findings::{Finder, Subject};
 use super::words::{about, count, singular_or, size};
 use super::{Health, Kind};
 use crate::catch_up::CatchUpActivity;
+use crate::model::input::format_instant;
 use crate::model::replay::{JobKind, JobStatus};
 use crate::model::units::millis;
 use crate::supervision::ChildState;
@@ -22,7 +23,7 @@ const RECENT_RESTART: Duration = Duration::from_secs(3_600);
 const BUCKET_GRACE: Duration = Duration::from_secs(300);
 
 pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
-    for rule in [readiness, node, store, sources, sinks, copies, waiting] {
+    for rule in [readiness, clock, node, store, sources, sinks, copies, waiting] {
         rule(health, to);
     }
 }
@@ -45,6 +46,19 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
         let finding = to.add(Kind::NotReady, Critical, Subject::Node);
         finding.title("The node is not accepting hooks").detail(parts.join("; "));
     }
+}
+
+fn clock(health: &Health, to: &mut Finder<'_>) {
+    let Some(known_ms) = health.clock_doubt_ms else { return };
+    to.add(Kind::ClockAhead, Warning, Subject::Node)
+        .title("The clock is far ahead of the store")
+        .detail(format!(
+            "It shows {}, and the store's latest time is {}. Nothing expires by that difference, and erases wait. Correct \
+             the clock, or confirm it with `ankusa ctl attention dismiss clock_ahead`.",
+            format_instant(health.now_ms),
+            format_instant(known_ms)
+        ))
+        .dismissible(1, health.now_ms);
 }
 
 fn node(health: &Health, to: &mut Finder<'_>) {

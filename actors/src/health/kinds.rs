@@ -56,6 +56,7 @@ kinds! {
     HealthUnknown "health_unknown", "node", "", Own;
     CommitsStuck "commits_stuck", "node", "", Own;
     ReloadFailed "reload_failed", "node", "", Own;
+    ClockAhead "clock_ahead", "node", "", Own;
     DiskLow "disk_low", "node", "", Own;
     ProxyHeadersRejected "proxy_headers_rejected", "node", "", Own;
     ConnectionsFailing "connections_failing", "node", "", Own;
@@ -93,6 +94,7 @@ kinds! {
     LifecycleDropped "lifecycle_dropped", "node", "", Own;
     EraseLate "erase_late", "node", "", Own;
     ArchiveLate "archive_late", "archive", "", Own;
+    ArchiveMissing "archive_missing", "archive", "", Own;
     ArchiveFailing "archive_failing", "archive", "", Own;
     BackupFailing "backup_failing", "backup", "backups", Own;
     BackupStale "backup_stale", "backup", "backups", Own;
@@ -101,6 +103,7 @@ kinds! {
     BackupAccessDenied "backup_access_denied", "backup", "backups", Own;
     RestoreNeedsResend "restore_needs_resend", "backup", "backups", Own;
     StoreReplaced "store_replaced", "backup", "", Own;
+    RestoreUnsure "restore_unsure", "backup", "backups", Own;
     RestoreIncomplete "restore_incomplete", "backup", "backups", Own;
     RollbackCheckFailing "rollback_check_failing", "backup", "", Own;
     RestoreWaiting "restore_waiting", "backup", "", Own;

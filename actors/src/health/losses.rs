@@ -21,33 +21,18 @@ const MANY_UNSELECTED: u64 = 1_000;
 pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
     dead_letters(health, to);
     recorded(health, to);
+    restores(health, to);
     health.sources.iter().filter(|it| !it.is_off).for_each(|source| filters(source, to));
-    if let Some(restore) = &health.restore
-        && let Some(window) = restore.windows.last()
-    {
-        let (from, until) = (format_instant(window.from_ms), format_instant(window.to_ms));
-        let earlier = format!("An earlier restore needed a resend from {from} to {until}.");
-        to.add(Kind::RestoreNeedsResend, Critical, Subject::Node)
-            .title("A restore may have lost hooks")
-            .detail(if restore.resend_until_ms.is_some() {
-                restore.advice.clone()
-            } else {
-                earlier
-            })
-            .dismissible(restore.windows.len() as u64, window.to_ms);
-    }
-    if let Some(period) = health.replaced.last() {
+    if let Some(period) = health.archive_missing.last() {
         let until_ms = period.to_ms.unwrap_or(0);
-        to.add(Kind::StoreReplaced, Critical, Subject::Node)
-            .title("The volume was lost or rolled back, and no backup was restored")
+        to.add(Kind::ArchiveMissing, Critical, Subject::Node)
+            .title("The archive is not where this store wrote it")
             .detail(format!(
-                "The archive has hooks of this node that its store never had. Have the providers resend their hooks \
-                 from {} to {}. Run `ankusa ctl archive reconcile`, and replay the archived hooks that may be \
-                 undelivered. If two nodes have this name, give each its own intake.node_id.",
-                format_instant(period.from_ms),
+                "Archived hooks until {} cannot be read. If `storage` has changed, change it back, or copy the objects to \
+                 the new store. Then run `ankusa ctl archive reconcile`. `ankusa ctl archive verify` lists what is missing.",
                 format_instant(until_ms)
             ))
-            .dismissible(health.replaced.len() as u64, until_ms);
+            .dismissible(health.archive_missing.len() as u64, until_ms);
     }
     if let Some((gaps, at_ms)) = health.intake.as_ref().and_then(|it| it.last_gap) {
         to.add(Kind::IntakeGap, Critical, Subject::Node)
@@ -66,6 +51,48 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
             .detail(job.error.clone().unwrap_or_default())
             .dismissible(1, 0);
     }
+}
+
+fn restores(health: &Health, to: &mut Finder<'_>) {
+    if let Some(restore) = &health.restore
+        && let Some(window) = restore.windows.last()
+    {
+        let (from, until) = (format_instant(window.from_ms), format_instant(window.to_ms));
+        let earlier = format!("An earlier restore needed a resend from {from} to {until}.");
+        to.add(Kind::RestoreNeedsResend, Critical, Subject::Node)
+            .title("A restore may have lost hooks")
+            .detail(if restore.resend_until_ms.is_some() {
+                restore.advice.clone()
+            } else {
+                earlier
+            })
+            .dismissible(restore.windows.len() as u64, window.to_ms);
+    }
+    if let Some(restore) = health.restore.as_ref().filter(|it| it.unsure_deliveries > 0) {
+        to.add(Kind::RestoreUnsure, Warning, Subject::Node)
+            .title("A restore may have left out deliveries")
+            .detail(&restore.advice)
+            .dismissible(restore.unsure_deliveries, restore.restored_at_ms);
+    }
+    if let Some(period) = health.replaced.last() {
+        let until_ms = period.to_ms.unwrap_or(0);
+        to.add(Kind::StoreReplaced, Critical, Subject::Node)
+            .title("The volume was lost or rolled back, and no backup was restored")
+            .detail(format!(
+                "The archive, the backup store or the data directory shows hooks that this store never had. If their \
+                 volume exists, run `ankusa drain` on it. Otherwise have the providers resend their hooks {}, run \
+                 `ankusa ctl archive reconcile`, and replay the archived hooks that may be undelivered. If two nodes have \
+                 this name, give each its own intake.node_id.",
+                between(period.from_ms, until_ms)
+            ))
+            .dismissible(health.replaced.len() as u64, until_ms);
+    }
+}
+
+/// A period whose start is 0 if it is unknown.
+fn between(from_ms: u64, to_ms: u64) -> String {
+    let (from, to) = (format_instant(from_ms), format_instant(to_ms));
+    if from_ms > 0 { format!("from {from} to {to}") } else { format!("before {to}") }
 }
 
 fn dead_letters(health: &Health, to: &mut Finder<'_>) {
@@ -140,11 +167,15 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
         } else if kind == Kind::CatchUpGap {
             (Critical, format!("Catch-up could not check the deliveries from {first} to {last}."))
         } else if kind == Kind::HooksDamaged {
-            let from =
-                if loss.first_ms > 0 { format!("from {first} to") } else { "before".to_owned() };
             let remedy =
                 "Get them from a backup or the archive, or have the providers resend them.";
-            (Critical, format!("The hooks were received {from} {last}. {remedy}"))
+            (
+                Critical,
+                format!(
+                    "The hooks were received {}. {remedy}",
+                    between(loss.first_ms, loss.last_ms)
+                ),
+            )
         } else {
             let is_many = kind == Kind::DeadLettersEvicted && hooks >= MANY_DEAD;
             (

@@ -28,6 +28,7 @@ struct Stored {
     archive: Result<ArchiveHealth, KvError>,
     restore: Result<Option<RestoreHealth>, KvError>,
     replaced: Result<Option<Vec<Period>>, KvError>,
+    archive_missing: Result<Option<Vec<Period>>, KvError>,
     unpublished: Result<u64, KvError>,
     losses: Result<Losses, KvError>,
     dismissals: Result<BTreeMap<Key, Dismissal>, KvError>,
@@ -45,6 +46,7 @@ impl Stored {
             archive: pending.and_then(|pending| ArchiveHealth::read(handles, store, pending)),
             restore: RestoreHealth::read(&handles.store),
             replaced: Cause::StoreReplaced.read(&handles.store),
+            archive_missing: Cause::ArchiveMissing.read(&handles.store),
             unpublished: if handles.audit.publishes() { handles.audit.backlog() } else { Ok(0) },
             losses: Losses::read_all(store),
             dismissals: Dismissal::read_all(store),
@@ -101,6 +103,7 @@ impl Health {
     fn of_node(handles: &Handles) -> Self {
         let mut health = Self {
             now_ms: handles.ingest.clock.now_ms(),
+            clock_doubt_ms: handles.ingest.clock.far_ahead_of_ms(),
             settings: handles.monitor.settings.clone(),
             memory: handles.monitor.memory.borrow().clone(),
             tree: handles.board.report(),
@@ -172,6 +175,10 @@ impl Health {
         self.restore = self.known("report of the restore", stored.restore).flatten();
         self.replaced =
             self.known("record of earlier stores", stored.replaced).flatten().unwrap_or_default();
+        self.archive_missing = self
+            .known("record of missing segments", stored.archive_missing)
+            .flatten()
+            .unwrap_or_default();
         self.suspects_rollback = self.replaced.pop_if(|it| !it.has_hooks()).is_some()
             && handles.archive.archive().is_some()
             && handles.has_role("storage");

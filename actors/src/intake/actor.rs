@@ -18,6 +18,7 @@ use tracing::error;
 
 use super::gap::Gap;
 use super::{IntakeHandle, follow, safeguard};
+use crate::archive::Archive;
 use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
 use crate::edge::QuarantineHandle;
@@ -60,6 +61,8 @@ pub(crate) struct IntakeArgs {
     pub(crate) mark: SyncedMark,
     pub(crate) committer: ReplayCommitter,
     pub(crate) sources: SourceTable,
+    /// `None` without the role `storage`.
+    pub(crate) archive: Option<Archive>,
     pub(crate) pen: QuarantineHandle,
     pub(crate) backup: BackupHandle,
     pub(crate) audit: AuditHandle,

@@ -2,22 +2,28 @@
 //!
 //! A node that was replaced, but still reaches the log, keeps acking hooks after its replacement's recovery has ended. They
 //! get new seqs here and no new record, so two running stores never pass a hook back and forth.
+//!
+//! The rest of a recovery that did not fit the volume takes the same way, at the pace at which deliveries free space.
 
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::actor::IntakeArgs;
 use super::gap::Gap;
+use super::recovery::end_recovery;
 use super::stored::Successors;
+use crate::model::batch::Batch;
 use crate::model::ids::Seq;
 use crate::model::intake::{BadRecord, Content, LogRecord, Record};
+use crate::model::ops::Ops;
 use crate::model::quarantine::HeldKey;
-use crate::ports::LogPage;
+use crate::ports::{Lane, LogPage};
 use crate::queue::dual::publish::POLL_INTERVAL;
 use crate::queue::dual::{Hold, Unread};
-use crate::queue::{Requeued, Survivor};
+use crate::store::restore_record::LogFacts;
+use crate::survivors::{Admitted, Survivors};
 
 /// The records of one read, and its time limit.
 const PAGE_RECORDS: usize = 500;
@@ -29,19 +35,27 @@ const COMMIT_BYTES: usize = 2 << 20;
 /// The reason that the cursor cannot advance now.
 type Blocked = String;
 
+const NOT_ACCEPTING: &str = "the store does not accept hooks";
+
 pub(super) async fn follow(args: IntakeArgs) {
     let (mut previous, mut is_failing) = (None::<(Unread, u64)>, false);
+    let mut survivors = Survivors::running(&args.committer, &args.sources, args.version)
+        .checking(args.archive.as_ref());
     loop {
         sleep(POLL_INTERVAL).await;
+        if args.handle.is_replay_done() == Some(true) {
+            args.end_replay().await;
+        }
         if args.handle.hold() == Some(Hold::LogReplaced) {
             args.refill().await;
         }
         // By now, most of this process's publishes below the previous end are confirmed and need no read.
         let current = args.handle.unread().map(|unread| (unread, args.clock.now_ms()));
         let Some((due, due_ms)) = std::mem::replace(&mut previous, current) else { continue };
-        let result = args.catch_up(due.epoch, due.extent.end).await;
+        let result = args.catch_up(due.epoch, due.extent.end, &mut survivors).await;
         if let Err(reason) = &result
             && !is_failing
+            && (reason != NOT_ACCEPTING || args.handle.is_replay_done().is_none())
         {
             warn!(
                 reason,
@@ -56,8 +70,25 @@ pub(super) async fn follow(args: IntakeArgs) {
 }
 
 impl IntakeArgs {
+    /// Completes a recovery. The store reports a failure, and the next poll repeats the call.
+    async fn end_replay(&self) -> Option<()> {
+        self.save().await?;
+        let (facts, mut batch) = (LogFacts::read(&self.store).ok()?, Batch::default());
+        facts.replayed().write(&mut batch);
+        end_recovery(&mut batch);
+        self.store.apply_synced(batch, Lane::Commit).await.ok()?;
+        self.handle.end_replay();
+        info!("replayed the rest of the intake log");
+        Some(())
+    }
+
     /// Moves the cursor to `end`, unless the log is replaced.
-    async fn catch_up(&self, epoch: u64, end: u64) -> Result<(), Blocked> {
+    async fn catch_up(
+        &self,
+        epoch: u64,
+        end: u64,
+        survivors: &mut Survivors,
+    ) -> Result<(), Blocked> {
         let due =
             || self.handle.unread().filter(|unread| unread.epoch == epoch && unread.next < end);
         while let Some(Unread { partition, next, extent, .. }) = due() {
@@ -79,13 +110,18 @@ impl IntakeArgs {
             }
             page.records.retain(|(position, _)| *position < end);
             page.next = page.next.min(end);
-            self.apply(epoch, page).await?;
+            self.apply(epoch, page, survivors).await?;
         }
         Ok(())
     }
 
     /// Applies a page in order, and moves the cursor over the part that is durable.
-    async fn apply(&self, epoch: u64, page: LogPage) -> Result<(), Blocked> {
+    async fn apply(
+        &self,
+        epoch: u64,
+        page: LogPage,
+        survivors: &mut Survivors,
+    ) -> Result<(), Blocked> {
         let successors = Successors::read(&self.store).map_err(|error| error.to_string())?;
         let node = &self.handle.settings().node_id;
         if self.backup.settings().is_some()
@@ -112,9 +148,9 @@ impl IntakeArgs {
             if !quarantined.is_empty() {
                 self.pen.adopt(quarantined).await.map_err(|error| error.to_string())?;
             }
-            if let Some(position) = self.requeue(hooks).await? {
+            if let Some(position) = self.requeue(hooks, survivors).await? {
                 self.handle.pass(epoch, position, own_seq);
-                return Err("the store does not accept hooks".to_owned());
+                return Err(NOT_ACCEPTING.to_owned());
             }
         }
         self.handle.pass(epoch, page.next, own_seq);
@@ -146,31 +182,40 @@ impl IntakeArgs {
     }
 
     /// Commits hooks. Returns the position of the first one whose commit is not confirmed.
-    async fn requeue(&self, hooks: Vec<(u64, Record)>) -> Result<Option<u64>, Blocked> {
+    async fn requeue(
+        &self,
+        hooks: Vec<(u64, Record)>,
+        survivors: &mut Survivors,
+    ) -> Result<Option<u64>, Blocked> {
         if hooks.is_empty() {
             return Ok(None);
         }
-        let sources = self.sources.now();
-        if sources.is_loading {
+        if self.sources.now().is_loading {
             return Err("the sources are loading".to_owned());
         }
         let (positions, records): (Vec<u64>, Vec<Record>) = hooks.into_iter().unzip();
         // The other process may have released a hook from its pen. The record protects it until the commit.
         let keys = records.iter().map(|record| HeldKey::of_hook(&record.envelope)).collect();
         self.pen.remove(keys).await.map_err(|error| error.to_string())?;
-        let survivor =
-            |Record { envelope, value, .. }| Survivor { envelope, value, is_archived: false };
-        let (survivors, now_ms) =
-            (records.into_iter().map(survivor).collect(), self.clock.now_ms());
-        let done = self.committer.requeue(&sources, self.version, now_ms, survivors).await;
-        Requeued::warn_of_unmatched(&done);
+        let admitted = async {
+            let found = survivors.of_records(records).await?;
+            survivors.admit(found, self.clock.now_ms(), &mut Ops::default()).await
+        };
+        let Admitted { outcomes: done, unsure } =
+            admitted.await.map_err(|error| error.to_string())?;
         let hooks = done.iter().filter(|outcome| outcome.is_stored()).count() as u64;
-        if hooks > 0 {
+        if hooks > 0 && self.handle.is_replay_done().is_none() {
             warn!(
                 hooks,
                 "queued hooks that another process with this intake.node_id has accepted; stop that process"
             );
-            self.update_report(|facts| facts.hooks += hooks).await;
+        }
+        if hooks + unsure > 0 {
+            self.update_report(|facts| {
+                facts.hooks += hooks;
+                facts.unsure_deliveries += unsure;
+            })
+            .await;
         }
         Ok(positions.get(done.len()).copied())
     }

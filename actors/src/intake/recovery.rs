@@ -7,10 +7,11 @@
 //! 4. Republish the stored hooks above the watermark that the replay did not find in the log.
 //! 5. Replay the records that arrived between those, and move the watermark to the last seq.
 //!
+//! If the records of step 3 do not fit the volume, the running node [replays the rest](super::follow) as it delivers hooks.
+//!
 //! Every step can be repeated, so an interrupted recovery is simply run again. Only the store and the source store run
 //! meanwhile, because recovery writes hooks below the highest seq, where dispatch and the Compactor would miss them.
 
-mod archived;
 mod checks;
 mod replay;
 mod report;
@@ -38,14 +39,17 @@ use crate::audit::{AuditArgs, commit_without_actor};
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::failure::FailureClass;
 use crate::model::ids::Seq;
 use crate::model::intake::{IntakeMarks, IntakeMeta, LogState, META_INTAKE_LOG};
-use crate::model::keys::meta::META_INTAKE_RECOVERING;
-use crate::model::keys::{HookKey, META_INCARNATION_PENDING, META_NEXT_SEQ, is_sentinel, read_u64};
+use crate::model::keys::meta::{META_INTAKE_RECOVERING, META_INTAKE_REPLAY_END};
+use crate::model::keys::{
+    HookKey, META_INCARNATION_PENDING, META_NEXT_SEQ, is_sentinel, read_u64, u64_value,
+};
 use crate::model::ops::Ops;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Direction, IntakeClass, IntakeError, KvError, Lane, LogPage, Scan};
-use crate::queue::dual::stored::{read_incarnation, read_log_state};
+use crate::queue::dual::stored::{read_incarnation, read_log_state, replay_end};
 use crate::sources::SourceTable;
 use crate::store::restore_record::LogFacts;
 use crate::store::{StoreHandle, scan};
@@ -83,6 +87,8 @@ struct Position {
     confirmed: BTreeSet<Seq>,
     /// The replay ends at their first record. The running node continues once it has proven to be current.
     successors: Option<Successors>,
+    /// The running node has applied earlier records under new seqs. The rest need new seqs too, to follow them in their lanes.
+    is_continued: bool,
 }
 
 impl Recovery<'_> {
@@ -94,6 +100,7 @@ impl Recovery<'_> {
         let mut log = read_log_state(self.store)?;
         let is_restored = self.begin(&meta, &mut log).await?;
         let (marked_seq, next_seq) = self.next_seq().await?;
+        let is_continued = replay_end(self.store)?.is_some();
         let watermark = meta.marks.watermark.min(Seq(next_seq.0.saturating_sub(1)));
         let mut at = Position {
             partition: found.partition,
@@ -106,12 +113,14 @@ impl Recovery<'_> {
             successors: (self.request.is_boot && !is_restored)
                 .then(|| Successors::read(self.store))
                 .transpose()?,
+            is_continued,
         };
         let is_manual = self.request.is_boot && !self.intake.settings.recover_on_boot;
-        let only_counts = is_restored && is_manual;
+        let only_counts = is_restored && is_manual && !is_continued;
         let mut replay = Replay::new(self, self.request.dry_run || only_counts).await?;
         let start = self.start(&meta, &found, is_restored, &mut replay, &mut at).await?;
-        self.replay(&mut replay, found.partition, start..found.extent.end, &mut at).await?;
+        let mut fits =
+            self.replay(&mut replay, found.partition, start..found.extent.end, &mut at).await?;
         let summary = self.progress.borrow().summary;
         if only_counts && summary.records > summary.present + summary.skipped {
             return Err(RecoveryError::NotReplayed(
@@ -120,25 +129,44 @@ impl Recovery<'_> {
         }
         let end = self.republish(&mut at).await?;
         // Otherwise the running node reads the records in between.
-        if !only_counts {
-            self.replay(&mut replay, found.partition, at.next()..end, &mut at).await?;
+        if !only_counts && fits {
+            fits = self.replay(&mut replay, found.partition, at.next()..end, &mut at).await?;
         }
         replay.warn_of_unroutable();
 
         at.marks.watermark = Seq(at.next_seq.0.saturating_sub(1));
-        at.facts.is_replayed = true;
+        at.facts.is_replayed |= fits;
+        at.facts.is_replaying = !fits;
         if at.next() >= found.extent.end {
             at.log.read_at_ms.get_or_insert(self.audit.clock.now_ms());
         }
-        let is_unchanged = !is_restored
+        let is_unchanged = !(is_restored || is_continued)
             && (at.marks, Some(at.next_seq)) == (meta.marks, marked_seq)
             && self.store.get(Cf::Default, META_INTAKE_LOG)? == Some(at.log.encode());
-        if !self.request.dry_run && !is_unchanged {
+        if !fits {
+            self.leave_rest(&at, found.extent.end.max(end)).await?;
+        } else if !self.request.dry_run && !is_unchanged {
             let mut batch = self.finish(Ops::default(), &at);
-            batch.delete(Cf::Default, META_INTAKE_RECOVERING);
+            end_recovery(&mut batch);
             self.write(batch).await?;
         }
         Ok(self.progress.borrow().summary)
+    }
+
+    /// Leaves the records before `end` to the running node.
+    async fn leave_rest(&self, at: &Position, end: u64) -> Result<(), RecoveryError> {
+        let mut batch = self.finish(Ops::default(), at);
+        batch.put(Cf::Default, META_INTAKE_REPLAY_END, &u64_value(end));
+        self.write(batch).await?;
+        if !self.request.is_boot {
+            return Err(no_space("start the node, which replays the rest as it delivers hooks"));
+        }
+        warn!(
+            from = at.next(),
+            end,
+            "{NO_SPACE}; replaying the rest as hooks are delivered, and rejecting new ones until then"
+        );
+        Ok(())
     }
 
     /// Relates `at` to the log that was found, and returns the first position to replay.
@@ -156,7 +184,11 @@ impl Recovery<'_> {
             // The node's last partition in this log is unknown.
             for partition in (0..found.partitions).filter(|it| *it != found.partition) {
                 let extent = self.retry(|| self.intake.log.positions(partition)).await?;
-                self.replay(replay, partition, extent.earliest..extent.end, at).await?;
+                if !self.replay(replay, partition, extent.earliest..extent.end, at).await? {
+                    return Err(no_space(
+                        "they are in another partition than the node's, so it needs a larger volume",
+                    ));
+                }
             }
             at.log.move_to(found.identity.clone());
             (at.marks, at.confirmed) = Default::default();
@@ -211,15 +243,16 @@ impl Recovery<'_> {
         Ok((marked, last.map_or(from, |HookKey(seq)| seq.plus(1))))
     }
 
+    /// Returns false if the volume has no space for the rest.
     async fn replay(
         &self,
         replay: &mut Replay<'_>,
         partition: u32,
         Range { start: mut next, mut end }: Range<u64>,
         at: &mut Position,
-    ) -> Result<(), RecoveryError> {
+    ) -> Result<bool, RecoveryError> {
         if next >= end {
-            return Ok(());
+            return Ok(true);
         }
         self.progress.send_modify(|progress| (progress.position, progress.end) = (next, end));
         info!(partition, from = next, end, "replaying the intake log");
@@ -234,7 +267,7 @@ impl Recovery<'_> {
                 page.records.truncate(first);
             }
             next = page.next;
-            let mut ops = replay.chunk(page.records, at).await?;
+            let Some(mut ops) = replay.chunk(page.records, at).await? else { return Ok(false) };
             // A chunk without a hook is written with the next one.
             let is_written = !replay.only_counts && !ops.is_empty();
             if partition == at.partition {
@@ -249,7 +282,7 @@ impl Recovery<'_> {
             }
             self.progress.send_modify(|progress| progress.position = next);
         }
-        Ok(())
+        Ok(true)
     }
 
     async fn read(&self, partition: u32, from: u64) -> Result<LogPage, IntakeError> {
@@ -300,6 +333,19 @@ impl Recovery<'_> {
     async fn write(&self, batch: Batch) -> Result<(), KvError> {
         self.store.apply_synced(batch, Lane::Background).await
     }
+}
+
+const NO_SPACE: &str = "the records of the intake log do not fit the volume";
+
+fn no_space(remedy: &str) -> RecoveryError {
+    let detail = format!("{NO_SPACE}; {remedy}");
+    KvError { class: FailureClass::NoSpace, op: "recover", detail }.into()
+}
+
+/// Adds to `batch` that the store has every record which it lacked at its start.
+pub(super) fn end_recovery(batch: &mut Batch) {
+    batch.delete(Cf::Default, META_INTAKE_RECOVERING);
+    batch.delete(Cf::Default, META_INTAKE_REPLAY_END);
 }
 
 impl Position {

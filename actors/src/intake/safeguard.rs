@@ -37,8 +37,10 @@ pub(super) async fn safeguard(args: IntakeArgs) {
     loop {
         let mut delay = POLL_INTERVAL;
         match args.handle.hold() {
-            None if args.handle.producer().is_some() => watch.check(&args).await,
-            None | Some(Hold::LogReplaced) => {}
+            None | Some(Hold::Replaying) if args.handle.producer().is_some() => {
+                watch.check(&args).await
+            }
+            None | Some(Hold::LogReplaced | Hold::Replaying) => {}
             Some(Hold::AwaitingBackup) => {
                 let secured = args.secure().await;
                 match &secured {
@@ -113,7 +115,7 @@ impl Watch {
         }
         let epoch = args.handle.destination(0).epoch;
         if !status.is_running
-            && args.handle.hold().is_none()
+            && args.handle.hold().is_none_or(|hold| hold == Hold::Replaying)
             && let Ok(meta) = read_meta(&args.store)
         {
             self.sample = Some((Instant::now(), epoch, meta.marks.next()));

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -26,11 +27,12 @@ use crate::model::keys::{META_INCARNATION_PENDING, META_NEXT_SEQ, read_u64};
 use crate::model::ops::Ops;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, KvError, Lane};
-use crate::queue::Requeuer;
-use crate::restore::search::{BOOT_PATIENCE, Pass, Queue};
+use crate::restore::search::{OfflineSeqs, Pass};
 use crate::restore::{self, Backup};
 use crate::sources::{SourceSetup, Sources};
+use crate::store::gaps::note_predecessor;
 use crate::store::restore_record::RestoreRecord;
+use crate::survivors::{BOOT_PATIENCE, Survivors};
 use crate::tree::{Front, Tree};
 
 /// The wait for stored sources. Without them, their hooks are queued without their dedupe keys.
@@ -91,14 +93,26 @@ pub async fn prepare_store_with(
     let (incarnation, clock) = (random_token(ports.entropy.bits()), Arc::clone(&ports.clock));
     let (from, is_dual, version) =
         (options.restored_from, options.intake.is_some(), settings.value_version);
+    let has_predecessor = options.has_predecessor;
+    if let Some(at_ms) = from.map(RestoredFrom::at_ms) {
+        clock.compare_with(at_ms);
+    }
     let front = Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() });
     let mut sources = sources.unwrap_or_else(|| Arc::new(Sources::default()).into());
     sources.store.take_if(|_| *origin == StoreOrigin::New);
     let node = Node::spawn(ports, settings, options, sources, front, Tree::preparation);
     let node = node.await.map_err(|error| PrepareError::Open(error.to_string()))?;
     let handles = node.handles();
-    let preparation =
-        Preparation { handles, clock: &*clock, report, from, incarnation, is_dual, version };
+    let preparation = Preparation {
+        handles,
+        clock: &*clock,
+        report,
+        from,
+        incarnation,
+        is_dual,
+        has_predecessor,
+        version,
+    };
     let prepared = tokio::select! {
         biased;
         () = stop => Err(PrepareError::Stopped),
@@ -116,6 +130,7 @@ struct Preparation<'a> {
     from: Option<RestoredFrom>,
     incarnation: String,
     is_dual: bool,
+    has_predecessor: bool,
     version: ValueVersion,
 }
 
@@ -143,6 +158,9 @@ impl Preparation<'_> {
             }
             Ok(()) => {}
         }
+        if *origin == StoreOrigin::New && self.has_predecessor().await {
+            note_predecessor(store, self.clock.now_ms()).await?;
+        }
         let next_seq = self.next_seq()?.max(Seq(self.report.borrow().highest_seq).plus(1));
         let mut ops = Ops::default();
         ops.set_next_seq(next_seq);
@@ -154,6 +172,13 @@ impl Preparation<'_> {
             ));
         }
         Ok(next_seq)
+    }
+
+    /// The restore has just read every target, so one that fails now is skipped.
+    async fn has_predecessor(&self) -> bool {
+        let targets = self.handles.backup.targets().iter();
+        let used = join_all(targets.map(|it| timeout(BOOT_PATIENCE, it.has_been_used()))).await;
+        self.has_predecessor || used.iter().any(|it| matches!(it, Ok(Ok(true))))
     }
 
     fn next_seq(&self) -> Result<Seq, KvError> {
@@ -174,7 +199,7 @@ impl Preparation<'_> {
         let mut batch = Batch::default();
         let was_logged = is_logged(store)?;
         let next_seq = self.next_seq()?;
-        let at_ms = from.map(|from| from.created_at_ms.unwrap_or(from.backup.at_ms()));
+        let at_ms = from.map(RestoredFrom::at_ms);
         let (id, target) = from.map(|from| (from.backup, from.target)).unzip();
         let backup = Backup { id, at_ms, target, next_seq, was_logged };
         restore::begin((store, archive), backup, self.clock.now_ms(), &mut batch).await?;
@@ -194,13 +219,10 @@ impl Preparation<'_> {
             }
         };
         let _ = timeout(SOURCES_PATIENCE, loaded).await;
-        let requeuer =
-            Box::new(Requeuer::load(store, sources.table().now(), self.version, true).await?);
-        let queue =
-            Queue::Offline { requeuer, next_seq: self.next_seq()?, precedes_log: self.is_dual };
-        Pass { store, archive, compactor, clock: self.clock, report: self.report, queue }
-            .run()
-            .await
+        let survivors = Survivors::offline((store, sources.table()), self.version, true).await?;
+        let seqs = Some(OfflineSeqs { next: self.next_seq()?, precedes_log: self.is_dual });
+        let (clock, report) = (self.clock, self.report);
+        Pass { store, archive, compactor, clock, report, survivors, seqs }.run().await
     }
 
     /// Without a backup, nothing shows which of the archive's hooks were delivered, so none is queued.

@@ -37,6 +37,7 @@ use crate::model::history::Record;
 use crate::model::ids::DEFAULT_TENANT;
 use crate::model::keys::{DedupeKey, Held};
 use crate::model::ops::stored_size;
+use crate::model::selected::SelectedSinks;
 use crate::model::value_version::ValueVersion;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
@@ -76,6 +77,8 @@ pub(crate) struct SubmitOptions {
     pub(crate) sink_names: Vec<Option<String>>,
     /// The sinks that get a row.
     pub(crate) selection: Selection,
+    /// The record of those sinks, which is stored with the hook.
+    pub(crate) record: Option<SelectedSinks>,
     /// The hook's row for history.
     pub(crate) summary: Option<Record>,
 }
@@ -309,9 +312,12 @@ pub(super) async fn prefetch_keys(
 
 fn encode(buffered: Buffered, version: ValueVersion) -> CommitEntry {
     let Buffered { hook, options, reply, permit, deadline } = buffered;
-    let SubmitOptions { share_percent: _, sink_names, selection, summary } = options;
+    let SubmitOptions { share_percent: _, sink_names, selection, record, summary } = options;
     let NewHook { mut envelope, sinks, lanes, key_ttl_ms } = hook;
-    let value = Bytes::from(envelope.encode(version));
+    let value = Bytes::from(match &record {
+        Some(record) => envelope.encode_with(version, record),
+        None => envelope.encode(version),
+    });
     let size = stored_size(&value);
     let row = |(sink, module): (u16, &&'static str)| {
         let lane = lanes.get(usize::from(sink)).copied().flatten();

@@ -1,18 +1,17 @@
-//! Puts a survivor back into the queue: an acknowledged hook that the store lacks, and that the intake log or the archive
-//! still has.
+//! Builds the rows of a [survivor](crate::survivors), and writes them.
 //!
 //! A survivor was admitted once, so no limit applies to it, and it gets no new record in the intake log. It takes its dedupe
 //! key for the rest of the key's lifetime. If another hook holds that key, both are delivered, because both were acked as new.
 //!
-//! If its source is unknown or unreadable, its sinks are unknown too. It then gets one [unrouted row](UNROUTED_SINK), which
-//! Dispatch replaces by a row for each sink once the source exists. It also gets one if the filters now select no durable sink and
-//! it would not be archived. Dispatch dead-letters that row, so that it can be replayed after the filters are corrected.
+//! If its source is unknown or unreadable, its lanes are unknown. It then gets one [unrouted row](UNROUTED_SINK), which Dispatch
+//! replaces by a row for each sink once the source exists. It also gets one if it has no recorded sink, the filters now select no
+//! durable one, and it would not be archived. Dispatch dead-letters that row, so that it can be replayed after the filters are
+//! corrected.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tracing::warn;
 
 use super::batcher::claim;
 use super::recent_keys::KeyClaim;
@@ -22,13 +21,14 @@ use super::summary::Commit;
 use super::tenants::{Resolved, Tenants};
 use super::writer_handle::Origin;
 use crate::model::cf::Cf;
-use crate::model::delivery::{DeliveryRow, PendingRow};
+use crate::model::delivery::PendingRow;
 use crate::model::envelope::Envelope;
 use crate::model::failure::FailureClass;
 use crate::model::history::Record;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DedupeKey, DedupeValue, Held};
 use crate::model::ops::{NewHook, Ops, UNROUTED_SINK, stored_size};
+use crate::model::selected::SelectedSinks;
 use crate::model::value_version::ValueVersion;
 use crate::ports::KvError;
 use crate::sources::SourceSet;
@@ -64,17 +64,6 @@ impl Requeued {
     pub(crate) const fn is_stored(self) -> bool {
         matches!(self, Self::Queued | Self::Unrouted)
     }
-
-    /// Reports the survivors that no sink selects. Whether one did when they were accepted is not known.
-    pub(crate) fn warn_of_unmatched(outcomes: &[Self]) {
-        if let hooks @ 1.. = outcomes.iter().filter(|it| **it == Self::Unmatched).count() {
-            warn!(
-                hooks,
-                "no filter selects these recovered hooks, so they are only archived; if a filter has changed since they \
-                 were accepted, correct it and run `ankusa ctl replays start archive`"
-            );
-        }
-    }
 }
 
 impl Survivor {
@@ -86,26 +75,37 @@ impl Survivor {
         archives: bool,
     ) -> (Vec<(u16, PendingRow)>, Requeued) {
         let (hook, size) = (&self.envelope, stored_size(&self.value));
-        let source =
-            sources.sources.get(&hook.source_id).map(|it| (it, it.selector().select(hook)));
-        let source = source.filter(|(source, selection)| {
-            (!selection.is_missed() && !source.modules.is_empty())
-                || source.keeps_unmatched(archives || self.is_archived)
+        let (source, is_kept) =
+            (sources.sources.get(&hook.source_id), archives || self.is_archived);
+        let recorded = SelectedSinks::of_hook(&self.value);
+        if is_kept && recorded.as_ref().is_some_and(|it| it.sinks().is_empty()) {
+            return (Vec::new(), Requeued::Unmatched);
+        }
+        let recorded = recorded.filter(|it| !it.sinks().is_empty());
+        let selected = source.and_then(|source| {
+            recorded.clone().map(|it| (it, Requeued::Queued)).or_else(|| {
+                let selection = source.selector().select(hook);
+                let is_missed = selection.is_missed();
+                let outcome = if is_missed { Requeued::Unmatched } else { Requeued::Queued };
+                ((!is_missed && !source.modules.is_empty()) || source.keeps_unmatched(is_kept))
+                    .then(|| (source.record(&selection), outcome))
+            })
         });
-        let Some((source, selection)) = source else {
-            let row =
-                DeliveryRow { module: None, ..DeliveryRow::pending("", &hook.source_id, size, 0) };
-            let row = PendingRow::replayed(row, None, false, version);
+        let Some((source, (selected, outcome))) = source.zip(selected) else {
+            let row = PendingRow::unrouted(&hook.source_id, size, recorded.as_ref(), version);
             return (vec![(UNROUTED_SINK, row)], Requeued::Unrouted);
         };
-        let lanes = source.lanes.lanes(&source.id, &hook.headers, &hook.body);
-        let row = |(sink, module): (u16, &'static str)| {
-            let name = source.sinks.get(usize::from(sink)).and_then(|sink| sink.name());
-            let lane = lanes.get(usize::from(sink)).copied().flatten();
-            (sink, PendingRow::named(name, lane, module, &source.id, size, version))
-        };
-        let rows = source.selected(&selection).into_iter().map(row).collect();
-        (rows, if selection.is_missed() { Requeued::Unmatched } else { Requeued::Queued })
+        let rows = source.recovered_rows(hook, &selected, (size, 0)).into_iter();
+        (rows.map(|(sink, row)| (sink, PendingRow::of(row, version))).collect(), outcome)
+    }
+
+    /// Returns the number of sinks that get no row, although the hook does not record whether they were selected.
+    pub(crate) fn unsure(&self, sources: &SourceSet) -> u64 {
+        let source = sources.sources.get(&self.envelope.source_id);
+        source.filter(|_| SelectedSinks::of_hook(&self.value).is_none()).map_or(0, |source| {
+            let selected = source.selected(&source.selector().select(&self.envelope));
+            (source.modules.len() - selected.len()) as u64
+        })
     }
 
     fn summary(&self, sources: &SourceSet, rows: &[(u16, PendingRow)]) -> Record {
@@ -127,7 +127,6 @@ impl Survivor {
 /// Writes survivors into a store whose Writer is not running.
 pub(crate) struct Requeuer {
     store: StoreHandle,
-    sources: Arc<SourceSet>,
     version: ValueVersion,
     archives: bool,
     tenants: Tenants,
@@ -139,23 +138,37 @@ impl Requeuer {
     /// `archives` is whether the node has the role `storage`.
     pub(crate) async fn load(
         store: &StoreHandle,
-        sources: Arc<SourceSet>,
         version: ValueVersion,
         archives: bool,
     ) -> Result<Self, KvError> {
         let (tenants, taken_keys) = (Tenants::load(store).await?, BTreeSet::new());
-        Ok(Self { store: store.clone(), sources, version, archives, tenants, taken_keys })
+        Ok(Self { store: store.clone(), version, archives, tenants, taken_keys })
     }
 
     pub(crate) fn is_erased(&self, hook: &Envelope) -> bool {
         self.tenants.is_erased(hook.tenant(), hook.received_at_ms)
     }
 
-    /// Adds a survivor to `ops`. `seq` must be free, and the caller keeps `m:next_seq` above it.
+    /// Adds survivors to `ops`. Their seqs must be free, and the caller keeps `m:next_seq` above them. The `ops` of the
+    /// previous call must be in the store.
     pub(crate) fn write(
         &mut self,
-        seq: Seq,
-        survivor: Survivor,
+        sources: &SourceSet,
+        survivors: Vec<(Seq, Survivor)>,
+        now_ms: u64,
+        ops: &mut Ops,
+    ) -> Result<Vec<Requeued>, KvError> {
+        self.taken_keys.clear();
+        survivors
+            .into_iter()
+            .map(|survivor| self.write_one(sources, survivor, now_ms, ops))
+            .collect()
+    }
+
+    fn write_one(
+        &mut self,
+        sources: &SourceSet,
+        (seq, survivor): (Seq, Survivor),
         now_ms: u64,
         ops: &mut Ops,
     ) -> Result<Requeued, KvError> {
@@ -163,21 +176,16 @@ impl Requeuer {
             return Ok(Requeued::Erased);
         }
         let tenant = self.ordinal(survivor.envelope.tenant(), ops)?;
-        if let Some(claim) = survivor.key(&self.sources, now_ms) {
+        if let Some(claim) = survivor.key(sources, now_ms) {
             self.take_key(&claim, tenant, now_ms, ops)?;
         }
-        let (rows, outcome) = survivor.rows(&self.sources, self.version, self.archives);
+        let (rows, outcome) = survivor.rows(sources, self.version, self.archives);
         if self.store.keeps_history {
-            survivor.summary(&self.sources, &rows).write(seq, ops.batch_mut());
+            survivor.summary(sources, &rows).write(seq, ops.batch_mut());
         }
         let (value, archive) = (survivor.value, self.archives && !survivor.is_archived);
         ops.commit_hook(NewHook { seq, tenant, at_ms: now_ms, value, rows: &rows, archive });
         Ok(outcome)
-    }
-
-    /// Records that everything written so far is in the store.
-    pub(crate) fn applied(&mut self) {
-        self.taken_keys.clear();
     }
 
     fn ordinal(&mut self, id: &str, ops: &mut Ops) -> Result<TenantOrd, KvError> {

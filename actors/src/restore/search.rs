@@ -1,7 +1,5 @@
 //! One pass of the search: queues the hooks of the lineage's segments that the store has not seen, oldest first.
 
-use std::time::Duration;
-
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{error, warn};
@@ -12,35 +10,28 @@ use crate::archive::{
 use crate::model::archive::Day;
 use crate::model::ids::{HookId, Seq};
 use crate::model::ops::Ops;
-use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Lane};
-use crate::queue::{ReplayCommitter, Requeued, Requeuer};
-use crate::sources::SourceTable;
+use crate::store::StoreHandle;
 use crate::store::losses::{DAMAGED, Key, Loss};
 use crate::store::restore_record::{ArchiveSearch, RestoreRecord};
-use crate::store::{Demand, StoreHandle};
-
-/// The time without progress after which a boot continues without the archive.
-pub(crate) const BOOT_PATIENCE: Duration = Duration::from_secs(15);
+use crate::survivors::{Admitted, BOOT_PATIENCE, Survivors};
 
 /// The limits of one batch of hooks.
 const CHUNK_HOOKS: usize = 512;
 const CHUNK_BYTES: usize = 2 << 20;
 
+const NOT_ACCEPTING: &str =
+    "the store does not accept hooks now, or its volume has no space for them";
+
 const MAX_UNREAD_KEYS: usize = 5;
 const MAX_LOGGED_IDS: usize = 100;
 
-/// The way in which hooks enter the queue.
-pub(crate) enum Queue<'a> {
-    /// Before the node starts. A hook keeps its seq if that is free.
-    Offline {
-        requeuer: Box<Requeuer>,
-        next_seq: Seq,
-        /// The replay of the intake log follows. It finds a hook only under its own seq, so the pass ends at the first
-        /// hook that would need another.
-        precedes_log: bool,
-    },
-    Writer(&'a ReplayCommitter, &'a SourceTable, ValueVersion),
+/// The seqs of a pass that precedes the start of the node. A hook keeps its own if that is free.
+pub(crate) struct OfflineSeqs {
+    pub(crate) next: Seq,
+    /// The replay of the intake log follows. It finds a hook only under its own seq, so the pass ends at the first hook that
+    /// would need another.
+    pub(crate) precedes_log: bool,
 }
 
 pub(crate) struct Pass<'a> {
@@ -49,7 +40,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) compactor: &'a ArchiveHandle,
     pub(crate) clock: &'a dyn Clock,
     pub(crate) report: &'a watch::Sender<ReconcileReport>,
-    pub(crate) queue: Queue<'a>,
+    pub(crate) survivors: Survivors,
+    pub(crate) seqs: Option<OfflineSeqs>,
 }
 
 /// The state of a pass. `search` is stored as a part of `record`.
@@ -130,12 +122,13 @@ impl Pass<'_> {
         let done = resume.map_or(0, |(_, done)| *done);
         hooks.retain(|hook| hook.position >= done);
         if !hooks.is_empty() || damaged.is_some() {
-            let known = match state.known.take() {
+            let mut known = match state.known.take() {
                 Some(known) => known,
-                None => archive.known_hooks(&state.search).await?,
+                None => archive.known_hooks().await?,
             };
+            known.load(&hooks).await?;
             state.progressed_at = Instant::now();
-            self.patiently(state, archive.remove_known(&known, &mut hooks)).await?;
+            self.patiently(state, known.remove_from(&mut hooks)).await?;
             state.known = Some(known);
         }
         let mut hooks = hooks.into_iter().peekable();
@@ -199,34 +192,24 @@ impl Pass<'_> {
             (hook.position, hook.survivor.envelope.id, hook.survivor.is_archived)
         };
         let facts: Vec<_> = chunk.iter().map(facts).collect();
-        let outcomes = match &mut self.queue {
-            Queue::Offline { requeuer, next_seq, precedes_log } => {
-                if *precedes_log
-                    && chunk.iter().any(|hook| !hook.is_seq_exact || hook.seq < *next_seq)
-                {
+        if !self.survivors.has_space_for(bytes).await {
+            return Err(ArchiveError::Interrupted(NOT_ACCEPTING));
+        }
+        let mut survivors = Vec::new();
+        for ArchivedHook { mut seq, is_seq_exact, survivor, .. } in chunk {
+            if let Some(OfflineSeqs { next, precedes_log }) = &mut self.seqs {
+                if *precedes_log && (!is_seq_exact || seq < *next) {
                     return Err(ArchiveError::Interrupted("the intake log is replayed first"));
                 }
-                if !self.store.has_space_for(Demand::Hooks(bytes as u64)).await {
-                    return Err(ArchiveError::Interrupted(
-                        "the store's volume has no space for more hooks",
-                    ));
-                }
-                requeuer.applied();
-                let mut outcomes = Vec::new();
-                for hook in chunk {
-                    let seq = hook.seq.max(*next_seq);
-                    *next_seq = seq.plus(1);
-                    outcomes.push(requeuer.write(seq, hook.survivor, now_ms, &mut ops)?);
-                }
-                ops.set_next_seq(*next_seq);
-                outcomes
+                seq = seq.max(*next);
+                *next = seq.plus(1);
             }
-            Queue::Writer(committer, sources, version) => {
-                let survivors = chunk.into_iter().map(|hook| hook.survivor).collect();
-                committer.requeue(&sources.now(), *version, now_ms, survivors).await
-            }
-        };
-        Requeued::warn_of_unmatched(&outcomes);
+            survivors.push((seq, survivor));
+        }
+        let Admitted { outcomes, unsure } =
+            self.survivors.admit(survivors, now_ms, &mut ops).await?;
+        self.seqs.iter().for_each(|seqs| ops.set_next_seq(seqs.next));
+        state.record.unsure_deliveries += unsure;
         for ((position, id, is_archived), outcome) in facts.iter().zip(&outcomes) {
             state.search.resume = Some((key.to_owned(), position + 1));
             state.record.hooks_from_archive += u64::from(outcome.is_stored());
@@ -240,7 +223,7 @@ impl Pass<'_> {
         }
         self.save(state, ops).await?;
         if outcomes.len() < facts.len() {
-            return Err(ArchiveError::Interrupted("the store does not accept hooks now"));
+            return Err(ArchiveError::Interrupted(NOT_ACCEPTING));
         }
         Ok(())
     }
@@ -257,7 +240,7 @@ impl Pass<'_> {
         state: &State,
         read: impl Future<Output = Result<T, ArchiveError>>,
     ) -> Result<T, ArchiveError> {
-        if matches!(self.queue, Queue::Writer(..)) {
+        if !self.survivors.is_offline() {
             return read.await;
         }
         let timed_out = ArchiveError::Interrupted("the object store did not respond in time");

@@ -19,7 +19,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::search::{Pass, Queue};
+use super::search::Pass;
 use super::{Backup, begin};
 use crate::archive::{ArchiveError, ArchiveHandle};
 use crate::audit::AuditHandle;
@@ -35,10 +35,12 @@ use crate::model::keys::{META_ARCHIVE_RECONCILE, META_NEXT_SEQ, read_u64};
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, KvError, Lane};
 use crate::queue::ReplayCommitter;
+use crate::queue::dual::stored::replay_end;
 use crate::sources::SourceTable;
 use crate::store::StoreHandle;
 use crate::store::restore_record::{LogFacts, RestoreRecord};
 use crate::supervision::{Crash, told_to_crash};
+use crate::survivors::Survivors;
 
 const REPORT_ACTION: &str = "store.restore_report";
 
@@ -264,6 +266,10 @@ impl WatcherState {
         };
         let Some(archive) = compactor.archive() else { return Ok(()) };
         let (store, report) = (&committer.store, &watch::Sender::default());
+        // The log has the same hooks, and in their order.
+        if self.args.is_dual && replay_end(store)?.is_some() {
+            return Ok(());
+        }
         let RestoreRecord { hooks_from_archive: before, search, .. } = RestoreRecord::read(store)?;
         // Another copy may have erased a tenant, and the archive still has its hooks.
         let waits = search.is_some_and(|search| search.is_active(clock.retention_ms()))
@@ -272,8 +278,9 @@ impl WatcherState {
         if waits {
             return Ok(());
         }
-        let queue = Queue::Writer(committer, sources, *version);
-        let result = Pass { store, archive, compactor, clock: &**clock, report, queue }.run().await;
+        let (survivors, clock) = (Survivors::running(committer, sources, *version), &**clock);
+        let result =
+            Pass { store, archive, compactor, clock, report, survivors, seqs: None }.run().await;
         if let Err(error) = &result {
             warn!(%error, "cannot search the archive for hooks that the backup lacks; retrying");
         }

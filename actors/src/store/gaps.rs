@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use super::StoreHandle;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::keys::meta::META_GAP;
-use crate::ports::KvError;
+use crate::model::keys::{META_NEXT_SEQ, read_u64};
+use crate::ports::{KvError, Lane};
 
 /// The most periods in a row. Above it, the two oldest are merged.
 const MAX_PERIODS: usize = 64;
@@ -25,6 +27,8 @@ pub(crate) enum Cause {
     ArchiveExpired,
     /// Another store of this node ran, and no backup of it was restored. Written by the catalogue keeper.
     StoreReplaced,
+    /// A catalogued segment is not in the object store. Written by the catalogue keeper.
+    ArchiveMissing,
 }
 
 /// A range of receive times, in Unix milliseconds.
@@ -33,7 +37,7 @@ pub(crate) struct Period {
     pub(crate) from_ms: u64,
     /// `None` while the period lasts.
     pub(crate) to_ms: Option<u64>,
-    /// The first seq of the period and the one after its last; for [`Cause::ArchiveExpired`], the lowest and the highest
+    /// The first seq of the period and the one after its last; for [`Cause::ArchiveExpired`] and [`Cause::ArchiveMissing`], the lowest and the highest
     /// slot. `None` if hooks had no seq, or their seqs are unknown.
     pub(crate) seqs: Option<(u64, u64)>,
 }
@@ -63,6 +67,7 @@ impl Cause {
             Self::ArchiveOff => "archive_off",
             Self::ArchiveExpired => "archive_expired",
             Self::StoreReplaced => "store_replaced",
+            Self::ArchiveMissing => "archive_missing",
         };
         [META_GAP, name.as_bytes()].concat()
     }
@@ -95,6 +100,21 @@ impl Cause {
         self.write(vec![known.fold(period, Period::union)], batch);
         Ok(())
     }
+}
+
+/// Records that something other than the archive shows an earlier store, whose hooks this new one lacks. Does nothing if
+/// that is known, or if the archive is about to confirm it with a narrower period.
+pub(crate) async fn note_predecessor(store: &StoreHandle, now_ms: u64) -> Result<(), KvError> {
+    let (mut periods, mut batch) =
+        (Cause::StoreReplaced.read(store)?.unwrap_or_default(), Batch::default());
+    let next_seq = store.get(Cf::Default, META_NEXT_SEQ)?.as_deref().and_then(read_u64);
+    if periods.iter().any(|it| it.has_hooks() || next_seq > Some(1)) {
+        return Ok(());
+    }
+    warn!("this store is new, although an earlier one has run here; its hooks are not restored");
+    periods.insert(0, Period { to_ms: Some(now_ms), ..Period::ALL });
+    Cause::StoreReplaced.write(periods, &mut batch);
+    store.apply_synced(batch, Lane::Background).await
 }
 
 /// The segments of other copies of the store that [`Cause::StoreReplaced`] covers: the last seq in each directory. This
@@ -140,6 +160,7 @@ mod tests {
             (Cause::ArchiveOff, vec![ended, direct]),
             (Cause::ArchiveExpired, vec![ended]),
             (Cause::StoreReplaced, vec![ended]),
+            (Cause::ArchiveMissing, vec![ended]),
         ] {
             let value = golden[String::from_utf8(cause.key()).unwrap()].as_str().unwrap();
             assert_eq!(serde_json::to_string(&periods).unwrap(), value);

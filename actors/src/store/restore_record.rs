@@ -122,6 +122,10 @@ impl ArchiveSearch {
     }
 }
 
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 /// The last restore of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -139,6 +143,9 @@ pub struct RestoreRecord {
     /// The windows of earlier restores, oldest first.
     pub(crate) earlier: Vec<Window>,
     pub(crate) hooks_from_archive: u64,
+    /// The deliveries that those hooks may lack, because they have no record of their sinks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) unsure_deliveries: u64,
     /// `None` without the role `storage`.
     pub(crate) search: Option<ArchiveSearch>,
     /// The digest of the last report in the audit trail.
@@ -151,8 +158,14 @@ pub struct RestoreRecord {
 pub(crate) struct LogFacts {
     /// The hooks that were taken from the log since the restore.
     pub(crate) hooks: u64,
+    /// As [`RestoreRecord::unsure_deliveries`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) unsure_deliveries: u64,
     /// A recovery has reached the end of the log.
     pub(crate) is_replayed: bool,
+    /// The running node completes the recovery.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) is_replaying: bool,
     /// Covers every gap.
     gap: Option<Window>,
     /// The start of the latest gap.
@@ -171,6 +184,10 @@ impl LogFacts {
     pub(crate) fn write(&self, batch: &mut Batch) {
         // Integers always serialize.
         batch.put(Cf::Default, META_RESTORE_LOG, &serde_json::to_vec(self).unwrap_or_default());
+    }
+
+    pub(crate) fn replayed(self) -> Self {
+        Self { is_replayed: true, is_replaying: false, ..self }
     }
 
     /// Records that the log has lost records which were written since `since_ms`, or with `None` since the backup.
@@ -233,7 +250,8 @@ impl RestoreRecord {
     /// The window for which providers must resend. Hooks from the archive do not narrow it: the archive has no quarantined
     /// hooks, and another host may have accepted hooks in the same period.
     fn resend(&self, log: &LogFacts) -> Option<Window> {
-        let is_closed = self.was_logged && log.is_replayed && !log.is_gap_since_backup;
+        let is_closed =
+            self.was_logged && (log.is_replayed || log.is_replaying) && !log.is_gap_since_backup;
         let unbounded = log.is_gap_since_backup.then(Window::default);
         let since_backup = self.window.or(unbounded).filter(|_| !is_closed);
         since_backup.into_iter().chain(log.gap).reduce(Window::union)
@@ -250,7 +268,14 @@ impl RestoreRecord {
 
     fn advice(&self, log: &LogFacts) -> String {
         let mut advice = self.resend(log).map_or_else(
-            || "No acknowledged hook was lost.".to_owned(),
+            || {
+                if log.is_replaying {
+                    "No hook needs a resend so far."
+                } else {
+                    "No acknowledged hook was lost."
+                }
+                .to_owned()
+            },
             |Window { from_ms, to_ms }| {
                 let (from, to) = (format_instant(from_ms), format_instant(to_ms));
                 format!("Have the providers resend their hooks from {from} to {to}.")
@@ -262,7 +287,15 @@ impl RestoreRecord {
             let (from, to) = (format_instant(*from_ms), format_instant(*to_ms));
             advice.push_str(&format!(" An earlier restore needed a resend from {from} to {to}."));
         }
-        if self.was_logged && !log.is_replayed && log.gap.is_none() {
+        if let unsure @ 1.. = self.unsure_deliveries + log.unsure_deliveries {
+            advice.push_str(&format!(
+                " Up to {unsure} deliveries may be missing: an earlier release did not record the sinks of their hooks, so the \
+                 present filters chose them. If a filter has changed since the backup, correct it and replay the archive."
+            ));
+        }
+        if log.is_replaying {
+            advice.push_str(" The intake log is larger than the free space, so it is replayed as hooks are delivered.");
+        } else if self.was_logged && !log.is_replayed && log.gap.is_none() {
             advice.push_str(" The intake log is not replayed: start the node with wal.type dual.");
         }
         if self.is_archive_pending() {
@@ -280,6 +313,7 @@ impl RestoreRecord {
         let archive = search.map_or("none", |it| if it.is_complete { "read" } else { "pending" });
         let log_state = match (log.gap, log.is_replayed, self.was_logged) {
             (Some(_), _, _) => "gap",
+            (None, _, _) if log.is_replaying => "pending",
             (None, true, _) => "replayed",
             (None, false, true) => "pending",
             (None, false, false) => "none",
@@ -291,6 +325,7 @@ impl RestoreRecord {
             "restored_at": self.restored_at_ms.map(format_instant),
             "hooks_from_archive": self.hooks_from_archive,
             "hooks_from_log": log.hooks,
+            "unsure_deliveries": self.unsure_deliveries + log.unsure_deliveries,
             "archive": archive,
             "unread_segments": search.map_or(0, |it| it.unread),
             "unread_keys": search.map(|it| it.unread_keys.as_slice()).unwrap_or_default(),
@@ -312,6 +347,8 @@ pub struct RestoreHealth {
     /// That period, after those of earlier restores.
     pub(crate) windows: Vec<Window>,
     pub(crate) advice: String,
+    pub(crate) unsure_deliveries: u64,
+    pub(crate) restored_at_ms: u64,
 }
 
 impl RestoreHealth {
@@ -323,6 +360,8 @@ impl RestoreHealth {
             is_archive_pending: record.is_archive_pending(),
             windows: record.resends(&log),
             advice: record.advice(&log),
+            unsure_deliveries: record.unsure_deliveries + log.unsure_deliveries,
+            restored_at_ms: record.restored_at_ms.unwrap_or(0),
         }))
     }
 }

@@ -7,6 +7,7 @@ use super::Tree;
 use crate::intake::record_mode;
 use crate::queue::syncer::{Syncer, SyncerArgs};
 use crate::queue::writer::{Writer, WriterArgs};
+use crate::store::gaps::note_predecessor;
 use crate::store::{Store, StoreArgs};
 use crate::supervision::{ChildSpec, Exhausted, Intensity, Shutdown, Strategy, SupervisorArgs};
 
@@ -28,7 +29,7 @@ impl Tree {
             Exhausted::Fail,
             vec![
                 self.store(),
-                self.after_coverage(self.after_predecessor(queue)),
+                self.after_coverage(self.after_predecessor(self.after_evidence(queue))),
                 self.after_mode(ChildSpec::subtree("services", move || services.services())),
             ],
         )
@@ -52,6 +53,18 @@ impl Tree {
             Some(archive) => queue.after(move || archive.clone().continue_after_predecessor()),
             None => queue,
         }
+    }
+
+    /// Records the other evidence of a predecessor. The store reports a failure.
+    fn after_evidence(&self, queue: ChildSpec) -> ChildSpec {
+        if !self.options.has_predecessor {
+            return queue;
+        }
+        let (store, now_ms) = (self.handles.store.clone(), self.ports.clock.now_ms());
+        queue.after(move || {
+            let store = store.clone();
+            async move { drop(note_predecessor(&store, now_ms).await) }
+        })
     }
 
     /// Records whether history and the archive are on, before a new store gets its first seq. A drain accepts no hook.

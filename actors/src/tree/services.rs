@@ -25,6 +25,7 @@ use crate::intake::actor::{Intake, IntakeArgs};
 use crate::lifecycle::{Publisher, PublisherArgs};
 use crate::model::keys::meta::{META_SCRUB_POSITION, META_SCRUBBED_AT, META_VERIFIED_AT};
 use crate::model::retry::Retries;
+use crate::presence::{Holder, Holding};
 use crate::replay::{Replayer, ReplayerArgs};
 use crate::restore::watcher::{Watcher, WatcherArgs};
 use crate::sources::StoreSetup;
@@ -44,6 +45,9 @@ const DRAIN_AUDIT: Duration = Duration::from_secs(5);
 
 /// Added to `backup.final_timeout_ms`, so that Backup can report a timeout itself.
 const BACKUP_STOP_MARGIN: Duration = Duration::from_secs(10);
+
+/// A check can be interrupted, so a stop does not wait for a slow bucket.
+const STOP_PRESENCE: Shutdown = Shutdown::Stop(Duration::from_millis(200));
 
 const STOP_VERIFIER: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 
@@ -107,8 +111,8 @@ impl Tree {
             Strategy::OneForOne,
             Intensity { restarts: 20, within: Duration::from_secs(60) },
             Exhausted::RetryLater(Backoff::default()),
-            [self.audit()]
-                .into_iter()
+            self.presence()
+                .chain([self.audit()])
                 .chain(self.backup_children())
                 .chain(self.intake())
                 .chain(self.publisher())
@@ -140,6 +144,15 @@ impl Tree {
             children.extend([self.dispatch(), self.replayer(), self.dlq_reaper()]);
         }
         children
+    }
+
+    fn presence(&self) -> impl Iterator<Item = ChildSpec> {
+        let backup = Some(&self.handles.backup).filter(|backup| backup.settings().is_some());
+        self.options.presence.iter().map(move |presence| {
+            let (id, presence, backup) = (presence.id, presence.clone(), backup.cloned());
+            let make = move || (Holder, Holding::new(presence.clone(), backup.clone()));
+            ChildSpec::new(id, STOP_PRESENCE, &Slot::default(), make)
+        })
     }
 
     fn audit(&self) -> ChildSpec {
@@ -200,6 +213,7 @@ impl Tree {
             mark: handles.mark.clone(),
             committer: handles.replay_committer(&self.settings),
             sources: handles.sources.table().clone(),
+            archive: self.writable_archive(),
             pen: handles.quarantine.clone(),
             backup: handles.backup.clone(),
             audit: handles.audit.clone(),

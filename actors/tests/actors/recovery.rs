@@ -452,14 +452,17 @@ async fn archived_hooks_are_delivered_again_but_not_archived_again() {
     rig.add_archive();
     let archived = NewHook { sinks: Arc::from([]), ..rig.bench.hook("acme", "archived") };
     rig.append(1, &archived.envelope);
+    millis(1).await;
+    let between = rig.envelope("between");
+    millis(1).await;
     rig.commit([archived, NewHook { sinks: Arc::from([]), ..rig.bench.hook("acme", "other") }])
         .await;
-    millis(1).await;
-    rig.logged(2, "displaced");
+    // Another store gave the second seq to a hook whose id lies between those in the segment.
+    rig.append(2, &between);
     rig.append(3, &Envelope { source_id: "unknown".to_owned(), ..rig.envelope("unroutable") });
 
-    assert_eq!(counts(rig.boot().await), "records=3 applied=1 collided=1 unroutable=1");
-    assert_eq!(rig.hooks(), ["1:archived", "3:unroutable", "4:displaced"]);
+    assert_eq!(counts(rig.boot().await), "records=3 applied=2 unroutable=1");
+    assert_eq!(rig.hooks(), ["1:archived", "2:between", "3:unroutable"]);
     assert_eq!(rig.bench.rows(Cf::Deliveries), 3);
     let node = rig.bench.start().await;
     let report = watch::Sender::default();

@@ -32,6 +32,8 @@ pub use store::expectation;
 pub use store::history;
 #[cfg(test)]
 use store::map_store;
+#[doc(hidden)]
+pub use store::selected;
 pub use store::{
     audit, batch, cf, counters, delivery, envelope, erase, etf, failure, ids, invariants, keys,
     ops, pause, pull, quarantine, reason, replay, value_version,

@@ -25,7 +25,7 @@ use crate::model::keys::{ClaimedKey, ClearedKey, DueKey, HookKey, LaneKey};
 use crate::model::ops::{Claimed, Ops, UNROUTED_SINK};
 use crate::model::pull::PULL_MODULE;
 use crate::model::sink_binding::RowSink;
-use crate::ports::{KvError, Sink};
+use crate::ports::KvError;
 use crate::store::StoreHandle;
 use crate::store::losses::{DAMAGED, Key, Loss, Losses, MISSING};
 
@@ -247,7 +247,8 @@ impl Claiming<'_> {
         }
     }
 
-    /// Replaces an unrouted row by a row for each selected sink. Returns false for another row, or if no such sink is durable.
+    /// Replaces an unrouted row by a row for each selected sink. Returns false for another row, or if it records no sinks and
+    /// the filters select no durable one.
     pub(crate) fn route(&self, loaded: &Loaded, ops: &mut Ops, into: &mut Claimable) -> bool {
         let Loaded { due, row: StoredRow::Read(unrouted), hook: Some(Ok(hook)), .. } = loaded
         else {
@@ -255,24 +256,15 @@ impl Claiming<'_> {
         };
         let source = (due.key.sink == UNROUTED_SINK).then(|| self.targets.source(&hook.source_id));
         let Some(source) = source.flatten() else { return false };
-        let selection = source.selector().select(hook);
-        if selection.is_missed() {
-            return false;
-        }
-        let lanes = source.lanes.lanes(&source.id, &hook.headers, &hook.body);
+        let selected = unrouted.selected_sinks().or_else(|| {
+            let selection = source.selector().select(hook);
+            (!selection.is_missed()).then(|| source.record(&selection))
+        });
+        let Some(selected) = selected else { return false };
         // The time in the row differs from its due time, which would otherwise count as a timestamp of the Writer.
         let at_ms = self.now_ms.saturating_sub(1);
-        let row = |(index, sink): (u16, &Arc<dyn Sink>)| {
-            let row = DeliveryRow {
-                lane: lanes.get(usize::from(index)).copied().flatten(),
-                replay: unrouted.replay.clone(),
-                ..DeliveryRow::pending(sink.module(), &source.id, unrouted.size, at_ms)
-            };
-            (index, row.with_sink_name(sink.name()))
-        };
-        let sinks =
-            (0..).zip(&source.sinks).filter(|(index, _)| selection.contains(usize::from(*index)));
-        let rows: Vec<_> = sinks.map(row).collect();
+        let mut rows = source.recovered_rows(hook, &selected, (unrouted.size, at_ms));
+        rows.iter_mut().for_each(|(_, row)| row.replay.clone_from(&unrouted.replay));
         into.cleared.extend(ops.route(
             (&due.key, due.value),
             &rows,

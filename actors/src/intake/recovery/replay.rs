@@ -5,7 +5,7 @@
 //! | The same hook id | Nothing |
 //! | Any, if the store has had the record | Nothing: the hook was delivered or deleted |
 //! | None | The hook is written under that seq |
-//! | Another hook | The hook is written under a new seq, unless the store has it already |
+//! | Another hook, or any if the running node has applied earlier records | The hook is written under a new seq, unless the store has it already |
 //!
 //! A repeated or reordered record therefore changes nothing. A hook that was delivered after the backup is delivered again,
 //! with the same id. A quarantined hook returns to the pen, and leaves it with the record of its release.
@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use tracing::{error, warn};
 
-use super::archived::Archived;
 use super::{Position, Recovery, RecoverySummary, ReplayFrom};
+use crate::archive::ArchiveHandle;
 use crate::intake::republish::StoredHooks;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
@@ -26,15 +26,19 @@ use crate::model::keys::{HookKey, QuarantinePart};
 use crate::model::ops::Ops;
 use crate::model::quarantine::HeldKey;
 use crate::ports::KvError;
-use crate::queue::{Requeued, Requeuer, Survivor};
+use crate::queue::Requeued;
+use crate::survivors::{Admitted, Survivors};
 
 /// The maximum number of sources in the warning about unroutable hooks.
 const NAMED_SOURCES: usize = 20;
 
+/// The id of the hook that has a seq. The inner `None` is a row that cannot be decoded.
+type Holder = Option<Option<HookId>>;
+
 pub(super) struct Replay<'a> {
     recovery: &'a Recovery<'a>,
     pub(super) only_counts: bool,
-    requeuer: Requeuer,
+    survivors: Survivors,
     /// The hooks that are not visible in the store yet: those of this chunk, or all of a dry run.
     written: BTreeMap<Seq, HookId>,
     /// The hooks of this chunk, or of a dry run, that are in the pen.
@@ -50,11 +54,12 @@ impl<'a> Replay<'a> {
         recovery: &'a Recovery<'a>,
         only_counts: bool,
     ) -> Result<Self, KvError> {
-        let (sources, archives) = (recovery.sources.now(), recovery.archive.is_some());
+        let Recovery { store, sources, version, archive, .. } = *recovery;
+        let survivors = Survivors::offline((store, sources), version, archive.is_some()).await?;
         Ok(Self {
             recovery,
             only_counts,
-            requeuer: Requeuer::load(recovery.store, sources, recovery.version, archives).await?,
+            survivors: survivors.checking(archive.and_then(ArchiveHandle::archive)),
             written: BTreeMap::new(),
             quarantined: BTreeSet::new(),
             stored_ids: None,
@@ -63,13 +68,13 @@ impl<'a> Replay<'a> {
         })
     }
 
-    /// Returns the changes for one page of the log. The caller must write them before the next call.
+    /// Returns the changes for one page of the log. The caller must write them before the next call. Returns `None` if they
+    /// do not fit the volume, and the replay must then end.
     pub(super) async fn chunk(
         &mut self,
         page: Vec<(u64, LogRecord)>,
         at: &mut Position,
-    ) -> Result<Ops, KvError> {
-        self.requeuer.applied();
+    ) -> Result<Option<Ops>, KvError> {
         if !self.only_counts {
             self.written.clear();
             self.quarantined.clear();
@@ -77,34 +82,42 @@ impl<'a> Replay<'a> {
         self.summary = self.recovery.progress.borrow().summary;
         let (store, mut ops) = (self.recovery.store, Ops::default());
         let contents = self.decode(page, at);
+        let bytes = contents.iter().map(|(content, _)| content.value().len()).sum();
         let (records, was_had) = self.quarantine(contents, &mut ops).await?;
         let keys = records.iter().map(|record| HookKey(record.seq).encode().to_vec()).collect();
         let rows = store.multi_get(Cf::Hooks, keys).await?;
-        let archived = match self.recovery.archive {
-            Some(archive) => Archived::find(store, archive, &records).await?,
-            None => Archived::default(),
+        let holders: Vec<_> =
+            rows.into_iter().map(|row| row.map(|row| id_of(&row.into()))).collect();
+        let is_missing = |((record, holder), was_had): ((&Record, &Holder), &bool)| {
+            !was_had && *holder != Some(Some(record.envelope.id))
         };
+        if !self.only_counts
+            && (!ops.is_empty() || records.iter().zip(&holders).zip(&was_had).any(is_missing))
+            && !self.survivors.has_space_for(bytes).await
+        {
+            return Ok(None);
+        }
         // New seqs start above this chunk, so that one collision does not displace every later record.
         at.next_seq = records.iter().map(|record| record.seq.plus(1)).fold(at.next_seq, Seq::max);
-        let mut outcomes = Vec::new();
-        for ((record, row), was_had) in records.into_iter().zip(rows).zip(was_had) {
+        let (mut missing, mut logged_seqs) = (Vec::new(), Vec::new());
+        for ((record, holder), was_had) in records.into_iter().zip(holders).zip(was_had) {
             // The hook was released, even if the store has it already.
             let key = HeldKey::of_hook(&record.envelope);
             if self.quarantined.remove(&key) {
                 key.delete(ops.batch_mut());
             }
-            let is_displaced = archived.displaced.contains(&record.envelope.id);
-            let Some(seq) = self.place(&record, row, (was_had, is_displaced), at).await? else {
+            let Some(seq) = self.place(&record, holder, was_had, at).await? else {
                 self.summary.present += 1;
                 continue;
             };
-            let is_archived = archived.hooks.contains(&record.envelope.id);
-            outcomes.push(self.write(seq, record, is_archived, &mut ops)?);
+            self.written.insert(seq, record.envelope.id);
+            logged_seqs.push(record.seq);
+            missing.push(Record { seq, ..record });
             at.confirm(seq);
         }
-        Requeued::warn_of_unmatched(&outcomes);
+        at.facts.unsure_deliveries += self.write(missing, logged_seqs, &mut ops).await?;
         self.recovery.progress.send_modify(|progress| progress.summary = self.summary);
-        Ok(ops)
+        Ok(Some(ops))
     }
 
     /// Returns this node's hooks, except the erased ones, and whether the store has had each.
@@ -118,7 +131,7 @@ impl<'a> Replay<'a> {
             }
             self.summary.records += 1;
             match record.content() {
-                Ok(content) if !self.requeuer.is_erased(content.envelope()) => {
+                Ok(content) if !self.survivors.is_erased(content.envelope()) => {
                     contents.push((content, skips_had && at.log.has_had(&record)));
                     continue;
                 }
@@ -161,17 +174,12 @@ impl<'a> Replay<'a> {
     async fn place(
         &mut self,
         record: &Record,
-        row: Option<Vec<u8>>,
-        (was_had, is_displaced): (bool, bool),
+        holder: Holder,
+        was_had: bool,
         at: &mut Position,
     ) -> Result<Option<Seq>, KvError> {
         let (seq, id) = (record.seq, record.envelope.id);
-        // The inner `None` is a row that cannot be decoded.
-        let holder = self
-            .written
-            .get(&seq)
-            .map(|id| Some(*id))
-            .or_else(|| row.map(|row| id_of(&row.into())));
+        let holder = self.written.get(&seq).map(|id| Some(*id)).or(holder);
         if holder == Some(Some(id)) {
             at.confirm(seq);
             return Ok(None);
@@ -179,7 +187,7 @@ impl<'a> Replay<'a> {
         if was_had {
             return Ok(None);
         }
-        let collides = holder.is_some() || is_displaced;
+        let collides = holder.is_some() || at.is_continued;
         if collides && self.stored_ids.is_none() {
             self.stored_ids = Some(self.read_ids().await?);
         }
@@ -191,7 +199,9 @@ impl<'a> Replay<'a> {
         }
         let new_seq = at.next_seq;
         at.next_seq = new_seq.plus(1);
-        warn!(%id, seq = seq.0, new_seq = new_seq.0, "seq collision: another hook has the seq of a record in the intake log");
+        if holder.is_some() {
+            warn!(%id, seq = seq.0, new_seq = new_seq.0, "seq collision: another hook has the seq of a record in the intake log");
+        }
         Ok(Some(new_seq))
     }
 
@@ -204,27 +214,31 @@ impl<'a> Replay<'a> {
         Ok(ids)
     }
 
-    fn write(
+    /// Returns the number of deliveries that may be missing.
+    async fn write(
         &mut self,
-        seq: Seq,
-        record: Record,
-        is_archived: bool,
+        records: Vec<Record>,
+        logged_seqs: Vec<Seq>,
         ops: &mut Ops,
-    ) -> Result<Requeued, KvError> {
-        let Record { seq: logged_seq, envelope, value } = record;
-        let (now_ms, source_id) = (self.recovery.audit.clock.now_ms(), envelope.source_id.clone());
-        self.written.insert(seq, envelope.id);
-        let survivor = Survivor { envelope, value, is_archived };
-        let outcome = self.requeuer.write(seq, survivor, now_ms, ops)?;
-        if outcome == Requeued::Unrouted {
-            self.summary.unroutable += 1;
-            self.unroutable.insert(source_id);
-        } else if seq == logged_seq {
-            self.summary.applied += 1;
-        } else {
-            self.summary.collided += 1;
+    ) -> Result<u64, KvError> {
+        let facts: Vec<_> =
+            records.iter().map(|it| (it.seq, it.envelope.source_id.clone())).collect();
+        let (survivors, now_ms) =
+            (self.survivors.of_records(records).await?, self.recovery.audit.clock.now_ms());
+        let Admitted { outcomes, unsure } = self.survivors.admit(survivors, now_ms, ops).await?;
+        for (((seq, source_id), logged_seq), outcome) in
+            facts.into_iter().zip(logged_seqs).zip(outcomes)
+        {
+            if outcome == Requeued::Unrouted {
+                self.summary.unroutable += 1;
+                self.unroutable.insert(source_id);
+            } else if seq == logged_seq {
+                self.summary.applied += 1;
+            } else {
+                self.summary.collided += 1;
+            }
         }
-        Ok(outcome)
+        Ok(unsure)
     }
 
     pub(super) fn warn_of_unroutable(&self) {

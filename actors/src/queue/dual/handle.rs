@@ -16,7 +16,7 @@ use super::gate::Gate;
 use super::logged::LoggedHook;
 use super::pending::{Attached, Pending, PendingTotals, Waiter};
 use super::publish::Publish;
-use super::stored::{read_log_state, read_meta, read_producer};
+use super::stored::{read_log_state, read_meta, read_producer, replay_end};
 use super::{IntakeSettings, IntakeSetup};
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
@@ -188,7 +188,9 @@ impl IntakeHandle {
                 invalid("intake_not_recovered: run `ankusa recover` first".to_owned())
             })?;
             let producer = read_producer(store, node)?.with_writer(self.writer());
-            let position = Position::resume(partition, read_log_state(store)?, self.0.has_backups);
+            let mut position =
+                Position::resume(partition, read_log_state(store)?, self.0.has_backups);
+            position.replay_end = replay_end(store)?;
             let mut state = self.state();
             state.pending = Pending::resume(meta.marks, Seq(next_seq.0.saturating_sub(1)));
             state.position = position;

@@ -3,7 +3,8 @@
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
 use crate::model::intake::{BadIntakeRow, FIRST_INCARNATION, IntakeMeta, LogState, Producer};
-use crate::model::keys::{META_INCARNATION, META_INCARNATION_PENDING};
+use crate::model::keys::meta::META_INTAKE_REPLAY_END;
+use crate::model::keys::{META_INCARNATION, META_INCARNATION_PENDING, read_u64};
 use crate::model::lifecycle::Incarnations;
 use crate::ports::KvError;
 use crate::store::StoreHandle;
@@ -21,6 +22,11 @@ pub fn read_meta(store: &StoreHandle) -> Result<IntakeMeta, KvError> {
 pub(crate) fn read_log_state(store: &StoreHandle) -> Result<LogState, KvError> {
     let [state, writer] = LogState::KEYS.map(|key| store.get(Cf::Default, key));
     LogState::decode([state?.as_deref(), writer?.as_deref()]).map_err(corrupt)
+}
+
+/// Returns the position at which the running node's part of a recovery ends, if there is one.
+pub(crate) fn replay_end(store: &StoreHandle) -> Result<Option<u64>, KvError> {
+    Ok(store.get(Cf::Default, META_INTAKE_REPLAY_END)?.map(|end| read_u64(&end).unwrap_or(0)))
 }
 
 fn corrupt(error: BadIntakeRow) -> KvError {

@@ -6,12 +6,16 @@ use bytes::Bytes;
 
 use super::etf::{EtfError, Reader, TermWriter};
 use super::ids::{DEFAULT_TENANT, HookId};
+use super::selected::SelectedSinks;
 use super::value_version::{ValueVersion, Versioned};
 
 pub use self::verification::{VerificationStatus, VerificationTerm};
 
 /// The type prefix of a versioned envelope.
 const KIND: [u8; 2] = *b"AE";
+
+/// The encoded key of the selected sinks. It is a binary, which sorts after the atoms, and which older readers skip.
+const SINKS_KEY: &[u8] = b"m\0\0\0\x05sinks";
 
 /// One hook as the edge received it. The stored fields must stay compatible with the Elixir implementation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,8 +104,21 @@ impl Envelope {
 
     /// Appends the encoded envelope to `out`.
     pub fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
+        self.write(version, None, out);
+    }
+
+    /// Encodes the envelope together with the sinks that were selected for it.
+    #[doc(hidden)]
+    pub fn encode_with(&self, version: ValueVersion, selected: &SelectedSinks) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.size_hint() + SINKS_KEY.len() + selected.0.len());
+        self.write(version, Some(selected), &mut out);
+        out
+    }
+
+    fn write(&self, version: ValueVersion, selected: Option<&SelectedSinks>, out: &mut Vec<u8>) {
         version.write_prefix(KIND, out);
-        TermWriter::versioned(out).map(13 + usize::from(self.query.is_some()), |map| {
+        let optional = usize::from(self.query.is_some()) + usize::from(selected.is_some());
+        TermWriter::versioned(out).map(13 + optional, |map| {
             map.key("body").binary(&self.body);
             map.key("content_type").optional_binary(self.content_type.as_deref());
             map.key("dedupe_key").optional_binary(self.dedupe_key.as_deref());
@@ -126,6 +143,9 @@ impl Envelope {
             match &self.verification {
                 Some(term) => map.key("verification").raw(term),
                 None => map.key("verification").nil(),
+            }
+            if let Some(selected) = selected {
+                map.raw_pair(SINKS_KEY, &selected.0);
             }
         });
     }
@@ -169,6 +189,22 @@ impl Envelope {
             }
         };
         Ok(Fields::read(term, value)?.envelope()?)
+    }
+}
+
+impl SelectedSinks {
+    /// Reads them from a stored hook. Returns `None` if the release that accepted it recorded none.
+    pub fn of_hook(value: &[u8]) -> Option<Self> {
+        let Versioned::Term(term) = Versioned::of(KIND, value) else { return None };
+        let mut selected = None;
+        let read = Reader::versioned(term).ok()?.map(|key, value| {
+            let term = value.raw()?;
+            if key.as_binary().is_some() && key.canonical() == SINKS_KEY {
+                selected = Self::of_term(term);
+            }
+            Ok::<_, EtfError>(())
+        });
+        selected.filter(|_| read.is_ok())
     }
 }
 

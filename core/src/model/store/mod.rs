@@ -24,4 +24,6 @@ pub mod pull;
 pub mod quarantine;
 pub mod reason;
 pub mod replay;
+#[doc(hidden)]
+pub mod selected;
 pub mod value_version;

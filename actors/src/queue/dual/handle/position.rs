@@ -41,6 +41,8 @@ pub(super) struct Position {
     /// The time from which a record of the partition has been unaccounted for.
     behind_since: Option<Instant>,
     retention: Retention,
+    /// The end of a recovery that did not fit the volume.
+    pub(super) replay_end: Option<u64>,
 }
 
 impl Position {
@@ -55,6 +57,8 @@ impl Position {
 pub(crate) enum Hold {
     LogReplaced,
     AwaitingBackup,
+    /// New hooks would take the space that the rest of a recovery needs, and overtake it.
+    Replaying,
 }
 
 impl Hold {
@@ -62,6 +66,7 @@ impl Hold {
         match self {
             Self::LogReplaced => "log_replaced",
             Self::AwaitingBackup => "awaiting_backup",
+            Self::Replaying => "replaying",
         }
     }
 }
@@ -110,7 +115,8 @@ impl State {
     pub(super) fn hold(&self) -> Option<Hold> {
         match self.position.phase {
             Phase::Lost | Phase::Refilling => Some(Hold::LogReplaced),
-            Phase::Steady => self.position.log.needs_backup.then_some(Hold::AwaitingBackup),
+            Phase::Steady if self.position.log.needs_backup => Some(Hold::AwaitingBackup),
+            Phase::Steady => self.position.replay_end.map(|_| Hold::Replaying),
         }
     }
 
@@ -276,6 +282,16 @@ impl IntakeHandle {
         if epoch == state.position.epoch {
             state.pending.cursor.pass(next, passed);
         }
+    }
+
+    /// Returns whether the rest of a recovery is replayed, or lost with its log; `None` if there is none.
+    pub(crate) fn is_replay_done(&self) -> Option<bool> {
+        let State { position, pending, .. } = &*self.state();
+        position.replay_end.map(|end| position.epoch > 0 || pending.cursor.next() >= end)
+    }
+
+    pub(crate) fn end_replay(&self) {
+        self.state().position.replay_end = None;
     }
 
     pub(crate) fn fell_behind(&self) {

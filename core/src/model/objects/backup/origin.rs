@@ -30,6 +30,11 @@ pub struct RestoredFrom {
 }
 
 impl RestoredFrom {
+    #[doc(hidden)]
+    pub fn at_ms(self) -> u64 {
+        self.created_at_ms.unwrap_or(self.backup.at_ms())
+    }
+
     /// The latest backup of the primary.
     pub const fn new(backup: BackupId) -> Self {
         Self { backup, created_at_ms: None, target: TargetName::Primary, is_chosen: false }

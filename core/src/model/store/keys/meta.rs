@@ -197,6 +197,9 @@ table! {
     /// Empty. Present until the first recovery of a restored or new store ends. Such a store lacks its last hooks, so a gap
     /// in the log stops its boot.
     pub const META_INTAKE_RECOVERING = b"m:intake_recovering", "intake", Needed, Kept, Kept;
+    /// A u64: the end of a replay that did not fit the volume, and that the running node completes.
+    #[doc(hidden)]
+    pub const META_INTAKE_REPLAY_END = b"m:intake_replay_end", "intake", Needed, Kept, Kept;
 
     // Migrations.
 

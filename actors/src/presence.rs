@@ -1,0 +1,300 @@
+//! Refuses to run two live nodes that would write the same keys of an object store.
+//!
+//! A node that has `intake.node_id` holds one **record** for its archive directory and one for its backups. The holder reads
+//! each record every second, and writes only if it has changed:
+//!
+//! 1. A node that starts and finds another holder's record replaces it with its own, marked `starting`.
+//! 2. A live holder writes its record back. The starting node sees that, and exits.
+//! 3. Without that response the holder counts as lost, and the new node marks its record `running`.
+//! 4. A holder that finds another `running` record was paused or cut off. It tries a backup. If that succeeds, its store is
+//!    still the current one and it writes its record back, which stops the other node. Otherwise it stops.
+//!
+//! This only spares the operator a second node. The backups are protected by their own records, whatever the timing.
+//! No clocks are compared. A store that is down prevents neither a boot nor an ack: the check runs once the store responds.
+//!
+//! * **Owns:** one record.
+//! * **Talks to:** its object store, and Backup.
+//! * **Supervised by:** `services`, one_for_one. It starts first, so that it still responds during the final backup.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::backup::BackupHandle;
+use crate::ports::{Blob, BlobError, BlobKey};
+use crate::supervision::{Crash, told_to_crash};
+
+/// The time between two reads by the holder.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time that a holder has to respond, and the time between two checks for its response.
+const RESPONSE_WAIT: Duration = Duration::from_secs(4);
+const RESPONSE_POLL: Duration = Duration::from_millis(250);
+
+/// The timeout of the holder's requests until one has failed. The retry must still be in time for a starting node.
+const RENEW_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The additional delay after this many consecutive failures.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+const PROMPT_RETRIES: u32 = 5;
+
+/// A holder stops if its record is replaced this often, with less than this time in between. The other node then has the
+/// same archive directory but other backups, so both are current.
+const MAX_DISPUTES: u32 = 3;
+const DISPUTE_WINDOW: Duration = Duration::from_secs(60);
+
+/// The most bytes of a record that are read.
+const MAX_RECORD_BYTES: u64 = 4_096;
+
+/// The JSON object in the store. One that cannot be decoded counts as the `starting` record of an unknown node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    /// Identifies the holder's instance directory until its host reboots. Only one process can use that directory.
+    pub holder: String,
+    pub running: bool,
+    pub node: String,
+    pub host: String,
+    /// Identifies the topic of the intake log, in dual mode.
+    pub log: Option<String>,
+    /// Identifies the namespace of `pid`.
+    pub kernel: String,
+    pub pid: i32,
+}
+
+/// One record of this node.
+#[derive(Clone)]
+pub struct Presence {
+    /// The id of its actor.
+    pub id: &'static str,
+    pub store: Arc<dyn Blob>,
+    pub key: BlobKey,
+    pub own: Record,
+    /// The shared keys and the remedy, for the error.
+    pub conflict: &'static str,
+    /// Whether the holder of the first record is known to have exited. The second is this node's.
+    pub has_exited: fn(&Record, &Record) -> bool,
+    /// Receives the reason that the node must stop.
+    pub found: Arc<watch::Sender<Option<String>>>,
+    pub is_held: bool,
+}
+
+impl fmt::Debug for Presence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Presence").field(&self.key).finish()
+    }
+}
+
+enum Failure {
+    /// Another live node has the record.
+    Collision(Record),
+    Store(BlobError),
+}
+
+impl From<BlobError> for Failure {
+    fn from(error: BlobError) -> Self {
+        Self::Store(error)
+    }
+}
+
+/// Returns `None` if there is no record.
+///
+/// # Errors
+/// The request failed.
+pub async fn read(
+    store: &Arc<dyn Blob>,
+    key: &BlobKey,
+    timeout: Option<Duration>,
+) -> Result<Option<Record>, BlobError> {
+    let deadline = timeout.map(|timeout| Instant::now() + timeout);
+    match store.get_range(key, 0, MAX_RECORD_BYTES, deadline).await {
+        Ok(object) => Ok(Some(serde_json::from_slice(&object).unwrap_or_default())),
+        Err(BlobError::NotFound) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+impl Presence {
+    /// Acquires the record at a boot. A store that fails is left to the later checks.
+    ///
+    /// # Errors
+    /// Another live node holds it.
+    pub async fn at_boot(self, timeout: Duration) -> Result<Self, String> {
+        match self.acquire(Some(timeout)).await {
+            Ok(()) => Ok(Self { is_held: true, ..self }),
+            Err(Failure::Collision(other)) => Err(self.describe(&other)),
+            Err(Failure::Store(error)) => {
+                warn!(%error, key = self.key.as_str(), "cannot check for another node with the same keys; retrying");
+                Ok(self)
+            }
+        }
+    }
+
+    /// Keeps the record while the store is restored and opened, which precedes the supervision tree.
+    pub async fn hold_during_boot(self) {
+        let (mut holding, mut wait) = (Holding::new(self, None), Some(READ_INTERVAL));
+        while let Some(delay) = wait {
+            sleep(delay).await;
+            wait = holding.check().await;
+        }
+    }
+
+    async fn write(&self, running: bool, timeout: Option<Duration>) -> Result<(), BlobError> {
+        let object =
+            serde_json::to_vec(&Record { running, ..self.own.clone() }).unwrap_or_default();
+        let deadline = timeout.map(|timeout| Instant::now() + timeout);
+        self.store.put(&self.key, object.into(), deadline).await
+    }
+
+    async fn acquire(&self, timeout: Option<Duration>) -> Result<(), Failure> {
+        if let Some(other) = read(&self.store, &self.key, timeout)
+            .await?
+            .filter(|it| !(self.has_exited)(it, &self.own))
+        {
+            info!(key = self.key.as_str(), host = ?other.host, "checking whether the previous holder of these keys is running");
+            self.write(false, timeout).await?;
+            let until = Instant::now() + RESPONSE_WAIT;
+            while Instant::now() < until {
+                sleep(RESPONSE_POLL).await;
+                if let Some(other) = read(&self.store, &self.key, timeout).await?
+                    && other.holder != self.own.holder
+                {
+                    return Err(Failure::Collision(other));
+                }
+            }
+        }
+        Ok(self.write(true, timeout).await?)
+    }
+
+    /// Responds to starting nodes, unless this one `yields`.
+    async fn renew(&self, yields: bool, timeout: Option<Duration>) -> Result<(), Failure> {
+        match read(&self.store, &self.key, timeout).await? {
+            Some(other) if other.running && other.holder != self.own.holder => {
+                Err(Failure::Collision(other))
+            }
+            record if yields || record.as_ref() == Some(&self.own) => Ok(()),
+            Some(_) | None => Ok(self.write(true, timeout).await?),
+        }
+    }
+
+    fn describe(&self, other: &Record) -> String {
+        format!(
+            "node_collision: node {:?} on host {:?} is running and holds {}, so both nodes would write the same {}. \
+             To replace that node, stop it first. If it has replaced this one, `ankusa drain` delivers the hooks on this \
+             volume",
+            other.node,
+            other.host,
+            self.key.as_str(),
+            self.conflict
+        )
+    }
+}
+
+pub(crate) struct Holding {
+    presence: Presence,
+    /// `None` without backups, and during the boot.
+    backup: Option<BackupHandle>,
+    failures: u32,
+    disputes: u32,
+    disputed_at: Instant,
+}
+
+impl Holding {
+    pub(crate) fn new(presence: Presence, backup: Option<BackupHandle>) -> Self {
+        Self { presence, backup, failures: 0, disputes: 0, disputed_at: Instant::now() }
+    }
+
+    /// Renews or acquires the record. Returns the delay until the next check; `None` if the node must stop.
+    async fn check(&mut self) -> Option<Duration> {
+        let (presence, began) = (&mut self.presence, Instant::now());
+        // A store that was replaced must not keep the current one from starting.
+        let yields = self.backup.as_ref().is_some_and(BackupHandle::is_superseded);
+        let timeout = (self.failures == 0).then_some(RENEW_TIMEOUT);
+        match if presence.is_held {
+            presence.renew(yields, timeout).await
+        } else {
+            presence.acquire(None).await
+        } {
+            Ok(()) => (presence.is_held, self.failures) = (true, 0),
+            Err(Failure::Collision(other)) => {
+                if !self.dispute(&other).await {
+                    self.presence.found.send_replace(Some(self.presence.describe(&other)));
+                    return None;
+                }
+            }
+            // The store's adapter reports its failures.
+            Err(Failure::Store(_)) if self.failures < PROMPT_RETRIES => self.failures += 1,
+            Err(Failure::Store(_)) => return Some(RETRY_DELAY),
+        }
+        Some(READ_INTERVAL.saturating_sub(began.elapsed()))
+    }
+
+    /// Returns whether this node continues, although another one has its record.
+    async fn dispute(&mut self, other: &Record) -> bool {
+        self.disputes =
+            if self.disputed_at.elapsed() < DISPUTE_WINDOW { self.disputes + 1 } else { 1 };
+        let Some(backup) = self.backup.as_ref().filter(|_| self.disputes <= MAX_DISPUTES) else {
+            return false;
+        };
+        if backup.secure().await.is_ok() {
+            warn!(host = ?other.host, "another node started with the same keys; this store is the current one and continues");
+            self.presence.is_held |= self.presence.write(true, None).await.is_ok();
+        } else if backup.is_superseded() {
+            return false;
+        }
+        self.disputed_at = Instant::now();
+        true
+    }
+}
+
+pub(crate) enum HolderMsg {
+    Check,
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for HolderMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+pub(crate) struct Holder;
+
+impl Actor for Holder {
+    type Msg = HolderMsg;
+    type State = Holding;
+    type Arguments = Holding;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<HolderMsg>,
+        holding: Holding,
+    ) -> Result<Holding, ActorProcessingErr> {
+        myself.send_after(READ_INTERVAL, || HolderMsg::Check);
+        Ok(holding)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<HolderMsg>,
+        message: HolderMsg,
+        holding: &mut Holding,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            HolderMsg::Check => {
+                if let Some(wait) = holding.check().await {
+                    myself.send_after(wait, || HolderMsg::Check);
+                }
+            }
+            HolderMsg::Crash => told_to_crash(),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! The sinks that were selected for a hook at its ack.
+//!
+//! They are stored with the hook, so they reach the archive and the intake log. A node that recovers the hook from either
+//! creates the same deliveries, whatever its own filters and sinks are.
+
+use super::etf::{EtfError, Reader, TermWriter};
+use crate::model::sink_binding::RowSink;
+
+/// The encoded list of `{index, module, name}`. It has no atom that an older reader could lack.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SelectedSinks(pub(crate) Vec<u8>);
+
+impl SelectedSinks {
+    pub fn new(sinks: &[RowSink<'_>]) -> Self {
+        /// Enough for a sink with a short name.
+        const SINK_BYTES: usize = 64;
+        let mut term = Vec::with_capacity(SINK_BYTES * sinks.len().max(1));
+        TermWriter::bare(&mut term).list(sinks.iter(), |writer, sink| {
+            writer.tuple(3);
+            writer.uint(sink.index.into());
+            writer.optional_text(sink.module);
+            writer.optional_text(sink.name);
+        });
+        Self(term)
+    }
+
+    /// Returns `None` for a term of another form, which a later release may write.
+    pub(crate) fn of_term(term: &[u8]) -> Option<Self> {
+        decode(term).is_ok().then(|| Self(term.to_vec()))
+    }
+
+    pub fn sinks(&self) -> Vec<RowSink<'_>> {
+        decode(&self.0).unwrap_or_default()
+    }
+}
+
+fn decode(term: &[u8]) -> Result<Vec<RowSink<'_>>, EtfError> {
+    let mut sinks = Vec::new();
+    Reader::bare(term).list(|item| {
+        item.tuple(3)?;
+        let index = u16::try_from(item.uint()?).map_err(|_| item.unexpected("a sink's index"))?;
+        sinks.push(RowSink { index, module: item.optional_text()?, name: item.optional_text()? });
+        Ok::<_, EtfError>(())
+    })?;
+    Ok(sinks)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::delivery::{DeliveryRow, PendingRow};
+    use crate::model::envelope::Envelope;
+    use crate::model::ids::HookId;
+    use crate::model::value_version::ValueVersion;
+
+    const SINKS: [RowSink<'_>; 2] = [
+        RowSink { index: 0, module: Some("A"), name: None },
+        RowSink { index: 2, module: Some("B"), name: Some("c") },
+    ];
+
+    /// The last pair of the hook's map.
+    const GOLDEN: &[u8] = b"m\0\0\0\x05sinksl\0\0\0\x02\
+        h\x03a\0m\0\0\0\x01Aw\x03nil\
+        h\x03a\x02m\0\0\0\x01Bm\0\0\0\x01cj";
+
+    #[test]
+    fn the_sinks_keep_their_format_and_change_nothing_else_in_a_hook() {
+        let (hook, selected) =
+            (Envelope::new(HookId::v7(1, 2), "s", "{}"), SelectedSinks::new(&SINKS));
+        for version in [ValueVersion::V0, ValueVersion::V1] {
+            let (plain, value) = (hook.encode(version), hook.encode_with(version, &selected));
+            assert_eq!(&value[plain.len()..], GOLDEN);
+            assert_eq!(Envelope::decode(&value).as_ref(), Ok(&hook));
+            assert_eq!(SelectedSinks::of_hook(&value).unwrap().sinks(), SINKS);
+            assert_eq!(SelectedSinks::of_hook(&plain), None);
+            assert!((0..value.len()).all(|end| SelectedSinks::of_hook(&value[..end]).is_none()));
+            let row = PendingRow::unrouted("s", 1, Some(&selected), version).bytes(5);
+            assert_eq!(
+                DeliveryRow::decode(&row).unwrap().selected_sinks().as_ref(),
+                Some(&selected)
+            );
+        }
+    }
+}
