@@ -32,3 +32,12 @@ pub(crate) const SEQ_REUSE: Canary = aliased_canary!("canary-seq-reuse");
 
 /// A format is stamped before its rows are converted.
 pub(crate) const STAMP_FIRST: Canary = aliased_canary!("canary-stamp-first");
+
+/// A corrupt row fails the read of the rows around it.
+pub(crate) const DAMAGE_STOPS: Canary = Canary::new("canary-damage-stops");
+
+/// A backup with a corrupt file replaces the intact ones.
+pub(crate) const PUBLISHES_CORRUPT: Canary = Canary::new("canary-publishes-corrupt");
+
+/// A survivor gets the sinks that the present filters select.
+pub(crate) const SELECTS_AGAIN: Canary = Canary::new("canary-selects-again");

@@ -32,8 +32,14 @@ pub const ALL: [(&str, bool); 24] = [
 ];
 
 /// The canaries that the simulated host replacements detect, instead of a drill.
-pub const SIMULATED: [&str; 3] =
-    ["canary-log-identity", "canary-offset-follows-end", "canary-stale-publishes"];
+pub const SIMULATED: [&str; 6] = [
+    "canary-damage-stops",
+    "canary-publishes-corrupt",
+    "canary-selects-again",
+    "canary-log-identity",
+    "canary-offset-follows-end",
+    "canary-stale-publishes",
+];
 
 /// Returns the canaries that a feature or `ANKUSA_CANARY` turns on. A normal build has none.
 #[must_use]

@@ -13,6 +13,7 @@ use crate::model::audit::Entry;
 use crate::model::ids::HookId;
 use crate::model::reason::class_name;
 use crate::model::sink_binding::RowSink;
+use crate::replay::repair_dead_letters;
 use crate::sources::SourceSet;
 use crate::upkeep::Walk;
 
@@ -78,6 +79,9 @@ impl Admin {
         sink_id: Option<&str>,
     ) -> Result<Value, AdminError> {
         self.must_dispatch()?;
+        if step.cursor.is_none() {
+            repair_dead_letters(&self.handles.store, self.handles.archive.archive()).await;
+        }
         let (mut id, mut moved, mut skipped) = (String::new(), 0, 0);
         let generation = self.handles.store.state().generation;
         for _ in 0..CALL_CHUNKS {

@@ -7,6 +7,7 @@ use crate::dispatch::{Pauses, ReplayStep, RetryStep, SinkSelection};
 use crate::model::cf::Cf;
 use crate::model::counters::Field;
 use crate::model::keys::{QuarantineKey, QuarantinePart};
+use crate::replay::repair_dead_letters;
 use crate::store::scan;
 
 /// The quarantined hooks that are counted.
@@ -63,6 +64,8 @@ impl Admin {
             }
             self.set_paused(all_sinks(source_id), false).await?;
         }
+        repair_dead_letters(&self.handles.store, self.handles.archive.archive().filter(|_| is_all))
+            .await;
         let mut step = is_all.then(ReplayStep::default);
         while let Some(this) = step {
             let next = dispatch.replay(this.clone()).await.map_err(AdminError::from)?.next;

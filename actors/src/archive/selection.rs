@@ -1,8 +1,13 @@
 //! Reads the catalogued segments that hold the hooks of a replay job, one at a time and in slot order.
 
+use bytes::Bytes;
+
+use super::bucket::Salvaged;
 use super::catalogue::{END, SHARED_SLOTS};
+use super::error::unless_corrupt;
+use super::nearby::{Nearby, Table};
 use super::{Archive, ArchiveError, blocking};
-use crate::model::archive::{FormatError, Frame, Segment, SegmentRow, decode_hook};
+use crate::model::archive::{FormatError, Frame, Index, Segment, SegmentRow, decode_hook};
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::SegmentKey;
@@ -22,7 +27,7 @@ pub(crate) struct SelectedSegment {
     /// The number of hooks according to the catalogue; 1 if its row is corrupt.
     pub(crate) count: u64,
     /// The verified frames, each with whether the job selects it, or the defect of the segment. A frame that cannot be
-    /// decoded is selected, so that it is counted as skipped.
+    /// decoded is selected, so that it is counted as skipped. A corrupt one is empty.
     pub(crate) frames: Result<Vec<(Frame, bool)>, ArchiveError>,
 }
 
@@ -104,13 +109,52 @@ impl Archive {
         Ok(frames)
     }
 
+    /// Like [`Self::frames`], but also reads a corrupt segment whose index is intact. Its corrupt frames are empty.
+    async fn intact_frames(&self, row: &SegmentRow) -> Result<Vec<Frame>, ArchiveError> {
+        let defect = match self.frames(row).await {
+            Err(defect @ ArchiveError::Corrupt { reason, .. })
+                if reason != FormatError::UnsupportedFormat =>
+            {
+                defect
+            }
+            frames => return frames,
+        };
+        let index = unless_corrupt(self.bucket.index(&row.idx_key).await)?.ok();
+        // The key may hold another store's segment.
+        let is_own = |index: &Index| index.id_range() == Some((&row.min_id, &row.max_id));
+        let Some(index) = index.filter(is_own) else { return Err(defect) };
+        let frame = |(_, at, hook): Salvaged| Frame {
+            offset: at.offset,
+            payload: hook.map(|it| it.1).unwrap_or_default(),
+        };
+        let frames: Vec<_> =
+            self.bucket.salvage(&row.key, index).await?.into_iter().map(frame).collect();
+        if frames.iter().all(|frame| frame.payload.is_empty()) { Err(defect) } else { Ok(frames) }
+    }
+
+    /// Returns the value of the hook `seq` from a segment that this store wrote.
+    pub(crate) async fn own_copy(&self, seq: Seq) -> Result<Option<Bytes>, ArchiveError> {
+        let mut scan = Nearby::at(&self.store, Table::Catalogue, seq.plus(1), seq.plus(1));
+        // Only the Compactor that wrote a segment records its digest.
+        let rows = self.next_rows(&mut scan).await?.into_iter().flatten().flatten();
+        let row =
+            rows.into_iter().find(|row| row.sha256.is_some()).filter(|row| seq <= row.last_seq);
+        let Some(row) = row else { return Ok(None) };
+        let Ok(mut index) = unless_corrupt(self.bucket.index(&row.idx_key).await)? else {
+            return Ok(None);
+        };
+        index.entries.retain(|_, at| at.seq == seq);
+        let found = unless_corrupt(self.bucket.salvage(&row.key, index).await)?;
+        Ok(found.into_iter().flatten().find_map(|(.., hook)| Some(hook?.1)))
+    }
+
     async fn select(
         &self,
         slot: Seq,
         row: &SegmentRow,
         job: &ReplayJob,
     ) -> Result<Vec<(Frame, bool)>, ArchiveError> {
-        let (frames, filter) = (self.frames(row).await?, job.filter.clone());
+        let (frames, filter) = (self.intact_frames(row).await?, job.filter.clone());
         let [early_ms, late_ms] =
             [row.first_seq, row.last_seq].map(|seq| latest_ms(job, slot, row, seq));
         // Frames are in seq order, and only the index has their seqs.

@@ -219,8 +219,9 @@ impl Uploader {
             .map(|keep| Mark::Until(now_ms.saturating_add(millis(*keep))))
             .collect();
         // While the store is corrupt, no backup replaces a scheduled, hourly or daily one.
-        let is_sound =
-            self.files.corrupt.is_empty() && self.args.source.store.corruption().is_none();
+        let is_sound = self.files.corrupt.is_empty()
+            && self.args.source.store.corruption().is_none()
+            || crate::canary::PUBLISHES_CORRUPT.is_on();
         if !is_sound || !(is_due || purpose >= Purpose::Requested) {
             marks.insert(Mark::Extra);
         }

@@ -8,8 +8,9 @@ use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::ids::Seq;
 use crate::model::intake::{LogRecord, Producer, RECORD_OVERHEAD_BYTES};
-use crate::model::keys::{DeliveryKey, HookKey, is_sentinel};
+use crate::model::keys::{DeliveryKey, HookKey, META_NEXT_SEQ, is_sentinel, read_u64};
 use crate::ports::{KvError, Scan};
+use crate::store::damage::is_corruption;
 use crate::store::{StoreHandle, scan};
 
 /// The limits of one page of hooks, and so of one publish.
@@ -31,7 +32,11 @@ impl<'a> StoredHooks<'a> {
     pub(super) async fn next(&mut self) -> Result<Option<Vec<(Seq, Bytes)>>, KvError> {
         let Some(after) = self.after else { return Ok(None) };
         let rows = scan(Cf::Hooks, HookKey::after(after), PAGE_HOOKS);
-        let page = self.store.scan(Scan { max_bytes: PAGE_BYTES, ..rows }).await?;
+        let page = self.store.scan(Scan { max_bytes: PAGE_BYTES, ..rows }).await;
+        if is_corruption(&page) {
+            return self.past_corruption(after).await.map(Some);
+        }
+        let page = page?;
         let hooks =
             page.pairs.into_iter().filter(|(key, value)| !is_sentinel(Cf::Hooks, key, value));
         let hooks: Vec<_> = hooks
@@ -39,6 +44,23 @@ impl<'a> StoredHooks<'a> {
             .collect();
         self.after = hooks.last().filter(|_| page.more).map(|(seq, _)| *seq);
         Ok(Some(hooks))
+    }
+
+    /// Reads the next seqs one by one, up to the first intact hooks. Dispatch and the Compactor report the corrupt ones.
+    async fn past_corruption(&mut self, mut after: Seq) -> Result<Vec<(Seq, Bytes)>, KvError> {
+        let next_seq = self.store.get(Cf::Default, META_NEXT_SEQ)?.as_deref().and_then(read_u64);
+        let mut hooks = Vec::new();
+        while hooks.is_empty() && Some(after.0) < next_seq {
+            let seqs = || (1..=PAGE_HOOKS as u64 / 4).map(move |ahead| after.plus(ahead));
+            let keys = || seqs().map(|seq| HookKey(seq).encode().to_vec()).collect();
+            let found = seqs().zip(self.store.read_each(Cf::Hooks, keys).await?);
+            hooks.extend(
+                found.filter_map(|(seq, it)| Some((seq, it.filter(|it| !it.is_empty())?.into()))),
+            );
+            after = seqs().next_back().unwrap_or(after);
+        }
+        self.after = Some(after).filter(|_| !hooks.is_empty());
+        Ok(hooks)
     }
 }
 

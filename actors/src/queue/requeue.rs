@@ -77,7 +77,8 @@ impl Survivor {
         let (hook, size) = (&self.envelope, stored_size(&self.value));
         let (source, is_kept) =
             (sources.sources.get(&hook.source_id), archives || self.is_archived);
-        let recorded = SelectedSinks::of_hook(&self.value);
+        let recorded =
+            SelectedSinks::of_hook(&self.value).filter(|_| !crate::canary::SELECTS_AGAIN.is_on());
         if is_kept && recorded.as_ref().is_some_and(|it| it.sinks().is_empty()) {
             return (Vec::new(), Requeued::Unmatched);
         }

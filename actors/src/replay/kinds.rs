@@ -6,7 +6,7 @@ use super::commit::{Blocked, Step};
 use super::jobs::Jobs;
 use super::redrive::SegmentReader;
 use super::republish::{self, Republisher};
-use super::{ReplayerArgs, release};
+use super::{ReplayerArgs, release, repair_dead_letters};
 use crate::dispatch::dlq::{DeadFilter, find};
 use crate::dispatch::{DlqSize, SinkRef};
 use crate::model::replay::{JobKind, JobStatus, ReplayJob};
@@ -25,6 +25,7 @@ pub(super) async fn prepare(args: &ReplayerArgs, job: &mut ReplayJob) -> Result<
     // The bound is the time of the newest entry. The current time would be wrong if the clock has been set back since.
     match job.kind {
         JobKind::Dlq => {
+            repair_dead_letters(&args.store, args.archive.archive()).await;
             let all = DeadFilter::default();
             let (newest, _) = find(&args.store, &all, Direction::Reverse, None, 1).await?;
             job.upto_ms = Some(newest.first().map_or(0, |dead| dead.key.at_ms));

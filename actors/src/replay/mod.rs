@@ -23,6 +23,7 @@ mod kinds;
 mod pace;
 mod redrive;
 mod release;
+mod repair;
 mod republish;
 mod running;
 
@@ -34,6 +35,7 @@ use serde_json::Value;
 pub(crate) use commit::Excluded;
 pub use handle::{Created, JobView, ReplayError, ReplayHandle};
 pub(crate) use redrive::copy_of;
+pub(crate) use repair::repair_dead_letters;
 pub use running::ReplayerState;
 
 use crate::archive::ArchiveHandle;

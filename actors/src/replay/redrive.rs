@@ -103,7 +103,15 @@ impl SegmentReader {
             return job.set_state(JobStatus::Done, args.clock.now_ms());
         };
         match frames {
-            Ok(frames) => self.segment = Some((first_seq, frames)),
+            Ok(frames) => {
+                if let hooks @ 1.. =
+                    frames.iter().filter(|(frame, _)| frame.payload.is_empty()).count()
+                {
+                    error!(replay = %job.id, hooks, seq = first_seq.0, "replay skips the corrupt hooks of a segment");
+                    job.error = Some("skipped the corrupt hooks of a segment; `ankusa ctl archive verify` names it".to_owned());
+                }
+                self.segment = Some((first_seq, frames));
+            }
             Err(defect) => {
                 let is_corrupt = !matches!(defect, ArchiveError::Bucket { .. });
                 let (reason, what) = if is_corrupt {
@@ -194,7 +202,9 @@ async fn send(
     }
     let (sinks, store) = (SinkChoice::of(&step.job), args.store.clone());
     let outcomes = commit(args, &step.job, payloads, move |encoder, sources, payload: Bytes| {
-        let hook = decode_hook(&payload).map_err(|_| SkipReason::Unreadable)?;
+        let reason =
+            if payload.is_empty() { SkipReason::CorruptSegment } else { SkipReason::Unreadable };
+        let hook = decode_hook(&payload).map_err(|_| reason)?;
         // After a failed read the Writer still rejects the copy.
         if is_erased(&store, &hook).unwrap_or(false) {
             return Err(SkipReason::TenantErased.into());

@@ -71,7 +71,7 @@ impl StoreHandle {
         keys: impl Fn() -> Vec<Vec<u8>>,
     ) -> Result<Values, KvError> {
         let values = self.multi_get(cf, keys()).await;
-        if !is_corruption(&values) {
+        if !is_corruption(&values) || crate::canary::DAMAGE_STOPS.is_on() {
             return values;
         }
         let keys = keys();

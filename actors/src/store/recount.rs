@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
+use super::damage::is_corruption;
 use crate::model::cf::Cf;
 use crate::model::counters;
 use crate::model::delivery::DeliveryRow;
@@ -46,7 +47,7 @@ pub enum Recount {
     Right { rows: u64 },
     /// This many counters were wrong, and now match the rows.
     Repaired { rows: u64, counters: u64 },
-    /// There were too many rows for a boot. The counters are unchanged.
+    /// There were too many rows for a boot, or corrupt ones. The counters are unchanged.
     Skipped,
 }
 
@@ -62,14 +63,20 @@ pub struct Recounted {
 /// Recounts the rows and repairs wrong counters.
 ///
 /// # Errors
-/// A row cannot be read, or the repair cannot be made durable.
+/// A read failed, or the repair cannot be made durable.
 pub(super) async fn at_boot(kv: &dyn Kv, events: &dyn Events) -> Result<Recount, KvError> {
     let stats = kv.stats().await?;
     if stats.hooks.max(stats.deliveries) > RECOUNT_ROWS_MAX {
         return Ok(skipped());
     }
     let counted = undisturbed(kv, |moment| count(moment, Some(RECOUNT_ROWS_MAX), || true));
-    let Some(Recounted { rows, wrong }) = counted.await? else { return Ok(skipped()) };
+    let counted = counted.await;
+    // The store must open, so that the intact hooks are delivered. Their readers report the corruption.
+    if is_corruption(&counted) {
+        warn!("cannot recount a corrupt store; using the stored counters");
+        return Ok(Recount::Skipped);
+    }
+    let Some(Recounted { rows, wrong }) = counted? else { return Ok(skipped()) };
     if wrong.is_empty() {
         return Ok(Recount::Right { rows });
     }

@@ -1,5 +1,6 @@
 //! Checks a ledger. Each exemption is a case in which no node could have done better, and is counted.
 
+mod damage;
 mod losses;
 mod order;
 
@@ -16,7 +17,7 @@ const SLACK_MS: u64 = 250;
 /// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// `lost`, `rejected`, `filter`, `order`, `dedupe`, `erase`, `publish`, `purge`, or `stuck` if the advice led nowhere.
+    /// `lost`, `rejected`, `filter`, `order`, `dedupe`, `erase`, `publish`, `purge`, `intact`, or `stuck` if the advice led nowhere.
     pub rule: &'static str,
     pub detail: String,
 }
@@ -93,6 +94,7 @@ impl Check<'_> {
         self.erases(verdict);
         self.publishers(verdict);
         self.purges(verdict);
+        self.intact_backups(verdict);
     }
 
     /// The most by which the clocks of two hosts, or of a host and the ledger, have differed.
@@ -189,8 +191,9 @@ impl Check<'_> {
         let published = || self.ledger.backups.iter().filter(|backup| backup.published.is_some());
         for backup in published() {
             verdict.count("backups_published", 1);
-            let earlier = published()
-                .filter(|it| it.bucket == backup.bucket && it.published < Some(backup.written));
+            let earlier = published().filter(|it| {
+                it.bucket == backup.bucket && !it.is_deleted && it.published < Some(backup.written)
+            });
             let Some(latest) = earlier.max_by_key(|it| it.written) else { continue };
             if !backup.takes_over && !self.ledger.descends(backup.store, latest.store, latest.begun)
             {

@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use crate::config::Config;
+use crate::generate::Rng;
 use crate::load::Request;
 use crate::sequence::{Host, Link};
 
@@ -16,6 +18,8 @@ pub enum Program {
     AcceptGap,
     /// `ankusa restore --backup ID`
     Restore(String),
+    /// `ankusa salvage`, and the swap of the directories
+    Salvage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +63,7 @@ pub enum TopicChange {
 #[derive(Clone, Debug)]
 pub enum Ctl {
     Status,
+    Attention,
     BackUp,
     TakeOver,
     /// Creates or replaces the source with this name in [`crate::API_TENANT`].
@@ -72,6 +77,9 @@ pub enum Ctl {
     /// `ctl archive flush`
     Flush,
 }
+
+/// The former value of a damaged row; `None` for a byte of a file, which may affect any row.
+pub type Damaged = Option<Vec<u8>>;
 
 /// The hosts, buckets, log and receiver of one sequence.
 ///
@@ -87,13 +95,10 @@ pub trait Cluster {
     /// The longest time by which a boot or a stop delays a long load, in milliseconds. Short loads meet them midway.
     const BOOT_MS: u64;
 
-    /// Whether the hosts have the [`crate::filtered_sources`]. Sequences with an even seed then also send hooks to them.
-    const FILTERS: bool = false;
-
     fn pass(&mut self, ms: u64);
 
     /// Starts a program on a host that runs none.
-    fn launch(&mut self, host: Host, program: Program) -> Result<(), String>;
+    fn launch(&mut self, host: Host, program: Program, config: Config) -> Result<(), String>;
 
     fn state(&mut self, host: Host) -> State;
 
@@ -104,6 +109,11 @@ pub trait Cluster {
     fn change_volume(&mut self, host: Host, change: VolumeChange) -> Result<(), String>;
 
     fn set_clock(&mut self, host: Host, offset_ms: i64) -> Result<(), String>;
+
+    fn set_full(&mut self, host: Host, is_full: bool) -> Result<(), String>;
+
+    /// Flips a bit in a store. Returns `None` if it is empty, and otherwise the row that was damaged, if that is known.
+    fn flip_in_volume(&mut self, host: Host, rng: &mut Rng) -> Result<Option<Damaged>, String>;
 
     fn set_link(&mut self, host: Host, link: Link, is_up: bool) -> Result<(), String>;
 
@@ -118,6 +128,10 @@ pub trait Cluster {
     /// Returns the rows of `ankusa backup list`, over healthy links.
     fn backups(&mut self) -> Result<Vec<Value>, String>;
 
-    /// Returns the bytes of all objects in the archive.
-    fn archive(&mut self) -> Result<Vec<u8>, String>;
+    /// Returns the objects whose keys continue the hosts' prefix with `below`, in the order of their keys.
+    fn objects(&mut self, bucket: Link, below: &str) -> Result<Vec<(String, Vec<u8>)>, String>;
+
+    /// Overwrites or deletes an object, without the knowledge of any host.
+    fn set_object(&mut self, bucket: Link, key: &str, bytes: Option<Vec<u8>>)
+    -> Result<(), String>;
 }

@@ -18,15 +18,28 @@ const CASES: [(&str, &[&str]); 6] = [
     (r#""type":"user.added","sum":9"#, &["first", ORDERED_SINK]),
 ];
 
-/// Returns the sources that a cluster with [filters](crate::Cluster::FILTERS) adds to the section `sources`.
-#[must_use]
-pub fn filtered_sources(url: &str) -> Value {
+/// The sinks of both sources.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Sinks {
+    #[default]
+    Original,
+    /// The ordered sink comes first, and does not select `order.sent`.
+    Narrowed,
+    /// Only the ordered sink exists.
+    Fewer,
+}
+
+pub(crate) fn filtered_sources(url: &str, sinks: Sinks) -> Value {
     let (mut first, mut ordered) = (sink(url, "first"), sink(url, ORDERED_SINK));
     first["filter"] = json!({"json.sum": {"gte": 10}});
-    ordered["filter"] = json!({"event_type": {"prefix": "order."}});
+    ordered["filter"] = json!({"event_type": {"prefix": if sinks == Sinks::Narrowed { "order.p" } else { "order." }}});
     ordered["ordered"] = json!(true);
     let source = |unmatched| {
-        let sinks = [&first, &ordered];
+        let sinks = match sinks {
+            Sinks::Original => vec![&first, &ordered],
+            Sinks::Narrowed => vec![&ordered, &first],
+            Sinks::Fewer => vec![&ordered],
+        };
         json!({"trust_url_tenant": true, "event_type": {"json": "type"}, "unmatched": unmatched, "sinks": sinks})
     };
     json!({"archive": source("archive"), "discard": source("discard")})
@@ -37,11 +50,13 @@ pub fn filtered_sources(url: &str) -> Value {
 pub(crate) struct Filtered {
     pub(crate) discards: bool,
     case: usize,
+    /// The sinks of the node that receives it.
+    sinks: Sinks,
 }
 
 impl Filtered {
-    pub(crate) fn draw(rng: &mut Rng, has_archive: bool) -> Self {
-        Self { discards: !has_archive || rng.one_in(3), case: rng.below(CASES.len()) }
+    pub(crate) fn draw(rng: &mut Rng, has_archive: bool, sinks: Sinks) -> Self {
+        Self { discards: !has_archive || rng.one_in(3), case: rng.below(CASES.len()), sinks }
     }
 
     pub(crate) const fn source(self) -> &'static str {
@@ -52,12 +67,16 @@ impl Filtered {
         format!(r#"{{"name":"{name}",{}"#, CASES[self.case].0)
     }
 
-    pub(crate) const fn sinks(self) -> &'static [&'static str] {
-        CASES[self.case].1
+    pub(crate) fn sinks(self) -> &'static [&'static str] {
+        match (self.sinks, CASES[self.case]) {
+            (Sinks::Narrowed, (body, _)) if body.contains("order.sent") => &[],
+            (Sinks::Fewer, (_, ["first", rest @ ..])) => rest,
+            (_, (_, sinks)) => sinks,
+        }
     }
 
     /// The name under which its ack is counted.
-    pub(crate) const fn result(self) -> &'static str {
+    pub(crate) fn result(self) -> &'static str {
         match self.sinks() {
             [] if self.discards => "filtered_discarded",
             [] => "filtered_unmatched",

@@ -4,6 +4,8 @@
 //! enables a random subset of the kinds of faults: a sequence with few kinds reaches deep states of those, and leaves the
 //! check few exemptions.
 
+mod damage;
+
 use crate::MAX_HOSTS;
 use crate::cluster::{Signal, TopicChange, VolumeChange};
 use crate::load::{API_SOURCES, TENANTS};
@@ -78,6 +80,7 @@ struct Model {
     is_running: bool,
     has_volume: bool,
     has_snapshot: bool,
+    is_full: bool,
 }
 
 struct Generator {
@@ -113,7 +116,13 @@ impl Sequence {
             Generator { rng, setup, kinds, hosts, cuts, is_receiver_up: false, steps };
         generator.start(0);
         generator.steps.push(Step::Load { hooks: 4, ms: 1_000 });
+        let damages = damage::enabled(seed);
         for _ in 0..3 + generator.rng.below(6) {
+            if !damages.is_empty() && generator.rng.one_in(2) {
+                let kind = generator.rng.pick(&damages);
+                generator.damage(kind);
+                generator.load();
+            }
             let kind = generator.rng.pick(&generator.kinds);
             generator.fault(kind);
             generator.load();
@@ -156,8 +165,7 @@ impl Generator {
     }
 
     fn delete(&mut self, host: Host) {
-        self.hosts[host] =
-            Model { has_snapshot: self.hosts[host].has_snapshot, ..Model::default() };
+        self.hosts[host] = Model { is_running: false, has_volume: false, ..self.hosts[host] };
         self.steps.push(Step::Volume(host, VolumeChange::Delete));
     }
 

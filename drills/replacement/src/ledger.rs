@@ -89,6 +89,8 @@ pub(crate) struct Backup {
     /// Whether its store had [the right to take the bucket over](Store::may_take_over).
     pub(crate) takes_over: bool,
     pub(crate) purged: Option<(StoreId, At)>,
+    /// The sequence has deleted it.
+    pub(crate) is_deleted: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -108,6 +110,15 @@ pub(crate) struct Erase {
     pub(crate) begun: At,
     /// The moment at which the operator read that it had finished.
     pub(crate) finished: At,
+}
+
+/// Damage in a volume.
+#[derive(Clone, Debug)]
+pub(crate) struct Flip {
+    pub(crate) store: StoreId,
+    pub(crate) at: At,
+    /// `None` if they are unknown.
+    pub(crate) hooks: Option<BTreeSet<usize>>,
 }
 
 #[derive(Default)]
@@ -137,6 +148,13 @@ pub struct Ledger {
     pub(crate) gaps: Vec<At>,
     /// The windows that restores reported, in Unix milliseconds.
     pub(crate) windows: Vec<(u64, u64)>,
+    pub(crate) flips: Vec<Flip>,
+    /// The reports of damaged hooks.
+    pub(crate) damage_reports: Vec<At>,
+    /// The hooks of which a copy in the archive is damaged.
+    pub(crate) damaged_in_archive: BTreeSet<usize>,
+    /// The moments at which backups or their records were damaged or deleted.
+    pub(crate) backup_damage: Vec<At>,
     /// The steps, responses and log lines, for a person to read.
     pub(crate) journal: Vec<(u64, String)>,
 }
@@ -208,6 +226,7 @@ impl Ledger {
                     published,
                     takes_over,
                     purged,
+                    is_deleted: false,
                 });
             }
         } else if let Some((_, name)) = key.split_once("/erased/") {
@@ -327,6 +346,16 @@ impl Ledger {
     /// Empties a volume that a node has reported as drained. That excuses no loss.
     pub(crate) fn retired(&mut self, host: Host) {
         self.volumes[host] = None;
+    }
+
+    pub(crate) fn deleted_backups(&mut self) {
+        self.backups.iter_mut().for_each(|backup| backup.is_deleted = true);
+        self.backup_damage.push(self.now);
+    }
+
+    /// Whether a byte of the store's files may be flipped, in an unknown row.
+    pub(crate) fn has_damaged_file(&self, store: StoreId) -> bool {
+        self.flips.iter().any(|it| it.hooks.is_none() && self.descends(store, it.store, it.at))
     }
 
     pub(crate) fn set_link(&mut self, host: Host, link: Link, is_up: bool) {

@@ -1,6 +1,6 @@
 //! Generated sequences of failures around the replacement of a node, and the check that none of them loses a hook.
 //!
-//! Two or three **hosts** run the same configuration, so they share one prefix in two buckets and one name in the intake
+//! Two or three **hosts** share one prefix in two buckets and one name in the intake
 //! log. A **store** is the content of one volume: an empty volume begins a new one, and so does a rollback.
 //!
 //! * [`Sequence::generate`] draws the steps from a seed, and [`Sequence::shrink`] reduces a failing sequence.
@@ -11,6 +11,7 @@
 
 mod check;
 mod cluster;
+mod config;
 mod filters;
 mod generate;
 mod ledger;
@@ -19,11 +20,12 @@ mod operator;
 mod sequence;
 
 pub use check::{Coverage, Finding, Verdict};
-pub use cluster::{Cluster, Ctl, Program, Signal, State, TopicChange, VolumeChange};
-pub use filters::filtered_sources;
+pub use cluster::{Cluster, Ctl, Damaged, Program, Signal, State, TopicChange, VolumeChange};
+pub use config::{Config, PULL_SINK};
+pub use filters::Sinks;
 pub use generate::Rng;
 pub use ledger::{Ledger, SharedLedger};
-pub use load::{API_TENANT, Request, api_source, configured_sources, dispatch_config};
+pub use load::{API_TENANT, PULLED, Request, api_source, dispatch_config};
 pub use operator::run;
 pub use sequence::{Host, Link, Sequence, Setup, Step};
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use crate::config::PULL_SINK;
 use crate::filters::{Filtered, ORDERED_SINK};
 use crate::generate::Rng;
 
@@ -17,16 +18,17 @@ pub(crate) const API_SOURCES: [&str; 2] = ["orders", "refunds"];
 /// The only source whose hooks are replayed from the archive.
 pub(crate) const PLAIN: &str = "plain";
 
+/// The source with a pull sink.
+pub const PULLED: &str = "pulled";
+
 const LANES: usize = 2;
-const BODY_START: &str = "<hook ";
+pub(crate) const BODY_START: &str = "<hook ";
 
 pub(crate) fn sink(url: &str, name: &str) -> Value {
     json!({"type": "http", "name": name, "url": format!("{url}/{name}"), "allow_unsigned": true})
 }
 
-/// Returns the section `sources`. A sink's URL is `url`, a slash and its name.
-#[must_use]
-pub fn configured_sources(url: &str) -> Value {
+pub(crate) fn configured_sources(url: &str) -> Value {
     let (sink, mut ordered) = (sink(url, "first"), sink(url, "first"));
     ordered["ordered"] = json!({"by": {"header": "x-lane"}});
     json!({
@@ -66,6 +68,7 @@ pub(crate) enum Kind {
     Keyed { key: usize },
     Api { source: &'static str },
     Filtered(Filtered),
+    Pulled,
 }
 
 /// A POST request.
@@ -101,6 +104,7 @@ impl Kind {
             Self::Ordered { lane } => ("default/ordered".to_owned(), Some(("x-lane", lane))),
             Self::Keyed { key } => ("default/keyed".to_owned(), Some(("x-key", key))),
             Self::Api { source } => (format!("{API_TENANT}/{API_TENANT}.{source}"), None),
+            Self::Pulled => (format!("default/{PULLED}"), None),
             Self::Filtered(hook) => (format!("default/{}", hook.source()), None),
         };
         let header = header.map(|(name, value)| (name, value.to_string()));
@@ -112,13 +116,15 @@ impl Kind {
     pub(crate) const fn erasable_tenant(self) -> Option<&'static str> {
         match self {
             Self::Plain { tenant } | Self::Quarantined { tenant } => Some(tenant),
-            Self::Ordered { .. } | Self::Keyed { .. } | Self::Api { .. } | Self::Filtered(_) => {
-                None
-            }
+            Self::Ordered { .. }
+            | Self::Keyed { .. }
+            | Self::Api { .. }
+            | Self::Filtered(_)
+            | Self::Pulled => None,
         }
     }
 
-    pub(crate) const fn sinks(self) -> &'static [&'static str] {
+    pub(crate) fn sinks(self) -> &'static [&'static str] {
         match self {
             Self::Filtered(hook) => hook.sinks(),
             Self::Api { .. } => &["first", "second"],
@@ -126,10 +132,11 @@ impl Kind {
             | Self::Quarantined { .. }
             | Self::Ordered { .. }
             | Self::Keyed { .. } => &["first"],
+            Self::Pulled => &[PULL_SINK],
         }
     }
 
-    pub(crate) const fn is_discarded(self) -> bool {
+    pub(crate) fn is_discarded(self) -> bool {
         matches!(self, Self::Filtered(hook) if hook.discards && hook.sinks().is_empty())
     }
 
@@ -143,7 +150,8 @@ impl Kind {
             Self::Plain { .. }
             | Self::Quarantined { .. }
             | Self::Keyed { .. }
-            | Self::Api { .. } => None,
+            | Self::Api { .. }
+            | Self::Pulled => None,
         }
     }
 }

@@ -1,17 +1,19 @@
 //! Performs the steps of a sequence on a cluster, and enters them in the ledger.
 
 mod advice;
+mod damage;
 
 use serde_json::json;
 
 use crate::MAX_HOSTS;
 use crate::check::{Check, Verdict};
 use crate::cluster::{Cluster, Ctl, Program, Signal, State, TopicChange, VolumeChange};
+use crate::config::Config;
 use crate::filters::Filtered;
 use crate::generate::Rng;
 use crate::ledger::{At, Erase, SharedLedger};
 use crate::load::{API_SOURCES, Kind, PLAIN, TENANTS, numbers_in};
-use crate::sequence::{Host, Sequence, Setup, Step};
+use crate::sequence::{Host, Link, Sequence, Setup, Step};
 
 /// The time between two polls of a host, in milliseconds.
 const POLL_MS: u64 = 100;
@@ -28,6 +30,9 @@ struct Operator<'a, C> {
     has_filters: bool,
     rng: Rng,
     is_paused: [bool; MAX_HOSTS],
+    /// The file of each host, and the one with which its last program started.
+    configs: [Config; MAX_HOSTS],
+    launched: [Config; MAX_HOSTS],
     keys: usize,
     sources: Vec<&'static str>,
     verdict: Verdict,
@@ -45,9 +50,22 @@ pub fn run<C: Cluster>(
 ) -> Result<Verdict, String> {
     let (setup, rng) = (sequence.setup, Rng(sequence.seed));
     let (is_paused, keys, sources, verdict) = Default::default();
-    let has_filters = C::FILTERS && sequence.seed.is_multiple_of(2);
-    let mut operator =
-        Operator { cluster, ledger, setup, has_filters, rng, is_paused, keys, sources, verdict };
+    let has_filters = sequence.seed.is_multiple_of(2);
+    let is_signed = sequence.steps.iter().any(|(_, step)| *step == Step::RotateKey);
+    let configs = [Config { keys: is_signed.into(), ..Config::default() }; MAX_HOSTS];
+    let mut operator = Operator {
+        cluster,
+        ledger,
+        setup,
+        has_filters,
+        rng,
+        is_paused,
+        configs,
+        launched: configs,
+        keys,
+        sources,
+        verdict,
+    };
     for &(index, step) in &sequence.steps {
         // Removing a step then changes the hooks of no other.
         operator.rng = Rng(sequence.seed ^ (index as u64) << 32);
@@ -56,7 +74,9 @@ pub fn run<C: Cluster>(
     }
     operator.finish()?;
     let Operator { cluster, mut verdict, .. } = operator;
-    let (archived, listed) = (numbers_in(&cluster.archive()?), cluster.backups()?);
+    let archive = cluster.objects(Link::Primary, "archive/")?;
+    let archived = archive.iter().flat_map(|(_, bytes)| numbers_in(bytes)).collect();
+    let listed = cluster.backups()?;
     // After a dead end, every hook that remains would count as lost.
     if verdict.findings.is_empty() {
         Check { ledger: &ledger.enter(), setup, archived, listed }.run(&mut verdict);
@@ -106,6 +126,13 @@ impl<C: Cluster> Operator<'_, C> {
             Step::BackUp(host) => drop(self.command(host, Ctl::BackUp)),
             Step::TakeOver(host) => self.take_over(host, COMMAND_MS),
             Step::Receiver(is_up) => self.ledger.enter().is_receiver_up = is_up,
+            Step::FlipInVolume(host) => self.flip_in_volume(host)?,
+            Step::FlipInBucket(bucket) => self.flip_in_bucket(bucket)?,
+            Step::SetSinks(host, sinks) => self.configs[host].sinks = sinks,
+            Step::Fill(host, is_full) => self.cluster.set_full(host, is_full)?,
+            Step::Drain { host, has_outage } => self.drain_early(host, has_outage)?,
+            Step::RotateKey => self.configs.iter_mut().for_each(|config| config.keys += 1),
+            Step::DeleteBackups => self.delete_backups()?,
         }
         Ok(())
     }
@@ -135,7 +162,8 @@ impl<C: Cluster> Operator<'_, C> {
 
     fn launch(&mut self, host: Host, program: Program) -> Result<(), String> {
         self.ledger.enter().launched(host, program.clone());
-        self.cluster.launch(host, program)
+        self.launched[host] = self.configs[host];
+        self.cluster.launch(host, program, self.configs[host])
     }
 
     /// Runs a program to its end, or kills it after `limit_ms`. Returns its error.
@@ -219,7 +247,7 @@ impl<C: Cluster> Operator<'_, C> {
             for host in 0..self.setup.hosts {
                 if self.is_serving(host) {
                     let kind = Kind::draw(&mut self.rng, &mut self.keys, &self.sources);
-                    for kind in [kind].into_iter().chain(self.filtered()) {
+                    for kind in [kind].into_iter().chain(self.additional(host)) {
                         let request = self.ledger.enter().send(host, kind);
                         request.into_iter().for_each(|request| self.cluster.send(host, request));
                     }
@@ -230,12 +258,16 @@ impl<C: Cluster> Operator<'_, C> {
         Ok(())
     }
 
-    /// Sometimes returns an additional hook for a source with filters. It uses a copy of the generator, so it changes no
-    /// other choice.
-    fn filtered(&self) -> Option<Kind> {
-        let mut rng = Rng(!self.rng.0);
-        let is_sent = self.has_filters && rng.one_in(2);
-        is_sent.then(|| Kind::Filtered(Filtered::draw(&mut rng, self.setup.has_archive)))
+    /// Sometimes returns an additional hook for a source with filters or a pull sink. It uses a copy of the generator, so it
+    /// changes no other choice.
+    fn additional(&self, host: Host) -> Option<Kind> {
+        let (mut rng, sinks) = (Rng(!self.rng.0), self.launched[host].sinks);
+        match rng.below(6) {
+            _ if !self.has_filters => None,
+            0..3 => Some(Kind::Filtered(Filtered::draw(&mut rng, self.setup.has_archive, sinks))),
+            3 => Some(Kind::Pulled),
+            _ => None,
+        }
     }
 
     fn erase(&mut self, host: Host, tenant: &'static str) {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::cluster::{Signal, TopicChange, VolumeChange};
+use crate::filters::Sinks;
 
 /// The index of a host.
 pub type Host = usize;
@@ -61,6 +62,20 @@ pub enum Step {
     TakeOver(Host),
     /// Switches the receiver of all sinks on or off. While it is off, hooks accumulate.
     Receiver(bool),
+    FlipInVolume(Host),
+    FlipInBucket(Link),
+    /// Changes the host's file. It takes effect at the next start.
+    SetSinks(Host, Sinks),
+    /// Fills the host's present and later volumes, or frees them.
+    Fill(Host, bool),
+    /// Kills the node, and drains its volume. The receiver may fail for a while meanwhile.
+    Drain {
+        host: Host,
+        has_outage: bool,
+    },
+    /// Puts a new signing key in front of the others, from each host's next start.
+    RotateKey,
+    DeleteBackups,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

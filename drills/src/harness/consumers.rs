@@ -14,9 +14,6 @@ use std::time::{Duration, Instant};
 
 use ankusa_drills_check::Digest;
 use ankusa_drills_replay::Rng;
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -108,12 +105,6 @@ impl Consumers {
     }
 }
 
-#[derive(Deserialize)]
-struct QueueMessage {
-    id: String,
-    body_base64: String,
-}
-
 /// A delete that the node has not confirmed.
 struct Delete {
     due: Instant,
@@ -152,9 +143,8 @@ impl Consumer {
         let messages = self.client.receive(1).await?;
         let stalls = !messages.is_empty() && self.rng.below(FAULT_ONE_IN) == 0;
         for message in messages {
-            let QueueMessage { id, body_base64 } = sqs::parse(message.body.as_bytes())?;
-            // Invalid base64 gives a body that no client sent, which the checker reports.
-            let body = Digest::of(&BASE64_STANDARD.decode(body_base64).unwrap_or_default());
+            let (id, body) = message.hook()?;
+            let body = Digest::of(&body);
             self.journal.seen(&id, body, |_| false);
             self.unhandled.insert(id.clone());
             self.count("pull_received");

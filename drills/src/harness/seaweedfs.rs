@@ -137,8 +137,12 @@ impl SeaweedFs {
     /// # Errors
     /// The client cannot be built.
     pub fn client(&self) -> Result<AmazonS3, CannotInject> {
+        self.client_of(BUCKET)
+    }
+
+    pub(crate) fn client_of(&self, bucket: &str) -> Result<AmazonS3, CannotInject> {
         AmazonS3Builder::new()
-            .with_bucket_name(BUCKET)
+            .with_bucket_name(bucket)
             .with_region(REGION)
             .with_endpoint(self.endpoint())
             .with_access_key_id(ACCESS_KEY_ID)

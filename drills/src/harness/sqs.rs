@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use ankusa_drills_check::Digest;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use hyper::{Method, StatusCode};
@@ -54,6 +56,19 @@ impl From<NoAnswer> for Failure {
 pub(crate) struct Message {
     pub(crate) receipt_handle: String,
     pub(crate) body: String,
+}
+
+impl Message {
+    /// Returns the hook's id and body. Invalid base64 gives a body that no client sent, which a checker reports.
+    pub(crate) fn hook(&self) -> Result<(String, Vec<u8>), Failure> {
+        #[derive(Deserialize)]
+        struct QueueMessage {
+            id: String,
+            body_base64: String,
+        }
+        let QueueMessage { id, body_base64 } = parse(self.body.as_bytes())?;
+        Ok((id, BASE64_STANDARD.decode(body_base64).unwrap_or_default()))
+    }
 }
 
 #[derive(Default, Deserialize)]

@@ -84,8 +84,8 @@ impl<'a> Replay<'a> {
         let contents = self.decode(page, at);
         let bytes = contents.iter().map(|(content, _)| content.value().len()).sum();
         let (records, was_had) = self.quarantine(contents, &mut ops).await?;
-        let keys = records.iter().map(|record| HookKey(record.seq).encode().to_vec()).collect();
-        let rows = store.multi_get(Cf::Hooks, keys).await?;
+        let keys = || records.iter().map(|record| HookKey(record.seq).encode().to_vec()).collect();
+        let rows = store.read_each(Cf::Hooks, keys).await?;
         let holders: Vec<_> =
             rows.into_iter().map(|row| row.map(|row| id_of(&row.into()))).collect();
         let is_missing = |((record, holder), was_had): ((&Record, &Holder), &bool)| {

@@ -16,7 +16,7 @@ use ankusa_actors::ports::sim::{SimDisk, SimEngine};
 use ankusa_actors::ports::{KvError, RestoreDir, RestoreFile};
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::{Front, MakeFront};
-use ankusa_drills_replacement::Program;
+use ankusa_drills_replacement::{Host, Program, SharedLedger};
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -64,13 +64,19 @@ pub struct Boot {
     pub stop: watch::Receiver<bool>,
     /// Set once the node serves.
     pub admin: Arc<OnceLock<Admin>>,
+    pub host: Host,
+    pub ledger: SharedLedger,
 }
 
 impl Boot {
     pub async fn run(self, program: Program) -> Result<(), String> {
         let mut request = RecoveryRequest::at_boot();
         match &program {
-            Program::Restore(id) => return self.download(Some(id.parse().unwrap())).await,
+            Program::Restore(id) => {
+                self.download(Some(id.parse().unwrap())).await?;
+                let is_found = !matches!(self.volume.contents(), Contents::Empty);
+                return is_found.then_some(()).ok_or("not_found".to_owned());
+            }
             Program::AcceptGap => {
                 request = RecoveryRequest {
                     allow_gap: Some(Caller::system()),
@@ -79,6 +85,7 @@ impl Boot {
             }
             Program::Drain(backup) => return self.drain(backup.as_deref()).await,
             Program::Node => {}
+            Program::Salvage => panic!("a simulated disk has no files to salvage"),
         }
         if !self.restore().await? || !self.recover(&request).await? || program == Program::AcceptGap
         {
@@ -100,6 +107,7 @@ impl Boot {
         let started = Node::start_with(ports, settings, options, self.sources.clone(), front).await;
         let node = started.map_err(|error| error.to_string())?;
         let admin = Admin::new(node.handles().clone(), self.settings.clone(), "sim");
+        tokio::spawn(super::sources::consume(admin.clone(), self.host, self.ledger.clone()));
         Ok((node, admin))
     }
 
@@ -109,22 +117,29 @@ impl Boot {
             self.ports.engine = Arc::new(SimEngine::on(&self.volume.disk));
             self.download(Some(id.parse().unwrap())).await?;
         }
+        if matches!(self.volume.contents(), Contents::Empty) {
+            return Err("not_found: there is no store".to_owned());
+        }
         self.options =
             NodeOptions { mode: Mode::Disk, intake: None, is_draining: true, ..self.options };
         let (node, admin) = self.start().await?;
         while admin.sources().is_err() {
             millis(10).await;
         }
-        admin.release_backlog(false).await.unwrap();
-        while admin.unfinished().unwrap() > 0 {
+        admin.release_backlog(false).await.map_err(|error| error.to_string())?;
+        while admin.unfinished() != Ok(0) {
             millis(100).await;
         }
         if self.settings.roles.storage {
-            admin.handles.archive.flush(&watch::Sender::default()).await.unwrap();
+            let _ = admin.handles.archive.flush(&watch::Sender::default()).await;
         }
-        let left = admin.remaining().await.unwrap();
+        let left = admin.remaining().await.map_err(|error| error.to_string())?;
         stop(node).await;
-        let kinds = [(left.dead > 0, "dead letters"), (left.quarantined > 0, "quarantined hooks")];
+        let kinds = [
+            (left.dead > 0, "dead letters"),
+            (left.quarantined > 0, "quarantined hooks"),
+            (left.unarchived > 0, "unarchived hooks"),
+        ];
         kinds
             .iter()
             .find(|(is_left, _)| *is_left)

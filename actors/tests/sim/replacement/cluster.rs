@@ -10,12 +10,15 @@ use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
 use ankusa_actors::backup::{BackupSettings, BackupSetup, list_backups};
 use ankusa_actors::edge::Routing;
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
+use ankusa_actors::model::backup::SigningKeys;
+use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::keys::is_sentinel;
 use ankusa_actors::node::{Mode, NodeBuilder, NodeOptions, NodeSettings, Ports, Roles};
-use ankusa_actors::ports::sim::{SimBlob, SimClock, SimCpu, SimEngine, SimEntropy, SimLog};
+use ankusa_actors::ports::sim::{SimBlob, SimCpu, SimEngine, SimEntropy, SimLog};
 use ankusa_actors::ports::{Cpu, Event, Events};
 use ankusa_drills_replacement::{
-    Cluster, Ctl, Host, Link, Program, Request, Rng, Sequence, Setup, SharedLedger, Signal, State,
-    TopicChange, VolumeChange, dispatch_config,
+    Cluster, Config, Ctl, Damaged, Host, Link, Program, Request, Rng, Sequence, Setup,
+    SharedLedger, Signal, State, TopicChange, VolumeChange, dispatch_config,
 };
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -23,6 +26,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::boot::{Boot, Volume};
+use super::clock::HostClock;
 use super::links::Connection;
 use super::{control, logging, sources};
 use crate::common::{EPOCH_MS, assert_sound, millis};
@@ -38,7 +42,7 @@ struct Process {
     main: JoinHandle<Result<(), String>>,
     admin: Arc<OnceLock<Admin>>,
     stop: watch::Sender<bool>,
-    clock: Arc<SimClock>,
+    clock: Arc<HostClock>,
     paused_at_ms: Option<u64>,
 }
 
@@ -46,10 +50,18 @@ struct SimHost {
     volume: Arc<Volume>,
     snapshot: Option<Volume>,
     clock_offset_ms: i64,
+    is_full: bool,
     buckets: [Arc<Connection<SimBlob>>; 2],
     log: Arc<Connection<SimLog>>,
     process: Option<Process>,
     error: Option<String>,
+}
+
+impl SimHost {
+    /// A full volume has space for the store's own work, but not for hooks.
+    fn resize(&self) {
+        self.volume.disk.resize(if self.is_full { 8 << 20 } else { 1 << 40 }, 1 << 41);
+    }
 }
 
 pub struct SimCluster {
@@ -60,6 +72,7 @@ pub struct SimCluster {
     entropy: Arc<SimEntropy>,
     rng: Rng,
     now_ms: Arc<AtomicU64>,
+    is_damaged: bool,
     ledger: SharedLedger,
 }
 
@@ -98,6 +111,7 @@ impl SimCluster {
             volume: Arc::default(),
             snapshot: None,
             clock_offset_ms: 0,
+            is_full: false,
             buckets: [0, 1].map(|index| connect(&buckets[index], host, Link::ALL[index], &ledger)),
             log: connect(&log, host, Link::Log, &ledger),
             process: None,
@@ -105,7 +119,17 @@ impl SimCluster {
         };
         let (hosts, entropy) =
             ((0..setup.hosts).map(host).collect(), SimEntropy::seeded(seed).into());
-        Self { setup, hosts, buckets, log, entropy, rng: Rng(!seed), now_ms, ledger }
+        Self {
+            setup,
+            hosts,
+            buckets,
+            log,
+            entropy,
+            rng: Rng(!seed),
+            now_ms,
+            is_damaged: false,
+            ledger,
+        }
     }
 
     pub fn ledger(&self) -> SharedLedger {
@@ -124,7 +148,7 @@ impl SimCluster {
         settings
     }
 
-    fn options(&self, host: &SimHost) -> NodeOptions {
+    fn options(&self, host: &SimHost, signing_keys: Vec<String>) -> NodeOptions {
         let [primary, secondary] = host.buckets.clone();
         let (key_prefix, node) = (PREFIX.to_owned(), NODE.to_owned());
         let config = ArchiveConfig {
@@ -140,6 +164,7 @@ impl SimCluster {
             key_prefix: PREFIX.to_owned(),
             interval: Duration::from_millis(self.setup.backup_interval_ms),
             keep: 2,
+            signing_keys: SigningKeys::new(signing_keys),
             ..BackupSettings::default()
         };
         NodeOptions {
@@ -181,7 +206,7 @@ impl SimCluster {
 
 impl Drop for SimCluster {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
+        if !std::thread::panicking() && !self.is_damaged {
             self.hosts.iter().for_each(|host| assert_sound(&host.volume.disk));
         }
     }
@@ -191,7 +216,6 @@ impl Cluster for SimCluster {
     const LOAD: u64 = 1;
     const PATIENCE_MS: u64 = 90_000;
     const BOOT_MS: u64 = 0;
-    const FILTERS: bool = true;
 
     fn pass(&mut self, mut ms: u64) {
         while ms > 0 {
@@ -205,11 +229,11 @@ impl Cluster for SimCluster {
         }
     }
 
-    fn launch(&mut self, index: Host, program: Program) -> Result<(), String> {
+    fn launch(&mut self, index: Host, program: Program, config: Config) -> Result<(), String> {
         let (runtime, host) = (runtime(), &self.hosts[index]);
         let entered = runtime.enter();
-        let clock =
-            Arc::new(SimClock::at(self.now_ms().saturating_add_signed(host.clock_offset_ms)));
+        let clock = Arc::new(HostClock::new(self.now_ms(), host.clock_offset_ms));
+        host.resize();
         let ports = Ports {
             engine: Arc::new(SimEngine::on(&host.volume.disk)),
             clock: clock.clone(),
@@ -221,11 +245,13 @@ impl Cluster for SimCluster {
         let boot = Boot {
             ports,
             settings: self.settings(),
-            options: self.options(host),
-            sources: sources::of_host(index, &self.ledger),
+            options: self.options(host, config.signing_keys()),
+            sources: sources::of_host(index, config, &self.ledger),
             volume: Arc::clone(&host.volume),
             stop: stop.subscribe(),
             admin: Arc::clone(&admin),
+            host: index,
+            ledger: self.ledger(),
         };
         let main = runtime.spawn(boot.run(program));
         drop(entered);
@@ -271,9 +297,27 @@ impl Cluster for SimCluster {
 
     fn set_clock(&mut self, host: Host, offset_ms: i64) -> Result<(), String> {
         let host = &mut self.hosts[host];
-        let step_ms = offset_ms - std::mem::replace(&mut host.clock_offset_ms, offset_ms);
-        host.process.iter().for_each(|process| process.clock.step_ms(step_ms));
+        host.clock_offset_ms = offset_ms;
+        host.process.iter().for_each(|process| process.clock.set_offset(offset_ms));
         Ok(())
+    }
+
+    fn set_full(&mut self, host: Host, is_full: bool) -> Result<(), String> {
+        self.hosts[host].is_full = is_full;
+        self.hosts[host].resize();
+        Ok(())
+    }
+
+    fn flip_in_volume(&mut self, host: Host, rng: &mut Rng) -> Result<Option<Damaged>, String> {
+        let disk = &self.hosts[host].volume.disk;
+        let mut hooks = disk.rows(Cf::Hooks);
+        hooks.retain(|(key, value)| !is_sentinel(Cf::Hooks, key, value));
+        let Some((key, value)) = hooks.get(rng.below(hooks.len())).cloned() else {
+            return Ok(None);
+        };
+        disk.corrupt_row(Some((Cf::Hooks, key)));
+        self.is_damaged = true;
+        Ok(Some(Some(value)))
     }
 
     fn set_link(&mut self, host: Host, link: Link, is_up: bool) -> Result<(), String> {
@@ -332,9 +376,26 @@ impl Cluster for SimCluster {
         Ok(listed["backups"].as_array().unwrap().clone())
     }
 
-    fn archive(&mut self) -> Result<Vec<u8>, String> {
-        let objects =
-            self.buckets[0].objects().into_iter().filter(|(key, _)| key.contains("/archive/"));
-        Ok(objects.map(|(_, bytes)| bytes).collect::<Vec<_>>().concat())
+    fn objects(&mut self, bucket: Link, below: &str) -> Result<Vec<(String, Vec<u8>)>, String> {
+        let (objects, prefix) =
+            (self.buckets[bucket as usize].objects(), format!("{PREFIX}{below}"));
+        Ok(objects
+            .into_iter()
+            .filter(|it| it.0.starts_with(&prefix))
+            .map(|(key, it)| (key, it.into()))
+            .collect())
+    }
+
+    fn set_object(
+        &mut self,
+        bucket: Link,
+        key: &str,
+        bytes: Option<Vec<u8>>,
+    ) -> Result<(), String> {
+        match bytes {
+            Some(bytes) => self.buckets[bucket as usize].plant(key, bytes),
+            None => drop(self.buckets[bucket as usize].lose(key)),
+        }
+        Ok(())
     }
 }

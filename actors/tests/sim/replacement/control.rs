@@ -3,6 +3,7 @@
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::NodeFilter;
 use ankusa_actors::edge::{Answer, RequestHead, SourceChange};
+use ankusa_actors::health::Probe;
 use ankusa_actors::model::stored_source::SourceName;
 use ankusa_drills_replacement::{API_TENANT, Ctl, Request, SharedLedger, api_source};
 use serde_json::{Value, json};
@@ -39,6 +40,9 @@ pub async fn ctl(
 ) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
     match request {
         Ctl::Status => return Ok(admin.status()),
+        Ctl::Attention => {
+            return Ok(json!(admin.check(Probe::Skip).await.findings.items(|_| true)));
+        }
         Ctl::EraseStatus(tenant) => return Ok(admin.erase_status(tenant)?.into()),
         Ctl::Replays => return Ok(admin.replays()?),
         Ctl::BackUp => drop(admin.handles.backup.run_now().await?),

@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout)]
 
 mod boot;
+mod clock;
 mod cluster;
 mod control;
 mod links;
@@ -21,19 +22,24 @@ use self::cluster::SimCluster;
 const SEEDS: &str = "0..48";
 
 /// The situations that a range of seeds must reach.
-const COVERED: [&str; 22] = [
+const COVERED: [&str; 27] = [
     "acked",
+    "backups_deleted",
     "backups_purged",
     "diverged_backups",
     "drains",
     "duplicates",
+    "early_drains",
     "erases_finished",
     "fenced_stores",
     "filtered_discarded",
     "filtered_selected",
     "filtered_unmatched",
     "filtered_unparsed",
+    "flips_in_buckets",
+    "flips_in_volumes",
     "gaps_accepted",
+    "intact_backups_kept",
     "lanes_in_order",
     "lost_in_reported_window",
     "older_restores",

@@ -288,6 +288,13 @@ impl SimDisk {
             }
             if seen {
                 state.seen.apply(&batch);
+                // A new value is in another file.
+                let is_written = |(of, row): &mut (Cf, Vec<u8>)| {
+                    batch.changes().any(
+                        |it| matches!(it, Change::Put { cf, key, .. } if cf == *of && key == row),
+                    )
+                };
+                state.corrupt.take_if(is_written);
             }
             if logged {
                 state.log.push(batch);

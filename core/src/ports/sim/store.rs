@@ -156,11 +156,16 @@ impl Kv for SimKv {
         let mut files =
             Checkpoint::from([(CURRENT.to_owned(), source(b"MANIFEST-000001\n".to_vec(), true))]);
         for cf in Cf::ALL.into_iter().filter(|cf| !image.family(*cf).is_empty()) {
-            let (mut file, mut hasher) = (image.file(cf), DefaultHasher::new());
-            hasher.write(&file);
+            let (intact, mut hasher) = (image.file(cf, |_| true), DefaultHasher::new());
+            hasher.write(&intact);
             let is_intact =
-                self.disk.check_rows(cf, image.family(cf).keys().map(Vec::as_slice)).is_ok();
-            file.last_mut().into_iter().for_each(|byte| *byte ^= u8::from(!is_intact));
+                self.disk.check_rows(cf, image.family(cf).keys().map(Vec::as_slice)).is_ok()
+                    && (cf != Cf::Hooks || image.family(cf).values().all(|hook| !hook.is_empty()));
+            let file = if is_intact {
+                intact
+            } else {
+                image.file(cf, |key| self.disk.check_rows(cf, [key].into_iter()).is_ok())
+            };
             files.insert(format!("{}.sst", hasher.finish()), source(file, is_intact));
         }
         Ok(files)

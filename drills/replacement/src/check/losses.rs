@@ -65,10 +65,13 @@ impl Check<'_> {
         if self.may_be_erased(hook) {
             return Ok("erased");
         }
+        if let Some(name) = self.damage_excuse(number) {
+            return Ok(name);
+        }
         if ledger.stores[hook.store].destroyed.is_none() {
             return Err("its volume survived");
         }
-        if self.first_backup_with(hook).is_some() {
+        if self.first_backup_with(hook).is_some() && ledger.backup_damage.is_empty() {
             return Err("a backup contained it");
         }
         // A store that began empty at the same time as another one, and lost the prefix to it, has no successor.
@@ -122,7 +125,7 @@ impl Check<'_> {
 
     /// An erase covers the hooks that were received before it finished. Its own store rejects hooks while it is in
     /// progress, so one that this store accepts after the start is kept.
-    fn may_be_erased(&self, hook: &Hook) -> bool {
+    pub(super) fn may_be_erased(&self, hook: &Hook) -> bool {
         let mut erases =
             self.ledger.erases.iter().filter(|it| Some(it.tenant) == hook.kind.erasable_tenant());
         erases.any(|erase| {

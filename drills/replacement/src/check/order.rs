@@ -30,7 +30,10 @@ impl Check<'_> {
                     && hook.response == Response::Accepted
                     && hook.sent > settled
             });
-            let exemption = |newer: usize| self.order_exemption(older.sent, &hooks[newer], last.at);
+            // A damaged hook leaves its lane, and a replay delivers it later.
+            let damage = self.flips_of(last.hook).next().map(|_| "exempt_order_damaged");
+            let exemption =
+                |newer: usize| damage.or(self.order_exemption(older.sent, &hooks[newer], last.at));
             match newer.map(|newer| (exemption(newer.hook), newer.hook)).min() {
                 None => verdict.count("lanes_in_order", 1),
                 Some((Some(name), _)) => verdict.count(name, 1),
@@ -77,6 +80,10 @@ impl Check<'_> {
         // Two stores that both accept or deliver cannot order a lane between them.
         if runs().any(|run| self.is_superseded(run, until.min(run.ended))) {
             return Some("exempt_order_two_stores");
+        }
+        // A salvage rebuilds rows without their lanes, and drops dedupe keys.
+        if runs().any(|run| ledger.has_damaged_file(run.store)) {
+            return Some("exempt_order_damaged");
         }
         if runs().all(|run| run.store == hook.store) {
             return None;

@@ -6,6 +6,7 @@ use crate::sequence::Host;
 const RESTORED: [&str; 2] = ["restored from the backup", "restored from the SECONDARY backup"];
 const RESEND: &str = "resend their hooks from ";
 const GAP: &str = "intake_truncated: the intake log has a gap";
+const DAMAGED: [&str; 2] = ["is damaged on the disk", "cannot archive an unreadable hook"];
 
 impl Ledger {
     /// Enters one line of a host's log. Its fields have the form `name=value`.
@@ -21,6 +22,9 @@ impl Ledger {
         }
         if line.contains(GAP) {
             self.gaps.push(self.now);
+        }
+        if DAMAGED.iter().any(|text| line.contains(text)) {
+            self.damage_reports.push(self.now);
         }
         let window = line.split_once(RESEND).and_then(|(_, rest)| rest.split_once(" to "));
         self.windows.extend(window.and_then(|(from, to)| unix_ms(from).zip(unix_ms(to))));

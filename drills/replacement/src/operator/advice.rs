@@ -5,7 +5,7 @@
 //! 3. Each backup that is listed as diverged is restored and drained.
 //!
 //! On every node the operator also accepts a reported gap, creates missing sources, and replays the dead letters and the
-//! quarantined hooks.
+//! quarantined hooks. A store with a damaged file is salvaged first. If the latest backup is damaged, an older one is restored.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,20 @@ use serde_json::{Value, json};
 
 use super::Operator;
 use crate::cluster::{Cluster, Ctl, Program, Signal, State, VolumeChange};
+use crate::filters::Sinks;
 use crate::sequence::{Host, Link, Step};
 
 /// The time in which a current node reads the records that other stores have written, in milliseconds.
 const CATCH_UP_MS: u64 = 2_500;
+
+/// The reasons with which the restore of a damaged or deleted backup fails.
+const BAD_BACKUP: [&str; 5] = [
+    "manifest_invalid",
+    "checksum_mismatch",
+    "checkpoint_incomplete",
+    "download_failed",
+    "not_found",
+];
 
 /// Ends the operator's work early.
 enum Halt {
@@ -42,6 +52,8 @@ impl<C: Cluster> Operator<'_, C> {
         for host in 0..self.setup.hosts {
             Link::ALL.into_iter().try_for_each(|link| self.perform(Step::Reconnect(host, link)))?;
             self.perform(Step::SetClock(host, 0))?;
+            self.perform(Step::Fill(host, false))?;
+            self.perform(Step::SetSinks(host, Sinks::Original))?;
             self.signal(host, Signal::Resume)?;
         }
         match self.follow_advice() {
@@ -55,6 +67,12 @@ impl<C: Cluster> Operator<'_, C> {
     fn follow_advice(&mut self) -> Result<(), Halt> {
         let mut hosts: Vec<_> = (0..self.setup.hosts).collect();
         hosts.retain(|host| self.ledger.enter().store_of(*host).is_some());
+        for &host in &hosts {
+            self.salvage(host)?;
+            if self.launched[host] != self.configs[host] {
+                self.stop(host)?;
+            }
+        }
         // One node at a time. The first keeps running, so its hooks must arrive without a restart.
         hosts.sort_by_key(|host| !self.is_serving(*host));
         hosts.iter().skip(1).try_for_each(|host| self.stop(*host))?;
@@ -104,17 +122,62 @@ impl<C: Cluster> Operator<'_, C> {
         self.launch(host, Program::Node).map(|()| true)
     }
 
+    fn salvage(&mut self, host: Host) -> Result<(), Halt> {
+        let store = self.ledger.enter().store_of(host);
+        if store.is_none_or(|store| !self.ledger.enter().has_damaged_file(store)) {
+            return Ok(());
+        }
+        self.signal(host, Signal::Kill)?;
+        self.verdict.count("salvages", 1);
+        let error = self.complete(host, Program::Salvage, C::PATIENCE_MS)?;
+        error.map_or(Ok(()), |error| {
+            Err(Halt::Stuck(format!("host {host} is not salvaged: {error}")))
+        })
+    }
+
+    fn is_of_damaged_backup(&self, error: &str) -> bool {
+        let ledger = self.ledger.enter();
+        (!ledger.backup_damage.is_empty() || !ledger.flips.is_empty())
+            && BAD_BACKUP.iter().any(|reason| error.contains(reason))
+    }
+
+    /// Restores the newest backup that is intact. Without one, deletes them all, so that a node starts empty.
+    fn restore_intact(&mut self, host: Host) -> Result<(), String> {
+        let backups = self.cluster.backups()?;
+        let ids: BTreeSet<_> = backups.iter().filter_map(|it| it["id"].as_str()).collect();
+        self.verdict.count("damaged_restores", 1);
+        for id in ids.into_iter().rev() {
+            self.retire(host)?;
+            if self.complete(host, Program::Restore(id.to_owned()), C::PATIENCE_MS)?.is_none() {
+                return Ok(());
+            }
+        }
+        self.retire(host)?;
+        self.delete_backups()
+    }
+
     fn boot(&mut self, host: Host) -> Result<(), Halt> {
         // A process from before the healing may still fail or stop.
         self.wait(C::PATIENCE_MS, |this| this.state(host) != State::Busy);
         if self.has_ended(host) {
             self.launch(host, Program::Node)?;
         }
+        let (mut is_restored, mut is_salvaged) = (false, false);
         loop {
             self.wait(C::PATIENCE_MS, |this| this.state(host) != State::Busy);
             match self.state(host) {
                 State::Serving => return Ok(()),
                 State::Ended(_) if self.accept_gap(host, C::PATIENCE_MS)? => {}
+                State::Ended(Some(error)) if !is_salvaged && error.contains("ankusa salvage") => {
+                    is_salvaged = true;
+                    self.salvage(host)?;
+                    self.launch(host, Program::Node)?;
+                }
+                State::Ended(Some(error)) if !is_restored && self.is_of_damaged_backup(&error) => {
+                    is_restored = true;
+                    self.restore_intact(host)?;
+                    self.launch(host, Program::Node)?;
+                }
                 state @ (State::Busy | State::Ended(_)) => {
                     return Err(Halt::Stuck(format!("host {host} does not start: {state:?}")));
                 }
@@ -204,6 +267,11 @@ impl<C: Cluster> Operator<'_, C> {
             self.deliver_job(host, json!({"kind": "dlq"}))?;
             self.verdict.count("missing_sources", 1);
         }
+        if self.perform_on_healthy(host, Ctl::Attention)?.to_string().contains("hooks_damaged") {
+            let mut ledger = self.ledger.enter();
+            let now = ledger.now();
+            ledger.damage_reports.push(now);
+        }
         // The check looks for unmatched hooks in the archive alone.
         if self.has_filters && self.setup.has_archive {
             self.perform_on_healthy(host, Ctl::Flush)?;
@@ -227,6 +295,10 @@ impl<C: Cluster> Operator<'_, C> {
             self.verdict.count("unpublished_backups", 1);
             return Ok(());
         }
+        if backup.is_some() && self.is_of_damaged_backup(&error) {
+            self.verdict.count("damaged_diverged_backups", 1);
+            return Ok(());
+        }
         // Only a node can release hooks that do not verify, or create the source of a dead letter.
         if !["still has quarantined", "still has dead"].iter().any(|text| error.contains(text)) {
             return Err(Halt::Stuck(format!("host {host} does not drain: {error}")));
@@ -240,7 +312,7 @@ impl<C: Cluster> Operator<'_, C> {
         self.deliver_backlog(host)
     }
 
-    fn retire(&mut self, host: Host) -> Result<(), String> {
+    pub(super) fn retire(&mut self, host: Host) -> Result<(), String> {
         self.ledger.enter().retired(host);
         self.cluster.change_volume(host, VolumeChange::Delete)
     }

@@ -7,9 +7,12 @@ use crate::model::cf::Cf;
 
 impl Image {
     /// Encodes a column family: its index, and then each key and value after its length.
-    pub(in crate::ports::sim) fn file(&self, cf: Cf) -> Vec<u8> {
+    /// The values that are not intact are empty, which a reader takes for corruption too.
+    pub(in crate::ports::sim) fn file(&self, cf: Cf, is_intact: impl Fn(&[u8]) -> bool) -> Vec<u8> {
         let mut file = cf.index().to_le_bytes().to_vec();
-        for bytes in self.family(cf).iter().flat_map(|(key, value)| [key, value]) {
+        for bytes in self.family(cf).iter().flat_map(|(key, value)| {
+            [key.as_slice(), if is_intact(key) { value.as_slice() } else { &[] }]
+        }) {
             file.extend_from_slice(&bytes.len().to_le_bytes());
             file.extend_from_slice(bytes);
         }
@@ -21,7 +24,10 @@ impl SimDisk {
     /// Returns a closed disk with every batch that has been applied to this one.
     pub fn copy(&self) -> Arc<Self> {
         let seen = self.state().seen.clone();
-        Arc::new(Self { state: State { durable: seen.clone(), seen, ..State::default() }.into() })
+        let corrupt = self.state().corrupt.clone();
+        Arc::new(Self {
+            state: State { durable: seen.clone(), seen, corrupt, ..State::default() }.into(),
+        })
     }
 
     /// Adds the rows of one `.sst` file of a checkpoint to a closed disk.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ankusa_drills_proxy::Fault;
 use ankusa_drills_replacement::{
-    API_TENANT, Cluster, Ctl, Host, Link, Program, Request, Sequence, SharedLedger, Signal, State,
-    TopicChange, VolumeChange, api_source,
+    API_TENANT, Cluster, Config, Ctl, Damaged, Host, Link, Program, Request, Rng, Sequence,
+    SharedLedger, Signal, State, TopicChange, VolumeChange, api_source,
 };
 use ankusa_drills_replay::control::Word;
 use futures_util::TryStreamExt;
@@ -16,10 +16,11 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use rustix::process::Signal as OsSignal;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::Servers;
 use super::host::{Machine, Shared};
+use super::{BUCKETS, Servers};
 use crate::harness::backup;
 use crate::harness::backup::copy_directory;
 use crate::harness::drill::{CannotInject, OrCannot};
@@ -45,6 +46,7 @@ pub(super) struct Processes<'a> {
     /// Runs the operator's commands that need no host.
     workstation: NodeSetup,
     ledger: SharedLedger,
+    _consumers: JoinSet<()>,
     _receiver: Worker,
     _scratch: Scratch,
 }
@@ -82,10 +84,14 @@ impl<'a> Processes<'a> {
             let broker = format!("127.0.0.1:{}", relay.port());
             hosts.push(runtime.block_on(Machine::new(host, &shared, &scratch, (s3, &broker)))?);
         }
-        let config = shared.config(0, [s3; 2], &servers.kafka.addresses().concat());
+        let config = shared.config([s3; 2], &servers.kafka.addresses().concat());
         let directory = scratch.subdirectory("workstation")?;
         let workstation = shared.node_setup(&directory, &directory, &config)?;
-        let (_receiver, _scratch) = (receiver, scratch);
+        let mut consumers = JoinSet::new();
+        for (host, machine) in hosts.iter().enumerate() {
+            consumers.spawn_on(machine.consume(host, ledger.clone()), runtime.handle());
+        }
+        let (_consumers, _receiver, _scratch) = (consumers, receiver, scratch);
         Ok(Self {
             hosts,
             runtime,
@@ -94,6 +100,7 @@ impl<'a> Processes<'a> {
             partitions,
             workstation,
             ledger,
+            _consumers,
             _receiver,
             _scratch,
         })
@@ -161,6 +168,7 @@ async fn call(node: &Node, method: Method, path: &str, body: &Value) -> Result<V
 async fn ctl(node: &Node, request: Ctl, receiver: &str) -> Result<Value, String> {
     let (method, path, body) = match request {
         Ctl::Status => (Method::GET, "/v1/status".to_owned(), Value::Null),
+        Ctl::Attention => (Method::GET, "/v1/attention".to_owned(), Value::Null),
         Ctl::BackUp => (Method::POST, "/v1/backup/now".to_owned(), Value::Null),
         Ctl::TakeOver => (Method::POST, "/v1/backup/take-over".to_owned(), Value::Null),
         Ctl::Erase(tenant) => {
@@ -200,8 +208,8 @@ impl Cluster for Processes<'_> {
         }
     }
 
-    fn launch(&mut self, host: Host, program: Program) -> Result<(), String> {
-        self.hosts[host].launch(&program)
+    fn launch(&mut self, host: Host, program: Program, config: Config) -> Result<(), String> {
+        self.hosts[host].launch(&program, config)
     }
 
     fn state(&mut self, host: Host) -> State {
@@ -249,7 +257,22 @@ impl Cluster for Processes<'_> {
     }
 
     fn set_clock(&mut self, host: Host, offset_ms: i64) -> Result<(), String> {
-        self.hosts[host].clock.set(Word::WallShiftMs, offset_ms.cast_unsigned()).map_err(text)
+        self.hosts[host].faults.set(Word::WallShiftMs, offset_ms.cast_unsigned()).map_err(text)
+    }
+
+    /// Every write fails with `ENOSPC`.
+    fn set_full(&mut self, host: Host, is_full: bool) -> Result<(), String> {
+        let no_space = rustix::io::Errno::NOSPC.raw_os_error().unsigned_abs().into();
+        let words =
+            [(Word::WriteErrno, no_space), (Word::Sticky, 1), (Word::FailWrite, is_full.into())];
+        words
+            .into_iter()
+            .try_for_each(|(word, value)| self.hosts[host].faults.set(word, value))
+            .map_err(text)
+    }
+
+    fn flip_in_volume(&mut self, host: Host, rng: &mut Rng) -> Result<Option<Damaged>, String> {
+        Ok(self.hosts[host].flip(rng).map_err(text)?.then_some(None))
     }
 
     fn set_link(&mut self, host: Host, link: Link, is_up: bool) -> Result<(), String> {
@@ -323,15 +346,36 @@ impl Cluster for Processes<'_> {
         self.list_backups().or_else(|_| self.list_backups())
     }
 
-    fn archive(&mut self) -> Result<Vec<u8>, String> {
-        let (client, mut bytes) = (self.servers.s3.client().map_err(text)?, Vec::new());
-        let prefix = format!("{}archive", self.shared.prefix).into();
+    fn objects(&mut self, bucket: Link, below: &str) -> Result<Vec<(String, Vec<u8>)>, String> {
+        let client = self.servers.s3.client_of(BUCKETS[bucket as usize]).map_err(text)?;
+        let (prefix, mut objects) = (format!("{}{below}", self.shared.prefix).into(), Vec::new());
         let read = self.runtime.block_on(async {
             for object in client.list(Some(&prefix)).try_collect::<Vec<_>>().await? {
-                bytes.extend(client.get(&object.location).await?.bytes().await?);
+                match client.get(&object.location).await {
+                    // A running node has purged it.
+                    Err(object_store::Error::NotFound { .. }) => {}
+                    found => {
+                        objects.push((object.location.to_string(), found?.bytes().await?.into()))
+                    }
+                }
             }
-            Ok::<_, object_store::Error>(bytes)
+            Ok::<_, object_store::Error>(objects)
         });
         read.map_err(text)
+    }
+
+    fn set_object(
+        &mut self,
+        bucket: Link,
+        key: &str,
+        bytes: Option<Vec<u8>>,
+    ) -> Result<(), String> {
+        let client = self.servers.s3.client_of(BUCKETS[bucket as usize]).map_err(text)?;
+        let key = object_store::path::Path::parse(key).map_err(text)?;
+        match bytes {
+            Some(bytes) => self.runtime.block_on(client.put(&key, bytes.into())).map(drop),
+            None => self.runtime.block_on(client.delete(&key)),
+        }
+        .map_err(text)
     }
 }

@@ -1,12 +1,15 @@
 //! One host: its volume, its clock, its links to the buckets, and the process that it runs.
 
+use std::fs::{self, File};
+use std::io;
 use std::net::SocketAddr;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ankusa_drills_proxy::Proxy;
 use ankusa_drills_replacement::{
-    Host, Program, Setup, SharedLedger, State, configured_sources, dispatch_config,
+    Config, Host, PULL_SINK, PULLED, Program, Rng, Setup, SharedLedger, State, dispatch_config,
 };
 use serde_json::{Value, json};
 
@@ -16,10 +19,13 @@ use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::node::{Node, NodeSetup};
 use crate::harness::scratch::Scratch;
 use crate::harness::seaweedfs::{ACCESS_KEY_ID, REGION, SECRET_ACCESS_KEY};
+use crate::harness::{ports, sqs};
 
 /// The log messages around the time in which a node serves.
 const STARTED: &str = "started took_ms=";
 const STOPPING: &str = "stopping: ";
+
+const POLL_DELAY: Duration = Duration::from_millis(50);
 
 /// The names that the hosts of one sequence share.
 pub(super) struct Shared {
@@ -33,7 +39,7 @@ pub(super) struct Machine {
     pub(super) setup: NodeSetup,
     pub(super) volume: PathBuf,
     pub(super) snapshot: PathBuf,
-    pub(super) clock: Faults,
+    pub(super) faults: Faults,
     /// The links to the primary and the secondary, and whether each is up.
     pub(super) buckets: [(Proxy, bool); 2],
     pub(super) has_log: bool,
@@ -42,6 +48,11 @@ pub(super) struct Machine {
     pub(super) is_paused: bool,
     /// It has been sent SIGTERM.
     pub(super) is_stopping: bool,
+    /// The URL of its sinks, without their names.
+    url: String,
+    pull_port: u16,
+    /// The running program is a salvage.
+    is_salvaging: bool,
     /// The bytes of the log that the ledger has.
     logged: usize,
     /// The output of the running program.
@@ -50,7 +61,7 @@ pub(super) struct Machine {
 
 impl Shared {
     /// Returns the configuration of a host that reaches the buckets and Kafka at these addresses.
-    pub(super) fn config(&self, host: Host, buckets: [SocketAddr; 2], broker: &str) -> Value {
+    pub(super) fn config(&self, buckets: [SocketAddr; 2], broker: &str) -> Value {
         let [mut storage, secondary] = [0, 1].map(|index| {
             json!({"type": "s3", "s3": {
                 "bucket": BUCKETS[index],
@@ -64,10 +75,10 @@ impl Shared {
         (storage["roll_ms"], storage["interval_ms"]) = (json!(500), json!(500));
         let roles = &["edge", "dispatch", "storage"][..2 + usize::from(self.setup.has_archive)];
         let mut config = json!({
+            "sources": {},
             "node": {"roles": roles},
             "http": {"routing": "tenant_path", "prefix": "/webhooks"},
             "source_store": {"type": "persistent"},
-            "sources": configured_sources(&format!("{}/{host}", self.receiver)),
             "dispatch": dispatch_config(),
             "storage": storage,
             "backup": {
@@ -117,17 +128,20 @@ impl Machine {
         );
         let proxy =
             async || Proxy::start(s3).await.or_cannot("start a proxy").map(|proxy| (proxy, true));
-        let (buckets, clock) =
+        let (buckets, faults) =
             ([proxy().await?, proxy().await?], Faults::new(&volume, directory.join("page"))?);
-        let config =
-            shared.config(host, buckets.each_ref().map(|(proxy, _)| proxy.address()), broker);
+        let config = shared.config(buckets.each_ref().map(|(proxy, _)| proxy.address()), broker);
+        let [pull_port] = ports::free()?;
         Ok(Self {
+            url: format!("{}/{host}", shared.receiver),
+            pull_port,
+            is_salvaging: false,
             setup: shared
                 .node_setup(&directory, &volume, &config)?
-                .with_environment(clock.environment()),
+                .with_environment(faults.environment()),
             snapshot: directory.join("snapshot"),
             volume,
-            clock,
+            faults,
             buckets,
             has_log: true,
             process: None,
@@ -139,11 +153,70 @@ impl Machine {
         })
     }
 
-    pub(super) fn launch(&mut self, program: &Program) -> Result<(), String> {
+    /// Polls the pull sink for the receiver. A message that the receiver rejects returns at the end of its lease.
+    pub(super) fn consume(
+        &self,
+        host: Host,
+        ledger: SharedLedger,
+    ) -> impl Future<Output = ()> + use<> {
+        let (mut client, path) =
+            (sqs::Client::new(self.pull_port, PULLED), format!("/{host}/{PULL_SINK}"));
+        async move {
+            loop {
+                let mut messages = client.receive(1).await.unwrap_or_default();
+                messages.retain(|it| {
+                    it.hook().is_ok_and(|(_, body)| ledger.enter().receive(&path, &body, false))
+                });
+                let receipts: Vec<_> = messages.into_iter().map(|it| it.receipt_handle).collect();
+                // A message that is not deleted is received again.
+                let _ = client.delete(&receipts).await;
+                tokio::time::sleep(POLL_DELAY).await;
+            }
+        }
+    }
+
+    /// Flips a bit in one of the database's files. Returns false if there is none.
+    pub(super) fn flip(&self, rng: &mut Rng) -> io::Result<bool> {
+        let Ok(files) = fs::read_dir(self.setup.store()) else { return Ok(false) };
+        let is_data = |path: &PathBuf| {
+            path.extension().is_some_and(|it| it == "sst" || it == "blob" || it == "log")
+        };
+        let mut files: Vec<_> = files.flatten().map(|it| it.path()).filter(is_data).collect();
+        files.sort();
+        // The running node may delete any of them.
+        let open = |path| File::options().read(true).write(true).open(path).ok();
+        let sized = |file: File| {
+            Some((usize::try_from(file.metadata().ok()?.len()).ok().filter(|it| *it > 0)?, file))
+        };
+        let files: Vec<_> = files.iter().filter_map(open).filter_map(sized).collect();
+        let Some((bytes, file)) = files.get(rng.below(files.len())) else { return Ok(false) };
+        let (at, mut byte) = (rng.below(*bytes) as u64, [0]);
+        file.read_exact_at(&mut byte, at)?;
+        file.write_all_at(&[byte[0] ^ 1 << rng.below(8)], at).map(|()| true)
+    }
+
+    fn salvaged(&self) -> PathBuf {
+        self.setup.store().with_extension("new")
+    }
+
+    pub(super) fn launch(&mut self, program: &Program, config: Config) -> Result<(), String> {
+        let patch = json!({
+            "sources": config.sources(&self.url),
+            "pull": sqs::section(self.pull_port),
+            "backup": {"signing_key": Some(config.signing_keys()).filter(|keys| !keys.is_empty())},
+        });
+        self.setup = self.setup.clone().with_config(&patch).map_err(|error| error.to_string())?;
+        self.is_salvaging = *program == Program::Salvage;
+        let (port, salvaged) = (self.pull_port.to_string(), self.salvaged().display().to_string());
         let verb: &[&str] = match program {
             Program::Node => &["start"],
             Program::Drain(None) => &["drain"],
-            Program::Drain(Some(id)) => &["drain", "--backup", id],
+            Program::Drain(Some(id)) => &["drain", "--backup", id, "--pull-port", &port],
+            // Without a fence, the manual counts the undecided hooks as accepted.
+            Program::Salvage if self.setup.log().contains("(fence)") => {
+                &["salvage", "--to", &salvaged]
+            }
+            Program::Salvage => &["salvage", "--keep-undecided", "--to", &salvaged],
             Program::AcceptGap => &["recover", "--allow-gap"],
             Program::Restore(id) => &["restore", "--backup", id],
         };
@@ -170,6 +243,12 @@ impl Machine {
             self.output.push(line.to_owned());
         }
         if let Some(exit) = exit {
+            if self.is_salvaging && exit.success() {
+                // If this fails, the next start finds the damaged store.
+                let store = self.setup.store();
+                let _ =
+                    fs::remove_dir_all(&store).and_then(|()| fs::rename(self.salvaged(), store));
+            }
             let last = self.output.iter().rev().take(3).rev().cloned().collect();
             (self.process, self.state) =
                 (None, State::Ended(exit.code().filter(|code| *code != 0).map(|_| last)));
