@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
-use crate::common::node::{demo, sink};
+use crate::common::node::{demo, run, sink};
 use crate::common::store::copy_files;
 use crate::common::worker::{Answer, Worker};
 use crate::common::{TestNode, until};
@@ -197,6 +198,37 @@ async fn a_volume_that_was_rolled_back_or_lost_without_a_backup_is_a_loss_and_a_
     node.configure(json!({"backup": {"enabled": false}}));
     node.boot().await;
     assert_replaced(&node).await;
+}
+
+#[tokio::test]
+async fn a_store_that_was_left_behind_is_reported_before_and_after_the_start() {
+    let mut node = TestNode::demo(&Worker::start(Answer::status(200)).await).await;
+    node.stop().await;
+    fs::rename(node.path("data/default"), node.path("data/earlier")).unwrap();
+    let mut check = node.command();
+    check.arg("check-config").arg("--config").arg(node.config_file());
+    assert!(run(check).await.err.contains("data/earlier has one"));
+    node.boot().await;
+    assert_replaced(&node).await;
+}
+
+#[tokio::test]
+async fn a_clock_that_is_far_ahead_of_the_store_is_listed_until_it_is_confirmed() {
+    let mut node = TestNode::demo(&Worker::start(Answer::status(200)).await).await;
+    node.stop().await;
+    let written = SystemTime::now() - Duration::from_secs(365 * 86_400);
+    for file in fs::read_dir(node.path("data/default/store")).unwrap() {
+        fs::File::open(file.unwrap().path()).unwrap().set_modified(written).unwrap();
+    }
+    for (is_listed, confirms) in [(true, false), (true, true), (false, false)] {
+        node.boot().await;
+        assert_eq!(node.ctl(&["attention"]).await.out.contains("clock_ahead"), is_listed);
+        if confirms {
+            assert_eq!(node.ctl(&["attention", "dismiss", "clock_ahead"]).await.code, Some(0));
+            assert!(!node.path("data/default/clock-ahead").exists());
+        }
+        node.stop().await;
+    }
 }
 
 #[tokio::test]

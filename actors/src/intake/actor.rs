@@ -3,7 +3,7 @@
 //!
 //! It stops before the backup actor, so the final backup has the marks of the last hook and its restore replays nothing.
 //!
-//! * **Owns:** the tasks that call the log. The groups are in the pending set, which survives it.
+//! * **Owns:** the tasks that call the log, and the facts that they send. The groups are in the pending set, which survives it.
 //! * **Talks to:** the intake log, the store (the position), the Writer and Quarantine (other processes' hooks), Backup
 //!   and Audit.
 //! * **Supervised by:** `services`, one_for_one. While it is down, the gate is open.
@@ -26,7 +26,7 @@ use crate::model::batch::Batch;
 use crate::model::intake::{IntakeMarks, IntakeMeta, LogState};
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, IntakeEvent, Lane};
-use crate::queue::dual::publish;
+use crate::queue::dual::{Fact, publish};
 use crate::queue::{Ledger, ReplayCommitter, SyncedMark};
 use crate::sources::SourceTable;
 use crate::store::StoreHandle;
@@ -40,6 +40,7 @@ pub(crate) enum IntakeMsg {
     Flush,
     /// Write it now. Replies with the position after the stored offset, unless the write failed.
     Save(RpcReplyPort<Option<u64>>),
+    Note(Fact),
     /// Check the tasks, and update the metrics.
     Report,
     /// Panic, for a drill.
@@ -77,9 +78,13 @@ impl IntakeArgs {
         self.slot.call(IntakeMsg::Save).await?
     }
 
+    pub(super) fn note(&self, fact: Fact) {
+        self.slot.cast(IntakeMsg::Note(fact));
+    }
+
     pub(super) async fn report(&self, gap: Gap) {
         let (since_ms, now_ms) = (self.handle.log_state().read_at_ms, self.clock.now_ms());
-        self.handle.add_gap(now_ms);
+        self.note(Fact::Gap(now_ms));
         self.update_report(|facts| facts.add_gap(since_ms, now_ms)).await;
         self.audit.record(gap.report(&self.handle.settings().node_id, false)).await;
         self.save().await;
@@ -143,6 +148,7 @@ impl Actor for Intake {
                 myself.send_after(state.args.handle.settings().offset_flush, || IntakeMsg::Flush);
             }
             IntakeMsg::Save(reply) => drop(reply.send(state.flush(true).await)),
+            IntakeMsg::Note(fact) => state.args.handle.note(fact),
             IntakeMsg::Report => {
                 // A task ends only if it panics.
                 state.publisher.try_join_next().or(state.upkeep.try_join_next()).transpose()?;

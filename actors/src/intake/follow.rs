@@ -21,7 +21,7 @@ use crate::model::ops::Ops;
 use crate::model::quarantine::HeldKey;
 use crate::ports::{Lane, LogPage};
 use crate::queue::dual::publish::POLL_INTERVAL;
-use crate::queue::dual::{Hold, Unread};
+use crate::queue::dual::{Fact, Hold, Unread};
 use crate::store::restore_record::LogFacts;
 use crate::survivors::{Admitted, Survivors};
 
@@ -64,7 +64,7 @@ pub(super) async fn follow(args: IntakeArgs) {
         }
         is_failing = result.is_err();
         if !is_failing {
-            args.handle.caught_up(due.epoch, due_ms);
+            args.note(Fact::CaughtUp(args.handle.is_reachable(due.epoch).then_some(due_ms)));
         }
     }
 }
@@ -92,7 +92,7 @@ impl IntakeArgs {
         let due =
             || self.handle.unread().filter(|unread| unread.epoch == epoch && unread.next < end);
         while let Some(Unread { partition, next, extent, .. }) = due() {
-            self.handle.fell_behind();
+            self.note(Fact::Behind);
             if self.backup.is_superseded() {
                 return Err("this store is not the current one, which delivers them".to_owned());
             }

@@ -9,7 +9,7 @@ use super::actor::IntakeArgs;
 use super::read_meta;
 use crate::ports::LogPositions;
 use crate::queue::dual::publish::{POLL_INTERVAL, within_limit};
-use crate::queue::dual::{Hold, Retention};
+use crate::queue::dual::{Fact, Hold, Retention};
 
 /// The delay after a failed backup for which the acks wait.
 const RETRY_HELD: Duration = Duration::from_secs(2);
@@ -66,8 +66,14 @@ impl IntakeArgs {
         let epoch = self.handle.destination(0).epoch;
         let next = self.save().await.ok_or("the store does not accept writes")?;
         self.backup.secure().await.map_err(|error| error.to_string())?;
-        self.handle.backed_up(epoch, next);
+        self.backed_up(epoch, next);
         Ok(())
+    }
+
+    fn backed_up(&self, epoch: u64, next: u64) {
+        if self.handle.backed_up(epoch) {
+            self.note(Fact::BackedUp { epoch, next });
+        }
     }
 }
 
@@ -81,7 +87,9 @@ impl Watch {
         };
         let (retention, earliest) =
             (self.assess(args, backed_up, unread.extent).await, unread.extent.earliest);
-        match (args.handle.set_retention(retention) != retention, retention) {
+        let has_changed = args.handle.retention() != retention;
+        args.note(Fact::Retention { epoch: unread.epoch, retention });
+        match (has_changed, retention) {
             (false, _) => {}
             (true, Retention::Ok) => {
                 info!("the intake log has every record since the latest backup")
@@ -111,7 +119,7 @@ impl Watch {
         if let Some(((at, epoch, next), last)) = self.sample.zip(status.last)
             && last.taken_at > at
         {
-            args.handle.backed_up(epoch, next);
+            args.backed_up(epoch, next);
         }
         let epoch = args.handle.destination(0).epoch;
         if !status.is_running

@@ -24,6 +24,8 @@ use ankusa_actors::model::keys::{
     DeliveryKey, META_INCARNATION, META_INCARNATION_PENDING, erased_key, u64_value,
 };
 use ankusa_actors::model::ops::UNROUTED_SINK;
+use ankusa_actors::model::selected::SelectedSinks;
+use ankusa_actors::model::sink_binding::RowSink;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{NodeOptions, Ports, recover};
 use ankusa_actors::ports::sim::{
@@ -482,6 +484,25 @@ async fn a_recovered_hook_gets_rows_for_its_selected_sinks_or_only_an_archive_ob
     let (node, report) = (rig.bench.start().await, watch::Sender::default());
     node.handles().archive.flush(&report).await.unwrap();
     assert_eq!(report.borrow().hooks, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_keeps_its_recorded_sinks_and_one_without_a_record_is_counted() {
+    let mut rig = Rig::new();
+    rig.bench.settings.roles.dispatch = true;
+    let sink = rig.filter("release", "discard");
+    let present = RowSink { index: 1, module: Some(HTTP), name: None };
+    let selected =
+        SelectedSinks::new(&[RowSink { index: 0, name: Some("gone"), ..present }, present]);
+    let value = rig.envelope(r#"{"type":"push"}"#).encode_with(ValueVersion::V0, &selected);
+    rig.log.append(0, Producer::new(NODE, "0").record(Seq(1), value.into()).unwrap());
+    rig.logged(2, r#"{"type":"push"}"#);
+    rig.boot().await.unwrap();
+    let facts: Value = serde_json::from_slice(&rig.row(b"m:restore_log").unwrap()).unwrap();
+    assert_eq!(facts["unsure_deliveries"], 1);
+    let _node = rig.bench.start().await;
+    secs(5).await;
+    assert_eq!((sink.deliveries().len(), rig.deliveries()), (1, vec![(1, 2, RowState::Dead)]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -151,6 +151,8 @@ pub struct Ledger {
     pub(crate) flips: Vec<Flip>,
     /// The reports of damaged hooks.
     pub(crate) damage_reports: Vec<At>,
+    /// The reports of a new store that an earlier one was not restored.
+    pub(crate) predecessors: Vec<At>,
     /// The hooks of which a copy in the archive is damaged.
     pub(crate) damaged_in_archive: BTreeSet<usize>,
     /// The moments at which backups or their records were damaged or deleted.

@@ -8,13 +8,15 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
 
 use self::position::Position;
-pub(crate) use self::position::{Destination, Hold, Retention, Unread};
+pub(crate) use self::position::{Destination, Hold, Unread};
 use super::allowance::Allowance;
 use super::gate::Gate;
 use super::logged::LoggedHook;
 use super::pending::{Attached, Pending, PendingTotals, Waiter};
+use super::progress::Progress;
 use super::publish::Publish;
 use super::stored::{read_log_state, read_meta, read_producer, replay_end};
 use super::{IntakeSettings, IntakeSetup};
@@ -69,6 +71,8 @@ struct Shared {
     /// Set by the first Writer.
     producer: OnceLock<Producer>,
     state: Mutex<State>,
+    /// After the first Writer has loaded it, only the intake actor changes it.
+    progress: watch::Sender<Progress>,
 }
 
 /// The status of dual mode, for operators.
@@ -109,6 +113,7 @@ impl IntakeHandle {
             has_backups,
             producer: OnceLock::new(),
             state: Mutex::default(),
+            progress: watch::Sender::default(),
         }))
     }
 
@@ -188,8 +193,9 @@ impl IntakeHandle {
                 invalid("intake_not_recovered: run `ankusa recover` first".to_owned())
             })?;
             let producer = read_producer(store, node)?.with_writer(self.writer());
-            let mut position =
-                Position::resume(partition, read_log_state(store)?, self.0.has_backups);
+            let log = read_log_state(store)?;
+            self.0.progress.send_replace(Progress::resume(&log));
+            let mut position = Position::resume(partition, log, self.0.has_backups);
             position.replay_end = replay_end(store)?;
             let mut state = self.state();
             state.pending = Pending::resume(meta.marks, Seq(next_seq.0.saturating_sub(1)));

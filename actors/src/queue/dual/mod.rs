@@ -13,11 +13,13 @@ mod gate;
 mod handle;
 pub(super) mod logged;
 mod pending;
+mod progress;
 pub(crate) mod publish;
 mod settings;
 pub(crate) mod stored;
 
-pub(crate) use handle::{Hold, Retention, Unread};
+pub(crate) use handle::{Hold, Unread};
 pub use handle::{IntakeHandle, IntakeStatus};
 pub use pending::PendingTotals;
+pub(crate) use progress::{Fact, Retention};
 pub use settings::{IntakeSettings, IntakeSetup};

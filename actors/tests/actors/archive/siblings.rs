@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::archive::ArchiveConfig;
-use ankusa_actors::ports::sim::BlobFault;
+use ankusa_actors::admin::Admin;
+use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, NodeFilter};
+use ankusa_actors::ports::sim::{BlobFault, SimBlob};
 use ankusa_actors::ports::{BlobError, BlobVerb};
 
 use super::{Rig, bench, config, down};
-use crate::common::secs;
+use crate::common::{attention, secs};
 
 fn under(prefix: &str) -> ArchiveConfig {
     ArchiveConfig { key_prefix: prefix.to_owned(), ..config() }
@@ -47,6 +48,38 @@ async fn a_failing_sibling_is_an_error_and_a_forbidden_one_is_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reconcile_finds_a_named_node_under_its_own_prefix() {
+    let a = Rig::start(under("a/")).await;
+    a.segment(["body"]).await;
+    // The second has the same name, so its retention would delete the segment.
+    for (seed, (name, catalogued)) in (2..).zip([("b", 1), ("a", 0)]) {
+        let other = join(&a, ArchiveConfig { node: name.to_owned(), ..under("b/") }, seed).await;
+        assert_eq!(other.reconcile(NodeFilter::Named("a".to_owned())).await[0], catalogued);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_moved_archive_is_listed_until_a_reconcile_adopts_its_copy() {
+    let mut rig = Rig::start(config()).await;
+    let [id] = rig.segment(["body"]).await;
+    let other = SimBlob::empty();
+    // Its fsync also covers the catalogue's row.
+    rig.accept("later").await;
+    rig.bench.options.archive = Some(ArchiveSetup { blob: other.clone(), config: under("a/") });
+    let rig = rig.power_cycle().await;
+    let admin = Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "test");
+    let is_listed =
+        async || attention(&admin).await.iter().any(|item| item.kind == "archive_missing");
+    secs(1).await;
+    rig.reconcile(NodeFilter::Own).await;
+    assert!(is_listed().await);
+    rig.blob.objects().into_iter().for_each(|(key, bytes)| other.plant(&format!("a/{key}"), bytes));
+    assert_eq!(rig.reconcile(NodeFilter::Own).await, [1, 0, 0, 0]);
+    assert!(!is_listed().await);
+    assert_eq!((rig.body(id).await.as_deref(), rig.catalogue_rows()), (Some("body"), 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn retention_keeps_the_segments_of_other_nodes() {
     let a = Rig::start(ArchiveConfig { retention_days: Some(1), ..under("a/") }).await;
     a.segment(["expires"]).await;
@@ -55,7 +88,7 @@ async fn retention_keeps_the_segments_of_other_nodes() {
     sibling.segment(["kept"]).await;
     neighbour.segment(["first"]).await;
     neighbour.segment(["catalogued by the other node"]).await;
-    assert_eq!(a.reconcile(super::NodeFilter::All).await[0], 2);
+    assert_eq!(a.reconcile(NodeFilter::All).await[0], 2);
     let mut others = a.blob.keys();
     others.retain(|key| !(key.starts_with("a/") && key.contains("/a/")));
     for rig in [&a, &sibling, &neighbour] {

@@ -7,6 +7,7 @@ mod others;
 mod pen;
 mod position;
 mod seeded;
+mod space;
 
 use std::collections::BTreeSet;
 use std::future::pending;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{Check, SLACK_MS, Verdict};
-use crate::ledger::{At, Backup, Hook, Response, StoreId};
+use crate::ledger::{At, Backup, Hook, Response, Run, StoreId};
 use crate::load::Kind;
 
 impl Check<'_> {
@@ -74,6 +74,13 @@ impl Check<'_> {
         if self.first_backup_with(hook).is_some() && ledger.backup_damage.is_empty() {
             return Err("a backup contained it");
         }
+        let is_logged =
+            self.setup.is_dual && ledger.log_losses.iter().all(|lost| lost.end < hook.sent);
+        let has_no_backup =
+            ledger.backup_damage.iter().any(|at| ledger.predecessors.iter().any(|it| it > at));
+        if has_no_backup && !is_logged {
+            return Ok("lost_with_reported_backups");
+        }
         // A store that began empty at the same time as another one, and lost the prefix to it, has no successor.
         let is_in_backups =
             ledger.backups.iter().any(|it| self.origin(it.store) == self.origin(hook.store));
@@ -101,8 +108,19 @@ impl Check<'_> {
                 && restore.at > hook.responded
                 && ledger.descends(hook.store, backup.store, backup.begun)
         });
+        // A store that starts empty must notice the records of deleted backups.
+        let is_later =
+            |run: &&Run| run.began > hook.responded && ledger.stores[run.store].parent.is_none();
+        let has_started = |run: &Run| {
+            ledger.stores[run.store].chosen.first() == Some(&run.began)
+                && ledger.backups.iter().any(|it| it.store == run.store)
+        };
+        let is_continued = self.first_backup_with(hook).is_some()
+            && ledger.runs.iter().filter(is_later).any(has_started);
         if could_know {
             Err("no restore reported its window")
+        } else if is_continued {
+            Err("no store reported its predecessor")
         } else {
             Ok("exempt_lost_without_restore")
         }

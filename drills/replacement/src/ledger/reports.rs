@@ -6,6 +6,8 @@ use crate::sequence::Host;
 const RESTORED: [&str; 2] = ["restored from the backup", "restored from the SECONDARY backup"];
 const RESEND: &str = "resend their hooks from ";
 const GAP: &str = "intake_truncated: the intake log has a gap";
+const PREDECESSOR: [&str; 2] =
+    ["although an earlier one has run", "after the loss or a rollback of its volume"];
 const DAMAGED: [&str; 2] = ["is damaged on the disk", "cannot archive an unreadable hook"];
 
 impl Ledger {
@@ -25,6 +27,9 @@ impl Ledger {
         }
         if DAMAGED.iter().any(|text| line.contains(text)) {
             self.damage_reports.push(self.now);
+        }
+        if PREDECESSOR.iter().any(|text| line.contains(text)) {
+            self.predecessors.push(self.now);
         }
         let window = line.split_once(RESEND).and_then(|(_, rest)| rest.split_once(" to "));
         self.windows.extend(window.and_then(|(from, to)| unix_ms(from).zip(unix_ms(to))));

@@ -12,13 +12,13 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 use tracing::error;
 
 use super::{IntakeHandle, State};
 use crate::model::ids::Seq;
 use crate::model::intake::{IntakeMarks, LogIdentity, LogState};
 use crate::ports::{Event, IntakeClass, IntakeError, IntakeRisks, LogPositions};
+use crate::queue::dual::progress::{Fact, Progress, Retention};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
@@ -31,6 +31,7 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(super) struct Position {
     pub(super) partition: u32,
+    /// Without the fields that [`Progress`] has.
     log: LogState,
     phase: Phase,
     epoch: u64,
@@ -38,9 +39,6 @@ pub(super) struct Position {
     lost_at: u64,
     /// The result of the last poll.
     extent: Option<LogPositions>,
-    /// The time from which a record of the partition has been unaccounted for.
-    behind_since: Option<Instant>,
-    retention: Retention,
     /// The end of a recovery that did not fit the volume.
     pub(super) replay_end: Option<u64>,
 }
@@ -67,27 +65,6 @@ impl Hold {
             Self::LogReplaced => "log_replaced",
             Self::AwaitingBackup => "awaiting_backup",
             Self::Replaying => "replaying",
-        }
-    }
-}
-
-/// The state of the records that a restore of the latest backup would replay.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Retention {
-    #[default]
-    Ok,
-    /// The first of them is half as old as `retention.ms`, or is in the oldest quarter of a partition that is shrinking.
-    AtRisk,
-    /// Some are deleted.
-    Passed,
-}
-
-impl Retention {
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::AtRisk => "at_risk",
-            Self::Passed => "passed",
         }
     }
 }
@@ -180,19 +157,28 @@ impl IntakeHandle {
 
     /// The number of gaps in the log that this store has reported.
     pub fn gaps(&self) -> u64 {
-        self.state().position.log.gaps
+        self.log_state().gaps
+    }
+
+    fn progress(&self) -> Progress {
+        *self.0.progress.borrow()
+    }
+
+    /// Only for the intake actor.
+    pub(crate) fn note(&self, fact: Fact) {
+        self.0.progress.send_modify(|progress| progress.note(fact));
     }
 
     pub(crate) fn log_state(&self) -> LogState {
-        self.state().position.log.clone()
+        self.rows().2
     }
 
     pub(crate) fn retention(&self) -> Retention {
-        self.state().position.retention
+        self.progress().retention(self.state().position.epoch)
     }
 
     pub(crate) fn read_lag(&self) -> Duration {
-        self.state().position.behind_since.map(|since| since.elapsed()).unwrap_or_default()
+        self.progress().read_lag()
     }
 
     pub(crate) fn emit_risks(&self) {
@@ -205,8 +191,9 @@ impl IntakeHandle {
 
     /// Returns the rows that describe the position, as of one moment.
     pub(crate) fn rows(&self) -> (u32, IntakeMarks, LogState) {
-        let state = self.state();
-        (state.position.partition, state.marks(), state.position.log.clone())
+        let (progress, state) = (self.progress(), self.state());
+        let Position { partition, ref log, epoch, .. } = state.position;
+        (partition, state.marks(), progress.complete(log.clone(), epoch))
     }
 
     pub(crate) fn assigned(&self) -> Seq {
@@ -294,21 +281,10 @@ impl IntakeHandle {
         self.state().position.replay_end = None;
     }
 
-    pub(crate) fn fell_behind(&self) {
-        self.state().position.behind_since.get_or_insert_with(Instant::now);
-    }
-
-    /// Records that the cursor has reached the end that a recent poll of `epoch` found.
-    pub(crate) fn caught_up(&self, epoch: u64, now_ms: u64) {
-        let State { position, gate, .. } = &mut *self.state();
-        position.behind_since = None;
-        if epoch == position.epoch && !gate.is_down() {
-            position.log.read_at_ms = Some(now_ms);
-        }
-    }
-
-    pub(crate) fn add_gap(&self, now_ms: u64) {
-        self.state().position.log.add_gap(now_ms);
+    /// Whether the log of `epoch` is the current one, and responds.
+    pub(crate) fn is_reachable(&self, epoch: u64) -> bool {
+        let state = self.state();
+        epoch == state.position.epoch && !state.gate.is_down()
     }
 
     /// Begins to refill the log `identity`. Returns the new epoch, and the cursor in the log that was replaced.
@@ -321,7 +297,7 @@ impl IntakeHandle {
         let mut state = self.state();
         state.restart(Phase::Refilling, earliest);
         let position = &mut state.position;
-        (position.partition, position.retention) = (partition, Retention::Ok);
+        position.partition = partition;
         position.log.move_to(identity);
         position.log.needs_backup = self.0.has_backups;
         (position.epoch, position.lost_at)
@@ -340,17 +316,11 @@ impl IntakeHandle {
         }
     }
 
-    /// Records that a backup contains the position of `epoch`, and that its restore would read from `next` or later.
-    pub(crate) fn backed_up(&self, epoch: u64, next: u64) {
+    /// Records that a backup contains the position of `epoch`. Returns false if that is not the current, complete one.
+    pub(crate) fn backed_up(&self, epoch: u64) -> bool {
         let position = &mut self.state().position;
-        if epoch == position.epoch && position.phase == Phase::Steady {
-            position.log.needs_backup = false;
-            position.log.backed_up = position.log.backed_up.max(Some(next));
-        }
-    }
-
-    /// Returns the previous value.
-    pub(crate) fn set_retention(&self, retention: Retention) -> Retention {
-        std::mem::replace(&mut self.state().position.retention, retention)
+        let is_current = epoch == position.epoch && position.phase == Phase::Steady;
+        position.log.needs_backup &= !is_current;
+        is_current
     }
 }

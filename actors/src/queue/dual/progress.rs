@@ -1,0 +1,100 @@
+//! The facts about the log that no commit depends on: retention, the read lag, gaps, and the progress of backups.
+//!
+//! The tasks of the intake actor send each [`Fact`] to it, and it publishes the [`Progress`].
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::model::intake::LogState;
+
+/// The state of the records that a restore of the latest backup would replay.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Retention {
+    #[default]
+    Ok,
+    /// The first of them is half as old as `retention.ms`, or is in the oldest quarter of a partition that is shrinking.
+    AtRisk,
+    /// Some are deleted.
+    Passed,
+}
+
+impl Retention {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::AtRisk => "at_risk",
+            Self::Passed => "passed",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fact {
+    Retention {
+        epoch: u64,
+        retention: Retention,
+    },
+    /// A record of the partition is unaccounted for.
+    Behind,
+    /// None is. With a time, in Unix milliseconds, a poll of the current log has confirmed that.
+    CaughtUp(Option<u64>),
+    /// A gap was found at this time.
+    Gap(u64),
+    /// A restore of the latest backup would read from `next` or later.
+    BackedUp {
+        epoch: u64,
+        next: u64,
+    },
+}
+
+/// A fact with an epoch holds only for the log of that epoch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Progress {
+    retention: (u64, Retention),
+    backed_up: (u64, Option<u64>),
+    behind_since: Option<Instant>,
+    read_at_ms: Option<u64>,
+    gaps: u64,
+    last_gap_ms: Option<u64>,
+}
+
+impl Progress {
+    pub(super) fn resume(
+        &LogState { backed_up, read_at_ms, gaps, last_gap_ms, .. }: &LogState,
+    ) -> Self {
+        Self { backed_up: (0, backed_up), read_at_ms, gaps, last_gap_ms, ..Self::default() }
+    }
+
+    pub(super) fn note(&mut self, fact: Fact) {
+        match fact {
+            Fact::Retention { epoch, retention } => self.retention = (epoch, retention),
+            Fact::Behind => drop(self.behind_since.get_or_insert_with(Instant::now)),
+            Fact::CaughtUp(at_ms) => {
+                (self.behind_since, self.read_at_ms) = (None, at_ms.or(self.read_at_ms))
+            }
+            Fact::Gap(at_ms) => {
+                (self.gaps, self.last_gap_ms) = (self.gaps.saturating_add(1), Some(at_ms))
+            }
+            Fact::BackedUp { epoch, next } => {
+                self.backed_up = self.backed_up.max((epoch, Some(next)))
+            }
+        }
+    }
+
+    /// Completes the row of the position in `epoch`.
+    pub(super) fn complete(self, mut log: LogState, epoch: u64) -> LogState {
+        log.backed_up = self.backed_up.1.filter(|_| self.backed_up.0 == epoch);
+        (log.read_at_ms, log.gaps, log.last_gap_ms) =
+            (self.read_at_ms, self.gaps, self.last_gap_ms);
+        log
+    }
+
+    pub(super) fn retention(self, epoch: u64) -> Retention {
+        if self.retention.0 == epoch { self.retention.1 } else { Retention::Ok }
+    }
+
+    pub(super) fn read_lag(self) -> Duration {
+        self.behind_since.map(|since| since.elapsed()).unwrap_or_default()
+    }
+}
