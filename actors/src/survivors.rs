@@ -18,7 +18,7 @@ use crate::model::ids::{HookId, Seq};
 use crate::model::intake::Record;
 use crate::model::ops::Ops;
 use crate::model::value_version::ValueVersion;
-use crate::ports::KvError;
+use crate::ports::{Clock, KvError};
 use crate::queue::{ReplayCommitter, Requeued, Requeuer, Survivor};
 use crate::sources::SourceTable;
 use crate::store::{Demand, StoreHandle};
@@ -139,16 +139,16 @@ impl Survivors {
     pub(crate) async fn admit(
         &mut self,
         survivors: Vec<(Seq, Survivor)>,
-        now_ms: u64,
+        clock: &dyn Clock,
         ops: &mut Ops,
     ) -> Result<Admitted, KvError> {
         let sources = self.sources.now();
         let unsure: Vec<_> = survivors.iter().map(|(_, it)| it.unsure(&sources)).collect();
         let outcomes = match &mut self.queue {
-            Queue::Offline(requeuer) => requeuer.write(&sources, survivors, now_ms, ops)?,
+            Queue::Offline(requeuer) => requeuer.write(&sources, survivors, clock, ops)?,
             Queue::Writer(committer, version) => {
                 let survivors = survivors.into_iter().map(|(_, survivor)| survivor).collect();
-                committer.requeue(&sources, *version, now_ms, survivors).await
+                committer.requeue(&sources, *version, clock.settled_ms(), survivors).await
             }
         };
         let is_new = |it: &Requeued| !matches!(it, Requeued::Present | Requeued::Erased);

@@ -100,9 +100,12 @@ async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Lef
     drain::run(config, store, args.all, may_listen, &stopped).await
 }
 
+const UNREPLAYED: &str = "hooks in the intake log that did not fit the volume. Start the node in dual mode until it is ready. If \
+                          another store has replaced this one, it replays them: add --all --abandon";
+
 /// A quarantined hook that no secret verifies does not count: one forged request must not fail every drain.
 fn advice(
-    Left { rows, unreleased, is_complete, is_corrupt }: Left,
+    Left { rows, unreleased, is_complete, is_corrupt, is_replaying }: Left,
     args: &DrainArgs,
 ) -> Option<&'static str> {
     let (dead, quarantined) = if args.all && is_corrupt {
@@ -127,6 +130,7 @@ fn advice(
         (rows.dead > 0 && !abandons, dead),
         (rows.unarchived > 0, "hooks to archive; run the command again with a working archive"),
         (unreleased > 0 && !abandons, quarantined),
+        (is_replaying && !abandons, UNREPLAYED),
     ];
     kinds.into_iter().find_map(|(is_left, advice)| is_left.then_some(advice))
 }

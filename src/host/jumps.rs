@@ -187,8 +187,10 @@ impl WatchedClock {
             );
             self.events.emit(&Event::ClockJumped);
             offsets.settles_at = Some(now + SETTLES_AFTER);
-            let known = offsets.known.unwrap_or(wall.saturating_sub(by_ms));
-            self.set_known(&mut offsets, Some(known), now_ms);
+            let doubted = offsets.known;
+            self.set_known(&mut offsets, doubted.or(Some(wall.saturating_sub(by_ms))), now_ms);
+            // The correction has yet to settle, and the wrong time never has.
+            offsets.settled = doubted.unwrap_or(offsets.settled);
         }
         offsets.settles_at.take_if(|at| *at <= now);
         if offsets.settles_at.is_none() {
@@ -322,6 +324,7 @@ mod tests {
         assert_eq!(days(&clock), [0, 0, 0]);
         for (by_ms, expected) in [(365 * DAY_MS, [365, 0, 0]), (-365 * DAY_MS, [0, 0, 0])] {
             wall.step_ms(by_ms);
+            assert_eq!(days(&clock), expected);
             sleep(2 * SETTLES_AFTER).await;
             let restarted = WatchedClock::start(
                 Arc::clone(&wall) as _,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::{Admin, Remaining, ReplayRequestError, SinkError};
 use ankusa_actors::backup::{BackupError, Target};
+use ankusa_actors::intake::replay_end;
 use ankusa_actors::model::failure::SALVAGE_ADVICE;
 use ankusa_actors::model::replay::SkipReason;
 use ankusa_actors::node::{Handles, Node, NodeOptions, Ports};
@@ -47,6 +48,8 @@ pub(crate) struct Left {
     /// The drain was not interrupted.
     pub(crate) is_complete: bool,
     pub(crate) is_corrupt: bool,
+    /// A recovery has left records in the intake log.
+    pub(crate) is_replaying: bool,
 }
 
 /// The hooks that a complete release has left in the quarantine pen.
@@ -106,6 +109,7 @@ pub(crate) async fn run(
     };
     log_expired(&admin).await;
     let remaining = admin.remaining().await.map_err(|error| error.to_string());
+    let is_replaying = replay_end(&admin.handles.store).map_err(|error| error.to_string());
     let limit = node.stop_limit();
     node.stop(limit).await;
     let (is_complete, rows) = (delivered?, remaining?);
@@ -115,6 +119,7 @@ pub(crate) async fn run(
     Ok(Left {
         rows,
         is_complete,
+        is_replaying: is_replaying?.is_some(),
         is_corrupt: is_corrupt || admin.handles.store.take_corruption().is_some(),
         unreleased: release.map_or(rows.quarantined, unreleased),
     })

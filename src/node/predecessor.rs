@@ -5,10 +5,10 @@
 //! node still has the store open. A missing file only costs that warning.
 
 use std::fs;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use ankusa_actors::model::backup::CURRENT;
+use rustix::process::{FlockType, fcntl_getlk};
 use tracing::warn;
 
 use super::sink_history;
@@ -29,6 +29,12 @@ fn has_store(instance: &Path) -> bool {
     [CURRENT, RESTORE_MARKER].iter().any(|file| instance.join("store").join(file).exists())
 }
 
+/// Whether another process has RocksDB's lock on the store.
+fn is_open(instance: &Path) -> bool {
+    let lock = fs::File::open(instance.join("store/LOCK"));
+    lock.is_ok_and(|lock| matches!(fcntl_getlk(lock, &FlockType::WriteLock.into()), Ok(Some(_))))
+}
+
 /// Describes the evidence of an earlier store, if the node has none.
 pub(super) fn earlier_store(config: &Config) -> Option<String> {
     let own = config.instance_dir();
@@ -44,7 +50,7 @@ pub(super) fn earlier_store(config: &Config) -> Option<String> {
     let is_abandoned = |other: &PathBuf| {
         let is_drained =
             other.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"drain-"));
-        has_store(other) && !is_drained && UnixStream::connect(other.join("control.sock")).is_err()
+        has_store(other) && !is_drained && !is_open(other)
     };
     let others = fs::read_dir(&config.node.data_dir).ok()?.flatten().map(|entry| entry.path());
     let other = others.filter(is_abandoned).min()?;
@@ -63,7 +69,7 @@ fn moved_archive(config: &Config) -> Option<String> {
             // A release that kept no record may have used the default.
             default.join("archive").exists().then(|| format!("local {}", default.display()))
         })?;
-    (before != now && !before.is_empty()).then(|| {
+    (Path::new(&before) != Path::new(&now) && !before.is_empty()).then(|| {
         format!(
             "storage: the archive was in {before}, and is now in {now}. If these are different stores, copy its objects, and \
              run `ankusa ctl archive reconcile`; until then the hooks that it has cannot be read"

@@ -98,7 +98,7 @@ impl Archive {
     }
 
     /// Returns the slot for a segment that was found in the bucket; `None` if a longer upload of the same hooks has a row.
-    /// A copy takes the slot of its original once that is gone.
+    /// A copy takes the slot of its original once that is gone, or is not under this node's prefix.
     pub(super) async fn slot_for(&self, row: &SegmentRow) -> Result<Option<Seq>, ArchiveError> {
         let (own, shared) = (self.row(row.first_seq)?, self.shared_rows(row.first_seq).await?);
         let contains = |other: &SegmentRow| {
@@ -110,7 +110,9 @@ impl Archive {
             .map(|it| (row.first_seq, it))
             .chain(shared.iter().map(|(slot, it)| (*slot, it)));
         if let Some((slot, other)) = rows.find(|(_, other)| contains(other)) {
-            let has_moved = other.last_seq == row.last_seq && self.is_missing(other).await?;
+            let has_moved = other.last_seq == row.last_seq
+                && ((self.is_under_prefix(row) && !self.is_under_prefix(other))
+                    || self.is_missing(other).await?);
             return Ok(has_moved.then_some(slot));
         }
         if own.is_none()

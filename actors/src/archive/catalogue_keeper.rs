@@ -52,8 +52,8 @@ pub struct CatalogueKeeperArgs {
 
 pub struct CatalogueKeeperState {
     args: CatalogueKeeperArgs,
-    /// The slot of the newest segment at the start.
-    newest: Option<Seq>,
+    /// The slots whose segments this start looks for.
+    slots: Vec<Seq>,
 }
 
 pub struct CatalogueKeeper;
@@ -72,8 +72,8 @@ impl Actor for CatalogueKeeper {
         // With a full interval, a node that restarts every hour would never apply it.
         myself.send_after(SOON, || CatalogueKeeperMsg::ApplyRetention);
         // The store reports a failure.
-        let newest = args.archive.newest_slot().await.ok().flatten();
-        Ok(CatalogueKeeperState { args, newest })
+        let slots = args.archive.slots_to_check().await.unwrap_or_default();
+        Ok(CatalogueKeeperState { args, slots })
     }
 
     async fn handle(
@@ -112,7 +112,7 @@ impl CatalogueKeeperState {
                     events.emit(&Event::Archive(ArchiveEvent::Failed));
                 }
                 // The next pass repeats a check that fails.
-                let _ = archive.check_present(None).await;
+                let _ = archive.check_present(&[]).await;
                 myself.send_after(RETENTION_INTERVAL, || CatalogueKeeperMsg::ApplyRetention);
             }
             CatalogueKeeperMsg::Crash => told_to_crash(),
@@ -121,7 +121,7 @@ impl CatalogueKeeperState {
 
     async fn reconcile(&self, report: &watch::Sender<ReconcileReport>) -> Result<(), ArchiveError> {
         let CatalogueKeeperArgs { archive, compactor, .. } = &self.args;
-        archive.check_present(self.newest).await?;
+        archive.check_present(&self.slots).await?;
         if !archive.is_reconcile_pending()? {
             return archive.check_replaced().await;
         }

@@ -22,28 +22,40 @@ impl Archive {
         Ok(read.is_err_and(|error| error.is_missing()))
     }
 
-    /// Returns the slot of the newest segment of the store's lineage.
-    pub(super) async fn newest_slot(&self) -> Result<Option<Seq>, ArchiveError> {
-        let mut scan = Nearby::at(&self.store, Table::Catalogue, SHARED_SLOTS, SHARED_SLOTS);
-        Ok(scan.next().await?.and_then(|rows| Some(rows.first()?.0)))
+    pub(super) fn is_under_prefix(&self, row: &SegmentRow) -> bool {
+        let layout = &self.bucket.layout;
+        [layout.days(), layout.undated()].iter().any(|prefix| row.key.starts_with(prefix))
     }
 
-    /// Checks the segment in the slot `newest`, and those that were missing before.
-    pub(super) async fn check_present(&self, newest: Option<Seq>) -> Result<(), ArchiveError> {
+    /// Returns the slots that a start checks: that of the newest segment of the store's lineage, and that of the oldest if
+    /// it is under an earlier key prefix.
+    pub(super) async fn slots_to_check(&self) -> Result<Vec<Seq>, ArchiveError> {
+        let first_from = async |start| {
+            let rows =
+                Nearby::at(&self.store, Table::Catalogue, start, SHARED_SLOTS).next().await?;
+            Ok::<_, ArchiveError>(rows.and_then(|rows| Some(rows.first()?.0)))
+        };
+        let (oldest, newest) = (first_from(Seq::FIRST).await?, first_from(SHARED_SLOTS).await?);
+        let is_left = |slot: &Seq| {
+            Some(*slot) != newest
+                && matches!(self.row(*slot), Ok(Some(row)) if !self.is_under_prefix(&row))
+        };
+        Ok(oldest.filter(is_left).into_iter().chain(newest).collect())
+    }
+
+    /// Checks the segment in each of `slots`, and those that were missing before.
+    pub(super) async fn check_present(&self, slots: &[Seq]) -> Result<(), ArchiveError> {
         let read = || Cause::ArchiveMissing.read(&self.store).map(Option::unwrap_or_default);
         let (stored, mut periods) = (read()?, Vec::new());
         let known: Vec<_> = stored.iter().filter_map(|it| Some(Seq(it.seqs?.0))).collect();
-        let newest = newest.filter(|slot| !known.contains(slot));
-        for slot in known.into_iter().chain(newest) {
+        let new = slots.iter().filter(|slot| !known.contains(slot));
+        for &slot in known.iter().chain(new) {
             // Retention deletes the objects before the row.
             let is_kept = |row: &SegmentRow| row.newest_ms() >= self.object_cutoff_ms();
             let Some(row) = self.row(slot).ok().flatten().filter(is_kept) else { continue };
             if self.is_missing(&row).await? {
-                if Some(slot) == newest {
-                    error!(
-                        key = row.key,
-                        "the archive lacks the newest segment that this store wrote"
-                    );
+                if !known.contains(&slot) {
+                    error!(key = row.key, "the archive lacks a segment that this store wrote");
                 }
                 let seqs = Some((slot.0, slot.0));
                 periods.push(Period { from_ms: 0, to_ms: row.newest_ms(), seqs });

@@ -153,7 +153,7 @@ impl Archive {
                 reconciler.days(&sibling, filter, &lineage).await?;
             }
         }
-        self.check_present(None).await?;
+        self.check_present(&[]).await?;
         reconciler.transient.finish()
     }
 

@@ -93,6 +93,7 @@ impl Archive {
 
     /// Once the segments of a predecessor are catalogued, narrows its period to the time after them.
     pub(crate) async fn narrow_predecessor(&self) -> Result<(), ArchiveError> {
+        self.compare_clock().await?;
         let (mut periods, mut batch) = (self.periods()?, Batch::default());
         let [Period { from_ms: from_ms @ 0, to_ms: Some(to_ms), seqs: Some((1, 2..)) }] =
             periods.as_mut_slice()
@@ -102,6 +103,14 @@ impl Archive {
         *from_ms = self.archived_until(*to_ms).await?;
         Cause::StoreReplaced.write(periods, &mut batch);
         Ok(self.store.apply(batch, Lane::Background).await?)
+    }
+
+    /// A new store has no time of its own, so the predecessor's last hook shows whether the clock is far ahead.
+    pub(super) async fn compare_clock(&self) -> Result<(), ArchiveError> {
+        if let known_ms @ 1.. = self.archived_until(u64::MAX).await? {
+            self.clock.compare_with(known_ms);
+        }
+        Ok(())
     }
 
     /// Returns the time after the newest catalogued hook that precedes `before_ms`, or 0.

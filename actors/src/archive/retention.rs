@@ -36,6 +36,9 @@ impl Archive {
     /// Runs one pass over the catalogue. Objects are deleted before their row, so an interrupted pass is completed by the
     /// next. No listing decides which segment is deleted.
     pub(super) async fn apply_retention(&self, events: &dyn Events) -> Result<(), ArchiveError> {
+        if self.is_reconcile_pending()? {
+            self.compare_clock().await?;
+        }
         let object_cutoff_ms = self.object_cutoff_ms();
         let cutoff_ms = object_cutoff_ms
             .unwrap_or_else(|| self.cutoff_ms(self.config.catalogue_retention_days));

@@ -88,9 +88,10 @@ impl KnownHooks {
 }
 
 impl ArchiveSearch {
-    /// Whether every pass lists this day. A segment is in the directory of its oldest hook.
+    /// Whether every pass lists this day. A segment is in the directory of its oldest hook, whose host's clock may have been
+    /// ahead by any time.
     fn lists(&self, day: Day) -> bool {
-        (Day::of_ms(self.days.from_ms).previous()..=Day::of_ms(self.days.to_ms)).contains(&day)
+        Day::of_ms(self.days.from_ms).previous() <= day
     }
 
     /// Whether the next pass lists this segment of the lineage.

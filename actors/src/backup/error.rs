@@ -32,7 +32,8 @@ pub enum BackupError {
     Upload { key: String, error: BlobError },
     #[error(
         "foreign_backup: backup refused: {root} already holds backups of store {theirs}, and this is store \
-         {ours}; give each node its own storage.key_prefix"
+         {ours}; give each node its own storage.key_prefix. If both are stores of one node, `ankusa drain` the one that \
+         it no longer uses, and run `ankusa ctl backup take-over` on the other"
     )]
     Foreign { root: String, theirs: String, ours: String },
     #[error(

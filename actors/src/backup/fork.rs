@@ -19,6 +19,7 @@ use crate::model::ids::Seq;
 use crate::model::keys::meta::{META_FORK_START, META_FORK_TAKE_OVER};
 use crate::model::keys::{HookKey, SegmentKey};
 use crate::ports::{Direction, KvError, Lane, Scan};
+use crate::store::damage::or_empty;
 use crate::store::{StoreHandle, scan};
 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -119,7 +120,7 @@ impl Uploader {
             Ok::<_, KvError>(page.await?.pairs.pop().map(|(_, value)| value))
         };
         let [first, next] = [Seq::FIRST, next_seq].map(|seq| HookKey(seq).encode().to_vec());
-        let hook = last(Cf::Hooks, first..next).await?;
+        let hook = or_empty(last(Cf::Hooks, first..next).await)?;
         let [first, next] = [Seq::FIRST, next_seq].map(|seq| SegmentKey(seq).encode().to_vec());
         let segment = last(Cf::Archive, first..next).await?;
         let hook_ms =

@@ -19,6 +19,7 @@
 mod access;
 pub mod actor;
 mod checkpoint;
+mod clock;
 mod commit;
 mod config;
 mod diverged;
@@ -43,6 +44,7 @@ pub mod verifier;
 
 pub(crate) use access::Access;
 pub use checkpoint::CheckpointSource;
+pub(crate) use clock::compare_clock;
 pub use config::{BackupSettings, BackupSetup};
 pub use download::Progress;
 pub use error::BackupError;

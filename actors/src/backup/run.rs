@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::actor::BackupArgs;
+use super::clock::record_known_time;
 use super::commit::Admitted;
 use super::files::Files;
 use super::publish::Published;
@@ -179,6 +180,7 @@ impl Uploader {
         let mut outage = None;
         let (targets, admitted) =
             self.first_admitted(identity, targets, is_forced, &mut outage).await?;
+        record_known_time(&source.store, &*clock).await?;
         let (taken_at, created_at_ms) = (Instant::now(), clock.now_ms());
         let (changes, intake_offset) = (source.store.changes(), source.intake_offset()?);
         let (checkpoint, next_seq) = source.take().await?;

@@ -199,7 +199,7 @@ impl IntakeArgs {
         self.pen.remove(keys).await.map_err(|error| error.to_string())?;
         let admitted = async {
             let found = survivors.of_records(records).await?;
-            survivors.admit(found, self.clock.now_ms(), &mut Ops::default()).await
+            survivors.admit(found, &*self.clock, &mut Ops::default()).await
         };
         let Admitted { outcomes: done, unsure } =
             admitted.await.map_err(|error| error.to_string())?;

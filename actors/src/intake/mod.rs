@@ -18,6 +18,8 @@ mod stored;
 
 pub(crate) use stored::{is_logged, record_mode};
 
+#[doc(hidden)]
+pub use crate::queue::dual::stored::replay_end;
 pub use crate::queue::dual::stored::{read_meta, read_producer};
 pub use crate::queue::dual::{
     IntakeHandle, IntakeSettings, IntakeSetup, IntakeStatus, PendingTotals,

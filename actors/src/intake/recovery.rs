@@ -256,8 +256,9 @@ impl Recovery<'_> {
         }
         self.progress.send_modify(|progress| (progress.position, progress.end) = (next, end));
         info!(partition, from = next, end, "replaying the intake log");
+        let mut max_records = CHUNK_RECORDS;
         while next < end {
-            let mut page = self.retry(|| self.read(partition, next)).await?;
+            let mut page = self.retry(|| self.read(partition, next, max_records)).await?;
             let node = &self.intake.settings.node_id;
             if let Some(successors) = at.successors.as_ref().filter(|_| partition == at.partition)
                 && let Some(first) =
@@ -266,8 +267,16 @@ impl Recovery<'_> {
                 (page.next, end) = (page.records[first].0, page.records[first].0);
                 page.records.truncate(first);
             }
+            let records = page.records.len().min(max_records);
+            let Some(mut ops) = replay.chunk(page.records, at).await? else {
+                // The running node would queue again the records before the first one that the store lacks.
+                max_records = records / 2;
+                if max_records == 0 {
+                    return Ok(false);
+                }
+                continue;
+            };
             next = page.next;
-            let Some(mut ops) = replay.chunk(page.records, at).await? else { return Ok(false) };
             // A chunk without a hook is written with the next one.
             let is_written = !replay.only_counts && !ops.is_empty();
             if partition == at.partition {
@@ -285,8 +294,13 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    async fn read(&self, partition: u32, from: u64) -> Result<LogPage, IntakeError> {
-        let page = self.intake.log.read(partition, from, CHUNK_RECORDS).await?;
+    async fn read(
+        &self,
+        partition: u32,
+        from: u64,
+        max_records: usize,
+    ) -> Result<LogPage, IntakeError> {
+        let page = self.intake.log.read(partition, from, max_records).await?;
         if page.next > from {
             return Ok(page);
         }

@@ -12,6 +12,7 @@ use crate::model::keys::meta::META_INTAKE_OFF;
 use crate::model::lifecycle::Incarnations;
 use crate::ports::{KvError, Lane};
 use crate::store::StoreHandle;
+use crate::store::restore_record::LogFacts;
 
 /// Whether the log has the hooks that followed this state of the store.
 pub(crate) fn is_logged(store: &StoreHandle) -> Result<bool, KvError> {
@@ -29,6 +30,11 @@ pub(crate) async fn record_mode(store: StoreHandle, is_dual: bool) {
             batch.delete(Cf::Default, META_INTAKE_OFF);
         } else {
             batch.put(Cf::Default, META_INTAKE_OFF, &[]);
+            // The report then has the window of the records that are left.
+            let mut facts = LogFacts::read(&store)?;
+            if std::mem::take(&mut facts.is_replaying) {
+                facts.write(&mut batch);
+            }
         }
         store.apply_synced(batch, Lane::Background).await
     };

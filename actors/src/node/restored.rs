@@ -16,7 +16,7 @@ use tracing::warn;
 
 use super::{Handles, Node, NodeOptions, NodeSettings, Ports};
 use crate::archive::{Archive, ArchiveError, NodeFilter, ReconcileReport};
-use crate::backup::{RestoredFrom, descend_from};
+use crate::backup::{RestoredFrom, compare_clock, descend_from};
 use crate::erase::adopt_erases;
 use crate::intake::is_logged;
 use crate::model::backup::random_token;
@@ -94,9 +94,6 @@ pub async fn prepare_store_with(
     let (from, is_dual, version) =
         (options.restored_from, options.intake.is_some(), settings.value_version);
     let has_predecessor = options.has_predecessor;
-    if let Some(at_ms) = from.map(RestoredFrom::at_ms) {
-        clock.compare_with(at_ms);
-    }
     let front = Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() });
     let mut sources = sources.unwrap_or_else(|| Arc::new(Sources::default()).into());
     sources.store.take_if(|_| *origin == StoreOrigin::New);
@@ -140,6 +137,7 @@ impl Preparation<'_> {
         // Every hook in a store that was just opened is durable.
         mark.raise(Seq(self.next_seq()?.0.saturating_sub(1)));
         if let StoreOrigin::Restored { archive_node } = origin {
+            compare_clock(store, self.from.map(RestoredFrom::at_ms), self.clock)?;
             self.begin(archive_node.as_deref()).await?;
         }
         if !adopt_erases(store, &self.handles.backup).await? {

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use tracing::warn;
+
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::erase::{EraseKey, Erased, FinishingKey};
 use crate::model::ids::{DEFAULT_TENANT, Seq};
 use crate::model::keys::HookKey;
 use crate::ports::KvError;
+use crate::store::damage::or_empty;
 use crate::store::{StoreHandle, scan};
 
 /// Returns the receive time up to which a tenant's hooks are erased, if any are.
@@ -32,21 +35,30 @@ pub(crate) fn closed_through(store: &StoreHandle, tenant: &str) -> Result<Option
 }
 
 /// Returns the seqs of the hooks that were received up to `through_ms`, without those that are missing or undecodable.
+/// A corrupt hook is among them unless an earlier hook shows that it is newer, because a restore could make it readable again.
 pub(crate) async fn received_through(
     store: &StoreHandle,
     seqs: Vec<Seq>,
     through_ms: u64,
 ) -> Result<BTreeSet<Seq>, KvError> {
     let read = store.read_live(move |store| {
-        let mut found = BTreeSet::new();
+        let (mut found, mut corrupt) = (BTreeSet::new(), Vec::new());
         for seq in seqs {
-            let hook = store.get(Cf::Hooks, &HookKey(seq).encode())?;
+            let hook = or_empty(store.get(Cf::Hooks, &HookKey(seq).encode()))?;
+            corrupt.extend(hook.as_ref().is_some_and(Vec::is_empty).then_some(seq));
             let hook = hook.and_then(|hook| Envelope::decode(&hook).ok());
             found.extend(hook.filter(|hook| hook.received_at_ms <= through_ms).map(|_| seq));
         }
-        Ok(found)
+        Ok((found, corrupt))
     });
-    read.await
+    let (mut found, corrupt) = read.await?;
+    for seq in corrupt {
+        if store.received_after_ms(seq).await? <= through_ms {
+            warn!(seq = seq.0, "erasing a corrupt hook, whose receive time is unknown");
+            found.insert(seq);
+        }
+    }
+    Ok(found)
 }
 
 pub(crate) fn is_erased(store: &StoreHandle, hook: &Envelope) -> Result<bool, KvError> {

@@ -30,7 +30,7 @@ use crate::model::keys::{DedupeKey, DedupeValue, Held};
 use crate::model::ops::{NewHook, Ops, UNROUTED_SINK, stored_size};
 use crate::model::selected::SelectedSinks;
 use crate::model::value_version::ValueVersion;
-use crate::ports::KvError;
+use crate::ports::{Clock, KvError};
 use crate::sources::SourceSet;
 use crate::store::StoreHandle;
 
@@ -117,10 +117,10 @@ impl Survivor {
 
     /// Returns its dedupe key, unless that has expired. Without the source the key's lifetime is unknown, and a guess
     /// could suppress a new hook.
-    fn key(&self, sources: &SourceSet, now_ms: u64) -> Option<Box<KeyClaim>> {
+    fn key(&self, sources: &SourceSet, settled_ms: u64) -> Option<Box<KeyClaim>> {
         let rule = sources.sources.get(&self.envelope.source_id)?.dedupe.as_ref()?;
         let ttl_ms =
-            rule.ttl_ms().saturating_sub(now_ms.saturating_sub(self.envelope.received_at_ms));
+            rule.ttl_ms().saturating_sub(settled_ms.saturating_sub(self.envelope.received_at_ms));
         claim(&self.envelope, ttl_ms).filter(|_| ttl_ms > 0)
     }
 }
@@ -156,13 +156,14 @@ impl Requeuer {
         &mut self,
         sources: &SourceSet,
         survivors: Vec<(Seq, Survivor)>,
-        now_ms: u64,
+        clock: &dyn Clock,
         ops: &mut Ops,
     ) -> Result<Vec<Requeued>, KvError> {
+        let times = (clock.now_ms(), clock.settled_ms());
         self.taken_keys.clear();
         survivors
             .into_iter()
-            .map(|survivor| self.write_one(sources, survivor, now_ms, ops))
+            .map(|survivor| self.write_one(sources, survivor, times, ops))
             .collect()
     }
 
@@ -170,14 +171,14 @@ impl Requeuer {
         &mut self,
         sources: &SourceSet,
         (seq, survivor): (Seq, Survivor),
-        now_ms: u64,
+        (now_ms, settled_ms): (u64, u64),
         ops: &mut Ops,
     ) -> Result<Requeued, KvError> {
         if self.is_erased(&survivor.envelope) {
             return Ok(Requeued::Erased);
         }
         let tenant = self.ordinal(survivor.envelope.tenant(), ops)?;
-        if let Some(claim) = survivor.key(sources, now_ms) {
+        if let Some(claim) = survivor.key(sources, settled_ms) {
             self.take_key(&claim, tenant, now_ms, ops)?;
         }
         let (rows, outcome) = survivor.rows(sources, self.version, self.archives);
@@ -229,7 +230,7 @@ impl ReplayCommitter {
         &self,
         sources: &SourceSet,
         version: ValueVersion,
-        now_ms: u64,
+        settled_ms: u64,
         survivors: Vec<Survivor>,
     ) -> Vec<Requeued> {
         if !self.store.state().takes_hooks() {
@@ -243,7 +244,7 @@ impl ReplayCommitter {
                 received_at_ms: survivor.envelope.received_at_ms,
                 summary: survivor.summary(sources, &rows),
                 rows,
-                key: survivor.key(sources, now_ms),
+                key: survivor.key(sources, settled_ms),
                 value: survivor.value,
             };
             (hook, outcome)

@@ -207,7 +207,7 @@ impl Pass<'_> {
             survivors.push((seq, survivor));
         }
         let Admitted { outcomes, unsure } =
-            self.survivors.admit(survivors, now_ms, &mut ops).await?;
+            self.survivors.admit(survivors, self.clock, &mut ops).await?;
         self.seqs.iter().for_each(|seqs| ops.set_next_seq(seqs.next));
         state.record.unsure_deliveries += unsure;
         for ((position, id, is_archived), outcome) in facts.iter().zip(&outcomes) {

@@ -6,48 +6,127 @@ use super::Source;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
-use crate::model::selected::SelectedSinks;
+use crate::model::selected::{Selected, SelectedSinks};
 use crate::model::sink_binding::RowSink;
 
 impl Source {
-    fn row_sinks(&self) -> impl Iterator<Item = RowSink<'_>> + Clone {
+    fn present(&self) -> impl Iterator<Item = Selected<'_>> + Clone {
         (0..).zip(self.modules.iter()).map(|(index, module)| {
             let name = self.sinks.get(usize::from(index)).and_then(|sink| sink.name());
-            RowSink { index, module: Some(module), name }
+            let address = self.selector().address(index.into());
+            Selected { sink: RowSink { index, module: Some(module), name }, address }
         })
     }
 
     /// Returns the record of `selection`, which is stored with its hook.
     pub(crate) fn record(&self, selection: &Selection) -> SelectedSinks {
-        let selected = self.row_sinks().filter(|sink| selection.contains(sink.index.into()));
+        let selected = self.present().filter(|it| selection.contains(it.sink.index.into()));
         SelectedSinks::new(&selected.collect::<Vec<_>>())
     }
 
-    /// Returns a row for each of `selected`, by index. The row of a sink that no longer exists follows the present ones,
-    /// and Dispatch dead-letters it.
+    /// Returns the present sink of each recorded one. A sink without a name is found by its address, because another host may
+    /// list it elsewhere. If its address has changed, a sink of its type takes its place, provided that it selects the hook.
+    fn bind(&self, hook: &Envelope, recorded: &[Selected<'_>]) -> Vec<Option<RowSink<'_>>> {
+        let mut taken = BTreeSet::new();
+        let mut take = |wanted: RowSink<'_>, is_candidate: &dyn Fn(&Selected<'_>) -> bool| {
+            let candidates =
+                self.present().filter(|it| it.sink.module == wanted.module && is_candidate(it));
+            let free = candidates.map(|it| it.sink).filter(|sink| !taken.contains(&sink.index));
+            let sink = free.min_by_key(|sink| sink.index != wanted.index)?;
+            taken.insert(sink.index);
+            Some(sink)
+        };
+        let same = |&Selected { sink, address }: &Selected<'_>| {
+            take(sink, &|it| {
+                if sink.name.is_some() {
+                    it.sink.name == sink.name
+                } else {
+                    address.is_none() || it.address == address
+                }
+            })
+        };
+        let mut bound: Vec<_> = recorded.iter().map(same).collect();
+        for (bound, it) in bound
+            .iter_mut()
+            .zip(recorded)
+            .filter(|(bound, it)| bound.is_none() && it.sink.name.is_none())
+        {
+            let selection = self.selector().select(hook);
+            *bound = take(it.sink, &|it| selection.contains(it.sink.index.into()));
+        }
+        bound
+    }
+
+    /// Returns a row for each of `selected`, by index. The row of a sink that no longer exists follows the present ones and
+    /// always has a name, so that Dispatch dead-letters it.
     pub(crate) fn recovered_rows(
         &self,
         hook: &Envelope,
         selected: &SelectedSinks,
         (size, at_ms): (u32, u64),
     ) -> Vec<(u16, DeliveryRow)> {
-        let lanes = self.lanes.lanes(&self.id, &hook.headers, &hook.body);
-        let present = self.row_sinks().map(|it| (it.module.unwrap_or_default(), it.name, it));
-        let first_free = u16::try_from(self.modules.len()).unwrap_or(u16::MAX);
-        let (mut taken, mut rows) = (BTreeSet::new(), Vec::new());
-        for recorded in selected.sinks() {
-            let bound = recorded.bind(&self.id, present.clone()).ok();
-            let others = recorded.index.max(first_free)..u16::MAX;
-            let mut indexes = bound.map(|sink| sink.index).into_iter().chain(others);
-            let Some(index) = indexes.find(|index| taken.insert(*index)) else { continue };
-            let RowSink { module, name, .. } = bound.unwrap_or(recorded);
-            let row = DeliveryRow {
-                lane: bound.and_then(|sink| *lanes.get(usize::from(sink.index))?),
-                ..DeliveryRow::pending(module.unwrap_or_default(), &self.id, size, at_ms)
+        let (lanes, recorded) =
+            (self.lanes.lanes(&self.id, &hook.headers, &hook.body), selected.sinks());
+        let mut free = u16::try_from(self.modules.len()).unwrap_or(u16::MAX)..u16::MAX;
+        let row = |(bound, it): (Option<RowSink<'_>>, &Selected<'_>)| {
+            let row = DeliveryRow::pending(it.sink.module?, &self.id, size, at_ms);
+            let Some(RowSink { index, name, .. }) = bound else {
+                let name = it
+                    .sink
+                    .name
+                    .map_or_else(|| format!("unnamed-{}", it.sink.index), str::to_owned);
+                return Some((free.next()?, row.with_sink_name(Some(&name))));
             };
-            rows.push((index, row.with_sink_name(name)));
-        }
+            let lane = lanes.get(usize::from(index)).copied().flatten();
+            Some((index, DeliveryRow { lane, ..row }.with_sink_name(name)))
+        };
+        let mut rows: Vec<_> =
+            self.bind(hook, &recorded).into_iter().zip(&recorded).filter_map(row).collect();
         rows.sort_by_key(|(index, _)| *index);
         rows
+    }
+}
+
+#[cfg(all(test, feature = "sim"))]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+    use crate::model::filter::Selector;
+    use crate::model::ids::HookId;
+    use crate::ports::sim::SimSink;
+    use crate::sources::Answers;
+
+    /// Each unnamed sink is given by the path of its URL and the event type that it selects.
+    fn source(sinks: &[(&str, &str)]) -> Source {
+        let spec = |(path, wanted): &(&str, &str)| json!({"type": "http", "url": format!("https://w.example/{path}"), "filter": {"json.type": wanted}});
+        let spec = from_value(json!({"sinks": sinks.iter().map(spec).collect::<Value>()})).unwrap();
+        let sinks = sinks.iter().map(|_| Arc::new(SimSink::new("Http", "http")) as _).collect();
+        Source {
+            answers: Answers { selector: Selector::of(&spec).unwrap(), ..Answers::default() },
+            ..Source::new("s", sinks)
+        }
+    }
+
+    #[test]
+    fn an_unnamed_sink_is_found_by_its_address_and_no_other_gets_its_hook() {
+        let (hook, before) = (
+            Envelope::new(HookId::v7(1, 2), "s", r#"{"type":"a"}"#),
+            source(&[("A", "a"), ("B", "b")]),
+        );
+        let record = before.record(&before.selector().select(&hook));
+        for (after, expected) in [
+            (&[("B", "b"), ("A", "narrowed")][..], (1, None)),
+            (&[("B", "b"), ("moved", "a")], (1, None)),
+            (&[("B", "b")], (1, Some("unnamed-0"))),
+        ] {
+            let rows = source(after).recovered_rows(&hook, &record, (1, 0));
+            assert_eq!(
+                rows.iter().map(|(index, row)| (*index, row.sink_name())).collect::<Vec<_>>(),
+                [expected]
+            );
+        }
     }
 }

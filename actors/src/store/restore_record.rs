@@ -60,7 +60,7 @@ pub(crate) struct ArchiveSearch {
     pub(crate) next_seq: Option<u64>,
     /// The lowest seq that was unarchived in the backup. Every day is listed from here once; afterwards it is `None`.
     pub(crate) list_from_seq: Option<u64>,
-    /// The days that each pass lists. Passes end with the last one, if the search is complete.
+    /// Each pass lists the days from its start on. Passes end with it, if the search is complete.
     pub(crate) days: Window,
     /// The last pass has left no segment that a retry could read.
     pub(crate) is_complete: bool,

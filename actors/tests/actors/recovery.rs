@@ -24,7 +24,7 @@ use ankusa_actors::model::keys::{
     DeliveryKey, META_INCARNATION, META_INCARNATION_PENDING, erased_key, u64_value,
 };
 use ankusa_actors::model::ops::UNROUTED_SINK;
-use ankusa_actors::model::selected::SelectedSinks;
+use ankusa_actors::model::selected::{Selected, SelectedSinks};
 use ankusa_actors::model::sink_binding::RowSink;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{NodeOptions, Ports, recover};
@@ -492,8 +492,10 @@ async fn a_hook_keeps_its_recorded_sinks_and_one_without_a_record_is_counted() {
     rig.bench.settings.roles.dispatch = true;
     let sink = rig.filter("release", "discard");
     let present = RowSink { index: 1, module: Some(HTTP), name: None };
-    let selected =
-        SelectedSinks::new(&[RowSink { index: 0, name: Some("gone"), ..present }, present]);
+    let selected = SelectedSinks::new(
+        &[RowSink { index: 0, name: Some("gone"), ..present }, present]
+            .map(|sink| Selected { sink, address: None }),
+    );
     let value = rig.envelope(r#"{"type":"push"}"#).encode_with(ValueVersion::V0, &selected);
     rig.log.append(0, Producer::new(NODE, "0").record(Seq(1), value.into()).unwrap());
     rig.logged(2, r#"{"type":"push"}"#);

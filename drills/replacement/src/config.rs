@@ -10,6 +10,7 @@ pub const PULL_SINK: &str = "queue";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Config {
+    pub(crate) has_archive: bool,
     pub(crate) sinks: Sinks,
     /// The number of signing keys so far. Backups are signed only in a sequence that rotates the key.
     pub(crate) keys: usize,
@@ -21,7 +22,8 @@ impl Config {
     pub fn sources(self, url: &str) -> Value {
         let pull = json!({"type": "pull", "name": PULL_SINK, "visibility_timeout_ms": 2_000});
         let pulled = json!({PULLED: {"trust_url_tenant": true, "sinks": [pull]}});
-        let sections = [configured_sources(url), filtered_sources(url, self.sinks), pulled];
+        let sections =
+            [configured_sources(url), filtered_sources(url, self.sinks, self.has_archive), pulled];
         Value::Object(
             sections
                 .iter()

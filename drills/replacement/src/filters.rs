@@ -29,7 +29,7 @@ pub enum Sinks {
     Fewer,
 }
 
-pub(crate) fn filtered_sources(url: &str, sinks: Sinks) -> Value {
+pub(crate) fn filtered_sources(url: &str, sinks: Sinks, has_archive: bool) -> Value {
     let (mut first, mut ordered) = (sink(url, "first"), sink(url, ORDERED_SINK));
     first["filter"] = json!({"json.sum": {"gte": 10}});
     ordered["filter"] = json!({"event_type": {"prefix": if sinks == Sinks::Narrowed { "order.p" } else { "order." }}});
@@ -42,7 +42,7 @@ pub(crate) fn filtered_sources(url: &str, sinks: Sinks) -> Value {
         };
         json!({"trust_url_tenant": true, "event_type": {"json": "type"}, "unmatched": unmatched, "sinks": sinks})
     };
-    json!({"archive": source("archive"), "discard": source("discard")})
+    json!({"archive": source(if has_archive { "archive" } else { "discard" }), "discard": source("discard")})
 }
 
 /// A hook for one of these sources.

@@ -144,6 +144,7 @@ pub struct Ledger {
     pub(crate) cuts: Vec<(Host, Link, At, At)>,
     /// The periods in which every record of the log was destroyed.
     pub(crate) log_losses: Vec<Range<At>>,
+    pub(crate) has_topic_changed: bool,
     /// The reports of a gap in the log.
     pub(crate) gaps: Vec<At>,
     /// The windows that restores reported, in Unix milliseconds.

@@ -28,6 +28,7 @@ struct Operator<'a, C> {
     ledger: &'a SharedLedger,
     setup: Setup,
     has_filters: bool,
+    has_pull: bool,
     rng: Rng,
     is_paused: [bool; MAX_HOSTS],
     /// The file of each host, and the one with which its last program started.
@@ -51,13 +52,21 @@ pub fn run<C: Cluster>(
     let (setup, rng) = (sequence.setup, Rng(sequence.seed));
     let (is_paused, keys, sources, verdict) = Default::default();
     let has_filters = sequence.seed.is_multiple_of(2);
+    // A lease lasts longer by the time that a clock is set back, which exceeds the patience of the operator.
+    let has_pull = !sequence
+        .steps
+        .iter()
+        .any(|(_, step)| matches!(step, Step::SetClock(_, ms) if ms.abs() > 60_000));
     let is_signed = sequence.steps.iter().any(|(_, step)| *step == Step::RotateKey);
-    let configs = [Config { keys: is_signed.into(), ..Config::default() }; MAX_HOSTS];
+    let configs =
+        [Config { has_archive: setup.has_archive, keys: is_signed.into(), ..Config::default() };
+            MAX_HOSTS];
     let mut operator = Operator {
         cluster,
         ledger,
         setup,
         has_filters,
+        has_pull,
         rng,
         is_paused,
         configs,
@@ -109,6 +118,7 @@ impl<C: Cluster> Operator<'_, C> {
             Step::Topic(change) => {
                 let began = self.ledger.enter().now();
                 self.cluster.change_topic(change)?;
+                self.ledger.enter().has_topic_changed = true;
                 if change != TopicChange::AddPartition {
                     let mut ledger = self.ledger.enter();
                     let ended = ledger.now();
@@ -265,7 +275,7 @@ impl<C: Cluster> Operator<'_, C> {
         match rng.below(6) {
             _ if !self.has_filters => None,
             0..3 => Some(Kind::Filtered(Filtered::draw(&mut rng, self.setup.has_archive, sinks))),
-            3 => Some(Kind::Pulled),
+            3 if self.has_pull => Some(Kind::Pulled),
             _ => None,
         }
     }

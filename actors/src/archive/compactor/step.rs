@@ -293,7 +293,10 @@ impl CompactorState {
         let Some(slot) = self.args.archive.slot_for(row).await? else {
             return Ok(Adopted::Conflict);
         };
-        self.catalogue(slot, row, settles, Ops::default()).await?;
+        // A copy keeps the digest of its original, which marks it as this store's own.
+        let sha256 = self.args.archive.row(slot)?.and_then(|original| original.sha256);
+        let row = SegmentRow { sha256, ..row.clone() };
+        self.catalogue(slot, &row, settles, Ops::default()).await?;
         Ok(Adopted::Catalogued)
     }
 

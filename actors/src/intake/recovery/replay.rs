@@ -69,7 +69,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Returns the changes for one page of the log. The caller must write them before the next call. Returns `None` if they
-    /// do not fit the volume, and the replay must then end.
+    /// do not fit the volume.
     pub(super) async fn chunk(
         &mut self,
         page: Vec<(u64, LogRecord)>,
@@ -223,9 +223,9 @@ impl<'a> Replay<'a> {
     ) -> Result<u64, KvError> {
         let facts: Vec<_> =
             records.iter().map(|it| (it.seq, it.envelope.source_id.clone())).collect();
-        let (survivors, now_ms) =
-            (self.survivors.of_records(records).await?, self.recovery.audit.clock.now_ms());
-        let Admitted { outcomes, unsure } = self.survivors.admit(survivors, now_ms, ops).await?;
+        let (survivors, clock) =
+            (self.survivors.of_records(records).await?, &*self.recovery.audit.clock);
+        let Admitted { outcomes, unsure } = self.survivors.admit(survivors, clock, ops).await?;
         for (((seq, source_id), logged_seq), outcome) in
             facts.into_iter().zip(logged_seqs).zip(outcomes)
         {

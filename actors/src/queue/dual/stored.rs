@@ -25,7 +25,10 @@ pub(crate) fn read_log_state(store: &StoreHandle) -> Result<LogState, KvError> {
 }
 
 /// Returns the position at which the running node's part of a recovery ends, if there is one.
-pub(crate) fn replay_end(store: &StoreHandle) -> Result<Option<u64>, KvError> {
+///
+/// # Errors
+/// The read failed.
+pub fn replay_end(store: &StoreHandle) -> Result<Option<u64>, KvError> {
     Ok(store.get(Cf::Default, META_INTAKE_REPLAY_END)?.map(|end| read_u64(&end).unwrap_or(0)))
 }
 

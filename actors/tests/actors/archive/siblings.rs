@@ -80,6 +80,20 @@ async fn a_moved_archive_is_listed_until_a_reconcile_adopts_its_copy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_under_a_new_prefix_replaces_an_original_that_still_exists() {
+    let mut rig = Rig::start(config()).await;
+    let [id] = rig.segment(["body"]).await;
+    rig.accept("later").await;
+    let originals = rig.blob.objects();
+    originals.iter().for_each(|(key, bytes)| rig.blob.plant(&format!("a/{key}"), bytes.clone()));
+    rig.bench.options.archive = Some(ArchiveSetup { blob: rig.blob.clone(), config: under("a/") });
+    let rig = rig.power_cycle().await;
+    assert_eq!(rig.reconcile(NodeFilter::Own).await, [1, 0, 0, 0]);
+    assert!(originals.keys().all(|key| rig.blob.lose(key)));
+    assert_eq!((rig.body(id).await.as_deref(), rig.catalogue_rows()), (Some("body"), 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn retention_keeps_the_segments_of_other_nodes() {
     let a = Rig::start(ArchiveConfig { retention_days: Some(1), ..under("a/") }).await;
     a.segment(["expires"]).await;

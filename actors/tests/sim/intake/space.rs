@@ -14,7 +14,7 @@ async fn the_running_node_replays_what_did_not_fit_before_it_accepts_new_hooks()
         }
         world.lose_host(Some(&backup)).await;
         world.set_sink_down(false);
-        world.bench.disk.resize(8 << 20, 1 << 41);
+        world.bench.disk.resize(1 << 20, 1 << 41);
         world.boot().await;
         secs(10).await;
         assert_eq!(

@@ -60,7 +60,7 @@ struct SimHost {
 impl SimHost {
     /// A full volume has space for the store's own work, but not for hooks.
     fn resize(&self) {
-        self.volume.disk.resize(if self.is_full { 8 << 20 } else { 1 << 40 }, 1 << 41);
+        self.volume.disk.resize(if self.is_full { 1 << 20 } else { 1 << 40 }, 1 << 41);
     }
 }
 

@@ -31,6 +31,12 @@ impl SinkSummary {
         source.sinks.iter().map(Self::of).collect()
     }
 
+    /// The first 16 bits of the URL's digest: enough to distinguish the sinks of a source, and too few to test guesses of a
+    /// secret in the URL.
+    pub(crate) fn address(&self) -> u16 {
+        self.url_sha256.get(..4).and_then(|hex| u16::from_str_radix(hex, 16).ok()).unwrap_or(0)
+    }
+
     fn of(sink: &SinkSpec) -> Self {
         let (url, headers, transform) = match sink.kind() {
             SinkKind::Pull(_) => {

@@ -6,20 +6,31 @@
 use super::etf::{EtfError, Reader, TermWriter};
 use crate::model::sink_binding::RowSink;
 
-/// The encoded list of `{index, module, name}`. It has no atom that an older reader could lack.
+/// One selected sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Selected<'a> {
+    pub sink: RowSink<'a>,
+    /// A digest of its URL, which is recorded only for a sink without a name.
+    pub address: Option<u16>,
+}
+
+/// The encoded list of `{index, module, name or address}`. It has no atom that an older reader could lack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SelectedSinks(pub(crate) Vec<u8>);
 
 impl SelectedSinks {
-    pub fn new(sinks: &[RowSink<'_>]) -> Self {
+    pub fn new(sinks: &[Selected<'_>]) -> Self {
         /// Enough for a sink with a short name.
         const SINK_BYTES: usize = 64;
         let mut term = Vec::with_capacity(SINK_BYTES * sinks.len().max(1));
-        TermWriter::bare(&mut term).list(sinks.iter(), |writer, sink| {
+        TermWriter::bare(&mut term).list(sinks.iter(), |writer, Selected { sink, address }| {
             writer.tuple(3);
             writer.uint(sink.index.into());
             writer.optional_text(sink.module);
-            writer.optional_text(sink.name);
+            match (sink.name, address) {
+                (None, Some(address)) => writer.uint((*address).into()),
+                (name, _) => writer.optional_text(name),
+            }
         });
         Self(term)
     }
@@ -29,17 +40,20 @@ impl SelectedSinks {
         decode(term).is_ok().then(|| Self(term.to_vec()))
     }
 
-    pub fn sinks(&self) -> Vec<RowSink<'_>> {
+    pub fn sinks(&self) -> Vec<Selected<'_>> {
         decode(&self.0).unwrap_or_default()
     }
 }
 
-fn decode(term: &[u8]) -> Result<Vec<RowSink<'_>>, EtfError> {
+fn decode(term: &[u8]) -> Result<Vec<Selected<'_>>, EtfError> {
     let mut sinks = Vec::new();
     Reader::bare(term).list(|item| {
         item.tuple(3)?;
         let index = u16::try_from(item.uint()?).map_err(|_| item.unexpected("a sink's index"))?;
-        sinks.push(RowSink { index, module: item.optional_text()?, name: item.optional_text()? });
+        let (module, id) = (item.optional_text()?, item.term()?);
+        let name = id.as_binary().and_then(|name| std::str::from_utf8(name).ok());
+        let address = id.as_u64().and_then(|address| u16::try_from(address).ok());
+        sinks.push(Selected { sink: RowSink { index, module, name }, address });
         Ok::<_, EtfError>(())
     })?;
     Ok(sinks)
@@ -53,14 +67,14 @@ mod tests {
     use crate::model::ids::HookId;
     use crate::model::value_version::ValueVersion;
 
-    const SINKS: [RowSink<'_>; 2] = [
-        RowSink { index: 0, module: Some("A"), name: None },
-        RowSink { index: 2, module: Some("B"), name: Some("c") },
+    const SINKS: [Selected<'_>; 2] = [
+        Selected { sink: RowSink { index: 0, module: Some("A"), name: None }, address: Some(7) },
+        Selected { sink: RowSink { index: 2, module: Some("B"), name: Some("c") }, address: None },
     ];
 
     /// The last pair of the hook's map.
     const GOLDEN: &[u8] = b"m\0\0\0\x05sinksl\0\0\0\x02\
-        h\x03a\0m\0\0\0\x01Aw\x03nil\
+        h\x03a\0m\0\0\0\x01Aa\x07\
         h\x03a\x02m\0\0\0\x01Bm\0\0\0\x01cj";
 
     #[test]

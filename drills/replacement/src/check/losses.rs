@@ -74,8 +74,8 @@ impl Check<'_> {
         if self.first_backup_with(hook).is_some() && ledger.backup_damage.is_empty() {
             return Err("a backup contained it");
         }
-        let is_logged =
-            self.setup.is_dual && ledger.log_losses.iter().all(|lost| lost.end < hook.sent);
+        // After a change of the topic, a new store may choose another partition than a predecessor that still runs.
+        let is_logged = self.setup.is_dual && !ledger.has_topic_changed;
         let has_no_backup =
             ledger.backup_damage.iter().any(|at| ledger.predecessors.iter().any(|it| it > at));
         if has_no_backup && !is_logged {

@@ -30,6 +30,7 @@ use super::stored_headers::StoredHeaders;
 use super::verify::VerifySpecError;
 use crate::model::digest::sha256_hex;
 use crate::model::envelope::Envelope;
+use crate::model::sink_change::SinkSummary;
 use crate::model::sink_spec::SinkSpec;
 use crate::model::source::SourceSpec;
 
@@ -56,6 +57,8 @@ pub struct Selector {
     unmatched: Unmatched,
     conflict: Option<String>,
     fingerprint: u64,
+    /// By sink index.
+    addresses: Vec<u16>,
 }
 
 /// The sinks that get one hook. The default is every sink.
@@ -99,7 +102,14 @@ impl Selector {
         let of_keepers: Vec<_> = keepers.iter().map(|at| spec.sinks[*at].filter()).collect();
         let digest = sha256_hex(json!([spec.event_type, of_keepers]).to_string().as_bytes());
         let fingerprint = u64::from_str_radix(&digest[..12], 16).unwrap_or(0);
-        Ok(Self { fields, filters, keepers, unmatched, conflict: None, fingerprint })
+        let addresses = SinkSummary::of_source(spec).iter().map(SinkSummary::address).collect();
+        Ok(Self { fields, filters, keepers, unmatched, conflict: None, fingerprint, addresses })
+    }
+
+    /// Returns a digest of a sink's URL. It is stored.
+    #[doc(hidden)]
+    pub fn address(&self, sink: usize) -> Option<u16> {
+        self.addresses.get(sink).copied()
     }
 
     /// Returns the indexes of the sinks that count as keeping a hook.

@@ -163,6 +163,9 @@ table! {
     pub const META_LINEAGE = b"m:backup_lineage", "backup", Housekeeping, Written, Kept;
     /// JSON: the point from which another copy may have continued before a takeover.
     pub const META_FORK_TAKE_OVER = b"m:fork:take_over", "backup", Needed, Deleted, Kept;
+    /// u64: the last known time, if the clock was far ahead of it at the last backup.
+    #[doc(hidden)]
+    pub const META_CLOCK_KNOWN = b"m:clock_known", "backup", Needed, Kept, Kept;
     /// JSON: the point from which another copy may have continued before a start.
     pub const META_FORK_START = b"m:fork:start", "backup", Needed, Deleted, Kept;
     /// Text: the id of the newest backup before a salvage that lost hooks. The backups up to it have diverged.
