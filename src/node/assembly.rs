@@ -8,7 +8,7 @@ use ankusa_actors::admin::Admin;
 use ankusa_actors::backup::TargetName;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::{Node, NodeOptions, Ports};
-use ankusa_actors::ports::{Clock, Engine, Entropy};
+use ankusa_actors::ports::{Clock, Engine};
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::MakeFront;
 use tokio::sync::watch;
@@ -18,7 +18,7 @@ use tracing::warn;
 use super::limits::ConnectionLimits;
 use super::listeners::{Certificates, FrontParts, Reloadable};
 use super::parts::{options, rocks_options, settings, sources};
-use super::probing::{self, Prober, Unsafe};
+use super::probing::{self, Unsafe};
 use super::restore::{self, Booted};
 use super::sockets::Sockets;
 use super::upgrade::Upgrading;
@@ -49,7 +49,6 @@ pub(super) async fn start(
     let (ref config, connections) = fitted_to_host(given);
     let secrets = keys::at_boot(&config.secrets).await?;
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
-    let entropy: Arc<dyn Entropy> = Arc::new(HostEntropy);
     let metrics = Arc::new(Metrics::new(config).with_process(VERSION, commit, clock.now_ms()));
     let rules = Arc::new(SourceRules::new(given, &clock)?.with_events(Arc::clone(&metrics) as _));
     let sources = sources(config, &rules)?;
@@ -87,12 +86,10 @@ pub(super) async fn start(
     let mut early = JoinSet::new();
     let listeners = parts.early_listeners(may_restore || options.intake.is_some())?;
     early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
-    let stores = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
-    parts.prober = Some(Prober { stores, entropy, found: Arc::clone(found_unsafe), is_first_boot });
+    parts.prober = Some(probing::at_boot(&objects.distinct, is_first_boot, found_unsafe).await?);
     options.presence =
         presence::at_boot(config, &parts.stores, is_first_boot, found_unsafe).await?;
-    let _held: JoinSet<()> =
-        options.presence.iter().map(|it| it.clone().hold_during_boot()).collect();
+    early.extend(options.presence.iter().map(|it| it.clone().hold_during_boot()));
     options.has_predecessor = predecessor::earlier_store(config).is_some();
     let (node, stop) = ((ports.clone(), settings, options.clone()), parts.stop.subscribe());
     let booted = restore::at_boot(&store, node.clone(), &sources, &phase, &stop).await?;

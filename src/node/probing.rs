@@ -25,6 +25,7 @@ use tracing::{error, info, warn};
 use super::stores::Distinct;
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Verdict, multipart_warning, probe, probe_key};
+use crate::host::HostEntropy;
 
 /// Timeout for all probes at boot.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,17 +43,24 @@ const STOP: Shutdown = Shutdown::Stop(Duration::from_millis(200));
 /// The reason that the node must not run, if any.
 pub(super) type Unsafe = Option<String>;
 
-/// Probes the stores concurrently if this is the first boot, and returns those without a verdict.
+/// Probes the stores concurrently if this is the first boot, and returns the actor for those without a verdict.
 ///
 /// # Errors
 /// One of the stores is unsafe to use.
 pub(super) async fn at_boot(
     stores: &[Distinct],
-    entropy: &Arc<dyn Entropy>,
     is_first_boot: bool,
-) -> Result<Vec<Distinct>, String> {
+    found: &Arc<watch::Sender<Unsafe>>,
+) -> Result<Prober, String> {
+    let entropy = &(Arc::new(HostEntropy) as Arc<dyn Entropy>);
+    let prober = |stores| Prober {
+        stores,
+        entropy: Arc::clone(entropy),
+        found: Arc::clone(found),
+        is_first_boot,
+    };
     if !is_first_boot {
-        return Ok(stores.iter().filter(|store| store.probes).cloned().collect());
+        return Ok(prober(stores.iter().filter(|store| store.probes).cloned().collect()));
     }
     let deadline = Instant::now() + BOOT_TIMEOUT;
     let tried = stores
@@ -67,16 +75,16 @@ pub(super) async fn at_boot(
             Summary::Unknown => unknown.push(store.clone()),
         }
     }
-    Ok(unknown)
+    Ok(prober(unknown))
 }
 
 /// Probes the stores without a verdict in the background, until each has one.
 #[derive(Clone)]
 pub(super) struct Prober {
-    pub(super) stores: Vec<Distinct>,
-    pub(super) entropy: Arc<dyn Entropy>,
-    pub(super) found: Arc<watch::Sender<Unsafe>>,
-    pub(super) is_first_boot: bool,
+    stores: Vec<Distinct>,
+    entropy: Arc<dyn Entropy>,
+    found: Arc<watch::Sender<Unsafe>>,
+    is_first_boot: bool,
 }
 
 pub(super) enum ProberMsg {

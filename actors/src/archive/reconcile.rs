@@ -187,8 +187,11 @@ impl Archive {
         }
         let settles =
             self.hooks_archived_in(&index, name.first, name.last.min(compactor.mark.get())).await?;
-        if !settles.is_empty() {
-            // Clearing these obligations may delete the only other copy, so every byte is verified first.
+        let is_copy = self
+            .row(name.first)?
+            .is_some_and(|original| index.id_range() == Some((&original.min_id, &original.max_id)));
+        if !settles.is_empty() || is_copy {
+            // The only other copy may be deleted next, so every byte is verified first.
             index = self.bucket.check_index(name, self.bucket.segment(&key).await?, index).await?;
         }
         let row = SegmentRow::new(name, &index, format, expected_bytes)

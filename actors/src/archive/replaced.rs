@@ -13,6 +13,7 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::META_ARCHIVE_RECONCILE;
+use crate::model::units::DAY_MS;
 use crate::ports::{KvError, Lane};
 use crate::store::gaps::{Cause, Period};
 
@@ -105,9 +106,12 @@ impl Archive {
         Ok(self.store.apply(batch, Lane::Background).await?)
     }
 
-    /// A new store has no time of its own, so the predecessor's last hook shows whether the clock is far ahead.
+    /// A new store has no time of its own, so the predecessor's hooks show whether the clock is far ahead. Those of the last
+    /// day do not count, because the predecessor may have had the same clock.
     pub(super) async fn compare_clock(&self) -> Result<(), ArchiveError> {
-        if let known_ms @ 1.. = self.archived_until(u64::MAX).await? {
+        if let known_ms @ 1.. =
+            self.archived_until(self.clock.now_ms().saturating_sub(DAY_MS)).await?
+        {
             self.clock.compare_with(known_ms);
         }
         Ok(())

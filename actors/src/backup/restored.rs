@@ -60,7 +60,7 @@ pub(crate) fn descend_from(
     let targets = [TargetName::Primary, TargetName::Secondary];
     lineage.taking_over = targets.map(|target| target.as_str().to_owned()).into();
     (lineage.behind_in, lineage.earlier_bases) = Default::default();
-    let at_ms = from.map(|from| from.created_at_ms.unwrap_or(from.backup.at_ms()));
+    let at_ms = from.map(RestoredFrom::at_ms);
     let base = Fork { backup: from.map(|from| from.backup), at_ms, next_seq: next_seq.0 };
     lineage.base = from.map(|_| base).or(lineage.base);
     lineage.is_chosen = from.is_none_or(|from| from.is_chosen);

@@ -1,5 +1,6 @@
 //! The deliveries of a hook that was accepted by another store.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use super::Source;
@@ -27,12 +28,16 @@ impl Source {
     /// Returns the present sink of each recorded one. A sink without a name is found by its address, because another host may
     /// list it elsewhere. If its address has changed, a sink of its type takes its place, provided that it selects the hook.
     fn bind(&self, hook: &Envelope, recorded: &[Selected<'_>]) -> Vec<Option<RowSink<'_>>> {
-        let mut taken = BTreeSet::new();
+        let (mut taken, selection) =
+            (BTreeSet::new(), LazyCell::new(|| self.selector().select(hook)));
+        let selects = |sink: &RowSink<'_>| selection.contains(sink.index.into());
         let mut take = |wanted: RowSink<'_>, is_candidate: &dyn Fn(&Selected<'_>) -> bool| {
             let candidates =
                 self.present().filter(|it| it.sink.module == wanted.module && is_candidate(it));
             let free = candidates.map(|it| it.sink).filter(|sink| !taken.contains(&sink.index));
-            let sink = free.min_by_key(|sink| sink.index != wanted.index)?;
+            // The filters are evaluated only to choose between several.
+            let rank = |sink: &RowSink<'_>| (!selects(sink), sink.index != wanted.index);
+            let sink = free.min_by(|a, b| rank(a).cmp(&rank(b)))?;
             taken.insert(sink.index);
             Some(sink)
         };
@@ -41,7 +46,7 @@ impl Source {
                 if sink.name.is_some() {
                     it.sink.name == sink.name
                 } else {
-                    address.is_none() || it.address == address
+                    address.map_or(it.sink.index == sink.index, |_| it.address == address)
                 }
             })
         };
@@ -51,8 +56,7 @@ impl Source {
             .zip(recorded)
             .filter(|(bound, it)| bound.is_none() && it.sink.name.is_none())
         {
-            let selection = self.selector().select(hook);
-            *bound = take(it.sink, &|it| selection.contains(it.sink.index.into()));
+            *bound = take(it.sink, &|it| selects(&it.sink));
         }
         bound
     }
@@ -120,6 +124,7 @@ mod tests {
         for (after, expected) in [
             (&[("B", "b"), ("A", "narrowed")][..], (1, None)),
             (&[("B", "b"), ("moved", "a")], (1, None)),
+            (&[("A", "b"), ("A", "a")], (1, None)),
             (&[("B", "b")], (1, Some("unnamed-0"))),
         ] {
             let rows = source(after).recovered_rows(&hook, &record, (1, 0));

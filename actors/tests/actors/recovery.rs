@@ -546,8 +546,17 @@ async fn an_unmatched_hook_that_no_archive_keeps_is_a_dead_letter_until_a_filter
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_records_of_release_be13d78f_are_recovered() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/intake-be13d78f.json");
+async fn the_records_of_earlier_releases_are_recovered() {
+    for release in ["be13d78f", "678bb6fb"] {
+        assert_recovered(&format!(
+            "{}/../tests/fixtures/intake-{release}.json",
+            env!("CARGO_MANIFEST_DIR")
+        ))
+        .await;
+    }
+}
+
+async fn assert_recovered(path: &str) {
     let records: Vec<Value> = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     let (rig, mut expected) = (Rig::new(), Vec::new());
     for (seq, record) in (1..).zip(records) {

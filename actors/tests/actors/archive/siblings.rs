@@ -88,7 +88,12 @@ async fn a_copy_under_a_new_prefix_replaces_an_original_that_still_exists() {
     originals.iter().for_each(|(key, bytes)| rig.blob.plant(&format!("a/{key}"), bytes.clone()));
     rig.bench.options.archive = Some(ArchiveSetup { blob: rig.blob.clone(), config: under("a/") });
     let rig = rig.power_cycle().await;
-    assert_eq!(rig.reconcile(NodeFilter::Own).await, [1, 0, 0, 0]);
+    let copy = format!("a/{}", rig.names()[0].key().trim_start_matches("a/"));
+    for expected in [[0, 0, 0, 1], [1, 0, 0, 0]] {
+        // The second flip repairs the copy.
+        rig.tamper(&copy, |bytes| bytes[40] ^= 1);
+        assert_eq!(rig.reconcile(NodeFilter::Own).await, expected);
+    }
     assert!(originals.keys().all(|key| rig.blob.lose(key)));
     assert_eq!((rig.body(id).await.as_deref(), rig.catalogue_rows()), (Some("body"), 1));
 }

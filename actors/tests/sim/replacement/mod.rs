@@ -115,6 +115,18 @@ fn a_reconcile_right_after_a_take_over_hides_no_archived_hook() {
 }
 
 #[test]
+fn a_clock_that_is_a_year_ahead_or_a_corrupt_hook_breaks_no_rule() {
+    // Segments are in the directory of a future day; recovered dedupe keys look expired; an adopted erase meets the hook.
+    for (seed, steps) in [
+        (420, &[4, 14, 15, 16, 17, 19, 23, 24, 25][..]),
+        (558, &[0, 2, 3, 4, 5, 6, 17]),
+        (424, &[0, 1, 2, 5, 15, 16, 17, 20, 23, 24]),
+    ] {
+        assert_eq!(run(&Sequence::generate(seed).only(steps)).0.findings, [], "seed {seed}");
+    }
+}
+
+#[test]
 fn a_seed_determines_its_journal() {
     for seed in 0..4 {
         let journal = || run(&Sequence::generate(seed)).1.enter().journal();

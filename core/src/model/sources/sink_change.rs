@@ -31,10 +31,10 @@ impl SinkSummary {
         source.sinks.iter().map(Self::of).collect()
     }
 
-    /// The first 16 bits of the URL's digest: enough to distinguish the sinks of a source, and too few to test guesses of a
-    /// secret in the URL.
+    /// A digest of the URL and the headers. 16 bits distinguish the sinks of a source, and cannot confirm the guess of a secret.
     pub(crate) fn address(&self) -> u16 {
-        self.url_sha256.get(..4).and_then(|hex| u16::from_str_radix(hex, 16).ok()).unwrap_or(0)
+        let digest = sha256_hex(format!("{}{}", self.url_sha256, self.headers_sha256).as_bytes());
+        digest.get(..4).and_then(|hex| u16::from_str_radix(hex, 16).ok()).unwrap_or(0)
     }
 
     fn of(sink: &SinkSpec) -> Self {

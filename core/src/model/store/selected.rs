@@ -10,7 +10,7 @@ use crate::model::sink_binding::RowSink;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Selected<'a> {
     pub sink: RowSink<'a>,
-    /// A digest of its URL, which is recorded only for a sink without a name.
+    /// A digest of its URL and headers, which is recorded only for a sink without a name.
     pub address: Option<u16>,
 }
 

@@ -71,7 +71,10 @@ impl Check<'_> {
         if ledger.stores[hook.store].destroyed.is_none() {
             return Err("its volume survived");
         }
-        if self.first_backup_with(hook).is_some() && ledger.backup_damage.is_empty() {
+        // A backup of a damaged file may not open.
+        let may_be_damaged =
+            !ledger.backup_damage.is_empty() || ledger.has_damaged_file(hook.store);
+        if self.first_backup_with(hook).is_some() && !may_be_damaged {
             return Err("a backup contained it");
         }
         // After a change of the topic, a new store may choose another partition than a predecessor that still runs.

@@ -274,7 +274,9 @@ impl<C: Cluster> Operator<'_, C> {
         }
         // The check looks for unmatched hooks in the archive alone.
         if self.has_filters && self.setup.has_archive {
-            self.perform_on_healthy(host, Ctl::Flush)?;
+            // The first attempt fails if another store has just written the same key.
+            let flushed = self.perform_on_healthy(host, Ctl::Flush);
+            flushed.or_else(|_| self.perform_on_healthy(host, Ctl::Flush))?;
         }
         self.stop(host)?;
         self.ledger.enter().is_receiver_up = false;

@@ -106,7 +106,7 @@ impl Selector {
         Ok(Self { fields, filters, keepers, unmatched, conflict: None, fingerprint, addresses })
     }
 
-    /// Returns a digest of a sink's URL. It is stored.
+    /// Returns a digest of a sink's URL and headers. It is stored.
     #[doc(hidden)]
     pub fn address(&self, sink: usize) -> Option<u16> {
         self.addresses.get(sink).copied()
