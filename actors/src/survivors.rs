@@ -124,13 +124,13 @@ impl Survivors {
             }
             Err(error) => Err(error),
         };
-        found.or_else(|error| match error {
-            ArchiveError::Store(error) => Err(error),
-            error => {
-                warn!(%error, "cannot check which recovered hooks are archived; archiving them again");
-                self.archive_failed_at = Some(Instant::now());
-                Ok(BTreeSet::new())
+        found.or_else(|error| {
+            if let ArchiveError::Store(error) = error {
+                return Err(error);
             }
+            warn!(%error, "cannot check which recovered hooks are archived; archiving them again");
+            self.archive_failed_at = Some(Instant::now());
+            Ok(BTreeSet::new())
         })
     }
 

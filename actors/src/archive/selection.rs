@@ -119,6 +119,10 @@ impl Archive {
             }
             frames => return frames,
         };
+        // A segment that is valid in itself has been replaced, not damaged.
+        if unless_corrupt(self.bucket.segment(&row.key).await)?.is_ok() {
+            return Err(defect);
+        }
         let index = unless_corrupt(self.bucket.index(&row.idx_key).await)?.ok();
         // The key may hold another store's segment.
         let is_own = |index: &Index| index.id_range() == Some((&row.min_id, &row.max_id));

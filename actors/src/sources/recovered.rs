@@ -91,7 +91,8 @@ impl Source {
     }
 }
 
-#[cfg(all(test, feature = "sim"))]
+#[cfg(test)]
+#[cfg(feature = "sim")]
 mod tests {
     use std::sync::Arc;
 

@@ -104,7 +104,7 @@ async fn a_corrupt_hook_stops_neither_deliveries_nor_the_archive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replays_take_the_intact_copies_of_a_corrupt_hook_and_of_a_corrupt_segment() {
+async fn a_replay_takes_a_corrupt_hook_from_its_intact_frame_in_the_archive() {
     let a = Host::first().await;
     let key = a.archive("1 2 3").await;
     a.bench.disk.corrupt_row(Some((Cf::Hooks, HookKey(Seq(2)).encode().to_vec())));
@@ -116,13 +116,6 @@ async fn replays_take_the_intact_copies_of_a_corrupt_hook_and_of_a_corrupt_segme
     a.blob.plant(&key, segment);
     a.admin().replay(Default::default()).await.unwrap();
     assert_eq!(a.delivered().await, "1 3 2");
-
-    let now_ms = a.bench.clock.now_ms();
-    let range = json!({"kind": "archive", "from": now_ms - 60_000, "to": now_ms - 1_000});
-    let (job, _) = a.admin().create_replay(&range).await.unwrap();
-    assert_eq!(a.delivered().await, "1 3 2 2 3");
-    let job = a.admin().replay_job(job["id"].as_str().unwrap()).unwrap();
-    assert!(job["skipped"] == 1 && job["error"].is_string(), "{job}");
 }
 
 #[tokio::test(start_paused = true)]

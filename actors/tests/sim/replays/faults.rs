@@ -90,16 +90,17 @@ async fn a_corrupt_segment_is_counted_and_the_others_are_replayed() {
     let keys: Vec<String> =
         world.blob.keys().into_iter().filter(|it| it.ends_with(".seg")).collect();
     let mut flipped = world.blob.objects()[&keys[0]].to_vec();
-    *flipped.last_mut().unwrap() ^= 1;
+    let in_first_hook = flipped.windows(4).position(|it| it == b"body").unwrap();
+    flipped[in_first_hook] ^= 1;
     world.blob.plant(&keys[0], flipped);
     // An intact segment under the wrong key differs only from the digest in the catalogue.
     world.blob.plant(&keys[2], world.blob.objects()[&keys[1]].to_vec());
     let job = world.run(&json!({"kind": "archive", "from": from, "to": "2s"})).await;
-    assert_eq!((&job["state"], counts(&job)), (&json!("done"), [6, 6, 12, 0]));
-    assert_eq!((&job["skipped_by"], &job["scanned"]), (&json!({"corrupt_segment": 6}), &json!(12)));
+    assert_eq!((&job["state"], counts(&job)), (&json!("done"), [8, 4, 16, 0]));
+    assert_eq!((&job["skipped_by"], &job["scanned"]), (&json!({"corrupt_segment": 4}), &json!(12)));
     assert!(job["error"].as_str().unwrap().contains(&keys[2]), "{job}");
     let replayed = world.replayed(PLAIN, job["id"].as_str().unwrap());
-    assert_eq!(replayed, [&hooks[3..6], &hooks[9..]].concat());
+    assert_eq!(replayed, [&hooks[1..6], &hooks[9..]].concat());
 }
 
 #[tokio::test(start_paused = true)]

@@ -161,11 +161,10 @@ impl Kv for SimKv {
             let is_intact =
                 self.disk.check_rows(cf, image.family(cf).keys().map(Vec::as_slice)).is_ok()
                     && (cf != Cf::Hooks || image.family(cf).values().all(|hook| !hook.is_empty()));
-            let file = if is_intact {
-                intact
-            } else {
-                image.file(cf, |key| self.disk.check_rows(cf, [key].into_iter()).is_ok())
-            };
+            let mut file = image
+                .file(cf, |key| is_intact || self.disk.check_rows(cf, [key].into_iter()).is_ok());
+            // A flipped bit does not change the size. A restore stops at these bytes, which are no valid length.
+            file.resize(intact.len(), u8::MAX);
             files.insert(format!("{}.sst", hasher.finish()), source(file, is_intact));
         }
         Ok(files)
