@@ -1,7 +1,7 @@
 //! The steps that damage data, and the drain before the healing.
 
 use super::{COMMAND_MS, Operator};
-use crate::cluster::{Cluster, Program, Signal, State};
+use crate::cluster::{Cluster, Ctl, Program, Signal, State};
 use crate::ledger::Flip;
 use crate::load::{BODY_START, numbers_in};
 use crate::sequence::{Host, Link};
@@ -16,11 +16,19 @@ impl<C: Cluster> Operator<'_, C> {
         let Some(damaged) = self.cluster.flip_in_volume(host, &mut self.rng)? else {
             return Ok(());
         };
+        let is_known = damaged.is_some();
         let hooks = damaged.map(|bytes| numbers_in(&bytes));
         let mut ledger = self.ledger.enter();
         ledger.note(format!("store {store} is damaged; the hooks: {hooks:?}"));
         ledger.flips.push(Flip { store, at, hooks });
+        drop(ledger);
         self.verdict.count("flips_in_volumes", 1);
+        // Enough backups to replace every intact one, if the node allowed that.
+        if is_known && self.rng.one_in(2) {
+            for _ in 0..3 {
+                self.command(host, Ctl::BackUp);
+            }
+        }
         Ok(())
     }
 
