@@ -1,8 +1,15 @@
 //! Damage excuses only the hooks that it touched, and never costs a store its intact backups.
 
 use super::{Check, Verdict};
-use crate::ledger::{At, Flip};
+use crate::ledger::{At, Flip, Hook, Response};
+use crate::load::Kind;
 use crate::sequence::Link;
+
+/// Returns the time in the id of a backup, which is a ULID.
+fn checkpoint_ms(id: &str) -> Option<u64> {
+    let digit = |digit| "0123456789ABCDEFGHJKMNPQRSTVWXYZ".find(digit);
+    id.chars().take(10).try_fold(0, |ms, it| Some(ms * 32 + digit(it)? as u64))
+}
 
 impl Check<'_> {
     /// The flips that may have damaged a hook in a volume.
@@ -48,6 +55,17 @@ impl Check<'_> {
             let own = || {
                 ledger.backups.iter().filter(|it| (it.store, it.bucket) == (*store, Link::Primary))
             };
+            // A file that has not changed since a backup is not uploaded again, so the later backups are intact too.
+            let taken_ms =
+                own().filter_map(|it| checkpoint_ms(&it.id)).filter(|ms| *ms <= at.ms).max();
+            let is_new = |it: &Hook| {
+                let is_stored = it.response == Response::Accepted
+                    && matches!(it.kind, Kind::Plain { .. } | Kind::Ordered { .. });
+                is_stored && it.store == *store && Some(it.sent.ms) > taken_ms && it.responded < *at
+            };
+            if self.skew_ms() > 0 || !ledger.hooks.iter().any(is_new) {
+                continue;
+            }
             let purges = |by, when| by == *store && when < until;
             // The backup that follows the flip may have begun before it.
             let next = own().find(|it| it.written > *at).map_or(*at, |it| it.written);
