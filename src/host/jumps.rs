@@ -146,7 +146,7 @@ impl WatchedClock {
         (offsets.settles_at, format!("{at_ms} {settled} {lowest}\n"))
     }
 
-    /// Keeps the offset `known` if the wall clock is far ahead of it. The note is written at once, because the store's next
+    /// Keeps the offset `known` if the wall clock is far ahead of it. The note is written immediately: the store's next
     /// write destroys the evidence.
     fn set_known(&self, offsets: &mut Offsets, known: Option<i64>, now_ms: u64) {
         let known = known.filter(|known| offsets.wall.saturating_sub(*known) > FAR_AHEAD_MS);

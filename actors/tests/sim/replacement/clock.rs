@@ -1,4 +1,4 @@
-//! The wall clock of a host. Like the binary's, it lets nothing expire by a distance of many weeks that nobody has confirmed.
+//! The wall clock of a host. Like the binary's, it lets nothing expire by a distance of many weeks that is not confirmed.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
