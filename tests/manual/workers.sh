@@ -147,6 +147,8 @@ test_worker Go go/worker
 echo '== the tutorial'
 unset SINK_SECRET ANKUSA_CONFIG
 export PIP_NO_INDEX=1 PIP_FIND_LINKS=$tools/python/wheels PIP_DISABLE_PIP_VERSION_CHECK=1 no_proxy=127.0.0.1
+# Only whole numbers are replaced, because an unused port can begin with the digits of a later one in this list.
+ports="s/(: ?)4000\b/\1$ingest/g; s/(: ?)4002\b/\1$admin/g; s/(: ?)4005\b/\1$pull/g; s/:8080\b/:$WORKER_PORT/g"
 transcript=$work/tutorial.log block='' start=0 matched=0
 printed() { [[ $(tail -c "+$((start + 1))" "$transcript") == *${1//…/*}* ]]; }
 cd "$work/checkout"
@@ -159,12 +161,9 @@ while IFS= read -r -u 5 line; do
     text:*) eventually printed "$line" && matched=$((matched + 1)) ;;
     sh:*)
       echo "\$ $line"
-      line=${line//:4000/:$ingest}
-      line=${line//:8080/:$WORKER_PORT}
-      line=${line//port: 4005/port: $pull}
-      eval "${line//:4005/:$pull}"
+      eval "$(sed -E "$ports" <<<"$line")"
       case $line in
-        'ankusa init'*) sed -i "s/: 4000/: $ingest/; s/: 4002/: $admin/; s/:8080/:$WORKER_PORT/" ankusa.yml ;;
+        'ankusa init'*) sed -Ei "$ports" ankusa.yml ;;
         'ankusa start'*) eventually ready ;;
         *'worker.py &'*) eventually listens "$WORKER_PORT" ;;
         kill*) eval "wait ${line##* }" || true ;;
