@@ -1245,15 +1245,22 @@ intake:
   # as in containers, and give a replacement node the same one. Required with wal.type dual. Also ANKUSA_INTAKE_NODE_ID.
   # Default null: the host name.
   node_id: null
-  # The kind of log. Default kafka, which is the only one.
+  # The kind of log. bucket: objects in the primary backup store. kafka: the topic below. Default kafka.
   type: kafka
+  bucket:
+    # The least time between two writes to the bucket, unless a batch is full. 0 to 5000, and at most half of
+    # publish_timeout_ms. It bounds the cost of requests, and adds to the latency of a busy node. Default 100.
+    interval_ms: 100
+    # Objects are deleted once they are this old and no backup needs them, 1 to 2592000000. A copy of the store that was
+    # stopped for longer reports a gap. Default 86400000 (one day).
+    keep_ms: 86400000
   # The name of the nodes that share a topic. It only sets the default of topic. Default default.
   fleet: default
   # The topic, which must exist: `ankusa intake check` prints the command that creates it. Default null:
   # ankusa.intake.<fleet>.
   topic: null
   kafka:
-    # The bootstrap brokers, as in [kafka-1:9092, kafka-2:9092]. Required with wal.type dual.
+    # The bootstrap brokers, as in [kafka-1:9092, kafka-2:9092]. Required with type kafka.
     brokers: []
     # Use TLS with the system's certificate authorities. `tls: true` or a file under tls also turns TLS on. Default false.
     ssl: false
@@ -1281,7 +1288,7 @@ intake:
   breaker_failures: 3
   # The Retry-After of that response, 1 to 300. Default 2.
   retry_after_s: 2
-  # The time between probes while the gate is open, and between topic checks at boot, 100 to 60000. Default 1000.
+  # The time between probes while the gate is open, and between checks of the log at boot, 100 to 60000. Default 1000.
   probe_ms: 1000
   # The time between writes of the log offset while no commit writes it, 100 to 60000. Hooks above the stored offset can be
   # delivered again after a crash. Default 1000.
@@ -1293,7 +1300,7 @@ intake:
     # 1 to 1099511627776. Default 268435456 (256 MiB).
     max_bytes: 268435456
   # The size limit of a record, 1 to 536870912: at least http.max_body_bytes + 65536, and at most the topic's
-  # max.message.bytes. It also caps the body limit of every source. Default 10000000.
+  # max.message.bytes, or 67108864 in a bucket. It also caps the body limit of every source. Default 10000000.
   max_record_bytes: 10000000
   # Replay the log over a restored store at boot. With false, that boot fails until `ankusa recover` has run. Default true.
   recover_on_boot: true
@@ -1320,11 +1327,13 @@ backup:
   # Time between two reads of the complete latest backup, in milliseconds, 1 to 2592000000. It counts from the last
   # success, also across restarts. Default null: never.
   verify_interval_ms: null
-  # /ready reports an older backup as stale. In milliseconds, 1 to 2592000000, and at least interval_ms. Default null.
+  # /ready reports an older backup as stale. In milliseconds, 1 to 2592000000, and at least interval_ms. Default null;
+  # with intake.type bucket, an hour or two intervals, whichever is longer.
   max_age_ms: null
   # A stale backup makes the node unready. Requires max_age_ms. Default false.
   require_fresh: false
-  # Signs manifests with HMAC-SHA256: a string of at least 32 bytes, or a list whose first key signs and any key verifies.
+  # Signs manifests, and a log in the bucket, with HMAC-SHA256:
+  # a string of at least 32 bytes, or a list whose first key signs and any key verifies.
   # With a key, an unsigned backup is not restored. Default null.
   signing_key: null
   # The store for backups, shaped like storage without key_prefix: {type: s3, s3: {bucket: backups}}. The type is required,

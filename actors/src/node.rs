@@ -6,6 +6,7 @@ mod recovery;
 mod rehearsal;
 mod released;
 mod restored;
+mod wind_down;
 
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ pub struct Node {
     stopping: watch::Sender<bool>,
     handles: Handles,
     stop_limit: Duration,
+    attempt_timeout: Duration,
 }
 
 /// Checks the root supervisor of a node, for a watchdog.
@@ -81,6 +83,7 @@ impl Node {
         let (stopping, stopping_seen) = watch::channel(false);
         let handles = Handles::new(&ports, &settings, &options, &sources, stopping_seen);
         let backup_writer = options.backup.as_ref().map(|_| random_token(ports.entropy.bits()));
+        let attempt_timeout = Duration::from_millis(settings.dispatch.attempt_timeout_ms);
         let tree = Tree {
             backup_writer: backup_writer.unwrap_or_default(),
             ports,
@@ -97,7 +100,7 @@ impl Node {
                 SpawnErr::StartupFailed(why) => why,
                 SpawnErr::ActorAlreadyStarted | SpawnErr::ActorAlreadyRegistered(_) => error.into(),
             })?;
-        Ok(Self { root, task, stopping, handles, stop_limit })
+        Ok(Self { root, task, stopping, handles, stop_limit, attempt_timeout })
     }
 
     pub fn handles(&self) -> &Handles {

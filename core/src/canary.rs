@@ -41,6 +41,7 @@ pub const NAMES: &[&str] = &[
     "canary-selects-again",
     "canary-seq-reuse",
     "canary-skip-sha",
+    "canary-skips-floor",
     "canary-split-batch",
     "canary-stale-publishes",
     "canary-stamp-first",
@@ -49,6 +50,9 @@ pub const NAMES: &[&str] = &[
 
 /// A backup's manifest is accepted with any file entry and any signature.
 pub(crate) const TRUST_MANIFEST: Canary = crate::aliased_canary!("canary-trust-manifest");
+
+/// A log in a bucket confirms an object without checking that its number has not been trimmed.
+pub(crate) const SKIPS_FLOOR: Canary = Canary::new("canary-skips-floor");
 
 /// One rule that can be broken.
 #[derive(Clone, Copy, Debug)]

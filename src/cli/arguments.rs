@@ -60,6 +60,13 @@ impl ConfigFile {
         Ok(config)
     }
 
+    /// Like [`Self::load_for`], for a command that opens the intake log.
+    pub(super) fn load_for_log(&self) -> Result<Config, ExitCode> {
+        let loaded = Config::load_for(Needs::Intake, self.path(), &Environment::of_the_process());
+        let is_bucket = loaded.is_ok_and(|(config, _)| config.bucket_log().is_some());
+        self.load_for(if is_bucket { Needs::BucketLog } else { Needs::Intake })
+    }
+
     /// Loads only the keys that locate the node, which needs none of its secrets. Fails like [`Self::load`].
     pub(super) fn locate(&self) -> Result<Config, ExitCode> {
         Config::locate(self.path(), &Environment::of_the_process()).map_err(invalid)
@@ -75,14 +82,20 @@ pub(super) fn print_locations(config: &Config, needs: Needs) {
     }
     let root = absolute(config.local_root());
     for of in config.object_stores() {
-        if needs.covers(&of.key) && (needs != Needs::Backups || of.scope == BlobScope::Backup) {
+        if needs.covers(&of.key)
+            && (!matches!(needs, Needs::Backups | Needs::BucketLog)
+                || of.scope == BlobScope::Backup)
+        {
             let shown = of.store.shown(&root);
             print_error(format_args!("note: {}: {shown}, key prefix {:?}", of.name, of.prefix));
         }
     }
     if let Some(settings) = config.intake_settings().filter(|_| needs.covers("intake")) {
-        let topic = config.intake.topic();
-        print_error(format_args!("note: intake log: topic {topic}, node id {}", settings.node_id));
+        let log = match config.bucket_log() {
+            Some(bucket) => format!("{}intake/ in the backup store", bucket.key_prefix),
+            None => format!("topic {}", config.intake.topic()),
+        };
+        print_error(format_args!("note: intake log: {log}, node id {}", settings.node_id));
     }
 }
 

@@ -1,6 +1,8 @@
-//! `ankusa intake check`: runs the boot's checks of the intake topic, without a node.
+//! `ankusa intake check`: runs the boot's checks of the intake log, without a node.
 
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
 
 use ankusa_actors::intake::recovery::{
     MIN_INSYNC_REPLICAS, MIN_REPLICAS, RecoveryError, min_retention_ms, topic_problems,
@@ -9,14 +11,20 @@ use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::intake::IntakeMeta;
 use ankusa_actors::model::phash2;
-use ankusa_actors::ports::{IntakeError, Moment};
+use ankusa_actors::ports::{Blob, IntakeError, Moment};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{ConfigFile, ctl, print, print_error, run_to_completion};
-use crate::config::{Config, IntakeKafka, Needs};
-use crate::node::recovery;
+use crate::blob::advice::what_to_do;
+use crate::blob::probe::{Finding, probe, probe_key};
+use crate::config::sections::backup;
+use crate::config::{Config, IntakeKafka};
+use crate::host::{self, HostEntropy};
+use crate::node::{recovery, stores};
 use crate::rocks;
+use crate::telemetry::metrics::Metrics;
 
 /// The suggested retention, unless the backup's age requires more. It leaves time to replace a node after a weekend.
 const SUGGESTED_RETENTION_MS: u64 = 7 * 86_400_000;
@@ -24,9 +32,11 @@ const SUGGESTED_RETENTION_MS: u64 = 7 * 86_400_000;
 /// The suggested number of partitions. A node uses one, and nodes may share it.
 const SUGGESTED_PARTITIONS: u32 = 12;
 
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+
 #[derive(Debug, Subcommand)]
 pub(super) enum IntakeCommand {
-    /// Check the topic's settings, the permissions and the store's node id as a boot does, and print the command that creates a suitable topic. Changes nothing. Exits 0 if all pass
+    /// Check the bucket or the topic, the permissions and the store's node id as a boot does. For Kafka, print the command that creates a suitable topic. Does not change the log. Exits 0 if all pass
     Check(CheckArgs),
 }
 
@@ -40,16 +50,11 @@ pub(super) struct CheckArgs {
 }
 
 pub(super) fn run(IntakeCommand::Check(args): &IntakeCommand) -> ExitCode {
-    let config = match args.config.load_for(Needs::Intake) {
+    let config = match args.config.load_for_log() {
         Ok(config) => config,
         Err(code) => return code,
     };
-    let opened = recovery::open_log(&config);
-    let report = opened.and_then(|intake| {
-        let intake = intake.ok_or_else(|| RecoveryError::NotDual.to_string())?;
-        run_to_completion(check(&config, &intake)).map_err(|error| error.to_string())
-    });
-    match report {
+    match run_to_completion(check(&config)).unwrap_or_else(|error| Err(error.to_string())) {
         Ok(report) => {
             let printed = print(&if args.json { format!("{report}\n") } else { text(&report) });
             if report["ok"] == true { printed } else { ExitCode::FAILURE }
@@ -61,30 +66,68 @@ pub(super) fn run(IntakeCommand::Check(args): &IntakeCommand) -> ExitCode {
     }
 }
 
-async fn check(config: &Config, intake: &IntakeSetup) -> Value {
+async fn check(config: &Config) -> Result<Value, String> {
+    let open = |_| stores::open(config, &host::world(Arc::new(Metrics::new(config))));
+    let bucket = config.bucket_log().map(open).transpose()?.and_then(|opened| opened.intake);
+    let intake = recovery::open_log(config, bucket.clone(), true)?;
+    let intake = &intake.ok_or_else(|| RecoveryError::NotDual.to_string())?;
     let (settings, mut problems, mut warnings) = (&intake.settings, Vec::new(), Vec::new());
     let meta = stored_meta(config).unwrap_or_else(|why| {
         warnings.push(format!("the store's node id is not checked: {why}"));
         IntakeMeta::default()
     });
     problems.extend(meta.check_node(&settings.node_id).err().map(|error| error.to_string()));
-    let mut facts = json!({"topic": config.intake.topic(), "node_id": settings.node_id});
-    let checked =
-        check_topic(intake, meta.partition, &mut facts, &mut problems, &mut warnings).await;
+    let mut facts = json!({"type": intake.log.kind(), "node_id": settings.node_id});
+    let checked = if let Some(bucket) = &bucket {
+        warnings.extend(
+            backup::on_store_disk(config).into_iter().filter(|it| it.contains("intake log")),
+        );
+        check_bucket(config, intake, &**bucket, &mut facts, &mut problems).await
+    } else {
+        facts["topic"] = json!(config.intake.topic());
+        check_topic(intake, meta.partition, &mut facts, &mut problems, &mut warnings).await
+    };
     problems.extend(checked.err().map(|error| error.detail));
-    if !problems.is_empty() && !settings.verify_topic {
+    if !problems.is_empty() && !settings.verify_topic && bucket.is_none() {
         warnings.push(
             "intake.verify_topic is false, so a boot does not check the topic's settings"
                 .to_owned(),
         );
     }
-    json!({
+    Ok(json!({
         "ok": problems.is_empty(),
         "facts": facts,
         "problems": problems,
         "warnings": warnings,
-        "create_command": create_command(config, settings),
-    })
+        "create_command": bucket.is_none().then(|| create_command(config, settings)),
+    }))
+}
+
+/// Tries every kind of request that the log uses on an object of its own, and reads the log's extent.
+async fn check_bucket(
+    config: &Config,
+    IntakeSetup { log, .. }: &IntakeSetup,
+    bucket: &dyn Blob,
+    facts: &mut Value,
+    problems: &mut Vec<String>,
+) -> Result<(), IntakeError> {
+    let directory = format!("{}intake/", config.storage.key_prefix);
+    facts["directory"] = json!(directory);
+    if let Ok(key) = probe_key(&directory, &HostEntropy) {
+        for (check, finding) in probe(bucket, &key, Instant::now() + PROBE_TIMEOUT).await.0 {
+            problems.push(match finding {
+                Finding::Kept => continue,
+                Finding::Broken(why) => format!("{}: {why}", check.as_str()),
+                Finding::Failed(error) => {
+                    format!("{} under {directory}: {error}; {}", check.as_str(), what_to_do(&error))
+                }
+            });
+        }
+    }
+    let positions = log.positions(0).await?;
+    (facts["earliest"], facts["end"]) = (json!(positions.earliest), json!(positions.end));
+    facts["log_id"] = json!(log.identity().await?.topic);
+    Ok(())
 }
 
 async fn check_topic(
@@ -158,12 +201,15 @@ fn text(report: &Value) -> String {
         let entries = report[key].as_array().into_iter().flatten();
         entries.map(|entry| format!("{label}: {}\n", ctl::cell(entry))).collect()
     };
+    let create = report["create_command"].as_str();
     format!(
-        "{}{}{}{}\n\nThis command creates a suitable topic:\n  {}\n",
+        "{}{}{}{}\n{}",
         ctl::facts(&report["facts"]),
         lines("problem", "problems"),
         lines("warning", "warnings"),
         if report["ok"] == true { "All checks passed." } else { "The check failed." },
-        ctl::cell(&report["create_command"]),
+        create
+            .map(|it| format!("\nThis command creates a suitable topic:\n  {it}\n"))
+            .unwrap_or_default(),
     )
 }

@@ -122,7 +122,7 @@ enum Command {
     Restore(backup::RestoreArgs),
     /// Deliver the backlog of a stopped node's store, or of a backup, and exit. Accepts no hook and writes to no backup or log. Exits 0 if no hook is left
     Drain(drain::DrainArgs),
-    /// Check the Kafka topic of wal.type: dual
+    /// Check the intake log of wal.type: dual
     #[command(subcommand)]
     Intake(intake::IntakeCommand),
     /// Replay the intake log into a stopped node's store, after restoring the backup if there is no store. A boot does this too

@@ -55,7 +55,7 @@ pub use sections::egress::EgressSection;
 pub use sections::health::HealthConfig;
 pub use sections::http::{Http2Config, HttpConfig};
 pub use sections::intake::{
-    IntakeConfig, IntakeKafka, IntakePending, IntakeSasl, IntakeTls, IntakeType,
+    IntakeBucket, IntakeConfig, IntakeKafka, IntakePending, IntakeSasl, IntakeTls, IntakeType,
 };
 pub use sections::lifecycle::LifecycleConfig;
 pub use sections::log::{LogConfig, LogFormat, LogLevel};
@@ -128,6 +128,9 @@ pub struct Config {
     pub storage: StorageConfig,
     pub archive: ArchiveRetention,
     pub intake: IntakeConfig,
+    /// It is here for the same reason as [`Self::retry_max_elapsed_ms`].
+    #[serde(skip)]
+    pub intake_bucket: IntakeBucket,
     pub backup: BackupConfig,
     pub claim_check: ClaimCheckConfig,
     /// The sources, by id.
@@ -146,6 +149,10 @@ impl Config {
             json["dispatch"]["retry"]["max_elapsed_ms"] = max_elapsed_ms.into();
         }
         json["health"]["late_after_ms"] = millis(self.health_settings().late_after).into();
+        json["intake"]["bucket"] = serde_json::json!(self.intake_bucket);
+        if self.intake_bucket.is_selected {
+            json["intake"]["type"] = "bucket".into();
+        }
         json
     }
 

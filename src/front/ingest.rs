@@ -7,7 +7,7 @@
 mod openapi;
 mod released;
 
-use std::net::{IpAddr, TcpListener};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,12 +29,14 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
 
 use super::http::body::{BodyMemory, NoBody, read};
-use super::http::listener::{Acceptor, Ambiguous, Limits, Origin, Serve, Server, Terms};
+use super::http::listener::{Ambiguous, Limits, Origin, Serve, Server, Terms};
 use super::http::parser_errors::HEADERS_TOO_LARGE;
+use super::inherited::IngestSocket;
 use crate::telemetry::metrics::ParseFailure;
 
 pub use openapi::{OPENAPI, ingest_endpoints};
@@ -60,7 +62,9 @@ impl Crash for IngestServerMsg {
 
 #[derive(Clone)]
 pub(crate) struct IngestListenerArgs {
-    pub(crate) socket: Arc<TcpListener>,
+    pub(crate) socket: IngestSocket,
+    /// Publishes the handler to the listener of the boot, whose receivers last as long as its requests.
+    pub(crate) edge: watch::Sender<Option<Arc<Edge>>>,
     pub(crate) terms: Terms,
     /// The peers whose connections must start with a PROXY protocol header.
     pub(crate) proxies: Arc<[Network]>,
@@ -96,9 +100,10 @@ impl Actor for IngestListener {
             body_memory: args.body_memory.clone(),
             terms: args.terms.clone(),
         };
-        let acceptor = Acceptor::tcp(&args.socket)?;
-        let proxies = Arc::clone(&args.proxies);
-        let server = Server::start_behind(proxies, acceptor, args.terms.clone(), Arc::new(edge));
+        let (acceptor, proxies, edge) =
+            (args.socket.acceptor()?, Arc::clone(&args.proxies), Arc::new(edge));
+        args.edge.send_replace(Some(Arc::clone(&edge)));
+        let server = Server::start_behind(proxies, acceptor, args.terms.clone(), edge);
         Ok(IngestServerState { server: Some(server), args })
     }
 
@@ -118,12 +123,15 @@ impl Actor for IngestListener {
         _: ActorRef<IngestServerMsg>,
         state: &mut IngestServerState,
     ) -> Result<(), ActorProcessingErr> {
-        if *state.args.admin.handles.stopping.borrow() {
-            super::close_socket(&state.args.socket);
-        }
-        if let Some(server) = state.server.take()
-            && !server.stop(state.args.drain).await
-        {
+        let IngestListenerArgs { socket, edge, drain, admin, .. } = &state.args;
+        let Some(server) = state.server.take() else { return Ok(()) };
+        let is_final = *admin.handles.stopping.borrow();
+        let stopped = server.stop_and_close(*drain, || {
+            if is_final {
+                socket.close();
+            }
+        });
+        if let (false, _) | (_, Err(_)) = tokio::join!(stopped, timeout(*drain, edge.closed())) {
             warn!("ingest connections were still open at the end of the drain");
         }
         Ok(())
@@ -135,9 +143,9 @@ impl Actor for IngestListener {
 #[error("commit outcome unknown; closing the connection without a response")]
 pub struct Unanswered;
 
-type Outcome = Result<Response<Full<Bytes>>, Unanswered>;
+pub(super) type Outcome = Result<Response<Full<Bytes>>, Unanswered>;
 
-struct Edge {
+pub(crate) struct Edge {
     ingest: Arc<Ingest>,
     admin: Admin,
     body_timeout: Duration,
@@ -148,6 +156,8 @@ struct Edge {
 impl Serve for Arc<Edge> {
     type Body = Full<Bytes>;
     type Error = Unanswered;
+
+    const AWAITS_LAST_REQUESTS: bool = true;
 
     fn serve(
         &self,

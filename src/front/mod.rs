@@ -7,6 +7,7 @@ mod console;
 pub mod gauges;
 pub mod http;
 pub mod ingest;
+pub(crate) mod inherited;
 #[doc(hidden)]
 pub mod pull;
 pub(crate) mod starting;
@@ -18,16 +19,14 @@ pub use self::api::{
 };
 pub use self::http::{body, http2, listener, tls};
 
-use std::net::TcpListener;
-
 use ankusa_actors::admin::Admin;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use serde_json::Value;
-use socket2::SockRef;
-use tracing::debug;
+
+use self::inherited::close_socket;
 
 fn json(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
@@ -45,12 +44,4 @@ async fn ready(admin: &Admin) -> Response<Full<Bytes>> {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
     response
-}
-
-/// Shuts the socket down, so that the kernel refuses new connections. Every incarnation of the server shares the socket, so
-/// dropping one handle would leave clients waiting in its accept queue.
-fn close_socket(socket: &TcpListener) {
-    if let Err(error) = SockRef::from(socket).shutdown(std::net::Shutdown::Both) {
-        debug!(%error, "cannot shut a listening socket down");
-    }
 }

@@ -1,9 +1,8 @@
 //! Serves `/health` and `/ready` while the node restores or recovers its store, before the listeners exist.
 //!
-//! Every other request gets 503. A boot that takes less than [`GRACE`] serves nothing here: connections wait in the
+//! On the ingest port, a hook waits up to [`HOLD`] for the node. Every other request gets 503. A boot that takes less than [`GRACE`] serves nothing here: connections wait in the
 //! kernel's queue until the real listeners accept them.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,8 +20,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::http::listener::{Acceptor, Origin, Serve, Server, Terms};
+use super::ingest::{Edge, Outcome, Unanswered};
 
 const GRACE: Duration = Duration::from_secs(1);
+
+/// The time for which a hook waits for the node. Most providers wait for ten seconds.
+pub(crate) const HOLD: Duration = Duration::from_secs(5);
 
 /// The time allowed to discard a request body, and to finish requests at the handover.
 const DRAIN: Duration = Duration::from_secs(1);
@@ -91,6 +94,25 @@ pub(crate) async fn serve(
     futures_util::future::join_all(servers.into_iter().map(|server| server.stop(DRAIN))).await;
 }
 
+/// Serves the ingest port until its own listener has published `edge`, and passes the waiting hooks to that. They then have
+/// `drain` to finish.
+pub(crate) async fn serve_ingest(
+    EarlyListener { acceptor, terms, proxies, health }: EarlyListener,
+    phase: watch::Receiver<Phase>,
+    mut edge: watch::Receiver<Option<Arc<Edge>>>,
+    drain: Duration,
+) {
+    let since = Instant::now();
+    if timeout(GRACE, edge.wait_for(Option::is_some)).await.is_ok() {
+        return;
+    }
+    let service =
+        Holding { starting: Arc::new(Starting { health, phase, since }), edge: edge.clone() };
+    let server = Server::start_behind(proxies, acceptor, terms, service);
+    drop(edge.wait_for(Option::is_some).await);
+    server.stop(drain).await;
+}
+
 struct Starting {
     health: Value,
     phase: watch::Receiver<Phase>,
@@ -132,13 +154,13 @@ impl Starting {
 
 impl Serve for Arc<Starting> {
     type Body = Full<Bytes>;
-    type Error = Infallible;
+    type Error = Unanswered;
 
     fn serve(
         &self,
         request: Request<Incoming>,
         _origin: Origin,
-    ) -> impl Future<Output = Result<Response<Full<Bytes>>, Infallible>> + Send + 'static {
+    ) -> impl Future<Output = Outcome> + Send + 'static {
         let mut response = self.respond(request.method(), request.uri().path());
         if request.version() != Version::HTTP_2 {
             // The next request should reach the real listener.
@@ -153,6 +175,39 @@ impl Serve for Arc<Starting> {
             let mut body = request.into_body();
             let _ = timeout(DRAIN, async { while let Some(Ok(_)) = body.frame().await {} }).await;
             Ok(response)
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Holding {
+    starting: Arc<Starting>,
+    edge: watch::Receiver<Option<Arc<Edge>>>,
+}
+
+impl Serve for Holding {
+    type Body = Full<Bytes>;
+    type Error = Unanswered;
+
+    const AWAITS_LAST_REQUESTS: bool = true;
+
+    fn serve(
+        &self,
+        request: Request<Incoming>,
+        origin: Origin,
+    ) -> impl Future<Output = Outcome> + Send + 'static {
+        let Self { starting, mut edge } = self.clone();
+        async move {
+            let is_check = matches!(*request.method(), Method::GET | Method::HEAD)
+                && matches!(request.uri().path(), "/health" | "/ready");
+            if !is_check {
+                let _ = timeout(HOLD, edge.wait_for(Option::is_some)).await;
+            }
+            let started = edge.borrow().clone();
+            match started {
+                Some(edge) => edge.serve(request, origin).await,
+                None => starting.serve(request, origin).await,
+            }
         }
     }
 }

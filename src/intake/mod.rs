@@ -1,4 +1,4 @@
-//! The adapter of the intake log: one Kafka topic.
+//! The adapter of the intake log for a Kafka topic. The one for a bucket is among the ports, because it uses only those.
 
 #[cfg(feature = "kafka")]
 mod describe;

@@ -1,9 +1,12 @@
 //! An intake log that follows the files of its login. The call after a failed one uses the credentials that are in them.
 
 use std::fmt;
+use std::time::Duration;
 
 use ankusa_actors::model::intake::{LogIdentity, LogRecord};
-use ankusa_actors::ports::{IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings};
+use ankusa_actors::ports::{
+    Appended, IntakeError, IntakeLog, LogPage, LogPositions, LogRead, TopicSettings,
+};
 use async_trait::async_trait;
 
 use crate::credentials::Rotating;
@@ -42,6 +45,35 @@ impl fmt::Debug for RotatingLog {
 impl IntakeLog for RotatingLog {
     async fn publish(&self, partition: u32, records: Vec<LogRecord>) -> Result<u64, IntakeError> {
         self.watch(self.0.get().await.publish(partition, records)).await
+    }
+
+    async fn append(
+        &self,
+        partition: u32,
+        records: Vec<LogRecord>,
+    ) -> Result<Appended, IntakeError> {
+        self.watch(self.0.get().await.append(partition, records)).await
+    }
+
+    async fn read_on(
+        &self,
+        partition: u32,
+        from: u64,
+        max_records: usize,
+    ) -> Result<LogRead, IntakeError> {
+        self.watch(self.0.get().await.read_on(partition, from, max_records)).await
+    }
+
+    fn kind(&self) -> &'static str {
+        self.0.current().kind()
+    }
+
+    fn keeps(&self) -> Option<Duration> {
+        self.0.current().keeps()
+    }
+
+    async fn trim(&self, log: &LogIdentity, before: u64, until_ms: u64) -> Result<(), IntakeError> {
+        self.watch(self.0.get().await.trim(log, before, until_ms)).await
     }
 
     async fn positions(&self, partition: u32) -> Result<LogPositions, IntakeError> {

@@ -75,6 +75,7 @@ pub(super) async fn start(
         claims: objects.claims,
         cpu: Arc::clone(&ports.cpu),
         handover: watch::Sender::default(),
+        edge: watch::Sender::default(),
         prober: None,
     };
     if !config.has_store() {
@@ -83,9 +84,8 @@ pub(super) async fn start(
     }
     let may_restore =
         (is_first_boot && config.backup.enabled) || store.join(RESTORE_MARKER).exists();
-    let mut early = JoinSet::new();
-    let listeners = parts.early_listeners(may_restore || options.intake.is_some())?;
-    early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
+    options.intake = recovery::open_log(config, objects.intake, false)?;
+    let mut early = serve_early(&parts, may_restore || options.intake.is_some(), &phase)?;
     parts.prober = Some(probing::at_boot(&objects.distinct, is_first_boot, found_unsafe).await?);
     options.presence =
         presence::at_boot(config, &parts.stores, is_first_boot, found_unsafe).await?;
@@ -115,6 +115,18 @@ fn fitted_to_host(given: &Config) -> (Config, ConnectionLimits) {
         (memory::fitted(given), ConnectionLimits::of_the_process(given));
     config.http.max_connections = connections.ingest;
     (config, connections)
+}
+
+/// Serves the sockets until the tree does.
+fn serve_early(
+    parts: &FrontParts,
+    with_control: bool,
+    phase: &watch::Sender<Phase>,
+) -> std::io::Result<JoinSet<()>> {
+    let (mut early, listeners) = (JoinSet::new(), parts.early_listeners(with_control)?);
+    early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
+    parts.hold_hooks(phase.subscribe())?;
+    Ok(early)
 }
 
 fn bind(config: &Config) -> Result<(Sockets, RemoveSocketOnDrop), BootError> {

@@ -13,6 +13,7 @@ use ankusa_actors::supervision::{ChildSpec, Shutdown, Slot};
 use ankusa_actors::tree::Front;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use super::assembly::{BootError, VERSION};
 use super::limits::ConnectionLimits;
@@ -34,9 +35,9 @@ use crate::front::http::body::BodyMemory;
 use crate::front::http::http2::Http2Limits;
 use crate::front::http::listener::{Acceptor, Limits, Terms};
 use crate::front::http::tls::Tls;
-use crate::front::ingest::{IngestListener, IngestListenerArgs};
+use crate::front::ingest::{Edge, IngestListener, IngestListenerArgs};
 use crate::front::pull::PullServer;
-use crate::front::starting::EarlyListener;
+use crate::front::starting::{self, EarlyListener, Phase};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
 
@@ -45,6 +46,9 @@ const DRAIN_ADMIN: Duration = Duration::from_secs(1);
 
 /// Time that a listener gets in addition to its drain before it is killed.
 const STOP_EXTRA: Duration = Duration::from_secs(5);
+
+/// The interval at which a starting ingest listener checks the gate.
+const GATE_POLL: Duration = Duration::from_millis(10);
 
 /// Time that a reload in progress gets at a stop.
 const STOP_RELOADER: Duration = Duration::from_secs(1);
@@ -67,6 +71,8 @@ pub(super) struct FrontParts {
     pub(super) cpu: Arc<dyn Cpu>,
     /// Raised to end [`crate::front::starting::serve`], which drops its receiver when the sockets are free.
     pub(super) handover: watch::Sender<bool>,
+    /// Published by the ingest listener, for the hooks that have arrived during the boot.
+    pub(super) edge: watch::Sender<Option<Arc<Edge>>>,
     /// `None` on a node without a store.
     pub(super) prober: Option<Prober>,
 }
@@ -162,24 +168,29 @@ impl FrontParts {
         Front { before, after: self.ingest(&admin, handles).into_iter().collect() }
     }
 
-    /// The sockets that serve health checks during the boot. The control socket is among them only if a restore may follow:
+    /// Serves the ingest port during the boot. The task outlives the boot, to finish the hooks that it holds.
+    pub(super) fn hold_hooks(&self, phase: watch::Receiver<Phase>) -> io::Result<()> {
+        let Some(socket) = &self.sockets.ingest else { return Ok(()) };
+        let listener = EarlyListener {
+            acceptor: socket.acceptor()?,
+            terms: self.ingest_terms(),
+            proxies: self.config.http.proxy_protocol_peers(),
+            health: json!({"status": "ok", "instance": self.settings.instance}),
+        };
+        let drain = Duration::from_millis(self.config.http.body_timeout_ms) + STOP_EXTRA;
+        tokio::spawn(starting::serve_ingest(listener, phase, self.edge.subscribe(), drain));
+        Ok(())
+    }
+
+    /// The other sockets that serve health checks during the boot. The control socket is among them only if a restore may follow:
     /// otherwise `ctl` waits for the node.
     pub(super) fn early_listeners(&self, with_control: bool) -> io::Result<Vec<EarlyListener>> {
         let (sockets, certificates, series) =
             (&self.sockets, &self.certificates, &self.metrics.listeners);
         let (instance, roles) = (&self.settings.instance, self.settings.roles.names());
-        let public = json!({"status": "ok", "instance": instance});
         let full =
             json!({"status": "ok", "instance": instance, "version": VERSION, "roles": roles});
         let mut listeners = Vec::new();
-        if let Some(socket) = &sockets.ingest {
-            listeners.push(EarlyListener {
-                acceptor: Acceptor::tcp(socket)?,
-                terms: self.ingest_terms(),
-                proxies: self.config.http.proxy_protocol_peers(),
-                health: public,
-            });
-        }
         let mut add =
             |acceptor, limits, tls: Option<&Arc<Tls>>, series: &Arc<_>, health: &Value| {
                 let terms = Terms { limits, tls: tls.cloned(), series: Arc::clone(series) };
@@ -366,7 +377,8 @@ impl FrontParts {
     fn ingest(&self, admin: &Admin, handles: &Handles) -> Option<ChildSpec> {
         let drain = Duration::from_millis(self.config.shutdown.drain_ms);
         let args = IngestListenerArgs {
-            socket: Arc::clone(self.sockets.ingest.as_ref()?),
+            socket: self.sockets.ingest.clone()?,
+            edge: self.edge.clone(),
             terms: self.ingest_terms(),
             proxies: self.config.http.proxy_protocol_peers(),
             body_timeout: Duration::from_millis(self.config.http.body_timeout_ms),
@@ -380,7 +392,18 @@ impl FrontParts {
         };
         let shutdown = Shutdown::Stop(drain + STOP_EXTRA);
         let make = move || (IngestListener, args.clone());
-        Some(ChildSpec::new("ingest", shutdown, &Slot::default(), make))
+        let (intake, edge) = (handles.ledger.intake().cloned(), self.edge.clone());
+        // In a new log, the gate is open until the first backup. Hooks wait for that as for the rest of the boot.
+        let gate_closed = move || {
+            let intake = intake.clone().filter(|_| edge.borrow().is_none());
+            let closed = async move {
+                while intake.as_ref().is_some_and(|intake| intake.status().is_gate_open) {
+                    sleep(GATE_POLL).await;
+                }
+            };
+            async { drop(timeout(starting::HOLD, closed).await) }
+        };
+        Some(ChildSpec::new("ingest", shutdown, &Slot::default(), make).after(gate_closed))
     }
 
     /// Returns the children of the role `claim_check`. The reader starts first and stops last, so that requests in

@@ -178,15 +178,22 @@ async fn serve(
         () = reports => {}
     }
     systemd::stopping();
-    let lame_duck_ms = config.now().shutdown.lame_duck_ms;
-    if code.is_none() && lame_duck_ms > 0 {
+    if code.is_none() {
+        let lame_duck_ms = config.now().shutdown.lame_duck_ms;
         node.announce_stop();
-        info!(lame_duck_ms, "/ready reports draining; still serving requests before the stop");
+        if lame_duck_ms > 0 {
+            info!(lame_duck_ms, "/ready reports draining; still serving requests before the stop");
+            tokio::select! {
+                biased;
+                () = signals.received() => exit_at_once(),
+                () = node.gave_up() => return gave_up(),
+                () = tokio::time::sleep(Duration::from_millis(lame_duck_ms)) => {}
+            }
+        }
         tokio::select! {
             biased;
             () = signals.received() => exit_at_once(),
-            () = node.gave_up() => return gave_up(),
-            () = tokio::time::sleep(Duration::from_millis(lame_duck_ms)) => {}
+            () = node.wind_down() => {}
         }
     }
     let stopped = stop_node(node, signals, &config.now().control_socket()).await;

@@ -41,6 +41,7 @@ pub fn settings(config: &Config) -> NodeSettings {
     }
 }
 
+/// Without the intake log, which the caller opens if it needs one.
 pub(crate) fn options(
     config: &Config,
     objects: &stores::Opened,
@@ -64,7 +65,6 @@ pub(crate) fn options(
         backup: (config.backup.enabled && config.has_store()).then(|| objects.backup.clone()),
         backup_keep_days: config.backup.keep_days,
         claims: Some(objects.claims.clone()),
-        intake: super::recovery::open_log(config)?,
         key_client: Some(rules.key_client()),
         dlq: config.queue.dlq.clone(),
         retry_max_elapsed_ms: config.retry_max_elapsed_ms,

@@ -42,7 +42,9 @@ fn own_record(config: &Config, node: &str) -> Record {
     let brokers: BTreeSet<_> = config.intake.kafka.brokers.iter().collect();
     let log = format!("{brokers:?} {}", config.intake.topic());
     Record {
-        log: (config.wal.kind == WalType::Dual).then(|| sha256_hex(log.as_bytes())),
+        // A log in a bucket belongs to one prefix.
+        log: (config.wal.kind == WalType::Dual && config.bucket_log().is_none())
+            .then(|| sha256_hex(log.as_bytes())),
         holder: identify(&config.instance_dir()),
         running: true,
         node: node.to_owned(),

@@ -9,7 +9,7 @@ use ankusa_actors::intake::recovery::{
     RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary,
 };
 use ankusa_actors::node::{NodeOptions, NodeSettings, Ports, recover};
-use ankusa_actors::ports::Clock;
+use ankusa_actors::ports::{Blob, BucketLog, BucketLogSettings, Clock};
 use ankusa_actors::sources::SourceSetup;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -20,15 +20,26 @@ use super::restore::{self, Booted, stopped};
 use super::{assembly, keys, parts, stores};
 use crate::config::Config;
 use crate::front::starting::Phase;
-use crate::host::{self, HostClock, HostCpu};
+use crate::host::{self, HostClock, HostCpu, HostEntropy};
 use crate::intake;
 use crate::rocks::{self, Contents};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
 
-/// Starts a client of the configured log. Returns `None` unless `wal.type` is `dual`.
-pub(crate) fn open_log(config: &Config) -> Result<Option<IntakeSetup>, String> {
+/// Starts a client of the configured log. Returns `None` unless `wal.type` is `dual`. `bucket` is the store of a log in a bucket.
+pub(crate) fn open_log(
+    config: &Config,
+    bucket: Option<Arc<dyn Blob>>,
+    is_read_only: bool,
+) -> Result<Option<IntakeSetup>, String> {
     let Some(settings) = config.intake_settings() else { return Ok(None) };
+    if let Some((blob, of_bucket)) = bucket.zip(config.bucket_log()) {
+        let cpu = Arc::new(HostCpu { main: Handle::current(), dispatch: None });
+        let of_bucket = BucketLogSettings { is_read_only, ..of_bucket };
+        let log =
+            BucketLog::start(blob, of_bucket, Arc::new(HostClock), cpu, Arc::new(HostEntropy));
+        return Ok(Some(IntakeSetup { log: Arc::new(log), settings }));
+    }
     let spec = config.intake.kafka_spec().map_err(|error| error.to_string())?;
     let log = intake::open_rotating(spec, config.credential_files.below("intake.kafka"))?;
     Ok(Some(IntakeSetup { log, settings }))
@@ -45,8 +56,10 @@ pub(super) async fn at_boot(
     phase: &watch::Sender<Phase>,
     stop: &watch::Receiver<bool>,
 ) -> Result<bool, String> {
-    // A client of its own, so that the consumer ends with the recovery.
-    let Some(intake) = open_log(config)? else { return Ok(true) };
+    // Kafka gets a client of its own, so that the consumer ends with the recovery.
+    let shared = options.intake.clone().filter(|_| config.bucket_log().is_some());
+    let intake = shared.map_or_else(|| open_log(config, None, false), |it| Ok(Some(it)))?;
+    let Some(intake) = intake else { return Ok(true) };
     let node = (ports, settings, NodeOptions { intake: Some(intake), ..options });
     let (request, progress) = (RecoveryRequest::at_boot(), watch::Sender::default());
     phase.send_replace(Phase::Recovering(progress.subscribe()));
@@ -78,6 +91,8 @@ pub(crate) async fn offline(
     let rules = Arc::new(SourceRules::new(config, &clock).map_err(|error| error.to_string())?);
     let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
     let options = parts::options(config, &objects, keys::load(&config.secrets).await?, &rules)?;
+    let options =
+        NodeOptions { intake: open_log(config, objects.intake, request.dry_run)?, ..options };
     let sources = parts::sources(config, &rules)?;
     rocks::create_synced(store)
         .map_err(|error| format!("cannot create {}: {error}", store.display()))?;

@@ -38,8 +38,9 @@ pub(crate) async fn boot(
     Certificates::open(config, &metrics).map_err(|error| error.to_string())?;
     let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
     presence::check_name_in_log(config, &objects.stores.backup).await?;
+    let intake = super::recovery::open_log(config, objects.intake.clone(), true)?;
     let options =
-        NodeOptions { archive: None, ..parts::options(config, &objects, secrets, &rules)? };
+        NodeOptions { archive: None, intake, ..parts::options(config, &objects, secrets, &rules)? };
 
     // An upgrade imports and renames the files of a 0.3 node in the data directory, which must not be the real one.
     let mut scratch = config.clone();

@@ -1,22 +1,36 @@
 //! The node's sockets, all bound before the tree starts. A port in use therefore fails the boot, and a listener that
 //! restarts keeps its socket and the connections queued on it.
+//!
+//! An inherited socket replaces the bind of its address. The ingest socket is passed to systemd, which returns it at the next start.
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use tracing::{info, warn};
 
+use super::systemd;
 use crate::config::{Config, Role, urls};
 use crate::front::api::control;
+use crate::front::inherited::{self, IngestSocket, Inherited};
 
-/// Length of the kernel's accept queue.
-const BACKLOG: i32 = 1024;
+/// Length of the kernel's accept queue, which holds the connections of a restart. It is the kernel's default limit.
+const BACKLOG: i32 = 4096;
+
+/// The name of the ingest socket in systemd's store.
+const STORED: &str = "ankusa-ingest";
+
+/// The time that systemd gets to close a stored socket whose port is needed again, and the interval of the attempts.
+const RELEASED_WITHIN: Duration = Duration::from_secs(2);
+const RETRY_BIND: Duration = Duration::from_millis(20);
 
 pub(super) struct Sockets {
     /// `None` without the role edge.
-    pub(super) ingest: Option<Arc<TcpListener>>,
+    pub(super) ingest: Option<IngestSocket>,
     /// `None` with `admin.enabled: false`.
     pub(super) admin: Option<Arc<TcpListener>>,
     /// `None` without the route guard.
@@ -41,8 +55,11 @@ pub(super) struct BindError {
 impl Sockets {
     pub(super) fn bind(config: &Config) -> Result<Self, BindError> {
         let edge = config.has_role(Role::Edge);
-        let ingest =
-            edge.then(|| tcp("http.port", config.http.ip, config.http.port)).transpose()?;
+        let address = edge.then(|| SocketAddr::new(config.http.ip, config.http.port));
+        let mut binder = Binder::inheriting(address);
+        let is_inherited = address.is_some_and(|address| binder.find(address).is_some());
+        let mut tcp = |key, ip, port| binder.tcp(key, ip, port);
+        let ingest = address.map(|it| tcp("http.port", it.ip(), it.port())).transpose()?;
         let admin = config.admin.enabled;
         let admin =
             admin.then(|| tcp("admin.port", config.admin.ip, config.admin.port)).transpose()?;
@@ -53,9 +70,12 @@ impl Sockets {
         let bound = || tcp("claim_check.port", config.claim_check.ip, config.claim_check.port);
         let claims = config.has_role(Role::ClaimCheck).then(bound).transpose()?;
         if let Some(Ok(address)) = claims.as_ref().map(|socket| socket.local_addr()) {
-            tracing::info!(%address, "claim gateway listening");
+            info!(%address, "claim gateway listening");
         }
-        let pull = pull(config)?;
+        let pull = binder.pull(config)?;
+        for Inherited { address, name, .. } in binder.inherited {
+            warn!(%address, name, "closing an inherited socket that matches no configured ip and port");
+        }
         let control_path = config.control_socket();
         let control = control::bind(&control_path).map_err(|error| BindError {
             key: "control.socket",
@@ -64,35 +84,99 @@ impl Sockets {
         })?;
         if let Some(Ok(address)) = ingest.as_ref().map(|socket| socket.local_addr()) {
             let url = urls::ingest(&config.http, address.port(), "SOURCE");
-            tracing::info!(%address, %url, "ingest port listening");
+            info!(%address, %url, "ingest port listening");
         }
         if let Some(Ok(address)) = admin.as_ref().map(|socket| socket.local_addr()) {
             let console = urls::console(&config.admin, address.port());
-            tracing::info!(%address, %console, "admin port listening");
+            info!(%address, %console, "admin port listening");
         }
+        if let Some(socket) = ingest.as_ref().filter(|_| !is_inherited && config.http.port != 0) {
+            systemd::keep_socket(STORED, socket);
+        }
+        let ingest = ingest.map(IngestSocket::new);
         Ok(Self { ingest, admin, routes, claims, pull, control: Arc::new(control), control_path })
     }
 }
 
 /// Binds the pull port, if the node serves it.
 pub(super) fn pull(config: &Config) -> Result<Option<Arc<TcpListener>>, BindError> {
-    let Some(pull) = config.pull_port() else { return Ok(None) };
-    let socket = tcp("pull.port", pull.ip, pull.port)?;
-    if let Ok(address) = socket.local_addr() {
-        tracing::info!(%address, "pull port listening");
-    }
-    Ok(Some(socket))
+    Binder { inherited: Vec::new(), retry_until: None }.pull(config)
 }
 
-fn tcp(key: &'static str, ip: IpAddr, port: u16) -> Result<Arc<TcpListener>, BindError> {
-    let address = SocketAddr::new(ip, port);
-    let bound = || {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        // Connections of a node that was just killed may still be in `TIME_WAIT`.
-        socket.set_reuse_address(true)?;
-        socket.bind(&address.into())?;
-        socket.listen(BACKLOG)?;
-        Ok(Arc::new(TcpListener::from(socket)))
-    };
-    bound().map_err(|error| BindError { key, address: address.to_string(), error })
+struct Binder {
+    /// The sockets that no listener has taken yet.
+    inherited: Vec<Inherited>,
+    retry_until: Option<Instant>,
+}
+
+impl Binder {
+    /// Releases a stored socket unless it has the address `ingest`.
+    fn inheriting(ingest: Option<SocketAddr>) -> Self {
+        let (mut inherited, mut retry_until) = (inherited::take(), None);
+        let is_outdated = |it: &Inherited| it.name == STORED && Some(it.address) != ingest;
+        if inherited.iter().any(is_outdated) {
+            inherited.retain(|it| it.name != STORED);
+            systemd::forget_socket(STORED);
+            retry_until = Some(Instant::now() + RELEASED_WITHIN);
+        }
+        Self { inherited, retry_until }
+    }
+
+    /// `ListenStream=PORT` listens on `[::]` for both families, so it matches `0.0.0.0` too.
+    fn find(&self, wanted: SocketAddr) -> Option<usize> {
+        self.inherited.iter().position(|Inherited { socket, address, .. }| {
+            let is_dual = || !SockRef::from(socket).only_v6().unwrap_or(true);
+            let are_any = address.ip().is_unspecified() && wanted.ip().is_unspecified();
+            address.port() == wanted.port() && (address.ip() == wanted.ip() || are_any && is_dual())
+        })
+    }
+
+    fn pull(&mut self, config: &Config) -> Result<Option<Arc<TcpListener>>, BindError> {
+        let Some(pull) = config.pull_port() else { return Ok(None) };
+        let socket = self.tcp("pull.port", pull.ip, pull.port)?;
+        if let Ok(address) = socket.local_addr() {
+            info!(%address, "pull port listening");
+        }
+        Ok(Some(socket))
+    }
+
+    fn tcp(
+        &mut self,
+        key: &'static str,
+        ip: IpAddr,
+        port: u16,
+    ) -> Result<Arc<TcpListener>, BindError> {
+        let address = SocketAddr::new(ip, port);
+        if let Some(index) = self.find(address) {
+            info!(key, %address, "using an inherited socket");
+            return Ok(Arc::new(self.inherited.remove(index).socket));
+        }
+        loop {
+            let error = match listen(address) {
+                Ok(socket) => return Ok(Arc::new(socket)),
+                Err(error) => error,
+            };
+            if error.kind() == ErrorKind::AddrInUse && Some(Instant::now()) < self.retry_until {
+                std::thread::sleep(RETRY_BIND);
+                continue;
+            }
+            let address = match self.inherited.iter().find(|it| it.address.port() == port) {
+                Some(other) => format!(
+                    "{address}, which differs from the inherited socket on {}",
+                    other.address
+                ),
+                None => address.to_string(),
+            };
+            return Err(BindError { key, address, error });
+        }
+    }
+}
+
+fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    // Connections of a node that was just killed may still be in `TIME_WAIT`.
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
 }

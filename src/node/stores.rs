@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ankusa_actors::backup::BackupSetup;
 use ankusa_actors::claim_check::{ClaimStore, ClaimStores};
+use ankusa_actors::model::intake::LogObject;
 use ankusa_actors::ports::{Blob, BlobScope, BlobStores};
 
 use crate::blob::local_fs::{LocalFs, LocalFsSpec};
@@ -14,11 +15,16 @@ use crate::blob::observed::Observed;
 use crate::blob::transport::World;
 use crate::config::{Config, Environment, NamedStore, ObjectStore, SECONDARY};
 
+/// The objects that a recovery fetches concurrently.
+const LOG_CONNECTIONS: u32 = 64;
+
 /// The opened stores, by purpose and as a list without duplicates.
 pub(crate) struct Opened {
     pub(crate) stores: BlobStores,
     pub(crate) backup: BackupSetup,
     pub(crate) claims: ClaimStores,
+    /// The primary backup store again, if the intake log is in it.
+    pub(crate) intake: Option<Arc<dyn Blob>>,
     pub(crate) distinct: Vec<Distinct>,
 }
 
@@ -78,7 +84,29 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     let claims = opened.iter().filter(|(of, _)| of.scope == BlobScope::Claims);
     let claims = claims.map(|(of, blob)| claim_store(config, of, blob)).collect();
     let claims = ClaimStores::new(claims, config.claim_check_settings(), &world.events);
-    Ok(Opened { stores, backup, claims, distinct: distinct(config, &opened) })
+    let primary = opened.iter().find(|(of, _)| of.scope == BlobScope::Backup);
+    let intake = primary.filter(|_| config.bucket_log().is_some());
+    let intake = intake.map(|(of, _)| open_for_log(config, of, world, &mut folders)).transpose()?;
+    Ok(Opened { stores, backup, claims, intake, distinct: distinct(config, &opened) })
+}
+
+/// Opens a store for the intake log. It has connections of its own, so that no upload delays an ack, and no circuit breaker,
+/// because the gate is one and closes sooner. Every create is one request, whose condition the boot tests.
+fn open_for_log(
+    config: &Config,
+    of: &NamedStore<'_>,
+    world: &World,
+    folders: &mut BTreeMap<PathBuf, Arc<dyn Blob>>,
+) -> Result<Arc<dyn Blob>, String> {
+    let mut store = of.store.clone();
+    if let Some(transport) = store.block.transport_mut() {
+        transport.breaker_failures = 0;
+        transport.pool_size = transport.pool_size.max(LOG_CONNECTIONS);
+        transport.multipart_threshold_bytes =
+            transport.multipart_part_bytes.max(LogObject::MAX_BYTES as u64);
+    }
+    let world = World { pools: Arc::default(), breakers: Arc::default(), ..world.clone() };
+    open_one(config, &NamedStore { store: &store, ..of.clone() }, &world, folders)
 }
 
 fn claim_store(config: &Config, of: &NamedStore<'_>, blob: &Arc<dyn Blob>) -> ClaimStore {

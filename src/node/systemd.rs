@@ -4,7 +4,10 @@
 //! for a reason that only an operator or another service can fix. `STATUS` then has the reason.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::net::TcpListener;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -12,6 +15,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::node::Liveness;
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use sd_notify::NotifyState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -73,6 +77,21 @@ pub(super) fn stopping() {
     }
 }
 
+/// Puts a socket into the unit's file descriptor store, from which the next start inherits it under `name`. A unit without
+/// `FileDescriptorStoreMax=` discards it.
+pub(super) fn keep_socket(name: &str, socket: &TcpListener) {
+    let message = format!("FDSTORE=1\nFDNAME={name}\n");
+    if let Err(error) = send(&message, &[socket.as_fd()]) {
+        warn!(%error, "cannot pass the ingest socket to systemd, so a restart will refuse connections");
+    }
+}
+
+pub(super) fn forget_socket(name: &str) {
+    if let Err(error) = send(&format!("FDSTOREREMOVE=1\nFDNAME={name}\n"), &[]) {
+        warn!(%error, "cannot notify systemd");
+    }
+}
+
 /// Sends the result of `check` periodically, until it has none. Never returns.
 async fn report_each(mut check: impl AsyncFnMut() -> Option<(State, String)>) {
     let watchdog = sd_notify::watchdog_enabled();
@@ -103,16 +122,26 @@ fn socket_name() -> Option<OsString> {
     std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty())
 }
 
+fn notify(states: &[NotifyState<'_>]) -> io::Result<()> {
+    send(&states.iter().map(|state| state.to_string() + "\n").collect::<String>(), &[])
+}
+
 /// Sends one message, or fails if the manager's queue is full. The crate's own function would block then, and does not
 /// support abstract sockets.
-fn notify(states: &[NotifyState<'_>]) -> io::Result<()> {
+fn send(message: &str, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     let Some(name) = socket_name() else { return Ok(()) };
     let address = match name.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(&name)?,
     };
-    let message: String = states.iter().map(|state| state.to_string() + "\n").collect();
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
-    socket.send_to_addr(message.as_bytes(), &address).map(drop)
+    socket.connect_addr(&address)?;
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    if !fds.is_empty() {
+        control.push(SendAncillaryMessage::ScmRights(fds));
+    }
+    sendmsg(&socket, &[IoSlice::new(message.as_bytes())], &mut control, SendFlags::empty())?;
+    Ok(())
 }

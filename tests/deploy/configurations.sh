@@ -124,6 +124,13 @@ for fixed in config.storage.key_prefix secrets.ANKUSA_STORAGE_KEY_PREFIX; do
     fail "a fixed $fixed causes no warning"
 done
 
+ephemeral=(--set 'persistence.ephemeral=true,config.intake.type=bucket,config.backup.enabled=true')
+logged=("${ephemeral[@]}" "${backups[@]}" --set config.wal.type=dual)
+[[ $(configuration "${logged[@]}") == *'"type":"bucket"'* && $(render "${logged[@]}") != *volumeClaimTemplates* ]] ||
+  fail "a pod with a log in its bucket needs a persistent volume"
+! render "${ephemeral[@]}" "${backups[@]}" >/dev/null 2>&1 || fail "a pod has neither a persistent volume nor a log"
+! render "${ephemeral[@]}" --set config.wal.type=dual >/dev/null 2>&1 || fail "a pod has its log on an ephemeral volume"
+
 # Pods restart if their manifest changes.
 # shellcheck disable=SC2016 # The node expands the references.
 {

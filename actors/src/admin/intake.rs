@@ -11,6 +11,7 @@ impl Admin {
         let Some(intake) = self.handles.ledger.intake() else { return object };
         let (status, log) = (intake.status(), intake.log_state());
         object["intake"] = json!({
+            "type": intake.setup().log.kind(),
             "node": intake.settings().node_id,
             "cluster_id": log.identity.cluster,
             "topic_id": log.identity.topic,

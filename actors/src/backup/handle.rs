@@ -193,7 +193,7 @@ impl BackupHandle {
     }
 
     /// Like [`Self::run_now`], but the backup replaces no scheduled one.
-    pub(super) async fn run_extra(&self) -> Result<RunReport, BackupError> {
+    pub(crate) async fn run_extra(&self) -> Result<RunReport, BackupError> {
         self.call(BackupMsg::Extra).await
     }
 

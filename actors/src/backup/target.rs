@@ -172,6 +172,21 @@ impl Target {
         Ok(parsed.manifest)
     }
 
+    /// Returns the lowest position in the intake log that a restore of one of the backups would read.
+    pub(crate) async fn first_needed_position(&self) -> Result<u64, BackupError> {
+        let (objects, mut first) = (self.objects().await?, u64::MAX);
+        for id in backup_ids(&objects).collect::<Vec<_>>() {
+            match self.manifest(id).await {
+                Ok(Parsed { manifest, .. }) => {
+                    first = first.min(manifest.intake_offset.map_or(0, |it| it.saturating_add(1)));
+                }
+                Err(BackupError::ManifestInvalid { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(first)
+    }
+
     /// Describes every backup that has a manifest, newest first.
     ///
     /// # Errors

@@ -219,6 +219,11 @@ impl DispatchHandle {
         self.call(DispatchMsg::Health).await
     }
 
+    /// See [`DispatchMsg::StopAttempts`].
+    pub(crate) async fn stop_attempts(&self) -> Result<usize, DispatchError> {
+        self.call(DispatchMsg::StopAttempts).await
+    }
+
     async fn call<T: Send + 'static>(
         &self,
         message: impl FnOnce(RpcReplyPort<Result<T, KvError>>) -> DispatchMsg,

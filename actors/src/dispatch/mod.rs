@@ -121,6 +121,8 @@ pub enum DispatchMsg {
     Consumer(PullRequest),
     /// Return the health of every sink.
     Health(RpcReplyPort<Result<HealthBySink, KvError>>),
+    /// Start no more attempts, because the node is about to stop. Returns the number that are running.
+    StopAttempts(RpcReplyPort<Result<usize, KvError>>),
     /// A request whose changes get audit rows.
     Audited(AuditHandle, Box<Self>),
     /// Panic, for a drill.
@@ -230,6 +232,7 @@ impl Actor for Dispatch {
             }
             DispatchMsg::Consumer(PullRequest(request)) => state.serve_consumer(request).await,
             DispatchMsg::Health(reply) => _ = reply.send(Ok(state.sink_health())),
+            DispatchMsg::StopAttempts(reply) => _ = reply.send(Ok(state.stop_attempts())),
             DispatchMsg::Crash => told_to_crash(),
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! Publishes groups to the intake log, repeats failed publishes, applies the records of other processes, and stores the
-//! position.
+//! Publishes groups to the intake log, repeats failed publishes, applies the records of other processes, stores the
+//! position, and trims a log in a bucket.
 //!
 //! It stops before the backup actor, so the final backup has the marks of the last hook and its restore replays nothing.
 //!
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tracing::error;
 
 use super::gap::Gap;
-use super::{IntakeHandle, follow, safeguard};
+use super::{IntakeHandle, follow, safeguard, trim};
 use crate::archive::Archive;
 use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
@@ -130,6 +130,9 @@ impl Actor for Intake {
         upkeep.spawn(publish::poll(args.handle.clone()));
         upkeep.spawn(follow::follow(args.clone()));
         upkeep.spawn(safeguard::safeguard(args.clone()));
+        if let Some(keep) = args.handle.setup().log.keeps() {
+            upkeep.spawn(trim::trim(args.clone(), keep));
+        }
         args.handle.set_publisher(Some(sender));
         myself.send_after(args.handle.settings().offset_flush, || IntakeMsg::Flush);
         myself.cast(IntakeMsg::Report)?;

@@ -5,13 +5,14 @@
 //!
 //! The rest of a recovery that did not fit the volume takes the same way, at the pace at which deliveries free space.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::actor::IntakeArgs;
-use super::gap::Gap;
+use super::gap::{Cause, Gap};
 use super::recovery::end_recovery;
 use super::stored::Successors;
 use crate::model::batch::Batch;
@@ -19,7 +20,7 @@ use crate::model::ids::Seq;
 use crate::model::intake::{BadRecord, Content, LogRecord, Record};
 use crate::model::ops::Ops;
 use crate::model::quarantine::HeldKey;
-use crate::ports::{Lane, LogPage};
+use crate::ports::{Lane, LogPage, LogRead};
 use crate::queue::dual::publish::POLL_INTERVAL;
 use crate::queue::dual::{Fact, Hold, Unread};
 use crate::store::restore_record::LogFacts;
@@ -97,14 +98,18 @@ impl IntakeArgs {
                 return Err("this store is not the current one, which delivers them".to_owned());
             }
             if extent.earliest > next {
-                self.report(Gap { wanted: next, earliest: extent.earliest, is_replaced: false })
-                    .await;
-                self.handle.pass(epoch, extent.earliest, self.handle.assigned().plus(1));
+                self.skip(epoch, next..extent.earliest, Cause::Expired).await;
                 continue;
             }
-            let read = self.handle.setup().log.read(partition, next, PAGE_RECORDS);
-            let page = timeout(READ_LIMIT, read).await.map_err(|_| "the read timed out")?;
-            let mut page = page.map_err(|error| error.to_string())?;
+            let read = self.handle.setup().log.read_on(partition, next, PAGE_RECORDS);
+            let read = timeout(READ_LIMIT, read).await.map_err(|_| "the read timed out")?;
+            let mut page = match read.map_err(|error| error.to_string())? {
+                LogRead::Page(page) => page,
+                LogRead::Damaged { next: after, cause } => {
+                    self.skip(epoch, next..after, Cause::Damaged(cause)).await;
+                    continue;
+                }
+            };
             if page.next <= next {
                 return Err(format!("the log returned nothing at position {next}"));
             }
@@ -113,6 +118,12 @@ impl IntakeArgs {
             self.apply(epoch, page, survivors).await?;
         }
         Ok(())
+    }
+
+    /// Reports a gap, and moves the cursor over it.
+    async fn skip(&self, epoch: u64, Range { start, end }: Range<u64>, cause: Cause) {
+        self.report(Gap { wanted: start, earliest: end, cause }).await;
+        self.handle.pass(epoch, end, self.handle.assigned().plus(1));
     }
 
     /// Applies a page in order, and moves the cursor over the part that is durable.

@@ -17,21 +17,31 @@ pub(super) struct Gap {
     pub(super) wanted: u64,
     /// The position at which reading continues.
     pub(super) earliest: u64,
+    pub(super) cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Expired,
     /// The positions are of two different logs.
-    pub(super) is_replaced: bool,
+    Replaced,
+    Damaged(&'static str),
 }
 
 impl Gap {
     /// The size of the gap is unknown if the log was replaced.
     pub(super) fn lost_positions(self) -> Option<u64> {
-        self.earliest.checked_sub(self.wanted).filter(|_| !self.is_replaced)
+        self.earliest.checked_sub(self.wanted).filter(|_| self.cause != Cause::Replaced)
     }
 
     /// Logs the gap, and returns its audit entry. `is_allowed` means that an operator has accepted it.
     pub(super) fn report(self, node: &str, is_allowed: bool) -> Entry {
-        let (Self { wanted, earliest, is_replaced }, lost_positions) =
-            (self, self.lost_positions());
-        let cause = if is_replaced { "the topic was replaced" } else { "records expired unread" };
+        let (Self { wanted, earliest, cause }, lost_positions) = (self, self.lost_positions());
+        let cause = match cause {
+            Cause::Expired => "records expired unread",
+            Cause::Replaced => "the log was replaced",
+            Cause::Damaged(cause) => cause,
+        };
         error!(
             wanted,
             earliest,
@@ -40,7 +50,7 @@ impl Gap {
             "intake_truncated: the intake log has a gap. If another volume of this node accepted hooks in it, only that \
              volume has them: run `ankusa drain` on it, or have the providers resend"
         );
-        let detail = json!({"wanted": wanted, "earliest": earliest, "lost_positions": lost_positions, "node": node});
+        let detail = json!({"wanted": wanted, "earliest": earliest, "lost_positions": lost_positions, "node": node, "cause": cause});
         Entry::new(if is_allowed { ALLOW_GAP_ACTION } else { GAP_ACTION }, node).detail(detail)
     }
 }

@@ -15,6 +15,7 @@ mod refill;
 mod republish;
 mod safeguard;
 mod stored;
+mod trim;
 
 pub(crate) use stored::{is_logged, record_mode};
 

@@ -1,9 +1,10 @@
 //! Recovery: makes the store and the intake log agree, before any hook is accepted or delivered.
 //!
-//! 1. Check the node id and the topic.
+//! 1. Check the node id and the log.
 //! 2. Check that this is the log of the stored offset, and that it still contains the position after it. Otherwise refuse
 //!    or report the gap. In another log, or without a stored partition, first replay the other partitions.
-//! 3. Replay this node's records from there. Each chunk is one synced batch, together with its offset.
+//! 3. Replay this node's records from there. Each chunk is one synced batch, together with its offset. A damaged part of
+//!    the log is reported as a gap, and the replay continues behind it.
 //! 4. Republish the stored hooks above the watermark that the replay did not find in the log.
 //! 5. Replay the records that arrived between those, and move the watermark to the last seq.
 //!
@@ -32,6 +33,7 @@ pub use self::report::{
     RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary, ReplayFrom,
 };
 pub use self::topic::{MIN_INSYNC_REPLICAS, MIN_REPLICAS, min_retention_ms, topic_problems};
+use super::gap::{Cause, Gap};
 use super::stored::Successors;
 use super::{IntakeSetup, read_meta};
 use crate::archive::ArchiveHandle;
@@ -48,7 +50,7 @@ use crate::model::keys::{
 };
 use crate::model::ops::Ops;
 use crate::model::value_version::ValueVersion;
-use crate::ports::{Direction, IntakeClass, IntakeError, KvError, Lane, LogPage, Scan};
+use crate::ports::{Direction, IntakeClass, IntakeError, KvError, Lane, LogPage, LogRead, Scan};
 use crate::queue::dual::stored::{read_incarnation, read_log_state, replay_end};
 use crate::sources::SourceTable;
 use crate::store::restore_record::LogFacts;
@@ -89,6 +91,8 @@ struct Position {
     successors: Option<Successors>,
     /// The running node has applied earlier records under new seqs. The rest need new seqs too, to follow them in their lanes.
     is_continued: bool,
+    /// The store lacks the last hooks of the node that it continues.
+    is_restored: bool,
 }
 
 impl Recovery<'_> {
@@ -114,11 +118,12 @@ impl Recovery<'_> {
                 .then(|| Successors::read(self.store))
                 .transpose()?,
             is_continued,
+            is_restored,
         };
         let is_manual = self.request.is_boot && !self.intake.settings.recover_on_boot;
         let only_counts = is_restored && is_manual && !is_continued;
         let mut replay = Replay::new(self, self.request.dry_run || only_counts).await?;
-        let start = self.start(&meta, &found, is_restored, &mut replay, &mut at).await?;
+        let start = self.start(&meta, &found, &mut replay, &mut at).await?;
         let mut fits =
             self.replay(&mut replay, found.partition, start..found.extent.end, &mut at).await?;
         let summary = self.progress.borrow().summary;
@@ -174,12 +179,11 @@ impl Recovery<'_> {
         &self,
         meta: &IntakeMeta,
         found: &Found,
-        is_restored: bool,
         replay: &mut Replay<'_>,
         at: &mut Position,
     ) -> Result<u64, RecoveryError> {
         let is_new = meta.partition.is_none() || found.has_replaced(meta, &at.log);
-        let (start, gap) = self.find_gap(meta, found, is_new, is_restored)?;
+        let (start, gap) = self.find_gap(meta, found, is_new, at.is_restored)?;
         if is_new {
             // The node's last partition in this log is unknown.
             for partition in (0..found.partitions).filter(|it| *it != found.partition) {
@@ -196,9 +200,7 @@ impl Recovery<'_> {
         at.log.identity.complete(found.identity.clone());
         at.marks.offset = at.marks.offset.max(start.checked_sub(1));
         if let Some(gap) = gap {
-            let since_ms = at.log.read_at_ms.filter(|_| !is_restored);
-            at.facts.add_gap(since_ms, self.audit.clock.now_ms());
-            self.pass_gap(gap, at).await?;
+            self.pass_gap(gap, self.request.dry_run, at).await?;
         }
         Ok(start)
     }
@@ -256,9 +258,20 @@ impl Recovery<'_> {
         }
         self.progress.send_modify(|progress| (progress.position, progress.end) = (next, end));
         info!(partition, from = next, end, "replaying the intake log");
-        let mut max_records = CHUNK_RECORDS;
+        let (mut max_records, mut fetched) = (CHUNK_RECORDS, LogPage::default());
         while next < end {
-            let mut page = self.retry(|| self.read(partition, next, max_records)).await?;
+            if fetched.next <= next {
+                match self.retry(|| self.read(partition, next, max_records)).await? {
+                    LogRead::Page(page) => fetched = page,
+                    LogRead::Damaged { next: earliest, cause } => {
+                        let gap = Gap { wanted: next, earliest, cause: Cause::Damaged(cause) };
+                        self.pass_gap(gap, replay.only_counts, at).await?;
+                        next = earliest;
+                        continue;
+                    }
+                }
+            }
+            let mut page = fetched.part(next, max_records);
             let node = &self.intake.settings.node_id;
             if let Some(successors) = at.successors.as_ref().filter(|_| partition == at.partition)
                 && let Some(first) =
@@ -299,15 +312,14 @@ impl Recovery<'_> {
         partition: u32,
         from: u64,
         max_records: usize,
-    ) -> Result<LogPage, IntakeError> {
-        let page = self.intake.log.read(partition, from, max_records).await?;
-        if page.next > from {
-            return Ok(page);
+    ) -> Result<LogRead, IntakeError> {
+        match self.intake.log.read_on(partition, from, max_records).await? {
+            LogRead::Page(page) if page.next <= from => {
+                let detail = format!("the log returned nothing at position {from}");
+                Err(IntakeError::new(IntakeClass::Unavailable, detail))
+            }
+            read @ (LogRead::Page(_) | LogRead::Damaged { .. }) => Ok(read),
         }
-        Err(IntakeError::new(
-            IntakeClass::Unavailable,
-            format!("the log returned nothing at position {from}"),
-        ))
     }
 
     /// Repeats a call of the log until it succeeds, fails permanently or reaches [`STALL_LIMIT`].

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use super::actor::IntakeArgs;
-use super::gap::Gap;
+use super::gap::{Cause, Gap};
 use super::recovery::topic_problems;
 use super::republish::{StoredHooks, records};
 use super::{IntakeHandle, choose_partition};
@@ -33,7 +33,7 @@ impl IntakeArgs {
         }
         info!(%identity, partition, "starting a new position in the intake log");
         let (epoch, wanted) = self.handle.move_to(identity, partition, earliest);
-        self.report(Gap { wanted, earliest, is_replaced: true }).await;
+        self.report(Gap { wanted, earliest, cause: Cause::Replaced }).await;
         // Later hooks are in the pending set, which publishes them.
         let (mut done, through, mut is_failing) = (Seq(0), self.mark.get(), false);
         self.handle.will_republish(through);
@@ -88,7 +88,7 @@ impl IntakeArgs {
             let records = records.map_err(|error| error.to_string())?;
             if !records.is_empty() {
                 let sent = intake.send(records).await;
-                let sent = sent.and_then(|(to, position)| intake.verify(to, position));
+                let sent = sent.and_then(|(to, appended)| intake.verify(to, appended));
                 sent.map_err(|error| error.to_string())?;
             }
             *done = last;

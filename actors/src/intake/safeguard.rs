@@ -143,6 +143,10 @@ impl Watch {
             return Retention::Ok;
         }
         let Some(margin) = backed_up.checked_sub(earliest) else { return Retention::Passed };
+        // The node's own trim stops at the backups.
+        if args.handle.setup().log.keeps().is_some() {
+            return Retention::Ok;
+        }
         if self.described.is_none_or(|at| at.elapsed() >= DESCRIBE_EVERY) {
             self.described = Some(Instant::now());
             // With `verify_topic: false` the user may lack the permission. Then only the positions count.

@@ -4,6 +4,7 @@
 //! a bounded time, and may be cancelled.
 
 use std::fmt;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -74,6 +75,38 @@ pub struct LogPage {
     pub next: u64,
 }
 
+impl LogPage {
+    /// Returns at most `max_records` records, starting at `from`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn part(&self, from: u64, max_records: usize) -> Self {
+        let rest = &self.records[self.records.partition_point(|(position, _)| *position < from)..];
+        let next = rest.get(max_records).map_or(self.next, |(position, _)| *position);
+        Self { records: rest.iter().take(max_records).cloned().collect(), next }
+    }
+}
+
+/// The result of [`IntakeLog::read_on`].
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogRead {
+    Page(LogPage),
+    /// The records before the position `next` cannot be read or trusted.
+    Damaged {
+        next: u64,
+        cause: &'static str,
+    },
+}
+
+/// The result of [`IntakeLog::append`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    /// The number of positions that belong to this call alone, and the highest of them. Some may hold no record.
+    pub positions: u64,
+    pub highest: u64,
+}
+
 /// The topic's settings that determine whether a confirmed record survives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
@@ -91,10 +124,10 @@ pub struct TopicSettings {
     pub max_message_bytes: u64,
 }
 
-/// One topic.
+/// One log: a Kafka topic, or a directory in a bucket.
 #[async_trait]
 pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
-    /// Makes one attempt to append `records`, which are not empty. Returns their highest position once all of them are
+    /// Makes one attempt to append `records`, which are not empty. Returns the highest position that they take once all are
     /// replicated. Calls may overlap. After an error or a cancellation, any of the records may be in the log, or may
     /// still arrive there.
     async fn publish(&self, partition: u32, records: Vec<LogRecord>) -> Result<u64, IntakeError>;
@@ -125,7 +158,7 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
         Ok(self.topic().await?.partitions)
     }
 
-    /// Returns the current identity of the topic, never a cached one. The node calls this every second, so it must be
+    /// Returns the identity of the log, as of a few seconds ago at most. The node calls this every second, so it must be
     /// cheap. It needs no permission beyond those of [`Self::positions`].
     async fn identity(&self) -> Result<LogIdentity, IntakeError> {
         Ok(LogIdentity::default())
@@ -134,6 +167,51 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
     /// Proves that the client may read and write the partition, without adding a record. A missing permission is a
     /// [permanent](IntakeClass::Permanent) error that names it. Every boot calls this.
     async fn check_access(&self, _partition: u32) -> Result<(), IntakeError> {
+        Ok(())
+    }
+
+    /// [`Self::publish`], with the number of positions that the records take.
+    #[doc(hidden)]
+    async fn append(
+        &self,
+        partition: u32,
+        records: Vec<LogRecord>,
+    ) -> Result<Appended, IntakeError> {
+        let positions = records.len() as u64;
+        Ok(Appended { positions, highest: self.publish(partition, records).await? })
+    }
+
+    /// [`Self::read`], but damage is a result, and a page may have more records if they had to be fetched anyway.
+    #[doc(hidden)]
+    async fn read_on(
+        &self,
+        partition: u32,
+        from: u64,
+        max_records: usize,
+    ) -> Result<LogRead, IntakeError> {
+        self.read(partition, from, max_records).await.map(LogRead::Page)
+    }
+
+    /// The value of `intake.type`.
+    #[doc(hidden)]
+    fn kind(&self) -> &'static str {
+        "kafka"
+    }
+
+    /// The least time for which the node must keep a record, if the log is one that the node [trims](Self::trim).
+    #[doc(hidden)]
+    fn keeps(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Deletes records below the position `before` that were written by `until_ms`, unless this is another log than `log`.
+    #[doc(hidden)]
+    async fn trim(
+        &self,
+        _log: &LogIdentity,
+        _before: u64,
+        _until_ms: u64,
+    ) -> Result<(), IntakeError> {
         Ok(())
     }
 }

@@ -6,6 +6,7 @@ mod blob_body;
 mod blob_key;
 mod blob_listing;
 mod blob_reader;
+mod bucket_log;
 mod clock;
 #[cfg(feature = "sim")]
 pub mod contract;
@@ -32,6 +33,8 @@ pub use blob::{
 pub use blob_key::{BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, is_unfinished};
 pub use blob_listing::{BlobListing, BlobPage, BlobPager};
 pub use blob_reader::{BlobReader, READ_CHUNK_BYTES};
+#[doc(hidden)]
+pub use bucket_log::{BucketLog, BucketLogSettings};
 pub use clock::Clock;
 #[doc(hidden)]
 pub use clock::latest_ms;
@@ -52,6 +55,8 @@ pub use events::{DirectEvent, DirectFailure};
 pub use events::{IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
 pub use events::{ReplayEvent, ReplayWait};
 pub use github::GitHubApi;
+#[doc(hidden)]
+pub use intake::{Appended, LogRead};
 pub use intake::{IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings};
 pub use key_client::KeyClient;
 pub use kv::{

@@ -9,11 +9,13 @@ mod damage;
 use crate::MAX_HOSTS;
 use crate::cluster::{Signal, TopicChange, VolumeChange};
 use crate::load::{API_SOURCES, TENANTS};
-use crate::sequence::{Host, Link, Sequence, Setup, Step};
+use crate::sequence::{Host, Link, Log, LogDamage, Sequence, Setup, Step};
 
 /// The offsets of a wall clock. A row that a fast clock has scheduled up to an hour ahead waits for that time, so there is
 /// no offset between a few seconds and an hour.
 const CLOCK_OFFSETS_MS: [i64; 5] = [-7_200_000, -3_000, 0, 3_000, 7_200_000];
+
+const LOG_DAMAGES: [LogDamage; 3] = [LogDamage::DeleteAll, LogDamage::Expire, LogDamage::Flip];
 
 /// SplitMix64.
 #[derive(Clone, Debug)]
@@ -54,6 +56,8 @@ enum Kind {
     RestoreOlder,
     BackUp,
     Receiver,
+    /// Only with a log in a bucket.
+    Trim,
 }
 
 /// The weight of each kind in a sequence that enables it.
@@ -97,10 +101,17 @@ struct Generator {
 impl Sequence {
     #[must_use]
     pub fn generate(seed: u64) -> Self {
+        Self::generate_with(seed, Log::Kafka)
+    }
+
+    /// `log` matters only if the seed selects dual mode.
+    #[must_use]
+    pub fn generate_with(seed: u64, log: Log) -> Self {
         let mut rng = Rng(seed);
         let setup = Setup {
             hosts: rng.pick(&[2, MAX_HOSTS]),
             is_dual: !rng.one_in(3),
+            log,
             has_archive: rng.one_in(2),
             backup_interval_ms: rng.pick(&[2_000, 5_000, 60_000]),
             partitions: rng.pick(&[1, 2, 3]),
@@ -110,7 +121,10 @@ impl Sequence {
         let enabled = WEIGHTS
             .into_iter()
             .filter(|(kind, _)| *kind == Kind::Replace || is_possible(*kind) && rng.one_in(2));
-        let kinds: Vec<_> = enabled.flat_map(|(kind, weight)| vec![kind; weight]).collect();
+        let mut kinds: Vec<_> = enabled.flat_map(|(kind, weight)| vec![kind; weight]).collect();
+        if setup.is_dual && log == Log::Bucket && rng.one_in(2) {
+            kinds.extend([Kind::Trim; 2]);
+        }
         let (hosts, cuts, steps) = Default::default();
         let mut generator =
             Generator { rng, setup, kinds, hosts, cuts, is_receiver_up: false, steps };
@@ -225,7 +239,9 @@ impl Generator {
                 let host = self.rng.pick(&[host, any]);
                 return self.cut(host, link);
             }
-            Kind::Topic => return self.change_topic(),
+            Kind::Topic if self.setup.log == Log::Kafka => return self.change_topic(),
+            Kind::Topic => Step::DamageLog(self.rng.pick(&LOG_DAMAGES)),
+            Kind::Trim => return self.trim_during_pause(host),
             Kind::Source => Step::ChangeSource(host, self.rng.below(API_SOURCES.len())),
             Kind::Erase => Step::Erase(host, self.rng.below(TENANTS.len())),
             Kind::Replay => Step::Replay(host),
@@ -251,6 +267,23 @@ impl Generator {
         // Once the new topic has grown past the old positions, only its id distinguishes them.
         if change == recreate && self.rng.one_in(2) {
             self.steps.push(Step::Load { hooks: 20, ms: 1_200 });
+        }
+    }
+
+    /// Pauses a host until a replacement has trimmed the number that it will create next.
+    fn trim_during_pause(&mut self, host: Host) {
+        self.steps.push(Step::Signal(host, Signal::Pause));
+        self.replacement();
+        if let Some(&Step::Start(new)) = self.steps.last() {
+            for _ in 0..3 {
+                self.steps.extend([Step::Load { hooks: 2, ms: 1_200 }, Step::BackUp(new)]);
+            }
+            self.steps.push(Step::Load { hooks: 1, ms: 2_500 });
+        }
+        self.steps.push(Step::Signal(host, Signal::Resume));
+        self.load();
+        if self.rng.one_in(2) {
+            self.delete(host);
         }
     }
 

@@ -85,6 +85,8 @@ pub fn run<C: Cluster>(
     let Operator { cluster, mut verdict, .. } = operator;
     let archive = cluster.objects(Link::Primary, "archive/")?;
     let archived = archive.iter().flat_map(|(_, bytes)| numbers_in(bytes)).collect();
+    let floors = cluster.objects(Link::Primary, "intake/")?;
+    verdict.count("log_trims", floors.iter().filter(|(key, _)| key.contains("/floors/")).count());
     let listed = cluster.backups()?;
     // After a dead end, every hook that remains would count as lost.
     if verdict.findings.is_empty() {
@@ -125,6 +127,7 @@ impl<C: Cluster> Operator<'_, C> {
                     ledger.log_losses.push(began..ended);
                 }
             }
+            Step::DamageLog(damage) => self.damage_log(damage)?,
             Step::ChangeSource(host, source) => {
                 self.sources.push(API_SOURCES[source]);
                 let is_changed = self.command(host, Ctl::PutSource(API_SOURCES[source]));

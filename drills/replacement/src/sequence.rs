@@ -20,11 +20,30 @@ impl Link {
     pub const ALL: [Self; 3] = [Self::Primary, Self::Secondary, Self::Log];
 }
 
+/// The value of `intake.type`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Log {
+    Kafka,
+    /// In the primary bucket. Its objects are trimmed after a second.
+    Bucket,
+}
+
+/// A change of the objects of a log in a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogDamage {
+    DeleteAll,
+    /// Deletes every batch of records except the newest.
+    Expire,
+    /// Flips a bit in one of the newest batches.
+    Flip,
+}
+
 /// The configuration that all hosts of a sequence share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setup {
     pub hosts: usize,
     pub is_dual: bool,
+    pub log: Log,
     pub has_archive: bool,
     pub backup_interval_ms: u64,
     /// The topic's first number of partitions.
@@ -50,6 +69,7 @@ pub enum Step {
     Cut(Host, Link),
     Reconnect(Host, Link),
     Topic(TopicChange),
+    DamageLog(LogDamage),
     /// Creates an API-managed source, or replaces it.
     ChangeSource(Host, usize),
     /// Erases a tenant, and waits a limited time for the result.

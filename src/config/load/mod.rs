@@ -110,6 +110,7 @@ impl Config {
         ConfigErrors::none_of(stores::complete(&mut shaped, &environment))?;
         let max_elapsed_ms = dispatch::take_max_elapsed(&mut shaped);
         let late_after_ms = health::take_late_after(&mut shaped);
+        let intake_bucket = intake::take_bucket(&mut shaped).unwrap_or_default();
         let mut config = Self::deserialize(&shaped).map_err(|error| {
             // An unexpanded value that is invalid was omitted, and its key may be required.
             let causes = ConfigErrors::none_of(findings.unexpanded.clone()).err();
@@ -124,6 +125,8 @@ impl Config {
         }
         config.http.max_body_bytes_is_set = limits_bodies;
         (config.retry_max_elapsed_ms, config.late_after_ms) = (max_elapsed_ms, late_after_ms);
+        config.intake_bucket = intake_bucket;
+        intake::add_bucket_defaults(&mut config);
         // The default number of attempts would end the retries before their time limit.
         if max_elapsed_ms.is_some() && !limits_attempts {
             config.dispatch.retry.max_attempts = MAX_COUNT;

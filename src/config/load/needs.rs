@@ -34,6 +34,8 @@ pub(crate) enum Needs {
     Backups,
     ObjectStores,
     Intake,
+    /// The same, if the log is in the backup store.
+    BucketLog,
     /// Everything that a node needs to move hooks without accepting any.
     Queue,
     All,
@@ -49,6 +51,7 @@ impl Needs {
             Self::Backups => is_in(&["storage", "backup"]),
             Self::ObjectStores => is_in(OBJECT_STORES),
             Self::Intake => is_in(INTAKE),
+            Self::BucketLog => is_in(INTAKE) || Self::Backups.covers(key),
             Self::Queue => !is_in(LISTENERS),
             Self::All => true,
         };

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::Warnings;
 use crate::config::key::element;
 use crate::config::schema::{Kind, MAX_MS, MS, over_zero};
-use crate::config::{Config, ConfigError, NamedStore, ObjectStore, Role, Secret};
+use crate::config::{Config, ConfigError, NamedStore, ObjectStore, Role, SECONDARY, Secret};
 
 /// The longest time for which a backup is kept: 1,000 days.
 pub(crate) const MAX_KEEP_MS: u64 = 1_000 * 86_400_000;
@@ -160,6 +160,9 @@ pub(crate) fn on_store_disk(config: &Config) -> Vec<String> {
     let store_device = device(&config.instance_dir().join("store"));
     let warning = |named: NamedStore<'_>| {
         let what = match named.scope {
+            BlobScope::Backup if named.name != SECONDARY && config.bucket_log().is_some() => {
+                "backups and the intake log"
+            }
             BlobScope::Backup => "backups",
             BlobScope::Segments if config.has_role(Role::Storage) => "archived hooks",
             BlobScope::Segments | BlobScope::Claims => return None,

@@ -6,16 +6,23 @@ use std::time::Duration;
 use ankusa_actors::intake::IntakeSettings;
 use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkKind, SinkSpec};
 use ankusa_actors::model::units::millis;
+use ankusa_actors::ports::BucketLogSettings;
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Adapters, Warnings};
-use crate::config::schema::{GIB, Kind, MAX_BUDGET_BYTES, over_zero};
+use crate::config::schema::{GIB, Kind, MAX_BUDGET_BYTES, MAX_MS, over_zero};
 use crate::config::{Config, ConfigError, Role, Secret, WalType};
 
 /// The bytes that a record needs in addition to the body: the request's head, and the record's own headers.
 const RECORD_MARGIN_BYTES: usize = 65_536;
+
+/// The largest `max_record_bytes` of a log in a bucket, which holds a record in one object.
+const MAX_BUCKET_RECORD_BYTES: usize = 64 << 20;
+
+/// The default of `backup.max_age_ms` with a log in a bucket, unless two intervals are longer.
+const BUCKET_BACKUP_AGE_MS: u64 = 3_600_000;
 
 const MECHANISMS: [&str; 3] = ["plain", "scram_sha_256", "scram_sha_512"];
 
@@ -43,10 +50,31 @@ pub struct IntakeConfig {
     pub verify_topic: bool,
 }
 
+/// `intake.type: bucket` is in [`Config::intake_bucket`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum IntakeType {
     Kafka,
+}
+
+/// The keys of `intake.bucket`, and whether `intake.type` selects them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct IntakeBucket {
+    #[serde(skip)]
+    pub is_selected: bool,
+    /// The least time between the starts of two writes, unless a batch is full.
+    pub interval_ms: u64,
+    /// The least age of an object that is deleted.
+    pub keep_ms: u64,
+}
+
+impl Default for IntakeBucket {
+    fn default() -> Self {
+        let BucketLogSettings { interval, keep, .. } = BucketLogSettings::default();
+        Self { is_selected: false, interval_ms: millis(interval), keep_ms: millis(keep) }
+    }
 }
 
 /// The connection keys of a Kafka sink.
@@ -111,7 +139,9 @@ impl Default for IntakeConfig {
 #[rustfmt::skip]
 pub(super) const KEYS: &[(&str, Kind)] = &[
     ("node_id", Kind::TextOrNull),
-    ("type", Kind::Word(&["kafka"])),
+    ("type", Kind::Word(&["kafka", "bucket"])),
+    ("bucket.interval_ms", Kind::Whole { min: 0, max: 5_000 }),
+    ("bucket.keep_ms", over_zero(30 * MAX_MS)),
     ("fleet", Kind::Text),
     ("topic", Kind::TextOrNull),
     ("kafka.brokers[]", Kind::Text),
@@ -209,8 +239,21 @@ impl Config {
             max_pending_bytes: intake.pending.max_bytes,
             max_record_bytes: intake.max_record_bytes,
             recover_on_boot: intake.recover_on_boot,
-            verify_topic: intake.verify_topic,
+            verify_topic: intake.verify_topic && !self.intake_bucket.is_selected,
             backup_max_age: ms(self.backup.max_age_ms?),
+        })
+    }
+
+    /// Returns the settings of the intake log if the node has one, and it is in a bucket.
+    pub(crate) fn bucket_log(&self) -> Option<BucketLogSettings> {
+        let (bucket, ms) = (self.intake_bucket, Duration::from_millis);
+        (self.wal.kind == WalType::Dual && bucket.is_selected).then(|| BucketLogSettings {
+            key_prefix: self.storage.key_prefix.clone(),
+            interval: ms(bucket.interval_ms),
+            keep: ms(bucket.keep_ms),
+            timeout: ms(self.intake.publish_timeout_ms),
+            signing_keys: self.backup_settings().signing_keys,
+            is_read_only: false,
         })
     }
 
@@ -233,27 +276,63 @@ pub(in crate::config) fn rename_tls_flag(file: &mut Dict) {
     }
 }
 
+/// Removes `intake.bucket` and `intake.type: bucket` from a valid tree, and returns them.
+pub(in crate::config) fn take_bucket(root: &mut Value) -> Option<IntakeBucket> {
+    let Value::Dict(_, root) = root else { return None };
+    let Value::Dict(_, intake) = root.get_mut("intake")? else { return None };
+    let kind = intake.insert("type".to_owned(), "kafka".into());
+    let keys = intake.remove("bucket").and_then(|keys| keys.deserialize().ok()).unwrap_or_default();
+    Some(IntakeBucket { is_selected: kind?.as_str() == Some("bucket"), ..keys })
+}
+
+pub(in crate::config) fn add_bucket_defaults(config: &mut Config) {
+    if config.bucket_log().is_some() {
+        let backup = &mut config.backup;
+        backup.max_age_ms.get_or_insert(BUCKET_BACKUP_AGE_MS.max(2 * backup.interval_ms));
+    }
+}
+
 /// Checks the requirements of `wal.type: dual`. The topic's settings are checked at boot, because that needs a connection.
 pub(super) fn check(config: &Config, adapters: &dyn Adapters, errors: &mut Vec<ConfigError>) {
     let Some(body_limit) = config.intake_body_limit() else { return };
-    let intake = &config.intake;
+    let (intake, is_bucket) = (&config.intake, config.intake_bucket.is_selected);
     #[rustfmt::skip]
     let requirements = [
-        ("wal.type", cfg!(feature = "kafka"), "dual needs the Kafka client, which this build lacks; build with --features kafka"),
+        ("wal.type", is_bucket || cfg!(feature = "kafka"), "dual needs the Kafka client, which this build lacks; set intake.type to bucket, or build with --features kafka"),
         ("node.roles", config.has_role(Role::Edge), "must include edge with wal.type dual"),
         ("intake.node_id", intake.node_id.is_some(), "is required with wal.type dual: a replacement node finds its records by this id"),
         ("backup.enabled", config.backup.enabled, "must be true with wal.type dual: a recovery replays the log over the latest backup"),
         ("backup.max_age_ms", config.backup.max_age_ms.is_some(), "is required with wal.type dual: the topic must retain records for twice this time"),
-        ("intake.kafka.brokers", !intake.kafka.brokers.is_empty(), "is required with wal.type dual"),
+        ("intake.kafka.brokers", is_bucket || !intake.kafka.brokers.is_empty(), "is required with wal.type dual, unless intake.type is bucket"),
     ];
     let unmet = requirements.into_iter().filter(|(_, is_met, _)| !is_met);
     errors.extend(unmet.map(|(key, _, text)| ConfigError::at(key, text)));
-    if !intake.kafka.brokers.is_empty() {
+    if is_bucket {
+        check_bucket(config, errors);
+    } else if !intake.kafka.brokers.is_empty() {
         errors.extend(intake.kafka_spec().and_then(|spec| adapters.intake_tls(&spec)).err());
     }
     if config.http.max_body_bytes > body_limit {
         let least = config.http.max_body_bytes + RECORD_MARGIN_BYTES;
         let constraint = format!(">= http.max_body_bytes + {RECORD_MARGIN_BYTES} ({least})");
+        let got = intake.max_record_bytes.to_string();
+        errors.push(ConfigError::must("intake.max_record_bytes", constraint, got));
+    }
+}
+
+fn check_bucket(config: &Config, errors: &mut Vec<ConfigError>) {
+    let (intake, interval_ms) = (&config.intake, config.intake_bucket.interval_ms);
+    if interval_ms > intake.publish_timeout_ms / 2 {
+        let constraint =
+            format!("<= half of intake.publish_timeout_ms ({})", intake.publish_timeout_ms);
+        errors.push(ConfigError::must(
+            "intake.bucket.interval_ms",
+            constraint,
+            interval_ms.to_string(),
+        ));
+    }
+    if intake.max_record_bytes > MAX_BUCKET_RECORD_BYTES {
+        let constraint = format!("<= {MAX_BUCKET_RECORD_BYTES} with intake.type bucket");
         let got = intake.max_record_bytes.to_string();
         errors.push(ConfigError::must("intake.max_record_bytes", constraint, got));
     }
@@ -271,7 +350,14 @@ pub(super) fn check_node_id(config: &Config, errors: &mut Vec<ConfigError>) {
 
 pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     let intake = &config.intake;
-    let is_unused = IntakeConfig { node_id: None, ..intake.clone() } != IntakeConfig::default();
+    let is_unused = IntakeConfig { node_id: None, ..intake.clone() } != IntakeConfig::default()
+        || config.intake_bucket != IntakeBucket::default();
+    if config.bucket_log().is_some() {
+        let keys = ["intake.fleet", "intake.topic", "intake.kafka", "intake.verify_topic"];
+        return warnings.unused(&keys, "intake.type is bucket");
+    } else if config.wal.kind == WalType::Dual {
+        warnings.unused(&["intake.bucket"], "intake.type is kafka");
+    }
     let text = match config.wal.kind {
         WalType::Dual if !intake.verify_topic => Some(
             "intake.verify_topic is false: a topic with too few replicas or too short a retention can lose acked hooks",

@@ -91,6 +91,16 @@ impl Block {
             Self::Oci(spec) => Some(&spec.transport),
         }
     }
+
+    pub(crate) const fn transport_mut(&mut self) -> Option<&mut TransportOptions> {
+        match self {
+            Self::Local(_) => None,
+            Self::S3(spec) => Some(&mut spec.transport),
+            Self::Gcs(spec) => Some(&mut spec.transport),
+            Self::Azure(spec) => Some(&mut spec.transport),
+            Self::Oci(spec) => Some(&mut spec.transport),
+        }
+    }
 }
 
 impl ObjectStore {

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use hyper::Response;
+use hyper::header::{CONNECTION, HeaderValue};
 use tokio::time::{Instant, sleep};
 
 use ankusa_actors::model::units::millis;
@@ -12,6 +14,8 @@ use ankusa_actors::model::units::millis;
 pub(super) struct Calls {
     since: Instant,
     is_used: AtomicBool,
+    /// The listener is stopping, and the next response closes the connection.
+    is_last: AtomicBool,
     in_progress: AtomicUsize,
     /// Time at which the last request ended, in milliseconds after `since`.
     last_ms: AtomicU64,
@@ -22,6 +26,7 @@ impl Calls {
         Self {
             since: Instant::now(),
             is_used: AtomicBool::new(false),
+            is_last: AtomicBool::new(false),
             in_progress: AtomicUsize::new(0),
             last_ms: AtomicU64::new(0),
         }
@@ -38,6 +43,14 @@ impl Calls {
     /// Whether a request has ever begun.
     pub(super) fn is_used(&self) -> bool {
         self.is_used.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn expect_last(&self) {
+        self.is_last.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_last(&self) -> bool {
+        self.is_last.load(Ordering::Relaxed)
     }
 
     /// Returns the time since the last request or the connect, or `None` during a request.
@@ -74,6 +87,20 @@ impl Call {
     /// every request.
     pub(super) fn until<F: Future>(self, response: F) -> impl Future<Output = F::Output> {
         response.inspect(move |_| drop(self))
+    }
+
+    /// Like [`Self::until`], for HTTP/1, where the last response announces the close.
+    pub(super) fn until_closing<B, E>(
+        self,
+        response: impl Future<Output = Result<Response<B>, E>>,
+    ) -> impl Future<Output = Result<Response<B>, E>> {
+        response.map(move |mut result| {
+            let call = self;
+            if let (Ok(response), true) = (&mut result, call.0.is_last()) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            result
+        })
     }
 }
 

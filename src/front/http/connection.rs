@@ -16,10 +16,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
 use super::calls::{Call, Calls};
+use super::connections::MIN_IDLE;
 use super::frames::Frames;
 use super::framing::Framing;
 use super::head_watch::{Follow, HeadWatch, Patience};
@@ -69,7 +70,7 @@ pub(super) async fn serve<S: Serve>(
     let begun = tokio::select! {
         biased;
         begun = begin(accepted, remote, proxy, terms, &service) => begun,
-        _ = stopped.wait_for(|stopped| *stopped) => None,
+        () = closable(&mut stopped, &calls, || false) => None,
     };
     let Some(Begun { socket, read_ahead, is_http2, origin }) = begun else { return };
     let follow = if is_http2 {
@@ -104,12 +105,13 @@ pub(super) async fn serve<S: Serve>(
                     series.parse_failed(ParseFailure::Ambiguous);
                     request.extensions_mut().insert(Ambiguous);
                 }
-                Call::begin(&calls).until(service.serve(request, origin.clone()))
+                Call::begin(&calls).until_closing(service.serve(request, origin.clone()))
             });
             let connection = http1_of(limits, S::ALLOWS_HALF_CLOSE)
                 .serve_connection(TokioIo::new(stream), requests);
-            let mut connection = pin!(connection);
-            let served = match finish(connection.as_mut(), &mut stopped).await {
+            let (mut connection, closing) =
+                (pin!(connection), closable(&mut stopped, &calls, || heads.is_partial()));
+            let served = match finish(connection.as_mut(), closing).await {
                 Some(served) => served,
                 None => {
                     connection.as_mut().graceful_shutdown();
@@ -232,16 +234,29 @@ async fn read_ahead(socket: &mut Socket, limits: &Limits) -> Result<Bytes, NoBeg
     }
 }
 
-/// Returns the connection's result, or `None` if the stop came first.
-async fn finish<F: Future>(
-    connection: F,
+/// Completes once the connection must close, and no last request is expected any more.
+async fn closable(
     stopped: &mut watch::Receiver<bool>,
-) -> Option<F::Output> {
+    calls: &Calls,
+    is_in_head: impl Fn() -> bool,
+) {
+    drop(stopped.wait_for(|stopped| *stopped).await);
+    while calls.is_last() {
+        calls.idle(MIN_IDLE).await;
+        if !is_in_head() {
+            return;
+        }
+        sleep(MIN_IDLE).await;
+    }
+}
+
+/// Returns the connection's result, or `None` if the stop came first.
+async fn finish<F: Future>(connection: F, closing: impl Future<Output = ()>) -> Option<F::Output> {
     tokio::select! {
         biased;
         // Polled first, so that a request that has already arrived is read and served despite the stop.
         served = connection => Some(served),
-        _ = stopped.wait_for(|stopped| *stopped) => None,
+        () = closing => None,
     }
 }
 
@@ -253,8 +268,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_is_looked_at_before_the_stop() {
-        let (_told, mut stopped) = watch::channel(true);
-        assert_eq!(finish(ready(7), &mut stopped).await, Some(7));
-        assert_eq!(finish(pending::<u8>(), &mut stopped).await, None);
+        assert_eq!(finish(ready(7), ready(())).await, Some(7));
+        assert_eq!(finish(pending::<u8>(), ready(())).await, None);
     }
 }

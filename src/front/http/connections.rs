@@ -1,6 +1,6 @@
 //! The open connections of one listener, and the eviction of idle ones when a new connection needs their slot.
 //!
-//! An eviction is the graceful close of a stop, so a request that arrives at the same moment is either served or not read.
+//! An eviction is a graceful close, so a request that arrives at the same moment is either served or not read.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -13,8 +13,9 @@ use tokio::time::{Instant, timeout};
 
 use super::calls::Calls;
 
-/// A connection is evicted only after this time without a request. It covers a TLS handshake on a slow network.
-const MIN_IDLE: Duration = Duration::from_secs(1);
+/// A connection is evicted, or closed by a stop of the ingest port, only after this time without a request.
+/// It covers a TLS handshake on a slow network.
+pub(super) const MIN_IDLE: Duration = Duration::from_secs(1);
 
 /// The interval between evictions, if they free no slot.
 const EVICT_AGAIN: Duration = Duration::from_millis(50);
@@ -28,6 +29,8 @@ pub(super) struct Connections {
     tasks: JoinSet<()>,
     /// The connections that have not been evicted.
     open: HashMap<Id, Open>,
+    /// Each new connection serves one request.
+    is_stopping: bool,
 }
 
 struct Open {
@@ -41,7 +44,10 @@ impl Connections {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (calls, (close, closing)) = (Arc::new(Calls::new()), watch::channel(false));
+        let (calls, (close, closing)) = (Arc::new(Calls::new()), watch::channel(self.is_stopping));
+        if self.is_stopping {
+            calls.expect_last();
+        }
         let task = self.tasks.spawn(serve(Arc::clone(&calls), closing));
         self.open.insert(task.id(), Open { calls, close });
     }
@@ -91,8 +97,14 @@ impl Connections {
         }
     }
 
+    /// Lets every connection serve one more request, unless it stays idle. Closing it now could cross a request on the wire.
+    pub(super) fn expect_last_requests(&mut self) {
+        self.is_stopping = true;
+        self.open.values().for_each(|open| open.calls.expect_last());
+    }
+
     /// Closes every connection gracefully, and waits until all have ended.
-    pub(super) async fn close(mut self) {
+    pub(super) async fn close(&mut self) {
         for open in self.open.values() {
             open.close.send_replace(true);
         }

@@ -13,7 +13,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -47,6 +47,8 @@ struct HeadState {
     resets: AtomicU64,
     /// Notified when `resets` changes.
     reset: Notify,
+    /// A part of a head has arrived.
+    is_partial: AtomicBool,
 }
 
 impl Heads {
@@ -54,6 +56,10 @@ impl Heads {
     pub(super) fn next_is_ambiguous(&self) -> bool {
         let number = self.0.dispatched.fetch_add(1, Ordering::Relaxed);
         self.0.ambiguous.load(Ordering::Relaxed) == number
+    }
+
+    pub(super) fn is_partial(&self) -> bool {
+        self.0.is_partial.load(Ordering::Relaxed)
     }
 
     /// Completes once the client has reset more than `limit` streams.
@@ -171,6 +177,7 @@ impl<T> HeadWatch<T> {
             ambiguous: AtomicU64::new(u64::MAX),
             resets: AtomicU64::new(0),
             reset: Notify::new(),
+            is_partial: AtomicBool::new(false),
         }));
         let watch = Self {
             stream,
@@ -220,6 +227,7 @@ impl<T> HeadWatch<T> {
         if self.follow.is_in_head() {
             self.began.get_or_insert_with(Instant::now);
         }
+        self.heads.0.is_partial.store(self.began.is_some(), Ordering::Relaxed);
     }
 
     /// Passes the result of a write through, or returns an error once the write has been blocked for too long.

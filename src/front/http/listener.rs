@@ -8,6 +8,7 @@ use std::future::Future;
 use std::io;
 use std::net::{IpAddr, TcpListener as StdTcpListener};
 use std::os::unix::net::UnixListener as StdUnixListener;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use ankusa_actors::edge::ConnectionFailure;
 use ankusa_actors::model::network::Network;
 use ankusa_actors::model::peer_identity::PeerIdentity;
 use bytes::Bytes;
+use futures_util::future::join;
 use hyper::body::{Body, Incoming};
 use hyper::{Request, Response};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -24,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::connection;
-use super::connections::Connections;
+use super::connections::{Connections, MIN_IDLE};
 use super::http2::Http2Limits;
 use super::tls::Tls;
 use crate::telemetry::metrics::ListenerSeries;
@@ -103,6 +105,10 @@ pub trait Serve: Clone + Send + Sync + 'static {
     /// Whether an HTTP/1 client that has closed its sending side still gets its response. If not, its request is dropped.
     const ALLOWS_HALF_CLOSE: bool = true;
 
+    /// Whether a stop waits briefly for one more request on each connection, because the clients may not retry.
+    #[doc(hidden)]
+    const AWAITS_LAST_REQUESTS: bool = false;
+
     fn serve(
         &self,
         request: Request<Incoming>,
@@ -160,8 +166,15 @@ impl Server {
 
     /// Stops accepting, and responds to requests already read with `Connection: close`. Returns true once all connections
     /// have ended, or false if `drain` expires first.
-    pub async fn stop(mut self, drain: Duration) -> bool {
+    pub async fn stop(self, drain: Duration) -> bool {
+        self.stop_and_close(drain, || ()).await
+    }
+
+    /// Like [`Self::stop`], and calls `close` after the last accept.
+    pub(crate) async fn stop_and_close(mut self, drain: Duration, close: impl FnOnce()) -> bool {
         self.stop.send_replace(true);
+        self.stop.closed().await;
+        close();
         timeout(drain, &mut self.task).await.is_ok()
     }
 }
@@ -175,20 +188,44 @@ impl Drop for Server {
     }
 }
 
-async fn accept(
+async fn accept<S: Serve>(
     proxies: Arc<[Network]>,
     acceptor: Acceptor,
     terms: Arc<Terms>,
-    service: impl Serve,
+    service: S,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let (mut connections, mut queued_since) = (Connections::default(), None);
-    loop {
+    let (mut earlier, mut last) = (Connections::default(), Connections::default());
+    let stop = async { drop(stopped.wait_for(|stopped| *stopped).await) };
+    accept_until(stop, (&acceptor, &proxies), &terms, &service, &mut earlier).await;
+    if S::AWAITS_LAST_REQUESTS {
+        earlier.expect_last_requests();
+        last.expect_last_requests();
+        // The port stays open meanwhile, so that this wait rejects no client.
+        let closed = async {
+            let _ = timeout(MIN_IDLE, earlier.close()).await;
+            sleep(QUEUE_WAS_EMPTY).await;
+        };
+        accept_until(closed, (&acceptor, &proxies), &terms, &service, &mut last).await;
+    }
+    drop((acceptor, stopped));
+    join(earlier.close(), last.close()).await;
+}
+
+async fn accept_until(
+    stop: impl Future<Output = ()>,
+    (acceptor, proxies): (&Acceptor, &[Network]),
+    terms: &Arc<Terms>,
+    service: &impl Serve,
+    connections: &mut Connections,
+) {
+    let (mut stop, mut is_stopped, mut queued_since) = (pin!(stop), false, None);
+    while !is_stopped {
         let asked = Instant::now();
         let accepted = tokio::select! {
             biased;
-            _ = stopped.wait_for(|stopped| *stopped) => break,
-            accepted = accept_one(&acceptor) => accepted,
+            () = &mut stop => break,
+            accepted = accept_one(acceptor) => accepted,
         };
         match accepted {
             Ok((stream, remote)) => {
@@ -196,10 +233,10 @@ async fn accept(
                 // Only an accept shows that a client is waiting, so one connection waits here and the others in the kernel.
                 tokio::select! {
                     biased;
-                    () = free_slot(&mut connections, &mut queued_since, &terms, &service) => {}
-                    _ = stopped.wait_for(|stopped| *stopped) => {}
+                    () = free_slot(connections, &mut queued_since, terms, service) => {}
+                    () = &mut stop => is_stopped = true,
                 }
-                let terms = Arc::clone(&terms);
+                let terms = Arc::clone(terms);
                 let uid = match &stream {
                     Accepted::Unix(stream) => stream.peer_cred().ok().map(|peer| peer.uid()),
                     Accepted::Tcp(_) => None,
@@ -222,8 +259,6 @@ async fn accept(
             }
         }
     }
-    drop(acceptor);
-    connections.close().await;
 }
 
 /// Completes once the listener is below its limit. Evicts idle connections to get there. `queued_since` is the time since

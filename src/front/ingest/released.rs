@@ -11,10 +11,12 @@ use std::time::Duration;
 use ankusa_actors::admin::Admin;
 use ankusa_actors::edge::Ingest;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
 
 use super::{IngestListener, IngestListenerArgs, IngestServerMsg, IngestServerState};
 use crate::front::http::body::BodyMemory;
 use crate::front::http::listener::Terms;
+use crate::front::inherited::IngestSocket;
 
 #[derive(Clone)]
 pub struct IngestServerArgs {
@@ -45,7 +47,8 @@ impl Actor for IngestServer {
             args;
         let proxies = Arc::default();
         let args = IngestListenerArgs {
-            socket,
+            socket: IngestSocket::new(socket),
+            edge: watch::Sender::default(),
             terms,
             proxies,
             body_timeout,

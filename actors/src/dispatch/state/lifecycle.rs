@@ -71,6 +71,12 @@ impl DispatchState {
         });
     }
 
+    /// Returns the number of attempts that are still running. Pull queues continue to be served.
+    pub(in crate::dispatch) fn stop_attempts(&self) -> usize {
+        self.attempts.stop();
+        self.attempts.counts().running
+    }
+
     /// Waits for running attempts, for about the attempt timeout, and writes their outcomes. Rows that are still claimed
     /// afterwards are due again at the next start.
     pub(in crate::dispatch) async fn drain(&mut self) {

@@ -7,7 +7,7 @@ use tracing::error;
 
 use super::{Position, Recovery, RecoveryError, ReplayFrom, topic_problems};
 use crate::audit::commit_without_actor;
-use crate::intake::gap::Gap;
+use crate::intake::gap::{Cause, Gap};
 use crate::intake::{IntakeSetup, choose_partition};
 use crate::model::audit::Caller;
 use crate::model::intake::{IntakeMeta, LogIdentity, LogState};
@@ -118,18 +118,29 @@ impl Recovery<'_> {
         match (is_restored && self.request.allow_gap.is_none(), is_new) {
             (true, true) => Err(RecoveryError::Recreated { wanted, end }),
             (true, false) => Err(RecoveryError::Truncated { wanted, earliest: start }),
-            (false, is_replaced) => Ok((start, Some(Gap { wanted, earliest: start, is_replaced }))),
+            (false, _) => {
+                let cause = if is_new { Cause::Replaced } else { Cause::Expired };
+                Ok((start, Some(Gap { wanted, earliest: start, cause })))
+            }
         }
     }
 
-    /// Stores the position after a gap, in one batch with the audit row.
-    pub(super) async fn pass_gap(&self, gap: Gap, at: &mut Position) -> Result<(), KvError> {
+    /// Moves the position over a gap, and stores it in one batch with the audit row unless `only_counts`.
+    pub(super) async fn pass_gap(
+        &self,
+        gap: Gap,
+        only_counts: bool,
+        at: &mut Position,
+    ) -> Result<(), KvError> {
+        let since_ms = at.log.read_at_ms.filter(|_| !at.is_restored);
+        at.facts.add_gap(since_ms, self.audit.clock.now_ms());
+        at.marks.offset = at.marks.offset.max(gap.earliest.checked_sub(1));
         let operator = self.request.allow_gap.clone();
         let entry = gap.report(&self.intake.settings.node_id, operator.is_some());
         let lost_positions = gap.lost_positions().unwrap_or(0);
-        self.progress.send_modify(|progress| progress.summary.lost_positions = lost_positions);
+        self.progress.send_modify(|progress| progress.summary.lost_positions += lost_positions);
         at.log.add_gap(self.audit.clock.now_ms());
-        if self.request.dry_run {
+        if only_counts {
             return Ok(());
         }
         let (batch, caller) =

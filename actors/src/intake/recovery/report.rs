@@ -72,7 +72,7 @@ impl fmt::Display for RecoverySummary {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryProgress {
-    /// The log is unreachable, or its topic fails the check.
+    /// The log is unreachable, or fails its check.
     pub is_waiting: bool,
     /// The next position to read.
     pub position: u64,
@@ -91,9 +91,7 @@ pub enum RecoveryError {
     Open(String),
     #[error(transparent)]
     NodeMismatch(#[from] NodeMismatch),
-    #[error(
-        "intake_unverified: {0}. `ankusa intake check` prints the command that creates a suitable topic"
-    )]
+    #[error("intake_unverified: {0}. `ankusa intake check` shows every problem and its remedy")]
     Unverified(String),
     #[error(
         "intake_truncated: the restored store needs the log from position {wanted}, but the earliest is {earliest}. \
@@ -101,8 +99,8 @@ pub enum RecoveryError {
     )]
     Truncated { wanted: u64, earliest: u64 },
     #[error(
-        "intake_truncated: the restored store needs the log from position {wanted}, but this is another topic, or \
-         it was created again; it ends at {end}. Check intake.topic and intake.kafka.brokers. {ACCEPT_LOSS}"
+        "intake_truncated: the restored store needs the log from position {wanted}, but this is another log, or \
+         it was created again; it ends at {end}. Check intake.type, and the topic or the bucket. {ACCEPT_LOSS}"
     )]
     Recreated { wanted: u64, end: u64 },
     #[error("position {from} is outside the log, which starts at {earliest} and ends at {end}")]

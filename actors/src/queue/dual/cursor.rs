@@ -1,6 +1,6 @@
 //! The cursor: the lowest position that may hold an unapplied record of another process with this node id.
 //!
-//! It advances when the log is read, or without a read when this process's confirmed records are as many as the positions
+//! It advances when the log is read, or without a read when this process's confirmed publishes take all positions
 //! up to the highest of them. A node that is alone in its partition therefore never reads.
 //!
 //! The count is a proof only if every counted record is at or above the cursor. A publish reports only its highest position,
@@ -14,7 +14,7 @@ const MAX_GROUPS: usize = 1 << 16;
 #[derive(Clone, Copy, Debug)]
 struct Confirmed {
     first: Seq,
-    records: u64,
+    positions: u64,
     end: u64,
 }
 
@@ -22,8 +22,8 @@ struct Confirmed {
 pub(super) struct Cursor {
     next: u64,
     counted: Vec<Confirmed>,
-    /// The records of `counted`, and one past their highest position.
-    records: u64,
+    /// The positions of `counted`, and one past the highest.
+    positions: u64,
     end: u64,
     /// The highest seq of this process that a read may have passed.
     passed: Seq,
@@ -38,9 +38,9 @@ impl Cursor {
         self.next
     }
 
-    /// Records a confirmed publish of this process, whose lowest seq is `first` and whose highest position is `position`.
-    pub(super) fn confirmed(&mut self, first: Seq, records: u64, position: u64) {
-        self.count(Confirmed { first, records, end: position.saturating_add(1) });
+    /// Records a confirmed publish of this process, whose lowest seq is `first` and whose highest position is `highest`.
+    pub(super) fn confirmed(&mut self, first: Seq, positions: u64, highest: u64) {
+        self.count(Confirmed { first, positions, end: highest.saturating_add(1) });
         self.advance();
     }
 
@@ -54,15 +54,15 @@ impl Cursor {
 
     fn count(&mut self, group: Confirmed) {
         if group.first > self.passed && group.end > self.next && self.counted.len() < MAX_GROUPS {
-            self.records += group.records;
+            self.positions += group.positions;
             self.end = self.end.max(group.end);
             self.counted.push(group);
         }
     }
 
     fn advance(&mut self) {
-        if self.next.saturating_add(self.records) == self.end {
-            (self.next, self.records) = (self.end, 0);
+        if self.next.saturating_add(self.positions) == self.end {
+            (self.next, self.positions) = (self.end, 0);
             self.counted.clear();
         }
     }

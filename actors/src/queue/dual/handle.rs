@@ -28,8 +28,8 @@ use crate::model::intake::{IntakeMarks, Producer, write_writer};
 use crate::model::retry::{Next, RetryPolicy};
 use crate::ports::lock;
 use crate::ports::{
-    Entropy, Event, Events, IntakeClass, IntakeError, IntakeEvent, IntakeHalf, IntakeRefusal,
-    KvError,
+    Appended, Entropy, Event, Events, IntakeClass, IntakeError, IntakeEvent, IntakeHalf,
+    IntakeRefusal, KvError,
 };
 use crate::queue::ledger::Caller;
 use crate::queue::{CommitAnswer, Refusal};
@@ -321,14 +321,14 @@ impl IntakeHandle {
         &self,
         first: Seq,
         is_retry: bool,
-        result: Result<(Destination, u64), IntakeError>,
+        result: Result<(Destination, Appended), IntakeError>,
     ) {
         let settings = self.settings();
         self.settle(|state, acks| {
-            match result.and_then(|(to, position)| state.verify(to, position)) {
-                Ok(position) => {
+            match result.and_then(|(to, appended)| state.verify(to, appended)) {
+                Ok(appended) => {
                     state.gate.confirmed(settings);
-                    state.pending.confirmed(first, position, acks);
+                    state.pending.confirmed(first, appended, acks);
                 }
                 Err(error) => {
                     let State { pending, gate, .. } = state;

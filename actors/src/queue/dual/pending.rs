@@ -20,6 +20,7 @@ use super::cursor::Cursor;
 use super::logged::LoggedHook;
 use crate::model::ids::{HookId, Seq};
 use crate::model::intake::IntakeMarks;
+use crate::ports::Appended;
 use crate::queue::CommitAnswer;
 use crate::queue::ledger::Caller;
 
@@ -174,10 +175,10 @@ impl Pending {
         rewritten
     }
 
-    /// Records that the log holds all records of a group, up to `position`.
-    pub(super) fn confirmed(&mut self, first: Seq, position: u64, acks: &mut Vec<Waiter>) {
+    /// Records that the log holds all records of a group.
+    pub(super) fn confirmed(&mut self, first: Seq, appended: Appended, acks: &mut Vec<Waiter>) {
         if let Some(entry) = self.groups.get_mut(&first) {
-            self.cursor.confirmed(first, entry.hooks.len() as u64, position);
+            self.cursor.confirmed(first, appended.positions, appended.highest);
             (entry.log, entry.has_permanent_error) = (LogHalf::Confirmed, false);
         }
         self.settle(first, acks);

@@ -16,7 +16,7 @@ use super::logged::LoggedHook;
 use crate::model::envelope::EnvelopeError;
 use crate::model::ids::Seq;
 use crate::model::intake::LogRecord;
-use crate::ports::{IntakeClass, IntakeError, IntakeEvent, IntakeHalf};
+use crate::ports::{Appended, IntakeClass, IntakeError, IntakeEvent, IntakeHalf};
 
 /// The delay after a pass of the reconciler that had nothing to do.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ pub(crate) struct Publish {
     hooks: Arc<[LoggedHook]>,
     is_retry: bool,
     started: Instant,
-    result: Option<Result<(Destination, u64), IntakeError>>,
+    result: Option<Result<(Destination, Appended), IntakeError>>,
 }
 
 impl Publish {
@@ -60,7 +60,7 @@ impl Publish {
         self.result = Some(result);
     }
 
-    async fn attempt(&self) -> Result<(Destination, u64), IntakeError> {
+    async fn attempt(&self) -> Result<(Destination, Appended), IntakeError> {
         let producer = self.intake.producer().ok_or_else(not_running)?;
         let records = self.hooks.iter().map(|hook| producer.record(hook.seq, hook.value.clone()));
         self.intake.send(records.collect::<Result<_, _>>().map_err(invalid)?).await
@@ -81,13 +81,13 @@ impl Drop for Publish {
 }
 
 impl IntakeHandle {
-    /// Makes one attempt to publish. Returns the destination, and the highest position of the records.
+    /// Makes one attempt to publish. Returns the destination, and the positions of the records.
     pub(crate) async fn send(
         &self,
         records: Vec<LogRecord>,
-    ) -> Result<(Destination, u64), IntakeError> {
+    ) -> Result<(Destination, Appended), IntakeError> {
         let to = self.destination(records.len() as u64);
-        Ok((to, within_limit(self, self.setup().log.publish(to.partition, records)).await?))
+        Ok((to, within_limit(self, self.setup().log.append(to.partition, records)).await?))
     }
 
     /// Makes one attempt to publish a hook that is durable in the quarantine pen. After an error the hook must get no
@@ -101,7 +101,7 @@ impl IntakeHandle {
         let record = self.producer().ok_or_else(not_running)?.quarantined(next_seq, reason, value);
         let sent = self.send(vec![record.map_err(invalid)?]).await;
         let result =
-            sent.and_then(|(to, position)| self.confirm_quarantined(next_seq, to, position));
+            sent.and_then(|(to, appended)| self.confirm_quarantined(next_seq, to, appended));
         let failure = result.as_ref().err().map(|error| error.class);
         self.emit(IntakeEvent::Published { failure, took: started.elapsed() });
         result

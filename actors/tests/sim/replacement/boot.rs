@@ -95,7 +95,10 @@ impl Boot {
         self.admin.get_or_init(|| admin);
         tokio::select! {
             biased;
-            () = self.stopped() => stop(node).await,
+            () = self.stopped() => {
+                node.wind_down().await;
+                stop(node).await;
+            }
             () = node.gave_up() => panic!("the supervision tree failed"),
         }
         Ok(())

@@ -15,9 +15,9 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::keys::is_sentinel;
 use ankusa_actors::node::{Mode, NodeBuilder, NodeOptions, NodeSettings, Ports, Roles};
 use ankusa_actors::ports::sim::{SimBlob, SimCpu, SimEngine, SimEntropy, SimLog};
-use ankusa_actors::ports::{Cpu, Event, Events};
+use ankusa_actors::ports::{BucketLog, BucketLogSettings, Cpu, Event, Events, IntakeLog};
 use ankusa_drills_replacement::{
-    Cluster, Config, Ctl, Damaged, Host, Link, Program, Request, Rng, Sequence, Setup,
+    Cluster, Config, Ctl, Damaged, Host, Link, Log, Program, Request, Rng, Sequence, Setup,
     SharedLedger, Signal, State, TopicChange, VolumeChange, dispatch_config,
 };
 use serde_json::Value;
@@ -53,6 +53,8 @@ struct SimHost {
     is_full: bool,
     buckets: [Arc<Connection<SimBlob>>; 2],
     log: Arc<Connection<SimLog>>,
+    /// The connection of a log in the primary bucket.
+    bucket_log: Arc<Connection<SimBlob>>,
     process: Option<Process>,
     error: Option<String>,
 }
@@ -98,6 +100,8 @@ fn connect<T>(
         link,
         is_cut: false.into(),
         ledger: ledger.clone(),
+        creates: (5 * host as u64).into(),
+        delayed: None.into(),
     })
 }
 
@@ -114,6 +118,7 @@ impl SimCluster {
             is_full: false,
             buckets: [0, 1].map(|index| connect(&buckets[index], host, Link::ALL[index], &ledger)),
             log: connect(&log, host, Link::Log, &ledger),
+            bucket_log: connect(&buckets[0], host, Link::Log, &ledger),
             process: None,
             error: None,
         };
@@ -148,7 +153,17 @@ impl SimCluster {
         settings
     }
 
-    fn options(&self, host: &SimHost, signing_keys: Vec<String>) -> NodeOptions {
+    fn log(&self, host: &SimHost, ports: &Ports, signing_keys: SigningKeys) -> Arc<dyn IntakeLog> {
+        if self.setup.log == Log::Kafka {
+            return host.log.clone();
+        }
+        let (key_prefix, keep) = (PREFIX.to_owned(), Duration::from_secs(1));
+        let settings = BucketLogSettings { key_prefix, keep, signing_keys, ..Default::default() };
+        let Ports { clock, cpu, entropy, .. } = ports.clone();
+        Arc::new(BucketLog::start(host.bucket_log.clone(), settings, clock, cpu, entropy))
+    }
+
+    fn options(&self, host: &SimHost, ports: &Ports, signing_keys: SigningKeys) -> NodeOptions {
         let [primary, secondary] = host.buckets.clone();
         let (key_prefix, node) = (PREFIX.to_owned(), NODE.to_owned());
         let config = ArchiveConfig {
@@ -159,12 +174,18 @@ impl SimCluster {
             ..ArchiveConfig::default()
         };
         let archive = ArchiveSetup { blob: primary.clone(), config };
-        let intake = IntakeSetup { log: host.log.clone(), settings: IntakeSettings::new(NODE) };
+        let intake = IntakeSetup {
+            log: self.log(host, ports, signing_keys.clone()),
+            settings: IntakeSettings {
+                verify_topic: self.setup.log == Log::Kafka,
+                ..IntakeSettings::new(NODE)
+            },
+        };
         let settings = BackupSettings {
             key_prefix: PREFIX.to_owned(),
             interval: Duration::from_millis(self.setup.backup_interval_ms),
             keep: 2,
-            signing_keys: SigningKeys::new(signing_keys),
+            signing_keys,
             ..BackupSettings::default()
         };
         NodeOptions {
@@ -243,9 +264,9 @@ impl Cluster for SimCluster {
         };
         let (stop, admin) = (watch::Sender::new(false), Arc::default());
         let boot = Boot {
+            options: self.options(host, &ports, SigningKeys::new(config.signing_keys())),
             ports,
             settings: self.settings(),
-            options: self.options(host, config.signing_keys()),
             sources: sources::of_host(index, config, &self.ledger),
             volume: Arc::clone(&host.volume),
             stop: stop.subscribe(),
@@ -321,9 +342,9 @@ impl Cluster for SimCluster {
     }
 
     fn set_link(&mut self, host: Host, link: Link, is_up: bool) -> Result<(), String> {
-        let SimHost { buckets: [primary, secondary], log, .. } = &self.hosts[host];
-        [&primary.is_cut, &secondary.is_cut, &log.is_cut][link as usize]
-            .store(!is_up, Ordering::Relaxed);
+        let SimHost { buckets: [primary, secondary], log, bucket_log, .. } = &self.hosts[host];
+        let log = if self.setup.log == Log::Kafka { &log.is_cut } else { &bucket_log.is_cut };
+        [&primary.is_cut, &secondary.is_cut, log][link as usize].store(!is_up, Ordering::Relaxed);
         Ok(())
     }
 

@@ -2,8 +2,8 @@
 //! can fall before or after its effect.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_actors::model::intake::{LogIdentity, LogRecord};
@@ -26,6 +26,9 @@ pub struct Connection<T> {
     pub link: Link,
     pub is_cut: AtomicBool,
     pub ledger: SharedLedger,
+    /// The creates of a log in a bucket so far, and the one that is still on its way.
+    pub creates: AtomicU64,
+    pub delayed: Mutex<Option<(BlobKey, BlobBody)>>,
 }
 
 impl<T> fmt::Debug for Connection<T> {
@@ -49,6 +52,33 @@ impl<T> Connection<T> {
         let result = call.await;
         sleep(ONE_WAY).await;
         self.check(error).and(result)
+    }
+}
+
+impl Connection<SimBlob> {
+    /// Some responses are lost, and some creates fail but arrive just before or after the next one.
+    async fn create_in_log(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        deadline: Option<Instant>,
+    ) -> Result<(), BlobError> {
+        let count = self.creates.fetch_add(1, Ordering::Relaxed) + 1;
+        let land = async |create: Option<(BlobKey, BlobBody)>| {
+            if let Some((key, body)) = create {
+                let _ = self.server.put_if_absent(&key, body, None).await;
+            }
+        };
+        let mut delayed = self.delayed.lock().unwrap().take();
+        land(delayed.take_if(|_| count.is_multiple_of(2))).await;
+        let result = if count.is_multiple_of(13) {
+            *self.delayed.lock().unwrap() = Some((key.clone(), body));
+            Err(BlobError::Deadline)
+        } else {
+            self.server.put_if_absent(key, body, deadline).await
+        };
+        land(delayed).await;
+        if count.is_multiple_of(17) { Err(BlobError::Deadline) } else { result }
     }
 }
 
@@ -83,6 +113,9 @@ impl Blob for Connection<SimBlob> {
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
         self.write(no_bucket, async {
+            if self.link == Link::Log {
+                return self.create_in_log(key, body, deadline).await;
+            }
             self.server.put_if_absent(key, body, deadline).await?;
             self.ledger.enter().wrote(self.host, self.link, key.as_str());
             Ok(())

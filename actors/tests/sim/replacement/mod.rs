@@ -1,6 +1,8 @@
 //! Generated sequences of failures on two or three hosts that share two buckets and a log. The package
 //! `ankusa-drills-replacement` draws and checks them, as it does for the drill `takeover`.
 //!
+//! * The test `no_sequence_of_replacements…` has a Kafka topic in dual mode, and `no_sequence_with_a_bucket_log…` repeats those
+//!   seeds with a log in the primary bucket.
 //! * `ANKUSA_SEED=7` runs one seed and prints its journal. With `ANKUSA_STEPS=0,4,9`, it runs only those steps.
 //! * `ANKUSA_SEEDS=0..5000` runs a range of seeds, and continues after a failure. `ANKUSA_NO_SHRINK=1` only lists them.
 #![allow(clippy::print_stdout)]
@@ -15,14 +17,14 @@ mod sources;
 
 use std::collections::BTreeMap;
 
-use ankusa_drills_replacement::{Coverage, Sequence, SharedLedger, Verdict};
+use ankusa_drills_replacement::{Coverage, Log, Sequence, SharedLedger, Verdict};
 
 use self::cluster::SimCluster;
 
 const SEEDS: &str = "0..48";
 
 /// The situations that a range of seeds must reach.
-const COVERED: [&str; 27] = [
+const COVERED: &[&str] = &[
     "acked",
     "backups_deleted",
     "backups_purged",
@@ -52,6 +54,9 @@ const COVERED: [&str; 27] = [
     "unanswered",
 ];
 
+const COVERED_IN_BUCKET: &[&str] =
+    &["acked", "log_trims", "logs_damaged", "restores", "unanswered"];
+
 fn run(sequence: &Sequence) -> (Verdict, SharedLedger) {
     let mut cluster = SimCluster::new(sequence);
     let ledger = cluster.ledger();
@@ -63,17 +68,28 @@ fn report(sequence: Sequence, rule: &str) -> String {
     let finding = |it: &Sequence| run(it).0.findings.into_iter().find(|it| it.rule == rule);
     let shrunk = sequence.shrink(|shorter| finding(shorter).is_some());
     let (seed, steps) = (shrunk.seed, shrunk.indexes());
+    let test = if shrunk.setup.log == Log::Kafka { "of" } else { "with" };
     format!(
-        "{shrunk}\n{}\nANKUSA_SEED={seed} ANKUSA_STEPS={steps} cargo test --test sim replacement::no_ -- --nocapture\n",
+        "{shrunk}\n{}\nANKUSA_SEED={seed} ANKUSA_STEPS={steps} cargo test --test sim replacement::no_sequence_{test} -- --nocapture\n",
         finding(&shrunk).unwrap()
     )
 }
 
 #[test]
 fn no_sequence_of_replacements_loses_a_hook() {
+    check_seeds(Log::Kafka, COVERED);
+}
+
+#[test]
+fn no_sequence_with_a_bucket_log_loses_a_hook() {
+    check_seeds(Log::Bucket, COVERED_IN_BUCKET);
+}
+
+fn check_seeds(log: Log, covered: &[&str]) {
+    let generate = |seed| Sequence::generate_with(seed, log);
     let variable = |name| std::env::var(name).ok();
     if let Some(seed) = variable("ANKUSA_SEED") {
-        let mut sequence = Sequence::generate(seed.parse().unwrap());
+        let mut sequence = generate(seed.parse().unwrap());
         if let Some(steps) = variable("ANKUSA_STEPS") {
             sequence =
                 sequence.only(&steps.split(',').map(|it| it.parse().unwrap()).collect::<Vec<_>>());
@@ -90,7 +106,11 @@ fn no_sequence_of_replacements_loses_a_hook() {
     let (first, end) = range.split_once("..").unwrap_or(("0", &range));
     let (mut coverage, mut failed) = (Coverage::default(), BTreeMap::<_, Vec<u64>>::new());
     for seed in first.parse().unwrap()..end.parse().unwrap() {
-        let verdict = run(&Sequence::generate(seed)).0;
+        let sequence = generate(seed);
+        if log == Log::Bucket && !sequence.setup.is_dual {
+            continue;
+        }
+        let verdict = run(&sequence).0;
         coverage.add(&verdict.coverage);
         if let Some(finding) = verdict.findings.first() {
             println!("seed {seed}: {finding}");
@@ -100,10 +120,10 @@ fn no_sequence_of_replacements_loses_a_hook() {
     println!("{coverage:?}");
     // Shrinking costs dozens of runs, so only the first failure of each rule is shrunk.
     for (rule, seeds) in failed.iter().filter(|_| variable("ANKUSA_NO_SHRINK").is_none()) {
-        println!("{}", report(Sequence::generate(seeds[0]), rule));
+        println!("{}", report(generate(seeds[0]), rule));
     }
     assert!(failed.is_empty(), "the seeds that failed: {failed:?}");
-    let missed: Vec<_> = COVERED.into_iter().filter(|name| coverage.get(name) == 0).collect();
+    let missed: Vec<_> = covered.iter().filter(|name| coverage.get(name) == 0).collect();
     assert!(missed.is_empty(), "no sequence reached {missed:?}");
 }
 

@@ -110,6 +110,25 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 
+{{/* Without a persistent volume, every copy of a hook that outlives the pod must be elsewhere. */}}
+{{- define "ankusa.checkEphemeral" -}}
+{{- if .Values.persistence.ephemeral -}}
+{{- if ne (toString (.Values.config.wal).type) "dual" -}}
+{{- fail "persistence.ephemeral would lose hooks without the intake log: set config.wal.type to dual, and config.intake.type to bucket" -}}
+{{- end -}}
+{{- range $store := list ((.Values.config.backup).store | default .Values.config.storage | default dict) .Values.config.storage -}}
+{{- if and (kindIs "map" $store) (eq ($store.type | default "local") "local") -}}
+{{- $root := toString ($store.local).root -}}
+{{- $isMounted := false -}}
+{{- range $.Values.extraVolumeMounts }}{{ $isMounted = or $isMounted (hasPrefix .mountPath $root) }}{{ end -}}
+{{- if not $isMounted -}}
+{{- fail "persistence.ephemeral would lose the backups or the archive with the pod: set config.storage.type to a bucket's, or put local.root in one of extraVolumeMounts" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "ankusa.gracePeriod" -}}
 {{- $periods := list
   (dig "shutdown" "lame_duck_ms" 0 .Values.config)

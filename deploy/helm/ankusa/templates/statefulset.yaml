@@ -1,6 +1,7 @@
 {{- /* The kubelet sends no PROXY protocol header, and its address may be among the trusted proxies. */}}
 {{- $probed := ternary "ingest" "admin" (empty (dig "http" "proxy_protocol" false .Values.config)) }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty (dig (ternary "http" "admin" (eq $probed "ingest")) "tls" dict .Values.config)) }}
+{{- include "ankusa.checkEphemeral" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -87,10 +88,15 @@ spec:
               - configMap: {name: {{ include "ankusa.name" . }}}
         - name: tmp
           emptyDir: {}
+        {{- if .Values.persistence.ephemeral }}
+        - name: data
+          emptyDir: {}
+        {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
       affinity: {{- toYaml .Values.affinity | nindent 8 }}
+  {{- if not .Values.persistence.ephemeral }}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -101,3 +107,4 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ .Values.persistence.size | quote }}}
+  {{- end }}

@@ -4,12 +4,37 @@ use super::{COMMAND_MS, Operator};
 use crate::cluster::{Cluster, Ctl, Program, Signal, State};
 use crate::ledger::Flip;
 use crate::load::{BODY_START, numbers_in};
+use crate::sequence::LogDamage;
 use crate::sequence::{Host, Link};
 
 /// The time for which the receiver fails during a drain, in milliseconds.
 const OUTAGE_MS: u64 = 1_500;
 
 impl<C: Cluster> Operator<'_, C> {
+    pub(super) fn damage_log(&mut self, damage: LogDamage) -> Result<(), String> {
+        let began = self.ledger.enter().now();
+        let mut objects = self.cluster.objects(Link::Primary, "intake/")?;
+        objects.retain(|(key, _)| damage == LogDamage::DeleteAll || key.contains("/records/"));
+        if damage == LogDamage::Flip {
+            let newest = objects.into_iter().rev().nth(self.rng.below(3));
+            let Some((key, mut bytes)) = newest else { return Ok(()) };
+            let at = self.rng.below(bytes.len());
+            bytes[at] ^= 1 << self.rng.below(8);
+            self.cluster.set_object(Link::Primary, &key, Some(bytes))?;
+        } else {
+            objects.truncate(objects.len().saturating_sub((damage == LogDamage::Expire).into()));
+            for (key, _) in objects {
+                self.cluster.set_object(Link::Primary, &key, None)?;
+            }
+        }
+        self.verdict.count("logs_damaged", 1);
+        let mut ledger = self.ledger.enter();
+        let ended = ledger.now();
+        ledger.has_topic_changed = true;
+        ledger.log_losses.push(began..ended);
+        Ok(())
+    }
+
     pub(super) fn flip_in_volume(&mut self, host: Host) -> Result<(), String> {
         let Some(store) = self.ledger.enter().store_of(host) else { return Ok(()) };
         let at = self.ledger.enter().now();

@@ -1,7 +1,8 @@
-//! Generated sequences of failures on two or three hosts that share two S3 buckets and a Kafka topic.
+//! Generated sequences of failures on two or three hosts that share two S3 buckets and an intake log.
 //!
 //! [`ankusa_drills_replacement`] draws the sequences and checks them, as it does for the simulation. Sequence N of a run
-//! has the seed plus N, so `--seed` with `--cycles 1` repeats one. Each has a prefix and a topic of its own.
+//! has the seed plus N, so `--seed` with `--cycles 1` repeats one. Each has a prefix and a log of its own. Every
+//! other pair of seeds has the log in the primary bucket, and the rest have a Kafka topic.
 
 mod cluster;
 mod host;
@@ -9,7 +10,7 @@ mod host;
 use std::time::Instant;
 
 use ankusa_drills_brokers::{Kafka, Relay};
-use ankusa_drills_replacement::{Coverage, MAX_HOSTS, Sequence, Verdict};
+use ankusa_drills_replacement::{Coverage, Log, MAX_HOSTS, Sequence, Verdict};
 use tokio::runtime::Runtime;
 
 use self::cluster::Processes;
@@ -20,7 +21,7 @@ use crate::harness::stage;
 
 pub const DRILL: Drill = Drill {
     name: "takeover",
-    what: "generated sequences of kills, pauses, lost and old volumes, cut links and a changing topic, on hosts that share two buckets and an intake log: every acked hook is delivered or its loss is reported, one store publishes backups, and no other branch is purged",
+    what: "generated sequences of kills, pauses, lost and old volumes, cut links and a changing or damaged log, on hosts that share two buckets and an intake log: every acked hook is delivered or its loss is reported, one store publishes backups, and no other branch is purged",
     cycles_are: "sequences",
     needs: Needs::Brokers,
     ci: Some(Ci { form: Form::cycles(1), budget_s: 55 }),
@@ -68,7 +69,9 @@ fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     let is_covered = |it: &Coverage| it.get("acked") > 0 && it.get("restores") > 0;
     let mut done = 0;
     while is_due(done) || !is_covered(&coverage) && done < COVERED_WITHIN {
-        let sequence = Sequence::generate(options.seed.wrapping_add(done));
+        let seed = options.seed.wrapping_add(done);
+        let sequence =
+            Sequence::generate_with(seed, if seed % 4 < 2 { Log::Kafka } else { Log::Bucket });
         let verdict = run_sequence(&sequence, &runtime, &mut servers, &scratch)?;
         for finding in &verdict.findings {
             report.violated_as(finding.rule, format!("seed {}: {}", sequence.seed, finding.detail));

@@ -17,7 +17,7 @@ use tracing::error;
 use super::{IntakeHandle, State};
 use crate::model::ids::Seq;
 use crate::model::intake::{IntakeMarks, LogIdentity, LogState};
-use crate::ports::{Event, IntakeClass, IntakeError, IntakeRisks, LogPositions};
+use crate::ports::{Appended, Event, IntakeClass, IntakeError, IntakeRisks, LogPositions};
 use crate::queue::dual::progress::{Fact, Progress, Retention};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -104,11 +104,15 @@ impl State {
         }
     }
 
-    /// Returns `position`, the highest of a publish, if it is in the current log.
-    pub(super) fn verify(&mut self, to: Destination, position: u64) -> Result<u64, IntakeError> {
-        self.saw_end(to, position.saturating_add(1));
+    /// Returns the positions of a publish, if they are in the current log.
+    pub(super) fn verify(
+        &mut self,
+        to: Destination,
+        appended: Appended,
+    ) -> Result<Appended, IntakeError> {
+        self.saw_end(to, appended.highest.saturating_add(1));
         if to.epoch == self.position.epoch {
-            return Ok(position);
+            return Ok(appended);
         }
         Err(replaced())
     }
@@ -212,20 +216,20 @@ impl IntakeHandle {
     }
 
     /// Checks that a publish outside the pending set reached the current log.
-    pub(crate) fn verify(&self, to: Destination, position: u64) -> Result<u64, IntakeError> {
-        self.state().verify(to, position)
+    pub(crate) fn verify(&self, to: Destination, appended: Appended) -> Result<(), IntakeError> {
+        self.state().verify(to, appended).map(drop)
     }
 
-    /// Returns an error unless the quarantined hook at `position` may be acked.
+    /// Returns an error unless the quarantined hook of this publish may be acked.
     pub(crate) fn confirm_quarantined(
         &self,
         seq: Seq,
         to: Destination,
-        position: u64,
+        appended: Appended,
     ) -> Result<(), IntakeError> {
         let mut state = self.state();
-        state.verify(to, position)?;
-        state.pending.cursor.confirmed(seq, 1, position);
+        state.verify(to, appended)?;
+        state.pending.cursor.confirmed(seq, appended.positions, appended.highest);
         state.hold().map_or(Ok(()), |_| Err(replaced()))
     }
 

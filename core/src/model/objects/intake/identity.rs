@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The ids that the brokers assigned. A broker may not report either of them.
+/// The ids of a log. A broker may not report either of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LogIdentity {
@@ -14,15 +14,25 @@ pub struct LogIdentity {
 }
 
 impl LogIdentity {
+    /// The cluster of every log in a bucket.
+    #[doc(hidden)]
+    pub const BUCKET: &str = "bucket";
+
+    fn is_bucket(&self) -> bool {
+        self.cluster.as_deref() == Some(Self::BUCKET)
+    }
+
     pub const fn new(cluster: Option<String>, topic: Option<String>) -> Self {
         Self { cluster, topic }
     }
 
-    /// Whether `other` is certainly another log. An id that either side lacks proves nothing.
+    /// Whether `other` is certainly another log. An id that either side lacks proves only that it is not a bucket.
     #[doc(hidden)]
     pub fn contradicts(&self, other: &Self) -> bool {
         let differs = |a: &Option<String>, b: &Option<String>| a.is_some() && b.is_some() && a != b;
-        differs(&self.cluster, &other.cluster) || differs(&self.topic, &other.topic)
+        self.is_bucket() != other.is_bucket()
+            || differs(&self.cluster, &other.cluster)
+            || differs(&self.topic, &other.topic)
     }
 
     /// Takes from `found`, which is the same log, the ids that were unknown.
@@ -37,6 +47,9 @@ impl fmt::Display for LogIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [cluster, topic] =
             [&self.cluster, &self.topic].map(|id| id.as_deref().unwrap_or("unknown"));
+        if self.is_bucket() {
+            return write!(f, "log {topic} in the bucket");
+        }
         write!(f, "cluster {cluster}, topic id {topic}")
     }
 }

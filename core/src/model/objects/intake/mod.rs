@@ -1,7 +1,8 @@
-//! The stored formats of the intake log (`wal.type: dual`): its records, and the store's meta rows.
+//! The stored formats of the intake log (`wal.type: dual`): its records, their objects in a bucket, and the store's meta rows.
 
 mod identity;
 mod meta;
+mod object;
 mod record;
 mod state;
 
@@ -10,6 +11,8 @@ pub use meta::{
     BadIntakeRow, IntakeMarks, IntakeMeta, META_INTAKE_NODE, META_INTAKE_OFFSET,
     META_INTAKE_PARTITION, META_INTAKE_SEQ, NodeMismatch,
 };
+#[doc(hidden)]
+pub use object::{BadObject, LogObject, decode_floor, decode_log_id, encode_floor};
 #[doc(hidden)]
 pub use record::Content;
 pub use record::{

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ankusa_drills_proxy::Proxy;
 use ankusa_drills_replacement::{
-    Config, Host, PULL_SINK, PULLED, Program, Rng, Setup, SharedLedger, State, dispatch_config,
+    Config, Host, Log, PULL_SINK, PULLED, Program, Rng, Setup, SharedLedger, State, dispatch_config,
 };
 use serde_json::{Value, json};
 
@@ -98,6 +98,10 @@ impl Shared {
                 "verify_topic": false,
                 "kafka": {"brokers": [broker]},
             });
+        }
+        if self.setup.is_dual && self.setup.log == Log::Bucket {
+            config["intake"] =
+                json!({"node_id": "node-a", "type": "bucket", "bucket": {"keep_ms": 1_000}});
         }
         config
     }

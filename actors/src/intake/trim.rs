@@ -1,0 +1,50 @@
+//! Trims a log that deletes nothing by itself. It keeps the records that a restore of any backup in either store would replay.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::actor::IntakeArgs;
+use crate::model::units::millis;
+
+/// The bounds of the delay between two trims, and the longest delay before the first.
+const MIN_DELAY: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(3_600);
+const FIRST_DELAY: Duration = Duration::from_secs(60);
+
+/// `keep` is the least age of a record that is deleted.
+pub(super) async fn trim(args: IntakeArgs, keep: Duration) {
+    let delay = (keep / 24).clamp(MIN_DELAY, MAX_DELAY);
+    // An earlier process may have raised the floor without deleting everything below it.
+    let mut is_unfinished = true;
+    sleep(delay.min(FIRST_DELAY)).await;
+    loop {
+        let has_records = args.handle.unread().is_some_and(|it| it.extent.earliest < it.next);
+        if (has_records || is_unfinished) && args.backup.is_current() == Some(true) {
+            let trimmed = args.trim(keep).await;
+            if let Err(reason) = &trimmed {
+                warn!(reason, "cannot trim the intake log, so it keeps growing; retrying");
+            }
+            is_unfinished = trimmed.is_err();
+        }
+        sleep(delay).await;
+    }
+}
+
+impl IntakeArgs {
+    async fn trim(&self, keep: Duration) -> Result<(), String> {
+        let (epoch, state) = (self.handle.destination(0).epoch, self.handle.log_state());
+        // A manifest does not name its log. This bound is of the current one, so the offset of another can only keep more.
+        let mut before = state.backed_up.unwrap_or(0);
+        for target in self.backup.targets() {
+            before = before.min(target.first_needed_position().await.map_err(|it| it.to_string())?);
+        }
+        if self.handle.hold().is_some() || self.handle.destination(0).epoch != epoch {
+            return Ok(());
+        }
+        let until_ms = self.clock.retention_ms().saturating_sub(millis(keep));
+        let trimmed = self.handle.setup().log.trim(&state.identity, before, until_ms).await;
+        trimmed.map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,56 @@
+//! The slow part of a stop, which runs while the node still accepts hooks.
+
+use std::time::Duration;
+
+use futures_util::future::join;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::info;
+
+use super::Node;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The final backup of a smaller store takes as long as its round trips, which no earlier backup shortens.
+const SMALL_STORE_BYTES: u64 = 4 << 20;
+
+/// A backup is repeated if the deliveries have outlasted it by this much.
+const BACKUP_AGAIN: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Announces a stop, lets the running deliveries end, and uploads most of the final backup. Returns within
+    /// `dispatch.attempt_timeout_ms`. No delivery starts afterwards, so [`Node::stop`] must follow.
+    #[doc(hidden)]
+    pub async fn wind_down(&self) {
+        self.announce_stop();
+        let work = async {
+            let (delivered_at, backed_up_at) = join(self.end_deliveries(), self.back_up()).await;
+            if delivered_at > backed_up_at + BACKUP_AGAIN {
+                self.back_up().await;
+            }
+        };
+        let _ = timeout(self.attempt_timeout, work).await;
+    }
+
+    async fn end_deliveries(&self) -> Instant {
+        let mut is_logged = false;
+        while let Ok(running @ 1..) = self.handles.dispatch.stop_attempts().await {
+            if !std::mem::replace(&mut is_logged, true) {
+                info!(running, "accepting hooks until the running deliveries have ended");
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Instant::now()
+    }
+
+    /// The Backup actor reports a failure.
+    async fn back_up(&self) -> Instant {
+        let backup = &self.handles.backup;
+        if let Some(settings) = backup.settings().filter(|_| backup.status().failures == 0)
+            && let Ok(stats) = self.handles.store.stats().await
+            && stats.disk_bytes + stats.wal_bytes > SMALL_STORE_BYTES
+        {
+            let _ = timeout(settings.final_timeout, backup.run_extra()).await;
+        }
+        Instant::now()
+    }
+}

@@ -1,0 +1,235 @@
+//! The intake log in a bucket: an adapter of [`IntakeLog`] on any [`Blob`] that enforces conditional creates.
+//!
+//! | Key, below `<key_prefix>intake/` | Content |
+//! | --- | --- |
+//! | `id` | The id of the current log |
+//! | `<id>/records/<number>` | A [batch of records](LogObject). Record `i` has the position `number * STRIDE + i` |
+//! | `<id>/floors/<generation>` | A floor: the objects below this number are trimmed |
+//!
+//! No object is ever overwritten. Invariants:
+//!
+//! 1. A number is created only after the one before it, so a missing number at or above the floor is a gap.
+//! 2. The floor is raised before the objects below it are deleted. Floors are never deleted, so a process that was paused for
+//!    any time finds every later one by its number.
+//! 3. A publish succeeds only if, *after* its create, the id is unchanged, the floor is not above the object, and the object
+//!    before it exists. A create can succeed on a number that was deleted, where no reader looks.
+
+mod directory;
+mod reader;
+mod writer;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+
+use self::directory::{Directory, Head};
+use self::writer::{Piece, Request, Writer};
+use super::{
+    Appended, Blob, BlobAdvice, BlobError, Clock, Cpu, Entropy, IntakeClass, IntakeError,
+    IntakeLog, LogPage, LogPositions, LogRead, TopicSettings,
+};
+use crate::model::backup::SigningKeys;
+use crate::model::intake::{LogIdentity, LogObject, LogRecord};
+
+/// The positions of one object.
+const STRIDE: u64 = LogObject::MAX_RECORDS as u64;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BucketLogSettings {
+    /// `storage.key_prefix`.
+    pub key_prefix: String,
+    /// The least time between the starts of two creates, unless a batch is full.
+    pub interval: Duration,
+    /// The least age of an object that is trimmed.
+    pub keep: Duration,
+    /// The time limit of a request that transfers no records.
+    pub timeout: Duration,
+    pub signing_keys: SigningKeys,
+    /// A missing log reads as an empty one instead of being created, and the check of access writes nothing.
+    pub is_read_only: bool,
+}
+
+impl Default for BucketLogSettings {
+    fn default() -> Self {
+        Self {
+            key_prefix: String::new(),
+            interval: Duration::from_millis(100),
+            keep: Duration::from_secs(86_400),
+            timeout: Duration::from_secs(2),
+            signing_keys: SigningKeys::default(),
+            is_read_only: false,
+        }
+    }
+}
+
+pub struct BucketLog {
+    directory: Arc<Directory>,
+    /// The publishes in progress bound its length.
+    writer: mpsc::UnboundedSender<Request>,
+}
+
+impl BucketLog {
+    /// Starts the task that writes the log. It sends no request before the first call, and ends when the log is dropped.
+    pub fn start(
+        blob: Arc<dyn Blob>,
+        settings: BucketLogSettings,
+        clock: Arc<dyn Clock>,
+        cpu: Arc<dyn Cpu>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Self {
+        let directory = Arc::new(Directory { blob, settings, cpu, entropy });
+        let (writer, requests) = mpsc::unbounded_channel();
+        tokio::spawn(Writer::new(Arc::clone(&directory), clock).run(requests));
+        Self { directory, writer }
+    }
+
+    async fn ask(&self, request: fn(writer::Reply<Head>) -> Request) -> Result<Head, IntakeError> {
+        let (reply, replied) = oneshot::channel();
+        let _ = self.writer.send(request(reply));
+        replied.await.map_err(|_| interrupted())?
+    }
+}
+
+impl fmt::Debug for BucketLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("BucketLog").field(&self.directory.settings).finish()
+    }
+}
+
+fn identity_of(head: Head) -> LogIdentity {
+    let id = (head.log != 0).then(|| format!("{:032x}", head.log));
+    LogIdentity::new(Some(LogIdentity::BUCKET.to_owned()), id)
+}
+
+fn interrupted() -> IntakeError {
+    IntakeError::new(IntakeClass::Unavailable, "a background task of the intake log failed")
+}
+
+fn permanent(detail: impl Into<String>) -> IntakeError {
+    IntakeError::new(IntakeClass::Permanent, detail)
+}
+
+fn failed(action: &str, key: &str, error: &BlobError) -> IntakeError {
+    let class = match error.advice() {
+        _ if matches!(error, BlobError::Throttled { .. }) => IntakeClass::Throttled,
+        _ if matches!(error, BlobError::ClockSkew { .. }) => IntakeClass::Unavailable,
+        BlobAdvice::Operator => IntakeClass::Permanent,
+        BlobAdvice::Answer | BlobAdvice::Retry { .. } | BlobAdvice::Distrust => {
+            IntakeClass::Unavailable
+        }
+    };
+    IntakeError::new(class, format!("cannot {action} {key} in the backup store: {error}"))
+}
+
+fn check_partition(partition: u32) -> Result<(), IntakeError> {
+    let unknown = || IntakeError::new(IntakeClass::NotFound, "a bucket has only partition 0");
+    (partition == 0).then_some(()).ok_or_else(unknown)
+}
+
+#[async_trait]
+impl IntakeLog for BucketLog {
+    async fn publish(&self, partition: u32, records: Vec<LogRecord>) -> Result<u64, IntakeError> {
+        Ok(self.append(partition, records).await?.highest)
+    }
+
+    async fn append(
+        &self,
+        partition: u32,
+        records: Vec<LogRecord>,
+    ) -> Result<Appended, IntakeError> {
+        check_partition(partition)?;
+        let (pieces, replies) = Piece::split(records)?;
+        let _ = self.writer.send(Request::Append(pieces));
+        let mut all = Appended { highest: 0, positions: 0 };
+        for replied in replies {
+            let Appended { highest, positions } = replied.await.map_err(|_| interrupted())??;
+            all = Appended { highest, positions: all.positions + positions };
+        }
+        Ok(all)
+    }
+
+    async fn positions(&self, partition: u32) -> Result<LogPositions, IntakeError> {
+        check_partition(partition)?;
+        let Head { floor, next, .. } = self.ask(Request::Probe).await?;
+        Ok(LogPositions { earliest: floor * STRIDE, end: next * STRIDE })
+    }
+
+    async fn read(
+        &self,
+        partition: u32,
+        from: u64,
+        max_records: usize,
+    ) -> Result<LogPage, IntakeError> {
+        match self.read_on(partition, from, max_records).await? {
+            LogRead::Page(page) => Ok(page.part(from, max_records)),
+            LogRead::Damaged { cause, .. } => Err(permanent(cause)),
+        }
+    }
+
+    async fn read_on(&self, partition: u32, from: u64, _: usize) -> Result<LogRead, IntakeError> {
+        check_partition(partition)?;
+        let mut head = self.ask(Request::Known).await?;
+        if from >= head.next * STRIDE {
+            head = self.ask(Request::Probe).await?;
+        }
+        if !(head.floor * STRIDE..=head.next * STRIDE).contains(&from) {
+            return Err(permanent(format!("position {from} is outside the log")));
+        }
+        self.directory.read(head, from).await
+    }
+
+    async fn topic(&self) -> Result<TopicSettings, IntakeError> {
+        Err(permanent("a log in a bucket has no topic"))
+    }
+
+    async fn partitions(&self) -> Result<u32, IntakeError> {
+        Ok(1)
+    }
+
+    async fn identity(&self) -> Result<LogIdentity, IntakeError> {
+        self.ask(Request::Known).await.map(identity_of)
+    }
+
+    async fn check_access(&self, _: u32) -> Result<(), IntakeError> {
+        let directory = &self.directory;
+        if directory.settings.is_read_only {
+            return Ok(());
+        }
+        // The object remains, so every later boot needs only one attempt.
+        for _ in 0..2 {
+            let content = Bytes::from(directory.entropy.bits().to_string());
+            if !directory.create("conditional", content, directory.deadline()).await? {
+                return Ok(());
+            }
+        }
+        Err(permanent(
+            "the backup store ignores the condition of a create, so one process could overwrite the hooks of another; \
+             intake.type bucket needs a store that supports If-None-Match",
+        ))
+    }
+
+    fn kind(&self) -> &'static str {
+        LogIdentity::BUCKET
+    }
+
+    fn keeps(&self) -> Option<Duration> {
+        Some(self.directory.settings.keep)
+    }
+
+    async fn trim(&self, log: &LogIdentity, before: u64, until_ms: u64) -> Result<(), IntakeError> {
+        let (mut head, directory) = (self.ask(Request::Verify).await?, &self.directory);
+        if identity_of(head) != *log {
+            return Ok(());
+        }
+        let floor = directory.first_after(head, head.next.min(before / STRIDE), until_ms).await?;
+        if floor > head.floor {
+            directory.raise_floor(head, floor).await?;
+            head = self.ask(Request::Verify).await?;
+        }
+        directory.delete_below_floor(head).await
+    }
+}

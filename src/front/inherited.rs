@@ -1,0 +1,86 @@
+//! The listening sockets that the parent process has passed in `LISTEN_FDS`, and the end of listening at a stop.
+//!
+//! A socket that another process also holds must never be shut down, because it queues connections for the next start.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::{BorrowedFd, FromRawFd, RawFd};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwapOption;
+use socket2::{SockRef, Type};
+use tracing::{debug, warn};
+
+use super::http::listener::Acceptor;
+
+/// The addresses of the sockets that were inherited.
+static ADDRESSES: OnceLock<Vec<SocketAddr>> = OnceLock::new();
+
+pub(crate) struct Inherited {
+    pub(crate) socket: TcpListener,
+    pub(crate) address: SocketAddr,
+    /// Its entry in `LISTEN_FDNAMES`.
+    pub(crate) name: String,
+}
+
+/// Returns the inherited sockets. Only the first call does, and it must precede the first bind.
+pub(crate) fn take() -> Vec<Inherited> {
+    let mut all = Vec::new();
+    ADDRESSES.get_or_init(|| {
+        match sd_notify::listen_fds_with_names() {
+            Ok(passed) => all.extend(passed.filter_map(|(fd, name)| adopt(fd, name))),
+            Err(error) => warn!(%error, "cannot use the sockets of LISTEN_FDS"),
+        }
+        all.iter().map(|it| it.address).collect()
+    });
+    all
+}
+
+#[allow(unsafe_code, reason = "takes ownership of a descriptor that the parent has passed")]
+fn adopt(fd: RawFd, name: String) -> Option<Inherited> {
+    // SAFETY: `listen_fds_with_names` has checked that the descriptor is open.
+    let borrowed = unsafe { BorrowedFd::borrow_raw(fd) };
+    let socket = SockRef::from(&borrowed);
+    let listens =
+        socket.r#type().ok() == Some(Type::STREAM) && socket.is_listener().unwrap_or(false);
+    let Some(address) = socket.local_addr().ok().and_then(|it| it.as_socket()).filter(|_| listens)
+    else {
+        warn!(fd, name, "ignoring an inherited descriptor that is not a listening TCP socket");
+        return None;
+    };
+    // SAFETY: this process has not bound a socket yet, so nothing in it owns this one.
+    Some(Inherited { socket: unsafe { TcpListener::from_raw_fd(fd) }, address, name })
+}
+
+/// Shuts the socket down, so that the kernel refuses new connections. Every incarnation of the server shares the socket, so
+/// dropping one handle would leave clients waiting in its accept queue.
+pub(super) fn close_socket(socket: &TcpListener) {
+    let inherited = ADDRESSES.get().zip(socket.local_addr().ok());
+    if !inherited.is_some_and(|(all, address)| all.contains(&address))
+        && let Err(error) = SockRef::from(socket).shutdown(std::net::Shutdown::Both)
+    {
+        debug!(%error, "cannot shut a listening socket down");
+    }
+}
+
+/// The socket of the ingest port. systemd does not report whether it has kept a copy, so a stop closes this process's descriptor.
+/// The kernel then refuses connections exactly if that was the last one.
+#[derive(Clone)]
+pub(crate) struct IngestSocket(Arc<ArcSwapOption<TcpListener>>);
+
+impl IngestSocket {
+    pub(crate) fn new(socket: Arc<TcpListener>) -> Self {
+        Self(Arc::new(Some(socket).into()))
+    }
+
+    pub(crate) fn acceptor(&self) -> io::Result<Acceptor> {
+        Acceptor::tcp(&*self.0.load_full().ok_or(io::ErrorKind::NotConnected)?)
+    }
+
+    pub(super) fn close(&self) {
+        // A program that embeds the listener has a handle of its own.
+        if let Some(Err(shared)) = self.0.swap(None).map(Arc::try_unwrap) {
+            close_socket(&shared);
+        }
+    }
+}
