@@ -281,6 +281,9 @@ impl Session {
             report["warnings"] = json!(warnings);
         }
         let printed = show(&report, json);
+        if report["intake"]["lost_positions"].as_u64() > Some(0) {
+            return Err("intake_truncated: a replacement would lose the hooks in a gap of the intake log; run `ankusa ctl backup now`".to_owned());
+        }
         Ok(if recount.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) })
     }
 }

@@ -65,6 +65,8 @@ pub(crate) struct IngestListenerArgs {
     pub(crate) socket: IngestSocket,
     /// Publishes the handler to the listener of the boot, whose receivers last as long as its requests.
     pub(crate) edge: watch::Sender<Option<Arc<Edge>>>,
+    /// Hooks may have queued on the socket during a restart.
+    pub(crate) has_queue: bool,
     pub(crate) terms: Terms,
     /// The peers whose connections must start with a PROXY protocol header.
     pub(crate) proxies: Arc<[Network]>,
@@ -102,6 +104,9 @@ impl Actor for IngestListener {
         };
         let (acceptor, proxies, edge) =
             (args.socket.acceptor()?, Arc::clone(&args.proxies), Arc::new(edge));
+        if args.has_queue {
+            edge.expect_queued_hooks();
+        }
         args.edge.send_replace(Some(Arc::clone(&edge)));
         let server = Server::start_behind(proxies, acceptor, args.terms.clone(), edge);
         Ok(IngestServerState { server: Some(server), args })
@@ -171,6 +176,10 @@ impl Serve for Arc<Edge> {
             if is_head && let Ok(answer) = &mut answer {
                 remove_body(answer);
             }
+            // Pools empty while the node still serves, so that its last close crosses no request.
+            if let (Ok(answer), true) = (&mut answer, *edge.admin.handles.stopping.borrow()) {
+                answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
             if version == Version::HTTP_2
                 && let Ok(answer) = &mut answer
             {
@@ -192,6 +201,10 @@ impl Serve for Arc<Edge> {
 }
 
 impl Edge {
+    pub(super) fn expect_queued_hooks(&self) {
+        self.admin.handles.limits.credit_pause();
+    }
+
     async fn answer(&self, request: Request<Incoming>, origin: Origin) -> Outcome {
         let (parts, body) = request.into_parts();
         if let Some(refusal) = self.refuse_head(&parts) {

@@ -3,11 +3,13 @@
 //! On the ingest port, a hook waits up to [`HOLD`] for the node. Every other request gets 503. A boot that takes less than [`GRACE`] serves nothing here: connections wait in the
 //! kernel's queue until the real listeners accept them.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::archive::ReconcileReport;
 use ankusa_actors::backup::Progress;
+use ankusa_actors::edge::ConnectionFailure;
 use ankusa_actors::intake::recovery::RecoveryProgress;
 use ankusa_actors::model::network::Network;
 use bytes::Bytes;
@@ -16,8 +18,9 @@ use hyper::body::Incoming;
 use hyper::header::{CONNECTION, EXPECT, HeaderValue, RETRY_AFTER};
 use hyper::{Method, Request, Response, StatusCode, Version};
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
+use tracing::warn;
 
 use super::http::listener::{Acceptor, Origin, Serve, Server, Terms};
 use super::ingest::{Edge, Outcome, Unanswered};
@@ -26,6 +29,10 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// The time for which a hook waits for the node. Most providers wait for ten seconds.
 pub(crate) const HOLD: Duration = Duration::from_secs(5);
+
+/// The rejected hooks that are kept until the node can count them, and the bytes of each request line.
+const MAX_REJECTED: usize = 10_000;
+const MAX_LINE_BYTES: usize = 512;
 
 /// The time allowed to discard a request body, and to finish requests at the handover.
 const DRAIN: Duration = Duration::from_secs(1);
@@ -106,11 +113,21 @@ pub(crate) async fn serve_ingest(
     if timeout(GRACE, edge.wait_for(Option::is_some)).await.is_ok() {
         return;
     }
-    let service =
-        Holding { starting: Arc::new(Starting { health, phase, since }), edge: edge.clone() };
+    let (starting, (rejected, mut all)) =
+        (Arc::new(Starting { health, phase, since }), mpsc::channel(MAX_REJECTED));
+    let service = Holding { starting, edge: edge.clone(), rejected };
     let server = Server::start_behind(proxies, acceptor, terms, service);
-    drop(edge.wait_for(Option::is_some).await);
+    let started = edge.wait_for(Option::is_some).await.ok().and_then(|edge| edge.clone());
     server.stop(drain).await;
+    if let hooks @ 1.. = all.len() {
+        warn!(
+            hooks,
+            "rejected requests with 503 during the start; have their providers resend them"
+        );
+    }
+    while let (Some(edge), Ok((remote, line))) = (&started, all.try_recv()) {
+        edge.connection_failed(ConnectionFailure::Starting, remote, &line);
+    }
 }
 
 struct Starting {
@@ -183,6 +200,7 @@ impl Serve for Arc<Starting> {
 struct Holding {
     starting: Arc<Starting>,
     edge: watch::Receiver<Option<Arc<Edge>>>,
+    rejected: mpsc::Sender<(Option<IpAddr>, Vec<u8>)>,
 }
 
 impl Serve for Holding {
@@ -196,12 +214,28 @@ impl Serve for Holding {
         request: Request<Incoming>,
         origin: Origin,
     ) -> impl Future<Output = Outcome> + Send + 'static {
-        let Self { starting, mut edge } = self.clone();
+        let Self { starting, mut edge, rejected } = self.clone();
         async move {
             let is_check = matches!(*request.method(), Method::GET | Method::HEAD)
                 && matches!(request.uri().path(), "/health" | "/ready");
-            if !is_check {
-                let _ = timeout(HOLD, edge.wait_for(Option::is_some)).await;
+            if !is_check && edge.borrow().is_none() {
+                // The first requests have already waited in the kernel's queue.
+                let waited = if starting.since.elapsed() < GRACE + GRACE / 10 {
+                    GRACE
+                } else {
+                    Duration::ZERO
+                };
+                let _ = timeout(HOLD - waited, edge.wait_for(Option::is_some)).await;
+                if let Some(edge) = &*edge.borrow() {
+                    edge.expect_queued_hooks();
+                } else {
+                    if rejected.capacity() == MAX_REJECTED {
+                        warn!("the node is still starting; rejecting hooks with 503");
+                    }
+                    let line = format!("{} {}", request.method(), request.uri().path());
+                    let _ = rejected
+                        .try_send((origin.remote, line.bytes().take(MAX_LINE_BYTES).collect()));
+                }
             }
             let started = edge.borrow().clone();
             match started {

@@ -64,6 +64,14 @@ impl IntakeLog for RotatingLog {
         self.watch(self.0.get().await.read_on(partition, from, max_records)).await
     }
 
+    fn upload_time(&self, bytes: usize) -> Duration {
+        self.0.current().upload_time(bytes)
+    }
+
+    async fn skip_to(&self, log: &LogIdentity, end: u64) -> Result<(), IntakeError> {
+        self.watch(self.0.get().await.skip_to(log, end)).await
+    }
+
     fn kind(&self) -> &'static str {
         self.0.current().kind()
     }

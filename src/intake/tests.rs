@@ -73,6 +73,14 @@ async fn eventually(holds: impl AsyncFn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_contract_holds() {
+    let kafka = Kafka::start().await.unwrap();
+    kafka.create_topic("t", 1, &[]).await.unwrap();
+    let [first, second] = [(); 2].map(|()| open("t", json!({"brokers": kafka.addresses()})));
+    ankusa_actors::ports::contract::intake::holds_for(&*first, &*second).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_codec_is_read_from_any_offset_while_records_arrive() {
     let kafka = Kafka::start().await.unwrap();
     for codec in ["gzip", "zstd", "lz4", "snappy"] {

@@ -379,6 +379,7 @@ impl FrontParts {
         let args = IngestListenerArgs {
             socket: self.sockets.ingest.clone()?,
             edge: self.edge.clone(),
+            has_queue: self.sockets.is_inherited,
             terms: self.ingest_terms(),
             proxies: self.config.http.proxy_protocol_peers(),
             body_timeout: Duration::from_millis(self.config.http.body_timeout_ms),
@@ -390,7 +391,8 @@ impl FrontParts {
             ingest: Arc::clone(&handles.ingest),
             admin: admin.clone(),
         };
-        let shutdown = Shutdown::Stop(drain + STOP_EXTRA);
+        // The connections that are accepted during the drain get one of their own.
+        let shutdown = Shutdown::Stop(2 * drain + STOP_EXTRA);
         let make = move || (IngestListener, args.clone());
         let (intake, edge) = (handles.ledger.intake().cloned(), self.edge.clone());
         // In a new log, the gate is open until the first backup. Hooks wait for that as for the rest of the boot.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use tracing::{info, warn};
+use tracing::info;
 
 use super::systemd;
 use crate::config::{Config, Role, urls};
@@ -31,6 +31,8 @@ const RETRY_BIND: Duration = Duration::from_millis(20);
 pub(super) struct Sockets {
     /// `None` without the role edge.
     pub(super) ingest: Option<IngestSocket>,
+    /// The ingest socket has queued the connections of a restart.
+    pub(super) is_inherited: bool,
     /// `None` with `admin.enabled: false`.
     pub(super) admin: Option<Arc<TcpListener>>,
     /// `None` without the route guard.
@@ -73,8 +75,12 @@ impl Sockets {
             info!(%address, "claim gateway listening");
         }
         let pull = binder.pull(config)?;
-        for Inherited { address, name, .. } in binder.inherited {
-            warn!(%address, name, "closing an inherited socket that matches no configured ip and port");
+        if let Some(Inherited { address, .. }) = binder.inherited.first() {
+            // The parent keeps it open, so its clients would wait for ever.
+            let error = std::io::Error::other(
+                "the parent has passed this socket, but no listener has its ip and port",
+            );
+            return Err(BindError { key: "LISTEN_FDS", address: address.to_string(), error });
         }
         let control_path = config.control_socket();
         let control = control::bind(&control_path).map_err(|error| BindError {
@@ -94,7 +100,16 @@ impl Sockets {
             systemd::keep_socket(STORED, socket);
         }
         let ingest = ingest.map(IngestSocket::new);
-        Ok(Self { ingest, admin, routes, claims, pull, control: Arc::new(control), control_path })
+        Ok(Self {
+            ingest,
+            is_inherited,
+            admin,
+            routes,
+            claims,
+            pull,
+            control: Arc::new(control),
+            control_path,
+        })
     }
 }
 

@@ -81,6 +81,36 @@ fn an_unmet_requirement_is_reported_at_its_key() {
 }
 
 #[test]
+fn a_log_in_the_bucket_needs_no_other_key() {
+    let bucket = |more: &[(&str, Value)]| {
+        let keys = [
+            ("intake", json!({"type": "bucket", "node_id": "a"})),
+            (
+                "backup",
+                json!({"enabled": true, "store": {"type": "local", "local": {"root": "/mnt/bucket"}}}),
+            ),
+        ];
+        dual(&[&keys, more].concat())
+    };
+    let config = bucket(&[("intake.bucket.interval_ms", json!("1s"))]).unwrap();
+    assert_eq!(config.backup.max_age_ms, Some(3_600_000));
+    let shown = &redacted(&config)["intake"];
+    assert_eq!(
+        (&shown["type"], &shown["bucket"]["interval_ms"]),
+        (&json!("bucket"), &json!(1_000))
+    );
+    for (key, value) in
+        [("intake.bucket.interval_ms", 1_001), ("intake.max_record_bytes", 100_000_000)]
+    {
+        assert!(bucket(&[(key, json!(value))]).unwrap_err().starts_with(key));
+    }
+    let error = bucket(&[("backup", json!({"enabled": true}))]).unwrap_err();
+    assert!(error.starts_with("intake.type: bucket needs a backup store that outlives"), "{error}");
+    let warnings = bucket(&[("intake.topic", json!("t"))]).unwrap().warnings().join("\n");
+    assert!(warnings.contains("intake.topic: has no effect"), "{warnings}");
+}
+
+#[test]
 fn the_password_is_never_shown() {
     let sasl = |mechanism| json!({"mechanism": mechanism, "username": "u", "password": "hunter2"});
     let config = dual(&[("intake.kafka.sasl", sasl("scram_sha_512"))]).unwrap();

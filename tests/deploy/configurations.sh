@@ -130,6 +130,7 @@ logged=("${ephemeral[@]}" "${backups[@]}" --set config.wal.type=dual)
   fail "a pod with a log in its bucket needs a persistent volume"
 ! render "${ephemeral[@]}" "${backups[@]}" >/dev/null 2>&1 || fail "a pod has neither a persistent volume nor a log"
 ! render "${ephemeral[@]}" --set config.wal.type=dual >/dev/null 2>&1 || fail "a pod has its log on an ephemeral volume"
+! render "${logged[@]}" --set 'config.node.roles={edge,storage}' >/dev/null 2>&1 || fail "a pod has its archive on an ephemeral volume"
 
 # Pods restart if their manifest changes.
 # shellcheck disable=SC2016 # The node expands the references.

@@ -46,6 +46,8 @@ pub enum BackupMsg {
     Extra(RpcReplyPort<RunResult>),
     /// An administrative change has been committed.
     Changed,
+    /// No target has responded during this stop, so a final backup would only delay it.
+    SkipFinal(RpcReplyPort<()>),
     /// The task of the current run is ending.
     Finished,
     /// Upload this object again with the next run, because it is missing or corrupt; with `None`, every object.
@@ -104,6 +106,7 @@ pub struct BackupState {
     keep: Option<Duration>,
     /// A change or a repair has arrived since the last run began.
     is_urgent: bool,
+    skips_final: bool,
     timer: u64,
     /// The time at which the newest timer fires.
     due: Instant,
@@ -146,6 +149,7 @@ impl Actor for Backup {
             purpose: Purpose::Scheduled,
             keep: None,
             is_urgent: false,
+            skips_final: false,
             timer: 0,
             due: Instant::now(),
             _forwarder: forwarder,
@@ -169,6 +173,10 @@ impl Actor for Backup {
             }
             BackupMsg::Extra(caller) => state.request(Purpose::Needed, caller, &myself),
             BackupMsg::Changed => state.hurry(&myself),
+            BackupMsg::SkipFinal(reply) => {
+                state.skips_final = true;
+                let _ = reply.send(());
+            }
             BackupMsg::Finished => state.finish_run(&myself).await?,
             BackupMsg::Repair { target, key } => {
                 state.repairs.push((target, key));
@@ -194,8 +202,9 @@ impl Actor for Backup {
             // A target that hangs must leave time for the other.
             uploader.patience = Some(state.args.settings.final_timeout / 2);
             let timed_out = BackupError::Interrupted("backup.final_timeout_ms has elapsed");
-            let result =
-                timeout(state.args.settings.final_timeout, uploader.run(Purpose::Scheduled)).await;
+            let limit =
+                if state.skips_final { Duration::ZERO } else { state.args.settings.final_timeout };
+            let result = timeout(limit, uploader.run(Purpose::Scheduled)).await;
             match state.record(result.unwrap_or(Err(timed_out))) {
                 Ok(RunReport { id, .. }) => info!(%id, "final backup complete"),
                 Err(error) => {

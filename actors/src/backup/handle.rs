@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use ractor::RpcReplyPort;
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{error, info, warn};
 
 use super::actor::BackupMsg;
 use super::{
     Access, BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, Verification,
 };
-use crate::model::backup::BackupId;
 use crate::model::backup::lineage::Lineage;
+use crate::model::backup::{BackupId, LATEST_KEY};
 use crate::ports::{BackupEvent, Cpu, Event, Events};
 use crate::store::Schedule;
 use crate::supervision::Slot;
@@ -208,6 +209,15 @@ impl BackupHandle {
             biased;
             Ok(()) = async { standing.wait_for(|it| it.secured > begun).await.map(drop) } => Ok(()),
             result = self.run_extra() => result.map(drop),
+        }
+    }
+
+    /// Waits until a target responds. After `backup.final_timeout_ms`, the final backup counts as failed without an attempt.
+    pub(crate) async fn await_a_target(&self) {
+        let Some((settings, targets)) = self.enabled.as_deref() else { return };
+        let reads = targets.iter().map(|target| Box::pin(target.read(LATEST_KEY, 1)));
+        if timeout(settings.final_timeout, select_all(reads)).await.is_err() {
+            self.slot.call(BackupMsg::SkipFinal).await;
         }
     }
 

@@ -36,6 +36,8 @@ pub enum ConnectionFailure {
     Tls,
     /// The bytes are not a valid request, or its head is too large.
     Http,
+    /// The request got 503, because the node was still starting.
+    Starting,
 }
 
 impl ConnectionFailure {
@@ -252,8 +254,10 @@ impl Ingest {
             ConnectionFailure::Certificate => ("certificate_rejected", Evidence::Hook),
             ConnectionFailure::Tls => ("tls_handshake_failed", Evidence::Doubtful),
             ConnectionFailure::Http => ("invalid_request", Evidence::Doubtful),
+            ConnectionFailure::Starting => ("node_starting", Evidence::Hook),
         };
-        let rejection = self.rejection(reason, None);
+        let rejection =
+            self.rejection(reason, (failure == ConnectionFailure::Starting).then_some(503));
         let mut words = opening.split(|byte| b" ?".contains(byte)).map(std::str::from_utf8);
         if let (Some(Ok(method)), Some(Ok(path))) = (words.next(), words.next())
             && tallies.refuse_path((method, path), rejection.clone(), Evidence::Hook)

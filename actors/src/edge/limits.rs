@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use arc_swap::ArcSwap;
@@ -17,7 +17,7 @@ use super::cells::{Cell, Cells, take_all};
 use super::config::RateLimitsConfig;
 use super::rate_limiter::RateLimiterMsg;
 use crate::audit::AuditHandle;
-use crate::model::gcra::retry_after_s;
+use crate::model::gcra::{Gcra, retry_after_s};
 use crate::model::rate_limit::{Limits, RateLimit, TenantLimit};
 use crate::supervision::Slot;
 
@@ -105,6 +105,10 @@ impl Configured {
     }
 }
 
+/// The longest pause of the node whose hooks the limits admit as one burst, and the time for which they do.
+const PAUSE_NS: u64 = 10_000_000_000;
+const CREDIT_FOR_NS: u64 = 3_000_000_000;
+
 #[derive(Debug)]
 struct Shared {
     configured: ArcSwap<Configured>,
@@ -118,6 +122,8 @@ struct Shared {
     source_cells: Cells,
     client_cells: Cells,
     since: Instant,
+    /// The time until which a bucket also has the credit of a pause.
+    credit_until_ns: AtomicU64,
 }
 
 /// The shared handle to the limits. Cheap to clone; survives restarts of the actor that stores the overrides.
@@ -149,6 +155,7 @@ impl LimitsHandle {
             source_cells: Cells::new(MAX_SOURCE_CELLS),
             client_cells: Cells::new(MAX_CLIENT_CELLS),
             since: Instant::now(),
+            credit_until_ns: AtomicU64::new(0),
         };
         Self { slot: Slot::default(), shared: Arc::new(shared), audit: None }
     }
@@ -167,6 +174,12 @@ impl LimitsHandle {
         !self.shared.configured.load().client_ip.is_none()
     }
 
+    /// Lets the hooks that have queued during a restart pass, as far as they were sent within the limits.
+    #[doc(hidden)]
+    pub fn credit_pause(&self) {
+        self.shared.credit_until_ns.store(self.shared.now_ns() + CREDIT_FOR_NS, Ordering::Relaxed);
+    }
+
     /// Charges a hook of `bytes` to every limit that applies to it.
     ///
     /// # Errors
@@ -182,6 +195,10 @@ impl LimitsHandle {
             return Ok(());
         }
         let now = shared.now_ns();
+        // With the credit, each bucket has been filling since the start of the pause, and is larger by as much.
+        let credit_ns =
+            if now < shared.credit_until_ns.load(Ordering::Relaxed) { PAUSE_NS } else { 0 };
+        let now = now - credit_ns;
         let in_use = |limits: Limits| Some(limits).filter(|limits| !limits.is_none());
         let of_tenant = in_use(tenant)
             .map(|limits| (shared.tenant_cells.of(sender.tenant.as_bytes(), now), limits));
@@ -193,7 +210,11 @@ impl LimitsHandle {
         let cells = keyed.map(|(cell, limits)| (&**cell, *limits));
         let cells = std::iter::once((&shared.node_cell, configured.node)).chain(cells);
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        take_all(cells, bytes, || shared.now_ns()).map_err(retry_after_s)
+        let wider = |limit: Option<Gcra>| limit.map(|limit| limit.with_longer_burst(credit_ns));
+        let cells = cells.map(|(cell, limits)| {
+            (cell, Limits { hooks: wider(limits.hooks), bytes: wider(limits.bytes) })
+        });
+        take_all(cells, bytes, || shared.now_ns() - credit_ns).map_err(retry_after_s)
     }
 
     /// The tenant's own share of the batcher capacity that others leave, in percent, if one is set.
@@ -305,8 +326,9 @@ impl LimitsHandle {
 }
 
 impl Shared {
+    /// Starts at [`PAUSE_NS`].
     fn now_ns(&self) -> u64 {
-        u64::try_from(self.since.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.since.elapsed().as_nanos()).unwrap_or(u64::MAX).saturating_add(PAUSE_NS)
     }
 }
 

@@ -44,7 +44,14 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
         parts.insert(0, ready.status().to_owned());
         parts.extend(ready.advice.clone());
         let finding = to.add(Kind::NotReady, Critical, Subject::Node);
-        finding.title("The node is not accepting hooks").detail(parts.join("; "));
+        let is_stopping = ready.status() == "draining";
+        finding
+            .title(if is_stopping {
+                "The node is stopping"
+            } else {
+                "The node is not accepting hooks"
+            })
+            .detail(parts.join("; "));
     }
 }
 

@@ -6,13 +6,13 @@
 //! The rest of a recovery that did not fit the volume takes the same way, at the pace at which deliveries free space.
 
 use std::ops::Range;
-use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use super::actor::IntakeArgs;
 use super::gap::{Cause, Gap};
+use super::pages::Pages;
 use super::recovery::end_recovery;
 use super::stored::Successors;
 use crate::model::batch::Batch;
@@ -26,10 +26,6 @@ use crate::queue::dual::{Fact, Hold, Unread};
 use crate::store::restore_record::LogFacts;
 use crate::survivors::{Admitted, Survivors};
 
-/// The records of one read, and its time limit.
-const PAGE_RECORDS: usize = 500;
-const READ_LIMIT: Duration = Duration::from_secs(20);
-
 /// The size of one commit of hooks; a single hook may be larger.
 const COMMIT_BYTES: usize = 2 << 20;
 
@@ -40,6 +36,7 @@ const NOT_ACCEPTING: &str = "the store does not accept hooks";
 
 pub(super) async fn follow(args: IntakeArgs) {
     let (mut previous, mut is_failing) = (None::<(Unread, u64)>, false);
+    let pages = Pages::default();
     let mut survivors = Survivors::running(&args.committer, &args.sources, args.version)
         .checking(args.archive.as_ref());
     loop {
@@ -53,7 +50,7 @@ pub(super) async fn follow(args: IntakeArgs) {
         // By now, most of this process's publishes below the previous end are confirmed and need no read.
         let current = args.handle.unread().map(|unread| (unread, args.clock.now_ms()));
         let Some((due, due_ms)) = std::mem::replace(&mut previous, current) else { continue };
-        let result = args.catch_up(due.epoch, due.extent.end, &mut survivors).await;
+        let result = args.catch_up(due.epoch, due.extent.end, &pages, &mut survivors).await;
         if let Err(reason) = &result
             && !is_failing
             && (reason != NOT_ACCEPTING || args.handle.is_replay_done().is_none())
@@ -88,6 +85,7 @@ impl IntakeArgs {
         &self,
         epoch: u64,
         end: u64,
+        pages: &Pages,
         survivors: &mut Survivors,
     ) -> Result<(), Blocked> {
         let due =
@@ -101,8 +99,7 @@ impl IntakeArgs {
                 self.skip(epoch, next..extent.earliest, Cause::Expired).await;
                 continue;
             }
-            let read = self.handle.setup().log.read_on(partition, next, PAGE_RECORDS);
-            let read = timeout(READ_LIMIT, read).await.map_err(|_| "the read timed out")?;
+            let read = pages.read(&*self.handle.setup().log, partition, next).await;
             let mut page = match read.map_err(|error| error.to_string())? {
                 LogRead::Page(page) => page,
                 LogRead::Damaged { next: after, cause } => {
@@ -110,9 +107,6 @@ impl IntakeArgs {
                     continue;
                 }
             };
-            if page.next <= next {
-                return Err(format!("the log returned nothing at position {next}"));
-            }
             page.records.retain(|(position, _)| *position < end);
             page.next = page.next.min(end);
             self.apply(epoch, page, survivors).await?;

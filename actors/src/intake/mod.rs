@@ -10,6 +10,7 @@
 pub(crate) mod actor;
 mod follow;
 mod gap;
+mod pages;
 pub mod recovery;
 mod refill;
 mod republish;

@@ -34,6 +34,7 @@ pub use self::report::{
 };
 pub use self::topic::{MIN_INSYNC_REPLICAS, MIN_REPLICAS, min_retention_ms, topic_problems};
 use super::gap::{Cause, Gap};
+use super::pages::{MAX_RECORDS, Pages, READ_LIMIT};
 use super::stored::Successors;
 use super::{IntakeSetup, read_meta};
 use crate::archive::ArchiveHandle;
@@ -55,9 +56,6 @@ use crate::queue::dual::stored::{read_incarnation, read_log_state, replay_end};
 use crate::sources::SourceTable;
 use crate::store::restore_record::LogFacts;
 use crate::store::{StoreHandle, scan};
-
-/// The records of one replayed batch.
-const CHUNK_RECORDS: usize = 500;
 
 /// The time for which a read or a publish is retried.
 const STALL_LIMIT: Duration = Duration::from_secs(60);
@@ -183,6 +181,10 @@ impl Recovery<'_> {
         at: &mut Position,
     ) -> Result<u64, RecoveryError> {
         let is_new = meta.partition.is_none() || found.has_replaced(meta, &at.log);
+        let lost = at.log.identity.clone();
+        if is_new && meta.partition.is_some() {
+            warn!(expected = %lost, found = %found.identity, "the intake log is another one, or has lost its last records");
+        }
         let (start, gap) = self.find_gap(meta, found, is_new, at.is_restored)?;
         if is_new {
             // The node's last partition in this log is unknown.
@@ -201,6 +203,9 @@ impl Recovery<'_> {
         at.marks.offset = at.marks.offset.max(start.checked_sub(1));
         if let Some(gap) = gap {
             self.pass_gap(gap, self.request.dry_run, at).await?;
+        }
+        if is_new && meta.partition.is_some() && !self.request.dry_run {
+            self.retry(|| self.intake.log.skip_to(&lost, meta.marks.next())).await?;
         }
         Ok(start)
     }
@@ -258,10 +263,11 @@ impl Recovery<'_> {
         }
         self.progress.send_modify(|progress| (progress.position, progress.end) = (next, end));
         info!(partition, from = next, end, "replaying the intake log");
-        let (mut max_records, mut fetched) = (CHUNK_RECORDS, LogPage::default());
+        let (mut max_records, mut fetched, pages) =
+            (MAX_RECORDS, LogPage::default(), Pages::default());
         while next < end {
             if fetched.next <= next {
-                match self.retry(|| self.read(partition, next, max_records)).await? {
+                match self.retry(|| pages.read(&*self.intake.log, partition, next)).await? {
                     LogRead::Page(page) => fetched = page,
                     LogRead::Damaged { next: earliest, cause } => {
                         let gap = Gap { wanted: next, earliest, cause: Cause::Damaged(cause) };
@@ -307,21 +313,6 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    async fn read(
-        &self,
-        partition: u32,
-        from: u64,
-        max_records: usize,
-    ) -> Result<LogRead, IntakeError> {
-        match self.intake.log.read_on(partition, from, max_records).await? {
-            LogRead::Page(page) if page.next <= from => {
-                let detail = format!("the log returned nothing at position {from}");
-                Err(IntakeError::new(IntakeClass::Unavailable, detail))
-            }
-            read @ (LogRead::Page(_) | LogRead::Damaged { .. }) => Ok(read),
-        }
-    }
-
     /// Repeats a call of the log until it succeeds, fails permanently or reaches [`STALL_LIMIT`].
     async fn retry<T, F: Future<Output = Result<T, IntakeError>>>(
         &self,
@@ -330,7 +321,7 @@ impl Recovery<'_> {
         let began = Instant::now();
         loop {
             let timed_out = |_| Err(IntakeError::new(IntakeClass::Unavailable, "timed out"));
-            match timeout(STALL_LIMIT / 3, call()).await.unwrap_or_else(timed_out) {
+            match timeout(READ_LIMIT, call()).await.unwrap_or_else(timed_out) {
                 Err(error)
                     if error.class != IntakeClass::Permanent && began.elapsed() < STALL_LIMIT =>
                 {

@@ -6,6 +6,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::actor::IntakeArgs;
+use super::read_meta;
 use crate::model::units::millis;
 
 /// The bounds of the delay between two trims, and the longest delay before the first.
@@ -35,16 +36,21 @@ pub(super) async fn trim(args: IntakeArgs, keep: Duration) {
 impl IntakeArgs {
     async fn trim(&self, keep: Duration) -> Result<(), String> {
         let (epoch, state) = (self.handle.destination(0).epoch, self.handle.log_state());
-        // A manifest does not name its log. This bound is of the current one, so the offset of another can only keep more.
-        let mut before = state.backed_up.unwrap_or(0);
+        if state.needs_backup {
+            return Ok(());
+        }
+        let stored = read_meta(&self.store).map_err(|error| error.to_string())?.marks.next();
+        // A manifest does not name its log. Without a hold one of them is of this log, so those of another can only keep more.
+        let mut before = u64::MAX;
         for target in self.backup.targets() {
             before = before.min(target.first_needed_position().await.map_err(|it| it.to_string())?);
         }
-        if self.handle.hold().is_some() || self.handle.destination(0).epoch != epoch {
+        if before == u64::MAX || self.handle.destination(0).epoch != epoch {
             return Ok(());
         }
         let until_ms = self.clock.retention_ms().saturating_sub(millis(keep));
-        let trimmed = self.handle.setup().log.trim(&state.identity, before, until_ms).await;
+        let trimmed =
+            self.handle.setup().log.trim(&state.identity, before.min(stored), until_ms).await;
         trimmed.map_err(|error| error.to_string())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
@@ -17,13 +17,16 @@ const SMALL_STORE_BYTES: u64 = 4 << 20;
 const BACKUP_AGAIN: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Announces a stop, lets the running deliveries end, and uploads most of the final backup. Returns within
+    /// Announces a stop, lets the running deliveries end, waits for a backup store that hangs, and uploads most of the final backup.
+    /// Returns within
     /// `dispatch.attempt_timeout_ms`. No delivery starts afterwards, so [`Node::stop`] must follow.
     #[doc(hidden)]
     pub async fn wind_down(&self) {
         self.announce_stop();
         let work = async {
-            let (delivered_at, backed_up_at) = join(self.end_deliveries(), self.back_up()).await;
+            let (delivered_at, backed_up_at, ()) =
+                join3(self.end_deliveries(), self.back_up(), self.handles.backup.await_a_target())
+                    .await;
             if delivered_at > backed_up_at + BACKUP_AGAIN {
                 self.back_up().await;
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::common::{Bench, HTTP, millis, open_source, secs};
 use ankusa_actors::admin::{Admin, AdminError};
-use ankusa_actors::edge::{Answer, RateLimitsConfig, RequestHead, Routing};
+use ankusa_actors::edge::{Answer, LimitsHandle, RateLimitsConfig, RequestHead, Routing, Sender};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::gcra::Rate;
@@ -470,4 +470,18 @@ async fn one_tenant_cannot_fill_the_batchers_once_another_has_come() {
     let batcher = &node.handles().batchers[0];
     assert_eq!((batcher.admission().records(), batcher.admission().tenants()), (0, 0));
     stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hooks_that_queued_during_a_restart_pass_as_far_as_the_rate_allowed_them() {
+    let handle = LimitsHandle::default();
+    let source = limit(json!({"rate": 1, "burst": 2})).limits(100).unwrap();
+    let sender = || Sender { tenant: "acme", source_id: "narrow", source, client: None };
+    let admitted = || (0..100).filter(|_| handle.charge(sender(), 1).is_ok()).count();
+    handle.credit_pause();
+    assert_eq!(admitted(), 12);
+    secs(1).await;
+    assert_eq!(admitted(), 1, "the burst leaves no debt");
+    secs(60).await;
+    assert_eq!(admitted(), 2);
 }

@@ -8,7 +8,7 @@
 //!
 //! No object is ever overwritten. Invariants:
 //!
-//! 1. A number is created only after the one before it, so a missing number at or above the floor is a gap.
+//! 1. A number is created only after the one before it, or behind lost ones, so a missing number at or above the floor is a gap.
 //! 2. The floor is raised before the objects below it are deleted. Floors are never deleted, so a process that was paused for
 //!    any time finds every later one by its number.
 //! 3. A publish succeeds only if, *after* its create, the id is unchanged, the floor is not above the object, and the object
@@ -16,6 +16,8 @@
 
 mod directory;
 mod reader;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 use std::fmt;
@@ -26,7 +28,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use self::directory::{Directory, Head};
+use self::directory::{Directory, Head, Series};
 use self::writer::{Piece, Request, Writer};
 use super::{
     Appended, Blob, BlobAdvice, BlobError, Clock, Cpu, Entropy, IntakeClass, IntakeError,
@@ -37,6 +39,9 @@ use crate::model::intake::{LogIdentity, LogObject, LogRecord};
 
 /// The positions of one object.
 const STRIDE: u64 = LogObject::MAX_RECORDS as u64;
+
+/// The slowest link on which a large publish succeeds: 1 Mbit/s.
+const MIN_BYTES_PER_MS: u64 = 125;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketLogSettings {
@@ -101,8 +106,8 @@ impl fmt::Debug for BucketLog {
 }
 
 fn identity_of(head: Head) -> LogIdentity {
-    let id = (head.log != 0).then(|| format!("{:032x}", head.log));
-    LogIdentity::new(Some(LogIdentity::BUCKET.to_owned()), id)
+    let id = if head.log == 0 { "none".to_owned() } else { format!("{:032x}", head.log) };
+    LogIdentity::new(Some(LogIdentity::BUCKET.to_owned()), Some(id))
 }
 
 fn interrupted() -> IntakeError {
@@ -170,7 +175,12 @@ impl IntakeLog for BucketLog {
         }
     }
 
-    async fn read_on(&self, partition: u32, from: u64, _: usize) -> Result<LogRead, IntakeError> {
+    async fn read_on(
+        &self,
+        partition: u32,
+        from: u64,
+        max_records: usize,
+    ) -> Result<LogRead, IntakeError> {
         check_partition(partition)?;
         let mut head = self.ask(Request::Known).await?;
         if from >= head.next * STRIDE {
@@ -179,7 +189,7 @@ impl IntakeLog for BucketLog {
         if !(head.floor * STRIDE..=head.next * STRIDE).contains(&from) {
             return Err(permanent(format!("position {from} is outside the log")));
         }
-        self.directory.read(head, from).await
+        self.directory.read(head, from, max_records).await
     }
 
     async fn topic(&self) -> Result<TopicSettings, IntakeError> {
@@ -210,6 +220,25 @@ impl IntakeLog for BucketLog {
             "the backup store ignores the condition of a create, so one process could overwrite the hooks of another; \
              intake.type bucket needs a store that supports If-None-Match",
         ))
+    }
+
+    fn upload_time(&self, bytes: usize) -> Duration {
+        Duration::from_millis(bytes as u64 / MIN_BYTES_PER_MS)
+    }
+
+    /// Creates an empty object behind the lost ones, which readers then report as a gap.
+    async fn skip_to(&self, log: &LogIdentity, end: u64) -> Result<(), IntakeError> {
+        let (head, number, directory) =
+            (self.ask(Request::Known).await?, end.div_ceil(STRIDE), &self.directory);
+        if identity_of(head) != *log || head.next >= number {
+            return Ok(());
+        }
+        let empty = LogObject { log: head.log, number, ..LogObject::default() };
+        let empty = empty.encode(&directory.settings.signing_keys).unwrap_or_default();
+        directory
+            .create(&Series::Records(head.log).name(number), empty.into(), directory.deadline())
+            .await?;
+        self.ask(Request::Load).await.map(drop)
     }
 
     fn kind(&self) -> &'static str {

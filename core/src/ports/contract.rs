@@ -9,6 +9,8 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 
 pub mod blob;
+#[doc(hidden)]
+pub mod intake;
 mod opens;
 mod rows;
 mod scans;

@@ -192,6 +192,19 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
         self.read(partition, from, max_records).await.map(LogRead::Page)
     }
 
+    /// The time that a publish of this many bytes may take in addition to `intake.publish_timeout_ms`.
+    #[doc(hidden)]
+    fn upload_time(&self, _bytes: usize) -> Duration {
+        Duration::ZERO
+    }
+
+    /// If this is still the log `log`, and it has lost the positions before `end`, keeps them from being used again. An older
+    /// backup would skip the new records there.
+    #[doc(hidden)]
+    async fn skip_to(&self, _log: &LogIdentity, _end: u64) -> Result<(), IntakeError> {
+        Ok(())
+    }
+
     /// The value of `intake.type`.
     #[doc(hidden)]
     fn kind(&self) -> &'static str {

@@ -1,9 +1,11 @@
 //! The record of the intake log, and the store's intake rows.
 
+use ankusa_core::model::backup::SigningKeys;
 use ankusa_core::model::batch::{Batch, Change};
 use ankusa_core::model::ids::Seq;
 use ankusa_core::model::intake::{
-    BadIntakeRow, BadRecord, IntakeMarks, IntakeMeta, LogRecord, LogState, Producer, write_writer,
+    BadIntakeRow, BadRecord, IntakeMarks, IntakeMeta, LogObject, LogRecord, LogState, Producer,
+    decode_floor, decode_log_id, encode_floor, write_writer,
 };
 use bytes::Bytes;
 use serde_json::{Value, from_value};
@@ -123,5 +125,38 @@ fn log_state_rows_are_the_golden_bytes() {
         let [state_key, writer_key] = LogState::KEYS;
         assert_eq!(LogState::decode([Some(&state[1..]), None]), Err(BadIntakeRow(state_key)));
         assert_eq!(LogState::decode([None, Some(&row[..7])]), Err(BadIntakeRow(writer_key)));
+    }
+}
+
+#[test]
+fn bucket_objects_are_the_golden_bytes_and_no_changed_byte_of_a_signed_one_is_accepted() {
+    for vector in golden("bucket_objects") {
+        let [log, writer] = ["log", "writer"]
+            .map(|it| u128::from_str_radix(vector[it].as_str().unwrap(), 16).unwrap());
+        let [number, created_at_ms] =
+            ["number", "created_at_ms"].map(|it| vector[it].as_u64().unwrap());
+        let records = vector["records"].as_array().unwrap().iter().map(record).collect();
+        let object = LogObject { log, number, writer, created_at_ms, records };
+        let (keys, bytes) = (
+            SigningKeys::new(vector["signing_key"].as_str()),
+            hex::decode(vector["object"].as_str().unwrap()).unwrap(),
+        );
+        assert_eq!(object.encode(&keys).as_ref(), Some(&bytes));
+        assert_eq!(LogObject::decode(&bytes.clone().into(), &keys), Ok(object));
+        assert_eq!(decode_log_id(format!("{log:032x}\n").as_bytes()), log);
+        for at in (0..bytes.len()).filter(|_| !keys.is_empty()) {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(LogObject::decode(&changed.into(), &keys).is_err(), "byte {at}");
+            assert!(LogObject::decode(&bytes[..at].to_vec().into(), &keys).is_err(), "{at} bytes");
+        }
+    }
+    for vector in golden("bucket_floors") {
+        let (floor, object) =
+            (vector["floor"].as_u64().unwrap(), vector["object"].as_str().unwrap());
+        assert_eq!(
+            (encode_floor(floor).as_str(), decode_floor(object.as_bytes())),
+            (object, Some(floor))
+        );
     }
 }

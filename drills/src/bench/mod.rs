@@ -6,6 +6,7 @@
 mod backup;
 mod blob;
 mod brokers;
+mod bucket_log;
 mod clients;
 mod dedupe;
 mod endurance;
@@ -43,7 +44,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 17] = [
+pub const BENCHES: [Bench; 18] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -63,6 +64,11 @@ pub const BENCHES: [Bench; 17] = [
         name: "brokers",
         what: "delivery to Kafka and NATS compared with HTTP, acks with an intake log on Kafka compared with disk mode, and the speed of a recovery",
         run: brokers::run,
+    },
+    Bench {
+        name: "bucket-log",
+        what: "an intake log in a bucket that adds 60 ms to each request: latency, requests, the peak rate compared with disk mode, and a recovery",
+        run: bucket_log::run,
     },
     Bench {
         name: "dedupe",
@@ -142,7 +148,7 @@ pub struct BenchOptions {
     pub connections: Option<usize>,
     /// The number of rows in the large store, of sources and segments, or of hooks to replay, to keep in history or to leave in a pull queue.
     pub rows: Option<u64>,
-    /// The number of keys to prefill: dedupe keys for `dedupe`, objects to list for `blob`.
+    /// The number of keys to prefill: dedupe keys for `dedupe`, objects to list for `blob` or to recover for `bucket-log`.
     pub keys: Option<u64>,
     /// The size of the store that is restored, in MiB.
     pub store_mib: Option<u64>,

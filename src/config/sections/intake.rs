@@ -331,6 +331,14 @@ fn check_bucket(config: &Config, errors: &mut Vec<ConfigError>) {
             interval_ms.to_string(),
         ));
     }
+    let store = config.backup.store.as_ref().unwrap_or(&config.storage.store);
+    if store
+        .local_root(&config.local_root())
+        .is_some_and(|root| root.starts_with(config.instance_dir()))
+    {
+        let text = "bucket needs a backup store that outlives the node's volume; set storage or backup.store to a bucket, or to a directory on another volume";
+        errors.push(ConfigError::at("intake.type", text));
+    }
     if intake.max_record_bytes > MAX_BUCKET_RECORD_BYTES {
         let constraint = format!("<= {MAX_BUCKET_RECORD_BYTES} with intake.type bucket");
         let got = intake.max_record_bytes.to_string();

@@ -5,6 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use ankusa_actors::edge::ConnectionFailure;
 use ankusa_actors::ports::lock;
@@ -20,7 +21,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
 use super::calls::{Call, Calls};
-use super::connections::MIN_IDLE;
 use super::frames::Frames;
 use super::framing::Framing;
 use super::head_watch::{Follow, HeadWatch, Patience};
@@ -32,6 +32,9 @@ use crate::telemetry::metrics::{Cut, ListenerSeries, ParseFailure};
 
 /// The connection preface of an HTTP/2 client with prior knowledge.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A stop that awaits last requests closes a connection only after this time without one.
+const LAST_REQUEST_WITHIN: Duration = Duration::from_secs(3);
 
 /// Size of the buffer for protocol detection.
 const READ_AHEAD_BYTES: usize = 1_024;
@@ -242,11 +245,11 @@ async fn closable(
 ) {
     drop(stopped.wait_for(|stopped| *stopped).await);
     while calls.is_last() {
-        calls.idle(MIN_IDLE).await;
+        calls.idle(LAST_REQUEST_WITHIN).await;
         if !is_in_head() {
             return;
         }
-        sleep(MIN_IDLE).await;
+        sleep(LAST_REQUEST_WITHIN).await;
     }
 }
 

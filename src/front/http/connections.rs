@@ -13,9 +13,8 @@ use tokio::time::{Instant, timeout};
 
 use super::calls::Calls;
 
-/// A connection is evicted, or closed by a stop of the ingest port, only after this time without a request.
-/// It covers a TLS handshake on a slow network.
-pub(super) const MIN_IDLE: Duration = Duration::from_secs(1);
+/// A connection is evicted only after this time without a request. It covers a TLS handshake on a slow network.
+const MIN_IDLE: Duration = Duration::from_secs(1);
 
 /// The interval between evictions, if they free no slot.
 const EVICT_AGAIN: Duration = Duration::from_millis(50);

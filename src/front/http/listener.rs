@@ -22,11 +22,11 @@ use hyper::{Request, Response};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::warn;
 
 use super::connection;
-use super::connections::{Connections, MIN_IDLE};
+use super::connections::Connections;
 use super::http2::Http2Limits;
 use super::tls::Tls;
 use crate::telemetry::metrics::ListenerSeries;
@@ -36,6 +36,9 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// An accept that takes longer than this has waited for a client.
 const QUEUE_WAS_EMPTY: Duration = Duration::from_millis(5);
+
+/// The end of a drain, in which even a listener that awaits last requests accepts no connection.
+const CLOSED_DRAIN: Duration = Duration::from_secs(2);
 
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
@@ -136,8 +139,9 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 /// A running listener. Dropping it aborts every connection.
 pub struct Server {
-    stop: watch::Sender<bool>,
-    task: JoinHandle<()>,
+    /// The time for the connections to end, once a stop has begun.
+    stop: watch::Sender<Option<Duration>>,
+    task: JoinHandle<bool>,
     /// The task that reloads the certificate files.
     keeping_up: Option<AbortHandle>,
 }
@@ -155,7 +159,7 @@ impl Server {
         terms: Terms,
         service: impl Serve,
     ) -> Self {
-        let (stop, stopped) = watch::channel(false);
+        let (stop, stopped) = watch::channel(None);
         let keep_up = terms.tls.clone().map(Tls::keep_up);
         Self {
             stop,
@@ -172,10 +176,10 @@ impl Server {
 
     /// Like [`Self::stop`], and calls `close` after the last accept.
     pub(crate) async fn stop_and_close(mut self, drain: Duration, close: impl FnOnce()) -> bool {
-        self.stop.send_replace(true);
+        self.stop.send_replace(Some(drain));
         self.stop.closed().await;
         close();
-        timeout(drain, &mut self.task).await.is_ok()
+        (&mut self.task).await.unwrap_or(false)
     }
 }
 
@@ -193,23 +197,26 @@ async fn accept<S: Serve>(
     acceptor: Acceptor,
     terms: Arc<Terms>,
     service: S,
-    mut stopped: watch::Receiver<bool>,
-) {
+    mut stopped: watch::Receiver<Option<Duration>>,
+) -> bool {
     let (mut earlier, mut last) = (Connections::default(), Connections::default());
-    let stop = async { drop(stopped.wait_for(|stopped| *stopped).await) };
+    let stop = async { drop(stopped.wait_for(Option::is_some).await) };
     accept_until(stop, (&acceptor, &proxies), &terms, &service, &mut earlier).await;
+    let (drain, began) = (stopped.borrow().unwrap_or_default(), Instant::now());
     if S::AWAITS_LAST_REQUESTS {
         earlier.expect_last_requests();
         last.expect_last_requests();
-        // The port stays open meanwhile, so that this wait rejects no client.
+        // The port stays open meanwhile, so that one slow client causes no other to be rejected.
         let closed = async {
-            let _ = timeout(MIN_IDLE, earlier.close()).await;
+            let _ = timeout(drain.saturating_sub(CLOSED_DRAIN), earlier.close()).await;
             sleep(QUEUE_WAS_EMPTY).await;
         };
         accept_until(closed, (&acceptor, &proxies), &terms, &service, &mut last).await;
     }
     drop((acceptor, stopped));
-    join(earlier.close(), last.close()).await;
+    let ended =
+        join(timeout_at(began + drain, earlier.close()), timeout(drain, last.close())).await;
+    ended.0.and(ended.1).is_ok()
 }
 
 async fn accept_until(

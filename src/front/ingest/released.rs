@@ -49,6 +49,7 @@ impl Actor for IngestServer {
         let args = IngestListenerArgs {
             socket: IngestSocket::new(socket),
             edge: watch::Sender::default(),
+            has_queue: false,
             terms,
             proxies,
             body_timeout,

@@ -131,10 +131,14 @@ impl TestNode {
     }
 
     /// Like [`Self::spawn`], with a prepared command. The log is collected only if its standard error is piped.
-    pub fn spawn_as(&mut self, mut command: Command) {
+    pub fn spawn_as(&mut self, command: Command) {
+        self.spawn_reading(command, Stdio::null());
+    }
+
+    pub fn spawn_reading(&mut self, mut command: Command, input: Stdio) {
         assert!(self.child.is_none(), "it runs already");
         command.args(["start", "--config"]).arg(self.config_file()).envs(self.variables.clone());
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
+        let mut child = command.stdin(input).stdout(Stdio::null()).spawn().unwrap();
         if let Some(errors) = child.stderr.take() {
             let log = Arc::clone(&self.log);
             std::thread::spawn(move || {

@@ -100,7 +100,8 @@ pub enum RecoveryError {
     Truncated { wanted: u64, earliest: u64 },
     #[error(
         "intake_truncated: the restored store needs the log from position {wanted}, but this is another log, or \
-         it was created again; it ends at {end}. Check intake.type, and the topic or the bucket. {ACCEPT_LOSS}"
+         it was created again; it ends at {end}. Check intake.type, and the topic or the bucket. If a bucket has only lost its object \
+         intake/id, write the expected id from the previous log line into it. {ACCEPT_LOSS}"
     )]
     Recreated { wanted: u64, end: u64 },
     #[error("position {from} is outside the log, which starts at {earliest} and ends at {end}")]

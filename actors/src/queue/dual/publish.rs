@@ -21,6 +21,9 @@ use crate::ports::{Appended, IntakeClass, IntakeError, IntakeEvent, IntakeHalf};
 /// The delay after a pass of the reconciler that had nothing to do.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The longest time that the size of a group adds up to while its providers wait.
+const MAX_AWAITED: Duration = Duration::from_secs(10);
+
 /// The delay between two checks that the log is reachable.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -63,7 +66,7 @@ impl Publish {
     async fn attempt(&self) -> Result<(Destination, Appended), IntakeError> {
         let producer = self.intake.producer().ok_or_else(not_running)?;
         let records = self.hooks.iter().map(|hook| producer.record(hook.seq, hook.value.clone()));
-        self.intake.send(records.collect::<Result<_, _>>().map_err(invalid)?).await
+        self.intake.send(records.collect::<Result<_, _>>().map_err(invalid)?, !self.is_retry).await
     }
 }
 
@@ -81,13 +84,19 @@ impl Drop for Publish {
 }
 
 impl IntakeHandle {
-    /// Makes one attempt to publish. Returns the destination, and the positions of the records.
+    /// Makes one attempt to publish. Returns the destination, and the positions of the records. `is_awaited` means
+    /// that a provider waits for the result.
     pub(crate) async fn send(
         &self,
         records: Vec<LogRecord>,
+        is_awaited: bool,
     ) -> Result<(Destination, Appended), IntakeError> {
         let to = self.destination(records.len() as u64);
-        Ok((to, within_limit(self, self.setup().log.append(to.partition, records)).await?))
+        let (log, limit) = (&self.setup().log, self.settings().publish_timeout);
+        let upload = log.upload_time(records.iter().map(|record| record.value.len()).sum());
+        let limit =
+            if is_awaited { limit.max(MAX_AWAITED.min(limit + upload)) } else { limit + upload };
+        Ok((to, within(limit, log.append(to.partition, records)).await?))
     }
 
     /// Makes one attempt to publish a hook that is durable in the quarantine pen. After an error the hook must get no
@@ -99,7 +108,7 @@ impl IntakeHandle {
     ) -> Result<(), IntakeError> {
         let (started, next_seq) = (Instant::now(), self.assigned().plus(1));
         let record = self.producer().ok_or_else(not_running)?.quarantined(next_seq, reason, value);
-        let sent = self.send(vec![record.map_err(invalid)?]).await;
+        let sent = self.send(vec![record.map_err(invalid)?], true).await;
         let result =
             sent.and_then(|(to, appended)| self.confirm_quarantined(next_seq, to, appended));
         let failure = result.as_ref().err().map(|error| error.class);
@@ -120,7 +129,13 @@ pub(crate) async fn within_limit<T>(
     intake: &IntakeHandle,
     call: impl Future<Output = Result<T, IntakeError>>,
 ) -> Result<T, IntakeError> {
-    let limit = intake.settings().publish_timeout;
+    within(intake.settings().publish_timeout, call).await
+}
+
+async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, IntakeError>>,
+) -> Result<T, IntakeError> {
     timeout(limit, call).await.unwrap_or_else(|_elapsed| {
         let detail = format!("no response within {} ms", limit.as_millis());
         Err(IntakeError::new(IntakeClass::Unavailable, detail))

@@ -153,6 +153,18 @@ async fn a_final_backup_that_times_out_leaves_the_previous_one_and_a_clean_stop(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_waits_for_a_hanging_store_only_while_it_accepts_hooks() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    rig.run().await;
+    rig.primary.slow(seconds(1_000));
+    rig.node.wind_down().await;
+    rig.accept("last").await;
+    let backup = rig.node.handles().backup.clone();
+    assert!(rig.node.stop(seconds(5)).await);
+    assert!(backup.status().last_error.is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restart_of_the_store_neither_waits_for_an_upload_nor_takes_a_final_backup() {
     let rig = Rig::start(BackupSettings::default()).await;
     rig.run().await;

@@ -20,7 +20,7 @@ async fn an_unreachable_log_opens_the_gate_and_fails_readiness_until_it_returns(
     let (is_ready, ready) = world.admin().ready().await;
     assert_eq!((is_ready, &ready["reasons"]), (false, &json!({"intake": "down"})));
     let expected = json!({
-        "node": "node-a", "partition": 0, "offset": 0, "watermark": 1, "state": "down", "gate": "open",
+        "type": "kafka", "node": "node-a", "partition": 0, "offset": 0, "watermark": 1, "state": "down", "gate": "open",
         "pending": {"records": 0, "bytes": 0, "carried": 0, "stuck": 0}, "error": "unavailable: the log is down",
         "cluster_id": "sim", "topic_id": "1", "hold": null, "retention": "ok", "gaps": 0, "last_gap_at": null,
     });

@@ -1,5 +1,6 @@
 //! Dual mode in a complete node, on a simulated disk and a simulated log: directed scenarios and a seeded simulation.
 
+mod bucket;
 mod gate;
 mod halves;
 mod marks;

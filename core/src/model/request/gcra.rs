@@ -76,6 +76,17 @@ impl Gcra {
     /// A limit that rejects everything.
     pub const CLOSED: Self = Self { rate: Rate::MIN, unit_ns: 1, burst_ns: 0 };
 
+    /// Returns the same rate with a burst that takes `extra_ns` longer to fill. [`Self::CLOSED`] stays closed.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_longer_burst(self, extra_ns: u64) -> Self {
+        if self.burst_ns == 0 {
+            self
+        } else {
+            Self { burst_ns: self.burst_ns.saturating_add(extra_ns), ..self }
+        }
+    }
+
     /// Creates a limit for units that arrive singly, such as hooks: a burst of `burst`, refilled at `rate`. Returns `None`
     /// if the burst is zero or takes longer than [`MAX_FILL_NS`] to refill.
     pub fn of_ones(rate: Rate, burst: u64) -> Option<Self> {

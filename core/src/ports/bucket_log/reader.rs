@@ -8,7 +8,7 @@ use super::{STRIDE, interrupted};
 use crate::model::intake::{BadObject, LogObject};
 use crate::ports::{IntakeError, LogPage, LogRead};
 
-/// The objects of one page, and the bytes that are first read of each.
+/// The most objects of one page, and the bytes that are first read of each.
 const PAGE_OBJECTS: u64 = 64;
 const START_BYTES: usize = 128 << 10;
 
@@ -18,10 +18,16 @@ const PAGE_BYTES: usize = 16 << 20;
 const MISSING: BadObject = "an object is missing";
 
 impl Directory {
-    /// `from` is within `head`.
-    pub(super) async fn read(&self, head: Head, from: u64) -> Result<LogRead, IntakeError> {
+    /// `from` is within `head`. `max_records` only scales the number of objects.
+    pub(super) async fn read(
+        &self,
+        head: Head,
+        from: u64,
+        max_records: usize,
+    ) -> Result<LogRead, IntakeError> {
         let (first, log) = (from / STRIDE, head.log);
-        let numbers = first..head.next.min(first + PAGE_OBJECTS);
+        let last = first + (max_records as u64 / 8).clamp(1, PAGE_OBJECTS);
+        let numbers = first..head.next.min(last);
         let mut starts = try_join_all(numbers.map(|number| self.start(log, number))).await?;
         let mut bytes = 0;
         starts.retain(|start| {
@@ -29,11 +35,12 @@ impl Directory {
             bytes += start.as_ref().and_then(|it| LogObject::length(it).ok()).unwrap_or(0);
             fits
         });
-        let objects = (first..).zip(starts).map(|(number, start)| self.object(log, number, start));
+        let objects =
+            (first..last).zip(starts).map(|(number, start)| self.object(log, number, start));
         let objects = try_join_all(objects).await?;
         if let Some(&Err(cause)) = objects.first() {
             let mut next = first + objects.iter().take_while(|it| it.is_err()).count() as u64;
-            if matches!(objects[..], [.., Err(MISSING)]) && next == first + PAGE_OBJECTS {
+            if matches!(objects[..], [.., Err(MISSING)]) && next == last {
                 // Any number of objects may be missing.
                 let found = self.list(Series::Records(log), Wanted::From(next)).await?;
                 next = found.into_iter().fold(head.next, u64::min);

@@ -20,7 +20,7 @@ use crate::ports::{Appended, Clock, IntakeClass, IntakeError};
 /// The size of a full batch. A single record may be larger.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// The size of a batch after a failure. It doubles with each success, so that a slow link still makes progress.
+/// The size of a batch after a failure, unless one publish is larger. It doubles with each success, so that a slow link still makes progress.
 const FIRST_BATCH_BYTES: usize = 64 << 10;
 
 /// The time after which a process that creates nothing verifies its head.
@@ -37,6 +37,8 @@ pub(super) enum Request {
     Probe(Reply<Head>),
     /// Return it with the current floor.
     Verify(Reply<Head>),
+    /// Find it again.
+    Load(Reply<Head>),
 }
 
 /// The records of one publish that go into one object.
@@ -136,12 +138,16 @@ impl Writer {
 
     fn receive(&mut self, request: Request) {
         self.must_probe |= matches!(request, Request::Probe(_));
+        self.head.take_if(|_| matches!(request, Request::Load(_)));
         if matches!(request, Request::Verify(_)) {
             self.next_verify = Instant::now();
         }
         match request {
             Request::Append(pieces) => self.pieces.extend(pieces),
-            Request::Known(reply) | Request::Probe(reply) | Request::Verify(reply) => {
+            Request::Known(reply)
+            | Request::Probe(reply)
+            | Request::Verify(reply)
+            | Request::Load(reply) => {
                 self.readers.push(reply);
             }
         }

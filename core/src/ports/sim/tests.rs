@@ -204,3 +204,9 @@ async fn a_batch_lands_although_its_caller_gave_up() {
     assert!(gave_up.is_err());
     assert_eq!(seen(&disk), ["a"]);
 }
+
+#[tokio::test]
+async fn the_log_follows_its_contract() {
+    let log = super::SimLog::default();
+    contract::intake::holds_for(&log, &log).await;
+}

@@ -116,13 +116,19 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if ne (toString (.Values.config.wal).type) "dual" -}}
 {{- fail "persistence.ephemeral would lose hooks without the intake log: set config.wal.type to dual, and config.intake.type to bucket" -}}
 {{- end -}}
-{{- range $store := list ((.Values.config.backup).store | default .Values.config.storage | default dict) .Values.config.storage -}}
-{{- if and (kindIs "map" $store) (eq ($store.type | default "local") "local") -}}
+{{- $ephemeral := list -}}
+{{- range .Values.extraVolumes }}{{ if hasKey . "emptyDir" }}{{ $ephemeral = append $ephemeral .name }}{{ end }}{{ end -}}
+{{- $stores := list ((.Values.config.backup).store | default .Values.config.storage | default dict) -}}
+{{- if or .Values.config.storage .Values.config.archive (contains "storage" (toString (.Values.config.node).roles)) -}}
+{{- $stores = append $stores (.Values.config.storage | default dict) -}}
+{{- end -}}
+{{- range $store := $stores -}}
+{{- if eq ($store.type | default "local") "local" -}}
 {{- $root := toString ($store.local).root -}}
 {{- $isMounted := false -}}
-{{- range $.Values.extraVolumeMounts }}{{ $isMounted = or $isMounted (hasPrefix .mountPath $root) }}{{ end -}}
+{{- range $.Values.extraVolumeMounts }}{{ $isMounted = or $isMounted (and (hasPrefix (printf "%s/" (trimSuffix "/" .mountPath)) (printf "%s/" $root)) (not (has .name $ephemeral))) }}{{ end -}}
 {{- if not $isMounted -}}
-{{- fail "persistence.ephemeral would lose the backups or the archive with the pod: set config.storage.type to a bucket's, or put local.root in one of extraVolumeMounts" -}}
+{{- fail "persistence.ephemeral would lose the backups or the archive with the pod: set config.storage.type to a bucket's, or put local.root on a persistent volume in extraVolumeMounts" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

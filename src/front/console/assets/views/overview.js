@@ -39,7 +39,8 @@ function attention(items, reasons, after) {
 function notReady({ status, reasons = {}, startup, advice }) {
   if (status === 'ready') return [];
   const detail = [status, startup?.phase, ...Object.entries(reasons).map(([check, why]) => `${check}: ${words(why)}`), advice];
-  return [{ severity: 'critical', title: 'The node is not accepting hooks', detail: detail.filter(Boolean).join('; '), view: null, source_id: null }];
+  const title = status === 'draining' ? 'The node is stopping' : 'The node is not accepting hooks';
+  return [{ severity: 'critical', title, detail: detail.filter(Boolean).join('; '), view: null, source_id: null }];
 }
 
 /** @param {string | null} metrics @param {Queue | null} queue */

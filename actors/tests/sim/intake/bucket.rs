@@ -1,0 +1,81 @@
+//! The parts of dual mode that only a log in a bucket needs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::ports::sim::{SimBlob, SimCpu};
+use ankusa_actors::ports::{BucketLog, BucketLogSettings};
+use ankusa_actors::queue::CommitAnswer;
+
+use super::World;
+use crate::common::secs;
+
+/// Gives the next process a new client of the log in `bucket`.
+fn connect(world: &mut World, bucket: &Arc<SimBlob>) {
+    let (clock, entropy) = (world.bench.clock.clone(), world.bench.entropy.clone());
+    let cpu = Arc::new(SimCpu::busy_percent(0));
+    let log = BucketLog::start(bucket.clone(), BucketLogSettings::default(), clock, cpu, entropy);
+    let intake = world.bench.options.intake.as_mut().unwrap();
+    (intake.log, intake.settings.verify_topic) = (Arc::new(log), false);
+}
+
+/// A node that has moved from a topic to a bucket, with one hook that it has not delivered.
+async fn moved() -> (World, Arc<SimBlob>) {
+    let (mut world, bucket) = (World::new().await, SimBlob::empty());
+    world.set_sink_down(true);
+    world.accept("from the topic").await;
+    world.stop().await;
+    connect(&mut world, &bucket);
+    world.boot().await;
+    (world, bucket)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_moves_from_a_topic_to_a_bucket_and_back_with_its_backlog() {
+    let (mut world, bucket) = moved().await;
+    world.accept("from the bucket").await;
+    world.lose_host(None).await;
+    connect(&mut world, &bucket);
+    world.boot().await;
+    world.stop().await;
+    let intake = world.bench.options.intake.as_mut().unwrap();
+    intake.log = world.log.clone();
+    world.boot().await;
+    let logged: Vec<_> = world.logged().into_iter().map(|(_, body)| body).collect();
+    assert_eq!(logged, ["from the topic", "from the bucket"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_hook_gets_the_time_that_its_upload_needs() {
+    let (world, bucket) = moved().await;
+    bucket.slow(Duration::from_millis(1_200));
+    world.accept(&"x".repeat(300_000)).await;
+    assert_eq!(world.send("small").await, CommitAnswer::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_backup_misses_no_hook_after_the_log_has_lost_its_last_objects() {
+    for is_running in [true, false] {
+        let (mut world, bucket) = moved().await;
+        for body in ["a", "b", "c", "d", "e", "f"] {
+            world.accept(body).await;
+        }
+        secs(3).await;
+        let older = world.checkpoint();
+        let objects = bucket.keys().into_iter().filter(|key| key.contains("/records/"));
+        objects.skip(1).for_each(|key| assert!(bucket.lose(&key)));
+        if !is_running {
+            world.stop().await;
+            connect(&mut world, &bucket);
+            world.boot().await;
+        }
+        secs(10).await;
+        world.accept("later").await;
+        world.lose_host(Some(&older)).await;
+        connect(&mut world, &bucket);
+        world.set_sink_down(false);
+        world.boot().await;
+        secs(600).await;
+        assert!(world.delivered().contains(&"later".to_owned()), "{is_running}");
+    }
+}
