@@ -8,7 +8,7 @@ use std::os::fd::{BorrowedFd, FromRawFd, RawFd};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
-use socket2::{SockRef, Type};
+use socket2::SockRef;
 use tracing::{debug, warn};
 
 use super::http::listener::Acceptor;
@@ -18,7 +18,8 @@ static ADDRESSES: OnceLock<Vec<SocketAddr>> = OnceLock::new();
 
 pub(crate) struct Inherited {
     pub(crate) socket: TcpListener,
-    pub(crate) address: SocketAddr,
+    /// `None` for a socket of another family, which no listener can use.
+    pub(crate) address: Option<SocketAddr>,
     /// Its entry in `LISTEN_FDNAMES`.
     pub(crate) name: String,
 }
@@ -31,7 +32,7 @@ pub(crate) fn take() -> Vec<Inherited> {
             Ok(passed) => all.extend(passed.filter_map(|(fd, name)| adopt(fd, name))),
             Err(error) => warn!(%error, "cannot use the sockets of LISTEN_FDS"),
         }
-        all.iter().map(|it| it.address).collect()
+        all.iter().filter_map(|it| it.address).collect()
     });
     all
 }
@@ -41,13 +42,11 @@ fn adopt(fd: RawFd, name: String) -> Option<Inherited> {
     // SAFETY: `listen_fds_with_names` has checked that the descriptor is open.
     let borrowed = unsafe { BorrowedFd::borrow_raw(fd) };
     let socket = SockRef::from(&borrowed);
-    let listens =
-        socket.r#type().ok() == Some(Type::STREAM) && socket.is_listener().unwrap_or(false);
-    let Some(address) = socket.local_addr().ok().and_then(|it| it.as_socket()).filter(|_| listens)
-    else {
-        warn!(fd, name, "ignoring an inherited descriptor that is not a listening TCP socket");
+    if !socket.is_listener().unwrap_or(false) {
+        warn!(fd, name, "ignoring an inherited descriptor that is not a listening socket");
         return None;
-    };
+    }
+    let address = socket.local_addr().ok().and_then(|it| it.as_socket());
     // SAFETY: this process has not bound a socket yet, so nothing in it owns this one.
     Some(Inherited { socket: unsafe { TcpListener::from_raw_fd(fd) }, address, name })
 }

@@ -216,8 +216,8 @@ impl Serve for Holding {
     ) -> impl Future<Output = Outcome> + Send + 'static {
         let Self { starting, mut edge, rejected } = self.clone();
         async move {
-            let is_check = matches!(*request.method(), Method::GET | Method::HEAD)
-                && matches!(request.uri().path(), "/health" | "/ready");
+            let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+            let is_check = is_read && matches!(request.uri().path(), "/health" | "/ready");
             if !is_check && edge.borrow().is_none() {
                 // The first requests have already waited in the kernel's queue.
                 let waited = if starting.since.elapsed() < GRACE + GRACE / 10 {
@@ -228,7 +228,7 @@ impl Serve for Holding {
                 let _ = timeout(HOLD - waited, edge.wait_for(Option::is_some)).await;
                 if let Some(edge) = &*edge.borrow() {
                     edge.expect_queued_hooks();
-                } else {
+                } else if !is_read {
                     if rejected.capacity() == MAX_REJECTED {
                         warn!("the node is still starting; rejecting hooks with 503");
                     }

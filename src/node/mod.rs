@@ -59,6 +59,8 @@ pub use parts::settings;
 /// Exit code when the supervision tree has failed permanently. The process manager should restart the node.
 const EXIT_GAVE_UP: u8 = 70;
 
+const REJECT_HELD_WITHIN: Duration = Duration::from_secs(1);
+
 /// Runs a node until SIGTERM, SIGINT or `ctl stop`. Exit codes: 0 stopped; 1 the boot failed, an object store is unsafe or
 /// the stop timed out; 70 the supervision tree failed. A signal during a stop ends the process as if it were killed.
 pub fn start(config: Config) -> ExitCode {
@@ -109,13 +111,20 @@ async fn run(
     };
     banner(&config);
     let phase = watch::Sender::new(Phase::Preparing);
-    let mut reports = pin!(systemd::report_boot(phase.subscribe()));
+    let mut reports = Box::pin(systemd::report_boot(phase.subscribe()));
     let (stop, stop_requested) = watch::channel(false);
     let (found_unsafe, unsafe_found) = watch::channel(None);
     let found_unsafe = Arc::new(found_unsafe);
     let stop = Arc::new(stop);
-    let mut booting =
-        pin!(assembly::start(&config, file, commit, cpu, Arc::clone(&stop), &found_unsafe, phase));
+    let mut booting = pin!(assembly::start(
+        &config,
+        file,
+        commit,
+        cpu,
+        Arc::clone(&stop),
+        &found_unsafe,
+        phase.clone()
+    ));
     let mut told_to_stop = false;
     let booted = loop {
         tokio::select! {
@@ -133,6 +142,11 @@ async fn run(
             booted = &mut booting => break booted,
         }
     };
+    drop(reports);
+    if !matches!(booted, Ok(Some(_))) {
+        // The listener of the boot has the last receiver, until the hooks that it holds have their 503.
+        let _ = tokio::time::timeout(REJECT_HELD_WITHIN, phase.closed()).await;
+    }
     let (node, live) = match booted {
         Ok(Some(started)) => started,
         Ok(None) => {

@@ -75,12 +75,13 @@ impl Sockets {
             info!(%address, "claim gateway listening");
         }
         let pull = binder.pull(config)?;
-        if let Some(Inherited { address, .. }) = binder.inherited.first() {
+        if let Some(Inherited { address, name, .. }) = binder.inherited.first() {
             // The parent keeps it open, so its clients would wait for ever.
             let error = std::io::Error::other(
                 "the parent has passed this socket, but no listener has its ip and port",
             );
-            return Err(BindError { key: "LISTEN_FDS", address: address.to_string(), error });
+            let address = address.map_or_else(|| name.clone(), |it| it.to_string());
+            return Err(BindError { key: "LISTEN_FDS", address, error });
         }
         let control_path = config.control_socket();
         let control = control::bind(&control_path).map_err(|error| BindError {
@@ -128,7 +129,7 @@ impl Binder {
     /// Releases a stored socket unless it has the address `ingest`.
     fn inheriting(ingest: Option<SocketAddr>) -> Self {
         let (mut inherited, mut retry_until) = (inherited::take(), None);
-        let is_outdated = |it: &Inherited| it.name == STORED && Some(it.address) != ingest;
+        let is_outdated = |it: &Inherited| it.name == STORED && it.address != ingest;
         if inherited.iter().any(is_outdated) {
             inherited.retain(|it| it.name != STORED);
             systemd::forget_socket(STORED);
@@ -140,6 +141,7 @@ impl Binder {
     /// `ListenStream=PORT` listens on `[::]` for both families, so it matches `0.0.0.0` too.
     fn find(&self, wanted: SocketAddr) -> Option<usize> {
         self.inherited.iter().position(|Inherited { socket, address, .. }| {
+            let Some(address) = address else { return false };
             let is_dual = || !SockRef::from(socket).only_v6().unwrap_or(true);
             let are_any = address.ip().is_unspecified() && wanted.ip().is_unspecified();
             address.port() == wanted.port() && (address.ip() == wanted.ip() || are_any && is_dual())
@@ -175,11 +177,15 @@ impl Binder {
                 std::thread::sleep(RETRY_BIND);
                 continue;
             }
-            let address = match self.inherited.iter().find(|it| it.address.port() == port) {
-                Some(other) => format!(
-                    "{address}, which differs from the inherited socket on {}",
-                    other.address
-                ),
+            let address = match self
+                .inherited
+                .iter()
+                .filter_map(|it| it.address)
+                .find(|it| it.port() == port)
+            {
+                Some(other) => {
+                    format!("{address}, which differs from the inherited socket on {other}")
+                }
                 None => address.to_string(),
             };
             return Err(BindError { key, address, error });

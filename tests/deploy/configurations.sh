@@ -50,8 +50,8 @@ done
 # The example's pods must not share a name or a prefix, and must have time for their final backup.
 [[ $effective == *'"node_id":"ankusa-1"'* && $effective == *'"key_prefix":"ankusa-1/"'* ]] ||
   fail "a pod does not use its name as node id and key prefix"
-[[ $(helm template test "$chart" --values "$example") == *'terminationGracePeriodSeconds: 195'* ]] ||
-  fail "the grace period is not 5 + 10 + 30 + 120 + 30 seconds"
+[[ $(helm template test "$chart" --values "$example") == *'terminationGracePeriodSeconds: 205'* ]] ||
+  fail "the grace period is not 5 + 2 * 10 + 30 + 120 + 30 seconds"
 ! helm template test "$chart" --set config.backup.final_timeout_ms=2m >/dev/null 2>&1 ||
   fail "a shutdown period with a unit was counted as zero"
 [[ $effective == *'"history":{'* ]] || fail "history is off"
@@ -131,6 +131,10 @@ logged=("${ephemeral[@]}" "${backups[@]}" --set config.wal.type=dual)
 ! render "${ephemeral[@]}" "${backups[@]}" >/dev/null 2>&1 || fail "a pod has neither a persistent volume nor a log"
 ! render "${ephemeral[@]}" --set config.wal.type=dual >/dev/null 2>&1 || fail "a pod has its log on an ephemeral volume"
 ! render "${logged[@]}" --set 'config.node.roles={edge,storage}' >/dev/null 2>&1 || fail "a pod has its archive on an ephemeral volume"
+in_directory=("${ephemeral[@]}" --set 'config.wal.type=dual,config.backup.store.type=local,config.backup.store.local.root=/mnt/a/b')
+in_directory+=(--set-json 'extraVolumeMounts=[{"name": "a", "mountPath": "/mnt/a"}]')
+render "${in_directory[@]}" --set-json 'extraVolumes=[{"name": "a", "nfs": {}}]' >/dev/null || fail "a log cannot be on another volume"
+! render "${in_directory[@]}" --set-json 'extraVolumes=[{"name": "a", "emptyDir": {}}]' >/dev/null 2>&1 || fail "a log is in an emptyDir"
 
 # Pods restart if their manifest changes.
 # shellcheck disable=SC2016 # The node expands the references.

@@ -149,6 +149,9 @@ fn paths(health: &Health, to: &mut Finder<'_>) {
             Warning => Warning,
         };
         let cause = match source {
+            _ if last.is_some_and(|it| it.reason == "node_starting") => {
+                "The node took too long to start. Have the provider resend them."
+            }
             _ if !is_gone => "Check the routes, their IP rules, http.prefix and the TLS settings.",
             Some(_) => "The source is disabled. Enable it, or remove the provider's webhook.",
             None => "The source no longer exists. Restore it, or change the provider's URL.",

@@ -50,7 +50,7 @@ impl Gap {
             "intake_truncated: the intake log has a gap. If another volume of this node accepted hooks in it, only that \
              volume has them: run `ankusa drain` on it, or have the providers resend"
         );
-        let detail = json!({"wanted": wanted, "earliest": earliest, "lost_positions": lost_positions, "node": node, "cause": cause});
+        let detail = json!({"wanted": wanted, "earliest": earliest, "lost_positions": lost_positions, "node": node});
         Entry::new(if is_allowed { ALLOW_GAP_ACTION } else { GAP_ACTION }, node).detail(detail)
     }
 }

@@ -11,7 +11,15 @@ use crate::ports::{IntakeClass, IntakeError, IntakeLog, LogRead};
 pub(super) const MAX_RECORDS: usize = 500;
 
 /// The time limit of one read.
-pub(super) const READ_LIMIT: Duration = Duration::from_secs(20);
+const READ_LIMIT: Duration = Duration::from_secs(20);
+
+/// A slow read divides the size of the next page by this.
+const SHRINK: usize = 8;
+
+/// Returns the time limit of a call that cannot be made smaller.
+pub(super) fn longest_call(log: &dyn IntakeLog) -> Duration {
+    READ_LIMIT + log.upload_time(16 << 20)
+}
 
 /// Used by one task.
 pub(super) struct Pages(AtomicUsize);
@@ -32,8 +40,9 @@ impl Pages {
     ) -> Result<LogRead, IntakeError> {
         let (records, began) = (self.0.load(Ordering::Relaxed), Instant::now());
         // Stored first, because the caller may cancel the read.
-        self.0.store((records / 8).max(1), Ordering::Relaxed);
-        let read = timeout(READ_LIMIT, log.read_on(partition, from, records)).await;
+        self.0.store((records / SHRINK).max(1), Ordering::Relaxed);
+        let limit = if records < SHRINK { longest_call(log) } else { READ_LIMIT };
+        let read = timeout(limit, log.read_on(partition, from, records)).await;
         if began.elapsed() < READ_LIMIT / 2 {
             let factor = if began.elapsed() < READ_LIMIT / 8 { 2 } else { 1 };
             self.0.store(MAX_RECORDS.min(records * factor), Ordering::Relaxed);

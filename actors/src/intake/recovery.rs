@@ -34,7 +34,7 @@ pub use self::report::{
 };
 pub use self::topic::{MIN_INSYNC_REPLICAS, MIN_REPLICAS, min_retention_ms, topic_problems};
 use super::gap::{Cause, Gap};
-use super::pages::{MAX_RECORDS, Pages, READ_LIMIT};
+use super::pages::{MAX_RECORDS, Pages, longest_call};
 use super::stored::Successors;
 use super::{IntakeSetup, read_meta};
 use crate::archive::ArchiveHandle;
@@ -181,9 +181,9 @@ impl Recovery<'_> {
         at: &mut Position,
     ) -> Result<u64, RecoveryError> {
         let is_new = meta.partition.is_none() || found.has_replaced(meta, &at.log);
-        let lost = at.log.identity.clone();
         if is_new && meta.partition.is_some() {
-            warn!(expected = %lost, found = %found.identity, "the intake log is another one, or has lost its last records");
+            at.log.lost_end = at.log.lost_end.max(Some(meta.marks.next()));
+            warn!(expected = %at.log.identity, found = %found.identity, "the intake log is another one, or has lost its last records");
         }
         let (start, gap) = self.find_gap(meta, found, is_new, at.is_restored)?;
         if is_new {
@@ -204,8 +204,8 @@ impl Recovery<'_> {
         if let Some(gap) = gap {
             self.pass_gap(gap, self.request.dry_run, at).await?;
         }
-        if is_new && meta.partition.is_some() && !self.request.dry_run {
-            self.retry(|| self.intake.log.skip_to(&lost, meta.marks.next())).await?;
+        if let Some(end) = at.log.lost_end.take().filter(|_| !self.request.dry_run) {
+            self.retry(|| self.intake.log.skip_to(&found.identity, end)).await?;
         }
         Ok(start)
     }
@@ -321,7 +321,7 @@ impl Recovery<'_> {
         let began = Instant::now();
         loop {
             let timed_out = |_| Err(IntakeError::new(IntakeClass::Unavailable, "timed out"));
-            match timeout(READ_LIMIT, call()).await.unwrap_or_else(timed_out) {
+            match timeout(longest_call(&*self.intake.log), call()).await.unwrap_or_else(timed_out) {
                 Err(error)
                     if error.class != IntakeClass::Permanent && began.elapsed() < STALL_LIMIT =>
                 {

@@ -11,7 +11,7 @@ use super::recovery::topic_problems;
 use super::republish::{StoredHooks, records};
 use super::{IntakeHandle, choose_partition};
 use crate::model::ids::Seq;
-use crate::model::intake::LogIdentity;
+use crate::model::intake::{LogIdentity, LogState};
 use crate::ports::IntakeError;
 use crate::queue::dual::publish::within_limit;
 
@@ -32,14 +32,13 @@ impl IntakeArgs {
             sleep(LEDGER_POLL).await;
         }
         info!(%identity, partition, "starting a new position in the intake log");
-        let lost = self.handle.log_state().identity;
         let (epoch, wanted) = self.handle.move_to(identity, partition, earliest);
         self.report(Gap { wanted, earliest, cause: Cause::Replaced }).await;
         // Later hooks are in the pending set, which publishes them.
         let (mut done, through, mut is_failing) = (Seq(0), self.mark.get(), false);
         self.handle.will_republish(through);
         while self.handle.destination(0).epoch == epoch {
-            match self.publish_stored((&lost, wanted), &mut done, through).await {
+            match self.publish_stored(&mut done, through).await {
                 Ok(()) => return self.handle.refilled(epoch),
                 Err(reason) if !std::mem::replace(&mut is_failing, true) => {
                     warn!(
@@ -76,17 +75,14 @@ impl IntakeArgs {
         }
     }
 
-    /// Stores the new position, and publishes the hooks above `done`, which follows the progress. `lost` is the old position.
-    async fn publish_stored(
-        &self,
-        lost: (&LogIdentity, u64),
-        done: &mut Seq,
-        through: Seq,
-    ) -> Result<(), String> {
+    /// Stores the new position, and publishes the hooks above `done`, which follows the progress.
+    async fn publish_stored(&self, done: &mut Seq, through: Seq) -> Result<(), String> {
         let (intake, store) = (&self.handle, &self.store);
         let producer = intake.producer().ok_or("the store is not loaded")?;
         self.save().await.ok_or("the store does not accept writes")?;
-        intake.setup().log.skip_to(lost.0, lost.1).await.map_err(|error| error.to_string())?;
+        if let LogState { identity, lost_end: Some(end), .. } = intake.log_state() {
+            intake.setup().log.skip_to(&identity, end).await.map_err(|error| error.to_string())?;
+        }
         let mut hooks = StoredHooks::above(store, *done);
         while let Some(mut page) = hooks.next().await.map_err(|error| error.to_string())? {
             page.retain(|(seq, _)| *seq <= through);
@@ -94,7 +90,7 @@ impl IntakeArgs {
             let records = records(store, intake.settings(), producer, page).await;
             let records = records.map_err(|error| error.to_string())?;
             if !records.is_empty() {
-                let sent = intake.send(records, false).await;
+                let sent = intake.send(records, u32::MAX).await;
                 let sent = sent.and_then(|(to, appended)| intake.verify(to, appended));
                 sent.map_err(|error| error.to_string())?;
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
@@ -17,21 +17,20 @@ const SMALL_STORE_BYTES: u64 = 4 << 20;
 const BACKUP_AGAIN: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Announces a stop, lets the running deliveries end, waits for a backup store that hangs, and uploads most of the final backup.
-    /// Returns within
-    /// `dispatch.attempt_timeout_ms`. No delivery starts afterwards, so [`Node::stop`] must follow.
+    /// Announces a stop, lets the running deliveries end, and uploads most of the final backup, all within
+    /// `dispatch.attempt_timeout_ms`. It also waits for backup stores that hang. No delivery starts afterwards, so [`Node::stop`]
+    /// must follow.
     #[doc(hidden)]
     pub async fn wind_down(&self) {
         self.announce_stop();
         let work = async {
-            let (delivered_at, backed_up_at, ()) =
-                join3(self.end_deliveries(), self.back_up(), self.handles.backup.await_a_target())
-                    .await;
+            let (delivered_at, backed_up_at) = join(self.end_deliveries(), self.back_up()).await;
             if delivered_at > backed_up_at + BACKUP_AGAIN {
                 self.back_up().await;
             }
         };
-        let _ = timeout(self.attempt_timeout, work).await;
+        let _ =
+            join(timeout(self.attempt_timeout, work), self.handles.backup.await_a_target()).await;
     }
 
     async fn end_deliveries(&self) -> Instant {

@@ -192,7 +192,7 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
         self.read(partition, from, max_records).await.map(LogRead::Page)
     }
 
-    /// The time that a publish of this many bytes may take in addition to `intake.publish_timeout_ms`.
+    /// The time that this many bytes take on the slowest link on which the log must work.
     #[doc(hidden)]
     fn upload_time(&self, _bytes: usize) -> Duration {
         Duration::ZERO

@@ -40,6 +40,9 @@ const QUEUE_WAS_EMPTY: Duration = Duration::from_millis(5);
 /// The end of a drain, in which even a listener that awaits last requests accepts no connection.
 const CLOSED_DRAIN: Duration = Duration::from_secs(2);
 
+/// If a stop has waited this long for connections, it also waits for those that it has accepted meanwhile.
+const SLOW_TO_END: Duration = Duration::from_millis(250);
+
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -199,24 +202,46 @@ async fn accept<S: Serve>(
     service: S,
     mut stopped: watch::Receiver<Option<Duration>>,
 ) -> bool {
-    let (mut earlier, mut last) = (Connections::default(), Connections::default());
+    let [mut earlier, mut later, mut last] = [(); 3].map(|()| Connections::default());
     let stop = async { drop(stopped.wait_for(Option::is_some).await) };
     accept_until(stop, (&acceptor, &proxies), &terms, &service, &mut earlier).await;
     let (drain, began) = (stopped.borrow().unwrap_or_default(), Instant::now());
     if S::AWAITS_LAST_REQUESTS {
-        earlier.expect_last_requests();
-        last.expect_last_requests();
-        // The port stays open meanwhile, so that one slow client causes no other to be rejected.
-        let closed = async {
-            let _ = timeout(drain.saturating_sub(CLOSED_DRAIN), earlier.close()).await;
-            sleep(QUEUE_WAS_EMPTY).await;
-        };
-        accept_until(closed, (&acceptor, &proxies), &terms, &service, &mut last).await;
+        [&mut earlier, &mut later, &mut last]
+            .into_iter()
+            .for_each(Connections::expect_last_requests);
+        // The port stays open while a connection is slow to end, so that one client causes no other to be rejected.
+        let (until, mut closing) = (began + drain.saturating_sub(CLOSED_DRAIN), &mut earlier);
+        loop {
+            let asked = Instant::now();
+            let closed = async {
+                let is_closed = timeout_at(until, closing.close()).await.is_ok();
+                sleep(QUEUE_WAS_EMPTY).await;
+                is_closed
+            };
+            let mut is_closed = false;
+            accept_until(
+                async { is_closed = closed.await },
+                (&acceptor, &proxies),
+                &terms,
+                &service,
+                &mut last,
+            )
+            .await;
+            if !is_closed || asked.elapsed() < SLOW_TO_END {
+                break;
+            }
+            std::mem::swap(&mut later, &mut last);
+            closing = &mut later;
+        }
     }
     drop((acceptor, stopped));
-    let ended =
-        join(timeout_at(began + drain, earlier.close()), timeout(drain, last.close())).await;
-    ended.0.and(ended.1).is_ok()
+    let ended = join(
+        timeout_at(began + drain, earlier.close()),
+        timeout(drain, join(later.close(), last.close())),
+    )
+    .await;
+    ended.0.is_ok() && ended.1.is_ok()
 }
 
 async fn accept_until(

@@ -242,7 +242,7 @@ impl IntakeHandle {
         let publisher = state.publisher.clone();
         // A publish that is dropped unsent records its failure, which takes the lock.
         drop(state);
-        let publish = Publish::new(self, first, hooks, false);
+        let publish = Publish::new(self, first, hooks, 0);
         if let Some(publisher) = publisher {
             let _ = publisher.send(publish);
         }
@@ -355,6 +355,8 @@ impl IntakeHandle {
             let mut state = self.state();
             if state.gate.is_down() { Vec::new() } else { state.pending.take_due() }
         };
-        due.into_iter().map(|(first, hooks)| Publish::new(self, first, hooks, true)).collect()
+        due.into_iter()
+            .map(|(first, hooks, failures)| Publish::new(self, first, hooks, failures))
+            .collect()
     }
 }

@@ -241,8 +241,8 @@ impl Pending {
         Some((*first, Arc::clone(&entry.hooks), lost.next().map(|(next, _)| *next)))
     }
 
-    /// Returns the groups of the reconciler's next pass, which are then being published.
-    pub(super) fn take_due(&mut self) -> Vec<(Seq, Arc<[LoggedHook]>)> {
+    /// Returns the groups of the reconciler's next pass, which are then being published, and their failures.
+    pub(super) fn take_due(&mut self) -> Vec<(Seq, Arc<[LoggedHook]>, u32)> {
         let (now, mut due, mut records, mut bytes) = (Instant::now(), Vec::new(), 0, 0);
         for (first, entry) in &mut self.groups {
             if !matches!(entry.log, LogHalf::RetryAt(at) if at <= now) {
@@ -253,7 +253,7 @@ impl Pending {
                 break;
             }
             entry.log = LogHalf::Publishing;
-            due.push((*first, Arc::clone(&entry.hooks)));
+            due.push((*first, Arc::clone(&entry.hooks), entry.failed_publishes.max(1)));
         }
         due
     }

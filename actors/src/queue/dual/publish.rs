@@ -21,8 +21,8 @@ use crate::ports::{Appended, IntakeClass, IntakeError, IntakeEvent, IntakeHalf};
 /// The delay after a pass of the reconciler that had nothing to do.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The longest time that the size of a group adds up to while its providers wait.
-const MAX_AWAITED: Duration = Duration::from_secs(10);
+/// A first attempt assumes a link that is this many times faster than the slowest.
+const FIRST_UPLOAD_SPEEDUP: u32 = 32;
 
 /// The delay between two checks that the log is reachable.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +32,8 @@ pub(crate) struct Publish {
     intake: IntakeHandle,
     first: Seq,
     hooks: Arc<[LoggedHook]>,
-    is_retry: bool,
+    /// The earlier attempts that have failed.
+    failures: u32,
     started: Instant,
     result: Option<Result<(Destination, Appended), IntakeError>>,
 }
@@ -42,13 +43,13 @@ impl Publish {
         intake: &IntakeHandle,
         first: Seq,
         hooks: Arc<[LoggedHook]>,
-        is_retry: bool,
+        failures: u32,
     ) -> Self {
         Self {
             intake: intake.clone(),
             first,
             hooks,
-            is_retry,
+            failures,
             started: Instant::now(),
             result: None,
         }
@@ -66,7 +67,7 @@ impl Publish {
     async fn attempt(&self) -> Result<(Destination, Appended), IntakeError> {
         let producer = self.intake.producer().ok_or_else(not_running)?;
         let records = self.hooks.iter().map(|hook| producer.record(hook.seq, hook.value.clone()));
-        self.intake.send(records.collect::<Result<_, _>>().map_err(invalid)?, !self.is_retry).await
+        self.intake.send(records.collect::<Result<_, _>>().map_err(invalid)?, self.failures).await
     }
 }
 
@@ -74,9 +75,9 @@ impl Drop for Publish {
     fn drop(&mut self) {
         let result = self.result.take().unwrap_or_else(|| Err(not_running()));
         let failure = result.as_ref().err().map(|error| error.class);
-        self.intake.published(self.first, self.is_retry, result);
+        self.intake.published(self.first, self.failures > 0, result);
         self.intake.emit(IntakeEvent::Published { failure, took: self.started.elapsed() });
-        if self.is_retry && failure.is_none() {
+        if self.failures > 0 && failure.is_none() {
             let records = self.hooks.len() as u64;
             self.intake.emit(IntakeEvent::Reconciled { half: IntakeHalf::Log, records });
         }
@@ -84,18 +85,20 @@ impl Drop for Publish {
 }
 
 impl IntakeHandle {
-    /// Makes one attempt to publish. Returns the destination, and the positions of the records. `is_awaited` means
-    /// that a provider waits for the result.
+    /// Makes one attempt to publish. Returns the destination, and the positions of the records.
+    ///
+    /// A large publish gets more time after each of its earlier `failures`. It then succeeds on a slow link, whereas one request that
+    /// hangs delays the publishes behind it only briefly.
     pub(crate) async fn send(
         &self,
         records: Vec<LogRecord>,
-        is_awaited: bool,
+        failures: u32,
     ) -> Result<(Destination, Appended), IntakeError> {
         let to = self.destination(records.len() as u64);
         let (log, limit) = (&self.setup().log, self.settings().publish_timeout);
         let upload = log.upload_time(records.iter().map(|record| record.value.len()).sum());
         let limit =
-            if is_awaited { limit.max(MAX_AWAITED.min(limit + upload)) } else { limit + upload };
+            limit + upload / (FIRST_UPLOAD_SPEEDUP >> failures.min(FIRST_UPLOAD_SPEEDUP.ilog2()));
         Ok((to, within(limit, log.append(to.partition, records)).await?))
     }
 
@@ -108,7 +111,7 @@ impl IntakeHandle {
     ) -> Result<(), IntakeError> {
         let (started, next_seq) = (Instant::now(), self.assigned().plus(1));
         let record = self.producer().ok_or_else(not_running)?.quarantined(next_seq, reason, value);
-        let sent = self.send(vec![record.map_err(invalid)?], true).await;
+        let sent = self.send(vec![record.map_err(invalid)?], 0).await;
         let result =
             sent.and_then(|(to, appended)| self.confirm_quarantined(next_seq, to, appended));
         let failure = result.as_ref().err().map(|error| error.class);

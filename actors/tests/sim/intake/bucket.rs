@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::ports::sim::{SimBlob, SimCpu};
-use ankusa_actors::ports::{BucketLog, BucketLogSettings};
+use ankusa_actors::ports::sim::{BlobFault, SimBlob, SimCpu};
+use ankusa_actors::ports::{BlobError, BlobVerb, BucketLog, BucketLogSettings};
 use ankusa_actors::queue::CommitAnswer;
 
 use super::World;
@@ -46,16 +46,18 @@ async fn a_node_moves_from_a_topic_to_a_bucket_and_back_with_its_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_hook_gets_the_time_that_its_upload_needs() {
+async fn a_large_hook_gets_more_time_until_its_upload_succeeds() {
     let (world, bucket) = moved().await;
     bucket.slow(Duration::from_millis(1_200));
-    world.accept(&"x".repeat(300_000)).await;
-    assert_eq!(world.send("small").await, CommitAnswer::Unknown);
+    assert_eq!(world.send(&"x".repeat(300_000)).await, CommitAnswer::Unknown);
+    world.settle().await;
+    assert_eq!(world.status().pending.records, 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_older_backup_misses_no_hook_after_the_log_has_lost_its_last_objects() {
-    for is_running in [true, false] {
+    for (is_running, is_interrupted) in [(true, false), (false, false), (true, true), (false, true)]
+    {
         let (mut world, bucket) = moved().await;
         for body in ["a", "b", "c", "d", "e", "f"] {
             world.accept(body).await;
@@ -64,7 +66,24 @@ async fn an_older_backup_misses_no_hook_after_the_log_has_lost_its_last_objects(
         let older = world.checkpoint();
         let objects = bucket.keys().into_iter().filter(|key| key.contains("/records/"));
         objects.skip(1).for_each(|key| assert!(bucket.lose(&key)));
-        if !is_running {
+        if is_interrupted {
+            let error = BlobError::Forbidden(String::new());
+            let records = bucket
+                .keys()
+                .into_iter()
+                .find_map(|key| Some(key.split_once("/records/")?.0.to_owned()));
+            bucket.fail(
+                BlobFault::refuse(BlobVerb::PutIfAbsent, error)
+                    .until_healed()
+                    .below(&records.unwrap()),
+            );
+            secs(if is_running { 10 } else { 0 }).await;
+            world.stop().await;
+            connect(&mut world, &bucket);
+            assert!(world.try_boot().await.is_err());
+            bucket.heal();
+            world.boot().await;
+        } else if !is_running {
             world.stop().await;
             connect(&mut world, &bucket);
             world.boot().await;
@@ -76,6 +95,6 @@ async fn an_older_backup_misses_no_hook_after_the_log_has_lost_its_last_objects(
         world.set_sink_down(false);
         world.boot().await;
         secs(600).await;
-        assert!(world.delivered().contains(&"later".to_owned()), "{is_running}");
+        assert!(world.delivered().contains(&"later".to_owned()), "{is_running} {is_interrupted}");
     }
 }

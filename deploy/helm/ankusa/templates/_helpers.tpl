@@ -117,7 +117,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- fail "persistence.ephemeral would lose hooks without the intake log: set config.wal.type to dual, and config.intake.type to bucket" -}}
 {{- end -}}
 {{- $ephemeral := list -}}
-{{- range .Values.extraVolumes }}{{ if hasKey . "emptyDir" }}{{ $ephemeral = append $ephemeral .name }}{{ end }}{{ end -}}
+{{- range .Values.extraVolumes }}{{ if or (hasKey . "emptyDir") (hasKey . "ephemeral") }}{{ $ephemeral = append $ephemeral .name }}{{ end }}{{ end -}}
 {{- $stores := list ((.Values.config.backup).store | default .Values.config.storage | default dict) -}}
 {{- if or .Values.config.storage .Values.config.archive (contains "storage" (toString (.Values.config.node).roles)) -}}
 {{- $stores = append $stores (.Values.config.storage | default dict) -}}
@@ -125,9 +125,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- range $store := $stores -}}
 {{- if eq ($store.type | default "local") "local" -}}
 {{- $root := toString ($store.local).root -}}
-{{- $isMounted := false -}}
-{{- range $.Values.extraVolumeMounts }}{{ $isMounted = or $isMounted (and (hasPrefix (printf "%s/" (trimSuffix "/" .mountPath)) (printf "%s/" $root)) (not (has .name $ephemeral))) }}{{ end -}}
-{{- if not $isMounted -}}
+{{- $mount := dict "mountPath" "" -}}
+{{- range $.Values.extraVolumeMounts -}}
+{{- if and (hasPrefix (printf "%s/" (trimSuffix "/" .mountPath)) (printf "%s/" $root)) (gt (len .mountPath) (len $mount.mountPath)) }}{{ $mount = . }}{{ end -}}
+{{- end -}}
+{{- if or (not $mount.name) (has $mount.name $ephemeral) -}}
 {{- fail "persistence.ephemeral would lose the backups or the archive with the pod: set config.storage.type to a bucket's, or put local.root on a persistent volume in extraVolumeMounts" -}}
 {{- end -}}
 {{- end -}}
@@ -138,6 +140,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "ankusa.gracePeriod" -}}
 {{- $periods := list
   (dig "shutdown" "lame_duck_ms" 0 .Values.config)
+  (dig "shutdown" "drain_ms" 10000 .Values.config)
   (dig "shutdown" "drain_ms" 10000 .Values.config)
   (dig "dispatch" "attempt_timeout_ms" 30000 .Values.config)
   (dig "backup" "final_timeout_ms" 20000 .Values.config) -}}

@@ -134,6 +134,7 @@ impl State {
         if self.position.phase == Phase::Steady {
             self.position.lost_at = self.pending.cursor.next();
             self.position.log.needs_backup = true;
+            self.position.log.lost_end = Some(self.position.lost_at);
             error!(
                 target: "ankusa_actors::intake",
                 evidence,
@@ -316,7 +317,7 @@ impl IntakeHandle {
     pub(crate) fn refilled(&self, epoch: u64) {
         let position = &mut self.state().position;
         if epoch == position.epoch {
-            position.phase = Phase::Steady;
+            (position.phase, position.log.lost_end) = (Phase::Steady, None);
         }
     }
 

@@ -34,6 +34,10 @@ pub struct LogState {
     pub last_gap_ms: Option<u64>,
     /// Tokens of processes, oldest first. The store has had every record of each up to the seq.
     pub writers: Vec<(String, u64)>,
+    /// The log has lost the positions before this one, and is not known to have skipped them yet.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_end: Option<u64>,
 }
 
 impl LogState {
@@ -88,6 +92,7 @@ impl LogState {
     /// Begins a position in another log, or the first one.
     #[doc(hidden)]
     pub fn move_to(&mut self, identity: LogIdentity) {
+        self.lost_end.take_if(|_| self.identity.contradicts(&identity));
         (self.identity, self.needs_backup, self.backed_up) = (identity, true, None);
     }
 
