@@ -114,8 +114,7 @@ async fn run(
     let mut reports = Box::pin(systemd::report_boot(phase.subscribe()));
     let (stop, stop_requested) = watch::channel(false);
     let (found_unsafe, unsafe_found) = watch::channel(None);
-    let found_unsafe = Arc::new(found_unsafe);
-    let stop = Arc::new(stop);
+    let (found_unsafe, stop) = (Arc::new(found_unsafe), Arc::new(stop));
     let mut booting = pin!(assembly::start(
         &config,
         file,
