@@ -27,6 +27,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 
 use self::directory::{Directory, Head, Series};
 use self::writer::{Piece, Request, Writer};
@@ -75,6 +76,7 @@ pub struct BucketLog {
     directory: Arc<Directory>,
     /// The publishes in progress bound its length.
     writer: mpsc::UnboundedSender<Request>,
+    _task: JoinSet<()>,
 }
 
 impl BucketLog {
@@ -88,8 +90,9 @@ impl BucketLog {
     ) -> Self {
         let directory = Arc::new(Directory { blob, settings, cpu, entropy });
         let (writer, requests) = mpsc::unbounded_channel();
-        tokio::spawn(Writer::new(Arc::clone(&directory), clock).run(requests));
-        Self { directory, writer }
+        let mut task = JoinSet::new();
+        task.spawn(Writer::new(Arc::clone(&directory), clock).run(requests));
+        Self { directory, writer, _task: task }
     }
 
     async fn ask(&self, request: fn(writer::Reply<Head>) -> Request) -> Result<Head, IntakeError> {
