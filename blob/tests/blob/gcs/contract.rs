@@ -56,6 +56,7 @@ async fn the_contract_holds_before_gcp_storage_emulator() {
         "a_large_create_is_a_create",
         "of_creates_at_once_one_wins",
         "a_reader_never_mixes_versions",
+        "a_log_in_the_store_follows_its_contract",
     ];
     // It handles one request at a time, and gets slower with each.
     let trial = BlobTrial { many_objects: 40, ..trial(&emulator.url()) };
