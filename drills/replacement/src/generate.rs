@@ -280,11 +280,11 @@ impl Generator {
             }
             self.steps.push(Step::Load { hooks: 1, ms: 2_500 });
         }
-        self.steps.push(Step::Signal(host, Signal::Resume));
-        self.load();
-        if self.rng.one_in(2) {
-            self.delete(host);
-        }
+        // The hooks that it then acknowledges have no copy but the one in the log.
+        self.is_receiver_up = false;
+        self.steps.extend([Step::Receiver(false), Step::Signal(host, Signal::Resume)]);
+        self.steps.push(Step::Load { hooks: 6, ms: 2_500 });
+        self.delete(host);
     }
 
     fn cut(&mut self, host: Host, link: Link) {
