@@ -107,7 +107,16 @@ async fn a_trim_keeps_what_the_oldest_backup_needs() {
     node.accepted(b"in none").await;
     let left = until("the trim", async || Some(batches(&log)).filter(|left| left.len() < 3)).await;
     assert!(left[0].ends_with("001"), "{left:?}");
+    assert!(!node.log().contains("retention has passed"), "{}", node.log());
     replace(&mut node).await;
     assert_eq!(delivered(&worker).len(), 3);
     assert_eq!(node.status().await["intake"]["gaps"], 0);
+
+    // Without the backups, the trimmed records are a gap.
+    node.kill();
+    for directory in ["bucket/backup", "bucket/lineage"] {
+        fs::remove_dir_all(node.path(directory)).unwrap();
+    }
+    replace(&mut node).await;
+    assert_eq!(node.status().await["intake"]["gaps"], 1);
 }

@@ -139,14 +139,11 @@ impl Watch {
         let LogPositions { earliest, end } = extent;
         self.baseline = self.baseline.filter(|(position, _)| *position == backed_up);
         let is_shrinking = earliest > self.baseline.get_or_insert((backed_up, earliest)).1;
-        if backed_up >= end {
+        // The node's own trim stops at the backups, of which `backed_up` is only a lower bound.
+        if backed_up >= end || args.handle.setup().log.keeps().is_some() {
             return Retention::Ok;
         }
         let Some(margin) = backed_up.checked_sub(earliest) else { return Retention::Passed };
-        // The node's own trim stops at the backups.
-        if args.handle.setup().log.keeps().is_some() {
-            return Retention::Ok;
-        }
         if self.described.is_none_or(|at| at.elapsed() >= DESCRIBE_EVERY) {
             self.described = Some(Instant::now());
             // With `verify_topic: false` the user may lack the permission. Then only the positions count.

@@ -112,6 +112,10 @@ impl Recovery<'_> {
                 return Err(RecoveryError::OutOfRange { from, earliest, end });
             }
         };
+        // Only a node with backups trims its log, so a store that knows nothing of this one lacks those backups.
+        if meta.partition.is_none() && earliest > 0 && self.intake.log.keeps().is_some() {
+            return Ok((start, Some(Gap { wanted: 0, earliest: start, cause: Cause::Expired })));
+        }
         if meta.partition.is_none() || (!is_new && start <= wanted) {
             return Ok((start, None));
         }

@@ -118,15 +118,16 @@ impl Directory {
             try_join3(self.id(), self.floor(head.log, head.generation), has_tail).await?;
         if id != Some(head.log) {
             return Ok(None);
-        } else if crate::canary::SKIPS_FLOOR.is_on() {
-            return Ok(Some(head));
         }
+        let unreached = |head| crate::canary::SKIPS_FLOOR.is_on().then_some(head);
         while let Some(floor) = raised {
-            let Some(floor) = floor.filter(|floor| *floor <= head.next) else { return Ok(None) };
+            let Some(floor) = floor.filter(|floor| *floor <= head.next) else {
+                return Ok(unreached(head));
+            };
             (head.floor, head.generation) = (head.floor.max(floor), head.generation + 1);
             raised = self.floor(head.log, head.generation).await?;
         }
-        Ok((has_tail || head.floor == head.next).then_some(head))
+        Ok(if has_tail || head.floor == head.next { Some(head) } else { unreached(head) })
     }
 
     /// Returns the first number from `next` on that no other process has used.

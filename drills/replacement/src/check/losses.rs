@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::{Check, SLACK_MS, Verdict};
 use crate::ledger::{At, Backup, Hook, Response, Run, StoreId};
 use crate::load::Kind;
+use crate::sequence::Log;
 
 impl Check<'_> {
     pub(super) fn losses(&self, verdict: &mut Verdict) {
@@ -83,6 +84,12 @@ impl Check<'_> {
             ledger.backup_damage.iter().any(|at| ledger.predecessors.iter().any(|it| it > at));
         if has_no_backup && !is_logged {
             return Ok("lost_with_reported_backups");
+        }
+        // A log in a bucket is trimmed up to the backups.
+        let may_be_trimmed =
+            self.setup.is_dual && self.setup.log == Log::Bucket && !ledger.backup_damage.is_empty();
+        if may_be_trimmed && ledger.gaps.iter().any(|gap| *gap > hook.sent) {
+            return Ok("lost_with_backups_in_reported_gap");
         }
         // A store that began empty at the same time as another one, and lost the prefix to it, has no successor.
         let is_in_backups =
