@@ -34,7 +34,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::http::body::{BodyMemory, NoBody, read};
-use super::http::listener::{Ambiguous, Limits, Origin, Serve, Server, Terms};
+use super::http::listener::{Ambiguous, Limits, Origin, Serve, Server, Stop, Terms};
 use super::http::parser_errors::HEADERS_TOO_LARGE;
 use super::inherited::IngestSocket;
 use crate::telemetry::metrics::ParseFailure;
@@ -131,7 +131,7 @@ impl Actor for IngestListener {
         let IngestListenerArgs { socket, edge, drain, admin, .. } = &state.args;
         let Some(server) = state.server.take() else { return Ok(()) };
         let is_final = *admin.handles.stopping.borrow();
-        let stopped = server.stop_and_close(*drain, || {
+        let stopped = server.stop_and_close(Stop { drain: *drain, stays_open: true }, || {
             if is_final {
                 socket.close();
             }

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::http::listener::{Acceptor, Origin, Serve, Server, Terms};
+use super::http::listener::{Acceptor, Origin, Serve, Server, Stop, Terms};
 use super::ingest::{Edge, Outcome, Unanswered};
 
 const GRACE: Duration = Duration::from_secs(1);
@@ -101,24 +101,26 @@ pub(crate) async fn serve(
     futures_util::future::join_all(servers.into_iter().map(|server| server.stop(DRAIN))).await;
 }
 
-/// Serves the ingest port until its own listener has published `edge`, and passes the waiting hooks to that. They then have
+/// Like [`serve`], for the ingest port. The hooks that it holds go to the handler that the node publishes in `edge`, and have
 /// `drain` to finish.
 pub(crate) async fn serve_ingest(
     EarlyListener { acceptor, terms, proxies, health }: EarlyListener,
     phase: watch::Receiver<Phase>,
+    mut handover: watch::Receiver<bool>,
     mut edge: watch::Receiver<Option<Arc<Edge>>>,
     drain: Duration,
 ) {
     let since = Instant::now();
-    if timeout(GRACE, edge.wait_for(Option::is_some)).await.is_ok() {
+    if timeout(GRACE, handover.wait_for(|due| *due)).await.is_ok() {
         return;
     }
     let (starting, (rejected, mut all)) =
         (Arc::new(Starting { health, phase, since }), mpsc::channel(MAX_REJECTED));
     let service = Holding { starting, edge: edge.clone(), rejected };
     let server = Server::start_behind(proxies, acceptor, terms, service);
+    drop(handover.wait_for(|due| *due).await);
+    server.stop_and_close(Stop { drain, stays_open: false }, || drop(handover)).await;
     let started = edge.wait_for(Option::is_some).await.ok().and_then(|edge| edge.clone());
-    server.stop(drain).await;
     if let hooks @ 1.. = all.len() {
         warn!(
             hooks,

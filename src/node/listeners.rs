@@ -177,8 +177,15 @@ impl FrontParts {
             proxies: self.config.http.proxy_protocol_peers(),
             health: json!({"status": "ok", "instance": self.settings.instance}),
         };
-        let drain = Duration::from_millis(self.config.http.body_timeout_ms) + STOP_EXTRA;
-        tokio::spawn(starting::serve_ingest(listener, phase, self.edge.subscribe(), drain));
+        let drain =
+            Duration::from_millis(self.config.http.body_timeout_ms) + starting::HOLD + STOP_EXTRA;
+        tokio::spawn(starting::serve_ingest(
+            listener,
+            phase,
+            self.handover.subscribe(),
+            self.edge.subscribe(),
+            drain,
+        ));
         Ok(())
     }
 

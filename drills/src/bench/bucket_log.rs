@@ -53,9 +53,20 @@ pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let mut report =
         BenchReport { bench: "bucket-log", bars: Vec::new(), lines: machine::describe(&root)? };
     on_this_thread(async {
-        bench.steady(&mut report).await?;
-        bench.peak(&mut report).await?;
-        bench.recovery(&mut report).await
+        // A closed connection ends a load, and counts as a missed bar.
+        let results = [
+            bench.steady(&mut report).await,
+            bench.peak(&mut report).await,
+            bench.recovery(&mut report).await,
+        ];
+        let failed: Vec<_> = ["steady", "peak", "recovery"]
+            .into_iter()
+            .zip(results)
+            .filter_map(|(name, it)| Some(format!("{name} failed: {}", it.err()?.0)))
+            .collect();
+        report.bars.push(Bar::new("failed_parts", failed.len() as f64, Side::AtMost, 0.0));
+        report.lines.extend(failed);
+        Ok(())
     })?;
     Ok(report)
 }

@@ -140,10 +140,17 @@ pub trait Serve: Clone + Send + Sync + 'static {
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Stop {
+    /// The time for the connections to end.
+    pub(crate) drain: Duration,
+    /// Whether a listener that awaits last requests accepts connections meanwhile.
+    pub(crate) stays_open: bool,
+}
+
 /// A running listener. Dropping it aborts every connection.
 pub struct Server {
-    /// The time for the connections to end, once a stop has begun.
-    stop: watch::Sender<Option<Duration>>,
+    stop: watch::Sender<Option<Stop>>,
     task: JoinHandle<bool>,
     /// The task that reloads the certificate files.
     keeping_up: Option<AbortHandle>,
@@ -174,12 +181,12 @@ impl Server {
     /// Stops accepting, and responds to requests already read with `Connection: close`. Returns true once all connections
     /// have ended, or false if `drain` expires first.
     pub async fn stop(self, drain: Duration) -> bool {
-        self.stop_and_close(drain, || ()).await
+        self.stop_and_close(Stop { drain, stays_open: false }, || ()).await
     }
 
     /// Like [`Self::stop`], and calls `close` after the last accept.
-    pub(crate) async fn stop_and_close(mut self, drain: Duration, close: impl FnOnce()) -> bool {
-        self.stop.send_replace(Some(drain));
+    pub(crate) async fn stop_and_close(mut self, stop: Stop, close: impl FnOnce()) -> bool {
+        self.stop.send_replace(Some(stop));
         self.stop.closed().await;
         close();
         (&mut self.task).await.unwrap_or(false)
@@ -200,16 +207,19 @@ async fn accept<S: Serve>(
     acceptor: Acceptor,
     terms: Arc<Terms>,
     service: S,
-    mut stopped: watch::Receiver<Option<Duration>>,
+    mut stopped: watch::Receiver<Option<Stop>>,
 ) -> bool {
     let [mut earlier, mut later, mut last] = [(); 3].map(|()| Connections::default());
     let stop = async { drop(stopped.wait_for(Option::is_some).await) };
     accept_until(stop, (&acceptor, &proxies), &terms, &service, &mut earlier).await;
-    let (drain, began) = (stopped.borrow().unwrap_or_default(), Instant::now());
+    let (Stop { drain, stays_open }, began) =
+        (stopped.borrow().unwrap_or_default(), Instant::now());
     if S::AWAITS_LAST_REQUESTS {
         [&mut earlier, &mut later, &mut last]
             .into_iter()
             .for_each(Connections::expect_last_requests);
+    }
+    if S::AWAITS_LAST_REQUESTS && stays_open {
         // The port stays open while a connection is slow to end, so that one client causes no other to be rejected.
         let (until, mut closing) = (began + drain.saturating_sub(CLOSED_DRAIN), &mut earlier);
         loop {
