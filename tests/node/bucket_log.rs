@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::common::node::{demo, run};
@@ -113,7 +114,7 @@ async fn a_trim_keeps_what_the_oldest_backup_needs() {
     assert_eq!(node.status().await["intake"]["gaps"], 0);
 
     // Without the backups, the trimmed records are a gap.
-    node.kill();
+    node.signal(Signal::STOP);
     for directory in ["bucket/backup", "bucket/lineage"] {
         fs::remove_dir_all(node.path(directory)).unwrap();
     }

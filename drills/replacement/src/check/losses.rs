@@ -85,10 +85,7 @@ impl Check<'_> {
         if has_no_backup && !is_logged {
             return Ok("lost_with_reported_backups");
         }
-        // A log in a bucket is trimmed up to the backups.
-        let may_be_trimmed =
-            self.setup.is_dual && self.setup.log == Log::Bucket && !ledger.backup_damage.is_empty();
-        if may_be_trimmed && ledger.gaps.iter().any(|gap| *gap > hook.sent) {
+        if self.may_be_trimmed(hook) {
             return Ok("lost_with_backups_in_reported_gap");
         }
         // A store that began empty at the same time as another one, and lost the prefix to it, has no successor.
@@ -134,6 +131,14 @@ impl Check<'_> {
         } else {
             Ok("exempt_lost_without_restore")
         }
+    }
+
+    /// Whether a log in a bucket was trimmed up to backups that are gone, and a node has reported a gap.
+    fn may_be_trimmed(&self, hook: &Hook) -> bool {
+        self.setup.is_dual
+            && self.setup.log == Log::Bucket
+            && !self.ledger.backup_damage.is_empty()
+            && self.ledger.gaps.iter().any(|gap| *gap > hook.sent)
     }
 
     /// The store that began empty, of which `store` is a copy.
