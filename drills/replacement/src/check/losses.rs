@@ -84,8 +84,7 @@ impl Check<'_> {
             ledger.backup_damage.iter().any(|at| ledger.predecessors.iter().any(|it| it > at));
         if has_no_backup && !is_logged {
             return Ok("lost_with_reported_backups");
-        }
-        if self.may_be_trimmed(hook) {
+        } else if self.may_be_trimmed(hook) {
             return Ok("lost_with_backups_in_reported_gap");
         }
         // A store that began empty at the same time as another one, and lost the prefix to it, has no successor.
