@@ -36,6 +36,7 @@ pub(crate) struct Memory {
     pub(crate) load_error: Option<String>,
     pub(crate) has_loaded: bool,
     pub(crate) has_reload_failed: bool,
+    pub(crate) unused_sockets: Vec<String>,
 }
 
 /// Cheap to clone; survives restarts.

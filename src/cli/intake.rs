@@ -9,9 +9,9 @@ use ankusa_actors::intake::recovery::{
 };
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::cf::Cf;
-use ankusa_actors::model::intake::IntakeMeta;
+use ankusa_actors::model::intake::{IntakeMeta, LogIdentity, LogState};
 use ankusa_actors::model::phash2;
-use ankusa_actors::ports::{Blob, IntakeError, Moment};
+use ankusa_actors::ports::{Blob, IntakeError, KvError, Moment};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -31,6 +31,9 @@ const SUGGESTED_RETENTION_MS: u64 = 7 * 86_400_000;
 
 /// The suggested number of partitions. A node uses one, and nodes may share it.
 const SUGGESTED_PARTITIONS: u32 = 12;
+
+const OTHER_LOG: &str = "the store's position is in a log that is no longer here, so the node reports a gap; unless you are \
+                         moving the log, check the configured bucket and prefix, or the topic";
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -72,9 +75,9 @@ async fn check(config: &Config) -> Result<Value, String> {
     let intake = recovery::open_log(config, bucket.clone(), true)?;
     let intake = &intake.ok_or_else(|| RecoveryError::NotDual.to_string())?;
     let (settings, mut problems, mut warnings) = (&intake.settings, Vec::new(), Vec::new());
-    let meta = stored_meta(config).unwrap_or_else(|why| {
+    let (meta, state) = stored_meta(config).unwrap_or_else(|why| {
         warnings.push(format!("the store's node id is not checked: {why}"));
-        IntakeMeta::default()
+        Default::default()
     });
     problems.extend(meta.check_node(&settings.node_id).err().map(|error| error.to_string()));
     let mut facts = json!({"type": intake.log.kind(), "node_id": settings.node_id});
@@ -87,6 +90,12 @@ async fn check(config: &Config) -> Result<Value, String> {
         facts["topic"] = json!(config.intake.topic());
         check_topic(intake, meta.partition, &mut facts, &mut problems, &mut warnings).await
     };
+    if checked.is_ok()
+        && state.identity != LogIdentity::default()
+        && intake.log.identity().await.is_ok_and(|found| state.identity.contradicts(&found))
+    {
+        warnings.push(OTHER_LOG.to_owned());
+    }
     problems.extend(checked.err().map(|error| error.detail));
     if !problems.is_empty() && !settings.verify_topic && bucket.is_none() {
         warnings.push(
@@ -169,13 +178,25 @@ async fn check_topic(
 }
 
 /// Reads the rows of a stopped node's store. A missing store has none.
-fn stored_meta(config: &Config) -> Result<IntakeMeta, String> {
-    let read = |store: &dyn Moment| IntakeMeta::KEYS.map(|key| store.get(Cf::Default, key));
-    let rows = rocks::read_only(&config.instance_dir().join("store"), read);
-    let [node, partition, offset, watermark] =
-        rows.map_err(|error| error.to_string())?.map(|row| row.map_err(|error| error.to_string()));
-    let values = [node?, partition?, offset?, watermark?];
-    IntakeMeta::decode(values.each_ref().map(Option::as_deref)).map_err(|error| error.to_string())
+fn stored_meta(config: &Config) -> Result<(IntakeMeta, LogState), String> {
+    fn rows<const N: usize>(
+        store: &dyn Moment,
+        keys: [&[u8]; N],
+    ) -> Result<[Option<Vec<u8>>; N], KvError> {
+        let mut rows = keys.map(|_| None);
+        for (row, key) in rows.iter_mut().zip(keys) {
+            *row = store.get(Cf::Default, key)?;
+        }
+        Ok(rows)
+    }
+    let read =
+        |store: &dyn Moment| Ok((rows(store, IntakeMeta::KEYS)?, rows(store, LogState::KEYS)?));
+    let read = rocks::read_only(&config.instance_dir().join("store"), read);
+    let (meta, state) =
+        read.map_err(|error| error.to_string())?.map_err(|error: KvError| error.to_string())?;
+    let meta = IntakeMeta::decode(meta.each_ref().map(Option::as_deref));
+    let state = LogState::decode(state.each_ref().map(Option::as_deref));
+    meta.and_then(|meta| Ok((meta, state?))).map_err(|error| error.to_string())
 }
 
 fn create_command(config: &Config, settings: &IntakeSettings) -> String {

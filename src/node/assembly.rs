@@ -166,8 +166,11 @@ async fn start_tree(
     sources: SourceSetup,
 ) -> Result<(Node, LiveConfig), BootError> {
     let (settings, live) = (parts.settings.clone(), parts.reloadable.live.clone());
+    let unused = parts.sockets.unused.clone();
     let front: MakeFront = Arc::new(move |handles| parts.children(handles));
-    Ok((Node::start_with(ports, settings, options, sources, front).await?, live))
+    let node = Node::start_with(ports, settings.clone(), options, sources, front).await?;
+    Admin::new(node.handles().clone(), settings, VERSION).note_unused_sockets(unused);
+    Ok((node, live))
 }
 
 /// Makes the directory durable before anything is created in it, including the control socket. If a power cut loses the

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::systemd;
 use crate::config::{Config, Role, urls};
@@ -33,6 +33,8 @@ pub(super) struct Sockets {
     pub(super) ingest: Option<IngestSocket>,
     /// The ingest socket has queued the connections of a restart.
     pub(super) is_inherited: bool,
+    /// The addresses of the inherited sockets that no listener serves. The parent keeps them open, so their clients wait.
+    pub(super) unused: Vec<String>,
     /// `None` with `admin.enabled: false`.
     pub(super) admin: Option<Arc<TcpListener>>,
     /// `None` without the route guard.
@@ -75,13 +77,10 @@ impl Sockets {
             info!(%address, "claim gateway listening");
         }
         let pull = binder.pull(config)?;
-        if let Some(Inherited { address, name, .. }) = binder.inherited.first() {
-            // The parent keeps it open, so its clients would wait for ever.
-            let error = std::io::Error::other(
-                "the parent has passed this socket, but no listener has its ip and port",
-            );
-            let address = address.map_or_else(|| name.clone(), |it| it.to_string());
-            return Err(BindError { key: "LISTEN_FDS", address, error });
+        let describe = |it: Inherited| it.address.map_or(it.name, |address| address.to_string());
+        let unused: Vec<_> = binder.inherited.into_iter().map(describe).collect();
+        for socket in &unused {
+            warn!(socket, "no listener has the ip and port of this inherited socket");
         }
         let control_path = config.control_socket();
         let control = control::bind(&control_path).map_err(|error| BindError {
@@ -104,6 +103,7 @@ impl Sockets {
         Ok(Self {
             ingest,
             is_inherited,
+            unused,
             admin,
             routes,
             claims,

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::common::node::{demo, run};
 use crate::common::worker::{Answer, Worker};
@@ -42,6 +42,12 @@ async fn replace(node: &mut TestNode) {
     node.drained().await;
 }
 
+async fn check(node: &TestNode) -> Value {
+    let mut check = node.command();
+    check.args(["intake", "check", "--json", "--config"]).arg(node.config_file());
+    run(check).await.value()
+}
+
 fn delivered(worker: &Worker) -> BTreeSet<Vec<u8>> {
     worker.seen().into_iter().map(|seen| seen.body.into()).collect()
 }
@@ -50,9 +56,7 @@ fn delivered(worker: &Worker) -> BTreeSet<Vec<u8>> {
 async fn a_replacement_delivers_every_hook_but_the_damaged_one_which_it_reports() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut node = logging(&worker);
-    let mut check = node.command();
-    check.args(["intake", "check", "--json", "--config"]).arg(node.config_file());
-    let checked = run(check).await.value();
+    let checked = check(&node).await;
     assert_eq!((&checked["ok"], &checked["facts"]["type"]), (&json!(true), &json!("bucket")));
 
     node.boot().await;
@@ -85,6 +89,11 @@ async fn a_replacement_delivers_every_hook_but_the_damaged_one_which_it_reports(
     until("the second gap", async || (node.status().await["intake"]["gaps"] == 2).then_some(()))
         .await;
     node.accepted(b"later").await;
+
+    assert_eq!(node.stop().await, Some(0));
+    assert!(!check(&node).await.to_string().contains("reports a gap"));
+    fs::remove_file(node.path("bucket/intake/id")).unwrap();
+    assert!(check(&node).await.to_string().contains("reports a gap"));
 }
 
 #[tokio::test]

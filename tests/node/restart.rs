@@ -162,12 +162,13 @@ async fn a_stored_socket_of_another_address_is_released() {
 }
 
 #[tokio::test]
-async fn an_inherited_socket_that_no_listener_would_serve_fails_the_boot() {
-    let mut node = TestNode::new(json!({}));
-    spawn_with(&mut node, &TcpListener::bind("127.0.0.1:0").unwrap().into(), "ankusa.socket");
-    assert_eq!(node.exit().await.code(), Some(1));
-    until("the reason", async || {
-        node.log().contains("no listener has its ip and port").then_some(())
+async fn an_inherited_socket_that_no_listener_serves_needs_attention() {
+    let (mut node, socket) = (TestNode::new(json!({})), TcpListener::bind("127.0.0.1:0").unwrap());
+    let id = format!("socket_unused:{}", socket.local_addr().unwrap());
+    spawn_with(&mut node, &socket.into(), "ankusa.socket");
+    node.until_ready().await;
+    until("the item", async || {
+        node.admin("/v1/attention").await.text().contains(&id).then_some(())
     })
     .await;
 }

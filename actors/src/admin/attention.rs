@@ -37,6 +37,12 @@ impl Admin {
         self.handles.monitor.memory.send_modify(|memory| memory.has_reload_failed = !is_ok);
     }
 
+    /// Records the addresses of the inherited sockets that no listener serves.
+    #[doc(hidden)]
+    pub fn note_unused_sockets(&self, addresses: Vec<String>) {
+        self.handles.monitor.memory.send_modify(|memory| memory.unused_sockets = addresses);
+    }
+
     /// Durably hides the findings with this id, or of this kind, until they grow. Returns their ids, and the number of their hooks.
     ///
     /// # Errors

@@ -46,8 +46,8 @@ pub enum BackupMsg {
     Extra(RpcReplyPort<RunResult>),
     /// An administrative change has been committed.
     Changed,
-    /// No target has responded during this stop, so a final backup would only delay it.
-    SkipFinal(RpcReplyPort<()>),
+    /// These targets have not responded during this stop, so the final backup must not wait for them.
+    Unresponsive(Vec<TargetName>, RpcReplyPort<()>),
     /// The task of the current run is ending.
     Finished,
     /// Upload this object again with the next run, because it is missing or corrupt; with `None`, every object.
@@ -106,7 +106,7 @@ pub struct BackupState {
     keep: Option<Duration>,
     /// A change or a repair has arrived since the last run began.
     is_urgent: bool,
-    skips_final: bool,
+    unresponsive: Vec<TargetName>,
     timer: u64,
     /// The time at which the newest timer fires.
     due: Instant,
@@ -149,7 +149,7 @@ impl Actor for Backup {
             purpose: Purpose::Scheduled,
             keep: None,
             is_urgent: false,
-            skips_final: false,
+            unresponsive: Vec::new(),
             timer: 0,
             due: Instant::now(),
             _forwarder: forwarder,
@@ -173,8 +173,8 @@ impl Actor for Backup {
             }
             BackupMsg::Extra(caller) => state.request(Purpose::Needed, caller, &myself),
             BackupMsg::Changed => state.hurry(&myself),
-            BackupMsg::SkipFinal(reply) => {
-                state.skips_final = true;
+            BackupMsg::Unresponsive(targets, reply) => {
+                state.unresponsive = targets;
                 let _ = reply.send(());
             }
             BackupMsg::Finished => state.finish_run(&myself).await?,
@@ -202,8 +202,8 @@ impl Actor for Backup {
             // A target that hangs must leave time for the other.
             uploader.patience = Some(state.args.settings.final_timeout / 2);
             let timed_out = BackupError::Interrupted("backup.final_timeout_ms has elapsed");
-            let limit =
-                if state.skips_final { Duration::ZERO } else { state.args.settings.final_timeout };
+            uploader.unresponsive = std::mem::take(&mut state.unresponsive);
+            let limit = state.args.settings.final_timeout;
             let result = timeout(limit, uploader.run(Purpose::Scheduled)).await;
             match state.record(result.unwrap_or(Err(timed_out))) {
                 Ok(RunReport { id, .. }) => info!(%id, "final backup complete"),

@@ -140,6 +140,9 @@ impl Uploader {
     }
 
     pub(super) async fn head(&mut self, target: &Target) -> Result<Head, BackupError> {
+        if self.unresponsive.contains(&target.name) {
+            return Err(target.unreachable(LATEST_KEY, BlobError::Deadline));
+        }
         let destination = self.destinations.entry(target.name).or_default();
         let head = target.head(destination.number).await?;
         destination.number = head.number;

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::future::join_all;
 use ractor::RpcReplyPort;
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::actor::BackupMsg;
 use super::{
     Access, BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, Verification,
 };
+use crate::model::backup::BackupId;
 use crate::model::backup::lineage::Lineage;
-use crate::model::backup::{BackupId, LATEST_KEY};
 use crate::ports::{BackupEvent, Cpu, Event, Events};
 use crate::store::Schedule;
 use crate::supervision::Slot;
@@ -212,13 +212,14 @@ impl BackupHandle {
         }
     }
 
-    /// Waits until a target responds. After `backup.final_timeout_ms`, the final backup counts as failed without an attempt.
-    pub(crate) async fn await_a_target(&self) {
+    /// Waits up to `backup.final_timeout_ms` until every target has responded. The final backup leaves out the others.
+    pub(crate) async fn await_targets(&self) {
         let Some((settings, targets)) = self.enabled.as_deref() else { return };
-        let reads = targets.iter().map(|target| Box::pin(target.read(LATEST_KEY, 1)));
-        if timeout(settings.final_timeout, select_all(reads)).await.is_err() {
-            self.slot.call(BackupMsg::SkipFinal).await;
-        }
+        let probes = targets.iter().map(|target| async {
+            (!target.responds_within(settings.final_timeout).await).then_some(target.name)
+        });
+        let unresponsive = join_all(probes).await.into_iter().flatten().collect();
+        self.slot.call(|reply| BackupMsg::Unresponsive(unresponsive, reply)).await;
     }
 
     /// Makes this store the current one in every target, and takes a backup. The other store's backups stay, as diverged.

@@ -55,6 +55,8 @@ pub(super) struct Uploader {
     pub(super) keep: Option<Duration>,
     /// The longest wait for a target's state while another target follows.
     pub(super) patience: Option<Duration>,
+    /// The targets that count as unreachable without an attempt.
+    pub(super) unresponsive: Vec<TargetName>,
     /// Whether this run has reached a target.
     pub(super) has_published: bool,
     /// The store's next seq before the first run.
@@ -90,6 +92,7 @@ impl Uploader {
             files: Files::default(),
             keep: None,
             patience: None,
+            unresponsive: Vec::new(),
             has_published: false,
             first_seq: args.source.next_seq().ok(),
             complete: None,

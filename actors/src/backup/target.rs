@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::join;
 use serde::Serialize;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 
 use super::{BackupError, BackupSettings};
@@ -108,7 +110,7 @@ impl Target {
         &self,
         relative: &str,
         limit: u64,
-    ) -> Result<Option<bytes::Bytes>, BackupError> {
+    ) -> Result<Option<Bytes>, BackupError> {
         let read = async {
             self.blob.get_range(&self.blob_key(relative)?, 0, limit, self.deadline()).await
         };
@@ -128,6 +130,17 @@ impl Target {
     pub(super) async fn delete(&self, relative: &str) -> Result<(), BackupError> {
         let delete = async { self.blob.delete(&self.blob_key(relative)?, self.deadline()).await };
         delete.await.map_err(|error| self.unreachable(relative, error))
+    }
+
+    /// Whether a read and a write end within `limit`, even with an error.
+    pub(super) async fn responds_within(&self, limit: Duration) -> bool {
+        let (probes, until) = (self.sibling("_probe/"), Instant::now() + limit);
+        let requests = join(self.read(LATEST_KEY, 1), probes.put("stop", Bytes::new().into()));
+        let Ok((_, written)) = timeout_at(until, requests).await else { return false };
+        if written.is_ok() {
+            let _ = timeout_at(until, probes.delete("stop")).await;
+        }
+        true
     }
 
     /// Lists the target. A listing that breaks off is an error.

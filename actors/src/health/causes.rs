@@ -86,6 +86,14 @@ fn node(health: &Health, to: &mut Finder<'_>) {
             "The previous configuration is still active. The log and `ankusa ctl reload` show the error.",
         );
     }
+    for address in &health.memory.unused_sockets {
+        to.add(Kind::SocketUnused, Warning, Subject::Part(address))
+            .title(format!("No listener serves the inherited socket {address}"))
+            .detail(
+                "Its clients get no response. Give the socket and a listener the same ip and port.",
+            )
+            .dismissible(1, 0);
+    }
     if let Some(error) = &health.check_in_error {
         let finding = to.add(Kind::CheckInFailing, Warning, Subject::Node);
         finding.title("Large bodies cannot be written to the claim stores").detail(error);
@@ -122,6 +130,11 @@ fn store(health: &Health, to: &mut Finder<'_>) {
         to.add(Kind::IntakeRetention, Critical, Subject::Node)
             .title("The intake log is deleting records that the last backup needs")
             .detail("Repair the backups, or raise the retention of the log.");
+    }
+    if health.intake.as_ref().is_some_and(|it| it.is_trim_failing) {
+        to.add(Kind::IntakeTrimFailing, Warning, Subject::Node)
+            .title("The intake log cannot be trimmed")
+            .detail("It keeps growing, and erased hooks stay in it. Run `ankusa intake check`.");
     }
 }
 

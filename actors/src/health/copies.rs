@@ -97,6 +97,7 @@ pub(crate) struct IntakeHealth {
     /// The number of gaps, and the time of the last.
     pub(super) last_gap: Option<(u64, u64)>,
     pub(super) is_retention_at_risk: bool,
+    pub(super) is_trim_failing: bool,
     pub(super) stuck: usize,
     pub(super) read_lag: Duration,
     pub(super) error: Option<String>,
@@ -108,6 +109,7 @@ impl IntakeHealth {
         Self {
             last_gap: log.last_gap_ms.map(|at_ms| (log.gaps, at_ms)),
             is_retention_at_risk: intake.retention() != Retention::Ok,
+            is_trim_failing: intake.is_trim_failing(),
             stuck: status.pending.stuck,
             read_lag: intake.read_lag(),
             error: status.error.map(|error| error.to_string()),

@@ -56,6 +56,7 @@ kinds! {
     HealthUnknown "health_unknown", "node", "", Own;
     CommitsStuck "commits_stuck", "node", "", Own;
     ReloadFailed "reload_failed", "node", "", Own;
+    SocketUnused "socket_unused", "node", "", Own;
     ClockAhead "clock_ahead", "node", "", Own;
     DiskLow "disk_low", "node", "", Own;
     ProxyHeadersRejected "proxy_headers_rejected", "node", "", Own;
@@ -63,6 +64,7 @@ kinds! {
     StoreCorrupt "store_corrupt", "node", "", Own;
     IntakeGap "intake_gap", "node", "", Own;
     IntakeRetention "intake_retention", "node", "backups", Own;
+    IntakeTrimFailing "intake_trim_failing", "node", "backups", Own;
     IntakeStuck "intake_stuck", "node", "", Own;
     SourceUnreadable "source_unreadable", "sinks", "", Sources("unreadable");
     SourceMisconfigured "source_misconfigured", "sinks", "", Sources("misconfigured");

@@ -8,18 +8,19 @@ use tracing::warn;
 use super::actor::IntakeArgs;
 use super::read_meta;
 use crate::model::units::millis;
+use crate::queue::dual::Fact;
 
-/// The bounds of the delay between two trims, and the longest delay before the first.
+/// The bounds of the delay between two trims, and the longest delay before the first and after a failure.
 const MIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(3_600);
-const FIRST_DELAY: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// `keep` is the least age of a record that is deleted.
 pub(super) async fn trim(args: IntakeArgs, keep: Duration) {
     let delay = (keep / 24).clamp(MIN_DELAY, MAX_DELAY);
     // An earlier process may have raised the floor without deleting everything below it.
     let mut is_unfinished = true;
-    sleep(delay.min(FIRST_DELAY)).await;
+    sleep(delay.min(RETRY_DELAY)).await;
     loop {
         let has_records = args.handle.unread().is_some_and(|it| it.extent.earliest < it.next);
         if (has_records || is_unfinished) && args.backup.is_current() == Some(true) {
@@ -28,8 +29,9 @@ pub(super) async fn trim(args: IntakeArgs, keep: Duration) {
                 warn!(reason, "cannot trim the intake log, so it keeps growing; retrying");
             }
             is_unfinished = trimmed.is_err();
+            args.note(Fact::Trimmed(trimmed.is_ok()));
         }
-        sleep(delay).await;
+        sleep(if is_unfinished { delay.min(RETRY_DELAY) } else { delay }).await;
     }
 }
 

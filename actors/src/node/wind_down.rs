@@ -30,7 +30,7 @@ impl Node {
             }
         };
         let _ =
-            join(timeout(self.attempt_timeout, work), self.handles.backup.await_a_target()).await;
+            join(timeout(self.attempt_timeout, work), self.handles.backup.await_targets()).await;
     }
 
     async fn end_deliveries(&self) -> Instant {

@@ -253,15 +253,17 @@ impl IntakeLog for BucketLog {
     }
 
     async fn trim(&self, log: &LogIdentity, before: u64, until_ms: u64) -> Result<(), IntakeError> {
-        let (mut head, directory) = (self.ask(Request::Verify).await?, &self.directory);
+        let (head, directory) = (self.ask(Request::Verify).await?, &self.directory);
         if identity_of(head) != *log {
             return Ok(());
         }
-        let floor = directory.first_after(head, head.next.min(before / STRIDE), until_ms).await?;
-        if floor > head.floor {
-            directory.raise_floor(head, floor).await?;
-            head = self.ask(Request::Verify).await?;
+        let trimmed = directory.trim(head, before / STRIDE, until_ms).await;
+        self.ask(Request::Verify).await?;
+        trimmed?;
+        // No reader reaches a replaced log. A new one has only objects that are younger than `until_ms`.
+        for other in directory.logs().await?.into_iter().filter(|other| *other != head.log) {
+            directory.trim(directory.extent(other).await?, u64::MAX, until_ms).await?;
         }
-        directory.delete_below_floor(head).await
+        Ok(())
     }
 }

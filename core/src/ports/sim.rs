@@ -15,6 +15,8 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+#[cfg(test)]
+pub(crate) use blob::tests::Minimal;
 pub use blob::{BlobFault, SimBlob};
 pub use disk::{SimCounts, SimDisk};
 pub use fault::{Fault, SimOp};

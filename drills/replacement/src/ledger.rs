@@ -156,6 +156,8 @@ pub struct Ledger {
     pub(crate) predecessors: Vec<At>,
     /// The hooks of which a copy in the archive is damaged.
     pub(crate) damaged_in_archive: BTreeSet<usize>,
+    /// The hooks of a segment whose index is damaged, with the moment of the damage.
+    pub(crate) unindexed: BTreeMap<usize, At>,
     /// The moments at which backups or their records were damaged or deleted.
     pub(crate) backup_damage: Vec<At>,
     /// The steps, responses and log lines, for a person to read.

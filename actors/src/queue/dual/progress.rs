@@ -41,6 +41,8 @@ pub(crate) enum Fact {
     CaughtUp(Option<u64>),
     /// A gap was found at this time.
     Gap(u64),
+    /// Whether the last trim has succeeded.
+    Trimmed(bool),
     /// A restore of the latest backup would read from `next` or later.
     BackedUp {
         epoch: u64,
@@ -57,6 +59,7 @@ pub(crate) struct Progress {
     read_at_ms: Option<u64>,
     gaps: u64,
     last_gap_ms: Option<u64>,
+    pub(super) is_trim_failing: bool,
 }
 
 impl Progress {
@@ -76,6 +79,7 @@ impl Progress {
             Fact::Gap(at_ms) => {
                 (self.gaps, self.last_gap_ms) = (self.gaps.saturating_add(1), Some(at_ms))
             }
+            Fact::Trimmed(is_ok) => self.is_trim_failing = !is_ok,
             Fact::BackedUp { epoch, next } => {
                 self.backed_up = self.backed_up.max((epoch, Some(next)))
             }

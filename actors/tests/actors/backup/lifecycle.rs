@@ -8,10 +8,11 @@ use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::ports::BlobVerb;
+use ankusa_actors::ports::sim::SimBlob;
 use serde_json::json;
 
 use super::{LATEST, Rig, down, key_with, latest};
-use crate::common::secs;
+use crate::common::{Bench, secs};
 
 fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -154,14 +155,32 @@ async fn a_final_backup_that_times_out_leaves_the_previous_one_and_a_clean_stop(
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_waits_for_a_hanging_store_only_while_it_accepts_hooks() {
+    for hanging in 0..2 {
+        let stores = [SimBlob::empty(), SimBlob::empty()];
+        let rig =
+            Rig::on(Bench::default(), &stores[0], Some(&stores[1]), BackupSettings::default())
+                .await;
+        rig.run().await;
+        stores[hanging].slow(seconds(1_000));
+        rig.node.wind_down().await;
+        rig.accept("last").await;
+        let backup = rig.node.handles().backup.clone();
+        assert!(rig.node.stop(seconds(5)).await);
+        assert!(backup.status().last_error.is_some());
+        assert!(key_with(&stores[1 - hanging], "last").is_some());
+        assert!(!stores[1 - hanging].keys().iter().any(|key| key.contains("_probe")));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_backs_up_a_large_store_while_it_accepts_hooks() {
     let rig = Rig::start(BackupSettings::default()).await;
-    rig.run().await;
-    rig.primary.slow(seconds(1_000));
+    for body in ["a", "b", "c", "d", "e", "last"] {
+        rig.accept(&body.repeat(1_000_000 / body.len())).await;
+    }
     rig.node.wind_down().await;
-    rig.accept("last").await;
-    let backup = rig.node.handles().backup.clone();
-    assert!(rig.node.stop(seconds(5)).await);
-    assert!(backup.status().last_error.is_some());
+    assert!(key_with(&rig.primary, "lastlast").is_some());
+    rig.accept("later").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use ankusa_actors::ports::{BlobError, BlobVerb, BucketLog, BucketLogSettings};
 use ankusa_actors::queue::CommitAnswer;
 
 use super::World;
-use crate::common::secs;
+use crate::common::{attention, secs};
 
 /// Gives the next process a new client of the log in `bucket`.
 fn connect(world: &mut World, bucket: &Arc<SimBlob>) {
@@ -43,6 +43,20 @@ async fn a_node_moves_from_a_topic_to_a_bucket_and_back_with_its_backlog() {
     world.boot().await;
     let logged: Vec<_> = world.logged().into_iter().map(|(_, body)| body).collect();
     assert_eq!(logged, ["from the topic", "from the bucket"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_trim_needs_attention_until_one_succeeds() {
+    let (world, bucket) = moved().await;
+    let is_listed = async || {
+        attention(&world.admin()).await.iter().any(|item| item.kind == "intake_trim_failing")
+    };
+    bucket.fail(BlobFault::refuse(BlobVerb::List, BlobError::Deadline).until_healed());
+    secs(70).await;
+    assert!(is_listed().await);
+    bucket.heal();
+    secs(70).await;
+    assert!(!is_listed().await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 //! implement correctly.
 
 use ankusa_core::ports::contract::blob::{self as contract, BlobTrial};
+use ankusa_core::ports::contract::intake;
 
 use crate::support::gcs::emulators::Emulator;
 use crate::support::gcs::{Fake, STEP, Surroundings, spec};
@@ -23,6 +24,7 @@ async fn the_contract_holds_before_a_strict_server() {
         trial.clone()
     })
     .await;
+    intake::holds_in(&trial.below("log")).await;
 }
 
 /// Checks every property of the contract except those in `wrong`, each under its own name.
@@ -43,6 +45,7 @@ async fn the_contract_holds_before_fake_gcs_server() {
     let emulator = Emulator::fake_gcs_server().await;
     // It ignores the condition of a resumable upload, so large creates pass only because the adapter avoids those.
     holds_but(&trial(&emulator.url()), &[]).await;
+    intake::holds_in(&trial(&emulator.url()).below("log")).await;
 }
 
 #[tokio::test]
@@ -56,7 +59,6 @@ async fn the_contract_holds_before_gcp_storage_emulator() {
         "a_large_create_is_a_create",
         "of_creates_at_once_one_wins",
         "a_reader_never_mixes_versions",
-        "a_log_in_the_store_follows_its_contract",
     ];
     // It handles one request at a time, and gets slower with each.
     let trial = BlobTrial { many_objects: 40, ..trial(&emulator.url()) };

@@ -91,6 +91,10 @@ impl Directory {
                 break log;
             }
         };
+        self.extent(log).await
+    }
+
+    pub(super) async fn extent(&self, log: u128) -> Result<Head, IntakeError> {
         // In this order, the floor covers every object that a trim has hidden from the listing.
         let next = self.end(Series::Records(log)).await?;
         let generation = self.end(Series::Floors(log)).await?;
@@ -108,6 +112,16 @@ impl Directory {
                 .unwrap_or(0),
         };
         Ok(Head { log, floor, generation, next: next.max(floor) })
+    }
+
+    /// Returns the ids of the logs that have a directory.
+    pub(super) async fn logs(&self) -> Result<Vec<u128>, IntakeError> {
+        let root = format!("{}intake/", self.settings.key_prefix);
+        let parse = |name: &String| {
+            let id = name.strip_prefix(&root)?.strip_suffix('/').filter(|id| id.len() == 32)?;
+            u128::from_str_radix(id, 16).ok()
+        };
+        Ok(self.names(&root).await?.iter().filter_map(parse).collect())
     }
 
     /// Returns `head` with the current floor, or `None` if readers would not reach the object `head.next`.
@@ -141,14 +155,29 @@ impl Directory {
         Ok(next.max(self.end(Series::Records(log)).await?))
     }
 
+    /// Deletes the objects below the number `before` that were created until `until_ms`.
+    pub(super) async fn trim(
+        &self,
+        mut head: Head,
+        before: u64,
+        until_ms: u64,
+    ) -> Result<(), IntakeError> {
+        let floor = self.first_after(head, head.next.min(before), until_ms).await?;
+        if floor > head.floor {
+            self.raise_floor(head, floor).await?;
+            head = self.extent(head.log).await?;
+        }
+        self.delete_below_floor(head).await
+    }
+
     /// If another process has created this generation, its floor applies instead.
-    pub(super) async fn raise_floor(&self, head: Head, floor: u64) -> Result<(), IntakeError> {
+    async fn raise_floor(&self, head: Head, floor: u64) -> Result<(), IntakeError> {
         let name = Series::Floors(head.log).name(head.generation);
         self.create(&name, encode_floor(floor).into(), self.deadline()).await.map(drop)
     }
 
     /// Also deletes what an interrupted trim or a paused process has left.
-    pub(super) async fn delete_below_floor(&self, head: Head) -> Result<(), IntakeError> {
+    async fn delete_below_floor(&self, head: Head) -> Result<(), IntakeError> {
         let (series, mut from) = (Series::Records(head.log), 0);
         let delete = |number| async move {
             let key = self.key(&series.name(number))?;

@@ -5,8 +5,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use crate::ports::contract::intake::records;
-use crate::ports::sim::{BlobFault, SimBlob, SimClock, SimCpu, SimEntropy};
-use crate::ports::{BlobBody, BlobEntry, BlobKey, BlobVerb};
+use crate::ports::sim::{BlobFault, Minimal, SimBlob, SimClock, SimCpu, SimEntropy};
+use crate::ports::{BlobVerb, contract};
 
 const LATENCY: Duration = Duration::from_millis(60);
 
@@ -55,6 +55,13 @@ fn requests(bucket: &SimBlob, verb: &str) -> usize {
 
 async fn trim(log: &BucketLog, objects: u64, until_ms: u64) {
     log.trim(&log.identity().await.unwrap(), objects * STRIDE, until_ms).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_contract_holds_with_one_name_per_page() {
+    let bucket = SimBlob::empty();
+    bucket.page_names(1);
+    contract::intake::holds_in(&contract::blob::BlobTrial::of(bucket)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,6 +190,17 @@ async fn a_trim_keeps_young_and_needed_objects_and_completes_an_interrupted_one(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_trim_deletes_the_old_objects_of_a_replaced_log() {
+    let bucket = SimBlob::empty();
+    publish(&open(&bucket, 1), "ab").await;
+    assert!(bucket.lose("intake/id"));
+    let log = open(&bucket, 2);
+    publish(&log, "c").await;
+    trim(&log, 0, u64::MAX).await;
+    assert_eq!((keys_in(&bucket, "/records/").len(), &*contents(&log).await), (1, "c"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_missing_damaged_moved_or_forged_object_is_a_gap_and_not_the_end() {
     let (bucket, key) = (SimBlob::empty(), "k".repeat(32));
     let signed = |seed, keys: &[&str]| {
@@ -253,56 +271,10 @@ async fn a_read_only_client_writes_nothing() {
     assert!(log.identity().await.unwrap().contradicts(&open(&bucket, 2).identity().await.unwrap()));
 }
 
-/// A store that ignores the condition of a create.
-struct Unconditional(SimBlob);
-
-#[async_trait]
-impl Blob for Unconditional {
-    async fn put(
-        &self,
-        key: &BlobKey,
-        body: BlobBody,
-        at: Option<Instant>,
-    ) -> Result<(), BlobError> {
-        self.0.put(key, body, at).await
-    }
-
-    async fn put_if_absent(
-        &self,
-        key: &BlobKey,
-        body: BlobBody,
-        at: Option<Instant>,
-    ) -> Result<(), BlobError> {
-        self.0.put(key, body, at).await
-    }
-
-    async fn get(&self, key: &BlobKey, at: Option<Instant>) -> Result<Bytes, BlobError> {
-        self.0.get(key, at).await
-    }
-
-    async fn get_range(
-        &self,
-        key: &BlobKey,
-        from: u64,
-        length: u64,
-        at: Option<Instant>,
-    ) -> Result<Bytes, BlobError> {
-        self.0.get_range(key, from, length, at).await
-    }
-
-    async fn delete(&self, key: &BlobKey, at: Option<Instant>) -> Result<(), BlobError> {
-        self.0.delete(key, at).await
-    }
-
-    async fn list(&self, prefix: &str, at: Option<Instant>) -> Result<Vec<BlobEntry>, BlobError> {
-        self.0.list(prefix, at).await
-    }
-}
-
 #[tokio::test]
 async fn a_store_that_ignores_the_condition_fails_the_check_of_access() {
-    let log =
-        open_with(Arc::new(Unconditional(SimBlob::default())), 1, BucketLogSettings::default());
+    let store = Minimal { ignores_conditions: true, ..Minimal::default() };
+    let log = open_with(Arc::new(store), 1, BucketLogSettings::default());
     let error = log.check_access(0).await.unwrap_err();
     assert!(
         error.class == IntakeClass::Permanent && error.detail.contains("If-None-Match"),

@@ -162,9 +162,6 @@ pub const BLOB_CONTRACT: &[(&str, BlobProperty)] = &[
     ("head_returns_the_size", |t| Box::pin(head_returns_the_size(t))),
     ("a_reader_returns_its_range", |t| Box::pin(a_reader_returns_its_range(t))),
     ("a_reader_never_mixes_versions", |t| Box::pin(a_reader_never_mixes_versions(t))),
-    ("a_log_in_the_store_follows_its_contract", |t| {
-        Box::pin(super::intake::a_log_in_the_store_follows_its_contract(t))
-    }),
 ];
 
 /// Runs every property on the trial from `new_trial`, which has a dedicated store or a prefix of the property's name.

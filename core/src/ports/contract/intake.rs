@@ -67,7 +67,7 @@ pub async fn holds_for(first: &dyn IntakeLog, second: &dyn IntakeLog) {
 }
 
 /// The contract, and a trim, for the log in the bucket of `trial`.
-pub(crate) async fn a_log_in_the_store_follows_its_contract(trial: &BlobTrial) {
+pub async fn holds_in(trial: &BlobTrial) {
     let [first, second] = [1, 2].map(|seed| {
         let (key_prefix, timeout) = (trial.prefix.clone(), Duration::from_secs(60));
         let settings = BucketLogSettings { key_prefix, timeout, ..BucketLogSettings::default() };

@@ -15,7 +15,7 @@ use crate::ports::{
 
 mod fault;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 pub use fault::BlobFault;
 use fault::{Effect, Faults};

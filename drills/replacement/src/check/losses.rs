@@ -133,7 +133,7 @@ impl Check<'_> {
     }
 
     /// Whether a log in a bucket was trimmed up to backups that are gone, and a node has reported a gap.
-    fn may_be_trimmed(&self, hook: &Hook) -> bool {
+    pub(super) fn may_be_trimmed(&self, hook: &Hook) -> bool {
         self.setup.is_dual
             && self.setup.log == Log::Bucket
             && !self.ledger.backup_damage.is_empty()

@@ -32,6 +32,9 @@ impl Check<'_> {
             });
             // A damaged hook leaves its lane, and a replay delivers it later.
             let damage = self.flips_of(last.hook).next().map(|_| "exempt_order_damaged");
+            // A restore queues a hook again if it cannot read the index that shows that the hook is known.
+            let unindexed = self.ledger.unindexed.get(&last.hook).filter(|at| **at < last.at);
+            let damage = damage.or(unindexed.map(|_| "exempt_order_damaged_index"));
             let exemption =
                 |newer: usize| damage.or(self.order_exemption(older.sent, &hooks[newer], last.at));
             match newer.map(|newer| (exemption(newer.hook), newer.hook)).min() {
@@ -90,6 +93,7 @@ impl Check<'_> {
         }
         // The next store began without the hook, and cannot know whether it was delivered.
         let is_logged = self.setup.is_dual
+            && !self.may_be_trimmed(hook)
             && !ledger.log_losses.iter().any(|lost| lost.end > from && lost.start < until);
         let backed_up = self.first_backup_with(hook).map_or(At::NEVER, |backup| backup.begun);
         let is_missing =

@@ -83,12 +83,20 @@ impl<C: Cluster> Operator<'_, C> {
             if bodies.is_empty() { self.rng.below(bytes.len()) } else { self.rng.pick(&bodies) };
         let before = numbers_in(&bytes);
         bytes[at] ^= 1 << self.rng.below(8);
+        let segment = key.strip_suffix(".idx").map(|name| format!("{name}.seg"));
+        let segment = segment.map(|key| {
+            self.cluster.objects(bucket, "").map(|all| all.into_iter().find(|it| it.0 == key))
+        });
+        let unindexed = segment.transpose()?.flatten().map(|(_, bytes)| numbers_in(&bytes));
         let mut ledger = self.ledger.enter();
+        let now = ledger.now();
+        for hook in unindexed.into_iter().flatten() {
+            ledger.unindexed.entry(hook).or_insert(now);
+        }
         ledger.note(format!("byte {at} of {key} is flipped in {bucket:?}"));
         if key.contains("/archive/") {
             ledger.damaged_in_archive.extend(&before - &numbers_in(&bytes));
         } else {
-            let now = ledger.now();
             ledger.backup_damage.push(now);
         }
         drop(ledger);

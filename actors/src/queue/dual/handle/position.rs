@@ -182,6 +182,10 @@ impl IntakeHandle {
         self.progress().retention(self.state().position.epoch)
     }
 
+    pub(crate) fn is_trim_failing(&self) -> bool {
+        self.progress().is_trim_failing
+    }
+
     pub(crate) fn read_lag(&self) -> Duration {
         self.progress().read_lag()
     }

@@ -122,12 +122,16 @@ async fn every_call_is_in_the_journal() {
 }
 
 /// Implements only the required methods.
-struct Minimal(Arc<SimBlob>);
+#[derive(Default)]
+pub(crate) struct Minimal {
+    pub(crate) store: SimBlob,
+    pub(crate) ignores_conditions: bool,
+}
 
 #[async_trait]
 impl Blob for Minimal {
     async fn put(&self, k: &BlobKey, b: BlobBody, d: Option<Instant>) -> Result<(), BlobError> {
-        self.0.put(k, b, d).await
+        self.store.put(k, b, d).await
     }
 
     async fn put_if_absent(
@@ -136,11 +140,14 @@ impl Blob for Minimal {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        self.0.put_if_absent(key, body, deadline).await
+        if self.ignores_conditions {
+            return self.put(key, body, deadline).await;
+        }
+        self.store.put_if_absent(key, body, deadline).await
     }
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
-        self.0.get(key, deadline).await
+        self.store.get(key, deadline).await
     }
 
     async fn get_range(
@@ -150,21 +157,21 @@ impl Blob for Minimal {
         length: u64,
         deadline: Option<Instant>,
     ) -> Result<Bytes, BlobError> {
-        self.0.get_range(key, offset, length, deadline).await
+        self.store.get_range(key, offset, length, deadline).await
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
-        self.0.delete(key, deadline).await
+        self.store.delete(key, deadline).await
     }
 
     async fn list(&self, prefix: &str, d: Option<Instant>) -> Result<Vec<BlobEntry>, BlobError> {
-        self.0.list(prefix, d).await
+        self.store.list(prefix, d).await
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_default_methods_satisfy_the_contract() {
-    holds_for(async |_name| BlobTrial::of(Arc::new(Minimal(SimBlob::empty())))).await;
+    holds_for(async |_name| BlobTrial::of(Arc::new(Minimal::default()))).await;
 }
 
 #[tokio::test(start_paused = true)]
