@@ -257,11 +257,12 @@ impl IntakeLog for BucketLog {
         if identity_of(head) != *log {
             return Ok(());
         }
-        let trimmed = directory.trim(head, before / STRIDE, until_ms).await;
-        self.ask(Request::Verify).await?;
-        trimmed?;
-        // No reader reaches a replaced log. A new one has only objects that are younger than `until_ms`.
-        for other in directory.logs().await?.into_iter().filter(|other| *other != head.log) {
+        directory.trim(head, before / STRIDE, until_ms).await?;
+        // No reader reaches a replaced log. A newer one cannot be in a listing after which the id is still this one.
+        let mut others = directory.logs().await?;
+        let is_current = self.ask(Request::Verify).await?.log == head.log;
+        others.retain(|other| is_current && *other != head.log);
+        for other in others {
             directory.trim(directory.extent(other).await?, u64::MAX, until_ms).await?;
         }
         Ok(())
