@@ -47,7 +47,11 @@ async fn a_node_moves_from_a_topic_to_a_bucket_and_back_with_its_backlog() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_trim_needs_attention_until_one_succeeds() {
-    let (world, bucket) = moved().await;
+    let (mut world, bucket) = (World::with_backups(false).await.0, SimBlob::empty());
+    world.stop().await;
+    connect(&mut world, &bucket);
+    world.boot().await;
+    secs(10).await;
     let is_listed = async || {
         attention(&world.admin()).await.iter().any(|item| item.kind == "intake_trim_failing")
     };

@@ -28,7 +28,7 @@ impl World {
     }
 
     /// A node whose scheduled backups are a day apart. Its bucket is down if `is_down`.
-    async fn with_backups(is_down: bool) -> (Self, Arc<SimBlob>) {
+    pub(super) async fn with_backups(is_down: bool) -> (Self, Arc<SimBlob>) {
         let blob = SimBlob::empty();
         let settings =
             BackupSettings { interval: Duration::from_secs(86_400), ..BackupSettings::default() };
