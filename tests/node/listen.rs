@@ -36,11 +36,14 @@ fn url(node: &TestNode) -> String {
 }
 
 fn listen(queue: &str, url: &str, worker: SocketAddr) -> Command {
+    listen_to(queue, url, &format!("http://{worker}/hooks"))
+}
+
+fn listen_to(queue: &str, url: &str, to: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ankusa"));
     command.env_clear().env("ANKUSA_PULL_TOKEN", format!("me:{TOKEN}"));
     command.env("ANKUSA_SINK_SECRET", SECRET);
-    command.args(["listen", queue, "--json", "--url", url, "--to"]);
-    command.arg(format!("http://{worker}/hooks"));
+    command.args(["listen", queue, "--json", "--url", url, "--to", to]);
     command
 }
 
@@ -162,7 +165,10 @@ async fn hooks_that_break_the_connection_use_attempts_and_open_the_breaker() {
     for _ in 0..4 {
         node.accepted(b"{}").await;
     }
-    listener.logged("the worker keeps failing").await;
+    until("the breaker opens", async || {
+        node.log().contains("circuit breaker opened").then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -191,7 +197,11 @@ async fn a_worker_that_is_down_and_an_interrupt_use_no_attempt() {
 
     let second = Listener::of(&node, address);
     second.logged("is waiting for the worker").await;
+    assert_eq!(node.ctl(&["sinks", "pause", "--source", "demo"]).await.code, Some(0));
+    until("the hook is returned", async || (node.counter("inflight").await == 0).then_some(()))
+        .await;
     let _worker = Worker::listen(socket.listen(8).unwrap(), Answer::status(200));
+    assert_eq!(node.ctl(&["sinks", "resume", "--source", "demo"]).await.code, Some(0));
     assert_eq!(second.attempts(1).await, json!([["delivered", 200, 1]]));
     node.drained().await;
 }
@@ -222,7 +232,9 @@ async fn it_connects_with_a_private_authority_and_a_client_certificate() {
     let authority = Authority::new("private");
     let pair = authority.sign("laptop");
     let port = authority.terminate(([127, 0, 0, 1], node.routes_port).into(), true).await;
-    let mut command = listen("demo/dev", &format!("https://localhost:{port}"), worker.address);
+    let to = format!("https://localhost:{}/", authority.terminate(worker.address, false).await);
+    let mut command = listen_to("demo/dev", &format!("https://localhost:{port}"), &to);
+    command.arg("--worker-ca-file").arg(node.file("worker-ca.pem", &authority.pem));
     command.env_remove("ANKUSA_PULL_TOKEN");
     command.arg("--token-file").arg(node.file("token", &format!("me:{TOKEN}\n")));
     command.arg("--ca-file").arg(node.file("ca.pem", &authority.pem));

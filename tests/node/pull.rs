@@ -207,9 +207,59 @@ async fn a_bad_request_gets_its_error_and_leases_nothing() {
         assert_eq!(error(&answer), (status, &*format!("{code};Sender")), "{}", answer.text());
     }
     let missing = send(&node, &queue("demo/missing")).await.value();
+    let xml = send(&node, &request("POST", "/", &[], b"Action=ReceiveMessage")).await;
+    assert!(xml.text().contains(&format!("<Code>{unsupported}</Code>")), "{}", xml.text());
     assert_eq!(missing["__type"], "com.amazonaws.sqs#QueueDoesNotExist");
     assert_eq!(receive(&node).await["Attributes"]["ApproximateReceiveCount"], "1");
     assert!(!node.log().contains(TOKEN));
+}
+
+#[tokio::test]
+async fn a_client_finds_only_the_queues_of_its_token_by_listing_owner_and_arn() {
+    let mut node = prepared();
+    let sinks = ["work", "zoo"].map(|name| json!({"type": "pull", "name": name}));
+    node.configure(json!({"sources": {"demo": {"sinks": sinks}}}));
+    node.boot().await;
+    let ask = async |operation, members| {
+        ok(&call(&node, &format!("AmazonSQS.{operation}"), members).await)
+    };
+    let url = ask("GetQueueUrl", json!({"QueueName": "work", "QueueOwnerAWSAccountId": "demo"}))
+        .await["QueueUrl"]
+        .take();
+    let first = ask("ListQueues", json!({"MaxResults": 1})).await;
+    assert_eq!(first, json!({"QueueUrls": [url], "NextToken": "demo/work"}));
+    let rest = ask("ListQueues", json!({"NextToken": first["NextToken"]})).await;
+    assert_eq!(rest, json!({"QueueUrls": [url.as_str().unwrap().replace("/work", "/zoo")]}));
+    assert_eq!(ask("ListQueues", json!({"QueueNamePrefix": "z"})).await, rest);
+    let attributes = ask("GetQueueAttributes", json!({"AttributeNames": ["QueueArn"]})).await;
+    assert_eq!(attributes["Attributes"], json!({"QueueArn": "arn:aws:sqs:anywhere:demo:work"}));
+}
+
+#[tokio::test]
+async fn ctl_moves_the_dead_letters_of_one_sink_to_another_and_purges_only_that() {
+    let mut node = prepared();
+    let sinks = json!([{"type": "pull", "name": "work"}, {"type": "pull", "name": "new"}]);
+    node.configure(json!({"sources": {"demo": {"sinks": sinks}}}));
+    node.boot().await;
+    node.accepted(b"{}").await;
+    let mut members = receipt(&receive(&node).await);
+    members["Outcome"] = json!("permanent");
+    ok(&call(&node, "Ankusa.ReportAttempt", members).await);
+    until("the dead letter", async || (node.counter("dead").await == 1).then_some(())).await;
+    let replay = ["--json", "dlq", "replay", "--source", "demo", "--to-sink"];
+    assert!(node.ctl(&[&replay[..], &["typo"]].concat()).await.err.contains("name of a sink"));
+    assert_eq!(node.ctl(&[&replay[..], &["new"]].concat()).await.value()["replayed"]["moved"], 1);
+    let purge = ["--json", "purge", "--source", "demo", "--state", "pending", "--sink"];
+    assert_eq!(
+        node.ctl(&[&purge[..], &["pull:1", "--dry-run"]].concat()).await.value()["matched"]["pending"],
+        2
+    );
+    for (sink, rows) in [("work", 0), ("new", 2)] {
+        assert_eq!(
+            node.ctl(&[&purge[..], &[sink, "--yes"]].concat()).await.value()["purged"]["pending"],
+            rows
+        );
+    }
 }
 
 #[tokio::test]

@@ -74,11 +74,31 @@ impl Admin {
     /// As [`Self::replay`].
     pub async fn replay_to(
         &self,
-        mut step: ReplayStep,
+        step: ReplayStep,
         hook_id: Option<HookId>,
         sink_id: Option<&str>,
     ) -> Result<Value, AdminError> {
+        self.replay_as(step, hook_id, sink_id, None).await
+    }
+
+    /// Like [`Self::replay_to`]. With `to`, the dead letters go to the sink of their source that has this name.
+    #[doc(hidden)]
+    pub async fn replay_as(
+        &self,
+        mut step: ReplayStep,
+        hook_id: Option<HookId>,
+        sink_id: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<Value, AdminError> {
         self.must_dispatch()?;
+        if let Some(to) = to {
+            let (sources, (source_id, _)) = (self.sources()?, step.filter.source_and_class());
+            let source = source_id.and_then(|id| sources.sources.get(id));
+            if !source.is_some_and(|source| source.sinks.iter().any(|sink| sink.name() == Some(to)))
+            {
+                return Err(AdminError::InvalidFilter("to_sink"));
+            }
+        }
         if step.cursor.is_none() {
             repair_dead_letters(&self.handles.store, self.handles.archive.archive()).await;
         }
@@ -86,10 +106,17 @@ impl Admin {
         let generation = self.handles.store.state().generation;
         for _ in 0..CALL_CHUNKS {
             let dispatch = &self.handles.dispatch;
-            let chunk = match (hook_id, sink_id) {
-                (_, Some(sink)) => dispatch.replay_sink(step.clone(), hook_id, sink.into()).await?,
-                (Some(hook_id), None) => dispatch.replay_hook(step.clone(), hook_id).await?,
-                (None, None) => dispatch.replay(step.clone()).await?,
+            let chunk = match (hook_id, sink_id, to) {
+                (_, from, Some(to)) => {
+                    dispatch
+                        .redirect(step.clone(), hook_id, (from.map(str::to_owned), to.into()))
+                        .await?
+                }
+                (_, Some(sink), None) => {
+                    dispatch.replay_sink(step.clone(), hook_id, sink.into()).await?
+                }
+                (Some(hook_id), None, None) => dispatch.replay_hook(step.clone(), hook_id).await?,
+                (None, None, None) => dispatch.replay(step.clone()).await?,
             };
             (id, step.cursor) = (chunk.id.to_string(), chunk.next);
             moved += chunk.moved;

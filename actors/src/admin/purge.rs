@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::{Admin, AdminError};
-use crate::dispatch::{DispatchError, PurgeCursor, PurgeStep, Purgeable, Purged};
+use crate::dispatch::{DispatchError, PurgeCursor, PurgeStep, Purgeable, Purged, SinkSelection};
 use crate::model::ids::Seq;
 
 /// Rows after which a call responds, to keep each call short. The client continues with the cursor.
@@ -37,11 +37,21 @@ impl Admin {
         states: &BTreeSet<Purgeable>,
         cursor: Option<PurgeCursor>,
     ) -> Result<Value, AdminError> {
+        self.purge_sinks(tenant_id, states, None, cursor).await
+    }
+
+    /// Like [`Self::purge`], and only for the rows of `sinks`, if they are given.
+    #[doc(hidden)]
+    pub async fn purge_sinks(
+        &self,
+        tenant_id: &str,
+        states: &BTreeSet<Purgeable>,
+        sinks: Option<SinkSelection>,
+        mut cursor: Option<PurgeCursor>,
+    ) -> Result<Value, AdminError> {
         self.must_dispatch()?;
         let tenant = self.tenant(tenant_id)?;
-        if states.is_empty() {
-            return Err(AdminError::InvalidFilter("state"));
-        }
+        let first = *states.first().ok_or(AdminError::InvalidFilter("state"))?;
         if cursor.as_ref().is_some_and(|cursor| !states.contains(&cursor.state())) {
             return Err(AdminError::InvalidFilter("cursor"));
         }
@@ -52,6 +62,11 @@ impl Admin {
             ));
         }
         let is_first_call = cursor.is_none();
+        if let Some(sinks) = sinks.clone() {
+            // Until then, the sinks of a source may look as if they were gone.
+            self.sources()?;
+            cursor = Some(PurgeCursor::of_sinks(cursor, tenant, first, sinks));
+        }
         let mut step = PurgeStep { tenant, states: states.clone(), cursor };
         let mut purged = Purged::default();
         let generation = self.handles.store.state().generation;
@@ -65,7 +80,7 @@ impl Admin {
         }
         self.sync_since(generation).await?;
         if is_first_call && purged.total() == 0 {
-            self.handles.audit.record(purged.entry(tenant_id, states)).await;
+            self.handles.audit.record(purged.entry(tenant_id, states, sinks.as_ref())).await;
         }
         let of_each: Map<String, Value> = states
             .iter()

@@ -60,6 +60,8 @@ pub struct CatchUpStatus {
     pub listed_at: Option<u64>,
     /// The hooks whose redelivery is pending or not yet confirmed.
     pub missing: u64,
+    #[serde(skip)]
+    pub(crate) last_missing_ms: u64,
     /// Those of them whose redelivery has also failed.
     pub failed_again: u64,
     /// The redeliveries that GitHub has accepted since the start.

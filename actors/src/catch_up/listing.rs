@@ -1,17 +1,26 @@
 //! One pass over GitHub's deliveries, from the newest back to the position. It is pure: it only computes rows.
+//!
+//! A short listing is stored when it ends. A *long* one is stored after each page, and others begin while it continues.
 
 use std::collections::BTreeMap;
 
 use super::handle::RunOptions;
-use super::rows::{Gap, Missing, OVERLAP_MS, Progress, Rows};
+use super::rows::{Gap, Missing, OVERLAP_MS, Progress, Rows, Unfinished};
 use crate::model::catch_up::{DeliveryPage, ListedDelivery, RETENTION_MS};
 use crate::store::restore_record::Window;
 
 /// The time for which the rows keep a gap or an abandoned hook. It then moves to the record of losses.
 pub(super) const REPORT_MS: u64 = 86_400_000;
 
-/// The limit on the hooks that are tracked for a source. Older deliveries are reported as a gap.
-const MAX_TRACKED: usize = 100_000;
+/// The pages after which a listing is long.
+const SHORT_PAGES: u32 = 10;
+
+/// The oldest listing waits while this many hooks are missing.
+pub(super) const MANY_MISSING: usize = 100_000;
+
+/// The limit on the hooks that are tracked for a source. Older deliveries are reported as a gap: at one request per second, they
+/// could not be requested in GitHub's three days.
+const MAX_TRACKED: usize = 300_000;
 
 /// GitHub's times are cut to whole seconds.
 const RESOLUTION_MS: u64 = 1_000;
@@ -22,6 +31,7 @@ const PAYLOAD_TOO_LARGE: u16 = 413;
 const TRY_LATER: [u16; 2] = [429, 503];
 
 /// The state of the node at the start of a listing.
+#[derive(Default)]
 pub(super) struct Start {
     /// GitHub's clock, and the node's.
     pub(super) now_ms: u64,
@@ -30,18 +40,27 @@ pub(super) struct Start {
     pub(super) retained_ms: u64,
     /// The windows of the restore report, oldest first.
     pub(super) restores: Vec<Window>,
-    /// The tenant's hooks up to this time were erased, and must not return.
-    pub(super) erased_ms: Option<u64>,
     /// `None` unless an operator has requested the listing.
     pub(super) options: Option<RunOptions>,
 }
 
 pub(super) struct Listing {
     start: Start,
+    /// The progress with this listing's window of a restore, and its gap.
     progress: Progress,
+    /// Whether it has changed that gap since it was last stored.
+    has_new_gap: bool,
+    /// Whether it has been stored as unfinished.
+    is_stored: bool,
+    /// GitHub's clock at the last page.
+    now_ms: u64,
+    /// The tenant's hooks up to this time were erased, and must not return.
+    erased_ms: Option<u64>,
     from_ms: u64,
+    known_ms: Option<u64>,
+    pages: u32,
     /// The number of hooks that are missing and have no row yet.
-    pub(super) found: usize,
+    found: usize,
     /// The next page; `None` once the listing is complete.
     pub(super) cursor: Option<String>,
     /// The failed requests for that page, not counting rate limits.
@@ -95,26 +114,54 @@ impl Listing {
         let (mut progress, now_ms) = (rows.progress.clone(), start.now_ms);
         let oldest_ms = now_ms.saturating_sub(RETENTION_MS);
         // A position in the future does not show which deliveries were listed.
-        let position_ms =
-            progress.position_ms.filter(|at| *at <= now_ms.saturating_add(OVERLAP_MS));
-        let mut known_ms = position_ms.unwrap_or(oldest_ms);
+        let (continued, failed): (Vec<_>, Vec<_>) =
+            rows.progress.unfinished.iter().partition(|it| it.cursor.is_some());
+        let starts = continued
+            .iter()
+            .map(|it| it.began_ms)
+            .chain(progress.latest_ms)
+            .chain(progress.position_ms);
+        let position_ms = starts.filter(|at| *at <= now_ms.saturating_add(OVERLAP_MS)).max();
+        let mut known_ms = failed.iter().filter_map(|it| it.known_ms).chain(position_ms).min();
+        let mut from_ms = position_ms.unwrap_or(oldest_ms);
         if let Some(window) = start.new_restores(progress.restore) {
-            known_ms = known_ms.min(window.from_ms);
+            from_ms = from_ms.min(window.from_ms);
+            known_ms = Some(known_ms.map_or(from_ms, |known_ms| known_ms.min(from_ms)));
             (progress.doubted, progress.doubted_ms) = (Some(window), now_ms);
         }
         progress.restore = start.restores.last().copied();
-        progress.position_ms = Some(now_ms);
         progress.gap.take_if(|gap| gap.found_ms.saturating_add(REPORT_MS) < now_ms);
         let since_ms = start.options.and_then(|it| it.since_ms).unwrap_or(u64::MAX);
         // This listing checks the period again.
         progress.gap.take_if(|gap| since_ms.max(start.retained_ms) <= gap.from_ms);
-        if known_ms < oldest_ms {
-            progress.gap = Some(Gap { from_ms: known_ms, to_ms: oldest_ms, found_ms: now_ms });
+        if let Some(from_ms) = known_ms.filter(|at_ms| *at_ms < oldest_ms) {
+            progress.gap = Some(Gap { from_ms, to_ms: oldest_ms, found_ms: now_ms });
         }
+        let from_ms = from_ms.saturating_sub(OVERLAP_MS).max(oldest_ms).min(since_ms);
+        let from_ms = failed.iter().map(|it| it.from_ms).fold(from_ms, u64::min);
+        let has_new_gap = progress.gap != rows.progress.gap;
+        Self { has_new_gap, known_ms, ..Self::empty(start, progress, from_ms) }
+    }
+
+    /// Continues a listing that another poller has stored.
+    pub(super) fn resume(rows: &Rows, unfinished: &Unfinished) -> Self {
+        let Unfinished { began_ms: now_ms, from_ms, known_ms, cursor } = unfinished.clone();
+        let empty =
+            Self::empty(Start { now_ms, ..Start::default() }, rows.progress.clone(), from_ms);
+        Self { is_stored: true, known_ms, cursor, ..empty }
+    }
+
+    fn empty(start: Start, progress: Progress, from_ms: u64) -> Self {
         Self {
+            now_ms: start.now_ms,
             start,
             progress,
-            from_ms: known_ms.saturating_sub(OVERLAP_MS).max(oldest_ms).min(since_ms),
+            has_new_gap: false,
+            is_stored: false,
+            erased_ms: None,
+            from_ms,
+            known_ms: None,
+            pages: 0,
             found: 0,
             cursor: None,
             failures: 0,
@@ -123,6 +170,19 @@ impl Listing {
             too_large: BTreeMap::new(),
             deferred: BTreeMap::new(),
         }
+    }
+
+    pub(super) const fn began_ms(&self) -> u64 {
+        self.start.now_ms
+    }
+
+    /// Whether it shares the requests with redeliveries.
+    pub(super) const fn is_long(&self) -> bool {
+        self.is_stored || self.pages >= SHORT_PAGES
+    }
+
+    pub(super) const fn is_stored(&self) -> bool {
+        self.is_stored
     }
 
     /// Whether the delivery succeeded, and the node may have lost its hook since.
@@ -141,26 +201,41 @@ impl Listing {
         &mut self,
         page: DeliveryPage,
         rows: &Rows,
+        erased_ms: Option<u64>,
         is_lost: impl Fn(&ListedDelivery) -> bool,
     ) {
-        self.failures = 0;
+        (self.failures, self.pages, self.erased_ms) = (0, self.pages + 1, erased_ms);
+        self.now_ms = page.now_ms.unwrap_or(self.now_ms);
         // GitHub does not promise that the times are in order.
         let newest_ms = page.deliveries.iter().map(|delivery| delivery.at_ms).max();
         let last_ms = page.deliveries.last().map(|delivery| delivery.at_ms);
         self.cursor = page.next.filter(|_| newest_ms.is_none_or(|at_ms| at_ms >= self.from_ms));
         for delivery in page.deliveries {
-            if delivery.at_ms >= self.from_ms && Some(delivery.at_ms) > self.start.erased_ms {
+            if delivery.at_ms >= self.from_ms && Some(delivery.at_ms) > self.erased_ms {
                 let is_lost = self.doubts(&delivery) && is_lost(&delivery);
                 self.add_delivery(delivery, rows, is_lost);
             }
         }
         let missing = rows.missing.len() + self.found;
         let tracked = missing.max(self.received.len()).max(self.too_large.len());
+        let oldest_ms = self.now_ms.saturating_sub(RETENTION_MS);
         if self.cursor.take_if(|_| tracked > MAX_TRACKED).is_some() {
-            let found_ms = self.start.now_ms;
-            let from_ms = self.progress.gap.map_or(self.from_ms, |it| it.from_ms.min(self.from_ms));
-            self.progress.gap = Some(Gap { from_ms, to_ms: last_ms.unwrap_or(found_ms), found_ms });
+            self.add_gap(rows, self.from_ms, last_ms.unwrap_or(self.now_ms));
+        } else if let Some(known_ms) = self.known_ms.filter(|at_ms| *at_ms < oldest_ms)
+            && self.is_stored
+            && self.cursor.is_none()
+        {
+            // These deliveries have expired while the listing was on its way to them.
+            self.add_gap(rows, known_ms, oldest_ms.min(self.began_ms()));
         }
+    }
+
+    fn add_gap(&mut self, rows: &Rows, from_ms: u64, to_ms: u64) {
+        let known = if self.has_new_gap { self.progress.gap } else { rows.progress.gap };
+        let (from_ms, to_ms) =
+            known.map_or((from_ms, to_ms), |it| (it.from_ms.min(from_ms), it.to_ms.max(to_ms)));
+        (self.progress.gap, self.has_new_gap) =
+            (Some(Gap { from_ms, to_ms, found_ms: self.now_ms }), true);
     }
 
     fn add_delivery(&mut self, delivery: ListedDelivery, rows: &Rows, is_lost: bool) {
@@ -184,7 +259,7 @@ impl Listing {
 
     /// The period that this listing had to cover, and could not.
     pub(super) fn unchecked(&self) -> Option<Gap> {
-        self.progress.gap.filter(|gap| gap.found_ms == self.start.now_ms)
+        self.progress.gap.filter(|gap| gap.found_ms >= self.start.now_ms)
     }
 
     /// The time at which GitHub's list begins, if the operator has requested older deliveries.
@@ -193,16 +268,66 @@ impl Listing {
         Some(self.start.retained_ms).filter(|at_ms| since_ms.saturating_add(OVERLAP_MS) < *at_ms)
     }
 
-    /// Returns the rows that result from the pages so far. The progress advances only if the listing is complete.
+    /// Records that the result of a long listing was stored.
+    pub(super) fn stored(&mut self) {
+        (self.is_stored, self.has_new_gap) = (true, false);
+        self.forget_found();
+        // These only save requests, and a hook that is requested again is deduplicated.
+        for times in [&mut self.received, &mut self.too_large] {
+            if times.len() > MANY_MISSING {
+                times.clear();
+            }
+        }
+    }
+
+    /// Forgets the hooks that have rows now.
+    pub(super) fn forget_found(&mut self) {
+        (self.missing, self.found) = (BTreeMap::new(), 0);
+    }
+
+    /// A short listing changes the progress only if it is complete.
+    fn progress(&self, rows: &Rows) -> Progress {
+        let (mut progress, began_ms) = (rows.progress.clone(), self.began_ms());
+        if self.cursor.is_some() && !self.is_long() {
+            return progress;
+        }
+        if !self.is_stored {
+            let Progress { restore, doubted, doubted_ms, .. } = self.progress;
+            progress = Progress { restore, doubted, doubted_ms, ..progress };
+            progress.unfinished.retain(|it| it.cursor.is_some() || it.from_ms < self.from_ms);
+        }
+        if self.has_new_gap {
+            progress.gap = self.progress.gap;
+        }
+        progress.unfinished.retain(|it| it.began_ms != began_ms);
+        if self.cursor.is_some() {
+            let Self { from_ms, known_ms, .. } = *self;
+            progress.unfinished.push(Unfinished {
+                began_ms,
+                from_ms,
+                known_ms,
+                cursor: self.cursor.clone(),
+            });
+            return progress;
+        }
+        progress.latest_ms = progress.latest_ms.filter(|_| self.is_stored).max(Some(began_ms));
+        if progress.unfinished.is_empty() {
+            progress.position_ms = progress.latest_ms.take();
+        }
+        progress
+    }
+
+    /// Returns the rows that result from the pages so far.
     pub(super) fn result(&self, rows: &Rows) -> Rows {
         let Self { received, too_large, deferred, .. } = self;
-        let Start { now_ms, erased_ms, options, .. } = self.start;
-        let progress = if self.cursor.is_none() { &self.progress } else { &rows.progress };
+        let (now_ms, erased_ms, options) = (self.now_ms, self.erased_ms, self.start.options);
+        // A later page may show the success of a hook.
+        let judges_age = !self.is_long() || self.cursor.is_none();
         let mut missing = rows.missing.clone();
         missing.retain(|_, hook| Some(hook.at_ms) > erased_ms);
         for (guid, hook) in &mut missing {
             hook.is_deferred |= hook.tries > 0 && follows_request(deferred.get(guid), hook);
-            if hook.is_exhausted(progress.position_ms.unwrap_or(0)) || hook.is_expired(now_ms) {
+            if judges_age && hook.is_expired(now_ms) {
                 hook.abandoned_ms.get_or_insert(now_ms);
             }
         }
@@ -213,7 +338,8 @@ impl Listing {
         missing.retain(|guid, hook| {
             // The success whose hook was lost must not count for it.
             let after_ms = hook.at_ms.saturating_add(u64::from(is_success(hook.status)));
-            if retry_ms.is_some_and(|since_ms| hook.at_ms >= since_ms) {
+            let is_new = !self.is_stored || !rows.missing.contains_key(guid);
+            if is_new && retry_ms.is_some_and(|since_ms| hook.at_ms >= since_ms) {
                 (hook.tries, hook.requested_ms, hook.abandoned_ms) = (0, now_ms, None);
                 hook.is_deferred = false;
             }
@@ -226,7 +352,7 @@ impl Listing {
             received.get(guid).is_none_or(|at_ms| *at_ms < after_ms)
                 && hook.abandoned_ms.is_none_or(|at_ms| now_ms <= at_ms.saturating_add(REPORT_MS))
         });
-        Rows { progress: progress.clone(), missing }
+        Rows { progress: self.progress(rows), missing }
     }
 }
 
@@ -248,11 +374,9 @@ mod tests {
             let body = body.to_string().into_bytes();
             let mut page = ApiResponse { status: 200, headers: Vec::new(), body }.page().unwrap();
             page.next = Some("older".to_owned());
-            let (restores, node_ms) = (Vec::new(), now_ms);
-            let start =
-                Start { now_ms, node_ms, retained_ms: 0, restores, erased_ms: None, options: None };
+            let start = Start { now_ms, node_ms: now_ms, ..Start::default() };
             let mut listing = Listing::new(&rows, start);
-            listing.add(page, &rows, |_| false);
+            listing.add(page, &rows, None, |_| false);
             assert_eq!(
                 (listing.cursor.is_none(), listing.progress.gap.is_some()),
                 (is_gap, is_gap)

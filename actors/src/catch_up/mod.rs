@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //!
-//! 1. The position advances in the batch that stores the missing hooks, so a crash repeats work and skips none.
+//! 1. The position, and the cursor of a long listing, advance in the batch that stores the missing hooks,
+//!    so a crash repeats work and skips none.
 //! 2. A missing hook is forgotten only after GitHub lists a later success, after it was reported as abandoned, or
 //!    after its tenant was erased.
 //! 3. Sources with the same credentials have one request in flight, and start one per second.
@@ -19,6 +20,7 @@ mod backoff;
 mod handle;
 mod listing;
 mod poller;
+mod report;
 mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,24 +1,23 @@
 //! The catch-up of one source: it chooses the next request, and applies the response.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use tracing::{info, warn};
+use tracing::info;
 
 use super::CatchUpArgs;
 use super::backoff::Backoff;
-use super::handle::{CatchUpActivity, CatchUpStatus, Run, RunError, RunOptions};
-use super::listing::{Listing, REPORT_MS, Start};
+use super::handle::{CatchUpActivity, CatchUpStatus, Run, RunError};
+use super::listing::{Listing, MANY_MISSING, REPORT_MS, Start};
+use super::report::{describe, log_changes};
 use super::rows::{self, Rows};
 use crate::model::archive::node_name;
 use crate::model::batch::Batch;
 use crate::model::catch_up::{ApiError, ApiRequest, ApiResponse, CatchUpSpec, DeliveryPage};
 use crate::model::cf::Cf;
-use crate::model::input::format_instant;
 use crate::model::keys::{DedupeKey, Held};
 use crate::ports::{KvError, Lane};
 use crate::queue::erased_through;
@@ -33,11 +32,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
 
-/// After this many failures of one page, the listing starts again, so that it finds newer hooks.
-const MAX_PAGE_FAILURES: u32 = 3;
+/// After this many failures of one page, a short or a long listing starts again.
+const MAX_PAGE_FAILURES: [u32; 2] = [3, 100];
 
-/// The number of hooks that the result of a run names.
-const HOOKS_SHOWN: usize = 1_000;
+/// No listing begins by itself while this many are in progress.
+const MAX_LISTINGS: usize = 3;
 
 pub(super) struct Poller {
     source_id: String,
@@ -47,7 +46,12 @@ pub(super) struct Poller {
     /// The reason that this node does not poll.
     idle: Option<CatchUpActivity>,
     rows: Rows,
+    /// The listing of the last request for a page.
     listing: Option<Listing>,
+    /// The other long listings, with their runs. They take turns.
+    others: VecDeque<(Listing, Option<Run>)>,
+    /// Whether the last request was for a page.
+    has_paged: bool,
     /// The run that waits for a listing, and the run of the current one.
     queued: Option<Run>,
     running: Option<Run>,
@@ -92,7 +96,7 @@ impl Poller {
                 "catch_up.node_id names another node, so this node does not poll GitHub"
             );
         }
-        Ok(Self {
+        let mut poller = Self {
             source_id: source.id.clone(),
             tenant: source.tenant.clone(),
             spec: Arc::clone(spec),
@@ -100,6 +104,8 @@ impl Poller {
             idle,
             rows,
             listing: None,
+            others: VecDeque::new(),
+            has_paged: false,
             queued: None,
             running: None,
             has_listed: false,
@@ -113,7 +119,22 @@ impl Poller {
             redeliveries: Backoff::default(),
             failed: BTreeMap::new(),
             requested: 0,
-        })
+        };
+        poller.resume();
+        Ok(poller)
+    }
+
+    fn listings(&self) -> impl Iterator<Item = &Listing> {
+        self.listing.iter().chain(self.others.iter().map(|(listing, _)| listing))
+    }
+
+    /// Continues the stored listings that are not in memory.
+    fn resume(&mut self) {
+        for unfinished in self.rows.progress.unfinished.iter().filter(|it| it.cursor.is_some()) {
+            if self.listings().all(|listing| listing.began_ms() != unfinished.began_ms) {
+                self.others.push_back((Listing::resume(&self.rows, unfinished), None));
+            }
+        }
     }
 
     /// Whether the poller has the settings of `source`.
@@ -141,7 +162,7 @@ impl Poller {
     }
 
     pub(super) fn fail_runs(&mut self, error: &RunError) {
-        if self.running.is_some() {
+        if self.running.is_some() && !self.listing.as_ref().is_some_and(Listing::is_stored) {
             self.listing = None;
             self.flight = JoinSet::new();
         }
@@ -160,9 +181,47 @@ impl Poller {
         !self.flight.is_empty()
     }
 
+    /// Whether a short listing is in progress, or one is due. It precedes the redeliveries, so that they are in order.
+    fn wants_newest(&self) -> bool {
+        match &self.listing {
+            Some(listing) if !listing.is_stored() => !listing.is_long(),
+            _ => {
+                self.queued.is_some()
+                    || (self.next_listing <= Instant::now()
+                        && self.listings().count() < MAX_LISTINGS)
+            }
+        }
+    }
+
+    /// The oldest listing waits while many hooks are missing. The others find the results of the requests.
+    fn may_continue(&self, listing: &Listing) -> bool {
+        let missing =
+            || self.rows.missing.values().filter(|hook| hook.abandoned_ms.is_none()).count();
+        !listing.is_stored()
+            || self.listings().any(|other| other.began_ms() < listing.began_ms())
+            || missing() < MANY_MISSING
+    }
+
     fn wants_page(&self) -> bool {
-        let is_due = self.next_listing <= Instant::now();
-        self.lists.has_waited() && (self.listing.is_some() || self.queued.is_some() || is_due)
+        self.lists.has_waited()
+            && (self.wants_newest() || self.listings().any(|it| self.may_continue(it)))
+    }
+
+    /// Makes the listing whose turn it is the current one, or leaves none if a new one begins.
+    fn choose_listing(&mut self) {
+        let wants_newest = self.wants_newest();
+        if let Some(listing) = self.listing.take_if(|listing| listing.is_stored()) {
+            self.others.push_back((listing, self.running.take()));
+        }
+        if self.listing.is_some() {
+            return;
+        }
+        let next =
+            self.others.iter().position(|(listing, _)| !wants_newest && self.may_continue(listing));
+        (self.listing, self.running) = match next.and_then(|at| self.others.remove(at)) {
+            Some((listing, run)) => (Some(listing), run),
+            None => (None, self.queued.take()),
+        };
     }
 
     /// Returns the guid and the delivery id of the hook to request: first tries first, and those oldest first. A hook whose
@@ -171,7 +230,7 @@ impl Poller {
         if self.began.is_none() || !self.redeliveries.has_waited() {
             return None;
         }
-        let position_ms = self.rows.progress.position_ms.unwrap_or(0);
+        let position_ms = self.rows.progress.listed_ms();
         let hooks = self.rows.missing.iter().filter(|(_, hook)| Some(hook.at_ms) > self.erased_ms);
         let first =
             hooks.filter(|(_, hook)| hook.is_due(position_ms)).min_by_key(|&(guid, hook)| {
@@ -186,21 +245,22 @@ impl Poller {
 
     pub(super) fn send(&mut self, args: &CatchUpArgs) {
         // A run does not wait for a listing that is failing.
-        self.listing.take_if(|listing| listing.failures > 0 && self.queued.is_some());
+        self.listing.take_if(|listing| {
+            listing.failures > 0 && !listing.is_stored() && self.queued.is_some()
+        });
         // If the read fails, no hook is due, and the listing reports the failure.
         self.erased_ms = erased_through(&args.store, &self.tenant).unwrap_or(Some(u64::MAX));
-        let (guid, request) = match self.due().filter(|_| !self.wants_page()) {
+        let is_page = self.wants_page() && (self.wants_newest() || !self.has_paged);
+        let (guid, request) = match self.due().filter(|_| !is_page) {
             Some((guid, delivery_id)) => {
                 (Some(guid.clone()), ApiRequest::Redeliver { delivery_id })
             }
             None => {
-                let cursor = self.listing.as_ref().and_then(|listing| listing.cursor.clone());
-                (None, ApiRequest::List { cursor })
+                self.choose_listing();
+                (None, ApiRequest::List { cursor: self.cursor().cloned() })
             }
         };
-        if guid.is_none() && self.listing.is_none() {
-            self.running = self.queued.take();
-        }
+        self.has_paged = guid.is_none();
         let (api, spec) = (Arc::clone(&args.setup.api), Arc::clone(&self.spec));
         self.last_sent = Some(Instant::now());
         self.flight.spawn(async move {
@@ -220,6 +280,7 @@ impl Poller {
             Some(guid) => self.redelivered(guid, response.and_then(|it| it.accepted()), args).await,
             None => self.paged(response.and_then(|it| it.page()), args).await,
         };
+        self.resume();
         wait_ms.map(Duration::from_millis).or(limit)
     }
 
@@ -278,16 +339,21 @@ impl Poller {
         self.fail_runs(&RunError::GitHub(error.to_string()));
         // The hooks found so far can be requested, because their later deliveries were on the pages before them.
         if let Some(mut listing) = listing {
-            let next = listing.result(&self.rows);
-            // The position is unchanged, so a later listing repeats a write that fails.
-            if self.save(next, args).await.is_ok() {
-                listing.found = 0;
-            }
             listing.failures += u32::from(error != ApiError::RateLimited);
             // A cursor that GitHub rejects would never become valid.
-            let is_stuck =
-                matches!(error, ApiError::Invalid(_)) || listing.failures >= MAX_PAGE_FAILURES;
-            self.listing = (!is_stuck && options.is_none()).then_some(listing);
+            let is_stuck = matches!(error, ApiError::Invalid(_))
+                || listing.failures >= MAX_PAGE_FAILURES[usize::from(listing.is_stored())];
+            let mut next = listing.result(&self.rows);
+            let mut unfinished = next.progress.unfinished.iter_mut();
+            if let Some(own) = unfinished.find(|it| is_stuck && it.began_ms == listing.began_ms()) {
+                (own.cursor, self.next_listing) = (None, Instant::now());
+            }
+            // The position is unchanged, so a later listing repeats a write that fails.
+            if self.save(next, args).await.is_ok() {
+                listing.forget_found();
+            }
+            self.listing =
+                (!is_stuck && (options.is_none() || listing.is_stored())).then_some(listing);
         }
         self.lists.fail(&self.source_id, error)
     }
@@ -306,13 +372,12 @@ impl Poller {
             node_ms,
             retained_ms: now_ms.saturating_sub(self.spec.retention_ms()),
             restores,
-            erased_ms: erased_through(store, &self.tenant)?,
             options: self.running.as_ref().map(|run| run.options),
         };
         Ok(Listing::new(&self.rows, start))
     }
 
-    /// After an error, the listing starts again.
+    /// After an error, the listing starts again, or continues from its last stored page.
     async fn add_page(&mut self, page: DeliveryPage, args: &CatchUpArgs) -> Result<(), KvError> {
         let mut listing = match self.listing.take() {
             Some(listing) => listing,
@@ -328,20 +393,31 @@ impl Poller {
                 stored.insert(delivery.id);
             }
         }
-        listing.add(page, &self.rows, |delivery| !stored.contains(&delivery.id));
+        let erased_ms = erased_through(&args.store, &self.tenant)?;
+        listing.add(page, &self.rows, erased_ms, |delivery| !stored.contains(&delivery.id));
         if self.running.take_if(|run| run.options.is_dry_run && run.reply.is_closed()).is_some() {
             return Ok(());
         }
+        let options = self.running.as_ref().map(|run| run.options);
+        let is_dry_run = options.is_some_and(|options| options.is_dry_run);
         if listing.cursor.is_some() {
+            if listing.is_long() && !is_dry_run {
+                self.save(listing.result(&self.rows), args).await?;
+                if !listing.is_stored() {
+                    self.next_listing = Instant::now() + MAX_INTERVAL;
+                }
+                listing.stored();
+                self.lists = Backoff::default();
+            }
             self.listing = Some(listing);
             return Ok(());
         }
         let next = listing.result(&self.rows);
-        let options = self.running.as_ref().map(|run| run.options);
         let result = options.map(|options| describe(&next, &listing, options));
-        if !options.is_some_and(|options| options.is_dry_run) {
+        if !is_dry_run {
             self.save(next, args).await?;
-            (self.has_listed, self.next_listing) = (true, Instant::now() + self.interval);
+            self.has_listed |= self.rows.progress.unfinished.is_empty();
+            self.next_listing = Instant::now() + self.interval;
             self.interval = MAX_INTERVAL.min(self.interval * 2);
         }
         self.lists = Backoff::default();
@@ -405,53 +481,16 @@ impl Poller {
         if self.idle.is_some() {
             return losses;
         }
-        let position_ms = progress.position_ms.unwrap_or(0);
+        let position_ms = progress.listed_ms();
         CatchUpStatus {
             listed_at: progress.position_ms,
             missing: (missing.len() - abandoned) as u64,
             failed_again: missing.values().filter(|it| it.has_failed_again(position_ms)).count()
                 as u64,
+            last_missing_ms: missing.values().map(|hook| hook.at_ms).max().unwrap_or(0),
             requested: self.requested,
             error: error.map(ToString::to_string),
             ..losses
         }
     }
-}
-
-fn log_changes(source: &str, before: &Rows, after: &Rows) {
-    let hooks = after.missing.keys().filter(|guid| !before.missing.contains_key(*guid)).count();
-    if hooks > 0 {
-        info!(source, hooks, "catch-up found missing hooks");
-    }
-    for (guid, hook) in &after.missing {
-        if hook.abandoned_ms.is_some()
-            && before.missing.get(guid).is_none_or(|it| it.abandoned_ms.is_none())
-        {
-            warn!(source, %guid, status = hook.status, tries = hook.tries, "catch-up abandoned a hook");
-        }
-    }
-    if let Some(gap) = after.progress.gap.filter(|gap| Some(*gap) != before.progress.gap) {
-        let (from, to) = (format_instant(gap.from_ms), format_instant(gap.to_ms));
-        warn!(source, %from, %to, "catch-up cannot check a period; its hooks may be lost");
-    }
-}
-
-/// Returns the result of a run: the missing hooks, oldest first.
-fn describe(rows: &Rows, listing: &Listing, options: RunOptions) -> Value {
-    let since_ms = options.since_ms.unwrap_or(0);
-    let mut hooks: Vec<_> = rows.missing.iter().filter(|(_, it)| it.at_ms >= since_ms).collect();
-    hooks.sort_by_key(|(_, hook)| (hook.at_ms, hook.delivery_id));
-    let shown = hooks.iter().take(HOOKS_SHOWN).map(|(guid, hook)| {
-        json!({
-            "guid": guid,
-            "event": hook.event,
-            "delivered_at": hook.at_ms,
-            "status": hook.status,
-            "tries": hook.tries,
-            "abandoned": hook.abandoned_ms.is_some(),
-        })
-    });
-    let unchecked =
-        listing.unchecked().map(|gap| json!({"from_at": gap.from_ms, "to_at": gap.to_ms}));
-    json!({"hooks": shown.collect::<Vec<_>>(), "total": hooks.len(), "dry_run": options.is_dry_run, "unchecked": unchecked, "retained_since": listing.retained_since()})
 }

@@ -21,8 +21,11 @@ use crate::store::{StoreHandle, scan};
 /// The longest delay before a delivery appears in GitHub's list.
 pub(super) const OVERLAP_MS: u64 = 600_000;
 
-/// The wait for a success after each request. After the last, the hook is abandoned.
-const WAITS_MS: [u64; 5] = [300_000, 1_800_000, 10_800_000, 43_200_000, OVERLAP_MS];
+/// The wait for a success after each request. The last one repeats until GitHub no longer has the delivery.
+const WAITS_MS: [u64; 4] = [300_000, 1_800_000, 10_800_000, 21_600_000];
+
+/// The last request is made this long before then.
+const LAST_CHANCE_MS: u64 = 3_600_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -39,6 +42,32 @@ pub(super) struct Progress {
     pub(super) doubted_ms: u64,
     /// A recent period whose deliveries could not be listed.
     pub(super) gap: Option<Gap>,
+    /// The long listings that are not complete. The position stays until they are, so a release without them skips nothing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) unfinished: Vec<Unfinished>,
+    /// The start of the last listing that was completed meanwhile.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) latest_ms: Option<u64>,
+}
+
+impl Progress {
+    /// The time up to which the results of requests are known.
+    pub(super) fn listed_ms(&self) -> u64 {
+        self.latest_ms.or(self.position_ms).unwrap_or(0)
+    }
+}
+
+/// The part of a listing that is still to be read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Unfinished {
+    /// The start of the listing, which identifies it.
+    pub(super) began_ms: u64,
+    /// The time of the oldest delivery to read.
+    pub(super) from_ms: u64,
+    /// The time up to which the deliveries were known before it; `None` for a source's first listing.
+    pub(super) known_ms: Option<u64>,
+    /// The next page. `None` if GitHub no longer serves it, so that the next listing has to go back as far.
+    pub(super) cursor: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,8 +105,11 @@ impl Missing {
     /// Whether a listing at `position_ms` would have shown a success of the last request.
     fn has_waited(&self, position_ms: u64) -> bool {
         let last = if self.is_deferred { Some(0) } else { self.tries.checked_sub(1) };
-        let wait_ms = last.and_then(|last| WAITS_MS.get(last));
-        wait_ms.is_none_or(|wait_ms| position_ms >= self.requested_ms.saturating_add(*wait_ms))
+        let Some(last) = last else { return true };
+        let due_ms = self.requested_ms.saturating_add(WAITS_MS[last.min(WAITS_MS.len() - 1)]);
+        let last_ms = self.at_ms.saturating_add(RETENTION_MS - LAST_CHANCE_MS);
+        let has_last_chance = self.requested_ms.saturating_add(WAITS_MS[0]) < last_ms;
+        position_ms >= if has_last_chance { due_ms.min(last_ms) } else { due_ms }
     }
 
     /// Whether a redelivery has been requested, and has not arrived.
@@ -86,16 +118,8 @@ impl Missing {
             && (self.tries > 1 || (self.tries == 1 && self.has_waited(position_ms)))
     }
 
-    fn has_tries_left(&self) -> bool {
-        self.is_deferred || self.tries < WAITS_MS.len()
-    }
-
     pub(super) fn is_due(&self, position_ms: u64) -> bool {
-        self.abandoned_ms.is_none() && self.has_tries_left() && self.has_waited(position_ms)
-    }
-
-    pub(super) fn is_exhausted(&self, position_ms: u64) -> bool {
-        !self.has_tries_left() && self.has_waited(position_ms)
+        self.abandoned_ms.is_none() && self.has_waited(position_ms)
     }
 
     /// GitHub Enterprise Server keeps deliveries for longer, so a hook that an operator has requested gets one try at any age.
@@ -233,11 +257,13 @@ mod tests {
             (key.clone().into_bytes(), value.to_string().into_bytes())
         };
         let pairs: Vec<_> = golden.iter().map(pair).collect();
-        let batch = Rows::default().changes("github", &Rows::decode("github", &pairs).unwrap());
-        let written = batch.changes().map(|change| {
-            let Change::Put { key, value, .. } = change else { panic!("not a put") };
-            (key.to_vec(), value.to_vec())
-        });
-        assert_eq!(written.collect::<Vec<_>>(), pairs);
+        for (source, pairs) in [("github", &pairs[..2]), ("listing", &pairs[2..])] {
+            let batch = Rows::default().changes(source, &Rows::decode(source, pairs).unwrap());
+            let written = batch.changes().map(|change| {
+                let Change::Put { key, value, .. } = change else { panic!("not a put") };
+                (key.to_vec(), value.to_vec())
+            });
+            assert_eq!(written.collect::<Vec<_>>(), pairs);
+        }
     }
 }

@@ -28,8 +28,7 @@ impl DispatchHandle {
     ) -> Result<Received, PullError> {
         let (max, waits) = (max.clamp(1, MAX_MESSAGES), !wait.is_zero());
         let visibility_ms = visibility_ms.map(|ms| ms.min(MAX_LEASE_MS));
-        let request =
-            |reply| Request::Receive(queue.id(), Waiter { max, visibility_ms, waits, reply });
+        let request = |reply| Request::Receive(queue, Waiter { max, visibility_ms, waits, reply });
         if waits {
             self.ask(request, wait.min(MAX_WAIT)).await.unwrap_or_else(|| Ok(Received::default()))
         } else {
@@ -46,14 +45,14 @@ impl DispatchHandle {
         queue: QueueName,
         verdicts: Vec<(Receipt, Verdict)>,
     ) -> Result<Vec<Result<(), LeaseError>>, PullError> {
-        let request = |reply| Request::Decide(queue.id(), verdicts, reply);
+        let request = |reply| Request::Decide(queue, verdicts, reply);
         self.ask(request, MAX_WAIT).await.unwrap_or_else(stuck)
     }
 
     /// # Errors
     /// The queue does not exist, or the store is unavailable.
     pub async fn queue_status(&self, queue: QueueName) -> Result<QueueStatus, PullError> {
-        self.ask(|reply| Request::Status(queue.id(), reply), MAX_WAIT).await.unwrap_or_else(stuck)
+        self.ask(|reply| Request::Status(queue, reply), MAX_WAIT).await.unwrap_or_else(stuck)
     }
 
     /// Returns `None` if no reply arrives within `limit`.

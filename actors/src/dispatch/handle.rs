@@ -169,6 +169,16 @@ impl DispatchHandle {
         self.call(|reply| DispatchMsg::ReplaySink(step, hook_id, sink_id, reply)).await
     }
 
+    /// Like [`Self::replay_sink`], and sends the dead letters to the second of `sinks`.
+    pub(crate) async fn redirect(
+        &self,
+        step: ReplayStep,
+        hook_id: Option<HookId>,
+        sinks: (Option<String>, String),
+    ) -> Result<ReplayChunk, DispatchError> {
+        self.call(|reply| DispatchMsg::Redirect(step, hook_id, sinks, reply)).await
+    }
+
     /// Makes up to `limit` of a job's dead letters pending again, and returns the job as it was stored with them.
     pub(crate) async fn advance_job(
         &self,

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::canary;
 use super::claim::load::{Claiming, load};
+use super::pull::queues::Queues;
 use super::rows::due::Due;
 use super::rows::inflight::InflightRows;
 use super::rows::job::Job;
@@ -63,6 +64,7 @@ pub(crate) struct HandedOver {
 /// The inputs for promoting successors.
 pub(crate) struct Handover<'a> {
     pub(crate) claiming: Claiming<'a>,
+    pub(crate) queues: &'a Queues,
     pub(crate) mark: Seq,
     /// `dispatch.max_inflight_bytes`.
     pub(crate) max_bytes: usize,
@@ -298,6 +300,9 @@ impl Lanes {
             let with = bytes.saturating_sub(in_bytes(size)).saturating_add(in_bytes(member.size));
             let fits = member.size <= size || with <= handover.max_bytes;
             let job = if handover.claims && fits { handover.claiming.ready(loaded) } else { None };
+            // A busy lane must not keep the heads of other lanes in the overflow queue.
+            let job =
+                job.filter(|job| !handover.queues.has_rows((job.overflow(), job.claimed.tenant)));
             // A row that cannot be attempted now becomes due, and its claim handles the cause.
             if let Some(job) = job {
                 ops.promote_claimed(member, LaneWas::Busy);

@@ -10,13 +10,14 @@
 //!   slow attempt is *stalled*: it releases its slot and keeps running.
 //! * **Settle** (`settle`): the result becomes an *outcome*, and outcomes are written in batches. A delivered
 //!   row is deleted; a failed one is scheduled for a retry or dead-lettered. If the sink is paused or its circuit breaker is open,
-//!   the row is *parked*: rescheduled without using an attempt. So is a *deferred* row, for which a rate-limited sink has no capacity.
+//!   the row is *parked*: rescheduled without using an attempt.
 //!
 //! Claims find rows through *active markers*, index keys that record that a tenant may have rows due in a given second. A
 //! *watermark* is an in-memory lower bound that lets a scan skip the tombstones of finished rows.
 //!
 //! A row whose body is too large for its sink waits in `check_ins` before its attempt, until the body is in a claim store.
-//! A row of a pull sink waits in `pull` until a consumer makes the attempt.
+//! A row of a pull sink waits in `pull` until a consumer makes the attempt. A row that exceeds its sink's share of the claims
+//! waits there too, in an *overflow queue*.
 //!
 //! `rows` has the types that all three steps use, `lanes` orders the rows that share an ordering key, `operator` serves
 //! requests such as purge and replay, `inspect` reads rows for operators, `health` tracks and logs the results of each sink,
@@ -109,6 +110,13 @@ pub enum DispatchMsg {
     Replay(ReplayStep, RpcReplyPort<Result<ReplayChunk, KvError>>),
     /// The same for the sink with this id, and optionally for one hook.
     ReplaySink(ReplayStep, Option<HookId>, String, RpcReplyPort<Result<ReplayChunk, KvError>>),
+    /// The same, and send them to the sink with this name instead. The other id selects the sink that failed.
+    Redirect(
+        ReplayStep,
+        Option<HookId>,
+        (Option<String>, String),
+        RpcReplyPort<Result<ReplayChunk, KvError>>,
+    ),
     /// Replay one hook's dead letters, or serve the Replayer.
     ForReplay(ReplayRequest),
     /// Delete dead letters whose hooks are archived.
@@ -210,11 +218,16 @@ impl Actor for Dispatch {
                 state.turn().await;
             }
             DispatchMsg::Replay(step, reply) => {
-                let _ = reply.send(state.replay(&step, None, None).await);
+                let _ = reply.send(state.replay(&step, None, (None, None)).await);
                 state.turn().await;
             }
             DispatchMsg::ReplaySink(step, hook_id, sink_id, reply) => {
-                let _ = reply.send(state.replay(&step, hook_id, Some(&sink_id)).await);
+                let _ = reply.send(state.replay(&step, hook_id, (Some(&sink_id), None)).await);
+                state.turn().await;
+            }
+            DispatchMsg::Redirect(step, hook_id, (from, to), reply) => {
+                let _ =
+                    reply.send(state.replay(&step, hook_id, (from.as_deref(), Some(&to))).await);
                 state.turn().await;
             }
             DispatchMsg::ForReplay(request) => state.serve_replay(request).await,

@@ -115,6 +115,8 @@ kinds! {
         Hooks("evicted dead letter", "Only a replay from the archive can deliver an evicted hook.");
     HooksExpired "hooks_expired", "queue", "sources",
         Hooks("expired message", "A message is deleted undelivered after expire_after_ms.");
+    HooksExpiredEarly "hooks_expired_early", "queue", "sources",
+        Hooks("deleted message", "Disk space was short, so queues with expire_after_ms lost their oldest messages.");
     HooksMissing "hooks_missing", "queue", "",
         Hooks("missing hook", "The store had a delivery without its hook. Check it with `ankusa ctl scrub`.");
     HooksDamaged "hooks_damaged", "queue", "", Own;

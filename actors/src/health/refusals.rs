@@ -37,7 +37,8 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
         let (missing, failed) = (count(status.missing, "hook"), status.failed_again);
         if failed > 0 {
             finding.severity = Critical;
-            finding.detail(format!(
+            // The requests continue for three days.
+            finding.dismissible(status.missing, status.last_missing_ms).detail(format!(
                 "GitHub failed to deliver {missing}, and {failed} also when it was asked again. Check the webhook's URL, \
                  DNS, the certificate and the load balancer."
             ));

@@ -326,6 +326,7 @@ fn every_stored_loss_has_a_kind_and_every_kind_is_in_the_manual() {
     for stored in [
         losses::DEAD,
         losses::EXPIRED,
+        losses::EXPIRED_EARLY,
         losses::EVICTED,
         losses::MISSING,
         losses::UNVERIFIED,

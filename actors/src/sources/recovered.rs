@@ -32,8 +32,9 @@ impl Source {
             (BTreeSet::new(), LazyCell::new(|| self.selector().select(hook)));
         let selects = |sink: &RowSink<'_>| selection.contains(sink.index.into());
         let mut take = |wanted: RowSink<'_>, is_candidate: &dyn Fn(&Selected<'_>) -> bool| {
-            let candidates =
-                self.present().filter(|it| it.sink.module == wanted.module && is_candidate(it));
+            let candidates = self.present().filter(|it| {
+                it.sink.module.is_some_and(|it| wanted.allows(it)) && is_candidate(it)
+            });
             let free = candidates.map(|it| it.sink).filter(|sink| !taken.contains(&sink.index));
             // The filters are evaluated only to choose between several.
             let rank = |sink: &RowSink<'_>| (!selects(sink), sink.index != wanted.index);

@@ -17,6 +17,7 @@ use crate::ports::{KvError, Moment};
 
 /// The kinds of loss. They are stored, and are also the kinds of their items.
 pub(crate) const EXPIRED: &str = "hooks_expired";
+pub(crate) const EXPIRED_EARLY: &str = "hooks_expired_early";
 pub(crate) const EVICTED: &str = "dead_letters_evicted";
 pub(crate) const MISSING: &str = "hooks_missing";
 pub(crate) const DAMAGED: &str = "hooks_damaged";

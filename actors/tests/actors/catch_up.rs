@@ -182,6 +182,67 @@ async fn sources_with_one_token_share_one_request_per_second() {
     assert!(github.log().requests.windows(2).all(|pair| pair[1] - pair[0] >= 1_000));
 }
 
+/// A log of `pages` pages, whose newest and oldest hooks are missing.
+fn long_log(github: &GitHub, pages: usize) {
+    github.send_hooks(&[("oldest", 502)]);
+    github.send_hooks(&vec![("fine", 201); PAGE * pages]);
+    github.send_hooks(&[("newest", 502)]);
+    github.skip_hours(1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_listing_delays_no_hook_and_continues_after_a_crash() {
+    let (bench, github) = setup();
+    long_log(&github, 1_000);
+    let node = bench.start().await;
+    secs(15).await;
+    assert_eq!(github.redelivered(), "newest");
+    github.send_hooks(&[("meanwhile", 502)]);
+    secs(NEXT_LISTING_S).await;
+    assert_eq!(
+        (&*github.redelivered(), status(&bench, &node).listed_at),
+        ("newest meanwhile", None)
+    );
+    assert!(node.handles().board.crash("catch_up"));
+    secs(750).await;
+    assert_eq!(github.redelivered(), "newest meanwhile oldest");
+    secs(NEXT_LISTING_S).await;
+    let CatchUpStatus { state, missing, gap_to_at, listed_at, .. } = status(&bench, &node);
+    assert_eq!(
+        (state, missing, gap_to_at, listed_at.is_some()),
+        (CatchUpActivity::Ok, 0, None, true)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_listing_whose_cursor_is_rejected_starts_again() {
+    let (bench, github) = setup();
+    long_log(&github, 20);
+    github.log().last_page_error = Some(422);
+    let node = bench.start().await;
+    secs(100).await;
+    assert_eq!((&*github.redelivered(), status(&bench, &node).listed_at), ("newest", None));
+    github.log().last_page_error = None;
+    secs(NEXT_LISTING_S).await;
+    assert_eq!(github.redelivered(), "newest oldest");
+    assert!(status(&bench, &node).listed_at.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn deliveries_that_expire_during_a_long_listing_are_a_gap() {
+    let (bench, github) = setup();
+    let node = bench.start().await;
+    secs(3).await;
+    let known_ms = status(&bench, &node).listed_at;
+    long_log(&github, 100);
+    github.skip_hours(70);
+    secs(30).await;
+    assert_eq!(status(&bench, &node).gap_from_at, None);
+    github.skip_hours(2);
+    secs(100).await;
+    assert_eq!(status(&bench, &node).gap_from_at, known_ms);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_moment_skips_no_hook() {
     for crash_after_s in 1..9 {
@@ -215,13 +276,15 @@ async fn a_listing_ends_ten_minutes_before_the_position_by_the_clock_of_github()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hook_is_abandoned_after_five_tries_or_a_413_until_an_operator_retries() {
+async fn a_hook_is_abandoned_after_three_days_or_a_413_until_an_operator_retries() {
     let (bench, github) = setup();
     github.log().outcome = Some(401);
     github.send_hooks(&[("a", 401), ("large", 413)]);
     let node = bench.start().await;
     secs(200).await;
-    for (hours, tries) in [(0, 1), (1, 2), (1, 3), (2, 3), (2, 4), (12, 5), (1, 5)] {
+    for (hours, tries) in
+        [(0, 1), (1, 2), (1, 3), (2, 3), (2, 4), (6, 5), (3, 5), (3, 6), (48, 7), (5, 8), (2, 8)]
+    {
         github.skip_hours(hours);
         secs(if hours > 0 { NEXT_LISTING_S } else { 0 }).await;
         assert_eq!(github.redelivered(), vec!["a"; tries].join(" "));
@@ -234,7 +297,7 @@ async fn a_hook_is_abandoned_after_five_tries_or_a_413_until_an_operator_retries
     assert_eq!(result["total"], 2);
     secs(NEXT_LISTING_S).await;
     let CatchUpStatus { missing, abandoned, requested, .. } = status(&bench, &node);
-    assert_eq!((missing, abandoned, requested), (0, 0, 7));
+    assert_eq!((missing, abandoned, requested), (0, 0, 10));
 }
 
 #[tokio::test(start_paused = true)]

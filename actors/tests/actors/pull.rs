@@ -1,5 +1,7 @@
 //! Pull queues: leases, receipts and limits, and the operations that apply to every delivery. On virtual time.
 
+mod isolation;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,9 +106,13 @@ impl Rig {
 
     /// Returns the hook's id, or `None` after a 503.
     async fn try_send(&self, tenant: &str, body: &str) -> Option<HookId> {
+        self.try_send_to(&format!("{tenant}/src"), body).await
+    }
+
+    async fn try_send_to(&self, path: &str, body: &str) -> Option<HookId> {
         let head = RequestHead {
             method: "POST".to_owned(),
-            path: format!("/webhooks/{tenant}/src"),
+            path: format!("/webhooks/{path}"),
             query: None,
             headers: vec![("lane".into(), body[..1].to_owned().into())],
             content_length: None,

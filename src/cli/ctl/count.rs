@@ -87,7 +87,7 @@ pub(super) async fn dead_letters(client: &Client, selection: &Value) -> Result<u
         let has_sink = sinks.as_ref().is_none_or(|sinks| {
             sinks.iter().any(|sink| sink.source == entry["source_id"] && sink.id == entry["sink"])
         });
-        has_sink && has_selected_id(entry, selection)
+        (has_sink || selection["gone_sink"] == entry["sink"]) && has_selected_id(entry, selection)
     };
     let field = |name: &'static str| (name, text(&selection[name]));
     let (mut matched, mut cursor) = (0, None);

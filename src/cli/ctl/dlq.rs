@@ -70,6 +70,9 @@ pub(super) struct ReplayArgs {
     /// Match only this sink: its name, or its type and position, such as http:0
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     sink: Option<String>,
+    /// Deliver them to the sink of their source that has this name, instead of the one that failed
+    #[arg(long, value_name = "NAME", requires = "source", value_parser = NonEmptyStringValueParser::new())]
+    to_sink: Option<String>,
     /// Count the dead letters that match, and change nothing
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -79,7 +82,8 @@ impl DlqVerb {
     pub(super) fn named(&self) -> Named<'_> {
         let (filter, sink) = match self {
             Self::List { filter, .. } | Self::Purge { filter, .. } => (filter, None),
-            Self::Replay(args) => (&args.filter, args.sink.as_deref()),
+            // A redirect usually selects a sink that no longer exists.
+            Self::Replay(args) => (&args.filter, args.to_sink.as_deref().or(args.sink.as_deref())),
         };
         Named::of(filter.source.as_deref(), filter.tenant.as_deref(), sink)
             .during(filter.since, filter.until)
@@ -95,13 +99,21 @@ impl ReplayArgs {
     pub(super) fn target(&self, cursor: Option<String>) -> String {
         let id = self.id.map(|id| format!("&id={id}")).unwrap_or_default();
         let sink = self.sink.as_deref().map(|sink| format!("&sink={}", in_path(sink)));
-        self.filter().target("/v1/dlq/replay", None, cursor) + &id + &sink.unwrap_or_default()
+        let to = self
+            .to_sink
+            .as_deref()
+            .map(|to| format!("&to_sink={}", in_path(to)))
+            .unwrap_or_default();
+        self.filter().target("/v1/dlq/replay", None, cursor) + &id + &sink.unwrap_or_default() + &to
     }
 
     pub(super) fn selection(&self) -> Value {
         let mut selection = self.filter().selection();
         selection["id"] = json!(self.id.map(|id| id.to_string()));
         selection["sinks"] = json!(self.sink.as_ref().map(|sink| [sink]));
+        if self.to_sink.is_some() {
+            selection["gone_sink"] = json!(self.sink);
+        }
         selection
     }
 

@@ -169,9 +169,8 @@ impl Verb {
             }
             Self::Audit(args) => Named::default().during(args.since, args.until),
             Self::Stats { tenant } => Named::of(None, tenant.as_deref(), None),
-            Self::Purge(PurgeArgs { tenant, .. }) | Self::Sources(SourcesVerb::List { tenant }) => {
-                Named::of(None, Some(tenant), None)
-            }
+            Self::Purge(args) => args.named(),
+            Self::Sources(SourcesVerb::List { tenant }) => Named::of(None, Some(tenant), None),
             Self::CatchUp(args) => Named::of(args.source.as_deref(), None, None),
             Self::Deliveries(args) => args.named(),
             Self::Sinks(args) => args.named(),

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use ankusa_actors::model::egress::{Egress, EgressConfig};
 use ankusa_actors::model::input::{decode_text, duration_ms, trimmed};
 use ankusa_actors::model::pull::QueueName;
-use ankusa_actors::model::sink_spec::{HttpSinkMethod, HttpSinkSpec, SinkSecret, SinkSpecError};
+use ankusa_actors::model::sink_spec::{
+    HttpSinkMethod, HttpSinkSpec, SinkSecret, SinkSpecError, SinkTls,
+};
 use ankusa_blob::cloud::{AwsSigner, Environment, S3Spec};
 use clap::Args;
 use reqwest::redirect::Policy;
@@ -52,6 +54,9 @@ pub(in crate::cli) struct ListenArgs {
     /// The private key of --cert-file
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     key_file: Option<PathBuf>,
+    /// Verify an https --to with the authorities in this PEM file instead of the system's
+    #[arg(long, value_name = "FILE")]
+    worker_ca_file: Option<PathBuf>,
     /// The method of each request: post, put or patch
     #[arg(long, value_name = "METHOD", default_value = "post", value_parser = method)]
     method: HttpSinkMethod,
@@ -142,6 +147,10 @@ impl ListenArgs {
         spec.method = self.method;
         spec.timeout_ms = self.timeout;
         spec.allow_unsigned = true;
+        spec.tls = self
+            .worker_ca_file
+            .clone()
+            .map(|file| SinkTls { ca_file: Some(file), ..SinkTls::default() });
         let secret = secret(SECRET_VARIABLE, "--secret-file", self.secret_file.as_deref())?;
         spec.secret = secret.map(SinkSecret::one);
         for header in &self.headers {
@@ -169,6 +178,7 @@ fn in_terms_of_options(error: &SinkSpecError) -> String {
     let problem = error.problem.trim_end_matches(", unless egress.allow names it");
     match error.key.as_str() {
         "url" => format!("--to: {problem}"),
+        "tls" | "tls.ca_file" => format!("--worker-ca-file: {problem}"),
         "timeout_ms" => "--timeout must be 1ms to 10m".to_owned(),
         "secret" => format!("{SECRET_VARIABLE} or --secret-file: {problem}"),
         key => {

@@ -61,7 +61,7 @@ struct Received {
     messages: Vec<Message>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Message {
     #[serde(rename = "MessageId")]

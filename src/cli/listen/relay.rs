@@ -2,10 +2,10 @@
 //!
 //! * A message is received only when it can be attempted immediately, and its lease is extended until it has a result.
 //! * A message is deleted only after the worker's 2xx. If this process dies, the lease ends and the message reappears.
-//! * While no connection to the worker can be opened, the message is kept and uses no attempt. Every other failure uses one,
-//!   so that a hook that crashes the worker cannot block the queue.
+//! * If no connection to the worker can be opened, the message is returned and uses no attempt, so the node decides again whether
+//!   it may be sent. Every other failure uses one, so that a hook that crashes the worker cannot block the queue.
+//! * The node applies the sink's retries and circuit breaker to the results.
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{Attempted, Clock, Delivery, Outcome, pulled};
 use futures_util::FutureExt;
-use futures_util::future::{FusedFuture, LocalBoxFuture};
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -31,17 +31,18 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The longest pause between polls.
 const MAX_PAUSE: Duration = Duration::from_secs(15);
 
-/// The time after which a kept message is returned and received again, because a lease cannot be extended indefinitely.
-const MAX_KEPT: Duration = Duration::from_secs(3_600);
+/// While the worker is unreachable, a message is received again and again, at no more than this rate.
+const IDLE_BYTES_PER_SECOND: usize = 100_000;
 
 /// The time that an attempt in progress has to finish after a stop.
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
-/// The number of hooks whose consecutive failures open the circuit breaker.
-const BREAKER_HOOKS: usize = 5;
+/// A worker that has only ever rejected hooks is probably at another path, or has another secret. This many rejections show that.
+const MAX_REJECTIONS: usize = 20;
 
-/// A worker that has only ever returned these statuses is probably at another path, or has another secret.
+/// These statuses rarely concern a single hook, so each counts as this many rejections.
 const MISDIRECTED: [u16; 3] = [401, 403, 404];
+const MISDIRECTED_WEIGHT: usize = 4;
 
 #[derive(Clone, Copy)]
 pub(super) struct Relay<'a> {
@@ -51,54 +52,61 @@ pub(super) struct Relay<'a> {
     pub(super) stop: &'a watch::Sender<bool>,
 }
 
-/// The circuit breaker. While it is open, one message at a time is received, after a pause.
+/// What is known of the worker.
 #[derive(Default)]
-struct Breaker {
-    /// The hooks that have failed since the last success. One hook that keeps failing must not delay the others.
-    failed: BTreeSet<String>,
-    /// The failures since it opened.
-    probes: u32,
-    /// The responses with a status in [`MISDIRECTED`].
-    misdirected: usize,
+struct Worker {
+    /// The weight of its rejections.
+    rejections: usize,
     has_delivered: bool,
+    /// The pause before the next receive, while no connection can be opened.
+    unreachable: Option<Duration>,
 }
 
-/// The id of a message, and the result of its attempt.
-type Ended = (String, Attempted);
+/// The end of a message.
+enum Ended {
+    Attempted(Attempted, Duration),
+    /// No connection could be opened, for this reason.
+    Unreachable(String),
+    Stopped,
+}
 
-impl Breaker {
-    fn record(&mut self, ended: Option<Ended>) {
-        let Some((id, Attempted { outcome, status, .. })) = ended else { return };
-        self.misdirected += usize::from(status.is_some_and(|it| MISDIRECTED.contains(&it)));
-        self.has_delivered |= outcome == Outcome::Ok;
-        if matches!(outcome, Outcome::Ok | Outcome::Permanent(_)) {
-            (self.failed, self.probes) = (BTreeSet::new(), 0);
-        } else if self.pause().is_some() {
-            self.probes = self.probes.saturating_add(1);
-        } else {
-            self.failed.insert(id);
+impl Worker {
+    fn record(&mut self, message: &Message, ended: Ended) {
+        match ended {
+            Ended::Attempted(Attempted { outcome, status, .. }, _) => {
+                self.unreachable = None;
+                self.has_delivered |= outcome == Outcome::Ok;
+                self.rejections += match status {
+                    Some(status) if MISDIRECTED.contains(&status) => MISDIRECTED_WEIGHT,
+                    _ => usize::from(matches!(outcome, Outcome::Permanent(_))),
+                };
+            }
+            Ended::Unreachable(reason) => {
+                let pause =
+                    Duration::from_secs((message.body.len() / IDLE_BYTES_PER_SECOND) as u64);
+                if self.unreachable.replace(pause.clamp(RETRY, MAX_PAUSE)).is_none() {
+                    print_error(format_args!("{} is waiting for the worker: {reason}", message.id));
+                }
+            }
+            Ended::Stopped => {}
         }
     }
 
     /// Whether going on would probably turn the whole backlog into dead letters.
     const fn is_misdirected(&self) -> bool {
-        !self.has_delivered && self.misdirected >= BREAKER_HOOKS
+        !self.has_delivered && self.rejections >= MAX_REJECTIONS
     }
 
     /// Returns the most messages in flight. Until the worker has accepted a hook, each of them may become a dead letter.
     fn limit(&self, concurrency: usize) -> usize {
-        if self.pause().is_some() {
+        if self.unreachable.is_some() {
             1
         } else if self.has_delivered {
             concurrency
         } else {
-            concurrency.min(BREAKER_HOOKS.saturating_sub(self.misdirected))
+            concurrency
+                .min(MAX_REJECTIONS.saturating_sub(self.rejections).div_ceil(MISDIRECTED_WEIGHT))
         }
-    }
-
-    /// Returns the pause before the next receive, or `None` if the breaker is closed.
-    fn pause(&self) -> Option<Duration> {
-        (self.failed.len() >= BREAKER_HOOKS).then(|| backoff(self.probes))
     }
 }
 
@@ -110,31 +118,32 @@ impl Relay<'_> {
     /// Runs until a stop. Returns false, and stops the other relays, if the node rejects the first poll or the
     /// worker the first hooks.
     pub(super) async fn run(self) -> bool {
-        let mut in_flight = FuturesUnordered::<LocalBoxFuture<'_, Option<Ended>>>::new();
-        let (mut breaker, mut has_connected) = (Breaker::default(), false);
+        let mut in_flight = FuturesUnordered::<LocalBoxFuture<'_, (Message, Ended)>>::new();
+        let (mut worker, mut has_connected) = (Worker::default(), false);
         let succeeded = 'polls: loop {
-            if breaker.is_misdirected() {
+            if worker.is_misdirected() {
                 print_error(
                     "the worker rejects every hook; check --to and ANKUSA_SINK_SECRET. The rejected \
                      hooks are dead letters, and the others still wait",
                 );
                 break false;
             }
-            let pause = breaker.pause();
-            let limit = breaker.limit(usize::from(self.args.concurrency));
+            let limit = worker.limit(usize::from(self.args.concurrency));
             let free = limit.saturating_sub(in_flight.len());
             if free == 0 {
-                breaker.record(in_flight.next().await.flatten());
+                if let Some((message, ended)) = in_flight.next().await {
+                    worker.record(&message, ended);
+                }
                 continue;
             }
             // Only a stop cancels a poll, because the node may already have leased messages to it.
-            let mut poll = pin!(self.poll(free, pause, has_connected));
+            let mut poll = pin!(self.poll(free, worker.unreachable, has_connected));
             let polled = loop {
                 tokio::select! {
                     biased;
                     () = stopped(self.stop) => break 'polls true,
                     polled = &mut poll => break polled,
-                    Some(ended) = in_flight.next() => breaker.record(ended),
+                    Some((message, ended)) = in_flight.next() => worker.record(&message, ended),
                 }
             };
             let Some(messages) = polled else { break false };
@@ -156,10 +165,6 @@ impl Relay<'_> {
     ) -> Option<Vec<Message>> {
         let (node, name) = (self.queue.node(), &self.args.queue);
         if let Some(pause) = pause {
-            let seconds = pause.as_secs();
-            print_error(format_args!(
-                "{node}: the worker keeps failing; receiving pauses for {seconds} s"
-            ));
             sleep(pause).await;
         }
         let (mut failures, mut last_error) = (0, None);
@@ -189,22 +194,22 @@ impl Relay<'_> {
         }
     }
 
-    /// Delivers a message and ends its lease. Returns `None` if it used no attempt.
-    async fn relay(self, message: Message) -> Option<Ended> {
+    /// Delivers a message and ends its lease.
+    async fn relay(self, message: Message) -> (Message, Ended) {
         let decoded = pulled::decode(&message.body, message.attempt());
         let result = match &decoded {
             Ok(delivery) => tokio::select! {
                 biased;
                 result = self.deliver(delivery, &message.receipt_handle) => result,
-                () = stopped(self.stop).then(|()| sleep(STOP_GRACE)) => None,
+                () = stopped(self.stop).then(|()| sleep(STOP_GRACE)) => Ended::Stopped,
             },
             // A newer consumer may be able to read it, so the failure is not permanent.
             Err(error) => {
                 let outcome = Outcome::Retry(format!("listen cannot read the message: {error}"));
-                Some((Attempted::from((outcome, None)), Duration::ZERO))
+                Ended::Attempted(Attempted::from((outcome, None)), Duration::ZERO)
             }
         };
-        if let Some((attempted, duration)) = &result {
+        if let Ended::Attempted(attempted, duration) = &result {
             let line = Line {
                 at_ms: HostClock.now_ms(),
                 node: self.queue.node(),
@@ -220,39 +225,29 @@ impl Relay<'_> {
                 self.stop.send_replace(true);
             }
         }
-        let attempted = result.map(|(attempted, _)| attempted);
-        self.report(&message, attempted.as_ref()).await;
-        attempted.map(|attempted| (message.id, attempted))
+        let attempted =
+            if let Ended::Attempted(attempted, _) = &result { Some(attempted) } else { None };
+        self.report(&message, attempted).await;
+        (message, result)
     }
 
-    /// Makes one attempt that reaches the worker, and returns its result and duration. Returns `None` if the message should
-    /// go back to the queue instead.
-    async fn deliver(self, delivery: &Delivery, receipt: &str) -> Option<(Attempted, Duration)> {
-        let mut lease = pin!(self.keep_lease(receipt).fuse());
-        let (since, mut has_waited) = (Instant::now(), false);
-        while !*self.stop.borrow() && !lease.is_terminated() && since.elapsed() < MAX_KEPT {
-            let started = Instant::now();
-            let mut attempt = pin!(self.worker.attempt_and_reach(delivery));
-            let (attempted, is_reached) = tokio::select! {
-                result = &mut attempt => result,
-                // The attempt continues, because a late delete succeeds.
-                () = &mut lease => attempt.await,
-            };
-            if is_reached {
-                return Some((attempted, started.elapsed()));
-            }
-            if !has_waited && let Outcome::Retry(reason) = &attempted.outcome {
-                let id = delivery.envelope.id.as_str();
-                print_error(format_args!("{id} is waiting for the worker: {reason}"));
-            }
-            has_waited = true;
-            tokio::select! {
-                () = sleep(RETRY) => {}
-                () = &mut lease => {}
-                () = stopped(self.stop) => {}
-            }
+    async fn deliver(self, delivery: &Delivery, receipt: &str) -> Ended {
+        if *self.stop.borrow() {
+            return Ended::Stopped;
         }
-        None
+        let (started, mut attempt) =
+            (Instant::now(), pin!(self.worker.attempt_and_reach(delivery)));
+        let (attempted, is_reached) = tokio::select! {
+            result = &mut attempt => result,
+            // The attempt continues, because a late delete succeeds.
+            () = self.keep_lease(receipt) => attempt.await,
+        };
+        match attempted.outcome {
+            Outcome::Retry(reason) | Outcome::Permanent(reason) if !is_reached => {
+                Ended::Unreachable(reason)
+            }
+            _ => Ended::Attempted(attempted, started.elapsed()),
+        }
     }
 
     /// Extends a lease until the node rejects the receipt: the lease has ended, or the delivery was purged.
@@ -289,47 +284,38 @@ impl Relay<'_> {
 mod tests {
     use super::*;
 
-    fn record(breaker: &mut Breaker, id: u8, status: u16) {
+    fn record(worker: &mut Worker, status: u16) {
         let mut attempted = Attempted::from(match status {
             200 => (Outcome::Ok, None),
             500 => (Outcome::Retry(String::new()), None),
             _ => (Outcome::Permanent(String::new()), None),
         });
         attempted.status = Some(status);
-        breaker.record(Some((id.to_string(), attempted)));
+        worker.record(&Message::default(), Ended::Attempted(attempted, Duration::ZERO));
     }
 
     #[test]
     fn a_worker_that_has_only_rejected_hooks_is_misdirected() {
-        for (first, is_misdirected) in [(401, true), (200, false), (422, false)] {
-            let mut breaker = Breaker::default();
-            record(&mut breaker, 0, first);
-            (1..5).for_each(|id| record(&mut breaker, id, 404));
-            assert_eq!(breaker.is_misdirected(), is_misdirected, "{first}");
+        for (first, status, limit) in
+            [(401, 404, Some(5)), (400, 400, Some(20)), (500, 500, None), (200, 404, None)]
+        {
+            let mut worker = Worker::default();
+            record(&mut worker, first);
+            let found = (2..100).find(|_| {
+                record(&mut worker, status);
+                worker.is_misdirected()
+            });
+            assert_eq!(found, limit, "{first} {status}");
         }
     }
 
     #[test]
     fn at_most_five_hooks_can_be_misdirected_at_any_concurrency() {
-        let mut breaker = Breaker::default();
-        assert_eq!((breaker.limit(2), breaker.limit(100)), (2, 5));
-        (0..4).for_each(|id| record(&mut breaker, id, 404));
-        assert_eq!(breaker.limit(100), 1);
-        record(&mut breaker, 4, 200);
-        assert_eq!(breaker.limit(100), 100);
-    }
-
-    #[test]
-    fn the_breaker_opens_after_five_hooks_have_failed_and_closes_at_a_success() {
-        let (mut breaker, mut pauses) = (Breaker::default(), Vec::new());
-        (0..10).for_each(|_| record(&mut breaker, 0, 500));
-        for id in 0..10 {
-            record(&mut breaker, id, 500);
-            breaker.record(None);
-            pauses.push(breaker.pause().map_or(0, |pause| pause.as_secs()));
-        }
-        assert_eq!(pauses, [0, 0, 0, 0, 1, 2, 4, 8, 15, 15]);
-        record(&mut breaker, 0, 200);
-        assert_eq!(breaker.pause(), None);
+        let mut worker = Worker::default();
+        assert_eq!((worker.limit(2), worker.limit(100)), (2, 5));
+        (0..4).for_each(|_| record(&mut worker, 404));
+        assert_eq!(worker.limit(100), 1);
+        record(&mut worker, 200);
+        assert_eq!(worker.limit(100), 100);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ankusa_actors::admin::AdminError;
 use ankusa_actors::dispatch::dlq::DeadFilter;
-use ankusa_actors::dispatch::{Purgeable, ReplayStep};
+use ankusa_actors::dispatch::{Purgeable, ReplayStep, SinkSelection};
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::ids::{HookId, Seq, is_name};
 use axum::Json;
@@ -118,12 +118,19 @@ async fn replay(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -
     if !body.is_end_stream() {
         return Err(InvalidFilter::of("body").into());
     }
-    let names = ["source_id", "tenant_id", "id", "sink", "since", "until", "reason", "cursor"];
+    let names =
+        ["source_id", "tenant_id", "id", "sink", "to_sink", "since", "until", "reason", "cursor"];
     let fields = Fields::read(query.as_deref(), &names)?;
     let step = ReplayStep { filter: dead_filter(&fields)?, cursor: fields.read_as("cursor")? };
     let hook_id = fields.parsed("id", HookId::parse_typed)?;
     let sink_id = fields.parsed("sink", not_empty)?;
-    Ok(Json(api.admin.replay_to(step, hook_id, sink_id.as_deref()).await.map_err(failed)?))
+    let to = fields.parsed("to_sink", not_empty)?;
+    let replayed = api.admin.replay_as(step, hook_id, sink_id.as_deref(), to.as_deref()).await;
+    if replayed == Err(AdminError::InvalidFilter("to_sink")) {
+        let why = "must be the name of a sink of the source, which must be given too";
+        return Err(InvalidFilter::of("to_sink").because(why).into());
+    }
+    Ok(Json(replayed.map_err(failed)?))
 }
 
 async fn hooks(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
@@ -165,10 +172,17 @@ async fn purge(
     RawQuery(query): RawQuery,
 ) -> Answer {
     let tenant = tenant_of(of)?;
-    let fields = Fields::read(query.as_deref(), &["state", "cursor"])?;
+    let fields = Fields::read(query.as_deref(), &["state", "source_id", "sink", "cursor"])?;
     let wanted = fields.parsed("state", states)?.unwrap_or_default();
     let cursor = fields.read_as("cursor")?;
-    Ok(Json(api.admin.purge(&tenant, &wanted, cursor).await.map_err(failed)?))
+    let sinks = match (fields.parsed("source_id", not_empty)?, fields.parsed("sink", not_empty)?) {
+        (Some(source_id), sink_id) => {
+            Some(SinkSelection { source_id, sink_id: sink_id.unwrap_or_default() })
+        }
+        (None, Some(_)) => return Err(InvalidFilter::of("sink").because("needs source_id").into()),
+        (None, None) => None,
+    };
+    Ok(Json(api.admin.purge_sinks(&tenant, &wanted, sinks, cursor).await.map_err(failed)?))
 }
 
 async fn recount(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use ankusa_actors::dispatch::{LeaseError, PullError};
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::{HeaderValue, RETRY_AFTER};
+use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 
@@ -95,6 +95,21 @@ impl Fault {
         if status.is_server_error() {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
+        response
+    }
+
+    /// The response for a client of the XML protocol, which cannot read the other one.
+    pub(super) fn xml_response(&self) -> Response<Full<Bytes>> {
+        let (Code { name, legacy, .. }, mut response) = (self.code, self.response());
+        let code =
+            legacy.map_or_else(|| name.to_owned(), |it| format!("AWS.SimpleQueueService.{it}"));
+        let message = self.message.replace('&', "&amp;").replace('<', "&lt;");
+        *response.body_mut() = format!(
+            "<?xml version=\"1.0\"?><ErrorResponse xmlns=\"http://queue.amazonaws.com/doc/2012-11-05/\"><Error>\
+             <Type>Sender</Type><Code>{code}</Code><Message>{message}</Message><Detail/></Error><RequestId/></ErrorResponse>"
+        )
+        .into();
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/xml"));
         response
     }
 

@@ -31,7 +31,7 @@ use super::http::listener::{Ambiguous, Origin, Serve};
 use crate::config::Config;
 use crate::telemetry::metrics::Metrics;
 use error::Code;
-use queues::Queues;
+use queues::{Caller, Queues};
 
 // The parsers are public for the fuzz targets.
 pub use error::Fault;
@@ -83,13 +83,16 @@ impl Port {
         let operation = Operation::of(&head);
         let name = operation.as_ref().map_or("unknown", |operation| operation.name());
         let result = match body.and_then(|body| self.admit(operation?, &head, &body)) {
-            Ok(call) => self.queues.run(call, &self.base_url(&head)).await,
+            Ok((call, caller)) => self.queues.run(call, &caller).await,
             Err(fault) => Err(fault),
         };
         let code = result.as_ref().map_or_else(|fault| fault.code.name, |_| "ok");
         self.metrics.pull_port.responded(name, code);
-        let mut response =
-            result.map_or_else(|fault| fault.response(), |body| response(StatusCode::OK, body));
+        let mut response = match result {
+            Ok(body) => response(StatusCode::OK, body),
+            Err(fault) if head.headers.contains_key("x-amz-target") => fault.response(),
+            Err(fault) => fault.xml_response(),
+        };
         if !is_read {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -113,7 +116,12 @@ impl Port {
     }
 
     /// Returns the request, if it is signed with a token for its queue.
-    fn admit(&self, operation: Operation, head: &Parts, body: &[u8]) -> Result<Call, Fault> {
+    fn admit(
+        &self,
+        operation: Operation,
+        head: &Parts,
+        body: &[u8],
+    ) -> Result<(Call, Caller), Fault> {
         let signature = Signature::parse(head)?;
         let config = Arc::clone(&self.config.borrow());
         let mut tokens = config.pull.iter().flat_map(|pull| &pull.tokens);
@@ -122,11 +130,12 @@ impl Port {
         })?;
         signature.verify(token.token.reveal(), body, self.clock.now_ms())?;
         let call = operation.call(body)?;
-        if !token.covers(&call.queue) {
-            let text = format!("the queues of token {} do not include {}", token.name, call.queue);
+        if let Some(queue) = call.queue.as_ref().filter(|queue| !token.covers(queue)) {
+            let text = format!("the queues of token {} do not include {queue}", token.name);
             return Err(Code::ACCESS_DENIED.because(text));
         }
-        Ok(call)
+        let (base_url, region) = (self.base_url(head), signature.region.to_owned());
+        Ok((call, Caller { base_url, region, token: token.clone() }))
     }
 
     fn base_url(&self, head: &Parts) -> String {

@@ -13,7 +13,8 @@ use tokio::sync::watch;
 
 use super::error::Fault;
 use super::messages::{self, is_requested, selected};
-use super::request::{Action, Call, Entry, Receive};
+use super::request::{Action, Call, Entry, List, Receive};
+use crate::config::PullTokenConfig;
 
 /// Hooks of more bytes than this are encoded on a blocking thread, where they cannot delay an ack.
 const INLINE_BYTES: usize = 256 * 1024;
@@ -28,10 +29,22 @@ pub(super) struct Queues {
     pub(super) closing: watch::Receiver<bool>,
 }
 
+/// The client of a request.
+pub(super) struct Caller {
+    /// The scheme and host by which it reached the node.
+    pub(super) base_url: String,
+    pub(super) region: String,
+    pub(super) token: PullTokenConfig,
+}
+
 impl Queues {
-    /// Returns the body of the response. `base_url` is the scheme and host by which the client reached the node.
-    pub(super) async fn run(&self, call: Call, base_url: &str) -> Result<Bytes, Fault> {
+    /// Returns the body of the response.
+    pub(super) async fn run(&self, call: Call, caller: &Caller) -> Result<Bytes, Fault> {
         let (Call { queue, action }, handles) = (call, &self.admin.handles);
+        if let Action::List(request) = &action {
+            return Ok(self.list(request, caller)?.to_string().into());
+        }
+        let queue = queue.ok_or(PullError::NoQueue)?;
         // A consumer may give up on a queue that does not exist, so a source that is still loading must not look like one.
         if handles.sources.table().look(|it| matches!(it.find(&queue.source_id), Found::Unreadable))
         {
@@ -46,13 +59,38 @@ impl Queues {
             }
             Action::DecideBatch(entries) => self.decide_batch(queue, entries).await?,
             Action::Url => {
-                let url = format!("{base_url}/{queue}");
+                let url = format!("{}/{queue}", caller.base_url);
                 handles.dispatch.queue_status(queue).await?;
                 json!({"QueueUrl": url})
             }
-            Action::Attributes(names) => self.attributes(&queue, &names).await?,
+            Action::Attributes(names) => self.attributes(&queue, &names, caller).await?,
+            Action::List(_) => return Err(PullError::NoQueue.into()),
         };
         Ok(body.to_string().into())
+    }
+
+    /// Lists the enabled queues that the caller's token covers, by name.
+    fn list(&self, List { prefix, after, max }: &List, caller: &Caller) -> Result<Value, Fault> {
+        let (set, mut names) =
+            (self.admin.sources().map_err(|_| Fault::unavailable())?, Vec::new());
+        for source in set.sources.iter().filter(|source| !source.switches.is_off) {
+            let sinks = source.sinks.iter().enumerate();
+            let enabled = sinks.filter(|(at, _)| !source.switches.sinks_off.contains(at));
+            for sink in enabled.filter_map(|(_, sink)| sink.pulled().and(sink.name())) {
+                let queue = QueueName { source_id: source.id.clone(), sink: sink.to_owned() };
+                let name = queue.to_string();
+                let is_selected =
+                    name > *after && (name.starts_with(prefix) || sink.starts_with(prefix));
+                names.extend((is_selected && caller.token.covers(&queue)).then_some(name));
+            }
+        }
+        names.sort_unstable();
+        let urls = names.iter().take(*max).map(|name| format!("{}/{name}", caller.base_url));
+        let mut body = json!({"QueueUrls": urls.collect::<Vec<_>>()});
+        if names.len() > *max {
+            body["NextToken"] = json!(names[*max - 1]);
+        }
+        Ok(body)
     }
 
     async fn receive(&self, queue: QueueName, request: Receive) -> Result<Bytes, Fault> {
@@ -104,7 +142,12 @@ impl Queues {
         Ok(json!({"Successful": successful, "Failed": failed}))
     }
 
-    async fn attributes(&self, queue: &QueueName, names: &[String]) -> Result<Value, Fault> {
+    async fn attributes(
+        &self,
+        queue: &QueueName,
+        names: &[String],
+        caller: &Caller,
+    ) -> Result<Value, Fault> {
         let status = self.admin.handles.dispatch.queue_status(queue.clone()).await?;
         // Counting the backlog reads the store.
         let waiting = if is_requested(names, "ApproximateNumberOfMessages") {
@@ -123,7 +166,10 @@ impl Queues {
             ("ReceiveMessageWaitTimeSeconds", Some(0)),
         ];
         let attributes = attributes.map(|(name, value)| (name, value.map(|it| it.to_string())));
-        Ok(json!({"Attributes": selected(attributes, names)}))
+        let arn = format!("arn:aws:sqs:{}:{}:{}", caller.region, queue.source_id, queue.sink);
+        let mut attributes = selected(attributes, names);
+        attributes.extend(selected([("QueueArn", Some(arn))], names));
+        Ok(json!({"Attributes": attributes}))
     }
 
     async fn backlog(&self, queue: &QueueName) -> Result<u64, Fault> {

@@ -52,7 +52,12 @@ pub struct Operation {
 
 const GET_QUEUE_URL: &str = "AmazonSQS.GetQueueUrl";
 
-const OPERATIONS: [Operation; 8] = [
+const LIST_QUEUES: &str = "AmazonSQS.ListQueues";
+
+/// SQS's limit of the queues in one response.
+const MAX_LISTED: u64 = 1_000;
+
+const OPERATIONS: [Operation; 9] = [
     Operation { target: "AmazonSQS.ReceiveMessage", parse: receive },
     Operation { target: "AmazonSQS.DeleteMessage", parse: |it| delete(it).map(Action::Decide) },
     Operation { target: "AmazonSQS.DeleteMessageBatch", parse: |it| batch(it, delete) },
@@ -63,12 +68,14 @@ const OPERATIONS: [Operation; 8] = [
     Operation { target: "AmazonSQS.ChangeMessageVisibilityBatch", parse: |it| batch(it, extend) },
     Operation { target: GET_QUEUE_URL, parse: |_| Ok(Action::Url) },
     Operation { target: "AmazonSQS.GetQueueAttributes", parse: attributes },
+    Operation { target: LIST_QUEUES, parse: list },
     Operation { target: "Ankusa.ReportAttempt", parse: |it| report(it).map(Action::Decide) },
 ];
 
 /// A valid request.
 pub struct Call {
-    pub(super) queue: QueueName,
+    /// `None` for a listing.
+    pub(super) queue: Option<QueueName>,
     pub(super) action: Action,
 }
 
@@ -83,6 +90,15 @@ pub(super) enum Action {
     DecideBatch(Vec<Entry>),
     Url,
     Attributes(Vec<String>),
+    List(List),
+}
+
+pub(super) struct List {
+    /// Of the whole name, or of the sink's.
+    pub(super) prefix: String,
+    /// The last name of the previous page.
+    pub(super) after: String,
+    pub(super) max: usize,
 }
 
 pub(super) struct Receive {
@@ -122,15 +138,21 @@ impl Operation {
         let members: Map<String, Value> = serde_json::from_slice(body)
             .map_err(|_| Code::MALFORMED.because("the body must be a JSON object"))?;
         let members = Members(&members);
-        let name = if self.target == GET_QUEUE_URL {
-            members.required_text("QueueName")?
-        } else {
-            last_two_segments(members.required_text("QueueUrl")?)
+        let name = match self.target {
+            LIST_QUEUES => return Ok(Call { queue: None, action: (self.parse)(members)? }),
+            GET_QUEUE_URL => {
+                match (members.required_text("QueueName")?, members.text("QueueOwnerAWSAccountId")?)
+                {
+                    (sink, Some(source)) if !sink.contains('/') => format!("{source}/{sink}"),
+                    (name, _) => name.to_owned(),
+                }
+            }
+            _ => last_two_segments(members.required_text("QueueUrl")?).to_owned(),
         };
-        let queue = QueueName::parse(name).ok_or_else(|| {
+        let queue = QueueName::parse(&name).ok_or_else(|| {
             Code::NO_QUEUE.because("a queue's name is SOURCE/SINK, and its URL ends with the name")
         })?;
-        Ok(Call { queue, action: (self.parse)(members)? })
+        Ok(Call { queue: Some(queue), action: (self.parse)(members)? })
     }
 }
 
@@ -214,6 +236,13 @@ fn attributes(members: Members<'_>) -> Result<Action, Fault> {
         return Err(Code::INVALID_ATTRIBUTE.because(format!("unknown attribute {name:.80}")));
     }
     Ok(Action::Attributes(names))
+}
+
+fn list(members: Members<'_>) -> Result<Action, Fault> {
+    let text = |name| Ok::<_, Fault>(members.text(name)?.unwrap_or_default().to_owned());
+    let max = members.number("MaxResults", 1..=MAX_LISTED)?.unwrap_or(MAX_LISTED);
+    let max = usize::try_from(max).unwrap_or(usize::MAX);
+    Ok(Action::List(List { prefix: text("QueueNamePrefix")?, after: text("NextToken")?, max }))
 }
 
 fn missing(name: &str) -> Fault {

@@ -25,7 +25,7 @@ pub struct Signature<'a> {
     head: &'a Parts,
     /// The name of the token.
     pub(super) access_key: &'a str,
-    region: &'a str,
+    pub(super) region: &'a str,
     signed_headers: BTreeSet<&'a str>,
     signed_at_ms: u64,
     hex: &'a str,

@@ -87,7 +87,7 @@ fn a_signature_is_valid_for_15_minutes_in_either_direction() {
 fn the_last_two_segments_of_a_url_name_the_queue() {
     for url in ["a.b/c", "https://node/a.b/c", "http://node:1/prefix/a.b/c/"] {
         let call = call("AmazonSQS.ReceiveMessage", json!({"QueueUrl": url})).unwrap();
-        assert_eq!(call.queue.to_string(), "a.b/c", "{url}");
+        assert_eq!(call.queue.unwrap().to_string(), "a.b/c", "{url}");
     }
 }
 

@@ -139,7 +139,7 @@ impl Outage {
 
 /// The circuit breaker of one sink.
 #[derive(Debug, Default)]
-pub(super) struct Breaker {
+pub(crate) struct Breaker {
     /// The hooks whose failures count, since the last success.
     failed: BTreeSet<Seq>,
     has_succeeded: bool,
@@ -149,7 +149,7 @@ pub(super) struct Breaker {
 
 impl Breaker {
     /// The decision for a row, or with `None` for the backlog.
-    pub(super) fn gate(&self, candidate: Option<Candidate>, now: Instant) -> Gate {
+    pub(crate) fn gate(&self, candidate: Option<Candidate>, now: Instant) -> Gate {
         let Some(outage) = &self.outage else { return Gate::Run };
         let schedule = match candidate.map(|candidate| self.class_of(candidate)) {
             Some(Class::Recent) => &outage.recent,
@@ -170,14 +170,14 @@ impl Breaker {
     }
 
     /// Records the start of an attempt that [`Breaker::gate`] allowed. Returns its class if it is a probe.
-    pub(super) fn begin(&mut self, candidate: Candidate) -> Option<Class> {
+    pub(crate) fn begin(&mut self, candidate: Candidate) -> Option<Class> {
         let class = self.class_of(candidate);
         self.outage.as_mut()?.schedule_mut(class).is_probing = true;
         Some(class)
     }
 
     /// Records the end of an attempt. `probe` is the value that [`Breaker::begin`] returned for it.
-    pub(super) fn end(
+    pub(crate) fn end(
         &mut self,
         probe: Option<Class>,
         observed: Observation,
@@ -235,7 +235,7 @@ impl Breaker {
     }
 
     /// `closed`, `open`, or `half_open` while a probe runs.
-    pub(super) fn state(&self) -> &'static str {
+    pub(crate) fn state(&self) -> &'static str {
         match &self.outage {
             None => "closed",
             Some(outage) if outage.recent.is_probing || outage.backlog.is_probing => "half_open",
@@ -244,7 +244,7 @@ impl Breaker {
     }
 
     /// True from the opening until it closes, including while a probe runs.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.outage.is_some()
     }
 }

@@ -1,15 +1,11 @@
 //! Paces the attempts to one sink: its `concurrency` and `rate_limit`, the pause after a throttle, and the ramp-up after a
 //! pause or an outage. No I/O.
-//!
-//! Rows that wait for the pacer stay claimed. So that they cannot fill their tenant's in-flight share and block its other
-//! sinks, the excess is *deferred*: written back to the store with a later due time, without using an attempt.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::breaker::BreakerPolicy;
-use crate::model::ids::Seq;
 use crate::model::sink_policy::SinkPolicy;
 
 /// The first pause after a throttle without `Retry-After`. It doubles until an attempt succeeds.
@@ -23,9 +19,6 @@ const RAMP_START: usize = 2;
 
 /// The shortest time in which a ramp-up doubles the concurrency.
 const RAMP_DOUBLING: Duration = Duration::from_millis(250);
-
-/// The shortest period over which deferred rows are spread.
-const MIN_SPREAD: Duration = Duration::from_secs(1);
 
 /// The reason that a sink cannot start an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,14 +49,6 @@ impl Ramp {
     }
 }
 
-/// An unbroken period in which the sink has deferred rows.
-#[derive(Clone, Copy, Debug)]
-struct Overflow {
-    since: Instant,
-    /// All rows deferred so far are due by this time.
-    until: Instant,
-}
-
 #[derive(Debug)]
 pub(super) struct Pacer {
     policy: SinkPolicy,
@@ -74,19 +59,11 @@ pub(super) struct Pacer {
     ramp: Option<Ramp>,
     /// The last pause, or zero if an attempt has succeeded since.
     last_pause: Duration,
-    overflow: Option<Overflow>,
 }
 
 impl Pacer {
     pub(super) fn new(policy: SinkPolicy, now: Instant) -> Self {
-        Self {
-            policy,
-            origin: now,
-            bucket: 0,
-            ramp: None,
-            last_pause: Duration::ZERO,
-            overflow: None,
-        }
+        Self { policy, origin: now, bucket: 0, ramp: None, last_pause: Duration::ZERO }
     }
 
     /// Returns the limit that prevents another attempt, if any. A ramp-up ignores stalled attempts, so that hooks that hang
@@ -169,19 +146,6 @@ impl Pacer {
     /// Whether the sink has a limit of its own, or has not yet ramped up after a throttle.
     pub(super) fn is_limited(&self) -> bool {
         self.policy.concurrency.is_some() || self.policy.rate_limit.is_some() || self.is_throttled()
-    }
-
-    /// Returns the due time for an excess row. Rows are spread evenly over half the duration of the overflow, up to
-    /// `max_spread`, so that a short overflow drains promptly and a long one rewrites each row rarely.
-    pub(super) fn defer(&mut self, seq: Seq, max_spread: Duration, now: Instant) -> Instant {
-        let current = self.overflow.filter(|overflow| now <= overflow.until);
-        let since = current.map_or(now, |overflow| overflow.since);
-        let spread = (now.saturating_duration_since(since) / 2).min(max_spread).max(MIN_SPREAD);
-        self.overflow = Some(Overflow { since, until: now + spread + MIN_SPREAD });
-        // Fibonacci hashing distributes consecutive seqs evenly. The elapsed time varies a row's slot between deferrals.
-        let elapsed_s = now.saturating_duration_since(since).as_secs();
-        let hash = seq.0.wrapping_add(elapsed_s).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
-        now + FIRST_PAUSE + spread * u32::try_from(hash).unwrap_or(0) / 1_024
     }
 }
 

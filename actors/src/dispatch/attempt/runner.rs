@@ -17,7 +17,6 @@ use tracing::{Instrument, Span, info, warn};
 use super::breaker::{Answer, Candidate, Gate, Observation, Transition};
 use super::scheduler::{Effects, New, Parked, Permit, Scheduler, Started};
 use super::sink_queue::Item;
-use crate::dispatch::rows::inflight::Amount;
 use crate::dispatch::rows::job::{AttemptResult, FinishedAttempt, Job, Response};
 use crate::dispatch::rows::outcome::BATCH;
 use crate::dispatch::rows::targets::Target;
@@ -43,17 +42,12 @@ impl Item for Job {
         Candidate { seq: self.claimed.seq, attempts: self.row.attempts }
     }
 
-    fn size(&self) -> u32 {
-        self.claimed.size
-    }
-
     fn policy(&self) -> SinkPolicy {
         self.target.policy
     }
 
-    /// The head of a lane does not, because live rows may be waiting behind it.
     fn gives_way(&self) -> bool {
-        self.row.replay.is_some() && self.lane.is_none()
+        Self::gives_way(self)
     }
 }
 
@@ -135,22 +129,24 @@ impl Attempts {
         targets.try_fold(first, |earliest, target| Some(earliest.min(until_ms(target)?)))
     }
 
-    /// The later due time for a job, in Unix milliseconds, if its sink is limited and has enough rows queued. `page`
-    /// contains the jobs that are about to be pushed.
-    pub(crate) fn deferred_until(&self, job: &Job, page: &[Job]) -> Option<u64> {
-        let (key, tenant) = (job.target.key, job.claimed.tenant);
-        let unqueued = || {
-            let mut amount = Amount::default();
-            let same = page
-                .iter()
-                .filter(|other| (other.target.key, other.claimed.tenant) == (key, tenant));
-            same.for_each(|other| amount.add(other.size()));
-            amount
-        };
-        let until =
-            self.shared.inner().scheduler.defer(&key, (tenant, job), unqueued, Instant::now())?;
-        self.shared.emit_limited(&job.target, "deferred");
-        Some(self.shared.wall_ms(until))
+    /// See [`Scheduler::pace`].
+    pub(crate) fn pace(&self, target: &Target) -> (bool, usize) {
+        self.shared.inner().scheduler.pace(&target.key, Instant::now())
+    }
+
+    /// See [`Scheduler::gate`].
+    pub(crate) fn gate(&self, target: &Target, candidate: Option<Candidate>) -> Gate {
+        self.shared.inner().scheduler.gate(&target.key, candidate, Instant::now())
+    }
+
+    /// Counts a row that exceeds the share of its sink.
+    pub(crate) fn report_overflow(&self, target: &Target) {
+        self.shared.emit_limited(target, "deferred");
+    }
+
+    /// Logs and counts a change of a pull queue's circuit breaker.
+    pub(crate) fn report(&self, target: &Target, transition: Option<Transition>) {
+        self.shared.report(target, transition, None);
     }
 
     /// See [`Clock::shown_ms`].

@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use self::sink_state::SinkState;
 use super::breaker::{BreakerPolicy, Candidate, Class, Gate, Observation, Transition};
 use super::sink_queue::Item;
-use crate::dispatch::rows::inflight::Amount;
 use crate::dispatch::shares::{Percents, window};
 use crate::model::ids::TenantOrd;
 
@@ -31,14 +30,15 @@ pub(crate) struct Limits {
     pub(crate) per_key: usize,
     /// The share that one sink or tenant may use of the slots, and of the stalled limit, that others are not using.
     pub(crate) percents: Percents,
-    /// The rows of one tenant that may be queued for a limited sink. Further rows are deferred.
-    pub(crate) queued: Amount,
 }
 
 impl Limits {
-    /// Whether a tenant that holds `mine` of `all` occupied slots may take another.
-    fn may_take(self, all: usize, mine: usize) -> bool {
-        window(self.total, all.saturating_sub(mine), mine, self.percents.share) > 0
+    /// Whether a tenant that holds `mine` of `all` occupied slots may take another. With `uses_reserve`, it may also take half
+    /// of those that its share leaves, so that its slow sinks do not hold up its others.
+    fn may_take(self, all: usize, mine: usize, uses_reserve: bool) -> bool {
+        let share = self.percents.share;
+        let percent = if uses_reserve { share.midpoint(100) } else { share };
+        window(self.total, all.saturating_sub(mine), mine, percent) > 0
     }
 
     /// The limit of one sink's stalled attempts while other sinks have `others`. Assumes that every sink may hang.
@@ -80,6 +80,7 @@ pub(crate) struct Permit {
     stalled: bool,
     /// The attempt is slow, whether or not it could release its slot.
     slow: bool,
+    began: Instant,
 }
 
 /// An item to run.
@@ -150,24 +151,10 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
         was_open
     }
 
-    /// Returns the due time for an item that exceeds the queue of a limited sink. `unqueued` is the amount that the
-    /// tenant is about to push ahead of it.
-    pub(crate) fn defer(
-        &mut self,
-        key: &K,
-        (tenant, item): (TenantOrd, &T),
-        unqueued: impl FnOnce() -> Amount,
-        now: Instant,
-    ) -> Option<Instant> {
-        let sink = self.sinks.entry(key.clone()).or_insert_with(|| SinkState::new(item, now));
-        if !sink.pacer.is_limited() {
-            return None;
-        }
-        let (queued, unqueued, limit) =
-            (sink.queue.of_tenant(tenant), unqueued(), self.limits.queued);
-        let is_full = queued.rows + unqueued.rows >= limit.rows
-            || queued.bytes.saturating_add(unqueued.bytes) >= limit.bytes;
-        is_full.then(|| sink.pacer.defer(item.candidate().seq, self.policy.max_open, now))
+    /// Returns whether a sink's queue drains quickly, and the number of its attempts in progress.
+    pub(crate) fn pace(&self, key: &K, now: Instant) -> (bool, usize) {
+        let Some(sink) = self.sinks.get(key) else { return (false, 0) };
+        (sink.is_quick(now) && !sink.pacer.is_limited(), sink.running + sink.stalled)
     }
 
     /// Queues an item, or returns it if the sink's circuit breaker is open.
@@ -241,7 +228,9 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             return None;
         }
         let slots_of = |tenant| self.by_tenant.get(&tenant).copied().unwrap_or(0);
-        let started = sink.start(|tenant| limits.may_take(running, slots_of(tenant)), now)?;
+        let uses_reserve = sink.running + sink.stalled == 0 || sink.is_quick(now);
+        let may_take = |tenant| limits.may_take(running, slots_of(tenant), uses_reserve);
+        let started = sink.start(may_take, now)?;
         self.waiting -= 1;
         self.running += 1;
         *self.by_tenant.entry(started.permit.tenant).or_default() += 1;

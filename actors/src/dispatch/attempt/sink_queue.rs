@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::breaker::Candidate;
-use crate::dispatch::rows::inflight::Amount;
 use crate::model::ids::TenantOrd;
 use crate::model::sink_policy::SinkPolicy;
 
@@ -15,9 +14,6 @@ const OVERTAKERS: u64 = 4;
 /// A row, as the scheduler sees it.
 pub(crate) trait Item {
     fn candidate(&self) -> Candidate;
-
-    /// The size of its hook, in bytes.
-    fn size(&self) -> u32;
 
     /// The settings of its sink.
     fn policy(&self) -> SinkPolicy;
@@ -40,7 +36,6 @@ struct OfTenant<T> {
     items: VecDeque<(u64, T)>,
     /// The ranks of the last items that do not and that do give way.
     last_ranks: [u64; 2],
-    amount: Amount,
     weight: u32,
 }
 
@@ -61,10 +56,6 @@ impl<T: Item> SinkQueue<T> {
         self.len
     }
 
-    pub(super) fn of_tenant(&self, tenant: TenantOrd) -> Amount {
-        self.by_tenant.get(&tenant).map(|of_tenant| of_tenant.amount).unwrap_or_default()
-    }
-
     pub(super) fn items(&self) -> impl Iterator<Item = &T> {
         self.by_tenant.values().flat_map(|of_tenant| &of_tenant.items).map(|(_, item)| item)
     }
@@ -72,14 +63,8 @@ impl<T: Item> SinkQueue<T> {
     pub(super) fn push(&mut self, item: T, tenant: TenantOrd, weight: u32) {
         let of_tenant = self.by_tenant.entry(tenant).or_insert_with(|| {
             self.turns.push_back(Turn { tenant, left: weight });
-            OfTenant {
-                items: VecDeque::new(),
-                last_ranks: [0; 2],
-                amount: Amount::default(),
-                weight,
-            }
+            OfTenant { items: VecDeque::new(), last_ranks: [0; 2], weight }
         });
-        of_tenant.amount.add(item.size());
         // Weighted fair queueing. A kind that had nothing waiting starts just before the first item, without saved-up turns.
         let start = of_tenant.items.front().map_or(0, |(rank, _)| rank.saturating_sub(OVERTAKERS));
         let last = &mut of_tenant.last_ranks[usize::from(item.gives_way())];
@@ -116,7 +101,6 @@ impl<T: Item> SinkQueue<T> {
         let Turn { tenant, left } = self.turns.remove(turn)?;
         let of_tenant = self.by_tenant.get_mut(&tenant)?;
         let (_, item) = of_tenant.items.remove(index)?;
-        of_tenant.amount.subtract(item.size());
         if of_tenant.items.is_empty() {
             self.by_tenant.remove(&tenant);
         } else if left > 1 {
@@ -134,7 +118,6 @@ impl<T: Item> SinkQueue<T> {
         self.by_tenant.retain(|_, of_tenant| {
             for (rank, item) in std::mem::take(&mut of_tenant.items) {
                 if let Some(value) = select(&item) {
-                    of_tenant.amount.subtract(item.size());
                     extracted.push((item, value));
                 } else {
                     of_tenant.items.push_back((rank, item));

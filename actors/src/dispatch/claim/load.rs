@@ -11,8 +11,7 @@ use crate::dispatch::rows::due::Due;
 use crate::dispatch::rows::job::Job;
 use crate::dispatch::rows::lane_index::lane_of_head;
 use crate::dispatch::rows::outcome::{
-    BREAKER_OPEN, Change, DeadLetter, OutcomeRules, SINK_LIMITED, SINK_PAUSED, Settled,
-    truncate_reason,
+    BREAKER_OPEN, Change, DeadLetter, OutcomeRules, SINK_PAUSED, Settled, truncate_reason,
 };
 use crate::dispatch::rows::pauses::PAUSED_MS;
 use crate::dispatch::rows::sink_ref::stored_sink_id;
@@ -23,7 +22,6 @@ use crate::model::envelope::{Envelope, EnvelopeError};
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ClaimedKey, ClearedKey, DueKey, HookKey, LaneKey};
 use crate::model::ops::{Claimed, Ops, UNROUTED_SINK};
-use crate::model::pull::PULL_MODULE;
 use crate::model::sink_binding::RowSink;
 use crate::ports::KvError;
 use crate::store::StoreHandle;
@@ -43,6 +41,16 @@ pub(crate) struct Loaded {
     lane: Option<LaneKey>,
     /// Shared by the rows of one hook.
     hook: Option<Result<Arc<Envelope>, Unreadable>>,
+}
+
+impl Loaded {
+    /// Returns the due key, the row and the source's id, if the row and its hook are readable.
+    pub(super) fn readable(&self) -> Option<(&Due, &DeliveryRow, &str)> {
+        let Self { due, row: StoredRow::Read(row), hook: Some(Ok(hook)), .. } = self else {
+            return None;
+        };
+        Some((due, row, &hook.source_id))
+    }
 }
 
 #[derive(Clone)]
@@ -131,7 +139,7 @@ pub(crate) struct Claimable {
     pub(crate) cleared: Vec<ClearedKey>,
     /// Those rows, by their sinks.
     pub(crate) losses: Losses,
-    /// The new keys of the rows that wait in pull queues.
+    /// The new keys of the rows that wait in pull queues and overflow queues.
     pub(crate) filed: Vec<DueKey>,
     /// The tenants whose unrouted rows were replaced.
     pub(crate) routed: BTreeSet<TenantOrd>,
@@ -166,19 +174,20 @@ pub(crate) struct Claiming<'a> {
 }
 
 /// Whether the row's due time is still the Writer's commit timestamp.
-fn is_as_committed(row: &DeliveryRow, due_ms: u64) -> bool {
+pub(super) fn is_as_committed(row: &DeliveryRow, due_ms: u64) -> bool {
     let is_by_writer = row.replay.is_none() || row.is_of_copy();
     row.at_ms == due_ms && row.attempts == 0 && row.error.is_none() && is_by_writer
 }
+
+const NOW_PULLED: &str = "the sink has become a pull sink";
 
 /// The reason of an unrouted row that stays so although its source exists.
 const UNMATCHED: &str =
     "sink gone: no filter selects this recovered hook; correct the filters and replay it";
 
 impl Claiming<'_> {
-    #[expect(clippy::result_large_err, reason = "a job is larger than a change")]
     pub(crate) fn claim(&self, loaded: Loaded, ops: &mut Ops, into: &mut Claimable) {
-        if self.route(&loaded, ops, into) || self.file(&loaded, ops, into) {
+        if self.route(&loaded, ops, into) {
             return;
         }
         let Loaded { due, row, lane, hook } = loaded;
@@ -224,7 +233,7 @@ impl Claiming<'_> {
                 Err(Change::Dead(self.unreadable_row(row, hook.ok(), &error)))
             }
         };
-        match job.and_then(|job| self.admit(job, &into.jobs)) {
+        match job {
             Ok(job) => match self.attempts.parked_until(&job) {
                 None => into.jobs.push(job),
                 Some(until_ms) => self.park(job, until_ms, ops, into),
@@ -273,35 +282,6 @@ impl Claiming<'_> {
         ));
         into.routed.insert(due.key.tenant);
         true
-    }
-
-    /// Moves the row of a pull sink into its queue. Returns false for another row.
-    fn file(&self, loaded: &Loaded, ops: &mut Ops, into: &mut Claimable) -> bool {
-        let Loaded { due, row: StoredRow::Read(row), hook: Some(Ok(hook)), .. } = loaded else {
-            return false;
-        };
-        let target = (row.module.as_deref() == Some(PULL_MODULE))
-            .then(|| self.targets.bind(&hook.source_id, RowSink::of(due.key.sink, row)).ok());
-        let Some(queue) = target.flatten().and_then(|target| target.queue) else { return false };
-        if is_as_committed(row, due.key.at_ms) {
-            into.stamp_ms = into.stamp_ms.max(row.at_ms);
-        }
-        let key = queue.due(due.key.tenant, due.key.row());
-        ops.move_due(&due.key, due.value, key.at_ms);
-        into.filed.push(key);
-        true
-    }
-
-    /// Defers a job that would only lengthen the queue of a limited sink. With a single sink, no other could be blocked.
-    #[expect(clippy::result_large_err, reason = "a job is larger than a change")]
-    fn admit(&self, job: Job, page: &[Job]) -> Result<Job, Change> {
-        let may_defer = self.targets.has_several_sinks();
-        match may_defer.then(|| self.attempts.deferred_until(&job, page)).flatten() {
-            Some(until_ms) => {
-                Err(self.rules.park(job.row, job.lane.is_some(), until_ms, SINK_LIMITED))
-            }
-            None => Ok(job),
-        }
     }
 
     /// Returns the job for a row that can be attempted immediately. The caller writes the claim.
@@ -370,10 +350,14 @@ impl Claiming<'_> {
     /// Binds a queued job again, after its source has changed. The job loses its claim.
     ///
     /// # Errors
-    /// The row's outcome, if it no longer has a sink or its sink is paused.
+    /// The row's outcome, if it no longer has a sink, or its sink is paused or has become a pull sink.
     pub(crate) fn rebind(&self, job: Job) -> Result<Job, Box<Settled>> {
         let Job { claimed, ticket, lane, row, envelope, target: _, claim: _ } = job;
         match self.bind(claimed, lane, row, envelope) {
+            Ok(job) if job.target.queue.is_some() => {
+                let change = self.rules.park(job.row, lane.is_some(), self.now_ms, NOW_PULLED);
+                Err(Box::new(Settled { claimed, lane, change, record: None }))
+            }
             Ok(job) => Ok(Job { ticket, ..job }),
             Err(no_target) => {
                 let change = self.unbound(*no_target, lane.is_some());

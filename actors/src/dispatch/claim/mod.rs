@@ -3,6 +3,7 @@
 mod arrived;
 mod backlogs;
 mod closed;
+mod filing;
 pub(super) mod load;
 mod markers;
 pub(super) mod unclaimed;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::backlogs::{Backlogs, Rest};
+use self::filing::Filing;
 use self::load::{Claimable, Claiming, Parked, Routed, load};
 use self::markers::{MarkerPage, Markers, first_due, tenants_of};
 use self::unclaimed::Unclaimed;
@@ -23,11 +25,12 @@ use self::weights::Weights;
 use super::attempt::runner::Attempts;
 use super::canary;
 use super::config::DispatchConfig;
+use super::pull::queues::Queues;
 use super::rows::due::{Due, Share, TenantScan, Until};
-use super::rows::inflight::{Amount, InflightRows};
+use super::rows::inflight::{Amount, Flow, InflightRows};
 use super::rows::job::Job;
 use super::rows::outcome::{DeadLetter, OutcomeRules, Settled};
-use super::rows::targets::{Targets, owners};
+use super::rows::targets::{Target, Targets, owners};
 use super::shares::{Page, Weighted, window};
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ActiveKey, ClearedKey, DueKey};
@@ -57,6 +60,7 @@ pub(crate) struct ClaimContext<'a> {
     pub(crate) targets: &'a Targets,
     pub(crate) rules: &'a OutcomeRules,
     pub(crate) attempts: &'a Attempts,
+    pub(crate) queues: &'a Queues,
     pub(crate) now_ms: u64,
     pub(crate) mark: Seq,
 }
@@ -71,7 +75,7 @@ pub(crate) struct ClaimReport {
     pub(crate) settled: Vec<Settled>,
     pub(crate) cleared: Vec<ClearedKey>,
     pub(crate) routed: Routed,
-    /// The rows that now wait in pull queues.
+    /// The rows that now wait in pull queues and overflow queues.
     pub(crate) filed: Vec<DueKey>,
     /// The due rows that were not claimed.
     pub(crate) unclaimed: Unclaimed,
@@ -165,7 +169,8 @@ impl Claims {
             Some(_) => Unclaimed::NoCapacity,
             None => Unclaimed::after_scans(&scans, inflight, !is_full),
         };
-        report.is_full = is_full;
+        // A filed row uses no capacity, so the claim can continue.
+        report.is_full = is_full || !report.filed.is_empty();
         let resting = self.backlogs.rests().map(|rest| rest.oldest_ms);
         report.oldest_moving_ms = scans.iter().filter_map(TenantScan::left_ms).min();
         report.oldest_due_ms = resting.chain(report.oldest_moving_ms).min();
@@ -187,6 +192,20 @@ impl Claims {
         let dues = this_second.chain(claimed.parked_until_ms).chain(left_ms);
         let dues = dues.chain(self.backlogs.rests().map(|rest| rest.until_ms));
         report.next_ms = Some(dues.fold(idle_ms, u64::min));
+        Ok(())
+    }
+
+    /// Claims rows that have left an overflow queue.
+    pub(crate) async fn claim_taken(
+        &self,
+        dues: Vec<Due>,
+        context: &ClaimContext<'_>,
+        writer: &mut RowWriter,
+        inflight: &mut InflightRows,
+        report: &mut ClaimReport,
+    ) -> Result<(), KvError> {
+        let claimed = claim_rows(context, &self.weights, writer, inflight, dues, report).await?;
+        report.next_ms = claimed.parked_until_ms.into_iter().min();
         Ok(())
     }
 
@@ -325,6 +344,17 @@ impl Claims {
     }
 }
 
+impl ClaimContext<'_> {
+    /// The allowance of a flow for one claim from its overflow queue.
+    pub(crate) fn allowance(&self, inflight: &InflightRows, target: &Target, flow: Flow) -> Share {
+        let Share { rows, bytes } = filing::room(self, inflight, target, flow);
+        let none = Amount::default();
+        let of_tenant =
+            share(self.config, inflight, none, (flow.1, none), rows.min(self.config.batch));
+        Share { bytes: of_tenant.bytes.min(bytes), ..of_tenant }
+    }
+}
+
 /// The allowance of one tenant for its turn. The page already contains `taken`, of which `of_tenant` is this tenant's.
 fn share(
     config: &DispatchConfig,
@@ -344,7 +374,8 @@ fn share(
     };
     let (tenants, is_progressing) =
         (&config.tenants, inflight.is_progressing(tenant, Instant::now()));
-    let percent = tenants.percents().of(is_progressing, others.rows);
+    // The shares of the sinks apply the smaller percentage, so a claim can still reach a sink that has no row in flight.
+    let percent = tenants.percents().of(is_progressing || inflight.is_divided(tenant), others.rows);
     let bytes = window(config.max_inflight_bytes, others.bytes, mine.bytes, percent);
     let own_rows = tenants.max_inflight.map_or(usize::MAX, |limit| limit.saturating_sub(mine.rows));
     let is_first = total.rows + taken.rows == 0;
@@ -370,11 +401,17 @@ async fn claim_rows(
     }
     let count = dues.len();
     let mut ops = Ops::with_capacity(count * 4 + 16, count * 96 + 1_024);
-    let ClaimContext { targets, rules, attempts, now_ms, config: _, mark: _ } = *context;
+    let ClaimContext { targets, rules, attempts, now_ms, .. } = *context;
     let claiming = Claiming { targets, rules, attempts, now_ms };
+    let unread = Filing::new(context, inflight);
+    let dues = unread.file_unread(writer.store(), dues, &mut ops, &mut claimable).await?;
+    let mut filing = Filing::new(context, inflight);
     for loaded in load(writer.store(), dues).await? {
-        claiming.claim(loaded, &mut ops, &mut claimable);
+        if !loaded.readable().is_some_and(|row| filing.file(row, &mut ops, &mut claimable)) {
+            claiming.claim(loaded, &mut ops, &mut claimable);
+        }
     }
+    filing.divided().into_iter().for_each(|tenant| inflight.divide(tenant));
     report.routed = (std::mem::take(&mut claimable.routed), ops.marked_lanes());
     claimable.losses.write(writer.store(), ops.batch_mut())?;
     writer.apply(ops.finish()).await?;
@@ -387,7 +424,7 @@ async fn claim_rows(
         writer.apply(ops.finish()).await?;
     }
     for mut job in claimable.jobs.drain(..) {
-        job.ticket = inflight.insert(&job.claimed);
+        job.ticket = inflight.insert_job(&job);
         let weight = weights.of(job.claimed.tenant);
         if job.needs_claim() { report.to_check_in.push(job) } else { attempts.push(job, weight) }
     }

@@ -149,8 +149,9 @@ impl Listing {
         let hook = read_hook(store, key.seq)?;
         let tenant = hook.as_ref().map(|hook| tenant_of(store, hook)).transpose()?.flatten();
         let stored = RowSink::of(key.sink, &row);
-        let is_paused = SinkRef::of_row(&self.sources, &source_id, stored)
-            .is_some_and(|sink| self.pauses.paused_at(sink).is_some());
+        let bound = SinkRef::of_row(&self.sources, &source_id, stored);
+        let is_paused = bound.is_some_and(|sink| self.pauses.paused_at(sink).is_some());
+        let is_pulled = bound.is_none_or(|it| it.sink.pulled().is_some());
         let (sink, destination) = describe_sink(&self.sources, &source_id, stored);
         let mut entry = DeliveryEntry {
             id: hook.as_ref().map(|hook| hook.id.to_string()),
@@ -175,9 +176,11 @@ impl Listing {
                     entry.held_by = Some("pause")
                 }
                 Index::Member => entry.held_by = Some("lane"),
-                Index::Queued => entry.held_by = Some("consumer"),
+                Index::Queued if is_pulled => entry.held_by = Some("consumer"),
                 Index::Due => entry.next_attempt_at = Some(row.at_ms),
-                Index::Moved => entry.next_attempt_at = Some(row.at_ms.min(self.now_ms)),
+                Index::Queued | Index::Moved => {
+                    entry.next_attempt_at = Some(row.at_ms.min(self.now_ms))
+                }
             }
         }
         Ok(entry)
@@ -188,7 +191,7 @@ impl Listing {
 enum Index {
     Claimed,
     Member,
-    /// A due key in a pull queue.
+    /// A due key in the queue of a named sink.
     Queued,
     /// A due key with the row's time.
     Due,

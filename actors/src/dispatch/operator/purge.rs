@@ -16,17 +16,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use serde_json::json;
 
 use super::purge_cursor::{PurgeCursor, Purgeable, ranges};
+use super::retry::SinkSelection;
 use crate::audit::AuditHandle;
 use crate::dispatch::attempt::runner::Attempts;
 use crate::dispatch::lanes::Lanes;
 use crate::dispatch::pull::leases::Leases;
 use crate::dispatch::rows::inflight::InflightRows;
 use crate::dispatch::rows::lane_index::{heads_of, lane_of_head};
-use crate::dispatch::rows::stored::read_hook;
+use crate::dispatch::rows::sink_ref::is_of_sink;
+use crate::dispatch::rows::stored::{decode_row, read_hook, source_of};
 use crate::model::audit::Entry;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
@@ -38,11 +41,13 @@ use crate::model::keys::{
     SizeValue, TenantKey,
 };
 use crate::model::ops::{Claimed, Member, Ops};
-use crate::ports::KvError;
+use crate::model::sink_binding::RowSink;
+use crate::ports::{KvError, Moment};
 use crate::queue::closed_through;
 use crate::queue::received_through;
 use crate::queue::reclaim::Owed;
-use crate::store::damage::or_empty;
+use crate::sources::SourceSet;
+use crate::store::damage::{or_empty, read_each};
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Rows removed in one batch.
@@ -95,10 +100,19 @@ impl Purged {
         self.dead += other.dead;
     }
 
-    pub(crate) fn entry(&self, tenant_id: &str, states: &BTreeSet<Purgeable>) -> Entry {
+    pub(crate) fn entry(
+        &self,
+        tenant_id: &str,
+        states: &BTreeSet<Purgeable>,
+        sinks: Option<&SinkSelection>,
+    ) -> Entry {
         let entry = Entry::new("queue.purge", "queue").tenant(tenant_id);
         let counts = states.iter().map(|state| (state.as_str(), json!(self.of(*state))));
-        entry.detail(counts.collect())
+        let names =
+            sinks.into_iter().flat_map(|it| [("source_id", &it.source_id), ("sink", &it.sink_id)]);
+        let names =
+            names.filter(|(_, name)| !name.is_empty()).map(|(key, name)| (key, json!(name)));
+        entry.detail(counts.chain(names).collect())
     }
 }
 
@@ -110,6 +124,7 @@ pub(crate) struct Purging<'a> {
     pub(crate) leases: &'a mut Leases,
     pub(crate) attempts: &'a Attempts,
     pub(crate) lanes: &'a mut Lanes,
+    pub(crate) sources: Arc<SourceSet>,
     /// The synced mark. Rows above it are not purged, because a fence may still roll them back.
     pub(crate) mark: Seq,
     pub(crate) now_ms: u64,
@@ -131,8 +146,17 @@ impl Purging<'_> {
         // The clock may have been set back across a restart. Rows rescheduled since then must not be skipped.
         cursor.began_ms = cursor.began_ms.min(self.now_ms);
         let is_single_chunk = cursor.is_at_start_of(step.tenant, first);
-        let (chosen, left) = choose(self.writer.store(), step, &cursor).await?;
-        let purged = self.remove(step, chosen).await?;
+        let (mut chosen, left) = choose(self.writer.store(), step, &cursor).await?;
+        if let Some(sinks) = cursor.sinks.clone() {
+            let (rows, sources) = (chosen.rows().collect(), Arc::clone(&self.sources));
+            let rows = self
+                .writer
+                .store()
+                .read_live(move |store| of_sinks(store, rows, &sinks, &sources))
+                .await?;
+            chosen.retain(|row| rows.contains(&row));
+        }
+        let purged = self.remove(step, chosen, cursor.sinks.as_ref()).await?;
         let removed = cursor.removed || purged.total() > 0;
         let next = match left {
             Some((state, from)) => Some(PurgeCursor { removed, state, from, ..cursor }),
@@ -142,7 +166,12 @@ impl Purging<'_> {
         Ok(PurgeChunk { purged, next })
     }
 
-    async fn remove(&mut self, step: &PurgeStep, chosen: Chosen) -> Result<Purged, KvError> {
+    async fn remove(
+        &mut self,
+        step: &PurgeStep,
+        chosen: Chosen,
+        sinks: Option<&SinkSelection>,
+    ) -> Result<Purged, KvError> {
         if chosen.len() == 0 {
             return Ok(Purged::default());
         }
@@ -164,7 +193,7 @@ impl Purging<'_> {
                 ids.get(&row.seq).into_iter().for_each(|id| end.write(*id, *row, ops.batch_mut()));
             }
         }
-        let entry = chosen.counts().entry(&tenant_id, &step.states);
+        let entry = chosen.counts().entry(&tenant_id, &step.states, sinks);
         // Drop the claims before the write, so that no result of theirs is settled from here on.
         let keys: BTreeSet<ClaimedKey> = chosen.claimed.iter().map(Claimed::key).collect();
         self.attempts.forget(&keys);
@@ -198,6 +227,13 @@ impl Chosen {
         let claimed = self.claimed.iter().map(Claimed::row);
         let members = self.members.iter().map(|member| member.key.row());
         due.chain(members).chain(claimed).chain(self.dead.iter().map(|key| key.dead().row()))
+    }
+
+    fn retain(&mut self, keeps: impl Fn(DeliveryKey) -> bool) {
+        self.due.retain(|(key, _)| keeps(key.row()));
+        self.members.retain(|member| keeps(member.key.row()));
+        self.claimed.retain(|claimed| keeps(claimed.row()));
+        self.dead.retain(|key| keeps(key.dead().row()));
     }
 
     fn counts(&self) -> Purged {
@@ -312,6 +348,26 @@ async fn hook_ids(
     read.await
 }
 
+/// Returns those of `rows` that belong to `sinks`. A sink that no longer exists is selected by the id that it had.
+fn of_sinks(
+    store: &dyn Moment,
+    rows: Vec<DeliveryKey>,
+    sinks: &SinkSelection,
+    sources: &SourceSet,
+) -> Result<BTreeSet<DeliveryKey>, KvError> {
+    let (keys, mut selected): (Vec<_>, _) =
+        (rows.iter().map(|key| key.encode().to_vec()).collect(), BTreeSet::new());
+    for (key, row) in rows.into_iter().zip(read_each(store, Cf::Deliveries, &keys)?) {
+        let row = decode_row(&row.unwrap_or_default());
+        if source_of(store, key.seq, &row)? == sinks.source_id
+            && is_of_sink(sources, &sinks.source_id, RowSink::of(key.sink, &row), &sinks.sink_id)
+        {
+            selected.insert(key);
+        }
+    }
+    Ok(selected)
+}
+
 /// The tenant's id; empty if it is missing.
 pub(crate) fn tenant_id(store: &StoreHandle, tenant: TenantOrd) -> Result<String, KvError> {
     let id = store.get(Cf::Tenants, &TenantKey(tenant).encode())?.unwrap_or_default();
@@ -371,10 +427,7 @@ async fn choose(
     if let Some(at_ms) = cursor.received_through_ms {
         let seqs =
             received_through(store, chosen.rows().map(|row| row.seq).collect(), at_ms).await?;
-        chosen.due.retain(|(key, _)| seqs.contains(&key.seq));
-        chosen.members.retain(|member| seqs.contains(&member.key.seq));
-        chosen.claimed.retain(|claimed| seqs.contains(&claimed.seq));
-        chosen.dead.retain(|key| seqs.contains(&key.seq));
+        chosen.retain(|row| seqs.contains(&row.seq));
     }
     Ok((chosen, left))
 }

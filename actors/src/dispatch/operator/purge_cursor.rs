@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
+use super::retry::SinkSelection;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ClaimedKey, DeadByTenantKey, DueKey, LaneMemberKey};
 
@@ -53,19 +54,43 @@ pub struct PurgeCursor {
     pub(super) from: Vec<u8>,
     /// Rows of hooks received later are kept. Only an erase sets it, so it is not part of the string.
     pub(super) received_through_ms: Option<u64>,
+    /// The rows of other sinks are kept. Each request names the sinks, so they are not part of the string.
+    pub(super) sinks: Option<SinkSelection>,
 }
 
 impl PurgeCursor {
     pub(super) fn begin(tenant: TenantOrd, first: Purgeable, through: Seq, began_ms: u64) -> Self {
         let (state, from, received_through_ms) = (first, start(tenant, first), None);
         let (is_later_round, removed) = (false, false);
-        Self { through, began_ms, is_later_round, removed, state, from, received_through_ms }
+        Self {
+            through,
+            began_ms,
+            is_later_round,
+            removed,
+            state,
+            from,
+            received_through_ms,
+            sinks: None,
+        }
     }
 
     /// Starts a purge, in all states, of the hooks received up to `at_ms`.
     pub(crate) fn received_through(tenant: TenantOrd, at_ms: u64) -> Self {
         let all = Self::begin(tenant, Purgeable::Pending, Seq(u64::MAX), u64::MAX);
         Self { received_through_ms: Some(at_ms), ..all }
+    }
+
+    /// Starts or continues a purge of the rows of some sinks.
+    pub(crate) fn of_sinks(
+        cursor: Option<Self>,
+        tenant: TenantOrd,
+        first: Purgeable,
+        sinks: SinkSelection,
+    ) -> Self {
+        // A round may remove nothing while a row moves behind its cursor, so a second one always follows the first.
+        let began =
+            || Self { removed: true, ..Self::begin(tenant, first, Seq(u64::MAX), u64::MAX) };
+        Self { sinks: Some(sinks), ..cursor.unwrap_or_else(began) }
     }
 
     pub(super) fn next_round(self, tenant: TenantOrd, first: Purgeable) -> Self {
@@ -154,6 +179,7 @@ fn read(text: &str) -> Option<PurgeCursor> {
         state,
         from,
         received_through_ms,
+        sinks: None,
     };
     // Accept only the canonical form.
     (parts.next().is_none() && cursor.to_string() == text).then_some(cursor)

@@ -16,13 +16,13 @@ use ractor::RpcReplyPort;
 
 use super::dlq::{DeadCursor, DeadFilter, Found, NoDeadCursor, find};
 use super::tally::ReplayReport;
-use crate::dispatch::rows::sink_ref::{SinkChoice, SinkRef};
+use crate::dispatch::rows::sink_ref::{SinkChoice, SinkRef, is_of_sink};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, TenantOrd};
 use crate::model::keys::DeadKey;
-use crate::model::ops::Ops;
+use crate::model::ops::{Ops, UNROUTED_SINK};
 use crate::model::replay::{JobCursor, JobStatus, ReplayJob, SkipReason};
 use crate::model::sink_binding::RowSink;
 use crate::model::value_version::ValueVersion;
@@ -112,6 +112,8 @@ pub(crate) struct Replaying<'a> {
     pub(crate) now_ms: u64,
     /// The same time by the wall clock.
     pub(crate) shown_ms: u64,
+    /// The name of the sink that gets the rows instead of their own.
+    pub(crate) to: Option<&'a str>,
 }
 
 impl Replaying<'_> {
@@ -203,6 +205,12 @@ impl Replaying<'_> {
             }
             let Some(Ok(row)) = row.as_deref().map(DeliveryRow::decode) else { continue };
             let sink = SinkRef::of_row(&sources, &dead.source_id, RowSink::of(dead.key.sink, &row));
+            if self.to.is_some() {
+                let row = RowSink::of(dead.key.sink, &row);
+                let is_wanted = matches!(&sinks, SinkChoice::Ids(ids) if ids.iter().any(|id| is_of_sink(&sources, &dead.source_id, row, id)));
+                kept.extend(is_wanted.then_some(dead));
+                continue;
+            }
             let has_source = matches!(sources.find(&dead.source_id), FoundSource::Source(_));
             unbound += u64::from(has_source && sink.is_none());
             let is_wanted = sink.is_some_and(|sink| sinks.includes(&sink));
@@ -240,6 +248,10 @@ impl Replaying<'_> {
             (_, Some(Ok(row))) if row.replay == replay => {}
             (Some(tenant), Some(Ok(mut row))) if self.has_a_readable_hook(dead).await? => {
                 row.unmark_copy();
+                let Some(row) = self.redirected(dead, row).await? else {
+                    into.chunk.skipped += 1;
+                    return Ok(());
+                };
                 let (state, at_ms) = (RowState::Pending, self.now_ms);
                 let row = DeliveryRow { state, attempts: 0, at_ms, error: None, replay, ..row };
                 into.ops.revive(&dead.key, tenant, &row, self.version);
@@ -253,6 +265,39 @@ impl Replaying<'_> {
             (_, _) => into.chunk.skipped += 1,
         }
         Ok(())
+    }
+
+    /// Binds a row to the sink [`Self::to`], and to its lane there. Returns `None` if that sink is gone, or the hook unreadable.
+    async fn redirected(
+        &self,
+        dead: &Found,
+        row: DeliveryRow,
+    ) -> Result<Option<DeliveryRow>, KvError> {
+        let Some(name) = self.to else { return Ok(Some(row)) };
+        let sources = self.sources.now();
+        let source =
+            sources.sources.get(&dead.source_id).filter(|_| dead.key.sink != UNROUTED_SINK);
+        let to =
+            source.and_then(|source| SinkRef::all(source).find(|it| it.sink.name() == Some(name)));
+        let Some(SinkRef { source, index, sink }) = to else { return Ok(None) };
+        let mut lane = None;
+        if source.lanes.of_sink(index).is_some() {
+            let hook = self.store.read_hook(dead.key.seq).await?;
+            let Some(hook) = hook.and_then(|hook| Envelope::decode(&hook).ok()) else {
+                return Ok(None);
+            };
+            lane = source
+                .lanes
+                .lanes(&source.id, &hook.headers, &hook.body)
+                .get(index)
+                .copied()
+                .flatten();
+        }
+        Ok(Some(DeliveryRow {
+            module: Some(sink.module().to_owned()),
+            lane,
+            ..row.with_sink_name(Some(name))
+        }))
     }
 
     /// Reads the hook only if it was unreadable at dead-lettering, which may have been under another release or before a

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::dispatch::attempt::breaker::{Candidate, Class};
 use crate::dispatch::rows::inflight::InflightRows;
 use crate::dispatch::rows::job::Job;
 use crate::dispatch::rows::lane_index::heads_of;
 use crate::dispatch::rows::stored::read_hook;
-use crate::dispatch::rows::targets::Target;
+use crate::dispatch::rows::targets::{Target, Targets};
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
@@ -31,6 +32,8 @@ pub(crate) struct Lease {
     pub(crate) hook: Arc<Envelope>,
     /// Unix milliseconds. After a restart it is the time of that restart.
     pub(crate) began_ms: u64,
+    /// Set if the attempt is a probe of the circuit breaker.
+    pub(crate) probe: Option<Class>,
 }
 
 impl Lease {
@@ -42,7 +45,11 @@ impl Lease {
             tenant_id: hook.tenant_id.clone(),
             ..Envelope::new(hook.id, &hook.source_id, Bytes::new())
         });
-        Self { queue, claimed, lane, row, hook, began_ms }
+        Self { queue, claimed, lane, row, hook, began_ms, probe: None }
+    }
+
+    pub(crate) const fn candidate(&self) -> Candidate {
+        Candidate { seq: self.claimed.seq, attempts: self.row.attempts }
     }
 
     pub(crate) fn number(&self) -> u32 {
@@ -66,7 +73,7 @@ impl Leases {
     /// Reads the claimed rows of pull sinks, except those whose outcomes are about to be written.
     pub(crate) async fn read(
         store: &StoreHandle,
-        inflight: &InflightRows,
+        (inflight, targets): (&InflightRows, &Targets),
         now_ms: u64,
     ) -> Result<Self, KvError> {
         let claims = store.scan(scan(Cf::Index, ClaimedKey::all(), usize::MAX)).await?.pairs;
@@ -87,7 +94,9 @@ impl Leases {
         let mut heads = heads_of(store, &lanes).await?.into_iter();
         for mut lease in found {
             lease.lane = lease.lane.filter(|_| heads.next().flatten() == Some(lease.claimed.row()));
-            leases.insert(lease);
+            let queue =
+                targets.queue(&lease.hook.source_id, lease.row.sink_name().unwrap_or_default());
+            leases.insert(Lease { queue: queue.unwrap_or(lease.queue), ..lease });
         }
         Ok(leases)
     }
@@ -116,12 +125,9 @@ impl Leases {
         self.counts.get(&queue).copied().unwrap_or(0)
     }
 
-    /// Returns the leased rows of the queues that do not exist.
-    pub(crate) fn rows_outside(&self, exists: impl Fn(QueueId) -> bool) -> Vec<DeliveryKey> {
-        if self.counts.keys().all(|queue| exists(*queue)) {
-            return Vec::new();
-        }
-        self.by_row.iter().filter(|(_, it)| !exists(it.queue)).map(|(row, _)| *row).collect()
+    /// Returns the leased rows whose queues do not exist.
+    pub(crate) fn rows_outside(&self, exists: impl Fn(&Lease) -> bool) -> Vec<DeliveryKey> {
+        self.by_row.iter().filter(|(_, it)| !exists(it)).map(|(row, _)| *row).collect()
     }
 
     /// Unix milliseconds.

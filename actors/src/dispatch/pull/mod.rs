@@ -4,6 +4,8 @@
 //! rows and lane heads become due, so only they are visible. A *lease* is an attempt that the consumer makes. Its row is
 //! claimed, has the end of the lease as its time, and is settled like any other. It holds no body and no slot.
 //!
+//! The [overflow queues](super::claim) of other sinks are stored in the same way.
+//!
 //! The store has all of this. Memory is a cache, which is loaded at a start and after any error of the store.
 
 pub(super) mod leases;

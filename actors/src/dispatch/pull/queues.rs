@@ -1,14 +1,15 @@
-//! The pull queues of the current sources, with their waiting requests.
+//! The queues of the current sinks, with the waiting requests of the pull queues.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tokio::time::Instant;
 
 use super::leases::Leases;
-use super::requests::{PullError, QueueStatus, Waiter};
+use super::requests::{PullError, QueueStatus, Received, Waiter};
 use super::visible::Visible;
-use crate::dispatch::rows::inflight::InflightRows;
+use crate::dispatch::attempt::breaker::Breaker;
+use crate::dispatch::rows::inflight::{Flow, InflightRows};
 use crate::dispatch::rows::targets::{Target, TargetChanges, Targets};
 use crate::model::cf::Cf;
 use crate::model::ids::TenantOrd;
@@ -28,6 +29,8 @@ pub(crate) struct Queue {
     /// Since when consumers could have polled: the start of dispatch, or the end of a pause.
     pub(crate) open_since: Instant,
     pub(crate) expired: u64,
+    /// Only the failures that a consumer reports for its worker open it.
+    pub(crate) breaker: Breaker,
     last_poll_ms: Option<u64>,
     /// The last request of a consumer, other than for the status.
     pub(crate) idle_since: Instant,
@@ -36,15 +39,26 @@ pub(crate) struct Queue {
 #[derive(Default)]
 pub(crate) struct Queues {
     pub(crate) by_id: BTreeMap<QueueId, Queue>,
+    /// The overflow queues of the enabled sinks that are not pulled.
+    pub(crate) overflows: BTreeMap<QueueId, Arc<Target>>,
+    /// Those with rows, and the Unix time in milliseconds since which their next rows have been due.
+    pub(crate) overflowing: BTreeMap<QueueId, u64>,
     /// The queues that may have rows, including those whose sinks are gone.
     pub(crate) visible: BTreeMap<QueueId, Visible>,
+    /// Those that the next turn serves. The others cost a turn nothing.
+    pub(crate) awake: BTreeSet<QueueId>,
     pub(crate) leases: Leases,
+    /// A lease may have lost its queue.
+    pub(crate) must_check_leases: bool,
+    pub(crate) breakers_open: usize,
+    /// An upper bound of the requests that wait.
+    waiters: usize,
     /// The value of [`META_RECEIPTS`].
     pub(crate) store_id: Option<u64>,
     /// The generation of the store that memory is known to match.
     pub(crate) loaded: Option<u64>,
     /// The bytes of hooks in large responses that are still in memory.
-    pub(crate) unsent_bytes: usize,
+    pub(crate) unsent_bytes: BTreeMap<QueueId, usize>,
 }
 
 impl Queues {
@@ -57,16 +71,30 @@ impl Queues {
         queues
     }
 
-    /// Adopts the enabled pull sinks of the changed sources.
+    /// Adopts the enabled sinks of the changed sources.
     pub(crate) fn follow(&mut self, changes: &TargetChanges) {
         let removed = changes.removed.iter().filter_map(|target| target.queue);
         let mut before: BTreeMap<_, _> =
             removed.filter_map(|id| self.by_id.remove_entry(&id)).collect();
+        for id in changes.removed.iter().flat_map(|target| target.overflows) {
+            self.overflows.remove(&id);
+            self.awake.insert(id);
+        }
         for target in changes.added.iter().filter(|target| target.is_enabled()) {
-            let (Some(id), Some(policy)) = (target.queue, target.sink.pulled()) else { continue };
+            self.awake.extend(target.overflows.iter().filter(|id| self.visible.contains_key(id)));
+            let (Some(id), Some(policy)) = (target.queue, target.sink.pulled()) else {
+                self.overflows.extend(target.overflows.map(|id| (id, Arc::clone(target))));
+                continue;
+            };
+            let is_same = |queue: &Queue| {
+                (&queue.target.source.id, &queue.target.id) == (&target.source.id, &target.id)
+            };
+            let same = before.extract_if(id..=id, |_, queue| is_same(queue)).next();
             let (target, next_expiry_ms) = (Arc::clone(target), 0);
-            let queue = match before.remove(&id) {
-                Some(queue) => Queue { target, policy, next_expiry_ms, ..queue },
+            let queue = match same {
+                Some((_, queue)) => {
+                    Queue { target, policy, next_expiry_ms, breaker: Breaker::default(), ..queue }
+                }
                 None => Queue {
                     target,
                     policy,
@@ -74,6 +102,7 @@ impl Queues {
                     next_expiry_ms,
                     open_since: Instant::now(),
                     expired: 0,
+                    breaker: Breaker::default(),
                     last_poll_ms: None,
                     idle_since: Instant::now(),
                 },
@@ -83,13 +112,37 @@ impl Queues {
         for waiter in before.into_values().flat_map(|queue| queue.waiters) {
             let _ = waiter.reply.send(Err(PullError::NoQueue));
         }
+        self.must_check_leases = true;
+        if self.breakers_open > 0 {
+            self.count_breakers();
+        }
+    }
+
+    pub(crate) fn count_breakers(&mut self) {
+        self.breakers_open = self.by_id.values().filter(|queue| queue.breaker.is_open()).count();
+    }
+
+    pub(crate) fn has_rows(&self, (id, tenant): Flow) -> bool {
+        self.visible.get(&id).is_some_and(|visible| visible.has(tenant))
+    }
+
+    pub(crate) fn wake_all(&mut self) {
+        self.awake.extend(self.visible.keys());
+    }
+
+    /// Forgets a queue that has no row left.
+    pub(crate) fn drop_if_empty(&mut self, id: QueueId) {
+        if self.visible.get(&id).is_none_or(|visible| visible.tenants().len() == 0) {
+            self.visible.remove(&id);
+            self.overflowing.remove(&id);
+        }
     }
 
     /// Replaces the rows and the leases in memory by those in the store.
     pub(crate) async fn load(
         &mut self,
         store: &StoreHandle,
-        inflight: &InflightRows,
+        (inflight, targets): (&InflightRows, &Targets),
         now_ms: u64,
     ) -> Result<(), KvError> {
         let generation = store.state().generation;
@@ -102,37 +155,44 @@ impl Queues {
                 self.visible.entry(id).or_insert(Visible::new(id)).rescan(tenant);
             }
         }
-        self.leases = Leases::read(store, inflight, now_ms).await?;
+        self.leases = Leases::read(store, (inflight, targets), now_ms).await?;
         self.store_id = store.get(Cf::Default, META_RECEIPTS)?.as_deref().and_then(read_u64);
-        self.loaded = Some(generation);
+        // The stored leases do not show which of them are probes.
+        self.by_id.values_mut().for_each(|queue| queue.breaker = Breaker::default());
+        (self.loaded, self.must_check_leases, self.breakers_open) = (Some(generation), true, 0);
+        self.overflowing.retain(|id, _| self.visible.contains_key(id));
+        self.wake_all();
         Ok(())
     }
 
-    /// Records a row that a claim has filed.
+    /// Records a row that a claim has filed for a consumer.
     pub(crate) fn filed(&mut self, key: DueKey) {
         let Some(id) = QueueId::of_due(&key) else { return };
-        let visible = self.visible.entry(id).or_insert(Visible::new(id));
-        if let Some(queue) = self.by_id.get_mut(&id).filter(|_| !visible.has(key.tenant)) {
+        let is_first = !self.has_rows((id, key.tenant));
+        if let Some(queue) = self.by_id.get_mut(&id).filter(|_| is_first) {
             queue.next_expiry_ms = 0;
         }
-        visible.add(key);
+        self.add(key);
+        self.awake.insert(id);
+    }
+
+    /// Lists a row that is in a queue.
+    pub(crate) fn add(&mut self, key: DueKey) {
+        if let Some(id) = QueueId::of_due(&key) {
+            self.visible.entry(id).or_insert(Visible::new(id)).add(key);
+        }
     }
 
     /// Forgets the rows that a purge has deleted.
     pub(crate) fn purged(&mut self, tenant: TenantOrd) {
         let with_rows = self.visible.values_mut().filter(|visible| visible.has(tenant));
         with_rows.for_each(|visible| visible.rescan(tenant));
+        self.wake_all();
     }
 
     /// Queues a request, or rejects it. `shown_ms` is the time by the wall clock.
     pub(crate) fn wait(&mut self, id: QueueId, waiter: Waiter, shown_ms: u64) {
-        let is_full = |queues: &Self| {
-            queues.by_id.values().map(|queue| queue.waiters.len()).sum::<usize>() >= MAX_WAITING
-        };
-        let is_too_many = waiter.waits && is_full(self) && {
-            self.drop_ended_waiters();
-            is_full(self)
-        };
+        let is_too_many = waiter.waits && !self.make_room_to_wait(id);
         let Some(queue) = self.by_id.get_mut(&id) else {
             let _ = waiter.reply.send(Err(PullError::NoQueue));
             return;
@@ -144,12 +204,36 @@ impl Queues {
             let _ = waiter.reply.send(Err(PullError::TooManyLeases));
         } else {
             queue.waiters.push_back(waiter);
+            self.waiters += 1;
+            self.awake.insert(id);
         }
     }
 
+    /// At the node's limit, a long poll replaces one of the queue that has the most, which ends without a message.
+    fn make_room_to_wait(&mut self, id: QueueId) -> bool {
+        if self.waiters >= MAX_WAITING {
+            self.drop_ended_waiters();
+        }
+        if self.waiters < MAX_WAITING {
+            return true;
+        }
+        let own = self.by_id.get(&id).map_or(0, |queue| queue.waiters.len());
+        let longest =
+            self.by_id.values_mut().map(|queue| &mut queue.waiters).max_by_key(|it| it.len());
+        let Some(waiter) = longest.filter(|it| it.len() > own + 1).and_then(VecDeque::pop_front)
+        else {
+            return false;
+        };
+        let _ = waiter.reply.send(Ok(Received::default()));
+        self.waiters -= 1;
+        true
+    }
+
     pub(crate) fn drop_ended_waiters(&mut self) {
+        self.waiters = 0;
         for queue in self.by_id.values_mut() {
             queue.waiters.retain(|waiter| !waiter.reply.is_closed());
+            self.waiters += queue.waiters.len();
         }
     }
 

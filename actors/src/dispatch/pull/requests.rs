@@ -4,7 +4,9 @@ use ractor::ActorRef;
 use tokio::sync::oneshot;
 
 use crate::dispatch::DispatchMsg;
-use crate::model::pull::{MAX_LEASE_MS, MAX_LEASES, MAX_WAITING, PullPolicy, QueueId, Receipt};
+use crate::model::pull::{
+    MAX_LEASE_MS, MAX_LEASES, MAX_WAITING, PullPolicy, QueueId, QueueName, Receipt,
+};
 use crate::ports::{Delivery, KvError, Outcome};
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, PullError>>;
@@ -13,11 +15,11 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, PullError>>;
 pub struct PullRequest(pub(crate) Request);
 
 pub(crate) enum Request {
-    Receive(QueueId, Waiter),
-    Decide(QueueId, Vec<(Receipt, Verdict)>, Reply<Vec<Result<(), LeaseError>>>),
-    Status(QueueId, Reply<QueueStatus>),
+    Receive(QueueName, Waiter),
+    Decide(QueueName, Vec<(Receipt, Verdict)>, Reply<Vec<Result<(), LeaseError>>>),
+    Status(QueueName, Reply<QueueStatus>),
     /// A response with this many bytes of hooks has left memory.
-    Sent(usize),
+    Sent(QueueId, usize),
 }
 
 /// A request for messages.
@@ -47,13 +49,13 @@ pub struct Pulled {
 
 /// A response's part of `dispatch.max_inflight_bytes`. Keep it until the response has been written.
 #[derive(Debug, Default)]
-pub struct Budget(pub(crate) Option<(ActorRef<DispatchMsg>, usize)>);
+pub struct Budget(pub(crate) Option<(ActorRef<DispatchMsg>, QueueId, usize)>);
 
 impl Drop for Budget {
     fn drop(&mut self) {
-        if let Some((dispatch, bytes)) = self.0.take() {
+        if let Some((dispatch, queue, bytes)) = self.0.take() {
             // After a restart, the count begins at zero.
-            let _ = dispatch.cast(DispatchMsg::Consumer(PullRequest(Request::Sent(bytes))));
+            let _ = dispatch.cast(DispatchMsg::Consumer(PullRequest(Request::Sent(queue, bytes))));
         }
     }
 }

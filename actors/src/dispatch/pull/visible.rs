@@ -8,7 +8,7 @@ use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DeliveryKey, DueKey, DueValue};
 use crate::model::ops::Ops;
 use crate::model::pull::QueueId;
-use crate::ports::KvError;
+use crate::ports::{Direction, KvError, Pair, Scan};
 use crate::store::{StoreHandle, scan};
 
 /// Keys read at a time.
@@ -22,12 +22,16 @@ const MAX_KNOWN: usize = 16_384;
 /// A retry or a lane's next head has an old seq. Remembering it saves a scan over the tombstones of all later rows.
 #[derive(Debug, Default)]
 struct Rows {
-    /// May contain purged rows.
+    /// May contain rows that were purged, or leased as probes.
     known: BTreeSet<DeliveryKey>,
     scan_from: Option<DeliveryKey>,
 }
 
 impl Rows {
+    fn is_empty(&self) -> bool {
+        self.known.is_empty() && self.scan_from.is_none()
+    }
+
     async fn read_page(&mut self, store: &StoreHandle, from: DueKey) -> Result<(), KvError> {
         let range = from.encode().to_vec()..DueKey::of_active(from.active()).end;
         let page = store.scan(scan(Cf::Index, range, PAGE_ROWS)).await?;
@@ -60,8 +64,13 @@ impl Visible {
         Self { queue, tenants: BTreeMap::new(), next: TenantOrd::FIRST }
     }
 
-    pub(crate) fn tenants(&self) -> usize {
-        self.tenants.len()
+    pub(crate) fn tenants(&self) -> impl ExactSizeIterator<Item = TenantOrd> {
+        self.tenants.keys().copied()
+    }
+
+    /// Whether all rows have been taken.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tenants.values().all(Rows::is_empty)
     }
 
     pub(crate) fn has(&self, tenant: TenantOrd) -> bool {
@@ -93,7 +102,17 @@ impl Visible {
     ) -> Result<Taken, KvError> {
         let turns = self.tenants.range(self.next..).chain(self.tenants.range(..self.next));
         let turns = turns.map(|(tenant, _)| *tenant).filter(|tenant| !closed.contains(tenant));
-        let mut taken = Taken { dues: Vec::new(), tenants: turns.take(max_rows).collect() };
+        self.take_of(store, (max_rows, max_bytes), turns.take(max_rows).collect()).await
+    }
+
+    /// Like [`Self::take`], for these tenants.
+    pub(crate) async fn take_of(
+        &mut self,
+        store: &StoreHandle,
+        (max_rows, max_bytes): (usize, usize),
+        tenants: Vec<TenantOrd>,
+    ) -> Result<Taken, KvError> {
+        let mut taken = Taken { dues: Vec::new(), tenants };
         let keys = self.take_keys(store, &taken.tenants, max_rows).await?;
         let encoded = keys.iter().map(|key| key.encode().to_vec()).collect();
         let mut bytes = 0_usize;
@@ -134,12 +153,25 @@ impl Visible {
         }
     }
 
+    /// Returns the newest rows of a tenant, and leaves them on the list.
+    pub(crate) async fn newest(
+        &self,
+        store: &StoreHandle,
+        tenant: TenantOrd,
+    ) -> Result<Vec<Due>, KvError> {
+        let forward = scan(Cf::Index, DueKey::of_active(self.queue.marker(tenant)), PAGE_ROWS);
+        let page = store.scan(Scan { direction: Direction::Reverse, ..forward }).await?;
+        let due = |(key, value): &Pair| {
+            Some(Due { key: DueKey::decode(key)?, value: DueValue::decode(value)? })
+        };
+        Ok(page.pairs.iter().filter_map(due).collect())
+    }
+
     /// Drops those of `tenants` that have no row left, and removes their markers. Only dispatch adds rows to a queue, so
     /// none can appear meanwhile.
     pub(crate) fn drop_empty(&mut self, tenants: &[TenantOrd], ops: &mut Ops) {
         for tenant in tenants {
-            let is_empty = |rows: &Rows| rows.known.is_empty() && rows.scan_from.is_none();
-            if self.tenants.get(tenant).is_some_and(is_empty) {
+            if self.tenants.get(tenant).is_some_and(Rows::is_empty) {
                 self.tenants.remove(tenant);
                 ops.unmark_active(self.queue.marker(*tenant));
             }

@@ -1,14 +1,19 @@
 //! Accounts for in-flight rows (claimed and not finished), to bound the memory that dispatch uses. No I/O.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
+use super::job::Job;
 use crate::dispatch::shares::is_recent;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::ClaimedKey;
 use crate::model::ops::Claimed;
+use crate::model::pull::QueueId;
+
+/// The rows of one tenant for one sink, either the live ones or those that give way. They are named by their overflow queue.
+pub(crate) type Flow = (QueueId, TenantOrd);
 
 /// Rows, and the bytes of their hooks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,6 +42,8 @@ fn bytes(size: u32) -> usize {
 struct Claim {
     size: u32,
     ticket: u64,
+    /// `None` if the row has no attempt to wait for.
+    overflow: Option<QueueId>,
 }
 
 /// The in-flight rows of a tenant. Kept briefly after its last row finishes.
@@ -45,6 +52,8 @@ struct OfTenant {
     amount: Amount,
     /// The time at which the tenant last finished a row.
     finished_at: Option<Instant>,
+    /// Its sinks have shares of their own.
+    is_divided: bool,
 }
 
 /// Every row from its claim to the write of its outcome.
@@ -54,16 +63,32 @@ pub(crate) struct InflightRows {
     tickets: u64,
     total: Amount,
     by_tenant: BTreeMap<TenantOrd, OfTenant>,
+    by_flow: BTreeMap<Flow, Amount>,
+    /// The flows that may have room for rows of their overflow queues.
+    pub(crate) freed: BTreeSet<Flow>,
 }
 
 impl InflightRows {
     /// Returns a ticket that identifies this claim: a row can be removed while its attempt runs, and then claimed again.
     pub(crate) fn insert(&mut self, claimed: &Claimed) -> u64 {
+        self.insert_in(claimed, None)
+    }
+
+    /// Like [`Self::insert`], and counts the row for its sink.
+    pub(crate) fn insert_job(&mut self, job: &Job) -> u64 {
+        self.insert_in(&job.claimed, Some(job.overflow()))
+    }
+
+    fn insert_in(&mut self, claimed: &Claimed, overflow: Option<QueueId>) -> u64 {
         self.tickets += 1;
-        let claim = Claim { size: claimed.size, ticket: self.tickets };
-        if self.rows.insert(claimed.key(), claim).is_none() {
-            self.total.add(claimed.size);
-            self.by_tenant.entry(claimed.tenant).or_default().amount.add(claimed.size);
+        let claim = Claim { size: claimed.size, ticket: self.tickets, overflow };
+        if let Some(earlier) = self.rows.insert(claimed.key(), claim) {
+            self.subtract(claimed.tenant, earlier);
+        }
+        self.total.add(claimed.size);
+        self.by_tenant.entry(claimed.tenant).or_default().amount.add(claimed.size);
+        if let Some(queue) = overflow {
+            self.by_flow.entry((queue, claimed.tenant)).or_default().add(claimed.size);
         }
         self.tickets
     }
@@ -74,11 +99,36 @@ impl InflightRows {
     }
 
     pub(crate) fn remove(&mut self, claimed: &Claimed) {
-        let Some(Claim { size, ticket: _ }) = self.rows.remove(&claimed.key()) else { return };
+        if let Some(claim) = self.rows.remove(&claimed.key()) {
+            self.subtract(claimed.tenant, claim);
+        }
+    }
+
+    fn subtract(&mut self, tenant: TenantOrd, Claim { size, overflow, .. }: Claim) {
         self.total.subtract(size);
-        if let Some(of_tenant) = self.by_tenant.get_mut(&claimed.tenant) {
+        if let Some(of_tenant) = self.by_tenant.get_mut(&tenant) {
             of_tenant.amount.subtract(size);
         }
+        let Some(flow) = overflow.map(|queue| (queue, tenant)) else { return };
+        let amount = self.by_flow.entry(flow).or_default();
+        amount.subtract(size);
+        if amount.rows == 0 {
+            self.by_flow.remove(&flow);
+        }
+        self.freed.insert(flow);
+    }
+
+    pub(crate) fn of_flow(&self, flow: Flow) -> Amount {
+        self.by_flow.get(&flow).copied().unwrap_or_default()
+    }
+
+    /// Records that the sinks of a tenant have shares of their own.
+    pub(crate) fn divide(&mut self, tenant: TenantOrd) {
+        self.by_tenant.entry(tenant).or_default().is_divided = true;
+    }
+
+    pub(crate) fn is_divided(&self, tenant: TenantOrd) -> bool {
+        self.by_tenant.get(&tenant).is_some_and(|of_tenant| of_tenant.is_divided)
     }
 
     /// Records that one of a tenant's rows was attempted and its outcome written.

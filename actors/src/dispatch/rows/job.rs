@@ -7,6 +7,7 @@ use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
 use crate::model::keys::LaneKey;
 use crate::model::ops::Claimed;
+use crate::model::pull::QueueId;
 use crate::ports::{Delivery, Outcome};
 use crate::spans;
 
@@ -25,6 +26,15 @@ pub(crate) struct Job {
 }
 
 impl Job {
+    /// Whether live rows may overtake it. The head of a lane does not give way, because live rows may be waiting behind it.
+    pub(crate) const fn gives_way(&self) -> bool {
+        self.row.replay.is_some() && self.lane.is_none()
+    }
+
+    pub(crate) fn overflow(&self) -> QueueId {
+        self.target.overflows[usize::from(self.gives_way())]
+    }
+
     /// Whether the body has to be checked in before the attempt.
     pub(crate) fn needs_claim(&self) -> bool {
         let sink = &self.target.sink;

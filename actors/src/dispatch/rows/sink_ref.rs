@@ -89,6 +89,12 @@ pub(crate) fn stored_sink_id(row: RowSink<'_>) -> String {
     row.name.map_or_else(positional, str::to_owned)
 }
 
+/// Whether `id` selects a row's sink, by its stored id if it no longer exists. The empty id selects every sink.
+pub(crate) fn is_of_sink(sources: &SourceSet, source_id: &str, row: RowSink<'_>, id: &str) -> bool {
+    let sink = SinkRef::of_row(sources, source_id, row);
+    sink.map_or_else(|| id.is_empty() || stored_sink_id(row) == id, |sink| sink.matches(id))
+}
+
 /// The id and destination of a row's sink, or only the stored id if that sink no longer exists.
 pub(crate) fn describe_sink(
     sources: &SourceSet,

@@ -25,6 +25,9 @@ pub(crate) struct Target {
     pub(crate) policy: SinkPolicy,
     /// Set for a pull sink.
     pub(crate) queue: Option<QueueId>,
+    /// The queues of the rows that exceed the sink's share: the live ones, and those that give way. The first is the pull
+    /// queue of a pull sink, so a change of the type moves no row.
+    pub(crate) overflows: [QueueId; 2],
     /// The sink is disabled.
     is_off: bool,
 }
@@ -49,6 +52,10 @@ pub(crate) struct Targets {
     by_tenant: BTreeMap<String, BTreeMap<usize, Arc<Target>>>,
     /// The keys of all targets.
     pub(crate) live_keys: BTreeSet<usize>,
+    /// The queues of all targets.
+    queues: BTreeSet<QueueId>,
+    /// [`crate::dispatch::DispatchArgs::url_tenants`].
+    pub(crate) url_tenants: bool,
     /// For each owner, the time at which one of its sources was last changed or deleted, in Unix milliseconds.
     changed_ms: BTreeMap<String, u64>,
     next_key: usize,
@@ -128,6 +135,7 @@ impl Targets {
         for target in &targets {
             self.live_keys.remove(&target.key);
             of_owner.remove(&target.key);
+            target.overflows.iter().for_each(|queue| _ = self.queues.remove(queue));
         }
         if !of_owner.is_empty() {
             self.by_tenant.insert(source.tenant.clone(), of_owner);
@@ -139,18 +147,38 @@ impl Targets {
         let first = self.next_key;
         self.next_key += source.sinks.len();
         let target = |(at, sink): (usize, &Arc<dyn Sink>)| {
+            let id = SinkRef { source, index: at, sink: sink.as_ref() }.id();
+            let overflows =
+                ["", "/replayed"].map(|suffix| self.new_queue(&source.id, format!("{id}{suffix}")));
             Arc::new(Target {
                 key: first + at,
-                id: SinkRef { source, index: at, sink: sink.as_ref() }.id(),
+                id,
                 index: at,
                 source: Arc::clone(source),
                 sink: Arc::clone(sink),
                 policy: sink.policy(),
-                queue: sink.pulled().and(sink.name()).map(|name| QueueId::of(&source.id, name)),
+                queue: sink.pulled().and(sink.name()).map(|_| overflows[0]),
+                overflows,
                 is_off: source.switches.sinks_off.contains(&at),
             })
         };
         source.sinks.iter().enumerate().map(target).collect()
+    }
+
+    /// Two names can have one hash. The later queue then gets another id, so that no two sinks share their rows.
+    fn new_queue(&mut self, source_id: &str, mut name: String) -> QueueId {
+        loop {
+            let queue = QueueId::of(source_id, &name);
+            if self.queues.insert(queue) {
+                return queue;
+            }
+            name.push('/');
+        }
+    }
+
+    /// The pull queue of the sink with exactly this source and name.
+    pub(crate) fn queue(&self, source_id: &str, sink: &str) -> Option<QueueId> {
+        self.of_source(source_id).iter().find(|target| target.id == sink)?.queue
     }
 
     /// Every sink that a row due at or after `from_ms` can target, for the sources of these owners; may contain duplicates.
@@ -170,8 +198,10 @@ impl Targets {
         self.by_source.values().flatten()
     }
 
-    pub(crate) fn has_several_sinks(&self) -> bool {
-        self.all().nth(1).is_some()
+    /// Whether a tenant of this sink can have rows of another one.
+    pub(crate) fn has_siblings(&self, target: &Target) -> bool {
+        self.by_tenant.get(&target.source.tenant).is_some_and(|all| all.len() > 1)
+            || (self.url_tenants && self.live_keys.len() > 1)
     }
 
     /// The longest wait that a sink's own `retry` can give a row, in milliseconds. Assumes the maximum while a source is

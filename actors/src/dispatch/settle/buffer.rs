@@ -102,7 +102,7 @@ impl OutcomeBuffer {
             }
             inflight.remove(&settled.claimed);
         }
-        next.jobs.iter_mut().for_each(|job| job.ticket = inflight.insert(&job.claimed));
+        next.jobs.iter_mut().for_each(|job| job.ticket = inflight.insert_job(job));
         Ok((written, next))
     }
 

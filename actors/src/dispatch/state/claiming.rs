@@ -41,6 +41,17 @@ impl DispatchState {
         let mut report = ClaimReport::default();
         let claimed = self.promote_and_claim(&mut report).await;
         self.scan_requested = claimed.is_err();
+        let has_rows = report.claimed > 0;
+        self.adopt_claim(report, began_ms);
+        // An unrequested scan that found nothing must not delay the next hook.
+        if was_requested || has_rows {
+            let pause = (began.elapsed() * SCAN_PAUSE_FACTOR).min(MAX_SCAN_PAUSE);
+            self.scan_after = Instant::now() + MIN_SCAN_INTERVAL.max(pause);
+        }
+        claimed
+    }
+
+    pub(super) fn adopt_claim(&mut self, report: ClaimReport, began_ms: u64) {
         report.dead.iter().for_each(|dead| self.report(dead));
         report.parked_replays.iter().for_each(|replay| self.replays.parked(replay));
         // Rows whose hook is missing were deleted with a marker.
@@ -51,14 +62,8 @@ impl DispatchState {
         self.lanes.rejoined(lanes);
         self.promoted(tenants, began_ms);
         self.outcomes.extend(report.settled);
-        report.filed.into_iter().for_each(|key| self.pull.filed(key));
+        report.filed.into_iter().for_each(|key| self.filed(key, began_ms));
         report.to_check_in.into_iter().for_each(|job| self.queue(job));
-        // An unrequested scan that found nothing must not delay the next hook.
-        if was_requested || report.claimed > 0 {
-            let pause = (began.elapsed() * SCAN_PAUSE_FACTOR).min(MAX_SCAN_PAUSE);
-            self.scan_after = Instant::now() + MIN_SCAN_INTERVAL.max(pause);
-        }
-        claimed
     }
 
     async fn promote_and_claim(&mut self, report: &mut ClaimReport) -> Result<(), KvError> {
@@ -91,6 +96,7 @@ impl DispatchState {
             targets: &self.targets,
             rules: &self.rules,
             attempts: &self.attempts,
+            queues: &self.pull,
             now_ms,
             mark,
         };

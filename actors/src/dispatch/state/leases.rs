@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::DispatchState;
+use crate::dispatch::attempt::breaker::Answer;
 use crate::dispatch::pull::leases::Lease;
 use crate::dispatch::pull::requests::{LeaseError, Report, Verdict};
 use crate::dispatch::rows::job::{AttemptResult, FinishedAttempt, Response};
@@ -61,6 +62,13 @@ impl DispatchState {
         let lease = lease.filter(|it| (it.queue, it.hook.id) == (receipt.queue, receipt.hook));
         let is_leased = lease.is_some();
         let is_current = lease.is_some_and(|it| it.number() == receipt.lease);
+        // A lease that a consumer releases or lets end says nothing about a worker.
+        let answer = match &verdict {
+            Verdict::Delete | Verdict::Report(Report { outcome: Outcome::Ok, .. }) => Answer::Ok,
+            Verdict::Report(Report { outcome: Outcome::Permanent(_), .. }) => Answer::Permanent,
+            Verdict::Report(_) => Answer::Failed,
+            Verdict::Extend { .. } | Verdict::Return => Answer::NotSent,
+        };
         let report = match verdict {
             Verdict::Delete => without_response(Outcome::Ok),
             Verdict::Report(report) if is_current || report.outcome == Outcome::Ok => report,
@@ -77,7 +85,7 @@ impl DispatchState {
             }
         };
         match is_leased.then(|| self.pull.leases.remove(receipt.row)).flatten() {
-            Some(lease) => self.end_lease(lease, report),
+            Some(lease) => self.end_lease(lease, report, answer),
             None => self.delete_late(receipt, report).await?,
         }
         Ok(Ok(()))
@@ -103,12 +111,17 @@ impl DispatchState {
 
     pub(super) fn end_overdue_leases(&mut self) {
         while let Some(lease) = self.pull.leases.pop_ended(self.clock.now_ms()) {
-            self.end_lease(lease, without_response(Outcome::Retry(LEASE_ENDED.to_owned())));
+            self.end_lease(
+                lease,
+                without_response(Outcome::Retry(LEASE_ENDED.to_owned())),
+                Answer::NotSent,
+            );
         }
     }
 
     pub(super) fn return_lease(&mut self, row: DeliveryKey) {
         if let Some(lease) = self.pull.leases.remove(row) {
+            self.observe_lease(&lease, Answer::NotSent);
             self.buffer(self.returned(lease));
         }
     }
@@ -118,7 +131,8 @@ impl DispatchState {
         Settled { claimed, lane, change, record: None }
     }
 
-    fn end_lease(&mut self, lease: Lease, report: Report) {
+    fn end_lease(&mut self, lease: Lease, report: Report, answer: Answer) {
+        self.observe_lease(&lease, answer);
         let settled = match self.pull.by_id.get(&lease.queue) {
             Some(queue) => self.attempted(lease, Arc::clone(&queue.target), report),
             // The next claim finds the reason that the sink is gone.
@@ -166,7 +180,10 @@ impl DispatchState {
         self.flush().await?;
         let now_ms = self.clock.now_ms();
         let found = self.writer.store().read_live(move |store| locate(store, receipt, now_ms));
-        let Some((lease, place)) = found.await? else { return Ok(()) };
+        let is_own = |(lease, _): &(Lease, Place)| {
+            lease.hook.source_id == target.source.id && lease.row.sink_name() == Some(&target.id)
+        };
+        let Some((lease, place)) = found.await?.filter(is_own) else { return Ok(()) };
         let (claimed, mut ops) = (lease.claimed, Ops::default());
         let (marker, lane) = match place {
             Place::Due(key, value) => {
@@ -216,9 +233,6 @@ fn locate(
     let Some(tenant) = tenant_of(store, &hook)? else { return Ok(None) };
     let (at_ms, state, size) = (row.at_ms, row.state, row.size);
     let lease = Lease::new(Claimed { tenant, seq, sink, size }, row, &hook, now_ms);
-    if lease.queue != receipt.queue {
-        return Ok(None);
-    }
     if state == RowState::Dead {
         let key = DeadKey { at_ms, seq, sink };
         return Ok(store.get(Cf::Index, &key.encode())?.map(|_| (lease, Place::Dead(key))));

@@ -54,14 +54,15 @@ impl DispatchState {
 
     pub(super) fn publish_snapshot(&self) {
         let (counts, inflight) = (self.attempts.counts(), self.inflight.total());
+        let oldest_ms = self.oldest_due_at_ms.into_iter().chain(self.oldest_overflow_ms()).min();
         let snapshot = DispatchSnapshot {
             running: counts.running,
             claimed: inflight.rows,
             claimed_bytes: u64::try_from(inflight.bytes).unwrap_or(u64::MAX),
             runnable: counts.runnable,
-            breakers_open: counts.breakers_open,
+            breakers_open: counts.breakers_open + self.pull.breakers_open,
             resting: self.claims.resting(),
-            oldest_due_at_ms: self.oldest_due_at_ms.map(|at_ms| self.clock.shown_ms(at_ms)),
+            oldest_due_at_ms: oldest_ms.map(|at_ms| self.clock.shown_ms(at_ms)),
             linger: self.pressure.linger(),
         };
         self.args.handle.snapshot.send_if_modified(|shown| {

@@ -2,9 +2,12 @@
 
 mod check_ins;
 mod claiming;
+mod expiry;
 mod leases;
 mod lifecycle;
 mod operator;
+mod overflow;
+mod probes;
 mod pull;
 mod replay;
 mod reporting;
@@ -23,6 +26,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tracing::warn;
 
+use self::expiry::Shedding;
 use self::sinks::Resuming;
 use super::attempt::breaker::BreakerPolicy;
 use super::attempt::runner::{Attempts, AttemptsArgs};
@@ -38,7 +42,7 @@ use super::health::Health;
 use super::lanes::{Handover, Lanes};
 use super::operator::tally::ReplayTally;
 use super::pull::queues::Queues;
-use super::rows::inflight::{Amount, InflightRows};
+use super::rows::inflight::InflightRows;
 use super::rows::job::AttemptResult;
 use super::rows::outcome::{Change, DeadLetter, OutcomeRules, Settled};
 use super::rows::targets::Targets;
@@ -60,9 +64,6 @@ const SWEEP_EVERY: u64 = 60;
 
 /// Pages claimed, or chunks swept, before the actor returns to its mailbox.
 const STEPS_PER_TURN: usize = 8;
-
-/// The queue of a limited sink holds at most the in-flight limits divided by this, per tenant.
-const LIMITED_SINKS: usize = 8;
 
 /// The most tenants that a gauge reports. Tenants are unbounded, and each is a time series.
 pub const TENANTS_SHOWN: usize = 32;
@@ -98,6 +99,7 @@ pub struct DispatchState {
     closed: watch::Receiver<BTreeSet<TenantOrd>>,
     lanes: Lanes,
     pull: Queues,
+    shedding: Shedding,
     sweep: Sweep,
     replays: ReplayTally,
     pressure: Pressure,
@@ -148,12 +150,14 @@ impl DispatchState {
             attempt_timeout_ms: config.attempt_timeout_ms,
             version: args.version,
         };
-        let targets = Targets::new(args.sources.now());
+        let mut targets = Targets::new(args.sources.now());
+        targets.url_tenants = args.url_tenants;
         Self {
             check_ins: args.check_in.clone().map(|it| CheckIns::new(it, config, myself.clone())),
             myself,
             audit: None,
             pull: Queues::new(&targets),
+            shedding: Shedding::default(),
             targets,
             rules,
             attempts,
@@ -217,7 +221,8 @@ impl DispatchState {
             Ok(TurnResult::StoreNotReady) => self.pull.fail_waiters(&not_settled().into()),
             Err(error) => self.pull.fail_waiters(&error.clone().into()),
         }
-        self.attempts.set_has_backlog(self.page_was_full || self.unclaimed.exists());
+        let overflows = !self.pull.overflowing.is_empty();
+        self.attempts.set_has_backlog(self.page_was_full || self.unclaimed.exists() || overflows);
         self.attempts.fill();
         self.publish_snapshot();
         if let Some(release) = self.attempts.next_release() {
@@ -243,6 +248,8 @@ impl DispatchState {
         self.scan_requested |= self.commits.check(self.args.mark.get());
         self.inflight.drop_idle_tenants(now);
         self.pull.drop_ended_waiters();
+        self.pull.wake_all();
+        self.check_space();
         self.args.handle.tenants.send_replace(self.inflight.busiest_tenants(TENANTS_SHOWN).into());
         if self.housekeepings.is_multiple_of(SWEEP_EVERY) && !self.sweep.is_under_way() {
             self.sweep.begin();
@@ -255,13 +262,17 @@ impl DispatchState {
         }
         self.restore_markers().await?;
         self.continue_resuming().await?;
+        self.load_queues().await?;
+        let mut refills = false;
         for _ in 0..STEPS_PER_TURN {
             self.check_in().await?;
             self.flush_due().await?;
-            if !self.wants_to_claim() {
+            refills = self.refill().await.inspect_err(|_| self.pull.loaded = None)?;
+            if self.wants_to_claim() {
+                self.claim().await?;
+            } else if !refills {
                 break;
             }
-            self.claim().await?;
             self.attempts.fill();
         }
         // One chunk per turn: an archived backlog has a marker for each of its hooks.
@@ -270,6 +281,7 @@ impl DispatchState {
             self.scan_requested |= self.lanes.sweep(&mut self.writer).await?;
         }
         let sweeps = self.serve_queues().await?
+            || refills
             || self.sweep.is_under_way()
             || self.lanes.is_sweeping()
             || self.resuming != Resuming::Nothing;
@@ -315,6 +327,7 @@ impl DispatchState {
                     attempts: &self.attempts,
                     now_ms,
                 },
+                queues: &self.pull,
                 mark,
                 max_bytes: self.args.config.max_inflight_bytes,
                 // While a tenant is closed, successors are left to a claim, which skips that tenant.
@@ -374,15 +387,6 @@ fn limits(config: &DispatchConfig) -> Limits {
         total: config.concurrency.max(1),
         per_key: config.sink_concurrency.unwrap_or(config.concurrency).max(1),
         stalled: config.stalled(),
-        queued: Amount {
-            rows: config
-                .tenants
-                .max_inflight
-                .unwrap_or(usize::MAX)
-                .min(config.max_inflight)
-                .div_ceil(LIMITED_SINKS),
-            bytes: config.max_inflight_bytes.div_ceil(LIMITED_SINKS),
-        },
         percents: if canary::NO_SHARES.is_on() {
             Percents { share: 100, start: 100 }
         } else {

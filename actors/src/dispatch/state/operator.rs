@@ -39,6 +39,7 @@ impl DispatchState {
             leases: &mut self.pull.leases,
             attempts: &self.attempts,
             lanes: &mut self.lanes,
+            sources: self.args.sources.now(),
             mark: self.args.mark.get(),
             now_ms: self.clock.now_ms(),
             shown_ms: self.clock.shown_ms(self.clock.now_ms()),

@@ -1,29 +1,25 @@
-//! Serves the pull queues: leases rows to waiting requests, expires old ones, and empties the queues of removed sinks.
+//! Serves the pull queues: leases rows to waiting requests, and empties the queues of removed sinks.
 
-use std::time::Duration;
-
-use ractor::ActorRef;
 use tokio::time::Instant;
-use tracing::debug;
 
 use super::DispatchState;
-use crate::dispatch::DispatchMsg;
 use crate::dispatch::claim::load::{Claiming, load};
 use crate::dispatch::pull::leases::Lease;
+use crate::dispatch::pull::queues::Queues;
 use crate::dispatch::pull::requests::{Budget, PullError, Pulled, Received, Request, Waiter};
 use crate::dispatch::pull::visible::Taken;
 use crate::dispatch::rows::due::Due;
 use crate::dispatch::rows::job::Job;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
-use crate::model::history::{End, Ending};
 use crate::model::ids::TenantOrd;
 use crate::model::keys::u64_value;
 use crate::model::ops::Ops;
-use crate::model::pull::{MAX_LEASES, MAX_RESPONSE_BYTES, META_RECEIPTS, QueueId, Receipt};
-use crate::ports::{Event, KvError};
+use crate::model::pull::{
+    MAX_LEASES, MAX_RESPONSE_BYTES, META_RECEIPTS, PULL_MODULE, QueueId, QueueName, Receipt,
+};
+use crate::ports::KvError;
 use crate::spans;
-use crate::store::losses::{EXPIRED, Key, Loss, Losses};
 use crate::store::not_settled;
 
 /// The bytes of hooks in one response. Base64 makes them a third larger.
@@ -32,17 +28,11 @@ const MAX_HOOK_BYTES: usize = MAX_RESPONSE_BYTES / 4 * 3;
 /// A smaller response is not counted in the memory limit, which saves a message. The connection limit bounds those.
 const LARGE_RESPONSE_BYTES: usize = 256 << 10;
 
+/// The queues that may exceed the memory limit of responses by one message each, so that another queue cannot block them.
+const QUEUES_OVER_LIMIT: usize = 8;
+
 /// The rows and bytes that are expired, or taken out of the queue of a removed sink, in one batch.
-const CHUNK: (usize, usize) = (256, MAX_HOOK_BYTES);
-
-/// The longest time between two checks of a queue for expired messages.
-const EXPIRY_CHECK_MS: u64 = 60_000;
-
-/// Expiry times are rounded up to a multiple of this. A check reads a chunk of hooks, which is too much for every message.
-const EXPIRY_STEP_MS: u64 = 1_000;
-
-/// The time that consumers get after a start or a pause, before any message expires.
-const EXPIRY_GRACE: Duration = Duration::from_secs(3_600);
+pub(super) const CHUNK: (usize, usize) = (256, MAX_HOOK_BYTES);
 
 /// Requests of one queue that are served before the actor returns to its mailbox.
 const WAITERS_PER_TURN: usize = 32;
@@ -50,35 +40,44 @@ const WAITERS_PER_TURN: usize = 32;
 impl DispatchState {
     pub(in crate::dispatch) async fn serve_consumer(&mut self, request: Request) {
         match request {
-            Request::Receive(id, waiter) => return self.receive(id, waiter).await,
-            Request::Decide(id, verdicts, reply) => {
-                let decided = match self.open_queue(id).await {
-                    Ok(()) => {
+            Request::Receive(name, waiter) => return self.receive(&name, waiter).await,
+            Request::Decide(name, verdicts, reply) => {
+                let decided = match self.open_queue(&name).await {
+                    Ok(id) => {
                         self.decide(id, verdicts).await.map_err(|error| self.pull_failed(error))
                     }
                     Err(error) => Err(error),
                 };
                 let _ = reply.send(decided);
             }
-            Request::Status(id, reply) => {
-                let status = self.open_queue(id).await;
-                let _ = reply.send(status.and(self.pull.status(id).ok_or(PullError::NoQueue)));
+            Request::Status(name, reply) => {
+                let id = self.open_queue(&name).await;
+                let _ =
+                    reply.send(id.and_then(|id| self.pull.status(id).ok_or(PullError::NoQueue)));
                 return;
             }
-            Request::Sent(bytes) => self.pull.unsent_bytes -= bytes,
+            Request::Sent(id, bytes) => {
+                let Queues { unsent_bytes, awake, by_id, .. } = &mut self.pull;
+                unsent_bytes.entry(id).and_modify(|unsent| *unsent -= bytes);
+                unsent_bytes.retain(|_, unsent| *unsent > 0);
+                awake.extend(
+                    by_id.iter().filter(|(_, it)| !it.waiters.is_empty()).map(|(id, _)| *id),
+                );
+            }
         }
         self.turn().await;
     }
 
-    /// Succeeds if the queue exists, and memory matches the store.
-    async fn open_queue(&mut self, id: QueueId) -> Result<(), PullError> {
+    /// Succeeds if a queue has exactly this name, and memory matches the store.
+    async fn open_queue(&mut self, name: &QueueName) -> Result<QueueId, PullError> {
         self.adopt_sources();
         if !self.resync().await? {
             return Err(not_settled().into());
         }
         self.load_queues().await?;
-        if self.pull.by_id.contains_key(&id) {
-            Ok(())
+        let id = self.targets.queue(&name.source_id, &name.sink);
+        if let Some(id) = id.filter(|id| self.pull.by_id.contains_key(id)) {
+            Ok(id)
         } else if self.targets.is_loading() {
             Err(PullError::Unavailable("the sources are still loading".to_owned()))
         } else {
@@ -86,12 +85,12 @@ impl DispatchState {
         }
     }
 
-    async fn load_queues(&mut self) -> Result<(), KvError> {
+    pub(super) async fn load_queues(&mut self) -> Result<(), KvError> {
         let store = self.writer.store();
         if self.pull.loaded == Some(store.state().generation) {
             return Ok(());
         }
-        self.pull.load(store, &self.inflight, self.clock.now_ms()).await
+        self.pull.load(store, (&self.inflight, &self.targets), self.clock.now_ms()).await
     }
 
     /// Memory changes before the store does, so after an error it has to be loaded again.
@@ -100,11 +99,11 @@ impl DispatchState {
         error.into()
     }
 
-    async fn receive(&mut self, id: QueueId, waiter: Waiter) {
-        if let Err(error) = self.open_queue(id).await {
-            let _ = waiter.reply.send(Err(error));
-            return;
-        }
+    async fn receive(&mut self, name: &QueueName, waiter: Waiter) {
+        let id = match self.open_queue(name).await {
+            Ok(id) => id,
+            Err(error) => return drop(waiter.reply.send(Err(error))),
+        };
         self.pull.wait(id, waiter, self.clock.shown_ms(self.clock.now_ms()));
         self.turn().await;
         let waiters = self.pull.by_id.get_mut(&id).map(|queue| &mut queue.waiters);
@@ -118,16 +117,28 @@ impl DispatchState {
         self.load_queues().await?;
         self.end_overdue_leases();
         // No consumer can end these any more, and they would block their lanes.
-        if !self.targets.is_loading() {
-            for row in self.pull.leases.rows_outside(|id| self.pull.by_id.contains_key(&id)) {
+        if !self.targets.is_loading() && std::mem::take(&mut self.pull.must_check_leases) {
+            let exists = |Lease { queue, hook, row, .. }: &Lease| {
+                let named =
+                    self.targets.queue(&hook.source_id, row.sink_name().unwrap_or_default());
+                named == Some(*queue) && self.pull.by_id.contains_key(queue)
+            };
+            for row in self.pull.leases.rows_outside(exists) {
                 self.return_lease(row);
             }
         }
-        let mut has_more = false;
-        for id in self.pull.visible.keys().copied().collect::<Vec<_>>() {
-            has_more |= self.serve_queue(id).await.inspect_err(|_| self.pull.loaded = None)?;
+        let mut has_more = self.shed().await.inspect_err(|_| self.pull.loaded = None)?;
+        for id in std::mem::take(&mut self.pull.awake) {
+            if self.pull.overflows.contains_key(&id) {
+                has_more |= self.wake_overflow(id);
+            } else if self.pull.visible.contains_key(&id)
+                && self.serve_queue(id).await.inspect_err(|_| self.pull.loaded = None)?
+            {
+                has_more = true;
+                self.pull.awake.insert(id);
+            }
+            self.pull.drop_if_empty(id);
         }
-        self.pull.visible.retain(|_, visible| visible.tenants() > 0);
         Ok(has_more)
     }
 
@@ -139,11 +150,7 @@ impl DispatchState {
             queue.open_since = Instant::now();
             return Ok(false);
         }
-        if let Some(after_ms) = queue.policy.expire_after_ms
-            && queue.next_expiry_ms <= self.clock.now_ms()
-            && queue.open_since.elapsed() >= Duration::from_millis(after_ms).min(EXPIRY_GRACE)
-            && self.expire(id, after_ms).await?
-        {
+        if self.expire(id).await? {
             return Ok(true);
         }
         for _ in 0..WAITERS_PER_TURN {
@@ -154,7 +161,11 @@ impl DispatchState {
         Ok(true)
     }
 
-    async fn take_rows(&mut self, id: QueueId, limits: (usize, usize)) -> Result<Taken, KvError> {
+    pub(super) async fn take_rows(
+        &mut self,
+        id: QueueId,
+        limits: (usize, usize),
+    ) -> Result<Taken, KvError> {
         let Some(visible) = self.pull.visible.get_mut(&id) else { return Ok(Taken::default()) };
         let closed = self.closed.borrow().clone();
         visible.take(self.writer.store(), limits, &closed).await
@@ -168,7 +179,7 @@ impl DispatchState {
     }
 
     /// Loads the hooks of taken rows. A row that is unreadable or not for this queue becomes due.
-    async fn load_jobs(
+    pub(super) async fn load_jobs(
         &mut self,
         id: QueueId,
         dues: Vec<Due>,
@@ -186,7 +197,7 @@ impl DispatchState {
         Ok(jobs)
     }
 
-    fn drop_empty(&mut self, id: QueueId, tenants: &[TenantOrd], ops: &mut Ops) {
+    pub(super) fn drop_empty(&mut self, id: QueueId, tenants: &[TenantOrd], ops: &mut Ops) {
         self.pull.visible.get_mut(&id).into_iter().for_each(|it| it.drop_empty(tenants, ops));
     }
 
@@ -199,76 +210,42 @@ impl DispatchState {
         Ok(!tenants.is_empty())
     }
 
-    /// Deletes a chunk of the rows that have been due for `after_ms`. Returns whether more may follow.
-    async fn expire(&mut self, id: QueueId, after_ms: u64) -> Result<bool, KvError> {
-        let (Taken { dues, tenants }, mut ops) = (self.take_rows(id, CHUNK).await?, Ops::default());
-        let (now_ms, mut expired) = (self.clock.now_ms(), Vec::new());
-        let mut next_ms = now_ms.saturating_add(after_ms.min(EXPIRY_CHECK_MS));
-        let end = End { ending: Ending::Expired, at_ms: self.clock.shown_ms(now_ms) };
-        let (retention_ms, mut losses) = (self.clock.retention_ms(), Losses::default());
-        for (due, job) in self.load_jobs(id, dues, &mut ops).await? {
-            let steps = job.row.at_ms.saturating_add(after_ms).div_ceil(EXPIRY_STEP_MS);
-            let left_ms = steps.saturating_mul(EXPIRY_STEP_MS).saturating_sub(retention_ms);
-            if left_ms > 0 {
-                next_ms = next_ms.min(now_ms.saturating_add(left_ms));
-                self.pull.visible.get_mut(&id).into_iter().for_each(|it| it.add(due.key));
-                continue;
-            }
-            if self.args.store.keeps_history {
-                end.write(job.envelope.id, due.key.row(), ops.batch_mut());
-            }
-            debug!(source = %job.envelope.source_id, sink_id = %job.target.id, hook = %job.envelope.id, "a message expired undelivered");
-            self.replays.expired(&job.row);
-            losses.add(
-                Key::new(&job.envelope.source_id, EXPIRED, &job.target.id),
-                Loss::at(end.at_ms),
-            );
-            expired.push((due.key.row(), ops.purge_due(&due.key, due.value), job.lane));
-        }
-        self.drop_empty(id, &tenants, &mut ops);
-        let rows = expired.len() as u64;
-        losses.write(self.writer.store(), ops.batch_mut())?;
-        self.delete_waiting(expired, ops).await?;
-        if let Some(queue) = self.pull.by_id.get_mut(&id) {
-            queue.expired += rows;
-            queue.next_expiry_ms = if rows > 0 { now_ms } else { next_ms };
-        }
-        if rows > 0 {
-            self.args.events.emit(&Event::Purged { state: "expired", rows });
-        }
-        Ok(rows > 0)
-    }
-
     /// Leases rows to the oldest request. Returns false if no request can be served now.
     async fn serve_waiter(&mut self, id: QueueId) -> Result<bool, KvError> {
         let room = MAX_LEASES.saturating_sub(self.pull.leases.count(id));
         // Consumers that do not read their large responses must not block the small ones of others.
-        let has_memory = self.pull.unsent_bytes < self.args.config.max_inflight_bytes;
+        let unsent = &self.pull.unsent_bytes;
+        let has_memory = unsent.values().sum::<usize>() < self.args.config.max_inflight_bytes;
+        let may_be_large =
+            has_memory || (!unsent.contains_key(&id) && unsent.len() < QUEUES_OVER_LIMIT);
         let max_bytes = if has_memory { MAX_HOOK_BYTES } else { LARGE_RESPONSE_BYTES - 1 };
         let Some(queue) = self.pull.by_id.get_mut(&id) else { return Ok(false) };
         while queue.waiters.pop_front_if(|waiter| waiter.reply.is_closed()).is_some() {}
         let Some(waiter) = queue.waiters.front() else { return Ok(false) };
         let lease_ms = waiter.visibility_ms.unwrap_or(queue.policy.visibility_timeout_ms);
         let limits = (waiter.max.min(room), max_bytes);
-        let (Taken { dues, tenants }, mut ops) =
-            (self.take_rows(id, limits).await?, Ops::default());
+        let is_probe = queue.breaker.is_open() && room > 0;
+        let taken =
+            if is_probe { self.take_probe(id).await } else { self.take_rows(id, limits).await };
+        let (Taken { dues, tenants }, mut ops) = (taken?, Ops::default());
         if tenants.is_empty() {
             return Ok(false);
         }
-        if let Some(large) = dues.first().filter(|due| !has_memory && due.bytes() > max_bytes) {
-            self.pull.visible.get_mut(&id).into_iter().for_each(|it| it.add(large.key));
+        if let Some(large) = dues.first().filter(|due| !may_be_large && due.bytes() > max_bytes) {
+            self.pull.add(large.key);
             return Ok(false);
         }
         let jobs = self.load_jobs(id, dues, &mut ops).await?;
         self.drop_empty(id, &tenants, &mut ops);
         let bytes = jobs.iter().map(|(due, _)| due.bytes()).sum();
-        let messages = jobs.into_iter().map(|(due, job)| self.lease(due, job, lease_ms, &mut ops));
+        let messages =
+            jobs.into_iter().map(|(due, job)| self.lease((id, due), job, lease_ms, &mut ops));
         let messages: Vec<Pulled> = messages.collect();
         self.writer.apply(ops.finish()).await?;
         let waiters = self.pull.by_id.get_mut(&id).map(|queue| &mut queue.waiters);
         if let Some(waiter) = waiters.filter(|_| !messages.is_empty()).and_then(|it| it.pop_front())
         {
-            let budget = budget(&self.myself, bytes, &mut self.pull.unsent_bytes);
+            let budget = self.budget(id, bytes);
             // The request ended meanwhile, so no consumer has made an attempt.
             if let Err(Ok(unsent)) = waiter.reply.send(Ok(Received { messages, budget })) {
                 unsent.messages.iter().for_each(|message| self.return_lease(message.receipt.row));
@@ -277,7 +254,13 @@ impl DispatchState {
         Ok(true)
     }
 
-    fn lease(&mut self, due: Due, job: Job, lease_ms: u64, ops: &mut Ops) -> Pulled {
+    fn lease(
+        &mut self,
+        (queue, due): (QueueId, Due),
+        job: Job,
+        lease_ms: u64,
+        ops: &mut Ops,
+    ) -> Pulled {
         let store = *self.pull.store_id.get_or_insert_with(|| {
             let id = u64::try_from(self.args.entropy.bits() >> 64).unwrap_or(0);
             ops.batch_mut().put(Cf::Default, META_RECEIPTS, &u64_value(id));
@@ -285,22 +268,26 @@ impl DispatchState {
         });
         let delivery = spans::attempt(&job.delivery(), &*job.target.sink).0.into_owned();
         let (now_ms, claimed) = (self.clock.now_ms(), ops.claim(&due.key, due.value));
-        // After a restart, the name identifies the queue of the lease.
+        // After a restart, the module and the name identify the queue of the lease.
         let row = job.row.with_sink_name(job.target.sink.name());
-        let row = DeliveryRow { at_ms: now_ms.saturating_add(lease_ms), ..row };
+        let module = Some(PULL_MODULE.to_owned());
+        let row = DeliveryRow { at_ms: now_ms.saturating_add(lease_ms), module, ..row };
         ops.rewrite(&claimed, &row.encode(self.rules.version));
-        let lease = Lease { lane: job.lane, ..Lease::new(claimed, row, &job.envelope, now_ms) };
-        let (queue, row, hook) = (lease.queue, claimed.row(), job.envelope.id);
+        let mut lease =
+            Lease { queue, lane: job.lane, ..Lease::new(claimed, row, &job.envelope, now_ms) };
+        lease.probe =
+            self.pull.by_id.get_mut(&queue).and_then(|it| it.breaker.begin(lease.candidate()));
+        let (row, hook) = (claimed.row(), job.envelope.id);
         let receipt = Receipt { store, queue, row, lease: lease.number(), hook };
         self.pull.leases.insert(lease);
         Pulled { receipt, delivery }
     }
-}
 
-fn budget(dispatch: &ActorRef<DispatchMsg>, bytes: usize, unsent_bytes: &mut usize) -> Budget {
-    if bytes < LARGE_RESPONSE_BYTES {
-        return Budget(None);
+    fn budget(&mut self, id: QueueId, bytes: usize) -> Budget {
+        if bytes < LARGE_RESPONSE_BYTES {
+            return Budget(None);
+        }
+        *self.pull.unsent_bytes.entry(id).or_default() += bytes;
+        Budget(Some((self.myself.clone(), id, bytes)))
     }
-    *unsent_bytes += bytes;
-    Budget(Some((dispatch.clone(), bytes)))
 }

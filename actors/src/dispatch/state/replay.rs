@@ -15,7 +15,7 @@ impl DispatchState {
     pub(in crate::dispatch) async fn serve_replay(&mut self, request: ReplayRequest) {
         match request {
             ReplayRequest::Hook(step, hook_id, reply) => {
-                let _ = reply.send(self.replay(&step, Some(hook_id), None).await);
+                let _ = reply.send(self.replay(&step, Some(hook_id), (None, None)).await);
                 self.turn().await;
             }
             ReplayRequest::Job(job, limit, reply) => {
@@ -33,15 +33,16 @@ impl DispatchState {
         &mut self,
         step: &ReplayStep,
         hook_id: Option<HookId>,
-        sink_id: Option<&str>,
+        (sink_id, to): (Option<&str>, Option<&str>),
     ) -> Result<ReplayChunk, KvError> {
         let now_ms = self.time_of_replay().await?;
         let new_id = HookId::v7(self.clock.shown_ms(now_ms), self.args.entropy.bits());
-        let revived = self.replaying(now_ms).step(step, hook_id, sink_id, new_id).await?;
+        let revived =
+            Replaying { to, ..self.replaying(now_ms) }.step(step, hook_id, sink_id, new_id).await?;
         let (ReplayChunk { id, moved, skipped, .. }, filter) = (revived.chunk, &step.filter);
         let entry = Entry::new("dlq.replay", id.as_str()).tenant_if(filter.tenant_id.as_ref());
         let (source_id, class) = filter.source_and_class();
-        let entry = entry.detail(json!({
+        let mut detail = json!({
             "id": hook_id.map(|id| id.to_string()),
             "source_id": source_id,
             "sink": sink_id,
@@ -50,7 +51,9 @@ impl DispatchState {
             "class": class,
             "moved": moved,
             "skipped": skipped,
-        }));
+        });
+        to.into_iter().for_each(|to| detail["to_sink"] = json!(to));
+        let entry = entry.detail(detail);
         let is_recorded = step.cursor.is_none() || moved + skipped > 0;
         self.write_revived(revived, is_recorded.then_some(entry), now_ms).await
     }
@@ -74,7 +77,7 @@ impl DispatchState {
     fn replaying(&self, now_ms: u64) -> Replaying<'_> {
         let shown_ms = self.clock.shown_ms(now_ms);
         let (store, sources) = (self.writer.store(), &self.args.sources);
-        Replaying { store, sources, version: self.args.version, now_ms, shown_ms }
+        Replaying { store, sources, version: self.args.version, now_ms, shown_ms, to: None }
     }
 
     async fn write_revived(
@@ -94,9 +97,11 @@ impl DispatchState {
 
     fn replay_report(&mut self) -> ReplayReport {
         let now_ms = self.clock.now_ms();
+        let oldest_ms =
+            self.replays.oldest_due_ms.into_iter().chain(self.oldest_replayed_overflow_ms());
         ReplayReport {
             outcomes: std::mem::take(&mut self.replays.outcomes),
-            lag_ms: self.replays.oldest_due_ms.map_or(0, |due_ms| now_ms.saturating_sub(due_ms)),
+            lag_ms: oldest_ms.min().map_or(0, |due_ms| now_ms.saturating_sub(due_ms)),
             has_capacity: self.has_capacity(),
         }
     }

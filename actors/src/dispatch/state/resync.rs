@@ -24,7 +24,7 @@ impl DispatchState {
         let written = self.outcomes.forget_written(self.writer.store(), &mut self.inflight).await?;
         self.written(written);
         let now_ms = self.clock.now_ms();
-        self.pull.load(self.writer.store(), &self.inflight, now_ms).await?;
+        self.pull.load(self.writer.store(), (&self.inflight, &self.targets), now_ms).await?;
         let (inflight, leases) = (&self.inflight, &self.pull.leases);
         let is_held = |it: &Claimed| inflight.contains(&it.key()) || leases.get(it.row()).is_some();
         let recovered = recover_claims(&mut self.writer, is_held, now_ms).await?;

@@ -77,6 +77,7 @@ impl DispatchState {
             if pauses.has_resuming() { Resuming::From(None) } else { Resuming::Nothing };
         self.targets.pauses = Arc::new(pauses);
         self.rebind_queued();
+        self.pull.wake_all();
     }
 
     /// Makes a chunk of the rows of resumed sinks due, and deletes their pauses after the last chunk.
@@ -110,7 +111,12 @@ impl DispatchState {
     fn close_breakers(&mut self, sinks: &SinkSelection) -> u64 {
         let targets = self.targets.of_source(&sinks.source_id).iter();
         let selected = targets.filter(|target| target.sink_ref().matches(&sinks.sink_id));
-        let closed = selected.map(|target| u64::from(self.attempts.reset(target))).sum();
+        let selected: Vec<_> = selected.map(Arc::clone).collect();
+        let closed = selected
+            .iter()
+            .filter(|it| self.attempts.reset(it) || self.close_pull_breaker(it))
+            .count() as u64;
+        self.pull.wake_all();
         self.claims.end_all_rests();
         self.scan_requested = true;
         closed

@@ -17,6 +17,7 @@ mod faults;
 mod lane_crashes;
 mod lanes;
 mod markers;
+mod overflow;
 mod pacing;
 mod pressure;
 mod purge;

@@ -66,11 +66,7 @@ async fn the_backlog_of_a_limited_sink_does_not_block_another_and_drains_at_its_
     secs(60).await;
     assert_eq!((world.hooks(), world.probe().attempts().len()), (0, 600));
     assert!(world.probe().attempts().iter().all(|attempt| attempt.ends_with("#1")));
-    assert!(
-        (580..600 * 20).contains(&limited(&world, "deferred")),
-        "{}",
-        limited(&world, "deferred")
-    );
+    assert!((500..=600).contains(&limited(&world, "deferred")), "{}", limited(&world, "deferred"));
     world.is_sound();
     stop(node).await;
 }

@@ -1,6 +1,7 @@
 //! Finds the sink of a delivery row among the current sinks of its source.
 
 use crate::model::delivery::DeliveryRow;
+use crate::model::sink_spec::LOG_MODULE;
 
 /// The sink that a row was created for, as stored when its hook was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,9 +17,15 @@ impl<'a> RowSink<'a> {
         Self { index, module: row.module.as_deref(), name: row.sink_name() }
     }
 
+    /// Whether the row can bind to a sink of this module.
+    #[doc(hidden)]
+    pub fn allows(self, module: &str) -> bool {
+        self.module == Some(module) || (self.name.is_some() && module != LOG_MODULE)
+    }
+
     /// Selects the row's sink from `sinks`, each given as its module, its name and the value to return for it.
     ///
-    /// A row with a name binds only to the sink with that name and module. A row without one binds to the sink at its index,
+    /// A row with a name binds only to the sink with that name, of any type but `log`, which would discard it. A row without one binds to the sink at its index,
     /// or to the only sink of its module if that index now has another module. It ignores the names of the sinks, so naming
     /// a sink does not strand its backlog.
     ///
@@ -27,19 +34,19 @@ impl<'a> RowSink<'a> {
     pub fn bind<'s, T>(
         self,
         source_id: &str,
-        sinks: impl Iterator<Item = (&'s str, Option<&'s str>, T)> + Clone,
+        mut sinks: impl Iterator<Item = (&'s str, Option<&'s str>, T)> + Clone,
     ) -> Result<T, String> {
         let Self { index, module, name } = self;
         let Some(module) = module else {
             return Err(format!("sink gone: sink {index} was stored without a module"));
         };
-        let mut candidates = sinks.enumerate().filter(|(_, sink)| sink.0 == module);
         if let Some(name) = name {
-            let named = candidates.find(|(_, sink)| sink.1 == Some(name));
-            return named.map(|(_, sink)| sink.2).ok_or_else(|| {
+            let named = sinks.find(|sink| sink.1 == Some(name) && self.allows(sink.0));
+            return named.map(|sink| sink.2).ok_or_else(|| {
                 format!("sink gone: source {source_id:?} has no {module} named {name:?}")
             });
         }
+        let mut candidates = sinks.enumerate().filter(|(_, sink)| sink.0 == module);
         if let Some((_, sink)) = candidates.clone().find(|(at, _)| *at == usize::from(index)) {
             return Ok(sink.2);
         }
@@ -59,10 +66,16 @@ mod tests {
 
     #[test]
     fn a_named_row_binds_only_to_its_name_and_an_unnamed_row_ignores_names() {
-        let sinks = [("A", Some("billing"), 0), ("A", Some("mail"), 1), ("B", Some("audit"), 2)];
+        let sinks = [
+            ("A", Some("billing"), 0),
+            ("A", Some("mail"), 1),
+            (LOG_MODULE, Some("audit"), 2),
+            ("B", Some("retyped"), 3),
+        ];
         let bind =
             |name| RowSink { index: 0, module: Some("A"), name }.bind("s", sinks.into_iter());
         assert_eq!(bind(Some("mail")), Ok(1));
+        assert_eq!(bind(Some("retyped")), Ok(3));
         assert_eq!(bind(None), Ok(0));
         for gone in ["removed", "audit"] {
             let reason = format!(r#"sink gone: source "s" has no A named "{gone}""#);

@@ -2,7 +2,7 @@
 //!
 //! The quiet tenant sends a hook every few milliseconds, timed from the request to its arrival at the sink. The phases
 //! are: alone, with the backlog of one loud tenant, with the backlogs of several, and with growing backlogs, which also
-//! share its fsyncs. If the loud tenants could take every dispatch slot, the quiet tenant would wait for an attempt
+//! share its fsyncs. In the last phase the backlogs are its own: those of a slow, a hanging and an unpolled sink. If the loud tenants could take every dispatch slot, the quiet tenant would wait for an attempt
 //! timeout each time. The slowdown is reported. Its limit is far above the noise of a busy machine and far below that
 //! timeout.
 
@@ -31,6 +31,7 @@ use crate::harness::node::{Node, NodeSetup};
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::on_a_runtime;
 use crate::harness::timings::millis;
+use crate::harness::{ports, sqs};
 
 /// Default duration of each phase.
 const MEASURED: Duration = Duration::from_millis(1_500);
@@ -66,6 +67,9 @@ const TRICKLE: Duration = Duration::from_millis(250);
 /// drill.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(29);
 
+/// The time that the slow sink takes. It is below that after which an attempt releases its slot.
+const SLOW_SINK: Duration = Duration::from_millis(800);
+
 /// Name of the violated property. Fairness is not one of the numbered per-hook guarantees.
 const FAIRNESS: &str = "fairness";
 
@@ -96,13 +100,21 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
             let measured = options.lasting.unwrap_or(MEASURED);
             all.add(Turn::take(measured, options.rows.unwrap_or(BACKLOG)).await?);
         }
-        let Turn { mut alone, mut at_rest, mut crowded, mut growing, accepted, loud_attempts } =
-            all;
+        let Turn {
+            mut alone,
+            mut at_rest,
+            mut crowded,
+            mut growing,
+            mut siblings,
+            accepted,
+            loud_attempts,
+        } = all;
         for (what, times) in [
             ("alone", &mut alone),
             ("backlog", &mut at_rest),
             ("crowd", &mut crowded),
             ("flood", &mut growing),
+            ("siblings", &mut siblings),
         ] {
             times.sort_unstable_by_key(|took| took.unwrap_or(Duration::MAX));
             for percent in PERCENTS {
@@ -112,8 +124,9 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         judge(&mut report, "backlog", &alone, &at_rest);
         judge(&mut report, "crowd", &alone, &crowded);
         judge(&mut report, "flood", &alone, &growing);
+        judge(&mut report, "siblings", &alone, &siblings);
         report.count("loud_attempts", loud_attempts);
-        let timed = alone.len() + at_rest.len() + crowded.len() + growing.len();
+        let timed = alone.len() + at_rest.len() + crowded.len() + growing.len() + siblings.len();
         report.acked = accepted.saturating_add(u64::try_from(timed).unwrap_or(u64::MAX));
         report.elapsed_ms = began.elapsed().as_millis();
         Ok(report)
@@ -127,6 +140,7 @@ struct Turn {
     at_rest: Times,
     crowded: Times,
     growing: Times,
+    siblings: Times,
     /// Hooks accepted into the backlogs.
     accepted: u64,
     loud_attempts: usize,
@@ -134,12 +148,15 @@ struct Turn {
 
 impl Turn {
     async fn take(measured: Duration, backlog: u64) -> Result<Self, CannotInject> {
-        let (quick, hanging) = (Sink::start(true).await?, Sink::start(false).await?);
-        let node = Timed::start(&quick, &hanging).await?;
+        let quick = Sink::start(Duration::ZERO).await?;
+        let (slow, hanging) =
+            (Sink::start(SLOW_SINK).await?, Sink::start(GIVES_UP_AFTER * 2).await?);
+        let start = async || Timed::start(&quick, &slow, &hanging).await;
+        let node = start().await?;
         let port = node.port;
         let mut accepted = flood(port, "loud", backlog).await?;
         sleep(SETTLES + Duration::from_secs(backlog / COMPACTED_A_SECOND)).await;
-        let control = Timed::start(&quick, &hanging).await?;
+        let control = start().await?;
         let (mut alone, mut at_rest) = (Times::new(), Times::new());
         for _ in 0..measured.as_millis().div_ceil(SLICE.as_millis()) {
             alone.extend(control.slice(&node, &quick).await?);
@@ -156,8 +173,15 @@ impl Turn {
         let growing = quick.time(port, measured).await?;
         drop(clients);
         drop(node);
+        let (node, control, mut siblings) = (start().await?, start().await?, Times::new());
+        accepted += flood(node.port, "siblings", backlog).await?;
+        sleep(SETTLES + Duration::from_secs(backlog / COMPACTED_A_SECOND)).await;
+        for _ in 0..measured.as_millis().div_ceil(SLICE.as_millis()) {
+            alone.extend(control.slice(&node, &quick).await?);
+            siblings.extend(node.slice(&control, &quick).await?);
+        }
         let loud_attempts = hanging.arrived();
-        Ok(Self { alone, at_rest, crowded, growing, accepted, loud_attempts })
+        Ok(Self { alone, at_rest, crowded, growing, siblings, accepted, loud_attempts })
     }
 
     fn add(&mut self, other: Self) {
@@ -165,6 +189,7 @@ impl Turn {
         self.at_rest.extend(other.at_rest);
         self.crowded.extend(other.crowded);
         self.growing.extend(other.growing);
+        self.siblings.extend(other.siblings);
         self.accepted += other.accepted;
         self.loud_attempts += other.loud_attempts;
     }
@@ -178,14 +203,18 @@ struct Timed {
 }
 
 impl Timed {
-    async fn start(quick: &Sink, hanging: &Sink) -> Result<Self, CannotInject> {
+    async fn start(quick: &Sink, slow: &Sink, hanging: &Sink) -> Result<Self, CannotInject> {
         let scratch = Scratch::on_disk()?;
         let mut sources = json!({"quiet": source("quiet", quick), "loud": source("loud", hanging)});
         for loud in CROWD {
             sources[loud] = source(loud, hanging);
         }
+        sources["siblings"] = source("quiet", slow);
+        let [slow, hanging] = [slow, hanging].map(|sink| source("", sink)["sinks"][0].take());
+        sources["siblings"]["sinks"] = json!([slow, hanging, {"type": "pull", "name": "unpolled"}]);
+        let [pull_port] = ports::free()?;
         let setup = NodeSetup::new(scratch.path(), &scratch.subdirectory("data")?, &quick.url())?
-            .with_config(&json!({"sources": sources}))?;
+            .with_config(&json!({"sources": sources, "pull": sqs::section(pull_port)}))?;
         let node = setup.start().await.or_cannot("start the node")?;
         Ok(Self { node, port: setup.http_port(), _scratch: scratch })
     }
@@ -255,14 +284,14 @@ fn percentile(times: &Times, percent: usize) -> Option<Duration> {
     times.get(at).copied().flatten()
 }
 
-/// A server that records the arrival time of each hook, and responds either immediately or never.
+/// A server that records the arrival time of each hook, and responds after a delay.
 struct Sink {
     port: u16,
     arrivals: Arc<Mutex<Vec<(usize, Instant)>>>,
 }
 
 impl Sink {
-    async fn start(answers: bool) -> Result<Self, CannotInject> {
+    async fn start(delay: Duration) -> Result<Self, CannotInject> {
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await;
         let listener = listener.or_cannot("listen as the sink")?;
         let port = listener.local_addr().or_cannot("listen as the sink")?.port();
@@ -270,7 +299,7 @@ impl Sink {
         let notes = Arc::clone(&arrivals);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(serve(stream, answers, Arc::clone(&notes)));
+                tokio::spawn(serve(stream, delay, Arc::clone(&notes)));
             }
         });
         Ok(Self { port, arrivals })
@@ -310,7 +339,7 @@ impl Sink {
     }
 }
 
-async fn serve(stream: TcpStream, answers: bool, notes: Arc<Mutex<Vec<(usize, Instant)>>>) {
+async fn serve(stream: TcpStream, delay: Duration, notes: Arc<Mutex<Vec<(usize, Instant)>>>) {
     let service = service_fn(|request: Request<Incoming>| {
         let notes = Arc::clone(&notes);
         async move {
@@ -318,8 +347,8 @@ async fn serve(stream: TcpStream, answers: bool, notes: Arc<Mutex<Vec<(usize, In
             let number = body.ok().and_then(|body| std::str::from_utf8(&body).ok()?.parse().ok());
             let note = (number.unwrap_or(usize::MAX), Instant::now());
             notes.lock().unwrap_or_else(PoisonError::into_inner).push(note);
-            if !answers {
-                std::future::pending::<()>().await;
+            if !delay.is_zero() {
+                sleep(delay).await;
             }
             Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
         }

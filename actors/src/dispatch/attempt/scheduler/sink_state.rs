@@ -1,5 +1,7 @@
 //! The scheduler's state for one sink.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::{Effects, Limits, Permit, Started};
@@ -17,6 +19,9 @@ const PIPELINED_MAX: usize = 1_024;
 /// The limit instead while no attempt has ended quickly, so that a broker that hangs costs few attempts and little memory.
 const PIPELINED_START: usize = 32;
 
+/// A sink is *quick* if its last attempt took less, and none is stalled.
+const QUICK: Duration = Duration::from_millis(100);
+
 #[derive(Debug)]
 pub(super) struct SinkState<T> {
     pub(super) queue: SinkQueue<T>,
@@ -26,6 +31,7 @@ pub(super) struct SinkState<T> {
     pub(super) stalled: usize,
     /// The time at which a fast attempt last ended.
     ended_at: Option<Instant>,
+    last_took: Duration,
     pub(super) breaker: Breaker,
     pub(super) pacer: Pacer,
     /// The limit that the next attempt has had to wait for.
@@ -45,6 +51,7 @@ impl<T: Item> SinkState<T> {
             running: 0,
             stalled: 0,
             ended_at: None,
+            last_took: Duration::ZERO,
             breaker: Breaker::default(),
             pacer: Pacer::new(item.policy(), now),
             limited_by: None,
@@ -72,6 +79,10 @@ impl<T: Item> SinkState<T> {
             && (!self.breaker.is_open() || self.queue.items().any(may_run))
     }
 
+    pub(super) fn is_quick(&self, now: Instant) -> bool {
+        self.last_took < QUICK && self.stalled == 0 && is_recent(self.ended_at, now)
+    }
+
     pub(super) fn hold(&self, now: Instant) -> Option<Hold> {
         self.pacer.hold(self.running, self.stalled, now)
     }
@@ -88,10 +99,10 @@ impl<T: Item> SinkState<T> {
         let (others, is_progressing) =
             (running.saturating_sub(self.running), is_recent(self.ended_at, now));
         let percent = limits.percents.of(is_progressing, others);
-        let is_quick = is_progressing && self.stalled == 0;
+        let is_moving = is_progressing && self.stalled == 0;
         let concurrent = self.running + self.stalled;
         window(limits.total, others, self.running, percent) > 0
-            && (is_quick
+            && (is_moving
                 || concurrent < limits.may_stall(stalled.saturating_sub(self.stalled)).max(1))
     }
 
@@ -113,7 +124,7 @@ impl<T: Item> SinkState<T> {
         self.running += 1;
         Some(Started {
             item,
-            permit: Permit { tenant, probe, limited_by, stalled: false, slow: false },
+            permit: Permit { tenant, probe, limited_by, stalled: false, slow: false, began: now },
         })
     }
 
@@ -128,6 +139,7 @@ impl<T: Item> SinkState<T> {
         let concurrent = self.running + self.stalled;
         let count = if permit.stalled { &mut self.stalled } else { &mut self.running };
         *count = count.saturating_sub(1);
+        self.last_took = now.saturating_duration_since(permit.began);
         if !permit.slow {
             self.ended_at = Some(now);
         }

@@ -16,10 +16,6 @@ impl Item for u32 {
         Candidate { seq: Seq(u64::from(*self)), attempts: self / 10_000 }
     }
 
-    fn size(&self) -> u32 {
-        1
-    }
-
     fn policy(&self) -> SinkPolicy {
         SinkPolicy::default()
     }
@@ -33,14 +29,13 @@ fn observed(item: u32, answer: Answer) -> Observation {
     Observation { candidate: item.candidate(), answer, mark: Seq(u64::MAX) }
 }
 
-const QUEUED: Amount = Amount { rows: 1, bytes: 1 };
 const ONE: TenantOrd = TenantOrd(1);
 const TWO: TenantOrd = TenantOrd(2);
 
 fn scheduler(total: usize, per_key: usize, share_percent: u32) -> Q {
     let config = DispatchConfig { breaker_failures: 2, ..DispatchConfig::default() };
     let percents = Percents { share: share_percent, start: share_percent };
-    let limits = Limits { total, stalled: 8 * total, per_key, percents, queued: QUEUED };
+    let limits = Limits { total, stalled: 8 * total, per_key, percents };
     Scheduler::new(limits, BreakerPolicy::new(&config))
 }
 
@@ -48,7 +43,7 @@ fn scheduler(total: usize, per_key: usize, share_percent: u32) -> Q {
 const PERCENTS: Percents = Percents { share: 87, start: 12 };
 
 fn scheduler_with(total: usize, stalled: usize) -> Q {
-    let limits = Limits { total, stalled, per_key: total, percents: PERCENTS, queued: QUEUED };
+    let limits = Limits { total, stalled, per_key: total, percents: PERCENTS };
     Scheduler::new(limits, BreakerPolicy::new(&DispatchConfig::default()))
 }
 
@@ -70,7 +65,14 @@ fn started(scheduler: &mut Q, now: Instant) -> Vec<u32> {
 }
 
 fn permit(tenant: TenantOrd) -> Permit {
-    Permit { tenant, probe: None, limited_by: None, stalled: false, slow: false }
+    Permit {
+        tenant,
+        probe: None,
+        limited_by: None,
+        stalled: false,
+        slow: false,
+        began: Instant::now(),
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,176 @@
+//! Files due rows into the queues of their sinks: every row of a pull sink, and the rows that exceed another sink's share.
+//!
+//! A tenant's due rows are in one index, so a claim reaches a sink's rows only by moving those before them. An *overflow queue*
+//! takes them with one change of their keys. Like a [pull queue](crate::model::pull), it is a range of due keys at a time that
+//! never comes. Its rows are claimed from there, oldest hook first, as the sink finishes others.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use super::ClaimContext;
+use super::load::{Claimable, is_as_committed};
+use crate::dispatch::attempt::breaker::{Candidate, Gate};
+use crate::dispatch::canary;
+use crate::dispatch::rows::due::{Due, Share};
+use crate::dispatch::rows::inflight::{Flow, InflightRows};
+use crate::dispatch::rows::targets::Target;
+use crate::dispatch::shares::window;
+use crate::model::cf::Cf;
+use crate::model::delivery::DeliveryRow;
+use crate::model::ids::TenantOrd;
+use crate::model::ops::Ops;
+use crate::model::pull::QueueId;
+use crate::model::sink_binding::RowSink;
+use crate::ports::KvError;
+use crate::store::StoreHandle;
+
+/// Decides for the rows of one page.
+pub(super) struct Filing<'a> {
+    context: &'a ClaimContext<'a>,
+    inflight: &'a InflightRows,
+    /// What each flow may still take.
+    rooms: BTreeMap<Flow, Share>,
+}
+
+impl<'a> Filing<'a> {
+    pub(super) const fn new(context: &'a ClaimContext<'a>, inflight: &'a InflightRows) -> Self {
+        Self { context, inflight, rooms: BTreeMap::new() }
+    }
+
+    /// The tenants whose sinks have shares.
+    pub(super) fn divided(self) -> Vec<TenantOrd> {
+        self.rooms.into_keys().map(|(_, tenant)| tenant).collect()
+    }
+
+    /// Files the rows that overflow, without reading their hooks. Returns the others.
+    pub(super) async fn file_unread(
+        mut self,
+        store: &StoreHandle,
+        mut dues: Vec<Due>,
+        ops: &mut Ops,
+        into: &mut Claimable,
+    ) -> Result<Vec<Due>, KvError> {
+        if self.context.queues.overflowing.is_empty()
+            || dues.iter().all(|due| QueueId::of_due(&due.key).is_some())
+        {
+            return Ok(dues);
+        }
+        let keys = || dues.iter().map(|due| due.key.row().encode().to_vec()).collect();
+        let mut rows = store.read_each(Cf::Deliveries, keys).await?.into_iter();
+        dues.retain(|due| {
+            let row = rows.next().flatten().and_then(|row| DeliveryRow::decode(&row).ok());
+            let Some((row, source_id)) =
+                row.as_ref().and_then(|row| Some((row, row.source_id.as_deref()?)))
+            else {
+                return true;
+            };
+            // A pull queue returns a row with an unreadable hook to the claim, which must not file it again.
+            let target = self.target(due, row, source_id).filter(|target| target.queue.is_none());
+            !target.is_some_and(|target| self.file_for(target, due, row, ops, into))
+        });
+        Ok(dues)
+    }
+
+    /// Returns whether the row was filed.
+    pub(super) fn file(
+        &mut self,
+        (due, row, source_id): (&Due, &DeliveryRow, &str),
+        ops: &mut Ops,
+        into: &mut Claimable,
+    ) -> bool {
+        self.target(due, row, source_id)
+            .is_some_and(|target| self.file_for(target, due, row, ops, into))
+    }
+
+    fn target(&self, due: &Due, row: &DeliveryRow, source_id: &str) -> Option<&'a Target> {
+        self.context.targets.bind(source_id, RowSink::of(due.key.sink, row)).ok().map(AsRef::as_ref)
+    }
+
+    fn file_for(
+        &mut self,
+        target: &Target,
+        due: &Due,
+        row: &DeliveryRow,
+        ops: &mut Ops,
+        into: &mut Claimable,
+    ) -> bool {
+        let Some(queue) = target.queue.or_else(|| self.overflow(target, due, row)) else {
+            return false;
+        };
+        if is_as_committed(row, due.key.at_ms) {
+            into.stamp_ms = into.stamp_ms.max(row.at_ms);
+        }
+        let key = queue.due(due.key.tenant, due.key.row());
+        ops.move_due(&due.key, due.value, key.at_ms);
+        into.filed.push(key);
+        true
+    }
+
+    /// Returns the overflow queue of a row that exceeds its sink's share, or would overtake rows that did.
+    fn overflow(&mut self, target: &Target, due: &Due, row: &DeliveryRow) -> Option<QueueId> {
+        let ClaimContext { targets, attempts, queues, .. } = self.context;
+        let gives_way = row.replay.is_some() && !due.value.kind.is_lane_head();
+        let flow = (target.overflows[usize::from(gives_way)], due.key.tenant);
+        let has_overflow = queues.has_rows(flow);
+        if QueueId::of_due(&due.key) == Some(flow.0)
+            || !(has_overflow || targets.has_siblings(target))
+            || canary::NO_SHARES.is_on()
+        {
+            return None;
+        }
+        let room = self
+            .rooms
+            .entry(flow)
+            .or_insert_with(|| room(self.context, self.inflight, target, flow));
+        if has_overflow || room.is_nothing() {
+            // An open circuit breaker parks the row, or takes a new hook as its probe.
+            let candidate = Candidate { seq: due.key.seq, attempts: row.attempts };
+            let is_parked = matches!(attempts.gate(target, Some(candidate)), Gate::Park(_));
+            let is_probe =
+                row.attempts == 0 && !room.is_nothing() && attempts.gate(target, None) != Gate::Run;
+            if !is_parked && !is_probe {
+                attempts.report_overflow(target);
+                return Some(flow.0);
+            }
+        }
+        *room = Share {
+            rows: room.rows.saturating_sub(1),
+            bytes: room.bytes.saturating_sub(due.bytes()),
+        };
+        None
+    }
+}
+
+/// Returns what a flow may still claim. Sinks share a tenant's part as tenants share the node: a quick one gets most of what the
+/// others leave, and any other one a small part, or enough to continue at its present concurrency.
+pub(super) fn room(
+    context: &ClaimContext<'_>,
+    inflight: &InflightRows,
+    target: &Target,
+    flow: Flow,
+) -> Share {
+    let (config, percents) = (context.config, context.config.tenants.percents());
+    let (total, tenant, mine) =
+        (inflight.total(), inflight.of_tenant(flow.1), inflight.of_flow(flow));
+    let percent =
+        percents.of(inflight.is_progressing(flow.1, Instant::now()), total.rows - tenant.rows);
+    let rows = window(config.max_inflight, total.rows - tenant.rows, 0, percent);
+    let rows = rows.min(config.tenants.max_inflight.unwrap_or(usize::MAX));
+    let bytes = window(config.max_inflight_bytes, total.bytes - tenant.bytes, 0, percent);
+    let share = |percent| Share {
+        rows: window(rows, tenant.rows - mine.rows, mine.rows, percent),
+        bytes: window(bytes, tenant.bytes - mine.bytes, mine.bytes, percent),
+    };
+    let (is_quick, running) = context.attempts.pace(target);
+    let (large, small) = (share(percents.share), share(percents.start));
+    if mine.rows == 0 && large.is_nothing() {
+        Share { rows: 1, bytes: 1 }
+    } else if is_quick {
+        large
+    } else if small.is_nothing() {
+        Share { rows: large.rows.min((2 * running).saturating_sub(mine.rows)), ..large }
+    } else {
+        small
+    }
+}

@@ -1,0 +1,154 @@
+//! Deletes the messages of queues with `expire_after_ms`: when they are that old, and earlier when the disk is nearly full.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use super::DispatchState;
+use super::pull::CHUNK;
+use crate::dispatch::pull::visible::Taken;
+use crate::dispatch::rows::due::Due;
+use crate::dispatch::rows::job::Job;
+use crate::model::history::{End, Ending};
+use crate::model::ops::Ops;
+use crate::model::pull::QueueId;
+use crate::ports::{Event, KvError};
+use crate::store::losses::{EXPIRED, EXPIRED_EARLY, Key, Loss, Losses};
+
+/// The longest time between two checks of a queue for expired messages.
+const EXPIRY_CHECK_MS: u64 = 60_000;
+
+/// Expiry times are rounded up to a multiple of this. A check reads a chunk of hooks, which is too much for every message.
+const EXPIRY_STEP_MS: u64 = 1_000;
+
+/// The time that consumers get after a start or a pause, before any message expires.
+const EXPIRY_GRACE: Duration = Duration::from_secs(3_600);
+
+/// The time that the store gets to return the space of deleted messages. Until then, that space counts as free.
+const RECLAIM_TIME: Duration = Duration::from_secs(4);
+
+/// A smaller queue keeps its messages for as long as the node accepts hooks, because it is not what fills the disk.
+const SMALL_QUEUE_BYTES: usize = 1 << 20;
+
+/// The deletion of messages for space.
+#[derive(Debug, Default)]
+pub(super) struct Shedding {
+    /// The bytes of hooks that are still to be deleted, and the queues that may have them.
+    wanted: usize,
+    queues: Vec<QueueId>,
+    /// The start of the period in which `deleted` bytes were deleted.
+    since: Option<Instant>,
+    deleted: usize,
+}
+
+impl DispatchState {
+    /// Deletes a chunk of the rows that have been due for `expire_after_ms`. Returns whether more may follow.
+    pub(super) async fn expire(&mut self, id: QueueId) -> Result<bool, KvError> {
+        let now_ms = self.clock.now_ms();
+        let queue = self.pull.by_id.get(&id).filter(|queue| queue.next_expiry_ms <= now_ms);
+        let after_ms = queue.and_then(|queue| {
+            let has_waited = |ms: &u64| {
+                queue.open_since.elapsed() >= Duration::from_millis(*ms).min(EXPIRY_GRACE)
+            };
+            queue.policy.expire_after_ms.filter(has_waited)
+        });
+        let Some(after_ms) = after_ms else { return Ok(false) };
+        let (Taken { dues, tenants }, mut ops) = (self.take_rows(id, CHUNK).await?, Ops::default());
+        let mut next_ms = now_ms.saturating_add(after_ms.min(EXPIRY_CHECK_MS));
+        let mut jobs = self.load_jobs(id, dues, &mut ops).await?;
+        let retention_ms = self.clock.retention_ms();
+        jobs.retain(|(due, job)| {
+            let steps = job.row.at_ms.saturating_add(after_ms).div_ceil(EXPIRY_STEP_MS);
+            let left_ms = steps.saturating_mul(EXPIRY_STEP_MS).saturating_sub(retention_ms);
+            if left_ms > 0 {
+                next_ms = next_ms.min(now_ms.saturating_add(left_ms));
+                self.pull.add(due.key);
+            }
+            left_ms == 0
+        });
+        self.drop_empty(id, &tenants, &mut ops);
+        let has_expired = !jobs.is_empty();
+        self.delete_expired(id, jobs, EXPIRED, ops).await?;
+        if let Some(queue) = self.pull.by_id.get_mut(&id) {
+            queue.next_expiry_ms = if has_expired { now_ms } else { next_ms };
+        }
+        Ok(has_expired)
+    }
+
+    /// Space is short below one and a half times the amount at which a full node accepts hooks again.
+    pub(super) fn check_space(&mut self) {
+        let (state, shedding) = (self.args.store.state(), &mut self.shedding);
+        let Some(room) = state.room else { return };
+        if shedding.since.take_if(|since| since.elapsed() >= RECLAIM_TIME).is_some() {
+            shedding.deleted = 0;
+        }
+        let wanted = state.limits.resume_free_bytes.saturating_mul(3) / 2;
+        let wanted = usize::try_from(wanted.saturating_sub(state.limits.usable_bytes(&room)));
+        shedding.wanted = wanted.unwrap_or(usize::MAX).saturating_sub(shedding.deleted);
+        shedding.queues.clear();
+        if shedding.wanted > 0 {
+            let expires = |id: &&QueueId| {
+                self.pull.by_id.get(id).is_some_and(|it| it.policy.expire_after_ms.is_some())
+            };
+            shedding.queues.extend(self.pull.visible.keys().filter(expires));
+        }
+    }
+
+    /// Deletes the oldest messages of the next queue, if space is short. Returns whether more may follow.
+    pub(super) async fn shed(&mut self) -> Result<bool, KvError> {
+        let Shedding { wanted, queues, .. } = &mut self.shedding;
+        let bytes = wanted.div_ceil(queues.len().max(1)).clamp(SMALL_QUEUE_BYTES * 2, CHUNK.1);
+        let Some(id) = queues.pop().filter(|_| *wanted > 0) else { return Ok(false) };
+        let (Taken { dues, tenants }, mut ops) =
+            (self.take_rows(id, (CHUNK.0, bytes)).await?, Ops::default());
+        let bytes: usize = dues.iter().map(Due::bytes).sum();
+        let is_all = self.pull.visible.get(&id).is_none_or(|visible| visible.is_empty());
+        if dues.is_empty()
+            || (is_all && bytes < SMALL_QUEUE_BYTES && self.args.store.state().accepting)
+        {
+            dues.iter().for_each(|due| self.pull.add(due.key));
+            return Ok(true);
+        }
+        let jobs = self.load_jobs(id, dues, &mut ops).await?;
+        if let Some((_, job)) = jobs.first().filter(|_| self.shedding.since.is_none()) {
+            warn!(source = %job.envelope.source_id, sink_id = %job.target.id, "disk space is short; deleting the oldest messages of the queues with expire_after_ms");
+        }
+        self.drop_empty(id, &tenants, &mut ops);
+        self.delete_expired(id, jobs, EXPIRED_EARLY, ops).await?;
+        let Shedding { wanted, queues, since, deleted } = &mut self.shedding;
+        (*wanted, *deleted) = (wanted.saturating_sub(bytes), deleted.saturating_add(bytes));
+        since.get_or_insert_with(Instant::now);
+        queues.insert(0, id);
+        Ok(true)
+    }
+
+    async fn delete_expired(
+        &mut self,
+        id: QueueId,
+        jobs: Vec<(Due, Job)>,
+        kind: &str,
+        mut ops: Ops,
+    ) -> Result<(), KvError> {
+        let end = End { ending: Ending::Expired, at_ms: self.clock.shown_ms(self.clock.now_ms()) };
+        let (mut expired, mut losses) = (Vec::new(), Losses::default());
+        for (due, job) in jobs {
+            if self.args.store.keeps_history {
+                end.write(job.envelope.id, due.key.row(), ops.batch_mut());
+            }
+            debug!(source = %job.envelope.source_id, sink_id = %job.target.id, hook = %job.envelope.id, "a message expired undelivered");
+            self.replays.expired(&job.row);
+            losses
+                .add(Key::new(&job.envelope.source_id, kind, &job.target.id), Loss::at(end.at_ms));
+            expired.push((due.key.row(), ops.purge_due(&due.key, due.value), job.lane));
+        }
+        let rows = expired.len() as u64;
+        losses.write(self.writer.store(), ops.batch_mut())?;
+        self.delete_waiting(expired, ops).await?;
+        self.pull.by_id.get_mut(&id).into_iter().for_each(|queue| queue.expired += rows);
+        if rows > 0 {
+            self.args.events.emit(&Event::Purged { state: "expired", rows });
+        }
+        Ok(())
+    }
+}

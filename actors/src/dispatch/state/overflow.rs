@@ -1,0 +1,125 @@
+//! Claims the rows of overflow queues, as their sinks get room.
+
+use std::sync::Arc;
+
+use super::DispatchState;
+use crate::dispatch::attempt::breaker::Gate;
+use crate::dispatch::claim::{ClaimContext, ClaimReport};
+use crate::dispatch::pull::visible::Taken;
+use crate::dispatch::rows::due::Due;
+use crate::dispatch::rows::inflight::Flow;
+use crate::dispatch::rows::targets::Target;
+use crate::model::cf::Cf;
+use crate::model::delivery::DeliveryRow;
+use crate::model::keys::DueKey;
+use crate::model::ops::Ops;
+use crate::model::pull::QueueId;
+use crate::ports::KvError;
+use crate::store::damage::or_empty;
+
+impl DispatchState {
+    /// Records a row that a claim has filed.
+    pub(super) fn filed(&mut self, key: DueKey, now_ms: u64) {
+        match QueueId::of_due(&key).filter(|id| self.pull.overflows.contains_key(id)) {
+            Some(id) => {
+                self.pull.overflowing.entry(id).or_insert(now_ms);
+                self.inflight.freed.insert((id, key.tenant));
+                self.pull.add(key);
+            }
+            None => self.pull.filed(key),
+        }
+    }
+
+    /// Lets every tenant of an overflow queue claim from it. Returns whether one was not waiting for that already.
+    pub(super) fn wake_overflow(&mut self, id: QueueId) -> bool {
+        let Some(visible) = self.pull.visible.get(&id) else { return false };
+        self.pull.overflowing.entry(id).or_insert(self.clock.now_ms());
+        let before = self.inflight.freed.len();
+        self.inflight.freed.extend(visible.tenants().map(|tenant| (id, tenant)));
+        self.inflight.freed.len() > before
+    }
+
+    /// Claims a page for each flow that has room. Returns whether more can be claimed immediately.
+    pub(super) async fn refill(&mut self) -> Result<bool, KvError> {
+        let mut has_more = false;
+        for flow in std::mem::take(&mut self.inflight.freed) {
+            let target = self.pull.overflows.get(&flow.0).filter(|_| self.pull.has_rows(flow));
+            let target =
+                target.filter(|it| self.is_moving(it) && !self.closed.borrow().contains(&flow.1));
+            if let Some(target) = target.map(Arc::clone) {
+                has_more |= self.refill_flow(flow, &target).await?;
+            }
+        }
+        Ok(has_more)
+    }
+
+    /// The rows of a sink that is paused, or whose circuit breaker is open, stay where they are.
+    fn is_moving(&self, target: &Target) -> bool {
+        !self.targets.is_paused(target) && self.attempts.gate(target, None) == Gate::Run
+    }
+
+    async fn refill_flow(&mut self, flow: Flow, target: &Target) -> Result<bool, KvError> {
+        let (now_ms, mark) = (self.clock.now_ms(), self.args.mark.get());
+        let Self { args, targets, rules, attempts, pull: queues, .. } = &*self;
+        let context =
+            ClaimContext { config: &args.config, targets, rules, attempts, queues, now_ms, mark };
+        let share = context.allowance(&self.inflight, target, flow);
+        let Some(visible) = self.pull.visible.get_mut(&flow.0).filter(|_| !share.is_nothing())
+        else {
+            // Without a row of its own in flight, it depends on the rows of others.
+            if self.inflight.of_flow(flow).rows == 0 {
+                self.inflight.freed.insert(flow);
+            }
+            return Ok(false);
+        };
+        let limits = (share.rows, share.bytes);
+        let Taken { dues, tenants } =
+            visible.take_of(self.writer.store(), limits, vec![flow.1]).await?;
+        let (last, mut ops, mut report) =
+            (dues.last().copied(), Ops::default(), ClaimReport::default());
+        visible.drop_empty(&tenants, &mut ops);
+        self.note_lag(flow.0, last)?;
+        let Self { args, targets, rules, attempts, pull: queues, claims, writer, inflight, .. } =
+            self;
+        let context =
+            ClaimContext { config: &args.config, targets, rules, attempts, queues, now_ms, mark };
+        let claimed = claims.claim_taken(dues, &context, writer, inflight, &mut report).await;
+        self.next_scan_ms = self.next_scan_ms.min(report.next_ms.unwrap_or(u64::MAX));
+        self.adopt_claim(report, now_ms);
+        claimed?;
+        // The marker goes after its rows, unless the claim has filed one there again.
+        if !ops.is_empty() && !self.pull.has_rows(flow) {
+            self.writer.apply(ops.finish()).await?;
+        }
+        self.pull.drop_if_empty(flow.0);
+        self.inflight.freed.insert(flow);
+        Ok(self.pull.has_rows(flow))
+    }
+
+    fn note_lag(&mut self, id: QueueId, taken: Option<Due>) -> Result<(), KvError> {
+        let Some(due) = taken else { return Ok(()) };
+        let row = or_empty(self.writer.store().get(Cf::Deliveries, &due.key.row().encode()))?;
+        let row = row.and_then(|row| DeliveryRow::decode(&row).ok());
+        self.pull.overflowing.extend(row.map(|row| (id, row.at_ms.min(self.clock.now_ms()))));
+        Ok(())
+    }
+
+    /// The Unix time in milliseconds since which the oldest row of an overflow queue has been due. Rows of a paused sink are not due.
+    pub(super) fn oldest_overflow_ms(&self) -> Option<u64> {
+        self.overflowing()
+            .filter(|(_, target, _)| !self.targets.is_paused(target))
+            .map(|it| it.2)
+            .min()
+    }
+
+    /// The same for replayed rows that are being delivered. The backlog of a sink's live rows does not slow a replay.
+    pub(super) fn oldest_replayed_overflow_ms(&self) -> Option<u64> {
+        let replayed = self.overflowing().filter(|(id, target, _)| *id == target.overflows[1]);
+        replayed.filter(|(_, target, _)| self.is_moving(target)).map(|it| it.2).min()
+    }
+
+    fn overflowing(&self) -> impl Iterator<Item = (QueueId, &Target, u64)> {
+        let all = self.pull.overflowing.iter();
+        all.filter_map(|(id, since_ms)| Some((*id, &**self.pull.overflows.get(id)?, *since_ms)))
+    }
+}

@@ -1,0 +1,81 @@
+//! The circuit breaker of a pull queue. It follows the rules of a sink that is pushed to, for the attempts that a consumer reports.
+
+use std::cmp::Reverse;
+
+use tokio::time::Instant;
+
+use super::DispatchState;
+use crate::dispatch::attempt::breaker::{
+    Answer, BreakerPolicy, Candidate, Gate, Observation, Transition,
+};
+use crate::dispatch::pull::leases::Lease;
+use crate::dispatch::pull::visible::Taken;
+use crate::dispatch::rows::due::Due;
+use crate::dispatch::rows::stored::decode_row;
+use crate::dispatch::rows::targets::Target;
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::pull::QueueId;
+use crate::ports::KvError;
+
+/// The tenants among whose rows a probe is chosen.
+const PROBED_TENANTS: usize = 16;
+
+impl DispatchState {
+    /// Returns the row that may probe the worker now and is most likely to succeed: of those with the fewest failures, the newest.
+    pub(super) async fn take_probe(&self, id: QueueId) -> Result<Taken, KvError> {
+        let (store, now) = (self.writer.store(), Instant::now());
+        let Some((queue, visible)) = self.pull.by_id.get(&id).zip(self.pull.visible.get(&id))
+        else {
+            return Ok(Taken::default());
+        };
+        let may_run = |candidate| queue.breaker.gate(candidate, now) == Gate::Run;
+        if !may_run(None) && !may_run(Some(Candidate { seq: Seq(u64::MAX), attempts: 0 })) {
+            return Ok(Taken::default());
+        }
+        let (closed, mut dues) = (self.closed.borrow().clone(), Vec::new());
+        let tenants: Vec<_> = visible.tenants().filter(|tenant| !closed.contains(tenant)).collect();
+        for tenant in tenants {
+            if dues.len() < PROBED_TENANTS {
+                dues.extend(Some(visible.newest(store, tenant).await?).filter(|it| !it.is_empty()));
+            }
+        }
+        let dues: Vec<Due> = dues.concat();
+        let keys = || dues.iter().map(|due| due.key.row().encode().to_vec()).collect();
+        let rows = store.read_each(Cf::Deliveries, keys).await?;
+        let attempts =
+            rows.iter().map(|row| row.as_deref().map_or(0, |row| decode_row(row).attempts));
+        let eligible = dues
+            .iter()
+            .zip(attempts)
+            .filter(|&(due, attempts)| may_run(Some(Candidate { seq: due.key.seq, attempts })));
+        let best = eligible.min_by_key(|(due, attempts)| (*attempts, Reverse(due.key.seq)));
+        let (dues, tenants) = best.map(|(due, _)| (*due, due.key.tenant)).into_iter().unzip();
+        Ok(Taken { dues, tenants })
+    }
+
+    /// Records the end of a lease.
+    pub(super) fn observe_lease(&mut self, lease: &Lease, answer: Answer) {
+        self.pull.awake.insert(lease.queue);
+        let Some(queue) = self.pull.by_id.get_mut(&lease.queue) else { return };
+        let observed =
+            Observation { candidate: lease.candidate(), answer, mark: self.args.mark.get() };
+        let policy = BreakerPolicy::new(&self.args.config);
+        let transition = queue.breaker.end(lease.probe, observed, &policy, Instant::now());
+        if transition.is_some() {
+            self.attempts.report(&queue.target, transition);
+            self.pull.count_breakers();
+        }
+    }
+
+    /// Returns whether the sink is pulled, and its breaker was open.
+    pub(super) fn close_pull_breaker(&mut self, target: &Target) -> bool {
+        let queue = target.queue.and_then(|id| self.pull.by_id.get_mut(&id));
+        let was_open = queue.is_some_and(|queue| std::mem::take(&mut queue.breaker).is_open());
+        if was_open {
+            self.attempts.report(target, Some(Transition::Closed));
+            self.pull.count_breakers();
+        }
+        was_open
+    }
+}

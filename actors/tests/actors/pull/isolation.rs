@@ -1,0 +1,180 @@
+//! One queue, consumer or worker does not affect another, and a backlog can move between sinks.
+
+use ankusa_actors::ports::Delivery;
+use async_trait::async_trait;
+
+use super::*;
+use crate::common::{HTTP, attention};
+
+const MIB: u64 = 1 << 20;
+
+/// A sink with a name, whose worker is down.
+struct Down(&'static str);
+
+#[async_trait]
+impl Sink for Down {
+    fn module(&self) -> &'static str {
+        HTTP
+    }
+
+    fn kind(&self) -> &'static str {
+        "http"
+    }
+
+    fn name(&self) -> Option<&str> {
+        Some(self.0)
+    }
+
+    async fn deliver(&self, _: &Delivery) -> Outcome {
+        secs(1).await;
+        Outcome::Retry("down".to_owned())
+    }
+}
+
+fn of_sinks(id: &str, sinks: Vec<Arc<dyn Sink>>) -> Source {
+    Source { trust_url_tenant: true, ..Source::new(id, sinks) }
+}
+
+fn pull(name: &str) -> Arc<dyn Sink> {
+    Arc::new(SimSink::pull(name, POLICY))
+}
+
+/// The queues `src/jobs` and `src/other`.
+fn two_queues() -> Bench {
+    bench(of_sinks("src", vec![pull("jobs"), pull("other")]))
+}
+
+impl Rig {
+    async fn receive_from(&self, name: &str, wait_s: u64) -> Result<Received, PullError> {
+        let (queue, wait) = (QueueName::parse(name).unwrap(), Duration::from_secs(wait_s));
+        self.node.handles().dispatch.receive(queue, 1, wait, None).await
+    }
+
+    fn change_to(&self, source: Source) {
+        self.admin.reconfigure(&[source].into_iter().collect(), &self.bench.settings.rate_limits);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_names_with_one_hash_are_two_queues() {
+    let (pay, dev) = ("pay/q0bab14d18c122", "dev/qd248ae149a9bf");
+    assert_eq!(QueueName::parse(pay).unwrap().id(), QueueName::parse(dev).unwrap().id());
+    for (dev_sink, expected) in [("q", Err(PullError::NoQueue)), (&dev[4..], Ok(0))] {
+        let mut bench = bench(source(POLICY));
+        let sources =
+            [of_sinks("pay", vec![pull(&pay[4..])]), of_sinks("dev", vec![pull(dev_sink)])];
+        bench.sources = Arc::new(sources.into_iter().collect());
+        let rig = Rig::on(bench).await;
+        rig.try_send_to("acme/pay", "a payment").await.unwrap();
+        assert_eq!(rig.receive_from(dev, 1).await.map(|it| it.messages.len()), expected);
+        let leased = rig.receive_from(pay, 1).await.unwrap().messages.remove(0);
+        let rig = rig.restart().await;
+        let verdicts = vec![(leased.receipt, RELEASE)];
+        let decided =
+            rig.node.handles().dispatch.decide(QueueName::parse(pay).unwrap(), verdicts).await;
+        assert_eq!(decided, Ok(vec![Ok(())]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_long_polls_of_one_queue_do_not_block_those_of_another() {
+    let rig = Rig::on(two_queues()).await;
+    let waiting: Vec<_> = (0..MAX_WAITING).map(|_| rig.long_poll()).collect();
+    secs(1).await;
+    assert_eq!(lines(&rig.receive_from("src/other", 1).await.unwrap().messages), NONE);
+    assert_eq!(waiting.iter().filter(|it| it.is_finished()).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_unsent_responses_of_one_queue_do_not_block_another() {
+    let mut bench = two_queues();
+    bench.settings.dispatch.max_inflight_bytes = 1 << 20;
+    let rig = Rig::on(bench).await;
+    rig.send("acme", &["a".repeat(600 << 10).as_str(); 3]).await;
+    secs(1).await;
+    let unsent = rig.receive(2).await.unwrap();
+    let other = rig.receive_from("src/other", 0).await.unwrap();
+    assert_eq!((unsent.messages.len(), other.messages.len()), (2, 1));
+    assert_eq!(lines(&rig.receive_from("src/other", 0).await.unwrap().messages), NONE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reported_failures_open_the_breaker_whose_probe_is_the_most_promising_hook() {
+    let rig = Rig::new().await;
+    rig.send("acme", &["1", "2", "3", "4", "5", "waiting", "newest"]).await;
+    let fail = async |message| {
+        rig.decide(&message, report(Outcome::Retry("500".to_owned()), 500, "")).await.unwrap()
+    };
+    for _ in 0..5 {
+        fail(rig.one().await).await;
+    }
+    assert_eq!(lines(&rig.poll().await), NONE);
+    secs(20).await;
+    let mut probe = rig.poll().await;
+    assert_eq!((lines(&probe), lines(&rig.poll().await)), (vec!["newest #1".to_owned()], vec![]));
+    fail(probe.remove(0)).await;
+    rig.send("acme", &["good"]).await;
+    let probe = rig.poll().await;
+    assert_eq!(lines(&probe), ["good #1"]);
+    rig.decide(&probe[0], Verdict::Delete).await.unwrap();
+    assert_eq!(rig.poll().await.len(), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short() {
+    let expiring = PullPolicy { expire_after_ms: Some(86_400_000), ..POLICY };
+    let bench =
+        bench(of_sinks("src", vec![Arc::new(SimSink::pull("jobs", expiring)), pull("other")]));
+    bench.disk.resize(512 * MIB, 4_096 * MIB);
+    let rig = Rig::on(bench).await;
+    for first in 'a'..='j' {
+        rig.send("acme", &[&first.to_string().repeat(1_000_000)]).await;
+    }
+    secs(10).await;
+    assert_eq!(rig.status().await.expired, 0);
+    let state = rig.node.handles().store.state();
+    rig.bench.disk.resize(state.limits.resume_free_bytes * 3 / 2 - MIB + 64 * MIB, 4_096 * MIB);
+    while rig.status().await.expired == 0 {
+        assert!(rig.node.handles().store.state().accepting);
+        millis(500).await;
+    }
+    rig.bench.disk.resize(512 * MIB, 4_096 * MIB);
+    secs(10).await;
+    let left: String = lines(&rig.poll().await).iter().map(|line| &line[..1]).collect();
+    assert!(left.len() < 10 && "abcdefghij".ends_with(&left) && left.ends_with("ij"), "{left}");
+    assert!(lines(&rig.receive_from("src/other", 0).await.unwrap().messages)[0].starts_with('a'));
+    assert!(attention(&rig.admin).await.iter().any(|item| item.kind == "hooks_expired_early"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_that_keeps_its_name_keeps_its_backlog_when_its_type_changes() {
+    let rig = Rig::on(bench(of_sinks("src", vec![Arc::new(Down("jobs"))]))).await;
+    rig.send("acme", &["a"; 50]).await;
+    rig.change_to(source(POLICY));
+    secs(15).await;
+    let leased = rig.poll().await;
+    assert_eq!((leased.len(), rig.dead().await.len()), (50, 0));
+    let rig = rig.restart().await;
+    assert_eq!(rig.decide(&leased[0], Verdict::Extend { ms: 1_000 }).await, Ok(()));
+    rig.change_to(of_sinks("src", vec![Arc::new(Down("jobs"))]));
+    secs(36_000).await;
+    let dead = rig.dead().await;
+    assert!(dead.len() == 50 && dead.iter().all(|it| it["reason"] == "down"), "{dead:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_letters_of_a_removed_sink_can_be_replayed_to_another_and_join_its_lanes() {
+    let rig = Rig::on(bench(of_sinks("src", vec![pull("old"), pull("older")]))).await;
+    rig.send("acme", &["a1", "a2", "b1"]).await;
+    rig.change_to(ordered(POLICY));
+    secs(5).await;
+    let filter = DeadFilter { source_id: Some("src".to_owned()), ..DeadFilter::default() };
+    let step = ReplayStep { filter, cursor: None };
+    assert!(rig.admin.replay_as(step.clone(), None, Some("old"), Some("missing")).await.is_err());
+    let replayed = rig.admin.replay_as(step, None, Some("old"), Some("jobs")).await.unwrap();
+    assert_eq!((&replayed["replayed"]["moved"], rig.dead().await.len()), (&json!(3), 3));
+    let heads = rig.poll().await;
+    assert_eq!(lines(&heads), ["a1 #1", "b1 #1"]);
+    rig.decide(&heads[0], Verdict::Delete).await.unwrap();
+    assert_eq!(lines(&rig.poll().await), ["a2 #1"]);
+}
