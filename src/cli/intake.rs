@@ -32,7 +32,7 @@ const SUGGESTED_RETENTION_MS: u64 = 7 * 86_400_000;
 /// The suggested number of partitions. A node uses one, and nodes may share it.
 const SUGGESTED_PARTITIONS: u32 = 12;
 
-const OTHER_LOG: &str = "the store's position is in a log that is no longer here, so the node reports a gap; unless you are \
+const OTHER_LOG: &str = "the store's position is not in this log, so the node reports a gap; unless you are \
                          moving the log, check the configured bucket and prefix, or the topic";
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -92,7 +92,8 @@ async fn check(config: &Config) -> Result<Value, String> {
     };
     if checked.is_ok()
         && state.identity != LogIdentity::default()
-        && intake.log.identity().await.is_ok_and(|found| state.identity.contradicts(&found))
+        && (facts["end"].as_u64().is_some_and(|end| end < meta.marks.next())
+            || intake.log.identity().await.is_ok_and(|found| state.identity.contradicts(&found)))
     {
         warnings.push(OTHER_LOG.to_owned());
     }

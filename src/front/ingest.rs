@@ -30,7 +30,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::http::body::{BodyMemory, NoBody, read};
@@ -131,12 +131,16 @@ impl Actor for IngestListener {
         let IngestListenerArgs { socket, edge, drain, admin, .. } = &state.args;
         let Some(server) = state.server.take() else { return Ok(()) };
         let is_final = *admin.handles.stopping.borrow();
-        let stopped = server.stop_and_close(Stop { drain: *drain, stays_open: true }, || {
+        // The port stays open while the connections of the boot end.
+        let began = Instant::now();
+        let has_ended = timeout(*drain, edge.closed()).await.is_ok();
+        let stop = Stop { drain: drain.saturating_sub(began.elapsed() / 2), stays_open: true };
+        let stopped = server.stop_and_close(stop, || {
             if is_final {
                 socket.close();
             }
         });
-        if let (false, _) | (_, Err(_)) = tokio::join!(stopped, timeout(*drain, edge.closed())) {
+        if !(stopped.await && has_ended) {
             warn!("ingest connections were still open at the end of the drain");
         }
         Ok(())

@@ -97,6 +97,26 @@ async fn a_replacement_delivers_every_hook_but_the_damaged_one_which_it_reports(
 }
 
 #[tokio::test]
+async fn a_restore_of_an_older_backup_reports_the_records_that_a_later_one_has_read() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = logging(&worker);
+    node.configure(json!({"backup": {"keep": 5}}));
+    node.boot().await;
+    let older = node.ctl(&["--json", "backup", "now"]).await.value()["id"].take();
+    node.accepted(b"lost").await;
+    assert_eq!(node.stop().await, Some(0));
+    batches(&node.path("bucket")).into_iter().for_each(|batch| fs::remove_file(batch).unwrap());
+    fs::remove_dir_all(node.path("data")).unwrap();
+    let mut restore = node.command();
+    restore
+        .args(["restore", "--backup", older.as_str().unwrap(), "--config"])
+        .arg(node.config_file());
+    assert_eq!(run(restore).await.code, Some(0));
+    node.boot().await;
+    assert_eq!(node.status().await["intake"]["gaps"], 1);
+}
+
+#[tokio::test]
 async fn a_trim_keeps_what_the_oldest_backup_needs() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut node = logging(&worker);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::join3;
 use serde::Serialize;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
@@ -16,6 +16,9 @@ use crate::model::backup::{
     SigningKeys, TargetName,
 };
 use crate::ports::{Blob, BlobBody, BlobError, BlobKey, BlobListing, BlobPager, Cpu};
+
+/// A store that fails more slowly would delay the final backup.
+const QUICK_FAILURE: Duration = Duration::from_secs(3);
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -132,15 +135,21 @@ impl Target {
         delete.await.map_err(|error| self.unreachable(relative, error))
     }
 
-    /// Whether a read and a write end within `limit`, even with an error.
+    /// Whether a read, a listing and a write end within `limit`. An error counts only if it comes quickly.
     pub(super) async fn responds_within(&self, limit: Duration) -> bool {
-        let (probes, until) = (self.sibling("_probe/"), Instant::now() + limit);
-        let requests = join(self.read(LATEST_KEY, 1), probes.put("stop", Bytes::new().into()));
-        let Ok((_, written)) = timeout_at(until, requests).await else { return false };
+        let (probes, began) = (self.sibling("_probe/"), Instant::now());
+        let requests = join3(
+            self.read(LATEST_KEY, 1),
+            self.objects(),
+            probes.put("stop", Bytes::new().into()),
+        );
+        let Ok((read, listed, written)) = timeout(limit, requests).await else { return false };
+        let responds =
+            (read.is_ok() && listed.is_ok() && written.is_ok()) || began.elapsed() < QUICK_FAILURE;
         if written.is_ok() {
-            let _ = timeout_at(until, probes.delete("stop")).await;
+            let _ = timeout_at(began + limit, probes.delete("stop")).await;
         }
-        true
+        responds
     }
 
     /// Lists the target. A listing that breaks off is an error.
@@ -198,6 +207,18 @@ impl Target {
             }
         }
         Ok(first)
+    }
+
+    /// Returns the position in the intake log from which a restore of the latest backup reads; 0 without a valid one.
+    pub(crate) async fn latest_position(&self) -> Result<u64, BackupError> {
+        let read = async {
+            let Some(id) = self.head(0).await?.latest() else { return Ok(None) };
+            Ok(self.trusted_manifest(id).await?.intake_offset)
+        };
+        match read.await {
+            Err(error @ BackupError::Unreachable { .. }) => Err(error),
+            offset => Ok(offset.ok().flatten().map_or(0, |offset| offset.saturating_add(1))),
+        }
     }
 
     /// Describes every backup that has a manifest, newest first.

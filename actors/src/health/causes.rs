@@ -134,7 +134,7 @@ fn store(health: &Health, to: &mut Finder<'_>) {
     if health.intake.as_ref().is_some_and(|it| it.is_trim_failing) {
         to.add(Kind::IntakeTrimFailing, Warning, Subject::Node)
             .title("The intake log cannot be trimmed")
-            .detail("It keeps growing, and erased hooks stay in it. Run `ankusa intake check`.");
+            .detail("It keeps growing, and erased hooks stay in it. The node's log has the error.");
     }
 }
 

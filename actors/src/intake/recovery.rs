@@ -39,6 +39,7 @@ use super::stored::Successors;
 use super::{IntakeSetup, read_meta};
 use crate::archive::ArchiveHandle;
 use crate::audit::{AuditArgs, commit_without_actor};
+use crate::backup::Target;
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -69,6 +70,8 @@ pub(crate) struct Recovery<'a> {
     pub(crate) sources: &'a SourceTable,
     /// `None` without the storage role.
     pub(crate) archive: Option<&'a ArchiveHandle>,
+    /// The primary backup store, if backups are on.
+    pub(crate) backups: Option<&'a Target>,
     pub(crate) audit: AuditArgs,
     pub(crate) version: ValueVersion,
 }
@@ -98,9 +101,12 @@ impl Recovery<'_> {
         self.wait_for_store().await?;
         let meta = read_meta(self.store)?;
         meta.check_node(&self.intake.settings.node_id)?;
-        let found = self.wait_for_log(meta.partition).await?;
+        let mut found = self.wait_for_log(meta.partition).await?;
         let mut log = read_log_state(self.store)?;
         let is_restored = self.begin(&meta, &mut log).await?;
+        if is_restored && !self.request.dry_run && !found.has_replaced(&meta, &log) {
+            self.extend_to_latest_backup(&mut found).await?;
+        }
         let (marked_seq, next_seq) = self.next_seq().await?;
         let is_continued = replay_end(self.store)?.is_some();
         let watermark = meta.marks.watermark.min(Seq(next_seq.0.saturating_sub(1)));

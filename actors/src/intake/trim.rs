@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::actor::IntakeArgs;
@@ -20,15 +20,18 @@ pub(super) async fn trim(args: IntakeArgs, keep: Duration) {
     let delay = (keep / 24).clamp(MIN_DELAY, MAX_DELAY);
     // An earlier process may have raised the floor without deleting everything below it.
     let mut is_unfinished = true;
+    let mut trimmed_at = Instant::now();
     sleep(delay.min(RETRY_DELAY)).await;
     loop {
         let has_records = args.handle.unread().is_some_and(|it| it.extent.earliest < it.next);
-        if (has_records || is_unfinished) && args.backup.is_current() == Some(true) {
+        // A replaced log may have records although this one has none.
+        let is_due = has_records || is_unfinished || trimmed_at.elapsed() >= keep;
+        if is_due && args.backup.is_current() == Some(true) {
             let trimmed = args.trim(keep).await;
             if let Err(reason) = &trimmed {
                 warn!(reason, "cannot trim the intake log, so it keeps growing; retrying");
             }
-            is_unfinished = trimmed.is_err();
+            (is_unfinished, trimmed_at) = (trimmed.is_err(), Instant::now());
             args.note(Fact::Trimmed(trimmed.is_ok()));
         }
         sleep(if is_unfinished { delay.min(RETRY_DELAY) } else { delay }).await;

@@ -46,6 +46,7 @@ pub async fn recover(
         store: &handles.store,
         sources: handles.sources.table(),
         archive: settings.roles.storage.then_some(&handles.archive),
+        backups: handles.backup.targets().first(),
         audit: AuditArgs { config: audit, instance, clock, entropy, events, handle },
         version: settings.value_version,
     };

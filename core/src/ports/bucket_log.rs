@@ -74,6 +74,7 @@ impl Default for BucketLogSettings {
 
 pub struct BucketLog {
     directory: Arc<Directory>,
+    clock: Arc<dyn Clock>,
     /// The publishes in progress bound its length.
     writer: mpsc::UnboundedSender<Request>,
     _task: JoinSet<()>,
@@ -91,8 +92,8 @@ impl BucketLog {
         let directory = Arc::new(Directory { blob, settings, cpu, entropy });
         let (writer, requests) = mpsc::unbounded_channel();
         let mut task = JoinSet::new();
-        task.spawn(Writer::new(Arc::clone(&directory), clock).run(requests));
-        Self { directory, writer, _task: task }
+        task.spawn(Writer::new(Arc::clone(&directory), Arc::clone(&clock)).run(requests));
+        Self { directory, clock, writer, _task: task }
     }
 
     async fn ask(&self, request: fn(writer::Reply<Head>) -> Request) -> Result<Head, IntakeError> {
@@ -236,12 +237,23 @@ impl IntakeLog for BucketLog {
         if identity_of(head) != *log || head.next >= number {
             return Ok(());
         }
-        let empty = LogObject { log: head.log, number, ..LogObject::default() };
+        let empty = LogObject {
+            log: head.log,
+            number,
+            created_at_ms: self.clock.now_ms(),
+            ..LogObject::default()
+        };
         let empty = empty.encode(&directory.settings.signing_keys).unwrap_or_default();
         directory
             .create(&Series::Records(head.log).name(number), empty.into(), directory.deadline())
             .await?;
         self.ask(Request::Load).await.map(drop)
+    }
+
+    async fn take_loss(&self) -> bool {
+        let (reply, replied) = oneshot::channel();
+        let _ = self.writer.send(Request::TakeLoss(reply));
+        replied.await.unwrap_or(false)
     }
 
     fn kind(&self) -> &'static str {

@@ -205,6 +205,12 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns true once if a publish has found earlier records missing, which the end of the log then no longer shows.
+    #[doc(hidden)]
+    async fn take_loss(&self) -> bool {
+        false
+    }
+
     /// The value of `intake.type`.
     #[doc(hidden)]
     fn kind(&self) -> &'static str {

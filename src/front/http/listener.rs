@@ -40,6 +40,9 @@ const QUEUE_WAS_EMPTY: Duration = Duration::from_millis(5);
 /// The end of a drain, in which even a listener that awaits last requests accepts no connection.
 const CLOSED_DRAIN: Duration = Duration::from_secs(2);
 
+/// The drain of the last connections, if slow clients have kept the port open to its limit. Other clients wait meanwhile.
+const OVERDUE_DRAIN: Duration = Duration::from_secs(4);
+
 /// If a stop has waited this long for connections, it also waits for those that it has accepted meanwhile.
 const SLOW_TO_END: Duration = Duration::from_millis(250);
 
@@ -219,6 +222,7 @@ async fn accept<S: Serve>(
             .into_iter()
             .for_each(Connections::expect_last_requests);
     }
+    let mut last_drain = drain;
     if S::AWAITS_LAST_REQUESTS && stays_open {
         // The port stays open while a connection is slow to end, so that one client causes no other to be rejected.
         let (until, mut closing) = (began + drain.saturating_sub(CLOSED_DRAIN), &mut earlier);
@@ -238,6 +242,9 @@ async fn accept<S: Serve>(
                 &mut last,
             )
             .await;
+            if !is_closed {
+                last_drain = drain.min(OVERDUE_DRAIN);
+            }
             if !is_closed || asked.elapsed() < SLOW_TO_END {
                 break;
             }
@@ -248,7 +255,7 @@ async fn accept<S: Serve>(
     drop((acceptor, stopped));
     let ended = join(
         timeout_at(began + drain, earlier.close()),
-        timeout(drain, join(later.close(), last.close())),
+        timeout(last_drain, join(later.close(), last.close())),
     )
     .await;
     ended.0.is_ok() && ended.1.is_ok()

@@ -7,6 +7,7 @@ use tracing::error;
 
 use super::{Position, Recovery, RecoveryError, ReplayFrom, topic_problems};
 use crate::audit::commit_without_actor;
+use crate::backup::BackupError;
 use crate::intake::gap::{Cause, Gap};
 use crate::intake::{IntakeSetup, choose_partition};
 use crate::model::audit::Caller;
@@ -90,6 +91,24 @@ impl Recovery<'_> {
         let partition = choose_partition(&settings.node_id, stamped, partitions);
         log.check_access(partition).await?;
         Ok(Found { identity, partitions, partition, extent: log.positions(partition).await? })
+    }
+
+    /// A later backup than the restored one may have a position beyond the end of a log in a bucket. The records up to there are
+    /// lost, so they become a gap, and their positions are not used again.
+    pub(super) async fn extend_to_latest_backup(
+        &self,
+        found: &mut Found,
+    ) -> Result<(), RecoveryError> {
+        let log = &self.intake.log;
+        let Some(backups) = self.backups.filter(|_| log.keeps().is_some()) else { return Ok(()) };
+        let unavailable =
+            |error: BackupError| IntakeError::new(IntakeClass::Unavailable, error.to_string());
+        let end = self.retry(async || backups.latest_position().await.map_err(unavailable)).await?;
+        if end > found.extent.end {
+            self.retry(|| log.skip_to(&found.identity, end)).await?;
+            found.extent = self.retry(|| log.positions(found.partition)).await?;
+        }
+        Ok(())
     }
 
     /// Returns the first position to replay, and the gap before it. `is_new` means that the store has no offset in this log.

@@ -183,6 +183,9 @@ pub(crate) async fn poll(intake: IntakeHandle) {
             let partitions =
                 if is_missing { within_limit(&intake, log.partitions()).await.ok() } else { None };
             intake.polled(began, positions, identity.ok(), partitions);
+            if timeout(intake.settings().publish_timeout, log.take_loss()).await == Ok(true) {
+                intake.found_loss();
+            }
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -205,7 +205,7 @@ impl Directory {
         Ok(object.map(|object| decode_floor(&object).filter(|floor| *floor <= MAX_NUMBER)))
     }
 
-    async fn exists(&self, log: u128, number: u64) -> Result<bool, IntakeError> {
+    pub(super) async fn exists(&self, log: u128, number: u64) -> Result<bool, IntakeError> {
         Ok(self.get(&Series::Records(log).name(number), 1, self.deadline()).await?.is_some())
     }
 

@@ -15,6 +15,8 @@ const START_BYTES: usize = 128 << 10;
 /// A page ends with the object that reaches this size.
 const PAGE_BYTES: usize = 16 << 20;
 
+const MAX_UNREADABLE: usize = 8;
+
 const MISSING: BadObject = "an object is missing";
 
 impl Directory {
@@ -59,18 +61,33 @@ impl Directory {
     /// Returns the first number from the floor on whose object was created after `until_ms`, or else `end`.
     pub(super) async fn first_after(
         &self,
-        Head { log, floor: mut low, .. }: Head,
+        head: Head,
         mut end: u64,
         until_ms: u64,
     ) -> Result<u64, IntakeError> {
+        let mut low = head.floor;
         while low < end {
             let middle = low.midpoint(end);
-            match self.object(log, middle, self.start(log, middle).await?).await? {
-                Ok(object) if object.created_at_ms > until_ms => end = middle,
-                Ok(_) | Err(_) => low = middle + 1,
+            if self.created_by_ms(head.log, middle).await? > until_ms {
+                end = middle;
+            } else {
+                low = middle + 1;
             }
         }
         Ok(low)
+    }
+
+    /// The time of an object, or of the next readable one. If several in a row are unreadable, they count as old.
+    async fn created_by_ms(&self, log: u128, mut number: u64) -> Result<u64, IntakeError> {
+        for _ in 0..MAX_UNREADABLE {
+            if let Ok(object) = self.object(log, number, self.start(log, number).await?).await? {
+                return Ok(object.created_at_ms);
+            }
+            let later = self.list(Series::Records(log), Wanted::From(number + 1)).await?;
+            let Some(&next) = later.first() else { break };
+            number = next;
+        }
+        Ok(0)
     }
 
     async fn start(&self, log: u128, number: u64) -> Result<Option<Bytes>, IntakeError> {

@@ -249,6 +249,21 @@ async fn a_log_without_its_id_or_its_last_object_is_noticed_while_idle() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_publish_that_follows_a_lost_object_reports_the_loss_once_and_no_trim_follows_the_hole() {
+    let bucket = SimBlob::empty();
+    let log = open(&bucket, 1);
+    sleep(Duration::from_secs(60)).await;
+    publish(&log, "abcdef").await;
+    keys_in(&bucket, "/records/")[2..].iter().for_each(|key| assert!(bucket.lose(key)));
+    assert!(log.publish(0, records("g")).await.is_err());
+    sleep(LATENCY).await;
+    publish(&log, "g").await;
+    assert_eq!([log.take_loss().await, log.take_loss().await], [true, false]);
+    trim(&log, 9, 30_000).await;
+    assert_eq!(contents(&log).await, "ab_gg");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_large_publish_is_split_and_a_page_is_bounded() {
     let bucket = SimBlob::empty();
     let log = open(&bucket, 1);

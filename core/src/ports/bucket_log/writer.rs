@@ -39,6 +39,7 @@ pub(super) enum Request {
     Verify(Reply<Head>),
     /// Find it again.
     Load(Reply<Head>),
+    TakeLoss(oneshot::Sender<bool>),
 }
 
 /// The records of one publish that go into one object.
@@ -93,8 +94,12 @@ pub(super) struct Writer {
     max_bytes: usize,
     next_create: Instant,
     next_verify: Instant,
-    /// Each returns as [`Directory::verify`].
-    verifications: JoinSet<Result<Option<Head>, IntakeError>>,
+    /// Each returns the head of its object, and the result of [`Directory::verify`].
+    verifications: JoinSet<(Head, Result<Option<Head>, IntakeError>)>,
+    /// The head of an object that failed its verification, until the cause is known.
+    unverified: Option<Head>,
+    /// The object before one of those was lost.
+    has_loss: bool,
 }
 
 impl Writer {
@@ -111,6 +116,8 @@ impl Writer {
             next_create: Instant::now(),
             next_verify: Instant::now(),
             verifications: JoinSet::new(),
+            unverified: None,
+            has_loss: false,
         }
     }
 
@@ -122,7 +129,8 @@ impl Writer {
             }
             self.gather(&mut requests).await;
             while let Some(verified) = self.verifications.try_join_next() {
-                if let Ok(Ok(verified)) = verified {
+                if let Ok((head, Ok(verified))) = verified {
+                    self.unverified = self.unverified.or(verified.is_none().then_some(head));
                     self.learn(verified);
                 }
             }
@@ -144,6 +152,7 @@ impl Writer {
         }
         match request {
             Request::Append(pieces) => self.pieces.extend(pieces),
+            Request::TakeLoss(reply) => self.has_loss &= reply.send(self.has_loss).is_err(),
             Request::Known(reply)
             | Request::Probe(reply)
             | Request::Verify(reply)
@@ -186,6 +195,13 @@ impl Writer {
             return Ok(head);
         }
         let head = self.directory.load().await?;
+        // Only this floor shows whether a trim has deleted the object.
+        if let Some(Head { log, next, .. }) =
+            self.unverified.filter(|it| it.log == head.log && head.floor < it.next)
+        {
+            self.has_loss |= !self.directory.exists(log, next - 1).await?;
+        }
+        self.unverified = None;
         (self.must_probe, self.next_verify) = (false, Instant::now() + VERIFY_EVERY);
         Ok(*self.head.insert(head))
     }
@@ -271,7 +287,7 @@ async fn confirm(
     directory: Arc<Directory>,
     head: Head,
     replies: Vec<(u64, Reply<Appended>)>,
-) -> Result<Option<Head>, IntakeError> {
+) -> (Head, Result<Option<Head>, IntakeError>) {
     let verified = directory.verify(head).await;
     let detail = "the log was trimmed, damaged or replaced during the call";
     let outdated = || IntakeError::new(IntakeClass::Unavailable, detail);
@@ -283,5 +299,5 @@ async fn confirm(
         next += positions;
         let _ = reply.send(result.clone().map(|_| Appended { highest: next - 1, positions }));
     }
-    verified
+    (head, verified)
 }

@@ -264,6 +264,13 @@ impl IntakeHandle {
         state.gate.polled(self.settings(), began.confirmations, positions.err());
     }
 
+    pub(crate) fn found_loss(&self) {
+        let mut state = self.state();
+        if state.position.phase != Phase::Lost {
+            state.lose_log("it has lost confirmed records");
+        }
+    }
+
     /// Returns `None` until a poll has found the current log.
     pub(crate) fn unread(&self) -> Option<Unread> {
         let State { position, pending, .. } = &*self.state();
