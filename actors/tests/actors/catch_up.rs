@@ -290,7 +290,7 @@ async fn a_hook_is_abandoned_after_three_days_or_a_413_until_an_operator_retries
         assert_eq!(github.redelivered(), vec!["a"; tries].join(" "));
     }
     let CatchUpStatus { missing, abandoned, .. } = status(&bench, &node);
-    assert_eq!((missing, abandoned), (0, 2));
+    assert_eq!((missing, abandoned), (0, 1), "the other was abandoned more than a day ago");
 
     github.log().outcome = Some(201);
     let result = admin(&bench, &node).catch_up("src", since(EPOCH_MS)).await.unwrap();

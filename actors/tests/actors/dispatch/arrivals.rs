@@ -74,6 +74,7 @@ async fn a_stream_of_them_puts_no_retry_off() {
 #[tokio::test(start_paused = true)]
 async fn room_that_another_tenant_has_left_goes_to_the_backlog_and_not_to_the_latest() {
     let mut world = World::new(&[1, 1]);
+    world.owners(&["acme", "blue"]);
     world.dispatch.max_inflight = 10;
     world.probes[0].script.slow(Duration::from_secs(20));
     world.probes[1].script.slow(Duration::from_millis(1_400));

@@ -192,6 +192,7 @@ async fn a_sink_that_works_again_does_not_wait_for_the_probe_of_another() {
     world.probes[0].script.slow(Duration::from_secs(20));
     world.probes[1].script.answer_otherwise(Outcome::Ok);
     secs(35).await;
-    assert_eq!(world.snapshot(&node).claimed, 87, "until the other's rows fill the window");
+    let delivered = world.probes[1].script.deliveries().len();
+    assert!(delivered >= BACKLOG && world.snapshot(&node).claimed < 87, "{delivered}");
     stop(node).await;
 }

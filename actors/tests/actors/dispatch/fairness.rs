@@ -37,7 +37,8 @@ fn claimed_of(world: &World, tenant: u32) -> usize {
 /// tenant wait for a hung sink. The run starts before those attempts time out and lasts until the circuit breaker has
 /// opened and all of them are postponed.
 async fn latencies_beside(noise: usize) -> Vec<u64> {
-    let world = World::new(&[1, 1]);
+    let mut world = World::new(&[1, 1]);
+    world.owners(&["loud", "other"]);
     let node = world.start().await;
     world.probes[0].script.slow(Duration::from_secs(3_600));
     world.probes[1].script.slow(Duration::from_millis(20));
@@ -77,6 +78,7 @@ async fn a_long_backlog_for_a_sink_that_hangs_delays_two_hooks_of_another_tenant
 /// Counts the store reads for 20 hooks sent `apart_ms` apart, while another tenant is at its claim limit.
 async fn reads_beside(noise: usize, apart_ms: u64) -> u64 {
     let mut world = World::new(&[1, 1]);
+    world.owners(&["loud", "other"]);
     world.dispatch.max_inflight = 2_048;
     world.dispatch.batch = 256;
     let node = world.start().await;
@@ -191,6 +193,7 @@ async fn weights_are_rows_of_every_claim_and_turns_at_every_sink() {
 #[tokio::test(start_paused = true)]
 async fn a_tenant_has_no_more_claimed_than_its_window() {
     let mut world = World::new(&[1, 1]);
+    world.owners(&["acme", "other"]);
     world.dispatch.tenants.max_inflight = Some(10);
     let node = world.start().await;
     for probe in &world.probes {
@@ -243,6 +246,7 @@ async fn sinks_take_turns() {
 #[tokio::test(start_paused = true)]
 async fn a_tenant_whose_sink_hangs_leaves_room_for_another() {
     let mut world = World::new(&[1, 1]);
+    world.owners(&["acme", "other"]);
     world.dispatch.max_inflight = 64;
     world.dispatch.sink_concurrency = Some(4);
     world.dispatch.breaker_failures = 0;
@@ -263,6 +267,7 @@ async fn a_tenant_whose_sink_hangs_leaves_room_for_another() {
 #[tokio::test(start_paused = true)]
 async fn a_tenant_whose_sink_hangs_gets_what_another_has_left_though_none_of_its_own_ends() {
     let mut world = World::new(&[1, 1]);
+    world.owners(&["acme", "other"]);
     world.dispatch.max_inflight = 64;
     world.dispatch.breaker_failures = 0;
     let node = world.start().await;
@@ -284,6 +289,10 @@ async fn a_tenant_whose_sink_hangs_gets_what_another_has_left_though_none_of_its
 /// hang.
 async fn beside_hanging(hanging: usize) -> (usize, usize) {
     let mut world = World::new(&vec![1; hanging + 1]);
+    let owners: Vec<_> = (0..=hanging)
+        .map(|at| if at == 0 { "quick".to_owned() } else { format!("loud{at}") })
+        .collect();
+    world.owners(&owners.iter().map(String::as_str).collect::<Vec<_>>());
     world.dispatch.breaker_failures = 0;
     world.dispatch.attempt_timeout_ms = 3_600_000;
     let node = world.start().await;
@@ -318,6 +327,7 @@ async fn many_tenants_whose_sinks_hang_leave_slots_and_rows_to_one_that_gets_on(
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_gets_on_keeps_its_share_while_it_holds_nothing() {
     let mut world = World::new(&[1, 1]);
+    world.owners(&["loud", "quick"]);
     world.dispatch.attempt_timeout_ms = 3_600_000;
     let node = world.start().await;
     world.probes[0].script.slow(Duration::from_secs(7_200));

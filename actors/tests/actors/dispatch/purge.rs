@@ -220,6 +220,7 @@ async fn a_hook_that_owes_something_else_stays_and_one_that_does_not_goes_with_i
 #[tokio::test(start_paused = true)]
 async fn chunks_are_of_500_with_deliveries_in_between_and_younger_hooks_stay() {
     let mut world = World::new(&[1, 1]);
+    world.owners(&["acme", "other"]);
     world.dispatch.max_inflight = 32;
     let node = world.start().await;
     world.probes[0].script.slow(Duration::from_secs(10_000));

@@ -133,7 +133,9 @@ async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short
     secs(10).await;
     assert_eq!(rig.status().await.expired, 0);
     let state = rig.node.handles().store.state();
-    rig.bench.disk.resize(state.limits.resume_free_bytes * 3 / 2 - MIB + 64 * MIB, 4_096 * MIB);
+    let spare =
+        state.limits.usable_bytes(&state.room.unwrap()) - state.limits.resume_free_bytes * 3 / 2;
+    rig.bench.disk.resize(512 * MIB - spare - MIB, 4_096 * MIB);
     while rig.status().await.expired == 0 {
         assert!(rig.node.handles().store.state().accepting);
         millis(500).await;
@@ -148,12 +150,13 @@ async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short
 
 #[tokio::test(start_paused = true)]
 async fn a_sink_that_keeps_its_name_keeps_its_backlog_when_its_type_changes() {
-    let rig = Rig::on(bench(of_sinks("src", vec![Arc::new(Down("jobs"))]))).await;
+    let mut rig = Rig::on(bench(of_sinks("src", vec![Arc::new(Down("jobs"))]))).await;
     rig.send("acme", &["a"; 50]).await;
     rig.change_to(source(POLICY));
     secs(15).await;
     let leased = rig.poll().await;
     assert_eq!((leased.len(), rig.dead().await.len()), (50, 0));
+    rig.bench.sources = Arc::new([source(POLICY)].into_iter().collect());
     let rig = rig.restart().await;
     assert_eq!(rig.decide(&leased[0], Verdict::Extend { ms: 1_000 }).await, Ok(()));
     rig.change_to(of_sinks("src", vec![Arc::new(Down("jobs"))]));

@@ -147,18 +147,19 @@ async fn neither_a_sink_nor_a_tenant_takes_the_last_slots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenant_that_has_its_share_does_not_hold_up_another_of_the_same_sink() {
+async fn a_tenant_that_has_its_share_starts_an_idle_sink_and_holds_up_no_other_tenant() {
     let (mut scheduler, now) = (scheduler(8, 8, 50), Instant::now());
     for item in 1..=4 {
         scheduler.push(&"a", new(ONE, item), now);
     }
     assert_eq!(start(&mut scheduler, now).len(), 4);
-    scheduler.push(&"b", new(ONE, 5), now);
-    scheduler.push(&"b", new(TWO, 11), now);
-    assert_eq!(started(&mut scheduler, now), [11]);
+    for (tenant, item) in [(ONE, 5), (ONE, 6), (TWO, 11)] {
+        scheduler.push(&"b", new(tenant, item), now);
+    }
+    assert_eq!(started(&mut scheduler, now), [5, 11]);
     assert_eq!(scheduler.waiting(), 1);
-    scheduler.end(&"a", &permit(ONE), observed(0, Answer::Ok), now);
-    assert_eq!(started(&mut scheduler, now), [5]);
+    (0..2).for_each(|_| drop(scheduler.end(&"a", &permit(ONE), observed(0, Answer::Ok), now)));
+    assert_eq!(started(&mut scheduler, now), [6]);
 }
 
 #[tokio::test(start_paused = true)]
