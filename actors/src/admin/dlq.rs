@@ -93,9 +93,15 @@ impl Admin {
         self.must_dispatch()?;
         if let Some(to) = to {
             let (sources, (source_id, _)) = (self.sources()?, step.filter.source_and_class());
-            let source = source_id.and_then(|id| sources.sources.get(id));
-            if !source.is_some_and(|source| source.sinks.iter().any(|sink| sink.name() == Some(to)))
-            {
+            let source =
+                source_id.and_then(|id| sources.sources.get(id)).filter(|it| !it.switches.is_off);
+            if !source.is_some_and(|source| {
+                source.sinks.iter().enumerate().any(|(at, sink)| {
+                    sink.name() == Some(to)
+                        && sink.is_durable()
+                        && !source.switches.sinks_off.contains(&at)
+                })
+            }) {
                 return Err(AdminError::InvalidFilter("to_sink"));
             }
         }

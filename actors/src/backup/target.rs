@@ -209,16 +209,14 @@ impl Target {
         Ok(first)
     }
 
-    /// Returns the position in the intake log from which a restore of the latest backup reads; 0 without a valid one.
+    /// Returns the position in the intake log from which a restore of the newest usable backup reads; 0 without one.
     pub(crate) async fn latest_position(&self) -> Result<u64, BackupError> {
-        let read = async {
-            let Some(id) = self.head(0).await?.latest() else { return Ok(None) };
-            Ok(self.trusted_manifest(id).await?.intake_offset)
-        };
-        match read.await {
-            Err(error @ BackupError::Unreachable { .. }) => Err(error),
-            offset => Ok(offset.ok().flatten().map_or(0, |offset| offset.saturating_add(1))),
+        for id in backup_ids(&self.objects().await?).rev().collect::<Vec<_>>() {
+            if let Ok(manifest) = self.trusted_manifest(id).await {
+                return Ok(manifest.intake_offset.map_or(0, |offset| offset.saturating_add(1)));
+            }
         }
+        Ok(0)
     }
 
     /// Describes every backup that has a manifest, newest first.

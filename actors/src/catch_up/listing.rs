@@ -36,8 +36,8 @@ pub(super) struct Start {
     /// GitHub's clock, and the node's.
     pub(super) now_ms: u64,
     pub(super) node_ms: u64,
-    /// The time of the oldest delivery that GitHub can still have.
-    pub(super) retained_ms: u64,
+    /// The time for which GitHub keeps a delivery.
+    pub(super) retention_ms: u64,
     /// The windows of the restore report, oldest first.
     pub(super) restores: Vec<Window>,
     /// `None` unless an operator has requested the listing.
@@ -110,7 +110,7 @@ impl Start {
 }
 
 impl Listing {
-    pub(super) fn new(rows: &Rows, start: Start) -> Self {
+    pub(super) fn new(rows: &Rows, mut start: Start) -> Self {
         let (mut progress, now_ms) = (rows.progress.clone(), start.now_ms);
         let oldest_ms = now_ms.saturating_sub(RETENTION_MS);
         // A position in the future does not show which deliveries were listed.
@@ -131,9 +131,12 @@ impl Listing {
         }
         progress.restore = start.restores.last().copied();
         progress.gap.take_if(|gap| gap.found_ms.saturating_add(REPORT_MS) < now_ms);
+        for run in failed.iter().filter(|it| it.since_ms.is_some()) {
+            let options = start.options.get_or_insert_default();
+            options.since_ms = options.since_ms.into_iter().chain(run.since_ms).min();
+            options.includes_accepted |= run.includes_accepted;
+        }
         let since_ms = start.options.and_then(|it| it.since_ms).unwrap_or(u64::MAX);
-        // This listing checks the period again.
-        progress.gap.take_if(|gap| since_ms.max(start.retained_ms) <= gap.from_ms);
         if let Some(from_ms) = known_ms.filter(|at_ms| *at_ms < oldest_ms) {
             progress.gap = Some(Gap { from_ms, to_ms: oldest_ms, found_ms: now_ms });
         }
@@ -144,10 +147,15 @@ impl Listing {
     }
 
     /// Continues a listing that another poller has stored.
-    pub(super) fn resume(rows: &Rows, unfinished: &Unfinished) -> Self {
-        let Unfinished { began_ms: now_ms, from_ms, known_ms, cursor } = unfinished.clone();
-        let empty =
-            Self::empty(Start { now_ms, ..Start::default() }, rows.progress.clone(), from_ms);
+    pub(super) fn resume(rows: &Rows, unfinished: &Unfinished, retention_ms: u64) -> Self {
+        let Unfinished { began_ms: now_ms, from_ms, known_ms, cursor, since_ms, includes_accepted } =
+            unfinished.clone();
+        let options = Some(RunOptions { since_ms, includes_accepted, is_dry_run: false });
+        let empty = Self::empty(
+            Start { now_ms, retention_ms, options, ..Start::default() },
+            rows.progress.clone(),
+            from_ms,
+        );
         Self { is_stored: true, known_ms, cursor, ..empty }
     }
 
@@ -179,6 +187,15 @@ impl Listing {
     /// Whether it shares the requests with redeliveries.
     pub(super) const fn is_long(&self) -> bool {
         self.is_stored || self.pages >= SHORT_PAGES
+    }
+
+    /// The start of the period that an operator has requested.
+    pub(super) fn since_ms(&self) -> Option<u64> {
+        self.start.options?.since_ms
+    }
+
+    fn retained_ms(&self) -> u64 {
+        self.now_ms.saturating_sub(self.start.retention_ms)
     }
 
     pub(super) const fn is_stored(&self) -> bool {
@@ -227,6 +244,14 @@ impl Listing {
         {
             // These deliveries have expired while the listing was on its way to them.
             self.add_gap(rows, known_ms, oldest_ms.min(self.began_ms()));
+        } else if let Some((gap, since_ms)) = rows.progress.gap.zip(self.since_ms())
+            && self.cursor.is_none()
+            && !self.has_new_gap
+            && gap.found_ms < self.began_ms()
+            && since_ms.max(self.retained_ms()) <= gap.from_ms
+        {
+            // It has checked that period again.
+            (self.progress.gap, self.has_new_gap) = (None, true);
         }
     }
 
@@ -257,15 +282,20 @@ impl Listing {
         }
     }
 
-    /// The period that this listing had to cover, and could not.
-    pub(super) fn unchecked(&self) -> Option<Gap> {
-        self.progress.gap.filter(|gap| gap.found_ms >= self.start.now_ms)
+    /// The period that this listing had to cover and could not, or that another one has not reached yet.
+    pub(super) fn unchecked(&self, rows: &Rows) -> Option<(u64, u64)> {
+        let gap = self.progress.gap.filter(|gap| gap.found_ms >= self.start.now_ms);
+        let unfinished = rows.progress.unfinished.iter().filter(|it| it.from_ms < self.from_ms);
+        let periods = unfinished
+            .map(|it| (it.from_ms, self.from_ms))
+            .chain(gap.map(|it| (it.from_ms, it.to_ms)));
+        periods.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
     }
 
     /// The time at which GitHub's list begins, if the operator has requested older deliveries.
     pub(super) fn retained_since(&self) -> Option<u64> {
         let since_ms = self.start.options?.since_ms?;
-        Some(self.start.retained_ms).filter(|at_ms| since_ms.saturating_add(OVERLAP_MS) < *at_ms)
+        Some(self.retained_ms()).filter(|at_ms| since_ms.saturating_add(OVERLAP_MS) < *at_ms)
     }
 
     /// Records that the result of a long listing was stored.
@@ -302,11 +332,15 @@ impl Listing {
         progress.unfinished.retain(|it| it.began_ms != began_ms);
         if self.cursor.is_some() {
             let Self { from_ms, known_ms, .. } = *self;
+            let (cursor, RunOptions { since_ms, includes_accepted, .. }) =
+                (self.cursor.clone(), self.start.options.unwrap_or_default());
             progress.unfinished.push(Unfinished {
                 began_ms,
                 from_ms,
                 known_ms,
-                cursor: self.cursor.clone(),
+                cursor,
+                since_ms,
+                includes_accepted,
             });
             return progress;
         }

@@ -35,7 +35,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(300);
 /// After this many failures of one page, a short or a long listing starts again.
 const MAX_PAGE_FAILURES: [u32; 2] = [3, 100];
 
-/// No listing begins by itself while this many are in progress.
+/// The limit of listings in progress, and separately of those of runs with a period.
 const MAX_LISTINGS: usize = 3;
 
 pub(super) struct Poller {
@@ -69,6 +69,8 @@ pub(super) struct Poller {
     /// Reset by a complete listing, and by an accepted redelivery.
     lists: Backoff,
     redeliveries: Backoff,
+    /// The error after which a long listing has started again, until every listing is complete.
+    restarted_by: Option<ApiError>,
     /// The hooks whose last request failed without being a try, with its time.
     failed: BTreeMap<String, Instant>,
     requested: u64,
@@ -117,6 +119,7 @@ impl Poller {
             last_sent: None,
             lists: Backoff::default(),
             redeliveries: Backoff::default(),
+            restarted_by: None,
             failed: BTreeMap::new(),
             requested: 0,
         };
@@ -128,11 +131,18 @@ impl Poller {
         self.listing.iter().chain(self.others.iter().map(|(listing, _)| listing))
     }
 
+    fn count_listings(&self, has_period: bool) -> usize {
+        self.listings().filter(|listing| listing.since_ms().is_some() == has_period).count()
+    }
+
     /// Continues the stored listings that are not in memory.
     fn resume(&mut self) {
         for unfinished in self.rows.progress.unfinished.iter().filter(|it| it.cursor.is_some()) {
             if self.listings().all(|listing| listing.began_ms() != unfinished.began_ms) {
-                self.others.push_back((Listing::resume(&self.rows, unfinished), None));
+                self.others.push_back((
+                    Listing::resume(&self.rows, unfinished, self.spec.retention_ms()),
+                    None,
+                ));
             }
         }
     }
@@ -150,6 +160,11 @@ impl Poller {
             (Some(_), _) => "the source is disabled".to_owned(),
             (None, _) if self.queued.as_ref().is_some_and(|it| !it.reply.is_closed()) => {
                 "another run is waiting".to_owned()
+            }
+            (None, _)
+                if run.options.since_ms.is_some() && self.count_listings(true) >= MAX_LISTINGS =>
+            {
+                format!("the listings of {MAX_LISTINGS} earlier runs are still in progress")
             }
             (None, _) => {
                 self.queued = Some(run);
@@ -184,11 +199,11 @@ impl Poller {
     /// Whether a short listing is in progress, or one is due. It precedes the redeliveries, so that they are in order.
     fn wants_newest(&self) -> bool {
         match &self.listing {
-            Some(listing) if !listing.is_stored() => !listing.is_long(),
+            Some(listing) if !listing.is_long() => true,
             _ => {
                 self.queued.is_some()
                     || (self.next_listing <= Instant::now()
-                        && self.listings().count() < MAX_LISTINGS)
+                        && self.count_listings(false) < MAX_LISTINGS)
             }
         }
     }
@@ -210,7 +225,7 @@ impl Poller {
     /// Makes the listing whose turn it is the current one, or leaves none if a new one begins.
     fn choose_listing(&mut self) {
         let wants_newest = self.wants_newest();
-        if let Some(listing) = self.listing.take_if(|listing| listing.is_stored()) {
+        if let Some(listing) = self.listing.take_if(|listing| listing.is_long()) {
             self.others.push_back((listing, self.running.take()));
         }
         if self.listing.is_some() {
@@ -347,6 +362,7 @@ impl Poller {
             let mut unfinished = next.progress.unfinished.iter_mut();
             if let Some(own) = unfinished.find(|it| is_stuck && it.began_ms == listing.began_ms()) {
                 (own.cursor, self.next_listing) = (None, Instant::now());
+                self.restarted_by = Some(error.clone());
             }
             // The position is unchanged, so a later listing repeats a write that fails.
             if self.save(next, args).await.is_ok() {
@@ -370,7 +386,7 @@ impl Poller {
         let start = Start {
             now_ms,
             node_ms,
-            retained_ms: now_ms.saturating_sub(self.spec.retention_ms()),
+            retention_ms: self.spec.retention_ms(),
             restores,
             options: self.running.as_ref().map(|run| run.options),
         };
@@ -383,6 +399,7 @@ impl Poller {
             Some(listing) => listing,
             None => self.begin(&page, args)?,
         };
+        self.began.get_or_insert((Instant::now(), page.now_ms.unwrap_or(args.clock.now_ms())));
         let mut stored = BTreeSet::new();
         for delivery in page.deliveries.iter().filter(|delivery| listing.doubts(delivery)) {
             if let Some(key) =
@@ -416,6 +433,7 @@ impl Poller {
         let result = options.map(|options| describe(&next, &listing, options));
         if !is_dry_run {
             self.save(next, args).await?;
+            self.restarted_by.take_if(|_| self.rows.progress.unfinished.is_empty());
             self.has_listed |= self.rows.progress.unfinished.is_empty();
             self.next_listing = Instant::now() + self.interval;
             self.interval = MAX_INTERVAL.min(self.interval * 2);
@@ -459,7 +477,12 @@ impl Poller {
 
     pub(super) fn status(&self) -> CatchUpStatus {
         let Rows { progress, missing } = &self.rows;
-        let error = self.lists.error.as_ref().or(self.redeliveries.error.as_ref());
+        let error = self
+            .lists
+            .error
+            .as_ref()
+            .or(self.restarted_by.as_ref())
+            .or(self.redeliveries.error.as_ref());
         let state = match error {
             Some(ApiError::RateLimited) => CatchUpActivity::RateLimited,
             Some(ApiError::Denied(_)) => CatchUpActivity::Denied,

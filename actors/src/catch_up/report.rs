@@ -45,6 +45,6 @@ pub(super) fn describe(rows: &Rows, listing: &Listing, options: RunOptions) -> V
         })
     });
     let unchecked =
-        listing.unchecked().map(|gap| json!({"from_at": gap.from_ms, "to_at": gap.to_ms}));
+        listing.unchecked(rows).map(|(from_ms, to_ms)| json!({"from_at": from_ms, "to_at": to_ms}));
     json!({"hooks": shown.collect::<Vec<_>>(), "total": hooks.len(), "dry_run": options.is_dry_run, "unchecked": unchecked, "retained_since": listing.retained_since()})
 }

@@ -68,6 +68,9 @@ pub(super) struct Unfinished {
     pub(super) known_ms: Option<u64>,
     /// The next page. `None` if GitHub no longer serves it, so that the next listing has to go back as far.
     pub(super) cursor: Option<String>,
+    /// The options of an operator's run.
+    pub(super) since_ms: Option<u64>,
+    pub(super) includes_accepted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

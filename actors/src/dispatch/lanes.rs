@@ -356,7 +356,7 @@ impl Lanes {
 }
 
 /// The due row that a member becomes.
-fn due(member: Member, at_ms: u64) -> Due {
+pub(super) fn due(member: Member, at_ms: u64) -> Due {
     let LaneMemberKey { tenant, lane: _, seq, sink } = member.key;
     Due {
         key: DueKey { tenant, at_ms, seq, sink },

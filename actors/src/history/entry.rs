@@ -97,6 +97,9 @@ fn as_text<S: Serializer>(id: &HookId, serializer: S) -> Result<S::Ok, S::Error>
 #[derive(Debug, Serialize)]
 struct DeliveryEntry {
     sink: String,
+    /// The other sink that a replay has sent it to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replayed_to: Option<String>,
     /// For a sink without a name, the ids of all sinks at the commit. Among other sinks its position can be another's.
     #[serde(skip)]
     among: String,
@@ -281,6 +284,7 @@ fn add_routed(
 fn entry<'a>(all: &'a mut Deliveries, key: DeliveryKey, sink: &str) -> &'a mut DeliveryEntry {
     all.entry(key).or_insert_with(|| DeliveryEntry {
         sink: sink.to_owned(),
+        replayed_to: None,
         among: String::new(),
         seq: key.seq.0,
         replay_id: None,
@@ -295,6 +299,9 @@ impl DeliveryEntry {
     fn attempted(&mut self, attempt: &Attempt<'_>) {
         let text = |text: Option<&str>| text.map(str::to_owned);
         let Attempt { number, at_ms, took_ms, status, error, response, replay_id, .. } = *attempt;
+        if replay_id.is_some() {
+            self.note_sink(attempt.sink_id);
+        }
         if error.is_none() {
             self.outcome = Outcome::Delivered;
             self.ended_at = Some(at_ms.saturating_add(took_ms));
@@ -312,7 +319,16 @@ impl DeliveryEntry {
         });
     }
 
+    /// Only a sink with a name can take the deliveries of another.
+    fn note_sink(&mut self, id: &str) {
+        self.replayed_to = (id != self.sink && !id.contains(':')).then(|| id.to_owned());
+    }
+
     fn follow(&mut self, row: DeliveryRow) {
+        row.sink_name()
+            .filter(|_| row.replay.is_some())
+            .into_iter()
+            .for_each(|name| self.note_sink(name));
         self.outcome = match row.state {
             RowState::Dead => Outcome::Dead,
             RowState::Pending if row.attempts > 0 => Outcome::Retrying,

@@ -104,8 +104,9 @@ impl Recovery<'_> {
         let mut found = self.wait_for_log(meta.partition).await?;
         let mut log = read_log_state(self.store)?;
         let is_restored = self.begin(&meta, &mut log).await?;
-        if is_restored && !self.request.dry_run && !found.has_replaced(&meta, &log) {
-            self.extend_to_latest_backup(&mut found).await?;
+        let mut lost = None;
+        if is_restored {
+            lost = self.extend_to_latest_backup(&meta, &mut log, &mut found).await?;
         }
         let (marked_seq, next_seq) = self.next_seq().await?;
         let is_continued = replay_end(self.store)?.is_some();
@@ -130,6 +131,9 @@ impl Recovery<'_> {
         let start = self.start(&meta, &found, &mut replay, &mut at).await?;
         let mut fits =
             self.replay(&mut replay, found.partition, start..found.extent.end, &mut at).await?;
+        if let Some(gap) = lost {
+            self.pass_gap(gap, true, &mut at).await?;
+        }
         let summary = self.progress.borrow().summary;
         if only_counts && summary.records > summary.present + summary.skipped {
             return Err(RecoveryError::NotReplayed(

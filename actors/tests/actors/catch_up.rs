@@ -197,6 +197,8 @@ async fn a_long_listing_delays_no_hook_and_continues_after_a_crash() {
     let node = bench.start().await;
     secs(15).await;
     assert_eq!(github.redelivered(), "newest");
+    let run = admin(&bench, &node).catch_up("src", RunOptions::default()).await.unwrap();
+    assert!(run["unchecked"].is_object(), "{run}");
     github.send_hooks(&[("meanwhile", 502)]);
     secs(NEXT_LISTING_S).await;
     assert_eq!(
@@ -215,6 +217,38 @@ async fn a_long_listing_delays_no_hook_and_continues_after_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn interrupted_runs_keep_their_options_and_their_gap_and_delay_no_new_hook() {
+    let (bench, github) = setup();
+    let node = bench.start().await;
+    secs(3).await;
+    github.skip_hours(100);
+    github.send_hooks(&[("lost", 201)]);
+    github.send_hooks(&[("kept", 201); PAGE * 200]);
+    store_hook(&bench, &node, "kept").await;
+    github.skip_hours(1);
+    secs(NEXT_LISTING_S).await;
+    let (admin, mut options) = (admin(&bench, &node), since(EPOCH_MS));
+    options.includes_accepted = true;
+    for _ in 0..3 {
+        assert!(
+            tokio::time::timeout(
+                std::time::Duration::from_secs(15),
+                admin.catch_up("src", options)
+            )
+            .await
+            .is_err()
+        );
+    }
+    assert!(matches!(admin.catch_up("src", options).await, Err(RunError::Conflict(_))));
+    github.send_hooks(&[("new", 502)]);
+    assert!(node.handles().board.crash("catch_up"));
+    secs(20).await;
+    assert_eq!((&*github.redelivered(), status(&bench, &node).gap_to_at.is_some()), ("new", true));
+    secs(700).await;
+    assert!(github.redelivered().starts_with("new lost"), "{}", github.redelivered());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_long_listing_whose_cursor_is_rejected_starts_again() {
     let (bench, github) = setup();
     long_log(&github, 20);
@@ -222,6 +256,10 @@ async fn a_long_listing_whose_cursor_is_rejected_starts_again() {
     let node = bench.start().await;
     secs(100).await;
     assert_eq!((&*github.redelivered(), status(&bench, &node).listed_at), ("newest", None));
+    for _ in 0..60 {
+        assert_eq!(status(&bench, &node).state, CatchUpActivity::Failing);
+        secs(1).await;
+    }
     github.log().last_page_error = None;
     secs(NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "newest oldest");

@@ -274,7 +274,13 @@ impl Matches {
         let row = |hook: &Value| -> Value {
             let deliveries = hook["deliveries"].as_array().into_iter().flatten();
             let deliveries: Vec<_> = deliveries
-                .map(|it| format!("{}={}", cell(&it["sink"]), cell(&it["outcome"])))
+                .map(|it| {
+                    let to = it
+                        .get("replayed_to")
+                        .map(|to| format!("→{}", cell(to)))
+                        .unwrap_or_default();
+                    format!("{}{to}={}", cell(&it["sink"]), cell(&it["outcome"]))
+                })
                 .collect();
             let columns = [
                 ("id", Some(hook["id"].clone())),

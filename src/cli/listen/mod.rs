@@ -6,6 +6,7 @@ mod client;
 mod line;
 mod relay;
 
+use std::cell::Cell;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -58,7 +59,9 @@ async fn listen(
         }
     };
     let (stop, _) = watch::channel(false);
-    let relays = queues.iter().map(|queue| Relay { args, queue, worker, stop: &stop }.run());
+    let has_delivered = &Cell::new(false);
+    let relays =
+        queues.iter().map(|queue| Relay { args, queue, worker, stop: &stop, has_delivered }.run());
     let abandoned = async {
         tokio::select! {
             () = signalled() => {}

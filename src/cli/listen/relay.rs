@@ -6,6 +6,7 @@
 //!   it may be sent. Every other failure uses one, so that a hook that crashes the worker cannot block the queue.
 //! * The node applies the sink's retries and circuit breaker to the results.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -50,6 +51,8 @@ pub(super) struct Relay<'a> {
     pub(super) queue: &'a Queue,
     pub(super) worker: &'a HttpSink,
     pub(super) stop: &'a watch::Sender<bool>,
+    /// Whether the worker has accepted a hook from any node.
+    pub(super) has_delivered: &'a Cell<bool>,
 }
 
 /// What is known of the worker.
@@ -121,6 +124,7 @@ impl Relay<'_> {
         let mut in_flight = FuturesUnordered::<LocalBoxFuture<'_, (Message, Ended)>>::new();
         let (mut worker, mut has_connected) = (Worker::default(), false);
         let succeeded = 'polls: loop {
+            worker.has_delivered |= self.has_delivered.get();
             if worker.is_misdirected() {
                 print_error(
                     "the worker rejects every hook; check --to and ANKUSA_SINK_SECRET. The rejected \
@@ -210,6 +214,7 @@ impl Relay<'_> {
             }
         };
         if let Ended::Attempted(attempted, duration) = &result {
+            self.has_delivered.update(|earlier| earlier || attempted.outcome == Outcome::Ok);
             let line = Line {
                 at_ms: HostClock.now_ms(),
                 node: self.queue.node(),

@@ -127,7 +127,7 @@ async fn replay(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -
     let to = fields.parsed("to_sink", not_empty)?;
     let replayed = api.admin.replay_as(step, hook_id, sink_id.as_deref(), to.as_deref()).await;
     if replayed == Err(AdminError::InvalidFilter("to_sink")) {
-        let why = "must be the name of a sink of the source, which must be given too";
+        let why = "must be the name of a sink of the given source that is enabled, and is not a log or redis sink";
         return Err(InvalidFilter::of("to_sink").because(why).into());
     }
     Ok(Json(replayed.map_err(failed)?))

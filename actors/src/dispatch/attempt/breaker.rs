@@ -40,7 +40,7 @@ impl BreakerPolicy {
         }
     }
 
-    pub(super) fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.failures > 0
     }
 
@@ -232,6 +232,13 @@ impl Breaker {
         let (recent, backlog) = (Schedule::after(wait / 2, now), Schedule::after(wait, now));
         self.outage = Some(Outage { since: now, mark, recent, backlog });
         Some(Transition::Opened(wait))
+    }
+
+    /// Lets the next probes start, because those in progress may never end.
+    pub(crate) fn abandon_probes(&mut self) {
+        if let Some(outage) = &mut self.outage {
+            (outage.recent.is_probing, outage.backlog.is_probing) = (false, false);
+        }
     }
 
     /// `closed`, `open`, or `half_open` while a probe runs.

@@ -2,7 +2,7 @@
 //! `breaker` that pauses it while it is down, and a `pacer` that limits its rate.
 
 pub(super) mod breaker;
-mod pacer;
+pub(super) mod pacer;
 pub(super) mod runner;
 pub(super) mod scheduler;
 mod sink_queue;

@@ -22,11 +22,11 @@ const RAMP_DOUBLING: Duration = Duration::from_millis(250);
 
 /// The reason that a sink cannot start an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Hold {
+pub(crate) struct Hold {
     /// The label in metrics.
-    pub(super) limit: &'static str,
+    pub(crate) limit: &'static str,
     /// The end of the hold; `None` if it lasts until an attempt ends or stalls.
-    pub(super) until: Option<Instant>,
+    pub(crate) until: Option<Instant>,
 }
 
 /// A concurrency limit that grows by one with each success, and at most doubles per `RAMP_DOUBLING`.
@@ -50,7 +50,7 @@ impl Ramp {
 }
 
 #[derive(Debug)]
-pub(super) struct Pacer {
+pub(crate) struct Pacer {
     policy: SinkPolicy,
     /// Time zero of `bucket`.
     origin: Instant,
@@ -62,13 +62,13 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    pub(super) fn new(policy: SinkPolicy, now: Instant) -> Self {
+    pub(crate) fn new(policy: SinkPolicy, now: Instant) -> Self {
         Self { policy, origin: now, bucket: 0, ramp: None, last_pause: Duration::ZERO }
     }
 
     /// Returns the limit that prevents another attempt, if any. A ramp-up ignores stalled attempts, so that hooks that hang
     /// cannot block it.
-    pub(super) fn hold(&self, running: usize, stalled: usize, now: Instant) -> Option<Hold> {
+    pub(crate) fn hold(&self, running: usize, stalled: usize, now: Instant) -> Option<Hold> {
         let (limit, until) = match self.ramp {
             Some(ramp) if now < ramp.from => ("throttled", Some(ramp.from)),
             Some(ramp) if running >= ramp.limit(now) => ("ramp_up", None),
@@ -88,12 +88,12 @@ impl Pacer {
     }
 
     /// Records the start of an attempt that [`Pacer::hold`] allowed.
-    pub(super) fn begin(&mut self, now: Instant) {
+    pub(crate) fn begin(&mut self, now: Instant) {
         self.bucket = self.charge(now).unwrap_or(self.bucket);
     }
 
     /// Records a success. A ramp-up ends when it reaches `slots`.
-    pub(super) fn succeeded(&mut self, slots: usize, now: Instant) {
+    pub(crate) fn succeeded(&mut self, slots: usize, now: Instant) {
         self.last_pause = Duration::ZERO;
         if let Some(ramp) = &mut self.ramp {
             ramp.successes += 1;
@@ -102,13 +102,13 @@ impl Pacer {
     }
 
     /// Starts a ramp-up after an outage, unless the sink is paused.
-    pub(super) fn recovered(&mut self, now: Instant) {
+    pub(crate) fn recovered(&mut self, now: Instant) {
         let ramp = Ramp { from: now, start: RAMP_START, successes: 0, is_throttled: false };
         self.ramp = self.ramp.filter(|paused| now < paused.from).or(Some(ramp));
     }
 
     /// Ends a pause after a throttle.
-    pub(super) fn end_pause(&mut self, now: Instant) {
+    pub(crate) fn end_pause(&mut self, now: Instant) {
         if let Some(ramp) = &mut self.ramp {
             ramp.from = ramp.from.min(now);
         }
@@ -116,7 +116,7 @@ impl Pacer {
 
     /// Pauses the sink after a hook's first attempt was throttled, and halves the `concurrent` attempts that caused it.
     /// Returns the pause if the sink was not throttled before.
-    pub(super) fn throttled(
+    pub(crate) fn throttled(
         &mut self,
         requested: Option<Duration>,
         concurrent: usize,
@@ -144,7 +144,7 @@ impl Pacer {
     }
 
     /// Whether the sink has a limit of its own, or has not yet ramped up after a throttle.
-    pub(super) fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.policy.concurrency.is_some() || self.policy.rate_limit.is_some() || self.is_throttled()
     }
 }

@@ -25,6 +25,9 @@ use crate::model::sink_binding::RowSink;
 use crate::ports::KvError;
 use crate::store::StoreHandle;
 
+/// The sinks that have rows in flight leave one part in this many of their tenant's bytes.
+const RESERVED_PART: usize = 8;
+
 /// Decides for the rows of one page.
 pub(super) struct Filing<'a> {
     context: &'a ClaimContext<'a>,
@@ -158,9 +161,12 @@ pub(super) fn room(
     let rows = window(config.max_inflight, total.rows - tenant.rows, 0, percent);
     let rows = rows.min(config.tenants.max_inflight.unwrap_or(usize::MAX));
     let bytes = window(config.max_inflight_bytes, total.bytes - tenant.bytes, 0, percent);
+    // However the shares are rounded, a part remains for a sink that has nothing in flight.
     let share = |percent| Share {
-        rows: window(rows, tenant.rows - mine.rows, mine.rows, percent),
-        bytes: window(bytes, tenant.bytes - mine.bytes, mine.bytes, percent),
+        rows: window(rows, tenant.rows - mine.rows, mine.rows, percent)
+            .min(rows.saturating_sub(tenant.rows + 1)),
+        bytes: window(bytes, tenant.bytes - mine.bytes, mine.bytes, percent)
+            .min((bytes - bytes / RESERVED_PART).saturating_sub(tenant.bytes)),
     };
     let (is_quick, running) = context.attempts.pace(target);
     let (large, small) = (share(percents.share), share(percents.start));

@@ -345,13 +345,21 @@ impl Claims {
 }
 
 impl ClaimContext<'_> {
-    /// The allowance of a flow for one claim from its overflow queue.
-    pub(crate) fn allowance(&self, inflight: &InflightRows, target: &Target, flow: Flow) -> Share {
+    /// The allowance of a flow for one claim from its overflow queue. If `is_awaited`, other rows of its tenant are due, and the
+    /// tenant's last row is left for them.
+    pub(crate) fn allowance(
+        &self,
+        inflight: &InflightRows,
+        target: &Target,
+        flow: Flow,
+        is_awaited: bool,
+    ) -> Share {
         let Share { rows, bytes } = filing::room(self, inflight, target, flow);
         let none = Amount::default();
-        let of_tenant =
-            share(self.config, inflight, none, (flow.1, none), rows.min(self.config.batch));
-        Share { bytes: of_tenant.bytes.min(bytes), ..of_tenant }
+        let of_tenant = share(self.config, inflight, none, (flow.1, none), usize::MAX);
+        let rows =
+            rows.min(self.config.batch).min(of_tenant.rows.saturating_sub(is_awaited.into()));
+        Share { rows, bytes: of_tenant.bytes.min(bytes) }
     }
 }
 

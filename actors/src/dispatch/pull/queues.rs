@@ -9,12 +9,14 @@ use super::leases::Leases;
 use super::requests::{PullError, QueueStatus, Received, Waiter};
 use super::visible::Visible;
 use crate::dispatch::attempt::breaker::Breaker;
+use crate::dispatch::attempt::pacer::Pacer;
 use crate::dispatch::rows::inflight::{Flow, InflightRows};
 use crate::dispatch::rows::targets::{Target, TargetChanges, Targets};
 use crate::model::cf::Cf;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::{ActiveKey, DueKey, read_u64};
 use crate::model::pull::{MAX_LEASES, MAX_WAITING, META_RECEIPTS, PullPolicy, QueueId};
+use crate::model::sink_policy::SinkPolicy;
 use crate::model::units::millis;
 use crate::ports::KvError;
 use crate::store::{StoreHandle, scan};
@@ -31,6 +33,8 @@ pub(crate) struct Queue {
     pub(crate) expired: u64,
     /// Only the failures that a consumer reports for its worker open it.
     pub(crate) breaker: Breaker,
+    /// The same for its pause after a throttle.
+    pub(crate) pacer: Pacer,
     last_poll_ms: Option<u64>,
     /// The last request of a consumer, other than for the status.
     pub(crate) idle_since: Instant,
@@ -102,6 +106,7 @@ impl Queues {
                     next_expiry_ms,
                     open_since: Instant::now(),
                     expired: 0,
+                    pacer: Pacer::new(SinkPolicy::default(), Instant::now()),
                     breaker: Breaker::default(),
                     last_poll_ms: None,
                     idle_since: Instant::now(),

@@ -7,14 +7,19 @@ use tracing::{debug, warn};
 
 use super::DispatchState;
 use super::pull::CHUNK;
+use crate::dispatch::claim::load::{Claiming, load};
+use crate::dispatch::lanes;
 use crate::dispatch::pull::visible::Taken;
 use crate::dispatch::rows::due::Due;
 use crate::dispatch::rows::job::Job;
+use crate::model::cf::Cf;
 use crate::model::history::{End, Ending};
-use crate::model::ops::Ops;
+use crate::model::ids::Seq;
+use crate::model::ops::{Member, Ops};
 use crate::model::pull::QueueId;
 use crate::ports::{Event, KvError};
 use crate::store::losses::{EXPIRED, EXPIRED_EARLY, Key, Loss, Losses};
+use crate::store::scan;
 
 /// The longest time between two checks of a queue for expired messages.
 const EXPIRY_CHECK_MS: u64 = 60_000;
@@ -69,7 +74,7 @@ impl DispatchState {
         });
         self.drop_empty(id, &tenants, &mut ops);
         let has_expired = !jobs.is_empty();
-        self.delete_expired(id, jobs, EXPIRED, ops).await?;
+        self.delete_expired(id, (jobs, Vec::new()), EXPIRED, ops).await?;
         if let Some(queue) = self.pull.by_id.get_mut(&id) {
             queue.next_expiry_ms = if has_expired { now_ms } else { next_ms };
         }
@@ -86,13 +91,52 @@ impl DispatchState {
         let wanted = state.limits.resume_free_bytes.saturating_mul(3) / 2;
         let wanted = usize::try_from(wanted.saturating_sub(state.limits.usable_bytes(&room)));
         shedding.wanted = wanted.unwrap_or(usize::MAX).saturating_sub(shedding.deleted);
-        shedding.queues.clear();
-        if shedding.wanted > 0 {
-            let expires = |id: &&QueueId| {
-                self.pull.by_id.get(id).is_some_and(|it| it.policy.expire_after_ms.is_some())
-            };
-            shedding.queues.extend(self.pull.visible.keys().filter(expires));
+        let is_short = shedding.wanted > 0;
+        let queues = self.pull.visible.keys().copied().take_while(|_| is_short);
+        self.shedding.queues = queues.filter(|id| self.expires(*id)).collect();
+    }
+
+    /// Includes a queue that has just got a message in the deletion that is under way.
+    pub(super) fn shed_too(&mut self, id: QueueId) {
+        if self.shedding.wanted > 0 && self.expires(id) && !self.shedding.queues.contains(&id) {
+            self.shedding.queues.push(id);
         }
+    }
+
+    fn expires(&self, id: QueueId) -> bool {
+        self.pull.by_id.get(&id).is_some_and(|queue| queue.policy.expire_after_ms.is_some())
+    }
+
+    /// Returns the rows that wait behind the lane heads among `jobs`, oldest first, up to about `max_bytes`.
+    async fn members(
+        &self,
+        jobs: &[(Due, Job)],
+        max_bytes: usize,
+    ) -> Result<Vec<(Member, Job)>, KvError> {
+        let (store, mut members, mut bytes) = (self.writer.store(), Vec::new(), 0);
+        for lane in jobs.iter().filter_map(|(_, job)| job.lane) {
+            let Some(rows) =
+                CHUNK.0.checked_sub(members.len()).filter(|rows| *rows > 0 && bytes < max_bytes)
+            else {
+                break;
+            };
+            let page = store.scan(scan(Cf::Index, lane.members_from(Seq(0)), rows)).await?;
+            for member in page.pairs.iter().filter_map(|(key, value)| Member::decode(key, value)) {
+                if member.key.seq <= self.args.mark.get() && bytes < max_bytes {
+                    bytes += member.size as usize;
+                    members.push(member);
+                }
+            }
+        }
+        let loaded =
+            load(store, members.iter().map(|member| lanes::due(*member, 0)).collect()).await?;
+        let Self { targets, rules, attempts, .. } = self;
+        let claiming = Claiming { targets, rules, attempts, now_ms: self.clock.now_ms() };
+        Ok(members
+            .into_iter()
+            .zip(loaded)
+            .filter_map(|(member, it)| Some((member, claiming.job(it)?)))
+            .collect())
     }
 
     /// Deletes the oldest messages of the next queue, if space is short. Returns whether more may follow.
@@ -102,20 +146,22 @@ impl DispatchState {
         let Some(id) = queues.pop().filter(|_| *wanted > 0) else { return Ok(false) };
         let (Taken { dues, tenants }, mut ops) =
             (self.take_rows(id, (CHUNK.0, bytes)).await?, Ops::default());
-        let bytes: usize = dues.iter().map(Due::bytes).sum();
         let is_all = self.pull.visible.get(&id).is_none_or(|visible| visible.is_empty());
-        if dues.is_empty()
-            || (is_all && bytes < SMALL_QUEUE_BYTES && self.args.store.state().accepting)
-        {
-            dues.iter().for_each(|due| self.pull.add(due.key));
-            return Ok(true);
-        }
         let jobs = self.load_jobs(id, dues, &mut ops).await?;
+        let of_heads: usize = jobs.iter().map(|(due, _)| due.bytes()).sum();
+        let members = self.members(&jobs, bytes.saturating_sub(of_heads)).await?;
+        let bytes =
+            of_heads + members.iter().map(|(member, _)| member.size as usize).sum::<usize>();
+        let is_small = is_all && members.len() < CHUNK.0 && bytes < SMALL_QUEUE_BYTES;
+        if jobs.is_empty() || (is_small && self.args.store.state().accepting) {
+            jobs.iter().for_each(|(due, _)| self.pull.add(due.key));
+            return self.writer.apply(ops.finish()).await.map(|()| true);
+        }
         if let Some((_, job)) = jobs.first().filter(|_| self.shedding.since.is_none()) {
             warn!(source = %job.envelope.source_id, sink_id = %job.target.id, "disk space is short; deleting the oldest messages of the queues with expire_after_ms");
         }
         self.drop_empty(id, &tenants, &mut ops);
-        self.delete_expired(id, jobs, EXPIRED_EARLY, ops).await?;
+        self.delete_expired(id, (jobs, members), EXPIRED_EARLY, ops).await?;
         let Shedding { wanted, queues, since, deleted } = &mut self.shedding;
         (*wanted, *deleted) = (wanted.saturating_sub(bytes), deleted.saturating_add(bytes));
         since.get_or_insert_with(Instant::now);
@@ -126,21 +172,26 @@ impl DispatchState {
     async fn delete_expired(
         &mut self,
         id: QueueId,
-        jobs: Vec<(Due, Job)>,
+        (jobs, members): (Vec<(Due, Job)>, Vec<(Member, Job)>),
         kind: &str,
         mut ops: Ops,
     ) -> Result<(), KvError> {
         let end = End { ending: Ending::Expired, at_ms: self.clock.shown_ms(self.clock.now_ms()) };
         let (mut expired, mut losses) = (Vec::new(), Losses::default());
-        for (due, job) in jobs {
+        let mut rows: Vec<_> = jobs
+            .into_iter()
+            .map(|(due, job)| (ops.purge_due(&due.key, due.value), job.lane, job))
+            .collect();
+        rows.extend(members.into_iter().map(|(member, job)| (ops.drop_member(member), None, job)));
+        for (marker, lane, job) in rows {
             if self.args.store.keeps_history {
-                end.write(job.envelope.id, due.key.row(), ops.batch_mut());
+                end.write(job.envelope.id, job.claimed.row(), ops.batch_mut());
             }
             debug!(source = %job.envelope.source_id, sink_id = %job.target.id, hook = %job.envelope.id, "a message expired undelivered");
             self.replays.expired(&job.row);
             losses
                 .add(Key::new(&job.envelope.source_id, kind, &job.target.id), Loss::at(end.at_ms));
-            expired.push((due.key.row(), ops.purge_due(&due.key, due.value), job.lane));
+            expired.push((job.claimed.row(), marker, lane));
         }
         let rows = expired.len() as u64;
         losses.write(self.writer.store(), ops.batch_mut())?;

@@ -66,6 +66,12 @@ impl DispatchState {
         let answer = match &verdict {
             Verdict::Delete | Verdict::Report(Report { outcome: Outcome::Ok, .. }) => Answer::Ok,
             Verdict::Report(Report { outcome: Outcome::Permanent(_), .. }) => Answer::Permanent,
+            Verdict::Report(Report {
+                outcome: Outcome::RetryAfter { ms, .. },
+                status: Some(429 | 503),
+                ..
+            }) => Answer::Throttled(Some(Duration::from_millis(*ms))),
+            Verdict::Report(Report { status: Some(429), .. }) => Answer::Throttled(None),
             Verdict::Report(_) => Answer::Failed,
             Verdict::Extend { .. } | Verdict::Return => Answer::NotSent,
         };

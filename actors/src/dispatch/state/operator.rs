@@ -45,6 +45,9 @@ impl DispatchState {
             shown_ms: self.clock.shown_ms(self.clock.now_ms()),
         };
         let chunk = purging.step(step).await.inspect_err(|_| self.pull.loaded = None)?;
+        if chunk.purged.inflight > 0 && self.pull.breakers_open > 0 {
+            self.pull.by_id.values_mut().for_each(|queue| queue.breaker.abandon_probes());
+        }
         // The purge may have freed capacity, or left a lane to advance.
         self.scan_requested |= self.unclaimed.exists() || self.lanes.has_more();
         if chunk.next.is_none() {

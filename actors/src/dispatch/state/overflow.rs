@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::DispatchState;
 use crate::dispatch::attempt::breaker::Gate;
+use crate::dispatch::claim::unclaimed::Unclaimed;
 use crate::dispatch::claim::{ClaimContext, ClaimReport};
 use crate::dispatch::pull::visible::Taken;
 use crate::dispatch::rows::due::Due;
@@ -26,7 +27,10 @@ impl DispatchState {
                 self.inflight.freed.insert((id, key.tenant));
                 self.pull.add(key);
             }
-            None => self.pull.filed(key),
+            None => {
+                self.pull.filed(key);
+                QueueId::of_due(&key).into_iter().for_each(|id| self.shed_too(id));
+            }
         }
     }
 
@@ -63,7 +67,8 @@ impl DispatchState {
         let Self { args, targets, rules, attempts, pull: queues, .. } = &*self;
         let context =
             ClaimContext { config: &args.config, targets, rules, attempts, queues, now_ms, mark };
-        let share = context.allowance(&self.inflight, target, flow);
+        let is_awaited = matches!(&self.unclaimed, Unclaimed::TenantsAtShare(tenants) if tenants.contains(&flow.1));
+        let share = context.allowance(&self.inflight, target, flow, is_awaited);
         let Some(visible) = self.pull.visible.get_mut(&flow.0).filter(|_| !share.is_nothing())
         else {
             // Without a row of its own in flight, it depends on the rows of others.

@@ -1,4 +1,4 @@
-//! The circuit breaker of a pull queue. It follows the rules of a sink that is pushed to, for the attempts that a consumer reports.
+//! The circuit breaker and the throttle of a pull queue. They follow the rules of an HTTP sink, for the attempts that a consumer reports.
 
 use std::cmp::Reverse;
 
@@ -61,6 +61,18 @@ impl DispatchState {
         let observed =
             Observation { candidate: lease.candidate(), answer, mark: self.args.mark.get() };
         let policy = BreakerPolicy::new(&self.args.config);
+        match answer {
+            Answer::Ok => queue.pacer.succeeded(self.args.config.concurrency, Instant::now()),
+            Answer::Throttled(requested) if lease.row.attempts == 0 && policy.is_enabled() => {
+                queue.pacer.throttled(
+                    requested,
+                    self.pull.leases.count(lease.queue) + 1,
+                    &policy,
+                    Instant::now(),
+                );
+            }
+            Answer::Throttled(_) | Answer::Permanent | Answer::Failed | Answer::NotSent => {}
+        }
         let transition = queue.breaker.end(lease.probe, observed, &policy, Instant::now());
         if transition.is_some() {
             self.attempts.report(&queue.target, transition);
@@ -71,7 +83,9 @@ impl DispatchState {
     /// Returns whether the sink is pulled, and its breaker was open.
     pub(super) fn close_pull_breaker(&mut self, target: &Target) -> bool {
         let queue = target.queue.and_then(|id| self.pull.by_id.get_mut(&id));
-        let was_open = queue.is_some_and(|queue| std::mem::take(&mut queue.breaker).is_open());
+        let Some(queue) = queue else { return false };
+        queue.pacer.end_pause(Instant::now());
+        let was_open = std::mem::take(&mut queue.breaker).is_open();
         if was_open {
             self.attempts.report(target, Some(Transition::Closed));
             self.pull.count_breakers();

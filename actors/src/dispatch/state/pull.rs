@@ -212,7 +212,7 @@ impl DispatchState {
 
     /// Leases rows to the oldest request. Returns false if no request can be served now.
     async fn serve_waiter(&mut self, id: QueueId) -> Result<bool, KvError> {
-        let room = MAX_LEASES.saturating_sub(self.pull.leases.count(id));
+        let leases = self.pull.leases.count(id);
         // Consumers that do not read their large responses must not block the small ones of others.
         let unsent = &self.pull.unsent_bytes;
         let has_memory = unsent.values().sum::<usize>() < self.args.config.max_inflight_bytes;
@@ -223,6 +223,14 @@ impl DispatchState {
         while queue.waiters.pop_front_if(|waiter| waiter.reply.is_closed()).is_some() {}
         let Some(waiter) = queue.waiters.front() else { return Ok(false) };
         let lease_ms = waiter.visibility_ms.unwrap_or(queue.policy.visibility_timeout_ms);
+        if queue.pacer.hold(leases, 0, Instant::now()).is_some() {
+            return Ok(false);
+        }
+        let room = MAX_LEASES.saturating_sub(leases).min(if queue.pacer.is_limited() {
+            1
+        } else {
+            usize::MAX
+        });
         let limits = (waiter.max.min(room), max_bytes);
         let is_probe = queue.breaker.is_open() && room > 0;
         let taken =

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tracing::error;
+use tracing::{error, warn};
 
 use super::{Position, Recovery, RecoveryError, ReplayFrom, topic_problems};
 use crate::audit::commit_without_actor;
-use crate::backup::BackupError;
 use crate::intake::gap::{Cause, Gap};
 use crate::intake::{IntakeSetup, choose_partition};
 use crate::model::audit::Caller;
@@ -94,21 +93,31 @@ impl Recovery<'_> {
     }
 
     /// A later backup than the restored one may have a position beyond the end of a log in a bucket. The records up to there are
-    /// lost, so they become a gap, and their positions are not used again.
+    /// lost, so they become a gap, and their positions are not used again. A dry run only returns that gap.
     pub(super) async fn extend_to_latest_backup(
         &self,
+        meta: &IntakeMeta,
+        state: &mut LogState,
         found: &mut Found,
-    ) -> Result<(), RecoveryError> {
+    ) -> Result<Option<Gap>, RecoveryError> {
         let log = &self.intake.log;
-        let Some(backups) = self.backups.filter(|_| log.keeps().is_some()) else { return Ok(()) };
-        let unavailable =
-            |error: BackupError| IntakeError::new(IntakeClass::Unavailable, error.to_string());
-        let end = self.retry(async || backups.latest_position().await.map_err(unavailable)).await?;
-        if end > found.extent.end {
+        let Some(backups) = self.backups.filter(|_| log.keeps().is_some()) else { return Ok(None) };
+        let end = backups.latest_position().await.unwrap_or_else(|error| {
+            warn!(%error, "cannot compare the end of the intake log with the latest backup");
+            0
+        });
+        if end <= found.extent.end || meta.partition.is_none() {
+            return Ok(None);
+        } else if found.has_replaced(meta, state) {
+            state.lost_end = state.lost_end.max(Some(end));
+        } else if self.request.dry_run {
+            let cause = Cause::Damaged("an object is missing");
+            return Ok(Some(Gap { wanted: found.extent.end, earliest: end, cause }));
+        } else {
             self.retry(|| log.skip_to(&found.identity, end)).await?;
             found.extent = self.retry(|| log.positions(found.partition)).await?;
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Returns the first position to replay, and the gap before it. `is_new` means that the store has no offset in this log.

@@ -42,6 +42,21 @@ async fn a_slow_or_hanging_sink_delays_no_other_sink_of_its_tenant() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_sinks_leave_a_row_of_a_small_limit_to_the_next_sink() {
+    for (slow, within_ms) in [(3, 10), (20, 1_700)] {
+        let mut world = World::new(&[slow, 1]);
+        world.dispatch.tenants.max_inflight = Some(16);
+        world.probes[..slow].iter().for_each(|probe| probe.script.slow(Duration::from_millis(800)));
+        let node = world.start().await;
+        world.send_many(&node, 0, "acme", 50).await;
+        secs(5).await;
+        world.send_to(&node, 1, "acme", "other").await;
+        millis(within_ms).await;
+        assert_eq!(world.probes[slow].attempts(), ["other #1"], "{slow}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_overflow_drains_in_order_as_fast_as_the_backlog_of_a_lone_sink() {
     let mut runs = Vec::new();
     for sinks in [&[1][..], &[1, 1]] {

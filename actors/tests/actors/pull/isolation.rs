@@ -121,36 +121,65 @@ async fn reported_failures_open_the_breaker_whose_probe_is_the_most_promising_ho
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reported_throttle_pauses_the_queue_and_a_purged_probe_is_replaced() {
+    let rig = Rig::new().await;
+    rig.send("acme", &["a"; 8]).await;
+    let throttle = Outcome::RetryAfter { ms: 3_000, reason: "429".to_owned() };
+    rig.decide(&rig.one().await, report(throttle, 429, "")).await.unwrap();
+    assert_eq!(lines(&rig.poll().await), NONE);
+    secs(3).await;
+    for _ in 0..5 {
+        rig.decide(&rig.one().await, report(Outcome::Retry("500".to_owned()), 500, ""))
+            .await
+            .unwrap();
+    }
+    secs(2).await;
+    rig.one().await;
+    rig.admin.purge("acme", &[Purgeable::Inflight].into(), None).await.unwrap();
+    assert_eq!(rig.poll().await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short() {
-    let expiring = PullPolicy { expire_after_ms: Some(86_400_000), ..POLICY };
-    let bench =
-        bench(of_sinks("src", vec![Arc::new(SimSink::pull("jobs", expiring)), pull("other")]));
-    bench.disk.resize(512 * MIB, 4_096 * MIB);
-    let rig = Rig::on(bench).await;
-    for first in 'a'..='j' {
-        rig.send("acme", &[&first.to_string().repeat(1_000_000)]).await;
-    }
-    secs(10).await;
-    assert_eq!(rig.status().await.expired, 0);
-    let state = rig.node.handles().store.state();
-    let spare =
-        state.limits.usable_bytes(&state.room.unwrap()) - state.limits.resume_free_bytes * 3 / 2;
-    rig.bench.disk.resize(512 * MIB - spare - MIB, 4_096 * MIB);
-    while rig.status().await.expired == 0 {
+    for by in [None, Some(OrderBy::Header("lane".to_owned()))] {
+        let expiring = PullPolicy { expire_after_ms: Some(86_400_000), ..POLICY };
+        let bench = bench(Source {
+            lanes: LaneRules::new([by, None]),
+            ..of_sinks("src", vec![Arc::new(SimSink::pull("jobs", expiring)), pull("other")])
+        });
+        bench.disk.resize(512 * MIB, 4_096 * MIB);
+        let rig = Rig::on(bench).await;
+        for first in 'a'..='j' {
+            rig.send("acme", &[&format!("_{}", first.to_string().repeat(999_999))]).await;
+        }
+        secs(10).await;
+        assert_eq!(rig.status().await.expired, 0);
+        let state = rig.node.handles().store.state();
+        let spare = state.limits.usable_bytes(&state.room.unwrap())
+            - state.limits.resume_free_bytes * 3 / 2;
+        rig.bench.disk.resize(state.room.unwrap().free_bytes - spare - MIB, 4_096 * MIB);
+        secs(2).await;
         assert!(rig.node.handles().store.state().accepting);
-        millis(500).await;
+        rig.bench.disk.resize(512 * MIB, 4_096 * MIB);
+        secs(10).await;
+        let mut left = String::new();
+        while let [message] = &rig.receive(1).await.unwrap().messages[..] {
+            left.push(message.delivery.envelope.body[1].into());
+            rig.decide(message, Verdict::Delete).await.unwrap();
+        }
+        assert!(left.len() < 10 && "abcdefghij".ends_with(&left) && left.ends_with("ij"), "{left}");
+        assert!(
+            lines(&rig.receive_from("src/other", 0).await.unwrap().messages)[0].starts_with("_a")
+        );
+        assert!(attention(&rig.admin).await.iter().any(|item| item.kind == "hooks_expired_early"));
     }
-    rig.bench.disk.resize(512 * MIB, 4_096 * MIB);
-    secs(10).await;
-    let left: String = lines(&rig.poll().await).iter().map(|line| &line[..1]).collect();
-    assert!(left.len() < 10 && "abcdefghij".ends_with(&left) && left.ends_with("ij"), "{left}");
-    assert!(lines(&rig.receive_from("src/other", 0).await.unwrap().messages)[0].starts_with('a'));
-    assert!(attention(&rig.admin).await.iter().any(|item| item.kind == "hooks_expired_early"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_sink_that_keeps_its_name_keeps_its_backlog_when_its_type_changes() {
-    let mut rig = Rig::on(bench(of_sinks("src", vec![Arc::new(Down("jobs"))]))).await;
+    let mut bench = bench(of_sinks("src", vec![Arc::new(Down("jobs"))]));
+    bench.settings.dispatch.breaker_failures = 0;
+    let mut rig = Rig::on(bench).await;
     rig.send("acme", &["a"; 50]).await;
     rig.change_to(source(POLICY));
     secs(15).await;
@@ -160,7 +189,7 @@ async fn a_sink_that_keeps_its_name_keeps_its_backlog_when_its_type_changes() {
     let rig = rig.restart().await;
     assert_eq!(rig.decide(&leased[0], Verdict::Extend { ms: 1_000 }).await, Ok(()));
     rig.change_to(of_sinks("src", vec![Arc::new(Down("jobs"))]));
-    secs(36_000).await;
+    secs(60).await;
     let dead = rig.dead().await;
     assert!(dead.len() == 50 && dead.iter().all(|it| it["reason"] == "down"), "{dead:?}");
 }
@@ -180,4 +209,10 @@ async fn dead_letters_of_a_removed_sink_can_be_replayed_to_another_and_join_its_
     assert_eq!(lines(&heads), ["a1 #1", "b1 #1"]);
     rig.decide(&heads[0], Verdict::Delete).await.unwrap();
     assert_eq!(lines(&rig.poll().await), ["a2 #1"]);
+    let history = rig.history(heads[0].delivery.envelope.id).await;
+    assert_eq!(
+        (&history["deliveries"][0]["sink"], &history["deliveries"][0]["replayed_to"]),
+        (&json!("old"), &json!("jobs")),
+        "{history}"
+    );
 }

@@ -12,7 +12,7 @@ const ENDINGS = {
   dead: 'Not delivered. Not retried until it is replayed.',
   purged: 'Not delivered. An operator deleted this delivery.',
   evicted: 'Not delivered. The dead letter was deleted at a limit of the dead-letter queue.',
-  expired: "Not delivered. No consumer received it within the sink's expire_after_ms.",
+  expired: "Not delivered. No consumer received it within the sink's expire_after_ms, or before disk space was short.",
   filtered: "Not sent. The sink's filter did not select this hook.",
   unknown: 'The end of this delivery was not recorded.',
 };
@@ -60,11 +60,11 @@ const queuedStep = (queued) => step(queued.state, [h('strong', {}, queued.sink),
   h('p', {}, ENDINGS[queued.state] ?? schedule(queued)), h('ol.attempts', {}, lastAttempt(queued)));
 
 /** @param {RecordedDelivery} recorded @param {Delivery | undefined} queued */
-function recordedStep({ sink, outcome, replay_id, ended_at, last_error, attempts: all }, queued) {
+function recordedStep({ sink, replayed_to, outcome, replay_id, ended_at, last_error, attempts: all }, queued) {
   // A delivery can also fail without an attempt, for example when its sink is removed.
   const reason = outcome !== 'delivered' && last_error !== all.at(-1)?.error && last_error;
   return step(outcome,
-    [h('strong', {}, sink), badge(outcome), ended_at !== null && muted(time(ended_at)), replay_id && !all.some((own) => !own.replay_id) && muted('sent again'), muted(queued?.destination)],
+    [h('strong', {}, replayed_to ? `${sink} → ${replayed_to}` : sink), badge(outcome), ended_at !== null && muted(time(ended_at)), replay_id && !all.some((own) => !own.replay_id) && muted('sent again'), muted(queued?.destination)],
     h('p', {}, ENDINGS[outcome] ?? (queued && schedule(queued))),
     h('ol.attempts', {}, all.length === 0 && queued ? lastAttempt(queued) : [attempts(all), reason && h('li', {}, failure(reason, null))]));
 }

@@ -56,7 +56,7 @@ interface Attempt {
   response: string | null; replay_id: string | null;
 }
 interface RecordedDelivery {
-  sink: string; seq: number | null; replay_id: string | null; outcome: string; ended_at: number | null; last_error: string | null;
+  sink: string; replayed_to?: string; seq: number | null; replay_id: string | null; outcome: string; ended_at: number | null; last_error: string | null;
   attempts: Attempt[];
 }
 interface HistoryEntry {
