@@ -77,7 +77,7 @@ const eventStep = ({ event, sink, attempt, at, reason }) =>
 export function timeline({ received_at, history, deliveries }, events) {
   const recorded = history?.deliveries ?? [];
   /** @param {RecordedDelivery} one @param {Delivery} other */
-  const isSame = (one, other) => one.sink === other.sink && one.seq === other.seq;
+  const isSame = (one, other) => (one.replayed_to ?? one.sink) === other.sink && one.seq === other.seq;
   return h('ol.timeline', {},
     step('accepted', [h('strong', {}, 'Received'), muted(time(received_at))]),
     !history && events.map(eventStep),
