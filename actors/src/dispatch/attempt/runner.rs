@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{Instrument, Span, info, warn};
 
 use super::breaker::{Answer, Candidate, Gate, Observation, Transition};
-use super::scheduler::{Effects, New, Parked, Permit, Scheduler, Started};
+use super::scheduler::{Effects, New, Pace, Parked, Permit, Scheduler, Started};
 use super::sink_queue::Item;
 use crate::dispatch::rows::job::{AttemptResult, FinishedAttempt, Job, Response};
 use crate::dispatch::rows::outcome::BATCH;
@@ -129,8 +129,7 @@ impl Attempts {
         targets.try_fold(first, |earliest, target| Some(earliest.min(until_ms(target)?)))
     }
 
-    /// See [`Scheduler::pace`].
-    pub(crate) fn pace(&self, target: &Target) -> (bool, usize) {
+    pub(crate) fn pace(&self, target: &Target) -> Pace {
         self.shared.inner().scheduler.pace(&target.key, Instant::now())
     }
 

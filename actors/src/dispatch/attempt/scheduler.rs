@@ -47,6 +47,15 @@ impl Limits {
     }
 }
 
+/// The speed of a sink. One that has made no attempt lately is neither quick nor slow.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pace {
+    pub(crate) is_quick: bool,
+    pub(crate) is_slow: bool,
+    /// Its attempts in progress.
+    pub(crate) running: usize,
+}
+
 /// An item to queue.
 #[derive(Debug)]
 pub(crate) struct New<T> {
@@ -151,10 +160,8 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
         was_open
     }
 
-    /// Returns whether a sink's queue drains quickly, and the number of its attempts in progress.
-    pub(crate) fn pace(&self, key: &K, now: Instant) -> (bool, usize) {
-        let Some(sink) = self.sinks.get(key) else { return (false, 0) };
-        (sink.is_quick(now) && !sink.pacer.is_limited(), sink.running + sink.stalled)
+    pub(crate) fn pace(&self, key: &K, now: Instant) -> Pace {
+        self.sinks.get(key).map_or_else(Pace::default, |sink| sink.pace(now))
     }
 
     /// Queues an item, or returns it if the sink's circuit breaker is open.

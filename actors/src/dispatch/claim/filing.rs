@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::ClaimContext;
 use super::load::{Claimable, is_as_committed};
 use crate::dispatch::attempt::breaker::{Candidate, Gate};
+use crate::dispatch::attempt::scheduler::Pace;
 use crate::dispatch::canary;
 use crate::dispatch::rows::due::{Due, Share};
 use crate::dispatch::rows::inflight::{Flow, InflightRows};
@@ -34,11 +35,13 @@ pub(super) struct Filing<'a> {
     inflight: &'a InflightRows,
     /// What each flow may still take.
     rooms: BTreeMap<Flow, Share>,
+    /// The rows of this page that each tenant claims.
+    taken: BTreeMap<TenantOrd, usize>,
 }
 
 impl<'a> Filing<'a> {
     pub(super) const fn new(context: &'a ClaimContext<'a>, inflight: &'a InflightRows) -> Self {
-        Self { context, inflight, rooms: BTreeMap::new() }
+        Self { context, inflight, rooms: BTreeMap::new(), taken: BTreeMap::new() }
     }
 
     /// The tenants whose sinks have shares.
@@ -122,10 +125,11 @@ impl<'a> Filing<'a> {
         {
             return None;
         }
+        let taken = self.taken.entry(flow.1).or_default();
         let room = self
             .rooms
             .entry(flow)
-            .or_insert_with(|| room(self.context, self.inflight, target, flow));
+            .or_insert_with(|| room(self.context, self.inflight, target, flow, *taken));
         if has_overflow || room.is_nothing() {
             // An open circuit breaker parks the row, or takes a new hook as its probe.
             let candidate = Candidate { seq: due.key.seq, attempts: row.attempts };
@@ -137,6 +141,7 @@ impl<'a> Filing<'a> {
                 return Some(flow.0);
             }
         }
+        *taken += 1;
         *room = Share {
             rows: room.rows.saturating_sub(1),
             bytes: room.bytes.saturating_sub(due.bytes()),
@@ -146,32 +151,38 @@ impl<'a> Filing<'a> {
 }
 
 /// Returns what a flow may still claim. Sinks share a tenant's part as tenants share the node: a quick one gets most of what the
-/// others leave, and any other one a small part, or enough to continue at its present concurrency.
+/// others leave, and any other one a small part, or enough to continue at its present concurrency. `taken` is the number of its
+/// tenant's rows that are about to be in flight.
 pub(super) fn room(
     context: &ClaimContext<'_>,
     inflight: &InflightRows,
     target: &Target,
     flow: Flow,
+    taken: usize,
 ) -> Share {
     let (config, percents) = (context.config, context.config.tenants.percents());
     let (total, tenant, mine) =
         (inflight.total(), inflight.of_tenant(flow.1), inflight.of_flow(flow));
     let percent =
         percents.of(inflight.is_progressing(flow.1, Instant::now()), total.rows - tenant.rows);
-    let rows = window(config.max_inflight, total.rows - tenant.rows, 0, percent);
-    let rows = rows.min(config.tenants.max_inflight.unwrap_or(usize::MAX));
+    let own_limit = config.tenants.max_inflight.unwrap_or(usize::MAX);
+    let rows_at =
+        |percent| window(config.max_inflight, total.rows - tenant.rows, 0, percent).min(own_limit);
+    let (rows, used) = (rows_at(percent), tenant.rows + taken);
     let bytes = window(config.max_inflight_bytes, total.bytes - tenant.bytes, 0, percent);
     // However the shares are rounded, a part remains for a sink that has nothing in flight.
     let share = |percent| Share {
         rows: window(rows, tenant.rows - mine.rows, mine.rows, percent)
-            .min(rows.saturating_sub(tenant.rows + 1)),
+            .min(rows.saturating_sub(used + 1)),
         bytes: window(bytes, tenant.bytes - mine.bytes, mine.bytes, percent)
             .min((bytes - bytes / RESERVED_PART).saturating_sub(tenant.bytes)),
     };
-    let (is_quick, running) = context.attempts.pace(target);
+    let Pace { is_quick, is_slow, running } = context.attempts.pace(target);
     let (large, small) = (share(percents.share), share(percents.start));
     if mine.rows == 0 && large.is_nothing() {
-        Share { rows: 1, bytes: 1 }
+        // The tenant's last row lets a claim reach the others, so a slow sink does not get it.
+        let is_last = used > 0 && used + 1 >= rows_at(percents.share);
+        Share { rows: usize::from(!(is_slow && is_last)), bytes: 1 }
     } else if is_quick {
         large
     } else if small.is_nothing() {

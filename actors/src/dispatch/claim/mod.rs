@@ -354,7 +354,7 @@ impl ClaimContext<'_> {
         flow: Flow,
         is_awaited: bool,
     ) -> Share {
-        let Share { rows, bytes } = filing::room(self, inflight, target, flow);
+        let Share { rows, bytes } = filing::room(self, inflight, target, flow, 0);
         let none = Amount::default();
         let of_tenant = share(self.config, inflight, none, (flow.1, none), usize::MAX);
         let rows =

@@ -42,7 +42,7 @@ use super::health::Health;
 use super::lanes::{Handover, Lanes};
 use super::operator::tally::ReplayTally;
 use super::pull::queues::Queues;
-use super::rows::inflight::InflightRows;
+use super::rows::inflight::{Flow, InflightRows};
 use super::rows::job::AttemptResult;
 use super::rows::outcome::{Change, DeadLetter, OutcomeRules, Settled};
 use super::rows::targets::Targets;
@@ -99,6 +99,8 @@ pub struct DispatchState {
     closed: watch::Receiver<BTreeSet<TenantOrd>>,
     lanes: Lanes,
     pull: Queues,
+    /// The flows that have rows in overflow queues and none in flight, in the order of their turns.
+    starved: Vec<Flow>,
     shedding: Shedding,
     sweep: Sweep,
     replays: ReplayTally,
@@ -157,6 +159,7 @@ impl DispatchState {
             myself,
             audit: None,
             pull: Queues::new(&targets),
+            starved: Vec::new(),
             shedding: Shedding::default(),
             targets,
             rules,

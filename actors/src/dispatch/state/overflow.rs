@@ -46,7 +46,10 @@ impl DispatchState {
     /// Claims a page for each flow that has room. Returns whether more can be claimed immediately.
     pub(super) async fn refill(&mut self) -> Result<bool, KvError> {
         let mut has_more = false;
-        for flow in std::mem::take(&mut self.inflight.freed) {
+        let (starved, mut freed) =
+            (std::mem::take(&mut self.starved), std::mem::take(&mut self.inflight.freed));
+        starved.iter().for_each(|flow| _ = freed.remove(flow));
+        for flow in starved.into_iter().chain(freed) {
             let target = self.pull.overflows.get(&flow.0).filter(|_| self.pull.has_rows(flow));
             let target =
                 target.filter(|it| self.is_moving(it) && !self.closed.borrow().contains(&flow.1));
@@ -73,7 +76,7 @@ impl DispatchState {
         else {
             // Without a row of its own in flight, it depends on the rows of others.
             if self.inflight.of_flow(flow).rows == 0 {
-                self.inflight.freed.insert(flow);
+                self.starved.push(flow);
             }
             return Ok(false);
         };

@@ -53,6 +53,10 @@ async fn slow_sinks_leave_a_row_of_a_small_limit_to_the_next_sink() {
         world.send_to(&node, 1, "acme", "other").await;
         millis(within_ms).await;
         assert_eq!(world.probes[slow].attempts(), ["other #1"], "{slow}");
+        assert!(
+            world.probes[..slow].iter().all(|probe| probe.attempts().len() >= 4),
+            "the slow ones take turns"
+        );
     }
 }
 

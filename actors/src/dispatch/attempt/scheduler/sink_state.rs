@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Effects, Limits, Permit, Started};
+use super::{Effects, Limits, Pace, Permit, Started};
 use crate::dispatch::attempt::breaker::{
     Answer, Breaker, BreakerPolicy, Gate, Observation, Transition,
 };
@@ -31,6 +31,8 @@ pub(super) struct SinkState<T> {
     pub(super) stalled: usize,
     /// The time at which a fast attempt last ended.
     ended_at: Option<Instant>,
+    /// The end and the duration of its last attempt.
+    last_ended_at: Option<Instant>,
     last_took: Duration,
     pub(super) breaker: Breaker,
     pub(super) pacer: Pacer,
@@ -51,6 +53,7 @@ impl<T: Item> SinkState<T> {
             running: 0,
             stalled: 0,
             ended_at: None,
+            last_ended_at: None,
             last_took: Duration::ZERO,
             breaker: Breaker::default(),
             pacer: Pacer::new(item.policy(), now),
@@ -81,6 +84,14 @@ impl<T: Item> SinkState<T> {
 
     pub(super) fn is_quick(&self, now: Instant) -> bool {
         self.last_took < QUICK && self.stalled == 0 && is_recent(self.ended_at, now)
+    }
+
+    pub(super) fn pace(&self, now: Instant) -> Pace {
+        Pace {
+            is_quick: self.is_quick(now) && !self.pacer.is_limited(),
+            is_slow: self.last_took >= QUICK && is_recent(self.last_ended_at, now),
+            running: self.running + self.stalled,
+        }
     }
 
     pub(super) fn hold(&self, now: Instant) -> Option<Hold> {
@@ -139,6 +150,7 @@ impl<T: Item> SinkState<T> {
         let concurrent = self.running + self.stalled;
         let count = if permit.stalled { &mut self.stalled } else { &mut self.running };
         *count = count.saturating_sub(1);
+        self.last_ended_at = Some(now);
         self.last_took = now.saturating_duration_since(permit.began);
         if !permit.slow {
             self.ended_at = Some(now);
