@@ -52,6 +52,8 @@ pub(super) struct Listing {
     has_new_gap: bool,
     /// Whether it has been stored as unfinished.
     is_stored: bool,
+    /// The hooks from this time on get their tries again. A listing that only repeats a failed run has none.
+    retry_ms: Option<u64>,
     /// GitHub's clock at the last page.
     now_ms: u64,
     /// The tenant's hooks up to this time were erased, and must not return.
@@ -131,6 +133,7 @@ impl Listing {
         }
         progress.restore = start.restores.last().copied();
         progress.gap.take_if(|gap| gap.found_ms.saturating_add(REPORT_MS) < now_ms);
+        let retry_ms = start.options.filter(|it| !it.is_dry_run).and_then(|it| it.since_ms);
         for run in failed.iter().filter(|it| it.since_ms.is_some()) {
             let options = start.options.get_or_insert_default();
             options.since_ms = options.since_ms.into_iter().chain(run.since_ms).min();
@@ -143,7 +146,7 @@ impl Listing {
         let from_ms = from_ms.saturating_sub(OVERLAP_MS).max(oldest_ms).min(since_ms);
         let from_ms = failed.iter().map(|it| it.from_ms).fold(from_ms, u64::min);
         let has_new_gap = progress.gap != rows.progress.gap;
-        Self { has_new_gap, known_ms, ..Self::empty(start, progress, from_ms) }
+        Self { has_new_gap, known_ms, retry_ms, ..Self::empty(start, progress, from_ms) }
     }
 
     /// Continues a listing that another poller has stored.
@@ -156,7 +159,7 @@ impl Listing {
             rows.progress.clone(),
             from_ms,
         );
-        Self { is_stored: true, known_ms, cursor, ..empty }
+        Self { is_stored: true, known_ms, cursor, retry_ms: since_ms, ..empty }
     }
 
     fn empty(start: Start, progress: Progress, from_ms: u64) -> Self {
@@ -166,6 +169,7 @@ impl Listing {
             progress,
             has_new_gap: false,
             is_stored: false,
+            retry_ms: None,
             erased_ms: None,
             from_ms,
             known_ms: None,
@@ -354,7 +358,7 @@ impl Listing {
     /// Returns the rows that result from the pages so far.
     pub(super) fn result(&self, rows: &Rows) -> Rows {
         let Self { received, too_large, deferred, .. } = self;
-        let (now_ms, erased_ms, options) = (self.now_ms, self.erased_ms, self.start.options);
+        let (now_ms, erased_ms, retry_ms) = (self.now_ms, self.erased_ms, self.retry_ms);
         // A later page may show the success of a hook.
         let judges_age = !self.is_long() || self.cursor.is_none();
         let mut missing = rows.missing.clone();
@@ -368,7 +372,6 @@ impl Listing {
         for (guid, hook) in &self.missing {
             merge(&mut missing, guid.clone(), hook.clone());
         }
-        let retry_ms = options.filter(|it| !it.is_dry_run).and_then(|it| it.since_ms);
         missing.retain(|guid, hook| {
             // The success whose hook was lost must not count for it.
             let after_ms = hook.at_ms.saturating_add(u64::from(is_success(hook.status)));

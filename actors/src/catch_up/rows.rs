@@ -70,6 +70,7 @@ pub(super) struct Unfinished {
     pub(super) cursor: Option<String>,
     /// The options of an operator's run.
     pub(super) since_ms: Option<u64>,
+    #[serde(default)]
     pub(super) includes_accepted: bool,
 }
 

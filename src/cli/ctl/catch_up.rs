@@ -55,7 +55,7 @@ fn fail_if_incomplete(result: &Value) -> Option<ExitCode> {
     let [from, to] =
         ["from_at", "to_at"].map(|end| result["unchecked"][end].as_u64().map(format_instant));
     print_error(format_args!(
-        "incomplete: the deliveries from {} to {} were not checked, because there are too many or GitHub no longer has them",
+        "incomplete: the deliveries from {} to {} were not checked: a listing has not reached them yet, there are too many, or GitHub no longer has them",
         from?, to?
     ));
     Some(ExitCode::FAILURE)

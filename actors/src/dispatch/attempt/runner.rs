@@ -35,7 +35,7 @@ use crate::spans;
 const LOG_TARGET: &str = "ankusa_actors::dispatch::attempts";
 
 /// An attempt that runs longer is stalled: it releases its slot and keeps running.
-const STALLED_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 impl Item for Job {
     fn candidate(&self) -> Candidate {

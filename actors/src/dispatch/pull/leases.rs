@@ -125,6 +125,11 @@ impl Leases {
         self.counts.get(&queue).copied().unwrap_or(0)
     }
 
+    /// Counts the leases of a queue that began after this time. It visits every lease.
+    pub(crate) fn count_since(&self, queue: QueueId, since_ms: u64) -> usize {
+        self.by_row.values().filter(|it| it.queue == queue && it.began_ms > since_ms).count()
+    }
+
     /// Returns the leased rows whose queues do not exist.
     pub(crate) fn rows_outside(&self, exists: impl Fn(&Lease) -> bool) -> Vec<DeliveryKey> {
         self.by_row.iter().filter(|(_, it)| !exists(it)).map(|(row, _)| *row).collect()

@@ -9,12 +9,15 @@ use super::DispatchState;
 use super::pull::CHUNK;
 use crate::dispatch::claim::load::{Claiming, load};
 use crate::dispatch::lanes;
+use crate::dispatch::pull::queues::Queue;
 use crate::dispatch::pull::visible::Taken;
 use crate::dispatch::rows::due::Due;
 use crate::dispatch::rows::job::Job;
+use crate::dispatch::rows::lane_index::non_sentinel_keys;
 use crate::model::cf::Cf;
 use crate::model::history::{End, Ending};
 use crate::model::ids::Seq;
+use crate::model::keys::{LaneKey, LaneMemberKey};
 use crate::model::ops::{Member, Ops};
 use crate::model::pull::QueueId;
 use crate::ports::{Event, KvError};
@@ -42,9 +45,15 @@ pub(super) struct Shedding {
     /// The bytes of hooks that are still to be deleted, and the queues that may have them.
     wanted: usize,
     queues: Vec<QueueId>,
+    /// The next key of the search for lanes whose heads are in no queue.
+    walk: Option<Vec<u8>>,
     /// The start of the period in which `deleted` bytes were deleted.
     since: Option<Instant>,
     deleted: usize,
+}
+
+fn size_of_members(members: &[(Member, Job)]) -> usize {
+    members.iter().map(|(member, _)| member.size as usize).sum()
 }
 
 impl DispatchState {
@@ -94,6 +103,12 @@ impl DispatchState {
         let is_short = shedding.wanted > 0;
         let queues = self.pull.visible.keys().copied().take_while(|_| is_short);
         self.shedding.queues = queues.filter(|id| self.expires(*id)).collect();
+        let has_lanes = |queue: &Queue| {
+            queue.policy.expire_after_ms.is_some() && queue.target.source.lanes.any()
+        };
+        let walks = is_short && self.pull.by_id.values().any(has_lanes);
+        let walk = self.shedding.walk.take();
+        self.shedding.walk = walks.then(|| walk.unwrap_or_else(|| LaneMemberKey::all().start));
     }
 
     /// Includes a queue that has just got a message in the deletion that is under way.
@@ -107,14 +122,14 @@ impl DispatchState {
         self.pull.by_id.get(&id).is_some_and(|queue| queue.policy.expire_after_ms.is_some())
     }
 
-    /// Returns the rows that wait behind the lane heads among `jobs`, oldest first, up to about `max_bytes`.
+    /// Returns the rows that wait behind the heads of these lanes, oldest first, up to about `max_bytes`.
     async fn members(
         &self,
-        jobs: &[(Due, Job)],
+        lanes: Vec<LaneKey>,
         max_bytes: usize,
     ) -> Result<Vec<(Member, Job)>, KvError> {
         let (store, mut members, mut bytes) = (self.writer.store(), Vec::new(), 0);
-        for lane in jobs.iter().filter_map(|(_, job)| job.lane) {
+        for lane in lanes {
             let Some(rows) =
                 CHUNK.0.checked_sub(members.len()).filter(|rows| *rows > 0 && bytes < max_bytes)
             else {
@@ -143,30 +158,63 @@ impl DispatchState {
     pub(super) async fn shed(&mut self) -> Result<bool, KvError> {
         let Shedding { wanted, queues, .. } = &mut self.shedding;
         let bytes = wanted.div_ceil(queues.len().max(1)).clamp(SMALL_QUEUE_BYTES * 2, CHUNK.1);
-        let Some(id) = queues.pop().filter(|_| *wanted > 0) else { return Ok(false) };
+        if *wanted == 0 {
+            return Ok(false);
+        }
+        let Some(id) = queues.pop() else { return self.shed_lane(bytes).await };
         let (Taken { dues, tenants }, mut ops) =
             (self.take_rows(id, (CHUNK.0, bytes)).await?, Ops::default());
         let is_all = self.pull.visible.get(&id).is_none_or(|visible| visible.is_empty());
         let jobs = self.load_jobs(id, dues, &mut ops).await?;
         let of_heads: usize = jobs.iter().map(|(due, _)| due.bytes()).sum();
-        let members = self.members(&jobs, bytes.saturating_sub(of_heads)).await?;
-        let bytes =
-            of_heads + members.iter().map(|(member, _)| member.size as usize).sum::<usize>();
+        let lanes = jobs.iter().filter_map(|(_, job)| job.lane).collect();
+        let members = self.members(lanes, bytes.saturating_sub(of_heads)).await?;
+        let bytes = of_heads + size_of_members(&members);
         let is_small = is_all && members.len() < CHUNK.0 && bytes < SMALL_QUEUE_BYTES;
         if jobs.is_empty() || (is_small && self.args.store.state().accepting) {
             jobs.iter().for_each(|(due, _)| self.pull.add(due.key));
             return self.writer.apply(ops.finish()).await.map(|()| true);
         }
-        if let Some((_, job)) = jobs.first().filter(|_| self.shedding.since.is_none()) {
-            warn!(source = %job.envelope.source_id, sink_id = %job.target.id, "disk space is short; deleting the oldest messages of the queues with expire_after_ms");
-        }
         self.drop_empty(id, &tenants, &mut ops);
+        self.count_shed(&jobs[0].1, bytes);
         self.delete_expired(id, (jobs, members), EXPIRED_EARLY, ops).await?;
-        let Shedding { wanted, queues, since, deleted } = &mut self.shedding;
+        self.shedding.queues.insert(0, id);
+        Ok(true)
+    }
+
+    /// Deletes the oldest members of the next lane, if its queue expires. This reaches those behind a head that is leased or
+    /// waits for a retry. Returns whether more may follow.
+    async fn shed_lane(&mut self, max_bytes: usize) -> Result<bool, KvError> {
+        let Some(start) = self.shedding.walk.take() else { return Ok(false) };
+        let range = start.clone()..LaneMemberKey::all().end;
+        let page = self.writer.store().scan(scan(Cf::Index, range, 2)).await?;
+        let Some(key) = non_sentinel_keys(&page.pairs).find_map(LaneMemberKey::decode) else {
+            return Ok(false);
+        };
+        self.shedding.walk = Some(LaneMemberKey::of_lane(key.tenant, key.lane).end);
+        let first = self.members(vec![key.of()], 1).await?;
+        let id = first.first().and_then(|(_, job)| job.target.queue);
+        let Some(id) = id.filter(|id| self.expires(*id)) else { return Ok(true) };
+        let mut members = self.members(vec![key.of()], max_bytes).await?;
+        members.retain(|(_, job)| job.target.queue == Some(id));
+        let bytes = size_of_members(&members);
+        let is_small = members.len() < CHUNK.0 && bytes < SMALL_QUEUE_BYTES;
+        let must_keep = is_small && self.args.store.state().accepting;
+        if let Some((_, job)) = members.first().filter(|_| !must_keep) {
+            self.count_shed(job, bytes);
+            self.delete_expired(id, (Vec::new(), members), EXPIRED_EARLY, Ops::default()).await?;
+            self.shedding.walk = Some(start);
+        }
+        Ok(true)
+    }
+
+    fn count_shed(&mut self, first: &Job, bytes: usize) {
+        let Shedding { wanted, since, deleted, .. } = &mut self.shedding;
+        if since.is_none() {
+            warn!(source = %first.envelope.source_id, sink_id = %first.target.id, "disk space is short; deleting the oldest messages of the queues with expire_after_ms");
+        }
         (*wanted, *deleted) = (wanted.saturating_sub(bytes), deleted.saturating_add(bytes));
         since.get_or_insert_with(Instant::now);
-        queues.insert(0, id);
-        Ok(true)
     }
 
     async fn delete_expired(

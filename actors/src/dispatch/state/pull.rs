@@ -3,6 +3,7 @@
 use tokio::time::Instant;
 
 use super::DispatchState;
+use crate::dispatch::attempt::runner::STALLED_AFTER;
 use crate::dispatch::claim::load::{Claiming, load};
 use crate::dispatch::pull::leases::Lease;
 use crate::dispatch::pull::queues::Queues;
@@ -18,6 +19,7 @@ use crate::model::ops::Ops;
 use crate::model::pull::{
     MAX_LEASES, MAX_RESPONSE_BYTES, META_RECEIPTS, PULL_MODULE, QueueId, QueueName, Receipt,
 };
+use crate::model::units::millis;
 use crate::ports::KvError;
 use crate::spans;
 use crate::store::not_settled;
@@ -223,14 +225,15 @@ impl DispatchState {
         while queue.waiters.pop_front_if(|waiter| waiter.reply.is_closed()).is_some() {}
         let Some(waiter) = queue.waiters.front() else { return Ok(false) };
         let lease_ms = waiter.visibility_ms.unwrap_or(queue.policy.visibility_timeout_ms);
-        if queue.pacer.hold(leases, 0, Instant::now()).is_some() {
-            return Ok(false);
+        let mut room = MAX_LEASES.saturating_sub(leases);
+        if queue.pacer.is_limited() {
+            let since_ms = self.clock.now_ms().saturating_sub(millis(STALLED_AFTER));
+            let running = self.pull.leases.count_since(id, since_ms);
+            if queue.pacer.hold(running, leases - running, Instant::now()).is_some() {
+                return Ok(false);
+            }
+            room = room.min(1);
         }
-        let room = MAX_LEASES.saturating_sub(leases).min(if queue.pacer.is_limited() {
-            1
-        } else {
-            usize::MAX
-        });
         let limits = (waiter.max.min(room), max_bytes);
         let is_probe = queue.breaker.is_open() && room > 0;
         let taken =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tracing::{error, warn};
+use tracing::error;
 
 use super::{Position, Recovery, RecoveryError, ReplayFrom, topic_problems};
 use crate::audit::commit_without_actor;
@@ -102,10 +102,11 @@ impl Recovery<'_> {
     ) -> Result<Option<Gap>, RecoveryError> {
         let log = &self.intake.log;
         let Some(backups) = self.backups.filter(|_| log.keeps().is_some()) else { return Ok(None) };
-        let end = backups.latest_position().await.unwrap_or_else(|error| {
-            warn!(%error, "cannot compare the end of the intake log with the latest backup");
-            0
-        });
+        let latest = || async {
+            let position = backups.latest_position().await;
+            position.map_err(|error| IntakeError::new(IntakeClass::Unavailable, error.to_string()))
+        };
+        let end = self.retry(latest).await?;
         if end <= found.extent.end || meta.partition.is_none() {
             return Ok(None);
         } else if found.has_replaced(meta, state) {

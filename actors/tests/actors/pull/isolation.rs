@@ -123,7 +123,9 @@ async fn reported_failures_open_the_breaker_whose_probe_is_the_most_promising_ho
 #[tokio::test(start_paused = true)]
 async fn a_reported_throttle_pauses_the_queue_and_a_purged_probe_is_replaced() {
     let rig = Rig::new().await;
-    rig.send("acme", &["a"; 8]).await;
+    rig.send("acme", &["a"; 9]).await;
+    // A long lease does not count against the ramp-up.
+    rig.one().await;
     let throttle = Outcome::RetryAfter { ms: 3_000, reason: "429".to_owned() };
     rig.decide(&rig.one().await, report(throttle, 429, "")).await.unwrap();
     assert_eq!(lines(&rig.poll().await), NONE);
@@ -141,7 +143,8 @@ async fn a_reported_throttle_pauses_the_queue_and_a_purged_probe_is_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short() {
-    for by in [None, Some(OrderBy::Header("lane".to_owned()))] {
+    let lane = Some(OrderBy::Header("lane".to_owned()));
+    for (by, is_head_leased) in [(None, false), (lane.clone(), false), (lane, true)] {
         let expiring = PullPolicy { expire_after_ms: Some(86_400_000), ..POLICY };
         let bench = bench(Source {
             lanes: LaneRules::new([by, None]),
@@ -154,6 +157,10 @@ async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short
         }
         secs(10).await;
         assert_eq!(rig.status().await.expired, 0);
+        let mut head = None;
+        if is_head_leased {
+            head = Some(rig.one().await);
+        }
         let state = rig.node.handles().store.state();
         let spare = state.limits.usable_bytes(&state.room.unwrap())
             - state.limits.resume_free_bytes * 3 / 2;
@@ -162,12 +169,15 @@ async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short
         assert!(rig.node.handles().store.state().accepting);
         rig.bench.disk.resize(512 * MIB, 4_096 * MIB);
         secs(10).await;
+        if let Some(head) = head {
+            rig.decide(&head, Verdict::Delete).await.unwrap();
+        }
         let mut left = String::new();
         while let [message] = &rig.receive(1).await.unwrap().messages[..] {
             left.push(message.delivery.envelope.body[1].into());
             rig.decide(message, Verdict::Delete).await.unwrap();
         }
-        assert!(left.len() < 10 && "abcdefghij".ends_with(&left) && left.ends_with("ij"), "{left}");
+        assert!(left.len() < 9 && "abcdefghij".ends_with(&left) && left.ends_with("ij"), "{left}");
         assert!(
             lines(&rig.receive_from("src/other", 0).await.unwrap().messages)[0].starts_with("_a")
         );
