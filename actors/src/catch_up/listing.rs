@@ -420,4 +420,17 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn the_repetition_of_a_failed_run_keeps_the_tries() {
+        let (mut rows, now_ms) = (Rows::default(), 1_700_000_000_000);
+        rows.missing.insert("a".into(), Missing { at_ms: now_ms, tries: 2, ..Missing::default() });
+        let run = json!({"began_ms": now_ms, "from_ms": 1, "since_ms": 1});
+        rows.progress.unfinished.push(serde_json::from_value(run).unwrap());
+        let again = RunOptions { since_ms: Some(1), ..RunOptions::default() };
+        for (options, tries) in [(None, 2), (Some(again), 0)] {
+            let listing = Listing::new(&rows, Start { now_ms, options, ..Start::default() });
+            assert_eq!(listing.result(&rows).missing["a"].tries, tries);
+        }
+    }
 }

@@ -116,3 +116,20 @@ async fn an_older_backup_misses_no_hook_after_the_log_has_lost_its_last_objects(
         assert!(world.delivered().contains(&"later".to_owned()), "{is_running} {is_interrupted}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_boot_waits_for_a_manifest_that_is_unavailable_but_not_for_a_forbidden_one() {
+    for (error, boots) in
+        [(BlobError::Deadline, false), (BlobError::Forbidden(String::new()), true)]
+    {
+        let ((mut world, backups), bucket) = (World::with_backups(false).await, SimBlob::empty());
+        world.stop().await;
+        connect(&mut world, &bucket);
+        for key in backups.keys().iter().filter(|key| key.ends_with("manifest.json")) {
+            backups.fail(
+                BlobFault::refuse(BlobVerb::GetRange, error.clone()).until_healed().below(key),
+            );
+        }
+        assert_eq!(world.try_boot().await.is_ok(), boots);
+    }
+}

@@ -2,8 +2,9 @@
 //!
 //! The quiet tenant sends a hook every few milliseconds, timed from the request to its arrival at the sink. The phases
 //! are: alone, with the backlog of one loud tenant, with the backlogs of several, and with growing backlogs, which also
-//! share its fsyncs. In the last phase the backlogs are its own: those of a slow, a hanging and an unpolled sink. If the loud tenants could take every dispatch slot, the quiet tenant would wait for an attempt
-//! timeout each time. The slowdown is reported. Its limit is far above the noise of a busy machine and far below that
+//! share its fsyncs. In the last phase the backlogs are its own: those of a slow, a hanging and an unpolled sink. If the
+//! loud tenants could take every dispatch slot, the quiet tenant would wait for an attempt timeout each time.
+//! The slowdown is reported. Its limit is far above the noise of a busy machine and far below that
 //! timeout.
 
 use std::convert::Infallible;
