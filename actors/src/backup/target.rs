@@ -15,7 +15,7 @@ use crate::model::backup::{
     BackupId, LATEST_KEY, MANIFEST_MAX_BYTES, MANIFEST_NAME, Manifest, ManifestError, Parsed,
     SigningKeys, TargetName,
 };
-use crate::ports::{Blob, BlobAdvice, BlobBody, BlobError, BlobKey, BlobListing, BlobPager, Cpu};
+use crate::ports::{Blob, BlobBody, BlobError, BlobKey, BlobListing, BlobPager, Cpu};
 
 /// A store that fails more slowly would delay the final backup.
 const QUICK_FAILURE: Duration = Duration::from_secs(3);
@@ -212,23 +212,13 @@ impl Target {
     /// Returns the position in the intake log from which a restore of the newest usable backup reads; 0 without one.
     ///
     /// # Errors
-    /// The store failed in a way that a retry may cure.
+    /// A manifest could not be read. It may be readable later, and its backup may be restored then.
     pub(crate) async fn latest_position(&self) -> Result<u64, BackupError> {
-        let skip = |error: BackupError| {
-            if let BackupError::Unreachable { error: cause, .. } = &error
-                && cause.advice() != BlobAdvice::Operator
-            {
-                return Err(error);
-            }
-            warn!(%error, "cannot compare the end of the intake log with a backup");
-            Ok(())
-        };
-        let objects =
-            self.objects().await.or_else(|error| skip(error).map(|()| BTreeMap::new()))?;
-        for id in backup_ids(&objects).rev().collect::<Vec<_>>() {
+        for id in backup_ids(&self.objects().await?).rev().collect::<Vec<_>>() {
             match self.trusted_manifest(id).await {
                 Ok(it) => return Ok(it.intake_offset.map_or(0, |offset| offset.saturating_add(1))),
-                Err(error) => skip(error)?,
+                Err(BackupError::ManifestInvalid { .. }) => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(0)

@@ -39,6 +39,9 @@ const RECLAIM_TIME: Duration = Duration::from_secs(4);
 /// A smaller queue keeps its messages for as long as the node accepts hooks, because it is not what fills the disk.
 const SMALL_QUEUE_BYTES: usize = 1 << 20;
 
+/// The average number of lanes that are searched in vain between two checks of the space.
+const LANES_PER_CHECK: usize = 256;
+
 /// The deletion of messages for space.
 #[derive(Debug, Default)]
 pub(super) struct Shedding {
@@ -47,6 +50,8 @@ pub(super) struct Shedding {
     queues: Vec<QueueId>,
     /// The next key of the search for lanes whose heads are in no queue.
     walk: Option<Vec<u8>>,
+    /// The steps of that search that deleted nothing, and are not yet paid for by a pause.
+    idle_steps: usize,
     /// The start of the period in which `deleted` bytes were deleted.
     since: Option<Instant>,
     deleted: usize,
@@ -107,8 +112,10 @@ impl DispatchState {
             queue.policy.expire_after_ms.is_some() && queue.target.source.lanes.any()
         };
         let walks = is_short && self.pull.by_id.values().any(has_lanes);
-        let walk = self.shedding.walk.take();
-        self.shedding.walk = walks.then(|| walk.unwrap_or_else(|| LaneMemberKey::all().start));
+        let Shedding { walk, idle_steps, .. } = &mut self.shedding;
+        *idle_steps = idle_steps.saturating_sub(LANES_PER_CHECK);
+        let restart = || (*idle_steps == 0).then(|| LaneMemberKey::all().start);
+        *walk = walk.take().or_else(restart).filter(|_| walks);
     }
 
     /// Includes a queue that has just got a message in the deletion that is under way.
@@ -192,6 +199,7 @@ impl DispatchState {
             return Ok(false);
         };
         self.shedding.walk = Some(LaneMemberKey::of_lane(key.tenant, key.lane).end);
+        self.shedding.idle_steps += 1;
         let first = self.members(vec![key.of()], 1).await?;
         let id = first.first().and_then(|(_, job)| job.target.queue);
         let Some(id) = id.filter(|id| self.expires(*id)) else { return Ok(true) };
@@ -204,6 +212,7 @@ impl DispatchState {
             self.count_shed(job, bytes);
             self.delete_expired(id, (Vec::new(), members), EXPIRED_EARLY, Ops::default()).await?;
             self.shedding.walk = Some(start);
+            self.shedding.idle_steps -= 1;
         }
         Ok(true)
     }

@@ -103,8 +103,13 @@ impl Recovery<'_> {
         let log = &self.intake.log;
         let Some(backups) = self.backups.filter(|_| log.keeps().is_some()) else { return Ok(None) };
         let latest = || async {
-            let position = backups.latest_position().await;
-            position.map_err(|error| IntakeError::new(IntakeClass::Unavailable, error.to_string()))
+            backups.latest_position().await.map_err(|error| {
+                let text = format!(
+                    "cannot compare the end of the log with the latest backup: {error}; make that manifest readable, or \
+                     delete it if its backup will never be restored"
+                );
+                IntakeError::new(IntakeClass::Unavailable, text)
+            })
         };
         let end = self.retry(latest).await?;
         if end <= found.extent.end || meta.partition.is_none() {

@@ -118,18 +118,19 @@ async fn an_older_backup_misses_no_hook_after_the_log_has_lost_its_last_objects(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_boot_waits_for_a_manifest_that_is_unavailable_but_not_for_a_forbidden_one() {
-    for (error, boots) in
-        [(BlobError::Deadline, false), (BlobError::Forbidden(String::new()), true)]
-    {
+async fn a_restored_store_does_not_start_while_the_latest_manifest_is_unreadable() {
+    for error in [BlobError::Deadline, BlobError::Forbidden(String::new())] {
         let ((mut world, backups), bucket) = (World::with_backups(false).await, SimBlob::empty());
-        world.stop().await;
+        let older = world.checkpoint();
+        world.lose_host(Some(&older)).await;
         connect(&mut world, &bucket);
         for key in backups.keys().iter().filter(|key| key.ends_with("manifest.json")) {
-            backups.fail(
-                BlobFault::refuse(BlobVerb::GetRange, error.clone()).until_healed().below(key),
-            );
+            let fault = BlobFault::refuse(BlobVerb::GetRange, error.clone());
+            backups.fail(fault.until_healed().below(key));
         }
-        assert_eq!(world.try_boot().await.is_ok(), boots);
+        let Err(failure) = world.try_boot().await else { panic!("the node started") };
+        assert!(failure.to_string().contains("make that manifest readable"), "{failure}");
+        backups.heal();
+        world.boot().await;
     }
 }
