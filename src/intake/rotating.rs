@@ -72,6 +72,10 @@ impl IntakeLog for RotatingLog {
         self.watch(self.0.get().await.skip_to(log, end)).await
     }
 
+    async fn take_loss(&self) -> bool {
+        self.0.current().take_loss().await
+    }
+
     fn kind(&self) -> &'static str {
         self.0.current().kind()
     }

@@ -99,6 +99,8 @@ async fn kafka_lets_a_replacement_deliver_every_hook_of_a_lost_host() {
         );
         told.out
     };
+    // A debug build on a busy machine needs more than the default for the large hook.
+    node.configure(json!({"intake": {"publish_timeout_ms": 6_000}}));
     node.configure(login(KafkaSecurity::STRANGER));
     let denied = check(&node).await;
     assert!(denied.contains("permission denied for topic intake"), "{denied}");

@@ -251,7 +251,10 @@ impl Relay<'_> {
             Outcome::Retry(reason) | Outcome::Permanent(reason) if !is_reached => {
                 Ended::Unreachable(reason)
             }
-            _ => Ended::Attempted(attempted, started.elapsed()),
+            Outcome::Ok
+            | Outcome::Permanent(_)
+            | Outcome::RetryAfter { .. }
+            | Outcome::Retry(_) => Ended::Attempted(attempted, started.elapsed()),
         }
     }
 

@@ -42,6 +42,9 @@ const SMALL_QUEUE_BYTES: usize = 1 << 20;
 /// The average number of lanes that are searched in vain between two checks of the space.
 const LANES_PER_CHECK: usize = 256;
 
+/// The rows of a queue, and those that wait in lanes.
+type Expired = (Vec<(Due, Job)>, Vec<(Member, Job)>);
+
 /// The deletion of messages for space.
 #[derive(Debug, Default)]
 pub(super) struct Shedding {
@@ -229,7 +232,7 @@ impl DispatchState {
     async fn delete_expired(
         &mut self,
         id: QueueId,
-        (jobs, members): (Vec<(Due, Job)>, Vec<(Member, Job)>),
+        (jobs, members): Expired,
         kind: &str,
         mut ops: Ops,
     ) -> Result<(), KvError> {
