@@ -121,6 +121,10 @@ async fn an_older_backup_misses_no_hook_after_the_log_has_lost_its_last_objects(
 async fn a_restored_store_does_not_start_while_the_latest_manifest_is_unreadable() {
     for error in [BlobError::Deadline, BlobError::Forbidden(String::new())] {
         let ((mut world, backups), bucket) = (World::with_backups(false).await, SimBlob::empty());
+        world.stop().await;
+        connect(&mut world, &bucket);
+        world.boot().await;
+        secs(10).await;
         let older = world.checkpoint();
         world.lose_host(Some(&older)).await;
         connect(&mut world, &bucket);
@@ -130,7 +134,5 @@ async fn a_restored_store_does_not_start_while_the_latest_manifest_is_unreadable
         }
         let Err(failure) = world.try_boot().await else { panic!("the node started") };
         assert!(failure.to_string().contains("make that manifest readable"), "{failure}");
-        backups.heal();
-        world.boot().await;
     }
 }
