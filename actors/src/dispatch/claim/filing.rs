@@ -13,6 +13,7 @@ use super::load::{Claimable, is_as_committed};
 use crate::dispatch::attempt::breaker::{Candidate, Gate};
 use crate::dispatch::attempt::scheduler::Pace;
 use crate::dispatch::canary;
+use crate::dispatch::config::DispatchConfig;
 use crate::dispatch::rows::due::{Due, Share};
 use crate::dispatch::rows::inflight::{Flow, InflightRows};
 use crate::dispatch::rows::targets::Target;
@@ -28,6 +29,11 @@ use crate::store::StoreHandle;
 
 /// The sinks that have rows in flight leave one part in this many of their tenant's bytes.
 const RESERVED_PART: usize = 8;
+
+/// Whether a tenant's last row is kept for another sink. It would be too large a part of a very low limit.
+pub(super) fn spares_a_row(config: &DispatchConfig) -> bool {
+    config.max_inflight.min(config.tenants.max_inflight.unwrap_or(usize::MAX)) >= RESERVED_PART
+}
 
 /// Decides for the rows of one page.
 pub(super) struct Filing<'a> {
@@ -169,11 +175,15 @@ pub(super) fn room(
     let rows_at =
         |percent| window(config.max_inflight, total.rows - tenant.rows, 0, percent).min(own_limit);
     let (rows, used) = (rows_at(percent), tenant.rows + taken);
+    let spares_a_row = spares_a_row(config);
     let bytes = window(config.max_inflight_bytes, total.bytes - tenant.bytes, 0, percent);
     // However the shares are rounded, a part remains for a sink that has nothing in flight.
     let share = |percent| Share {
-        rows: window(rows, tenant.rows - mine.rows, mine.rows, percent)
-            .min(rows.saturating_sub(used + 1)),
+        rows: window(rows, tenant.rows - mine.rows, mine.rows, percent).min(if spares_a_row {
+            rows.saturating_sub(used + 1)
+        } else {
+            usize::MAX
+        }),
         bytes: window(bytes, tenant.bytes - mine.bytes, mine.bytes, percent)
             .min((bytes - bytes / RESERVED_PART).saturating_sub(tenant.bytes)),
     };
@@ -181,7 +191,7 @@ pub(super) fn room(
     let (large, small) = (share(percents.share), share(percents.start));
     if mine.rows == 0 && large.is_nothing() {
         // The tenant's last row lets a claim reach the others, so a slow sink does not get it.
-        let is_last = used > 0 && used + 1 >= rows_at(percents.share);
+        let is_last = spares_a_row && used > 0 && used + 1 >= rows_at(percents.share);
         Share { rows: usize::from(!(is_slow && is_last)), bytes: 1 }
     } else if is_quick {
         large

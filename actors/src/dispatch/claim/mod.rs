@@ -357,6 +357,7 @@ impl ClaimContext<'_> {
         let Share { rows, bytes } = filing::room(self, inflight, target, flow, 0);
         let none = Amount::default();
         let of_tenant = share(self.config, inflight, none, (flow.1, none), usize::MAX);
+        let is_awaited = is_awaited && filing::spares_a_row(self.config);
         let rows =
             rows.min(self.config.batch).min(of_tenant.rows.saturating_sub(is_awaited.into()));
         Share { rows, bytes: of_tenant.bytes.min(bytes) }
