@@ -121,7 +121,7 @@ impl DispatchState {
         *walk = walk.take().or_else(restart).filter(|_| walks);
     }
 
-    /// Includes a queue that has just got a message in the deletion that is under way.
+    /// Adds a queue that has a new message to the current deletion.
     pub(super) fn shed_too(&mut self, id: QueueId) {
         if self.shedding.wanted > 0 && self.expires(id) && !self.shedding.queues.contains(&id) {
             self.shedding.queues.push(id);

@@ -62,7 +62,7 @@ impl DispatchState {
         let lease = lease.filter(|it| (it.queue, it.hook.id) == (receipt.queue, receipt.hook));
         let is_leased = lease.is_some();
         let is_current = lease.is_some_and(|it| it.number() == receipt.lease);
-        // A lease that a consumer releases or lets end says nothing about a worker.
+        // A lease that is released or expires is not a result of the worker.
         let answer = match &verdict {
             Verdict::Delete | Verdict::Report(Report { outcome: Outcome::Ok, .. }) => Answer::Ok,
             Verdict::Report(Report { outcome: Outcome::Permanent(_), .. }) => Answer::Permanent,
