@@ -88,7 +88,7 @@ TEMPLATES = [
             "{{ m[:50] }}{{ json.repository.created_at | date('%a %-d %b %Y, %H:%M') }}"
         ),
     ),
-    (JSON, "{{ [json.sender | tojson | string][0] | fromjson }}"),
+    (JSON, "{{ json.comment.fields | default('[1, {}]') | fromjson }}"),
     (HTML, '<a href="{{ json.sender.events_url }}">{{ json.comment.body }}</a>'),
     (FORM, "user={{ json.sender.login }}&text={{ json.comment.body }}"),
 ]

@@ -86,19 +86,28 @@ pub(super) fn add_to(environment: &mut Environment<'_>) {
         ("lower", Value::from_function(engine::lower)),
         ("replace", Value::from_function(engine::replace)),
         ("split", Value::from_function(split)),
-        ("string", Value::from_function(engine::string)),
         ("title", Value::from_function(engine::title)),
-        ("trim", Value::from_function(engine::trim)),
         ("truncate", Value::from_function(truncate)),
         ("upper", Value::from_function(engine::upper)),
         (CONCAT, Value::from_function(|left: &Value, right: &Value| format!("{left}{right}"))),
     ] {
         environment.add_filter(name, move |state: &mut State, operands: Rest<Value>| {
             let operands: Result<Vec<_>, _> =
-                operands.iter().map(|it| textual(state, it)).collect();
+                operands.iter().map(|it| textual(state, it).map(unmarked)).collect();
             filter.call(state, &operands?)
         });
     }
+    for (name, filter) in [
+        ("string", Value::from_function(engine::string)),
+        ("trim", Value::from_function(engine::trim)),
+    ] {
+        environment.add_filter(name, move |state: &mut State, text: &Value| {
+            filter.call(state, &[textual(state, text)?])
+        });
+    }
+    // They would expose the mark of an original text.
+    environment.add_test("safe", |_: &Value| false);
+    environment.add_test("escaped", |_: &Value| false);
     for (name, format) in [
         ("tojson", Format::Json),
         ("escape", Format::Markup),
@@ -142,6 +151,11 @@ fn textual(state: &State, value: &Value) -> Result<Value, Error> {
     Ok(if value.is_none() { "".into() } else { value.clone() })
 }
 
+/// Removes the mark of an [original](variables::original) text, which the engine's filters would pass on to their result.
+fn unmarked(value: Value) -> Value {
+    value.as_str().filter(|_| value.is_safe()).map(Value::from).unwrap_or(value)
+}
+
 fn slice_operands(state: &State, subject: &Value, bounds: Rest<Value>) -> Result<Value, Error> {
     Ok(bounds.iter().rev().cloned().chain([textual(state, subject)?]).collect())
 }
@@ -174,6 +188,11 @@ fn positional_format(
 
 fn fromjson(state: &State, text: &Value) -> Result<Value, Error> {
     let text = textual(state, text)?;
+    if text.as_str().is_some_and(|it| !it.is_empty()) && !text.is_safe() {
+        let problem =
+            "fromjson needs a field of the hook; in a composed text, a sender could add members";
+        return Err(failure(ErrorKind::InvalidOperation, problem));
+    }
     let read = text.as_str().and_then(|text| variables::json(text.as_bytes()).ok());
     read.ok_or_else(|| failure(ErrorKind::InvalidOperation, "fromjson needs a text that is JSON"))
 }

@@ -236,26 +236,8 @@ fn check_operands(
         "date" => date(&Value::from(0), argument(1), argument(2))
             .map(drop)
             .map_err(|error| error.detail().unwrap_or_default().replace(MARK, "")),
-        "fromjson" if may_be_composed(code, at) => Err(
-            "fromjson must follow a field of the hook; in a composed text, a sender could add members".to_owned(),
-        ),
         _other => Ok(()),
     }
-}
-
-/// Whether the operand of the instruction at `at` is no field, and the template has joined texts before.
-fn may_be_composed(code: &Instructions<'_>, at: u32) -> bool {
-    use Instruction::{Add, ApplyFilter, EndCapture, GetAttr, GetItem, LoadConst, StringConcat};
-    let before = || (0..at).rev().filter_map(|at| code.get(at));
-    let operand =
-        before().find(|it| !matches!(it, LoadConst(_) | ApplyFilter("default" | "d" | "trim", ..)));
-    let composes = |it: &Instruction<'_>| {
-        matches!(
-            it,
-            Add | EndCapture | StringConcat | ApplyFilter("format" | "join" | "replace", ..)
-        )
-    };
-    !matches!(operand, Some(GetAttr(_) | GetItem)) && before().any(composes)
 }
 
 fn check_test(name: &str, operands: u16, environment: &Environment<'_>) -> Result<(), String> {
@@ -362,8 +344,15 @@ fn with_charges<'s>(code: &Instructions<'s>) -> Instructions<'s> {
         } else if captures > 0 && matches!(instruction, Instruction::Emit) {
             add(filter(UNESCAPED, 1));
         }
-        let is_concat = matches!(instruction, Instruction::StringConcat);
-        let mut last = add(if is_concat { filter(CONCAT, 2) } else { instruction.clone() });
+        let mut last = add(if matches!(instruction, Instruction::StringConcat) {
+            filter(CONCAT, 2)
+        } else if let Instruction::LoadConst(constant) = instruction
+            && let Some(text) = constant.as_str()
+        {
+            Instruction::LoadConst(variables::original(text.to_owned()))
+        } else {
+            instruction.clone()
+        });
         if needs_charge(code, at, instruction) {
             last = add(filter(CHARGE, 1));
         } else if is_read(instruction) && !matches!(code.get(at + 1), Some(Instruction::GetAttr(_)))

@@ -137,10 +137,6 @@ fn a_mistake_is_a_configuration_error_with_its_line() {
         ("{% filter upper %}{% endfilter %}".to_owned(), "the tag filter"),
         ("{{ json | selectattr('a', 'equals', json.b) }}".to_owned(), "unknown test equals"),
         ("{{ id | date('%H', 'Europe/Paris') }}".to_owned(), "date needs an offset"),
-        (
-            "{% set a %}{{ id }}{% endset %}{{ a | d('1') | fromjson }}".to_owned(),
-            "fromjson must follow a field",
-        ),
         ("{% set a %}".repeat(1_000), "more than 48 levels"),
         ("{% for a in json recursive %}{% endfor %}".to_owned(), "calling a value and recursive"),
         ("{{ json. }}".to_owned(), "unexpected"),
@@ -207,6 +203,35 @@ fn a_failure_names_its_line_and_field_and_quotes_nothing_of_the_hook() {
     ] {
         assert_eq!(render(JSON, template).unwrap_err(), format!("transform: body: {problem}"));
     }
+}
+
+#[test]
+fn fromjson_reads_a_field_or_a_constant_and_no_composed_text() {
+    let parsed = |operand: &str| {
+        let sets =
+            r#"{% set s = '[1]' %}{% set x = '[' ~ json.n ~ ']' %}{% set c %}{{ s }}{% endset %}"#;
+        render(JSON, &format!("{sets}{{{{ ({operand}) | fromjson | length > 0 }}}}"))
+    };
+    for original in ["body", "body | trim | string", "json.x | d(s)", "[x, body] | last"] {
+        assert_eq!(parsed(original).unwrap(), "true", "{original}");
+    }
+    for composed in [
+        "x",
+        "c",
+        "x or body",
+        "x if s else body",
+        "[x][0]",
+        "{'k': x}.k",
+        "x | trim",
+        "s + ''",
+        "'%s' | format(s)",
+        "s | replace('1', s)",
+        "[s] | join",
+        "s[0:]",
+    ] {
+        assert!(parsed(composed).unwrap_err().contains("in a composed text"), "{composed}");
+    }
+    assert_eq!(render(JSON, "{{ body is safe }}").unwrap(), "false");
 }
 
 #[test]

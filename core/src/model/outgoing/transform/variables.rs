@@ -70,8 +70,14 @@ pub(super) fn read(
     (Value::from_pairs(variables), unread)
 }
 
+/// Marks a text of the hook or a constant, as opposed to one that the template has composed. The engine's flag for safe
+/// markup is free for this, because the engine escapes nothing here.
+pub(super) fn original(text: String) -> Value {
+    Value::from_safe_string(text)
+}
+
 fn text(bytes: &[u8]) -> Value {
-    String::from_utf8_lossy(bytes).into()
+    original(String::from_utf8_lossy(bytes).into_owned())
 }
 
 fn body(hook: &Envelope) -> Read<Cow<'_, [u8]>> {
@@ -157,7 +163,7 @@ fn converted(json: Json, numbers: &[Value]) -> Value {
             let number = index.as_u64().and_then(|it| numbers.get(usize::try_from(it).ok()?));
             number.cloned().unwrap_or_default()
         }
-        Json::String(text) => text.into(),
+        Json::String(text) => original(text),
         Json::Array(items) => items.into_iter().map(|item| converted(item, numbers)).collect(),
         Json::Object(entries) => {
             Value::from_pairs(entries.into_iter().map(|(key, it)| (key, converted(it, numbers))))
