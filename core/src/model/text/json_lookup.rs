@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-pub(in crate::model) use self::paths::{Found, Paths, visit_items};
+pub(in crate::model) use self::paths::{Found, Paths};
 
 /// The rules of a lookup. Dedupe keys and lanes are stored, so a caller's rules must not change between releases.
 #[derive(Clone, Copy, Debug)]

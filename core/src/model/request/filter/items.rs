@@ -3,7 +3,7 @@
 use super::field::spelled;
 use super::reader::{Mismatch, Seen, json_value};
 use crate::model::input::json_path;
-use crate::model::json_lookup::{Found, Paths, visit_items};
+use crate::model::json_lookup::{Found, Paths};
 
 #[derive(Clone, Debug)]
 pub(super) struct ItemPath {
@@ -63,17 +63,8 @@ impl ItemPath {
                 mismatch
             });
         }
-        let (is_item, mut has_ended) = (self.parts[part + 1].is_empty(), false);
-        visit_items(raw, |item| {
-            let mut found = [if is_item { Found::Raw(item) } else { Found::Nothing }];
-            has_ended = if is_item || paths.find(item.as_bytes(), &mut found).is_some() {
-                self.any_below(part + 1, found[0], visit)
-            } else {
-                visit(Seen::Unparsed)
-            };
-            has_ended
-        });
-        has_ended
+        let has_ended = paths.any_item(raw, |found| self.any_below(part + 1, found, visit));
+        has_ended.unwrap_or_else(|| visit(Seen::Unparsed))
     }
 }
 

@@ -43,6 +43,19 @@ impl Paths {
         json.end().ok()
     }
 
+    /// Calls `visit` with the result of slot 0 for each item of the valid JSON text `array`, until it returns true. Returns
+    /// whether it did, or `None` at an item that cannot be read.
+    pub(in crate::model) fn any_item<'b>(
+        &self,
+        array: &'b str,
+        visit: impl FnMut(Found<'b>) -> bool,
+    ) -> Option<bool> {
+        let mut items = Items { paths: self, visit, has_ended: false };
+        let read = serde_json::Deserializer::from_str(array).deserialize_seq(&mut items);
+        // After an early end the parser reports the unread items as an error.
+        (items.has_ended || read.is_ok()).then_some(items.has_ended)
+    }
+
     /// Sets the result of every path from here. `result` gets the path's remaining steps plus `steps`.
     fn set<'b>(&self, found: &mut [Found<'b>], steps: usize, result: fn(usize) -> Found<'b>) {
         self.slots.iter().for_each(|slot| found[*slot] = result(steps));
@@ -50,23 +63,27 @@ impl Paths {
     }
 }
 
-/// Calls `visit` with the JSON text of each item of the valid JSON text `array`, until it returns true.
-pub(in crate::model) fn visit_items<'b>(array: &'b str, visit: impl FnMut(&'b str) -> bool) {
-    // After an early end the parser reports the unread items as an error.
-    _ = serde_json::Deserializer::from_str(array).deserialize_seq(Items(visit));
+struct Items<'p, F> {
+    paths: &'p Paths,
+    visit: F,
+    has_ended: bool,
 }
 
-struct Items<F>(F);
-
-impl<'de, F: FnMut(&'de str) -> bool> Visitor<'de> for Items<F> {
+impl<'de, F: FnMut(Found<'de>) -> bool> Visitor<'de> for &mut Items<'_, F> {
     type Value = ();
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("an array")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut seq: A) -> Result<(), A::Error> {
-        while seq.next_element::<&RawValue>()?.is_some_and(|item| !self.0(item.get())) {}
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
+        while !self.has_ended {
+            let mut found = [Found::Nothing];
+            if seq.next_element_seed(Walk { paths: self.paths, found: &mut found })?.is_none() {
+                break;
+            }
+            self.has_ended = (self.visit)(found[0]);
+        }
         Ok(())
     }
 }
