@@ -37,7 +37,10 @@ export function toLocal(name, value) {
   const text = typeof value === 'object' && !Array.isArray(value) ? JSON.stringify(value) : String(value ?? '');
   if (!BOUNDS.includes(name) || !/^\d{13}$/.test(text)) return text;
   const date = new Date(Number(text));
-  return toInstant(name, day(date)) === text ? day(date) : `${day(date)} ${timeOfDay(date)}`;
+  const local = `${day(date)} ${timeOfDay(date)}`;
+  // When daylight saving time ends, an hour occurs twice, and a local time means the first.
+  if (Math.abs(Number(toInstant(name, local)) - date.getTime()) >= 1000) return date.toISOString();
+  return toInstant(name, day(date)) === text ? day(date) : local;
 }
 
 /** Formats the fields of a filter. @param {Record<string, unknown>} filter */
