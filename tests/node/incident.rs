@@ -154,6 +154,30 @@ async fn a_search_by_sink_status_and_text_is_sent_to_one_sink() {
 }
 
 #[tokio::test]
+async fn an_attempt_belongs_to_the_sink_that_it_was_sent_to() {
+    let (old, new) =
+        (Worker::start(Answer::status(422)).await, Worker::start(Answer::status(204)).await);
+    let never = json!({"filter": {"header.x-never": "sent"}});
+    let node =
+        start(json!({"sinks": [named(&old, "old", json!({})), named(&new, "new", never)]})).await;
+    post(&node, &[], "hook").await;
+    until("it is dead", async || (node.counter("dead").await == 1).then_some(())).await;
+    ctl(&node, "dlq replay --source shop --to-sink new").await;
+    let is_delivered = async || count(&node, "--sink new --outcome delivered").await == 1;
+    until("it is delivered", async || is_delivered().await.then_some(())).await;
+    for (options, hooks) in [
+        ("old", 1),
+        ("old --status 422", 1),
+        ("old --status 204", 0),
+        ("old --outcome delivered", 0),
+        ("new --status 422", 0),
+        ("new --status 204", 1),
+    ] {
+        assert_eq!(count(&node, &format!("--sink {options}")).await, hooks, "{options}");
+    }
+}
+
+#[tokio::test]
 async fn a_trial_renders_templates_and_hides_header_values() {
     let worker = Worker::start(Answer::status(200)).await;
     let headers = json!({"x-key": "secret-of-the-sink {{ json.name }}"});
@@ -184,12 +208,25 @@ async fn a_trial_renders_templates_and_hides_header_values() {
     assert!(tried("{{ json.name | uper }}").await["error"].as_str().unwrap().contains("uper"));
     let long = tried("a{{ 'é' * 40000 }}").await;
     assert_eq!((long["body"].as_str().unwrap().len(), &long["truncated"]), (65_535, &json!(true)));
+
+    let sinks = vec![json!({"type": "http", "transform": {"body": "1"}}); 21];
+    std::fs::write(&file, json!({"sinks": sinks}).to_string()).unwrap();
+    let many = ctl(&node, &format!("try {} {}", id.as_str().unwrap(), file.display())).await;
+    assert_eq!(
+        [&many["sinks"][19]["preview"]["body"], &many["sinks"][20]["preview"]],
+        [&json!("1"), &Value::Null]
+    );
+    assert!(many["warnings"].to_string().contains("sinks[20].transform: was not tried"), "{many}");
 }
 
 #[tokio::test]
 async fn rejected_requests_are_listed_and_quarantined_hooks_found_by_event_id() {
     let verify = json!({"type": "github", "secret": "s"});
-    let node = start(json!({"verify": verify, "on_verify_failure": "quarantine", "dedupe": {"header": "x-id"}, "sinks": [{"type": "log"}]})).await;
+    let shop = json!({"verify": verify, "on_verify_failure": "quarantine", "dedupe": {"header": "x-id"}, "sinks": [{"type": "log"}]});
+    let token =
+        json!({"name": "pen", "token": "only-the-pen-0123456789", "scopes": ["quarantine:read"]});
+    let node =
+        TestNode::start(json!({"admin": {"tokens": [token]}, "sources": {"shop": shop}})).await;
     for number in 0..21 {
         post(&node, &[("x-id", &format!("evt_{number}"))], "private").await;
     }
@@ -211,4 +248,9 @@ async fn rejected_requests_are_listed_and_quarantined_hooks_found_by_event_id() 
         assert_eq!((entries.len(), listed["more"] == true), (found, more), "{listed}");
         assert!(entries.iter().all(|it| it["dedupe_key"] == "evt_3"), "{listed}");
     }
+    let bearer = [("authorization", "Bearer only-the-pen-0123456789")];
+    let listed = node.admin_with("GET", "/v1/quarantine", &bearer).await;
+    assert!(listed.status == 200 && !listed.text().contains("evt_"), "{}", listed.text());
+    let searched = node.admin_with("GET", "/v1/quarantine?key=evt_3", &bearer).await;
+    assert_eq!(searched.value()["scope"], "history:read");
 }

@@ -1,6 +1,7 @@
 //! One hook of history, assembled from its rows.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -122,6 +123,9 @@ struct AttemptEntry {
     error: Option<String>,
     response: Option<String>,
     replay_id: Option<String>,
+    /// [`DeliveryEntry::replayed_to`] at the time of this attempt.
+    #[serde(skip)]
+    replayed_to: Option<String>,
 }
 
 /// The decoded rows of one hook, in key order.
@@ -213,24 +217,28 @@ impl HistoryEntry {
                 self.outcome == wanted
             }
             (_, Some(wanted)) => self.by_sink(sink).any(|it| it == wanted),
-            (Some(_), None) => self.by_sink(sink).any(|it| it != Outcome::Filtered),
+            (Some(id), None) => {
+                self.by_sink(sink).any(|it| it != Outcome::Filtered)
+                    || self.deliveries.iter().any(|it| it.sink == id && it.replayed_to.is_some())
+            }
         };
-        let mut seen = self.to_sink(sink).flat_map(|it| &it.attempts).filter_map(|it| it.status);
-        has_outcome && query.statuses.as_ref().is_none_or(|all| seen.any(|it| all.contains(&it)))
-    }
-
-    /// Returns the deliveries that were for this sink or were replayed to it, or all of them.
-    fn to_sink(&self, sink: Option<&str>) -> impl Iterator<Item = &DeliveryEntry> {
-        self.deliveries.iter().filter(move |it| {
-            sink.is_none_or(|id| it.sink == id || it.replayed_to.as_deref() == sink)
-        })
+        let mut seen = self.deliveries.iter().flat_map(|delivery| {
+            let attempts = delivery.attempts.iter();
+            attempts.filter(move |it| delivery.goes_to(sink, it.replayed_to.as_deref()))
+        });
+        let is_in = |all: &RangeInclusive<u16>| {
+            seen.any(|it| it.status.is_some_and(|it| all.contains(&it)))
+        };
+        has_outcome && query.statuses.as_ref().is_none_or(is_in)
     }
 
     /// The outcome for each sink. A success replaces the deliveries before it. Of the unsuccessful ones that remain, a dead
     /// one decides, or else the latest.
     fn by_sink(&self, only: Option<&str>) -> impl Iterator<Item = Outcome> {
         let mut sinks = BTreeMap::new();
-        for DeliveryEntry { sink, among, outcome, attempts, ended_at, .. } in self.to_sink(only) {
+        let wanted =
+            self.deliveries.iter().filter(|it| it.goes_to(only, it.replayed_to.as_deref()));
+        for DeliveryEntry { sink, among, outcome, attempts, ended_at, .. } in wanted {
             let (known, delivered_at) = sinks.entry((sink, among)).or_insert((*outcome, None));
             // The dead letter of an earlier copy can be replayed after this copy has failed.
             let is_replaced = attempts.last().is_some_and(|last| Some(last.at) < *delivered_at);
@@ -313,6 +321,11 @@ fn entry<'a>(all: &'a mut Deliveries, key: DeliveryKey, sink: &str) -> &'a mut D
 }
 
 impl DeliveryEntry {
+    /// Whether `wanted` is `None`, or the sink that a replay has chosen, or else this delivery's own sink.
+    fn goes_to(&self, wanted: Option<&str>, replayed_to: Option<&str>) -> bool {
+        wanted.is_none_or(|id| id == replayed_to.unwrap_or(&self.sink))
+    }
+
     fn attempted(&mut self, attempt: &Attempt<'_>) {
         let text = |text: Option<&str>| text.map(str::to_owned);
         let Attempt { number, at_ms, took_ms, status, error, response, replay_id, .. } = *attempt;
@@ -333,6 +346,7 @@ impl DeliveryEntry {
             error: text(error),
             response: text(response),
             replay_id: text(replay_id),
+            replayed_to: self.replayed_to.clone().filter(|_| replay_id.is_some()),
         });
     }
 

@@ -7,6 +7,7 @@ use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde_json::Value;
 
@@ -46,11 +47,17 @@ fn held_filter(fields: &Fields) -> Result<HeldFilter, InvalidFilter> {
     })
 }
 
-async fn quarantine(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["source_id", "key", "since", "until", "limit"])?;
+async fn quarantine(State(api): State<Api>, parts: Parts) -> Answer {
+    let fields = Fields::read(parts.uri.query(), &["source_id", "key", "since", "until", "limit"])?;
     let (filter, limit) = (held_filter(&fields)?, fields.limit(LIST_LIMIT, LIST_MAX)?);
     let key = fields.parsed("key", not_empty)?;
-    Ok(Json(api.admin.search_quarantine(&filter, key, limit).await.map_err(failed)?))
+    // An event id can come from the body.
+    let listed = match api.authorizer.admit(&parts.uri, &parts.headers, "history:read") {
+        Ok(_) => api.admin.search_quarantine(&filter, key, limit).await,
+        Err(_) if key.is_none() => api.admin.quarantine_matching(&filter, limit).await,
+        Err(refusal) => return Err(refusal),
+    };
+    Ok(Json(listed.map_err(failed)?))
 }
 
 async fn purge(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {

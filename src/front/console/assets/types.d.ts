@@ -82,7 +82,7 @@ interface Stuck { id: string | null; source_id: string | null; reason: string }
 interface DeadLetter extends Stuck {
   sink: string; attempts: number; dead_lettered_at: number; reason_class: string; response: string | null;
 }
-interface Quarantined extends Stuck { tenant_id: string | null; received_at: number | null; size: number; dedupe_key: string | null }
+interface Quarantined extends Stuck { tenant_id: string | null; received_at: number | null; size: number; dedupe_key?: string | null }
 interface Job {
   id: string; kind: string; state: string; filter: Record<string, unknown>; created_at: number; moved: number;
   scanned: number; total: number; skipped_by: Record<string, number>; delivered: number; dead: number;
