@@ -65,7 +65,8 @@ pub(super) async fn totals(
             }
             if let Some(skipped @ 1..) = sums.get("skipped").copied() {
                 print_error(format_args!(
-                    "warning: {label}skipped {}: unreadable, or with --sink, of a sink that was renamed or removed; \
+                    "warning: {label}skipped {}: unreadable, or with --sink, of a sink that was renamed or removed, \
+                     or of the sink `*`, which needs a replay without --sink; \
                      see `ankusa ctl dlq list`",
                     counted(skipped, row)
                 ));

@@ -223,9 +223,15 @@ impl StartArgs {
             return Err(
                 "--type, --key, --outcome, --status, --text and --to-sink need the kind search: ankusa ctl replays start search",
             );
-        } else if *force || pace.max_lag.is_some() || !self.sinks.is_empty() || self.sink.len() > 1
+        } else if *force
+            || pace.max_lag.is_some()
+            || self.watch.watch
+            || !self.sinks.is_empty()
+            || self.sink.len() > 1
         {
-            return Err("the kind search takes one --sink, and no --sinks, --force or --max-lag");
+            return Err(
+                "the kind search takes one --sink, and no --sinks, --force, --max-lag or --watch",
+            );
         }
         let sink = self.to_sink.as_ref().or(self.sink.first());
         let sink = sink.ok_or("name the sink that gets the hooks, with --sink or --to-sink")?;

@@ -220,7 +220,7 @@ impl SkipReason {
             Self::UnknownSource => "the source no longer exists, or now belongs to another tenant",
             Self::SourceDisabled => "the source is disabled",
             Self::NoSink => {
-                "the source has no enabled, selected sink whose filter selects the hook, or the sink was renamed or removed"
+                "the source has no enabled, selected sink whose filter selects the hook, or the sink was renamed or removed, or is `*` and needs a job without sinks"
             }
             Self::Unverified => "the hook still fails verification, and stays quarantined",
             Self::Handshake => "the request is a provider's endpoint check, and stays quarantined",
