@@ -106,28 +106,45 @@ async fn a_filter_of_the_wrong_shape_is_reported_and_its_hooks_wait_for_the_corr
     })
     .await;
     assert_eq!((worker.seen().len(), &worker.last().body[..]), (1, bodies[0].as_bytes()));
+    node.ctl(&["dlq", "purge", "--source", "s", "--sink", "*", "--yes"]).await;
+    assert_eq!(node.counter("dead").await, 0);
     node.assert_sound().await;
 }
 
 #[tokio::test]
 async fn archived_hooks_that_a_filter_did_not_fit_need_attention_after_its_correction() {
     let worker = Worker::start(Answer::status(200)).await;
-    let with = |path: &str| {
+    let with = |name: &str, path: &str| {
         let mut sink = sink(&worker);
-        sink["filter"] = json!({path: "a"});
-        json!({"storage": {"type": "local"}, "sources": {"s": {"sinks": [sink]}}})
+        (sink["name"], sink["filter"]) = (json!(name), json!({path: "a"}));
+        let source = json!({"dedupe": {"header": "x-id"}, "sinks": [sink]});
+        json!({"storage": {"type": "local"}, "sources": {"s": source}})
     };
-    let mut node = TestNode::start(with("json.labels")).await;
-    node.ask(&request("POST", "/webhooks/s", &[], br#"{"labels":["a"]}"#)).await.unwrap();
+    let post = async |node: &TestNode, id| {
+        let hook = request("POST", "/webhooks/s", &[("x-id", id)], br#"{"labels":["a"]}"#);
+        node.ask(&hook).await.unwrap().id()
+    };
+    let mut node = TestNode::start(with("old", "json.labels")).await;
+    post(&node, "dismissed").await;
+    assert_eq!(node.ctl(&["attention", "dismiss", "hooks_misfiltered"]).await.code, Some(0));
+    let id = post(&node, "new").await;
+    assert_eq!(post(&node, "new").await, id);
+    node.kill();
+    node.configure(with("renamed", "json.labels[*]"));
+    node.boot().await;
     assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
-    node.configure(with("json.labels[*]"));
-    node.config_file();
-    assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
-    until("the missed hook needs attention", async || {
-        node.ctl(&["attention"]).await.out.contains("earlier filter left out 1 hook").then_some(())
-    })
-    .await;
-    assert!(node.ctl(&["archive", "prune", "--until", "now"]).await.err.contains("only copy"));
+    let is_reported = async || {
+        let items = node.ctl(&["attention"]).await.out;
+        items.contains("1 misfiltered hook") && items.contains("old") && !items.contains("write")
+    };
+    assert!(is_reported().await);
+    let prune = async |until| node.ctl(&["archive", "prune", "--until", until, "--dry-run"]).await;
+    assert!(prune("now").await.err.contains("only copy"));
+    assert_eq!(prune("1h").await.code, Some(0));
+
+    let copy = node.ctl(&["hook", &id, "--redeliver"]).await;
+    until("the copy is delivered", async || worker.seen().pop()).await;
+    assert!(is_reported().await, "a copy is not counted again: {copy:?}");
     let replay = ["replays", "start", "archive", "--from", "1h", "--filter", "{json.labels: a}"];
     let told = node.ctl(&replay).await;
     assert!(told.err.contains("write json.labels[*]"), "{told:?}");

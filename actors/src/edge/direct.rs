@@ -39,7 +39,7 @@ impl Ingest {
         };
         self.events.emit(&Event::Direct(DirectEvent::Failed(reason)));
         if selection.needs_archive() {
-            self.count_problems(source, &selection, false);
+            self.count_problems(source, &selection);
         }
         match reason {
             DirectFailure::MaxInflight

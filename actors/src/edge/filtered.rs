@@ -47,25 +47,17 @@ impl Ingest {
         if selection.is_undecided() {
             emit(FilterEvent::Undecided { source_id });
         }
-        self.count_problems(source, selection, true);
+        self.count_problems(source, selection);
     }
 
-    pub(super) fn count_problems(&self, source: &Source, selection: &Selection, is_accepted: bool) {
+    pub(super) fn count_problems(&self, source: &Source, selection: &Selection) {
         for problem in selection.problems() {
             let Some(sink) = SinkRef::all(source).nth(problem.sink) else { continue };
             let (source_id, sink, is_mismatch) = (&source.id, &sink.id(), problem.is_mismatch);
             self.events.emit(&Event::Filter(FilterEvent::Problem { source_id, sink, is_mismatch }));
             let fingerprint = source.selector().sink_fingerprint(problem.sink).unwrap_or(0);
-            let is_missed = source.selector().keepers().contains(&problem.sink)
-                && !selection.contains(problem.sink)
-                && !selection.is_dead_letter()
-                && is_accepted;
             self.sources.tallies().sources.update(source_id, |tally| {
-                tally.filter_problems.entry(sink.clone()).or_default().add(
-                    fingerprint,
-                    problem,
-                    is_missed,
-                )
+                tally.filter_problems.entry(sink.clone()).or_default().add(fingerprint, problem)
             });
         }
     }

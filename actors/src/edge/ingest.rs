@@ -245,6 +245,7 @@ impl Ingest {
             sink_names: source.sink_names(),
             selection: selection.clone(),
             record: (!selection.is_dead_letter()).then(|| source.record(&selection)),
+            misfiltered: source.misfiltered(&selection),
             summary: batcher.filter(|batcher| batcher.keeps_history()).map(|_| {
                 let has_row = |sink: u16| {
                     usize::from(sink) < hook.sinks.len() && selection.contains(sink.into())

@@ -8,7 +8,7 @@ use crate::dispatch::inspect::backlog::Backlog;
 use crate::model::input::format_instant;
 use crate::model::replay::JobStatus;
 use crate::sources::tally::SinkProblems;
-use crate::store::losses::{Loss, Losses};
+use crate::store::losses::{Key, Loss, Losses};
 
 /// From this number on, the dead letters of one sink are an incident and not a few bad hooks.
 const MANY_DEAD: u64 = 10;
@@ -150,6 +150,27 @@ fn all_losses(health: &Health) -> Losses {
     losses
 }
 
+/// Returns the start of the part of a loss that the operator has not dismissed.
+fn undismissed_since_ms(health: &Health, key: &Key, loss: Loss) -> u64 {
+    let seen_ms = health.dismissals.get(key).map(|dismissal| dismissal.seen.last_ms);
+    // A recovery or a release can add older hooks.
+    seen_ms.filter(|at_ms| *at_ms < loss.last_ms).unwrap_or(loss.first_ms)
+}
+
+impl Health {
+    /// Whether the archive before this time may have the only copy of hooks that an open item advises to replay.
+    #[doc(hidden)]
+    pub fn needs_archive_before(&self, before_ms: u64) -> bool {
+        self.findings.open.iter().any(|finding| {
+            let is_reached =
+                |loss: &Loss| undismissed_since_ms(self, &finding.key, *loss) < before_ms;
+            finding.kind == Kind::DeadLettersEvicted
+                || finding.kind == Kind::HooksMisfiltered
+                    && self.losses.0.get(&finding.key).is_some_and(is_reached)
+        })
+    }
+}
+
 fn recorded(health: &Health, to: &mut Finder<'_>) {
     for (key, loss) in all_losses(health).0 {
         // A later release may have recorded another kind.
@@ -176,6 +197,14 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
                 format!(
                     "The hooks were received {}. {remedy}",
                     between(loss.first_ms, loss.last_ms)
+                ),
+            )
+        } else if kind == Kind::HooksMisfiltered {
+            (
+                Warning,
+                format!(
+                    "{hooks}, {}",
+                    between(undismissed_since_ms(health, &key, loss), loss.last_ms)
                 ),
             )
         } else {
@@ -211,16 +240,11 @@ fn filters(source: &SourceHealth, to: &mut Finder<'_>) {
     };
     let is_unfiltered = results.unmatched < many && results.undecided >= MANY_UNMATCHED;
     for (sink_id, problems) in &source.filter_problems {
-        let SinkProblems { mismatched, unparsed, missed, advice, .. } = problems;
+        let SinkProblems { mismatched, unparsed, advice, .. } = problems;
         let detail = if *mismatched > 0 {
             format!("it did not fit {}: {advice}", count(*mismatched, "hook"))
         } else if *unparsed >= MANY_UNMATCHED && !is_unfiltered {
             format!("it could not read {unparsed} hooks: {advice}")
-        } else if *missed > 0 {
-            format!(
-                "its earlier filter left out {} that it did not fit; replay them from the archive, and dismiss this",
-                count(*missed, "hook")
-            )
         } else {
             continue;
         };

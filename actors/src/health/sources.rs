@@ -79,7 +79,7 @@ pub struct SourceHealth {
     /// The id of each enabled sink that was not selected for the latest hooks, and their number.
     #[serde(skip)]
     pub(super) unselected: Vec<(String, u64)>,
-    /// By the id of each enabled sink that has any. Of an earlier filter, only the missed hooks remain.
+    /// By the id of each enabled sink that has any.
     #[serde(skip)]
     pub(super) filter_problems: Vec<(String, SinkProblems)>,
 }
@@ -105,9 +105,7 @@ impl SourceHealth {
         let problems = enabled.filter_map(|sink| {
             let problems = tally.filter_problems.get(&sink.id())?;
             let is_current = selector.sink_fingerprint(sink.index) == Some(problems.fingerprint);
-            let SinkProblems { fingerprint, missed, .. } = *problems;
-            let earlier = SinkProblems { fingerprint, missed, ..SinkProblems::default() };
-            Some((sink.id(), if is_current { problems.clone() } else { earlier }))
+            is_current.then(|| (sink.id(), problems.clone()))
         });
         let used = |id| SecretUse { last_used_at: tally.secrets.get(id).copied() };
         let secrets = source.answers.rotation.ids.iter().map(used).collect();

@@ -80,6 +80,8 @@ pub(crate) struct SubmitOptions {
     pub(crate) selection: Selection,
     /// The record of those sinks, which is stored with the hook.
     pub(crate) record: Option<SelectedSinks>,
+    /// The ids of the sinks that a mismatched filter left out. They are stored with the record.
+    pub(crate) misfiltered: Vec<String>,
     /// The hook's row for history.
     pub(crate) summary: Option<Record>,
 }
@@ -317,10 +319,11 @@ pub(super) async fn prefetch_keys(
 
 fn encode(buffered: Buffered, version: ValueVersion) -> CommitEntry {
     let Buffered { hook, options, reply, permit, deadline } = buffered;
-    let SubmitOptions { share_percent: _, sink_names, selection, record, summary } = options;
+    let SubmitOptions { share_percent: _, sink_names, selection, record, misfiltered, summary } =
+        options;
     let NewHook { mut envelope, sinks, lanes, key_ttl_ms } = hook;
     let value = Bytes::from(match &record {
-        Some(record) => envelope.encode_with(version, record),
+        Some(record) => envelope.encode_with(version, record, &misfiltered),
         None => envelope.encode(version),
     });
     let size = stored_size(&value);

@@ -21,6 +21,7 @@ use crate::model::history::Record;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DedupeKey, DedupeValue, Held};
 use crate::model::ops::{NewHook, Ops, is_unrouted};
+use crate::store::losses::Losses;
 
 /// The inputs of a group, other than its entries.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +64,8 @@ pub(super) struct Built {
 pub(super) struct NewGroup {
     pub(super) group: Group,
     pub(super) batch: Batch,
+    /// To be added to the batch. A fence does not subtract them, so after one their count can be too high.
+    pub(super) losses: Losses,
     pub(super) next_seq: Seq,
 }
 
@@ -85,6 +88,7 @@ struct Making<'k> {
     callers: Vec<Caller>,
     repeated: Vec<(Seq, Caller)>,
     sole_rows: Vec<Seq>,
+    losses: Losses,
 }
 
 impl GroupPlan {
@@ -125,6 +129,7 @@ impl GroupPlan {
                 continue;
             }
             let Some(tenant) = making.ordinal(&hook.tenant, MAX_TENANTS) else { continue };
+            making.losses.add_misfiltered(&hook.value);
             making.write(
                 hook.seq,
                 tenant,
@@ -145,7 +150,8 @@ impl GroupPlan {
         let ops = Ops::with_capacity(hooks * 4 + 32, hooks * 512 + 1024);
         let callers = Vec::with_capacity(hooks);
         let (next, repeated, sole_rows) = (self.first, Vec::new(), Vec::new());
-        Making { plan: self, known, ops, next, callers, repeated, sole_rows }
+        let losses = Losses::default();
+        Making { plan: self, known, ops, next, callers, repeated, sole_rows, losses }
     }
 }
 
@@ -179,6 +185,9 @@ impl Making<'_> {
         self.next = self.next.plus(1);
         let archive = self.plan.archive && !entry.origin.is_archived();
         self.write(seq, tenant, (&entry.value, &entry.rows, entry.summary.as_ref()), archive);
+        if entry.origin != Origin::Copy {
+            self.losses.add_misfiltered(&entry.value);
+        }
         let claim = if logged.is_some() { entry.key.clone() } else { entry.key.take() };
         if let (Some(claim), Some(held)) = (claim, held) {
             self.take_key(seq, tenant, *claim, held);
@@ -290,7 +299,7 @@ impl Making<'_> {
         let hints = Hints { due: Arrivals::in_batch(&batch), lanes, sole_rows: self.sole_rows };
         let group =
             Group { first, last, opened_at: now, callers: self.callers, hints: Box::new(hints) };
-        let new = NewGroup { group, batch, next_seq };
+        let new = NewGroup { group, batch, losses: self.losses, next_seq };
         Built { new: Some(new), repeated: self.repeated }
     }
 }

@@ -59,8 +59,9 @@ impl ReplayEncoder {
 
     /// Encodes a hook that leaves the quarantine pen. It is committed like a hook that has just been accepted.
     pub(crate) fn release(self, envelope: &Envelope, source: &Source) -> ReplayedHook {
-        let record = source.record(&source.selector().select(envelope));
-        let value = envelope.encode_with(self.version, &record).into();
+        let selection = source.selector().select(envelope);
+        let (record, misfiltered) = (source.record(&selection), source.misfiltered(&selection));
+        let value = envelope.encode_with(self.version, &record, &misfiltered).into();
         let key = source.dedupe.as_ref().and_then(|rule| claim(envelope, rule.ttl_ms()));
         ReplayedHook { key, ..self.encode(Origin::Release, envelope, value, source, |_| true) }
     }

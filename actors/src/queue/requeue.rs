@@ -33,6 +33,7 @@ use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, KvError};
 use crate::sources::SourceSet;
 use crate::store::StoreHandle;
+use crate::store::losses::Losses;
 
 /// The limit that replaces `tenants.max` for a survivor.
 pub(super) const MAX_TENANTS: u32 = u32::MAX - 1;
@@ -161,6 +162,11 @@ impl Requeuer {
     ) -> Result<Vec<Requeued>, KvError> {
         let times = (clock.now_ms(), clock.settled_ms());
         self.taken_keys.clear();
+        let mut losses = Losses::default();
+        for (_, survivor) in survivors.iter().filter(|(_, it)| !self.is_erased(&it.envelope)) {
+            losses.add_misfiltered(&survivor.value);
+        }
+        losses.write(&self.store, ops.batch_mut())?;
         survivors
             .into_iter()
             .map(|survivor| self.write_one(sources, survivor, times, ops))

@@ -4,6 +4,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use super::Source;
+use crate::dispatch::SinkRef;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
@@ -23,6 +24,12 @@ impl Source {
     pub(crate) fn record(&self, selection: &Selection) -> SelectedSinks {
         let selected = self.present().filter(|it| selection.contains(it.sink.index.into()));
         SelectedSinks::new(&selected.collect::<Vec<_>>())
+    }
+
+    /// Returns the ids of the durable sinks that a mismatched filter leaves out. They are stored with the hook too.
+    pub(crate) fn misfiltered(&self, selection: &Selection) -> Vec<String> {
+        let sinks = self.selector().misfiltered(selection);
+        sinks.filter_map(|index| Some(SinkRef::all(self).nth(index)?.id())).collect()
     }
 
     /// Returns the present sink of each recorded one. A sink without a name is found by its address, because another host may

@@ -181,24 +181,16 @@ pub(crate) struct SinkProblems {
     pub(crate) fingerprint: u64,
     pub(crate) mismatched: u64,
     pub(crate) unparsed: u64,
-    /// The mismatched hooks that a durable sink did not get, and that are no dead letters.
-    pub(crate) missed: u64,
     /// That of the last mismatch, or else of the last body that could not be parsed.
     pub(crate) advice: String,
 }
 
 impl SinkProblems {
     /// Returns whether a restart must not lose the change.
-    pub(crate) fn add(
-        &mut self,
-        fingerprint: u64,
-        problem: &FilterProblem,
-        is_missed: bool,
-    ) -> bool {
+    pub(crate) fn add(&mut self, fingerprint: u64, problem: &FilterProblem) -> bool {
         if self.fingerprint != fingerprint {
-            *self = Self { fingerprint, missed: self.missed, ..Self::default() };
+            *self = Self { fingerprint, ..Self::default() };
         }
-        self.missed = self.missed.saturating_add(is_missed.into());
         if problem.is_mismatch || self.mismatched == 0 {
             self.advice.clone_from(&problem.advice);
         }

@@ -1,16 +1,18 @@
 //! The durable record of hooks that ended undelivered and left no row, and of the items that an operator has dismissed.
 //!
-//! A loss is written in the batch that deletes its hooks, so a crash cannot separate the two. Each kind has one writer. The
+//! A loss is written in the batch that deletes or commits its hooks, so a crash cannot separate the two. Each kind has one writer. The
 //! counts only grow: a dismissal is another row, which states how much of the loss the operator has seen.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{StoreHandle, scan};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::envelope::Envelope;
 use crate::model::failure::FailureClass;
 use crate::model::keys::meta::{META_DISMISSED, META_LOST, rows_under};
 use crate::ports::{KvError, Moment};
@@ -21,6 +23,7 @@ pub(crate) const EXPIRED_EARLY: &str = "hooks_expired_early";
 pub(crate) const EVICTED: &str = "dead_letters_evicted";
 pub(crate) const MISSING: &str = "hooks_missing";
 pub(crate) const DAMAGED: &str = "hooks_damaged";
+pub(crate) const MISFILTERED: &str = "hooks_misfiltered";
 pub(crate) const UNVERIFIED: &str = "quarantine_expired";
 pub(crate) const ABANDONED: &str = "catch_up_abandoned";
 pub(crate) const UNLISTED: &str = "catch_up_gap";
@@ -137,6 +140,17 @@ pub(crate) struct Losses(pub(crate) BTreeMap<Key, Loss>);
 impl Losses {
     pub(crate) fn add(&mut self, key: Key, loss: Loss) {
         self.0.entry(key).and_modify(|sum| *sum = sum.plus(loss)).or_insert(loss);
+    }
+
+    /// Adds a loss for each sink that a mismatched filter left out of a hook that is being committed.
+    pub(crate) fn add_misfiltered(&mut self, value: &Bytes) {
+        for sink_id in Envelope::misfiltered(value) {
+            let Ok(hook) = Envelope::decode_shared(value) else { return };
+            self.add(
+                Key::new(&hook.source_id, MISFILTERED, sink_id),
+                Loss::at(hook.received_at_ms),
+            );
+        }
     }
 
     /// Adds these losses to the stored ones. A corrupt row is replaced, so that it does not stop the writer's work.

@@ -496,12 +496,19 @@ async fn a_hook_keeps_its_recorded_sinks_and_one_without_a_record_is_counted() {
         &[RowSink { index: 0, name: Some("gone"), ..present }, present]
             .map(|sink| Selected { sink, address: None }),
     );
-    let value = rig.envelope(r#"{"type":"push"}"#).encode_with(ValueVersion::V0, &selected);
+    let value = rig.envelope(r#"{"type":"push"}"#).encode_with(
+        ValueVersion::V0,
+        &selected,
+        &["unfit".to_owned()],
+    );
     rig.log.append(0, Producer::new(NODE, "0").record(Seq(1), value.into()).unwrap());
     rig.logged(2, r#"{"type":"push"}"#);
     rig.boot().await.unwrap();
     let facts: Value = serde_json::from_slice(&rig.row(b"m:restore_log").unwrap()).unwrap();
     assert_eq!(facts["unsure_deliveries"], 1);
+    let key = format!("m:lost:{}\0hooks_misfiltered\0unfit", rig.envelope("").source_id);
+    let loss: Value = serde_json::from_slice(&rig.row(key.as_bytes()).unwrap()).unwrap();
+    assert_eq!(loss["hooks"], 1);
     let _node = rig.bench.start().await;
     secs(5).await;
     assert_eq!((sink.deliveries().len(), rig.deliveries()), (1, vec![(1, 2, RowState::Dead)]));

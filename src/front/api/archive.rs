@@ -4,7 +4,7 @@ use ankusa_actors::archive::{
     ArchiveError, Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalSearch,
     NodeFilter, Prune,
 };
-use ankusa_actors::health::{Kind, Probe};
+use ankusa_actors::health::Probe;
 use ankusa_actors::model::archive::{Day, node_name};
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::envelope::VerificationTerm;
@@ -223,8 +223,7 @@ async fn prune(
         return Err(Refusal::new(StatusCode::CONFLICT, &body));
     }
     let health = api.admin.check(Probe::Write).await;
-    let has_only_copies = |kind| [Kind::DeadLettersEvicted, Kind::SinksMisfiltered].contains(&kind);
-    if !health.findings.items(has_only_copies).is_empty() {
+    if health.needs_archive_before(until_ms.saturating_add(1)) {
         let message = "the archive has the only copy of evicted dead letters, or of hooks that a filter does not fit; replay \
                        them from the archive, and dismiss their item in `ankusa ctl attention`";
         let body = json!({"error": "only_copy", "message": message});

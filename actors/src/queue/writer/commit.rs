@@ -13,6 +13,7 @@ use crate::queue::dual::logged::LoggedGroup;
 use crate::queue::group::{Built, GroupPlan, NewGroup};
 use crate::queue::ledger::Group;
 use crate::queue::writer_handle::CommitBatch;
+use crate::store::losses::Losses;
 
 impl WriterState {
     pub(super) async fn commit(&mut self, batches: Vec<CommitBatch>, myself: &ActorRef<WriterMsg>) {
@@ -31,7 +32,7 @@ impl WriterState {
         for (seq, caller) in repeated {
             self.args.ledger.join(seq, caller);
         }
-        let Some(NewGroup { mut group, mut batch, next_seq }) = new else {
+        let Some(NewGroup { mut group, mut batch, losses, next_seq }) = new else {
             return logged.into_iter().for_each(|it| it.join_duplicates(&self.args.ledger));
         };
         let (hooks, last) = (next_seq.0.saturating_sub(plan.first.0), group.last);
@@ -48,7 +49,7 @@ impl WriterState {
         if let Some(logged) = logged {
             logged.start(&self.args.ledger, (plan.first, last), &mut batch);
         }
-        let applied = self.write(last, batch, myself).await;
+        let applied = self.write(last, (batch, losses), myself).await;
         drop(permits);
         if applied {
             let took = started.elapsed();
@@ -84,7 +85,7 @@ impl WriterState {
     pub(super) async fn write(
         &mut self,
         last: Seq,
-        mut batch: Batch,
+        (mut batch, losses): (Batch, Losses),
         myself: &ActorRef<WriterMsg>,
     ) -> bool {
         if let Some(intake) = self.args.ledger.intake() {
@@ -96,7 +97,11 @@ impl WriterState {
             batch = obligations;
         }
         // The commit: one atomic batch, which the Syncer makes durable.
-        if let Err(error) = self.rows.apply_on(batch, Lane::Commit).await
+        let applied = async {
+            losses.write(&self.args.store, &mut batch)?;
+            self.rows.apply_on(batch, Lane::Commit).await
+        };
+        if let Err(error) = applied.await
             && !canary::IGNORE_ERROR.is_on()
         {
             warn!(%error, last_seq = last.0, "group commit failed; rolling it back (fence)");

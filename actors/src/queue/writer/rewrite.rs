@@ -48,7 +48,7 @@ impl WriterState {
             let end = next.unwrap_or(self.next_seq);
             let plan = self.plan(first);
             let Some(known) = &mut self.known else { return };
-            let Some(NewGroup { group, batch, .. }) =
+            let Some(NewGroup { group, batch, losses, .. }) =
                 plan.rebuild(&hooks, held, (end, self.next_seq), known)
             else {
                 return;
@@ -58,7 +58,7 @@ impl WriterState {
                 return;
             }
             intake.rewriting_until(next);
-            self.write(last, batch, myself).await;
+            self.write(last, (batch, losses), myself).await;
         }
     }
 

@@ -17,6 +17,10 @@ const KIND: [u8; 2] = *b"AE";
 /// The encoded key of the selected sinks. It is a binary, which sorts after the atoms, and which older readers skip.
 const SINKS_KEY: &[u8] = b"m\0\0\0\x05sinks";
 
+/// The encoded key of the sinks that a mismatched filter left out. Its value is a binary with their ids, each followed by
+/// NUL. The pair is last, so that the last byte of a hook rules it out in most cases.
+const UNFIT_KEY: &[u8] = b"m\0\0\0\x05unfit";
+
 /// One hook as the edge received it. The stored fields must stay compatible with the Elixir implementation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
@@ -104,20 +108,41 @@ impl Envelope {
 
     /// Appends the encoded envelope to `out`.
     pub fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
-        self.write(version, None, out);
+        self.write(version, None, &[], out);
     }
 
-    /// Encodes the envelope together with the sinks that were selected for it.
+    /// Encodes the envelope together with the sinks that were selected for it, and the ids of those that a mismatched filter
+    /// left out.
     #[doc(hidden)]
-    pub fn encode_with(&self, version: ValueVersion, selected: &SelectedSinks) -> Vec<u8> {
+    pub fn encode_with(
+        &self,
+        version: ValueVersion,
+        selected: &SelectedSinks,
+        misfiltered: &[String],
+    ) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.size_hint() + SINKS_KEY.len() + selected.0.len());
-        self.write(version, Some(selected), &mut out);
+        self.write(version, Some(selected), misfiltered, &mut out);
         out
     }
 
-    fn write(&self, version: ValueVersion, selected: Option<&SelectedSinks>, out: &mut Vec<u8>) {
+    /// Returns the ids of the sinks that a mismatched filter left out of a stored hook.
+    #[doc(hidden)]
+    pub fn misfiltered(value: &[u8]) -> Vec<&str> {
+        let term = value.ends_with(&[0]).then(|| term_under(UNFIT_KEY, value)).flatten();
+        let ids = term.and_then(|term| Reader::bare(term).text().ok());
+        ids.unwrap_or_default().split_terminator('\0').collect()
+    }
+
+    fn write(
+        &self,
+        version: ValueVersion,
+        selected: Option<&SelectedSinks>,
+        misfiltered: &[String],
+        out: &mut Vec<u8>,
+    ) {
         version.write_prefix(KIND, out);
-        let optional = usize::from(self.query.is_some()) + usize::from(selected.is_some());
+        let optional = [self.query.is_some(), selected.is_some(), !misfiltered.is_empty()];
+        let optional = optional.into_iter().filter(|is_present| *is_present).count();
         TermWriter::versioned(out).map(13 + optional, |map| {
             map.key("body").binary(&self.body);
             map.key("content_type").optional_binary(self.content_type.as_deref());
@@ -146,6 +171,11 @@ impl Envelope {
             }
             if let Some(selected) = selected {
                 map.raw_pair(SINKS_KEY, &selected.0);
+            }
+            if !misfiltered.is_empty() {
+                let mut ids = Vec::new();
+                TermWriter::bare(&mut ids).text(&(misfiltered.join("\0") + "\0"));
+                map.raw_pair(UNFIT_KEY, &ids);
             }
         });
     }
@@ -195,17 +225,22 @@ impl Envelope {
 impl SelectedSinks {
     /// Reads them from a stored hook. Returns `None` if the release that accepted it recorded none.
     pub fn of_hook(value: &[u8]) -> Option<Self> {
-        let Versioned::Term(term) = Versioned::of(KIND, value) else { return None };
-        let mut selected = None;
-        let read = Reader::versioned(term).ok()?.map(|key, value| {
-            let term = value.raw()?;
-            if key.as_binary().is_some() && key.canonical() == SINKS_KEY {
-                selected = Self::of_term(term);
-            }
-            Ok::<_, EtfError>(())
-        });
-        selected.filter(|_| read.is_ok())
+        Self::of_term(term_under(SINKS_KEY, value)?)
     }
+}
+
+/// Returns the term that a stored hook has under an encoded binary key.
+fn term_under<'a>(wanted: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
+    let Versioned::Term(term) = Versioned::of(KIND, value) else { return None };
+    let mut found = None;
+    let read = Reader::versioned(term).ok()?.map(|key, value| {
+        let term = value.raw()?;
+        if key.as_binary().is_some() && key.canonical() == wanted {
+            found = Some(term);
+        }
+        Ok::<_, EtfError>(())
+    });
+    found.filter(|_| read.is_ok())
 }
 
 /// Collects the fields during decoding, in any order.

@@ -82,12 +82,17 @@ mod tests {
         let (hook, selected) =
             (Envelope::new(HookId::v7(1, 2), "s", "{}"), SelectedSinks::new(&SINKS));
         for version in [ValueVersion::V0, ValueVersion::V1] {
-            let (plain, value) = (hook.encode(version), hook.encode_with(version, &selected));
+            let (plain, value) = (hook.encode(version), hook.encode_with(version, &selected, &[]));
             assert_eq!(&value[plain.len()..], GOLDEN);
             assert_eq!(Envelope::decode(&value).as_ref(), Ok(&hook));
             assert_eq!(SelectedSinks::of_hook(&value).unwrap().sinks(), SINKS);
             assert_eq!(SelectedSinks::of_hook(&plain), None);
             assert!((0..value.len()).all(|end| SelectedSinks::of_hook(&value[..end]).is_none()));
+            let unfit = hook.encode_with(version, &selected, &["a".into(), "http:1".into()]);
+            assert_eq!(&unfit[value.len()..], b"m\0\0\0\x05unfitm\0\0\0\x09a\0http:1\0");
+            assert_eq!(Envelope::decode(&unfit).as_ref(), Ok(&hook));
+            assert_eq!(Envelope::misfiltered(&unfit), ["a", "http:1"]);
+            assert!(Envelope::misfiltered(&value).is_empty());
             let row = PendingRow::unrouted("s", 1, Some(&selected), version).bytes(5);
             assert_eq!(
                 DeliveryRow::decode(&row).unwrap().selected_sinks().as_ref(),

@@ -198,11 +198,17 @@ impl Selector {
         selection
     }
 
-    /// Whether a durable sink is left out only because its filter is mismatched.
+    /// Returns the durable sinks that are left out only because their filters are mismatched.
+    #[doc(hidden)]
+    pub fn misfiltered(&self, selection: &Selection) -> impl Iterator<Item = usize> {
+        let sinks = selection.problems.iter().map(|it| it.sink);
+        sinks.filter(|sink| self.keepers.contains(sink) && !selection.contains(*sink))
+    }
+
+    /// Whether there is such a sink.
     #[doc(hidden)]
     pub fn is_in_doubt(&self, selection: &Selection) -> bool {
-        let mut sinks = selection.problems.iter().map(|it| it.sink);
-        sinks.any(|sink| self.keepers.contains(&sink) && !selection.contains(sink))
+        self.misfiltered(selection).next().is_some()
     }
 
     /// Returns the result of [`Self::select`] for one sink, with its cause.
