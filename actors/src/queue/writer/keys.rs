@@ -18,6 +18,7 @@ use crate::queue::group::Known;
 use crate::queue::ledger::Group;
 use crate::queue::recent_keys::KeyClaim;
 use crate::queue::writer_handle::{CommitEntry, Ended, ExpiredKey, ExpiredKeys, Origin};
+use crate::store::losses::Losses;
 
 /// The delay before a chunk of expired keys is tried again while fsyncs are behind.
 const EXPIRY_RETRY: Duration = Duration::from_millis(5);
@@ -83,7 +84,7 @@ impl WriterState {
         let (batch, ended) = end(keys, known, last);
         let (first, opened_at) = (self.next_seq, Instant::now());
         let group = Group { first, last, opened_at, callers: Vec::new(), hints: Box::default() };
-        if self.enter(group) && self.write(last, batch, myself).await {
+        if self.enter(group) && self.write(last, (batch, Losses::default()), myself).await {
             let _ = reply.send(ended);
         }
     }
