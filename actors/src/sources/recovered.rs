@@ -4,7 +4,6 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use super::Source;
-use crate::dispatch::SinkRef;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
@@ -28,8 +27,11 @@ impl Source {
 
     /// Returns the ids of the durable sinks that a mismatched filter leaves out. They are stored with the hook too.
     pub(crate) fn misfiltered(&self, selection: &Selection) -> Vec<String> {
-        let sinks = self.selector().misfiltered(selection);
-        sinks.filter_map(|index| Some(SinkRef::all(self).nth(index)?.id())).collect()
+        let id = |index: usize| {
+            let sink = self.sinks.get(index)?;
+            Some(sink.name().map_or_else(|| format!("{}:{index}", sink.kind()), str::to_owned))
+        };
+        self.selector().misfiltered(selection).filter_map(id).collect()
     }
 
     /// Returns the present sink of each recorded one. A sink without a name is found by its address, because another host may
