@@ -25,6 +25,9 @@ const MIB: u64 = 1 << 20;
 /// Limit on the total size of a store's memtables, in bytes, regardless of the sizes per column family.
 pub const MEMTABLES_MAX_BYTES: u64 = 256 << 20;
 
+/// The bytes of a table or blob file after which the kernel starts writing them to the disk.
+const BYTES_PER_SYNC: u64 = 2 * MIB;
+
 /// RocksDB's defaults for the rate limiter: the refill period in microseconds, and the fairness (a compaction takes
 /// priority over a flush one time in `RATE_FAIRNESS`).
 const RATE_REFILL_US: i64 = 100_000;
@@ -156,6 +159,8 @@ impl RocksOptions {
             let rate = i64::try_from(self.rate_limit_bytes_per_s).unwrap_or(i64::MAX);
             options.set_ratelimiter(rate, RATE_REFILL_US, RATE_FAIRNESS);
         }
+        // The WAL's fsync would otherwise wait behind that of a complete file. This does not apply to the WAL.
+        options.set_bytes_per_sync(BYTES_PER_SYNC);
         // Table files share the file descriptor limit with sockets.
         options.set_max_open_files(signed(self.max_open_files));
         // `info_log` writes RocksDB's log. In case RocksDB ever writes one itself, keep at most five files ...

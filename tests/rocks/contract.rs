@@ -317,6 +317,7 @@ const FIXED: &[(&str, &str)] = &[
     ("wal_recovery_mode", "kTolerateCorruptedTailRecords"),
     ("db_write_buffer_size", "268435456"),
     ("keep_log_file_num", "5"),
+    ("bytes_per_sync", "2097152"),
     ("max_log_file_size", "16777216"),
     // These must stay off: durability depends on it, or they have caused failures in other systems.
     ("enable_pipelined_write", "false"),

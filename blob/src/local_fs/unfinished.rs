@@ -23,6 +23,9 @@ const NAMES_MAX: u32 = 100;
 /// memory, which took ten times as long as the copy (ext4 on Linux 6.18: 200 ms for 16 MiB in one call, 20 ms in 64).
 const WRITE_BYTES: usize = 256 << 10;
 
+/// The most bytes that are left for one fsync. On a shared disk, the fsync of the node's WAL waits behind it.
+const SYNC_BYTES: usize = 4 << 20;
+
 /// The wait for the lock of a concurrent create: the number of attempts, and the time between two.
 const LOCK_ATTEMPTS: u32 = 500;
 const LOCK_RETRY: Duration = Duration::from_millis(10);
@@ -34,6 +37,7 @@ pub(super) struct Unfinished {
     name: String,
     key: BlobKey,
     file: File,
+    unsynced_bytes: usize,
     is_published: bool,
 }
 
@@ -73,6 +77,7 @@ impl Unfinished {
                         name,
                         key,
                         file,
+                        unsynced_bytes: 0,
                         is_published: false,
                     });
                 }
@@ -88,6 +93,11 @@ impl Unfinished {
     /// Appends `pieces`.
     pub(super) fn with(mut self, pieces: &[Bytes]) -> Result<Self, BlobError> {
         for bytes in pieces.iter().flat_map(|piece| piece.chunks(WRITE_BYTES)) {
+            if self.unsynced_bytes >= SYNC_BYTES {
+                self.sync()?;
+                self.unsynced_bytes = 0;
+            }
+            self.unsynced_bytes += bytes.len();
             let written = self.file.write_all(bytes);
             written.map_err(|error| failed("write", self.key.as_str(), errno(&error)))?;
         }
