@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::dispatch::{DlqSize, TENANTS_SHOWN};
+use ankusa_actors::dispatch::TENANTS_SHOWN;
 use ankusa_actors::health::Probe;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
@@ -86,18 +86,31 @@ impl Actor for Gauges {
 
 /// Returns the number of unfinished deliveries, or in direct mode the number of hooks in flight.
 pub(super) fn backlog(admin: &Admin) -> Option<u64> {
+    backlog_of(admin, counts(admin).as_ref())
+}
+
+fn backlog_of(admin: &Admin, counts: Option<&Counts>) -> Option<u64> {
     if let Some(direct) = &admin.handles.direct {
         return u64::try_from(direct.inflight()).ok();
     }
-    let counts = admin.counters_together([Field::Pending, Field::Scheduled, Field::Inflight]);
-    u64::try_from(counts.ok()?.iter().sum::<i64>()).ok()
+    let unfinished = [Field::Pending, Field::Scheduled, Field::Inflight];
+    counts.map(|counts| unfinished.iter().map(|field| counts[field.index()]).sum())
+}
+
+/// The node's counters, by the index of their field.
+type Counts = [u64; Field::COUNT];
+
+fn counts(admin: &Admin) -> Option<Counts> {
+    // A counter should never be negative. Report 0 if it is.
+    Some(admin.counters_together(Field::ALL).ok()?.map(|count| u64::try_from(count).unwrap_or(0)))
 }
 
 impl GaugesState {
     async fn sample(&self) {
         self.count_restarts();
         let GaugesArgs { admin, metrics, data_dir, .. } = &self.args;
-        metrics.traffic.record(backlog(admin));
+        let counts = admin.off_runtime(counts).await;
+        metrics.traffic.record(backlog_of(admin, counts.as_ref()));
         self.sample_health().await;
         if let Ok(stats) = admin.store_stats().await {
             metrics.gauges.set_store(stats);
@@ -108,8 +121,12 @@ impl GaugesState {
         if let Some(room) = admin.handles.store.state().room {
             metrics.gauges.set_wal_limit(wal_limit_bytes(room.total_bytes));
         }
-        if let Some(queue) = self.queue() {
+        if let Some(counts) = &counts {
+            let (queue, count) = (self.queue(counts), |field: Field| counts[field.index()]);
             metrics.gauges.set_queue(queue);
+            let is_full = admin.handles.dlq.full().is_some();
+            metrics.dlq.set(count(Field::Dead), count(Field::DeadBytes), is_full);
+            metrics.claims.set_leases(count(Field::ClaimLeases));
             if let Ok(most) = admin.most_pending(TENANTS_SHOWN).await {
                 metrics.set_tenants_pending(queue.pending, self.named(&most));
             }
@@ -117,12 +134,6 @@ impl GaugesState {
         metrics.backup.sample(&admin.handles.backup);
         if let Ok(backlog) = admin.handles.audit.backlog() {
             metrics.audit.set(admin.handles.audit.status(), backlog);
-        }
-        if let Ok(size) = DlqSize::read(&admin.handles.store) {
-            metrics.dlq.set(size.rows, size.bytes, admin.handles.dlq.full().is_some());
-        }
-        if let Ok(leases) = admin.counter(Field::ClaimLeases) {
-            metrics.claims.set_leases(u64::try_from(leases).unwrap_or(0));
         }
         if let Some(lag_ms) = admin.lifecycle_lag_ms() {
             metrics.lifecycle.set_lag_ms(lag_ms);
@@ -202,13 +213,10 @@ impl GaugesState {
         })
     }
 
-    fn queue(&self) -> Option<QueueGauges> {
-        let admin = &self.args.admin;
-        let counts = admin.counters_together(Field::ALL).ok()?;
-        // A counter should never be negative. Report 0 if it is.
-        let counter = |field: Field| u64::try_from(counts[field.index()]).unwrap_or(0);
+    fn queue(&self, counts: &Counts) -> QueueGauges {
+        let (admin, counter) = (&self.args.admin, |field: Field| counts[field.index()]);
         let oldest = admin.handles.dispatch.snapshot().oldest_due_at_ms;
-        Some(QueueGauges {
+        QueueGauges {
             pending: counter(Field::Pending),
             scheduled: counter(Field::Scheduled),
             inflight: counter(Field::Inflight),
@@ -219,6 +227,6 @@ impl GaugesState {
             archive_pending: counter(Field::ArchivePending),
             dedupe_keys: counter(Field::Dedupe),
             oldest_due_age_ms: oldest.map_or(0, |at| self.args.clock.now_ms().saturating_sub(at)),
-        })
+        }
     }
 }

@@ -32,6 +32,14 @@ impl Admin {
         Ok(fields.map(|field| counts[field.index()]))
     }
 
+    /// Runs `read` where it cannot delay an ack. A read of the counters folds every change since the last flush.
+    #[doc(hidden)]
+    pub async fn off_runtime<T: Send + 'static>(&self, read: fn(&Self) -> T) -> T {
+        let own = self.clone();
+        let done = self.handles.archive.cpu().run_blocking(move || read(&own)).await;
+        done.unwrap_or_else(|| read(self))
+    }
+
     pub fn next_seq(&self) -> Result<Seq, AdminError> {
         let stored = self.handles.store.get(Cf::Default, META_NEXT_SEQ)?;
         Ok(Seq(stored.as_deref().and_then(read_u64).unwrap_or(Seq::FIRST.0)))

@@ -121,7 +121,7 @@ impl Admin {
     /// The tenants with the most rows waiting for their first attempt, at most `count` of them, and how many each. Reads the
     /// counters of every tenant, unless the node has no such rows.
     pub async fn most_pending(&self, count: usize) -> Result<Vec<(TenantOrd, usize)>, AdminError> {
-        if self.counter(Field::Pending)? == 0 {
+        if self.off_runtime(|admin| admin.counter(Field::Pending)).await? == 0 {
             return Ok(Vec::new());
         }
         let mut most = self.tenants_with(&[Field::Pending]).await?;

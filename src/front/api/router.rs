@@ -185,11 +185,11 @@ async fn wal(State(api): State<Api>) -> Response {
 }
 
 async fn status(State(control): State<Control>) -> Json<Value> {
-    Json(control.api.admin.status())
+    Json(control.api.admin.off_runtime(Admin::status).await)
 }
 
 async fn node(State(api): State<Api>) -> Json<Value> {
-    Json(api.admin.status())
+    Json(api.admin.off_runtime(Admin::status).await)
 }
 
 async fn tree(State(api): State<Api>) -> Json<Value> {

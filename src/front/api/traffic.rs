@@ -17,5 +17,7 @@ pub(super) fn routes() -> Table<Api> {
 async fn traffic(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     Fields::read(query.as_deref(), &[])?;
     let now_ms = api.admin.handles.ingest.clock.now_ms();
-    Ok(Json(json!({"intervals": api.metrics.traffic.intervals(backlog(&api.admin), now_ms)})))
+    Ok(Json(
+        json!({"intervals": api.metrics.traffic.intervals(api.admin.off_runtime(backlog).await, now_ms)}),
+    ))
 }
