@@ -93,10 +93,12 @@ impl Actor for HistorySweeper {
         message: HistorySweeperMsg,
         state: &mut HistorySweeperState,
     ) -> Result<(), ActorProcessingErr> {
+        let began = Instant::now();
         let delay = match message {
             HistorySweeperMsg::Crash => told_to_crash(),
             HistorySweeperMsg::Sweep => match state.sweep().await {
-                Ok(true) => Duration::ZERO,
+                // Leave at least half of the time to other work.
+                Ok(true) => began.elapsed(),
                 Ok(false) if state.args.config.is_none() => return Ok(()),
                 Ok(false) => INTERVAL,
                 Err(error) => {

@@ -2,8 +2,8 @@
 //!
 //! The sweeper reads the expiry index and the keys that it names, and passes each chunk to the Writer. The Writer deletes a
 //! key only if its expiry time is still the one that the sweeper read, so a key that was reused in the meantime is kept. A
-//! full chunk is followed immediately by the next, so that a node that was down for days catches up; otherwise the sweeper
-//! waits for the interval.
+//! sweep proceeds at twice the pace at which its keys expired, so that it is no burst. Keys that are long overdue are deleted
+//! without a pause, so that a node that was down for days catches up.
 //!
 //! Tombstones slow a scan until they are compacted, so each scan starts where the previous one ended. No entry can appear
 //! behind the cursor, because a key written later expires later.
@@ -27,7 +27,7 @@ use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
 
 pub enum DedupeSweeperMsg {
-    /// Sweep one chunk, then continue: immediately if it was full, otherwise after the interval.
+    /// Sweep one chunk, then continue: soon if it was full, otherwise after the interval.
     Sweep,
     /// Panic, for a drill.
     Crash,
@@ -107,6 +107,7 @@ impl DedupeSweeperState {
         let Ok(Chunk { keys, seen, next, is_full }) = self.read(from.as_ref()).await else {
             return idle;
         };
+        let pause = self.pause_after(&keys);
         let ended = if keys.is_empty() {
             Some(Ended { looked: true, ..Ended::default() })
         } else {
@@ -120,7 +121,16 @@ impl DedupeSweeperState {
         }
         self.report(ended);
         self.from = next.map(|next| (next, generation)).or(from);
-        if is_full { Duration::ZERO } else { idle }
+        if is_full { pause } else { idle }
+    }
+
+    /// Returns half the period in which `keys` expired, unless one is overdue by more than two intervals.
+    fn pause_after(&self, keys: &[ExpiredKey]) -> Duration {
+        let times = keys.iter().map(|key| key.expires_at_ms);
+        let (first_ms, last_ms) = times.clone().min().zip(times.max()).unwrap_or_default();
+        let overdue_ms = self.args.clock.settled_ms().saturating_sub(first_ms);
+        let is_behind = overdue_ms / 2 > self.args.config.sweep_interval_ms;
+        Duration::from_millis(if is_behind { 0 } else { (last_ms - first_ms) / 2 })
     }
 
     async fn read(&self, from: Option<&(Vec<u8>, u64)>) -> Result<Chunk, KvError> {
@@ -136,6 +146,8 @@ impl DedupeSweeperState {
         let next = pairs.last().map(|(last, _)| [last.as_slice(), &[0]].concat());
         let entries = pairs.into_iter().filter(|(key, value)| !is_sentinel(cf, key, value));
         let mut keys: Vec<ExpiredKey> = entries.map(|(entry, _)| expired(entry)).collect();
+        // In key order, each lookup and each deletion starts from the position of the previous one.
+        keys.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         let seen = writer.look_at_keys();
         if keys.is_empty() {
             return Ok(Chunk { keys, seen, next, is_full: more });
