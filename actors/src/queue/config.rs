@@ -30,7 +30,8 @@ pub struct BatcherConfig {
     pub group_commit_max_bytes: usize,
     /// Hooks of one writer group, > 0.
     pub group_commit_max_records: usize,
-    /// The longest the Writer waits for a group to fill, in milliseconds, >= 0. Nothing waits at low load.
+    /// The longest the Writer waits for a group to fill, in milliseconds, >= 0. From 400 hooks per second, small groups
+    /// are this far apart, which saves CPU and fsyncs. Nothing waits at a lower load, or with 0.
     pub group_commit_delay_ms: u64,
     /// A hook whose commit has not started within this time gets 503 and is never stored, in milliseconds, > 0. Providers
     /// disconnect after about five seconds, so a longer deadline stores hooks that no client is waiting for.
@@ -56,7 +57,7 @@ impl Default for BatcherConfig {
             tenant_share_percent: 87,
             group_commit_max_bytes: 4 << 20,
             group_commit_max_records: 4_096,
-            group_commit_delay_ms: 1,
+            group_commit_delay_ms: 5,
             start_deadline_ms: 2_000,
             stall_ms: 1_000,
             max_unsynced_groups: 128,

@@ -17,6 +17,12 @@ impl SyncedMark {
         *self.seq.borrow()
     }
 
+    /// Waits until the mark is at least `seq`.
+    pub(super) async fn reaches(&self, seq: Seq) {
+        // The channel cannot close, because `self` has its sender.
+        _ = self.seq.subscribe().wait_for(|mark| *mark >= seq).await;
+    }
+
     /// Raises the mark. It never decreases.
     pub fn raise(&self, to: Seq) {
         self.seq.send_if_modified(|seq| {

@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
+use self::spacing::Spacing;
 use super::canary;
 use super::config::{BatcherConfig, DedupeConfig, TenantsConfig};
 use super::fence;
@@ -36,6 +37,7 @@ mod commit;
 mod keys;
 mod load;
 mod rewrite;
+mod spacing;
 
 /// The delay between two attempts to fence, or to load the state.
 const FENCE_RETRY: Duration = Duration::from_millis(50);
@@ -99,6 +101,7 @@ pub struct WriterState {
     fencing: Option<Instant>,
     next_seq: Seq,
     last_group_hooks: usize,
+    spacing: Spacing,
     /// A lower bound of the synced mark recorded in the WAL.
     noted: Seq,
     /// A `NoteSynced` is scheduled.
@@ -127,6 +130,7 @@ impl Actor for Writer {
             fencing: None,
             next_seq: Seq::FIRST,
             last_group_hooks: 0,
+            spacing: Spacing::new(Instant::now()),
             noted: Seq(0),
             noting: false,
             is_rewrite_scheduled: false,

@@ -86,6 +86,23 @@ async fn groups_run_ahead_of_the_fsync_by_so_many_and_no_more() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_steady_load_shares_its_fsyncs_unless_the_delay_is_zero() {
+    for (delay_ms, syncs) in [(5, 200..=320), (0, 1_000..=1_010)] {
+        let mut bench = Bench::default();
+        bench.settings.batcher.group_commit_delay_ms = delay_ms;
+        let node = bench.start().await;
+        let (before, mut sent) = (bench.disk.counts().syncs, Vec::new());
+        for _ in 0..1_000 {
+            sent.extend(sending(&bench, &node, 2));
+            millis(1).await;
+        }
+        all_committed(sent).await;
+        let counted = bench.disk.counts().syncs - before;
+        assert!(syncs.contains(&counted), "{counted} fsyncs with a delay of {delay_ms} ms");
+    }
+}
+
 /// Returns the group sizes for 100 closed-loop clients. Each sends again after its response, some slightly later than
 /// others.
 async fn closed_loop(delay_ms: u64) -> Vec<u64> {

@@ -2,30 +2,55 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::WriterState;
+use crate::model::ids::Seq;
 use crate::queue::writer_handle::{CommitBatch, CommitEntry, Origin};
 
 /// A group at least this large makes the next one wait for its callers.
 const LARGE_GROUP_HOOKS: usize = 64;
+
+/// A group of this many bytes is not held: its fixed cost is small in comparison.
+const LARGE_GROUP_BYTES: usize = 256 << 10;
 
 /// The most polls of a lingering group for more batches. Each poll lets the batchers run once.
 const LINGER_POLLS: usize = 8;
 
 impl WriterState {
     /// Takes all waiting batches, up to the caps.
-    pub(super) async fn collect(&self) -> Vec<CommitBatch> {
+    pub(super) async fn collect(&mut self) -> Vec<CommitBatch> {
         let mut batches = Vec::new();
         let (mut hooks, mut bytes) = (0, 0);
         self.take_up_to_caps(&mut batches, &mut hooks, &mut bytes);
-        if hooks > 0
-            && hooks < self.last_group_hooks / 2
-            && self.last_group_hooks >= LARGE_GROUP_HOOKS
-        {
-            self.linger(&mut batches, &mut hooks, &mut bytes).await;
+        if hooks == 0 {
+            return batches;
         }
+        if self.last_group_hooks >= LARGE_GROUP_HOOKS {
+            self.linger(&mut batches, &mut hooks, &mut bytes).await;
+        } else if hooks < LARGE_GROUP_HOOKS && bytes < LARGE_GROUP_BYTES {
+            self.hold().await;
+            self.take_up_to_caps(&mut batches, &mut hooks, &mut bytes);
+        }
+        self.spacing.count(hooks, Instant::now());
         batches
+    }
+
+    /// Under a steady load, holds a small group until its turn, and while an fsync runs, because it could not be synced
+    /// sooner. Waits at most `group_commit_delay_ms`.
+    async fn hold(&self) {
+        let delay = Duration::from_millis(self.args.config.group_commit_delay_ms);
+        let Some(turn) = self.spacing.next_group(delay).filter(|_| !delay.is_zero()) else {
+            return;
+        };
+        let now = Instant::now();
+        if turn > now {
+            sleep_until(turn).await;
+        }
+        if self.args.ledger.open_groups() > 0 {
+            let last = Seq(self.next_seq.0.saturating_sub(1));
+            _ = timeout_at(now + delay, self.args.mark.reaches(last)).await;
+        }
     }
 
     /// Drops the hooks that do not fit on the disk, which rejects them. A replayed hook never overtakes a dropped one.
