@@ -26,8 +26,8 @@ node:
   # Threads of the main runtime, 1 to 1024; null for one per core not used by dispatch_workers. Too few leave cores idle;
   # more threads than cores contend.
   runtime_workers: null
-  # Threads dedicated to delivery, 0 to 1024; null for half the cores if the node has the roles edge and dispatch,
-  # otherwise 0. With 0 the main runtime also delivers: a burst is acked faster, but deliveries wait behind it.
+  # Threads dedicated to delivery, 0 to 1024; null for half the cores, and at least 1, if the node has the roles edge and
+  # dispatch, otherwise 0. They have a lower priority than acks. With 0 the main runtime also delivers, at the same priority.
   dispatch_workers: null
 
 log:
@@ -232,8 +232,9 @@ batcher:
   group_commit_max_bytes: 4194304
   # Maximum hooks per group commit, 1 to 1000000.
   group_commit_max_records: 4096
-  # The longest that the Writer waits for a group to fill under load, in milliseconds, >= 0. It does not wait at low load.
-  group_commit_delay_ms: 1
+  # The longest that the Writer waits for a group to fill under load, in milliseconds, >= 0. From 400 hooks per second, small
+  # groups are this far apart, which saves CPU and fsyncs. It does not wait at a lower load, or with 0.
+  group_commit_delay_ms: 5
   # A hook whose batch has not started to commit within this time gets 503 and is never stored, in milliseconds, > 0. A
   # short deadline rejects hooks that a slow disk could still store; beyond about 5000 the provider has already timed out.
   start_deadline_ms: 2000

@@ -1,6 +1,7 @@
 //! The host's clock, randomness and CPU load, and an event sink that discards everything.
 
 mod jumps;
+pub(crate) mod priority;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -49,7 +50,12 @@ impl Cpu for HostCpu {
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        self.main.spawn_blocking(work);
+        // A new thread has the priority of its caller, so it must join the caller's pool.
+        Handle::try_current().as_ref().unwrap_or(&self.main).spawn_blocking(work);
+    }
+
+    fn spawn_bulk(&self, work: Box<dyn FnOnce() + Send>) {
+        priority::bulk().spawn_blocking(work);
     }
 }
 

@@ -30,6 +30,7 @@ use super::guard::{self, CloseFacts};
 use super::reclaim::Reclaimer;
 use super::threads::{Periodic, Worker};
 use super::{scrub, stats};
+use crate::host::priority;
 
 /// Maximum keys that `multi_get` looks up in memory on the caller's thread, at about 1 us each, so that a group of new
 /// dedupe keys needs no thread handoff. Larger requests, and keys that need the disk, go to the blocking pool, which costs
@@ -42,6 +43,8 @@ const ROW_HEAD_BYTES: usize = 16;
 /// The RocksDB implementation of [`Kv`]. Dropping it closes the database once the last call has returned.
 pub struct RocksKv {
     commit: Worker<Batch>,
+    /// RocksDB makes a commit wait for a write in progress, so that must not run at its caller's priority.
+    background: Worker<Batch>,
     sync: Worker<()>,
     _maintenance: Periodic,
     database: Arc<Database>,
@@ -66,8 +69,8 @@ impl RocksKv {
             write_failed: AtomicBool::new(false),
             closes,
         });
-        let applies = Arc::clone(&database);
-        let syncs = Arc::clone(&database);
+        priority::lower_compaction_threads();
+        let [applies, writes, syncs] = [(); 3].map(|()| Arc::clone(&database));
         let (mut codec, corrupt) = (BlobCodec::new(Instant::now()), reclaimer.corrupt_families());
         Ok(Self {
             commit: Worker::sequential("ankusa-commit", "apply", move |batch: Batch| {
@@ -79,6 +82,9 @@ impl RocksKv {
                 })?;
                 codec.follow(&applies.db, batch.bytes(), Instant::now());
                 Ok(())
+            })?,
+            background: Worker::sequential("ankusa-write", "apply", move |batch: Batch| {
+                writes.apply(&batch)
             })?,
             sync: Worker::coalescing("ankusa-sync", "sync", move || syncs.sync())?,
             _maintenance: maintenance::start(Arc::clone(&database), reclaimer)?,
@@ -129,9 +135,7 @@ impl Kv for RocksKv {
     async fn apply(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
         match lane {
             Lane::Commit => self.commit.submit(batch).await,
-            Lane::Background => {
-                self.on_blocking_pool("apply", move |database| database.apply(&batch)).await
-            }
+            Lane::Background => self.background.submit(batch).await,
         }
     }
 
@@ -210,10 +214,10 @@ impl Kv for RocksKv {
     }
 
     async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {
-        self.on_blocking_pool("verify", move |database| {
-            scrub::read(&database.db, cf, from, max_bytes)
-        })
-        .await
+        let database = Arc::clone(&self.database);
+        let read = move || scrub::read(&database.db, cf, from, max_bytes);
+        let read = priority::bulk().spawn_blocking(read).await;
+        read.unwrap_or_else(|_| Err(not_running("verify", "the blocking call did not finish")))
     }
 }
 

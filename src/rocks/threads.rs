@@ -1,7 +1,7 @@
-//! The threads of an open database: two for the commit path, and one for maintenance.
+//! The threads of an open database: two for the commit path, one for other writes, and one for maintenance.
 //!
 //! A group costs one handoff, one wake-up and one reply: about 9 us, whereas the blocking pool costs 32 us and occasionally
-//! a few milliseconds. When their owner is dropped, both commit threads finish the jobs already submitted and exit.
+//! a few milliseconds. When their owner is dropped, the threads finish the jobs already submitted and exit.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -70,7 +70,7 @@ impl<T: Send + 'static> Worker<T> {
 
 impl Worker<()> {
     /// Starts a thread that runs `work` once for all callers that are waiting when it begins: one sync covers everything
-    /// applied before it. A failure is returned to all later callers too, because after it only an open can determine input
+    /// applied before it. A failure is returned to all later callers too, because after it only an open can determine what
     /// is on disk.
     pub(super) fn coalescing(
         name: &str,

@@ -1,4 +1,4 @@
-//! Conditions of the host: a log reader that stalls, a low limit on open files, and IPv6.
+//! Conditions of the host: a log reader that stalls, a low limit on open files, IPv6, and the priority of threads.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::Ipv6Addr;
@@ -120,4 +120,23 @@ async fn listeners_sinks_traces_and_commands_work_over_ipv6() {
     assert!(worker.last().header("host").unwrap().starts_with("[::1]:"));
     assert_eq!(node.stop().await, Some(0));
     assert_eq!(collector.named("ankusa.dispatch.attempt").len(), 1);
+}
+
+#[tokio::test]
+async fn only_threads_that_no_ack_waits_for_have_a_lower_priority() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let node = TestNode::demo(&worker).await;
+    node.accepted(b"hook").await;
+    node.drained().await;
+    assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
+    let nice = |id| rustix::process::getpriority_process(id).ok();
+    let normal = nice(Some(node.pid())).unwrap();
+    let tasks = std::fs::read_dir(format!("/proc/{}/task", node.pid().as_raw_nonzero())).unwrap();
+    let lowered = tasks.flatten().filter_map(|task| {
+        let id = rustix::process::Pid::from_raw(task.file_name().to_str()?.parse().ok()?);
+        let name = std::fs::read_to_string(task.path().join("comm")).ok()?;
+        (nice(id)? > normal).then(|| name.trim().to_owned())
+    });
+    let lowered = Vec::from_iter(lowered.collect::<std::collections::BTreeSet<_>>());
+    assert_eq!(lowered, ["ankusa-bulk", "ankusa-dispatch", "rocksdb:low"]);
 }

@@ -116,5 +116,5 @@ async fn blocking<T: Send + 'static>(
     cpu: &dyn Cpu,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ArchiveError> {
-    cpu.run_blocking(work).await.ok_or(ArchiveError::Interrupted("a background task failed"))
+    cpu.run_bulk(work).await.ok_or(ArchiveError::Interrupted("a background task failed"))
 }

@@ -19,7 +19,7 @@ impl Sha256 {
 
     /// Hashes the next chunk off the runtime.
     pub(super) async fn update(mut self, cpu: &dyn Cpu, chunk: Bytes) -> Result<Self, BackupError> {
-        let hashed = cpu.run_blocking(move || {
+        let hashed = cpu.run_bulk(move || {
             self.0.update(&chunk);
             self
         });

@@ -225,7 +225,7 @@ impl PayloadScan {
         values: Vec<(T, Bytes)>,
     ) -> Result<Examined<T>, Halt> {
         let criteria = Arc::clone(&self.criteria);
-        let examined = self.handle.cpu().run_blocking(move || criteria.examine(values)).await;
+        let examined = self.handle.cpu().run_bulk(move || criteria.examine(values)).await;
         Ok(examined
             .ok_or(Halt::Failed(ArchiveError::Interrupted("a background task failed")))??)
     }

@@ -109,7 +109,7 @@ pub(super) async fn commit<T: Send + 'static>(
     let encoder = ReplayEncoder { replay_id: job.id, version: args.version };
     let sources = args.sources.now();
     let encode = move || hooks.into_iter().map(|hook| prepare(encoder, &sources, hook)).collect();
-    let prepared: Option<Vec<Prepared>> = args.cpu.run_blocking(encode).await;
+    let prepared: Option<Vec<Prepared>> = args.cpu.run_bulk(encode).await;
     let (mut plans, mut ready) = (Vec::new(), Vec::new());
     for hook in prepared.ok_or_else(|| Blocked::by("a background task failed"))? {
         match hook {

@@ -87,7 +87,7 @@ impl SegmentReader {
                 let Some(filter) = payload_filter else { return Ok((read, Undecided::new())) };
                 let (sources, store) = (args.sources.now(), args.store.clone());
                 let narrowed =
-                    args.cpu.run_blocking(move || narrow(read, &filter, &sources, &store)).await;
+                    args.cpu.run_bulk(move || narrow(read, &filter, &sources, &store)).await;
                 narrowed
                     .unwrap_or(Err("a background task failed"))
                     .map_err(ArchiveError::Interrupted)

@@ -19,6 +19,12 @@ pub trait Cpu: Send + Sync + 'static {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }
+
+    /// The same for work that no ack or delivery waits for. The thread may have a lower priority.
+    #[doc(hidden)]
+    fn spawn_bulk(&self, work: Box<dyn FnOnce() + Send>) {
+        self.spawn_blocking(work);
+    }
 }
 
 impl dyn Cpu {
@@ -32,6 +38,17 @@ impl dyn Cpu {
         self.spawn_blocking(Box::new(move || {
             let _ = done.send(work());
         }));
+        result.await.ok()
+    }
+
+    /// The same through [`Cpu::spawn_bulk`].
+    #[doc(hidden)]
+    pub async fn run_bulk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (done, result) = oneshot::channel();
+        self.spawn_bulk(Box::new(move || _ = done.send(work())));
         result.await.ok()
     }
 }

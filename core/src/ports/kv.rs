@@ -20,7 +20,7 @@ pub struct KvError {
     pub detail: String,
 }
 
-/// The kind of caller: the commit path has a dedicated thread, and all other callers share the blocking pool.
+/// The kind of caller: the commit path has a dedicated thread, and all other callers share another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     Commit,

@@ -195,7 +195,7 @@ impl TestNode {
         self.log.lock().unwrap().join("\n")
     }
 
-    fn pid(&self) -> Pid {
+    pub fn pid(&self) -> Pid {
         Pid::from_child(self.child.as_ref().expect("it runs"))
     }
 
