@@ -7,17 +7,22 @@ use crate::model::envelope::Envelope;
 
 /// Returns `tenant:source:dedupe key`, or the hook id without a dedupe key. Identical for every attempt, replay and sink.
 pub fn idempotency_key(envelope: &Envelope) -> Vec<u8> {
-    match dedupe_key(envelope) {
-        Some(dedupe_key) => scoped(envelope, dedupe_key),
-        None => envelope.id.as_str().into(),
-    }
+    idempotency_key_parts(envelope, dedupe_key(envelope)).concat()
 }
 
 /// Returns the idempotency key in a form that is safe in an HTTP header. See [`header_form`].
 pub fn idempotency_key_header(envelope: &Envelope) -> Vec<u8> {
-    match dedupe_key(envelope) {
-        Some(dedupe_key) => scoped(envelope, &header_form(dedupe_key)),
-        None => envelope.id.as_str().into(),
+    let key = dedupe_key(envelope).map(header_form);
+    idempotency_key_parts(envelope, key.as_deref()).concat()
+}
+
+/// Returns the parts of the idempotency key, for a caller that joins them in its own buffer. `key` is the hook's
+/// [`dedupe_key`], or its [`header_form`].
+#[doc(hidden)]
+pub fn idempotency_key_parts<'a>(envelope: &'a Envelope, key: Option<&'a [u8]>) -> [&'a [u8]; 5] {
+    match key {
+        Some(key) => [envelope.tenant().as_bytes(), b":", envelope.source_id.as_bytes(), b":", key],
+        None => [envelope.id.as_str().as_bytes(), b"", b"", b"", b""],
     }
 }
 
@@ -35,17 +40,6 @@ pub fn header_form(dedupe_key: &[u8]) -> Cow<'_, [u8]> {
         return Cow::Borrowed(dedupe_key);
     }
     Cow::Owned(format!("sha256:{}", sha256_hex(dedupe_key)).into_bytes())
-}
-
-fn scoped(envelope: &Envelope, dedupe_key: &[u8]) -> Vec<u8> {
-    let (tenant, source) = (envelope.tenant(), envelope.source_id.as_str());
-    let mut key = Vec::with_capacity(tenant.len() + source.len() + dedupe_key.len() + 2);
-    key.extend_from_slice(tenant.as_bytes());
-    key.push(b':');
-    key.extend_from_slice(source.as_bytes());
-    key.push(b':');
-    key.extend_from_slice(dedupe_key);
-    key
 }
 
 #[cfg(test)]

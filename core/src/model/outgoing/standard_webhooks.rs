@@ -1,6 +1,9 @@
 //! Signs outgoing deliveries per Standard Webhooks: `webhook-signature` over `id.timestamp.body`.
 
+use std::fmt;
+
 use base64::Engine;
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -39,20 +42,35 @@ impl Signer {
 
     /// Returns the value of `webhook-signature`: one `v1,` entry per secret, separated by spaces.
     pub fn sign(&self, id: &str, unix_s: u64, body: &[u8]) -> String {
-        let timestamp = unix_s.to_string();
         let mut signature = String::with_capacity(self.keyed.len() * (ENTRY_CHARS + 1));
-        for keyed in &self.keyed {
+        // Writing to a `String` cannot fail.
+        let _ = self.sign_into(id, unix_s.to_string().as_bytes(), body, &mut signature);
+        signature
+    }
+
+    /// Like [`Self::sign`], but appends to `out`. `timestamp` is the value of `webhook-timestamp`.
+    ///
+    /// # Errors
+    ///
+    /// The error of `out`.
+    #[doc(hidden)]
+    pub fn sign_into(
+        &self,
+        id: &str,
+        timestamp: &[u8],
+        body: &[u8],
+        out: &mut impl fmt::Write,
+    ) -> fmt::Result {
+        for (index, keyed) in self.keyed.iter().enumerate() {
             let mut mac = keyed.clone();
-            for part in [id.as_bytes(), b".", timestamp.as_bytes(), b".", body] {
+            for part in [id.as_bytes(), b".", timestamp, b".", body] {
                 mac.update(part);
             }
-            if !signature.is_empty() {
-                signature.push(' ');
-            }
-            signature.push_str("v1,");
-            STANDARD.encode_string(mac.finalize().into_bytes(), &mut signature);
+            let tag = mac.finalize().into_bytes();
+            out.write_str(if index == 0 { "v1," } else { " v1," })?;
+            write!(out, "{}", Base64Display::new(&tag, &STANDARD))?;
         }
-        signature
+        Ok(())
     }
 }
 
