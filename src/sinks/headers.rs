@@ -2,7 +2,7 @@
 //! configured headers. A later header replaces an earlier one of the same name, except that the hook's
 //! `content-encoding` is never replaced. With a `transform`, its rendered headers take the place of the provider's.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
@@ -10,17 +10,17 @@ use http::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
 };
 use percent_encoding::{CONTROLS, utf8_percent_encode};
+use sha2::{Digest, Sha256};
 
-use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::model::envelope::{Envelope, VerificationTerm};
 use ankusa_actors::model::filter::EVENT_TYPE_HEADER;
 use ankusa_actors::model::forward::{self, DropReason};
-use ankusa_actors::model::idempotency::{dedupe_key, header_form, idempotency_key_header};
+use ankusa_actors::model::idempotency::{dedupe_key, header_form, idempotency_key_parts};
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkSpecError};
 use ankusa_actors::model::standard_webhooks::Signer;
 use ankusa_actors::model::transform::Rendered;
-use ankusa_actors::ports::{Delivery, DispatchEvent, Event, Events};
+use ankusa_actors::ports::{Clock, Delivery, DispatchEvent, Event, Events};
 
 use super::auth::reserved_headers;
 
@@ -133,14 +133,15 @@ impl SinkHeaders {
         self.configured.contains_key(HOST)
     }
 
-    /// Returns the headers of a delivery sent at `sent_ms`, except `host`, `content-length` and the default `accept`.
+    /// Returns the headers of a delivery that is sent now, except `host`, `content-length` and the default `accept`.
     ///
     /// Invalid header values, such as a provider header with a control character, are omitted.
     pub(super) fn of(
         &self,
         delivery: &Delivery,
         rendered: Option<&Rendered>,
-        sent_ms: u64,
+        clock: &dyn Clock,
+        values: &mut Values,
     ) -> HeaderMap {
         let names =
             delivery.forwarded.len().min(MAX_FORWARDED) + OWN_HEADERS + self.configured.len();
@@ -153,11 +154,9 @@ impl SinkHeaders {
             self.forward(delivery, &mut headers);
             (&hook.body, hook.content_type.clone())
         };
-        let mut values = Values(BytesMut::with_capacity(VALUE_BYTES));
-        add_metadata(delivery, body, content_type, &mut values, &mut headers);
+        add_metadata(delivery, body, content_type, values, &mut headers);
         if let Some(by) = &self.ordered
-            && let Ok(key) =
-                HeaderValue::from_bytes(&header_form(&by.delivered_key(&delivery.envelope)))
+            && let Some(key) = values.of(&header_form(&by.delivered_key(&delivery.envelope)))
         {
             headers.insert(&X_ORDERING_KEY, key);
         }
@@ -171,7 +170,7 @@ impl SinkHeaders {
             }
         }
         if let Some(signer) = &self.signer {
-            sign(signer, hook, body, sent_ms / 1_000, &mut values, &mut headers);
+            sign(signer, hook, body, clock.now_ms() / 1_000, values, &mut headers);
         }
         for (name, value) in &self.configured {
             if name != CONTENT_ENCODING || !headers.contains_key(name) {
@@ -270,8 +269,9 @@ fn add_metadata(
             headers.insert(name, value);
         }
     };
+    let key = dedupe_key(envelope).map(header_form);
     set(&X_ID, values.of(envelope.id.as_str().as_bytes()));
-    set(&X_IDEMPOTENCY_KEY, values.of(&idempotency_key_header(envelope)));
+    set(&X_IDEMPOTENCY_KEY, values.joined(&idempotency_key_parts(envelope, key.as_deref())));
     set(&X_SOURCE, values.of(envelope.source_id.as_bytes()));
     let content_type = content_type.map(HeaderValue::from_maybe_shared);
     set(
@@ -283,11 +283,11 @@ fn add_metadata(
     set(&X_METHOD, method.and_then(|method| values.of(method.as_bytes())));
     // Many servers reject or misread non-ASCII header bytes. Percent-encoding them does not change the query's meaning.
     let query = envelope.query.as_ref().map(|query| utf8_percent_encode(query, CONTROLS));
-    set(&X_QUERY, query.and_then(|query| owned(query.to_string())));
-    set(&X_DEDUPE_KEY, dedupe_key(envelope).and_then(|key| values.of(&header_form(key))));
+    set(&X_QUERY, query.and_then(|query| values.text(query)));
+    set(&X_DEDUPE_KEY, key.and_then(|key| values.of(&key)));
     set(&X_REPLAY_ID, delivery.replay_id.as_ref().and_then(|id| values.of(id.as_bytes())));
-    set(&X_RECEIVED_AT, values.number(envelope.received_at_ms));
-    set(&X_BODY_SHA256, owned(sha256_hex(body)));
+    set(&X_RECEIVED_AT, values.text(envelope.received_at_ms));
+    set(&X_BODY_SHA256, values.sha256_hex(body));
 }
 
 /// Adds the three Standard Webhooks headers.
@@ -300,10 +300,11 @@ fn sign(
     headers: &mut HeaderMap,
 ) {
     let id = envelope.id.as_str();
-    let signature = values.of(signer.sign(id, sent_s, body).as_bytes());
     // Base64, spaces, digits and a UUID are always valid header values. The worker would reject an unsigned request.
-    if let (Some(id), Some(timestamp), Some(signature)) =
-        (values.of(id.as_bytes()), values.number(sent_s), signature)
+    if let Some(timestamp) = values.text(sent_s)
+        && signer.sign_into(id, timestamp.as_bytes(), body, &mut values.0).is_ok()
+        && let Some(signature) = values.take()
+        && let Some(id) = values.of(id.as_bytes())
     {
         headers.insert(&WEBHOOK_ID, id);
         headers.insert(&WEBHOOK_TIMESTAMP, timestamp);
@@ -317,17 +318,31 @@ fn owned(text: String) -> Option<HeaderValue> {
 }
 
 /// Header values that share one allocation.
-struct Values(BytesMut);
+pub(super) struct Values(BytesMut);
 
 impl Values {
+    pub(super) fn new() -> Self {
+        Self(BytesMut::with_capacity(VALUE_BYTES))
+    }
+
     fn of(&mut self, bytes: &[u8]) -> Option<HeaderValue> {
-        self.0.extend_from_slice(bytes);
+        self.joined(&[bytes])
+    }
+
+    fn joined(&mut self, parts: &[&[u8]]) -> Option<HeaderValue> {
+        parts.iter().for_each(|part| self.0.extend_from_slice(part));
         self.take()
     }
 
-    fn number(&mut self, number: u64) -> Option<HeaderValue> {
-        write!(self.0, "{number}").ok()?;
+    pub(super) fn text(&mut self, value: impl Display) -> Option<HeaderValue> {
+        write!(self.0, "{value}").ok()?;
         self.take()
+    }
+
+    fn sha256_hex(&mut self, bytes: &[u8]) -> Option<HeaderValue> {
+        let mut digits = [0; 64];
+        hex::encode_to_slice(Sha256::digest(bytes), &mut digits).ok()?;
+        self.of(&digits)
     }
 
     fn take(&mut self) -> Option<HeaderValue> {

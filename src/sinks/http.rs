@@ -25,7 +25,7 @@ use super::auth::{self, Auth, Authorized};
 use super::connection::Outgoing;
 use super::connector::Route;
 use super::egress::check_url;
-use super::headers::SinkHeaders;
+use super::headers::{SinkHeaders, Values};
 use super::outbound::Outbound;
 use super::pool::Pool;
 use super::response::{READ_BYTES, Secrets};
@@ -127,7 +127,8 @@ impl HttpSink {
 
     fn request(&self, delivery: &Delivery, rendered: Option<&Rendered>) -> Request<Full<Bytes>> {
         let body = rendered.map_or(&delivery.envelope.body, |it| &it.body).clone();
-        let mut headers = self.headers.of(delivery, rendered, self.clock.now_ms());
+        let mut values = Values::new();
+        let mut headers = self.headers.of(delivery, rendered, self.clock.as_ref(), &mut values);
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("*/*"));
         headers.entry(HOST).or_insert_with(|| self.host.clone());
         if let Route::Forward(proxy) = &self.route {
@@ -136,6 +137,11 @@ impl HttpSink {
         // The client omits the length of an empty body, and some servers reject a POST without one.
         if body.is_empty() {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        } else if self.auth.is_none()
+            && let Some(length) = values.text(body.len())
+        {
+            // The client would allocate this value. With `auth` it still does, so that the length follows the credentials.
+            headers.entry(CONTENT_LENGTH).or_insert(length);
         }
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = self.method.clone();
@@ -148,12 +154,9 @@ impl HttpSink {
     fn outcome(&self, response: &Response<Incoming>) -> Outcome {
         let status = response.status().as_u16();
         let retry_after = response.headers().get(RETRY_AFTER).map(HeaderValue::as_bytes);
-        match Verdict::with_permanent(
-            &self.permanent_statuses,
-            status,
-            retry_after,
-            self.clock.now_ms(),
-        ) {
+        // Only `Retry-After` is compared with the time.
+        let now_ms = if retry_after.is_some() { self.clock.now_ms() } else { 0 };
+        match Verdict::with_permanent(&self.permanent_statuses, status, retry_after, now_ms) {
             Verdict::Delivered => Outcome::Ok,
             Verdict::Permanent => Outcome::Permanent(status_reason(status)),
             Verdict::RetryAfter { ms } => Outcome::RetryAfter { ms, reason: status_reason(status) },
