@@ -5,13 +5,16 @@
 //! for the first result of a batch and for a full batch, not a message per row.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
 use std::time::Duration;
 
 use ractor::ActorRef;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{Instrument, Span, info, warn};
 
 use super::breaker::{Answer, Candidate, Gate, Observation, Transition};
@@ -437,13 +440,35 @@ impl AttemptResult {
 /// The task of one slot: runs jobs until none can start.
 async fn run_slot(shared: Arc<Shared>, first: Started<Job>) {
     let mut next = Some(first);
+    let mut timer = pin!(sleep(STALLED_AFTER));
     while let Some(started) = next {
-        attempt(&shared, started).await;
+        attempt(&shared, started, timer.as_mut()).await;
         next = shared.start_next();
     }
 }
 
-async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
+/// Like `timeout_at`, with a timer that is reused. Postponing a timer takes no lock, whereas a new one locks the runtime's
+/// timer wheel twice.
+async fn run_until<F: Future>(
+    until: Instant,
+    mut timer: Pin<&mut Sleep>,
+    mut work: Pin<&mut F>,
+) -> Option<F::Output> {
+    poll_fn(|context| {
+        if let Poll::Ready(done) = work.as_mut().poll(context) {
+            return Poll::Ready(Some(done));
+        }
+        if timer.deadline() != until {
+            timer.as_mut().reset(until);
+        }
+        // Work that uses up the task's budget at every poll must still time out.
+        let elapsed = pin!(unconstrained(timer.as_mut()));
+        elapsed.poll(context).map(|()| None)
+    })
+    .await
+}
+
+async fn attempt(shared: &Shared, started: Started<Job>, mut timer: Pin<&mut Sleep>) {
     let Started { item: job, permit } = started;
     if let Some(limit) = permit.limited_by {
         shared.emit_limited(&job.target, limit);
@@ -455,7 +480,7 @@ async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
     let (delivery, span) = spans::attempt(&delivery, &*sink);
     let (claim, begun) = (job.claim.clone(), Instant::now());
     let mut running_attempt =
-        Attempt { shared: Arc::clone(shared), job: Some((job, permit)), begun, span: span.clone() };
+        Attempt { shared, job: Some((job, permit)), begun, span: span.clone() };
     let deadline = begun + shared.attempt_timeout;
     let answer = async {
         if shared.keeps_history {
@@ -467,15 +492,15 @@ async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
     let mut answer = pin!(answer.instrument(span));
     let mut until = begun + STALLED_AFTER;
     let (end, response) = loop {
-        match timeout_at(until.min(deadline), &mut answer).await {
-            Ok(Attempted { outcome, response, status, .. }) => {
+        match run_until(until.min(deadline), timer.as_mut(), answer.as_mut()).await {
+            Some(Attempted { outcome, response, status, .. }) => {
                 let text = response.as_deref().and_then(response_text);
                 break (AttemptResult::of(&*sink, outcome), Response { status, text });
             }
-            Err(_elapsed) if Instant::now() >= deadline => {
+            None if Instant::now() >= deadline => {
                 break (AttemptResult::TimedOut, Response::default());
             }
-            Err(_elapsed) => {
+            None => {
                 // At the limit of stalled attempts, keep the slot and try again later.
                 until = if running_attempt.stall() { deadline } else { until + STALLED_AFTER };
             }
@@ -485,14 +510,14 @@ async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
 }
 
 /// An attempt in progress. If the sink panics, the task unwinds and `Drop` still reports the row.
-struct Attempt {
-    shared: Arc<Shared>,
+struct Attempt<'a> {
+    shared: &'a Shared,
     job: Option<(Job, Permit)>,
     begun: Instant,
     span: Span,
 }
 
-impl Attempt {
+impl Attempt<'_> {
     fn stall(&mut self) -> bool {
         let Self { shared, job, begun: _, span: _ } = self;
         job.as_mut().is_some_and(|(job, permit)| shared.stall(job.target.key, permit))
@@ -513,11 +538,42 @@ impl Attempt {
     }
 }
 
-impl Drop for Attempt {
+impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         // Without a panic, the task was aborted with the actor, so there is no receiver for a result.
         if std::thread::panicking() {
             self.report(AttemptResult::Panicked, Response::default());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::coop::consume_budget;
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reused_timer_expires_at_each_new_deadline() {
+        let mut timer = pin!(sleep(STALLED_AFTER));
+        for (limit_s, work_s) in [(2, 1), (3, 2), (30, 1), (1, 5), (2, 5), (2, 1)] {
+            let (begun, work) = (Instant::now(), pin!(sleep(Duration::from_secs(work_s))));
+            let done = run_until(begun + Duration::from_secs(limit_s), timer.as_mut(), work).await;
+            assert_eq!(done.is_some(), work_s < limit_s);
+            assert_eq!(begun.elapsed().as_secs(), work_s.min(limit_s));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_that_uses_up_the_budget_times_out() {
+        let (until, timer) = (Instant::now(), pin!(sleep(STALLED_AFTER)));
+        advance(STALLED_AFTER).await;
+        let work = pin!(async {
+            for _ in 0..10_000 {
+                consume_budget().await;
+            }
+        });
+        assert_eq!(run_until(until, timer, work).await, None);
     }
 }
