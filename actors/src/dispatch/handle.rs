@@ -15,7 +15,7 @@ use crate::audit::AuditHandle;
 use crate::model::ids::{HookId, TenantOrd};
 use crate::model::replay::ReplayJob;
 use crate::ports::KvError;
-use crate::queue::Synced;
+use crate::queue::{HookFeed, Synced};
 use crate::supervision::{Doorbell, Slot};
 
 /// [`Synced`] messages queued for a dispatch that is stuck. Beyond this the oldest are dropped, and it scans instead.
@@ -61,6 +61,7 @@ pub struct DispatchHandle {
     slot: Slot<DispatchMsg>,
     pub(super) wakeup: Doorbell<DispatchMsg>,
     pub(super) synced: broadcast::Sender<Arc<Synced>>,
+    pub(crate) feed: HookFeed,
     pub(super) snapshot: Arc<watch::Sender<DispatchSnapshot>>,
     pub(super) tenants: Arc<watch::Sender<TenantsInflight>>,
     /// Published by the Eraser: the tenants whose rows must not be claimed.
@@ -75,6 +76,7 @@ impl Default for DispatchHandle {
             wakeup: Doorbell::new(&slot, || DispatchMsg::Wake),
             slot,
             synced: broadcast::Sender::new(MAX_SYNCED),
+            feed: HookFeed::default(),
             snapshot: Arc::new(watch::channel(DispatchSnapshot::default()).0),
             tenants: Arc::new(watch::channel(TenantsInflight::default()).0),
             closed: Arc::default(),

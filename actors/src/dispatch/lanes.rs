@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::canary;
 use super::claim::load::{Claiming, load};
+use super::claim::recent::RecentRows;
 use super::pull::queues::Queues;
 use super::rows::due::Due;
 use super::rows::inflight::InflightRows;
@@ -270,6 +271,7 @@ impl Lanes {
     pub(crate) async fn hand_over(
         &mut self,
         store: &StoreHandle,
+        recent: &mut RecentRows,
         ending: &[&Settled],
         inflight: &InflightRows,
         handover: &Handover<'_>,
@@ -295,7 +297,7 @@ impl Lanes {
         let now_ms = handover.claiming.now_ms;
         let dues = next.iter().map(|(member, _)| due(*member, now_ms)).collect();
         let mut bytes = inflight.total().bytes;
-        for ((member, size), loaded) in next.into_iter().zip(load(store, dues).await?) {
+        for ((member, size), loaded) in next.into_iter().zip(load(store, recent, dues).await?) {
             // The successor replaces the ending head in the byte budget.
             let with = bytes.saturating_sub(in_bytes(size)).saturating_add(in_bytes(member.size));
             let fits = member.size <= size || with <= handover.max_bytes;

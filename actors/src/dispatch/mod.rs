@@ -28,7 +28,8 @@
 //! failed write does not repeat the attempt.
 //!
 //! * **Owns:** the claimed rows, their attempts and outcomes. Rows whose state is lost with it are due at the next start.
-//! * **Talks to:** the store, the sinks and the claim stores; receives `Synced` from the Syncer. The batchers read its linger request.
+//! * **Talks to:** the store, the sinks and the claim stores; receives `Synced` and copies of the hooks from the Syncer.
+//!   The batchers read its linger request.
 //! * **Supervised by:** `services`, one_for_one; drained for up to the attempt timeout. It runs on dedicated workers if the
 //!   host has them ([`Cpu::dispatch_workers`]).
 

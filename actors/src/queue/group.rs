@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::arrivals::Arrivals;
 use super::canary;
 use super::dual::logged::{LoggedGroup, LoggedHook};
+use super::feed::SyncedHook;
 use super::key_quota::KeyQuota;
 use super::ledger::{Caller, Group};
 use super::recent_keys::{KeyClaim, RecentKeys};
@@ -67,6 +68,8 @@ pub(super) struct NewGroup {
     /// To be added to the batch. A fence does not subtract them, so after one their count can be too high.
     pub(super) losses: Losses,
     pub(super) next_seq: Seq,
+    /// To be attached to the group in the ledger. A group that is built again has none.
+    pub(super) copies: Vec<SyncedHook>,
 }
 
 /// The result of checking a hook's dedupe key.
@@ -88,6 +91,7 @@ struct Making<'k> {
     callers: Vec<Caller>,
     repeated: Vec<(Seq, Caller)>,
     sole_rows: Vec<Seq>,
+    copies: Vec<SyncedHook>,
     losses: Losses,
 }
 
@@ -150,8 +154,8 @@ impl GroupPlan {
         let ops = Ops::with_capacity(hooks * 4 + 32, hooks * 512 + 1024);
         let callers = Vec::with_capacity(hooks);
         let (next, repeated, sole_rows) = (self.first, Vec::new(), Vec::new());
-        let losses = Losses::default();
-        Making { plan: self, known, ops, next, callers, repeated, sole_rows, losses }
+        let (copies, losses) = (Vec::with_capacity(hooks), Losses::default());
+        Making { plan: self, known, ops, next, callers, repeated, sole_rows, copies, losses }
     }
 }
 
@@ -187,6 +191,12 @@ impl Making<'_> {
         self.write(seq, tenant, (&entry.value, &entry.rows, entry.summary.as_ref()), archive);
         if entry.origin != Origin::Copy {
             self.losses.add_misfiltered(&entry.value);
+        }
+        if !entry.rows.is_empty() {
+            let rows =
+                if logged.is_some() { entry.rows.clone() } else { std::mem::take(&mut entry.rows) };
+            let (value, at_ms) = (entry.value.clone(), self.plan.at_ms);
+            self.copies.push(SyncedHook { seq, value, at_ms, rows });
         }
         let claim = if logged.is_some() { entry.key.clone() } else { entry.key.take() };
         if let (Some(claim), Some(held)) = (claim, held) {
@@ -299,7 +309,7 @@ impl Making<'_> {
         let hints = Hints { due: Arrivals::in_batch(&batch), lanes, sole_rows: self.sole_rows };
         let group =
             Group { first, last, opened_at: now, callers: self.callers, hints: Box::new(hints) };
-        let new = NewGroup { group, batch, losses: self.losses, next_seq };
+        let new = NewGroup { group, batch, losses: self.losses, next_seq, copies: self.copies };
         Built { new: Some(new), repeated: self.repeated }
     }
 }

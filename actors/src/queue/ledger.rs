@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::admission::Permit;
 use super::dual::IntakeHandle;
+use super::feed::SyncedHook;
 use super::reply::{CommitAnswer, Refusal, Reply};
 use super::synced::Hints;
 use crate::model::ids::Seq;
@@ -56,6 +57,8 @@ struct Groups {
     /// Entered groups, in order. The first `applied` of them have been applied.
     open: VecDeque<Group>,
     applied: usize,
+    /// The hooks of the open groups, ascending. Their callers' permits bound their size.
+    copies: Vec<SyncedHook>,
     /// Groups withdrawn from the Syncer. They must be deleted before their callers are rejected.
     fenced: Vec<Group>,
     /// Set by the first failure. No group is entered or synced until the fence completes.
@@ -115,6 +118,18 @@ impl Ledger {
         Ok(())
     }
 
+    /// Keeps the hooks of the last entered group until it is synced or fenced.
+    pub(super) fn attach_copies(&self, mut copies: Vec<SyncedHook>) {
+        self.groups().copies.append(&mut copies);
+    }
+
+    /// Removes the hooks of the synced groups, which end at `last`.
+    pub(super) fn take_copies(&self, last: Seq) -> Vec<SyncedHook> {
+        let mut groups = self.groups();
+        let synced = groups.copies.partition_point(|hook| hook.seq <= last);
+        groups.copies.drain(..synced).collect()
+    }
+
     /// Records that the last entered group has been applied.
     pub fn applied(&self) {
         let mut groups = self.groups();
@@ -171,6 +186,7 @@ impl Ledger {
         groups.applied = 0;
         groups.is_sync_stale = true;
         groups.fences += 1;
+        groups.copies.clear();
         let open = std::mem::take(&mut groups.open);
         groups.fenced.extend(open);
         if let Some((intake, oldest)) = self.intake.as_ref().zip(groups.fenced.first()) {

@@ -7,6 +7,7 @@ mod canary;
 mod config;
 pub(crate) mod dual;
 mod erased;
+mod feed;
 mod fence;
 mod group;
 mod inbox;
@@ -37,6 +38,7 @@ pub use config::{BatcherConfig, DedupeConfig, TenantsConfig};
 pub(crate) use erased::{
     closed_through, erased_through, is_erased, read_all as read_erased, received_through,
 };
+pub(crate) use feed::{ENTRY_BYTES, HookFeed, HookReceiver, MAX_COPIED_BYTES, SyncedHook};
 pub(crate) use inbox::Inbox;
 pub use joined::{Joined, JoinedLanes};
 pub use ledger::{Ledger, LedgerTotals};

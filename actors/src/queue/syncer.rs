@@ -4,7 +4,8 @@
 //! fsync, not their sum. The replies are sent in one block without an await, so a crash cannot fall between two of them.
 //!
 //! * **Owns:** nothing: unacknowledged groups are in the ledger, and the synced position is in the mark.
-//! * **Talks to:** the store (sync), the Writer (wake-up, fence), its subscribers (one [`Synced`] per fsync).
+//! * **Talks to:** the store (sync), the Writer (wake-up, fence), its subscribers (one [`Synced`] per fsync), the
+//!   feeds (copies of the hooks).
 //! * **Supervised by:** `queue`, one_for_all with the Writer.
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::canary;
+use super::feed::{self, HookFeed};
 use super::ledger::{Group, Ledger};
 use super::mark::SyncedMark;
 use super::synced::{Hints, Subscriber, Synced};
@@ -40,18 +42,25 @@ impl Crash for SyncerMsg {
 pub struct SyncerHandle {
     slot: Slot<SyncerMsg>,
     wakeup: Doorbell<SyncerMsg>,
+    feeds: Vec<HookFeed>,
 }
 
 impl Default for SyncerHandle {
     fn default() -> Self {
         let slot = Slot::default();
-        Self { wakeup: Doorbell::new(&slot, || SyncerMsg::Sync), slot }
+        Self { wakeup: Doorbell::new(&slot, || SyncerMsg::Sync), slot, feeds: Vec::new() }
     }
 }
 
 impl SyncerHandle {
     pub fn slot(&self) -> &Slot<SyncerMsg> {
         &self.slot
+    }
+
+    /// Returns a handle for [`SyncerArgs`] whose Syncer also sends the synced hooks to `feed`.
+    pub(crate) fn feeding(mut self, feed: &HookFeed) -> Self {
+        self.feeds.push(feed.clone());
+        self
     }
 
     pub(super) fn wake(&self) {
@@ -136,6 +145,8 @@ impl SyncerState {
     fn finish(&self, groups: Vec<Group>) {
         let (Some(oldest), Some(newest)) = (groups.first(), groups.last()) else { return };
         let (first, last, mut hints) = (oldest.first, newest.last, Hints::default());
+        // The copies precede the mark, so that a reader that sees the mark finds them.
+        feed::send(&self.args.handle.feeds, self.args.ledger.take_copies(last));
         self.args.mark.raise(last);
         for mut group in groups {
             hints.append(&mut group.hints);

@@ -98,6 +98,7 @@ impl Tree {
 
     pub(super) fn syncer(&self) -> ChildSpec {
         let (dispatch, archive) = (self.handles.dispatch.clone(), self.handles.archive.clone());
+        let handle = self.handles.syncer.clone().feeding(&dispatch.feed);
         let args = SyncerArgs {
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
@@ -108,7 +109,7 @@ impl Tree {
                 Arc::new(move |synced| dispatch.synced(synced)),
                 Arc::new(move |_| archive.synced()),
             ],
-            handle: self.handles.syncer.clone(),
+            handle,
         };
         let slot = self.handles.syncer.slot().clone();
         ChildSpec::new("syncer", Shutdown::Drain(DRAIN_QUEUE), &slot, move || {

@@ -27,6 +27,7 @@ mod history;
 mod keys;
 mod limits;
 mod machine;
+mod memory_path;
 mod migrate;
 mod model_based;
 mod pull;

@@ -40,8 +40,16 @@ impl Claims {
         };
         self.weights.resolve(writer.store())?;
         let mut report = ClaimReport::default();
-        let claimed =
-            claim_rows(context, &self.weights, writer, inflight, dues, &mut report).await?;
+        let claimed = claim_rows(
+            context,
+            &self.weights,
+            &mut self.recent,
+            writer,
+            inflight,
+            dues,
+            &mut report,
+        )
+        .await?;
         self.stamp_ms = self.stamp_ms.max(claimed.stamp_ms);
         let scan_ms = context.now_ms.saturating_add(SCAN_WITHIN_MS);
         report.next_ms = Some(claimed.parked_until_ms.into_iter().fold(scan_ms, u64::min));

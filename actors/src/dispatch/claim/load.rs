@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::recent::{RecentRows, RowCopy};
 use crate::dispatch::attempt::runner::Attempts;
 use crate::dispatch::canary;
 use crate::dispatch::rows::due::Due;
@@ -20,7 +21,7 @@ use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, DeliveryRowError, RowState};
 use crate::model::envelope::{Envelope, EnvelopeError};
 use crate::model::ids::{Seq, TenantOrd};
-use crate::model::keys::{ClaimedKey, ClearedKey, DueKey, HookKey, LaneKey};
+use crate::model::keys::{ClaimedKey, ClearedKey, DeliveryKey, DueKey, HookKey, LaneKey};
 use crate::model::ops::{Claimed, Ops, UNROUTED_SINK};
 use crate::model::sink_binding::RowSink;
 use crate::ports::KvError;
@@ -92,35 +93,72 @@ impl StoredRow {
     }
 }
 
-/// Reads the rows and their hooks. All are synced, so anything missing is missing permanently.
-pub(crate) async fn load(store: &StoreHandle, dues: Vec<Due>) -> Result<Vec<Loaded>, KvError> {
-    let mut hooks: BTreeMap<Seq, Option<Result<Arc<Envelope>, Unreadable>>> =
-        dues.iter().map(|due| (due.key.seq, None)).collect();
-    let rows = || dues.iter().map(|due| due.key.row().encode().to_vec()).collect();
-    let hook_keys = || hooks.keys().map(|seq| HookKey(*seq).encode().to_vec()).collect();
-    let (rows, values) =
-        tokio::join!(store.read_each(Cf::Deliveries, rows), store.read_each(Cf::Hooks, hook_keys));
-    let values = match values {
-        Err(_) if canary::MISS_ON_ERROR.is_on() => vec![None; hooks.len()],
-        values => values?,
-    };
-    for ((seq, hook), value) in hooks.iter_mut().zip(values) {
-        *hook = match value.map(Bytes::from) {
-            Some(value) if value.is_empty() => {
-                Some(Err(Unreadable::Corrupt(store.received_after_ms(*seq).await?)))
-            }
-            value => value.map(|it| {
-                Envelope::decode_shared(&it).map(Arc::new).map_err(Unreadable::Undecodable)
-            }),
-        };
+/// Hooks by seq; `None` for one that is missing.
+type Hooks = BTreeMap<Seq, Option<Result<Arc<Envelope>, Unreadable>>>;
+
+/// Returns the rows and their hooks, from `recent` or else from the store. All are synced, so anything missing is missing
+/// permanently. `dues` must have been read from the index since dispatch last deleted rows.
+pub(crate) async fn load(
+    store: &StoreHandle,
+    recent: &mut RecentRows,
+    dues: Vec<Due>,
+) -> Result<Vec<Loaded>, KvError> {
+    recent.receive();
+    let (mut hooks, mut copies, mut unknown) =
+        (Hooks::new(), Vec::with_capacity(dues.len()), Vec::new());
+    for key in dues.iter().map(|due| due.key.row()) {
+        if let Some(RowCopy { row, hook }) = recent.take(key) {
+            hooks.entry(key.seq).or_insert_with(|| Some(decode_hook(&hook)));
+            copies.push(Some(row));
+        } else {
+            unknown.push(key);
+            copies.push(None);
+        }
     }
+    let mut stored = read(store, &unknown, &mut hooks).await?.into_iter();
     let mut loaded = Vec::with_capacity(dues.len());
-    for (due, row) in dues.into_iter().zip(rows?) {
-        let (row, hook) = (StoredRow::of(row), hooks.get(&due.key.seq).cloned().flatten());
+    for (due, copy) in dues.into_iter().zip(copies) {
+        let row = StoredRow::of(copy.or_else(|| stored.next().flatten()));
+        let hook = hooks.get(&due.key.seq).cloned().flatten();
         let lane = row.lane(store, &due).await?;
         loaded.push(Loaded { due, row, lane, hook });
     }
     Ok(loaded)
+}
+
+/// Returns the stored values of these rows, and adds those of their hooks that `hooks` lacks.
+async fn read(
+    store: &StoreHandle,
+    keys: &[DeliveryKey],
+    hooks: &mut Hooks,
+) -> Result<Vec<Option<Vec<u8>>>, KvError> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let seqs: BTreeSet<Seq> =
+        keys.iter().map(|key| key.seq).filter(|seq| !hooks.contains_key(seq)).collect();
+    let rows = || keys.iter().map(|key| key.encode().to_vec()).collect();
+    let hook_keys = || seqs.iter().map(|seq| HookKey(*seq).encode().to_vec()).collect();
+    let (rows, values) =
+        tokio::join!(store.read_each(Cf::Deliveries, rows), store.read_each(Cf::Hooks, hook_keys));
+    let values = match values {
+        Err(_) if canary::MISS_ON_ERROR.is_on() => vec![None; seqs.len()],
+        values => values?,
+    };
+    for (seq, value) in seqs.iter().zip(values) {
+        let hook = match value.map(Bytes::from) {
+            Some(value) if value.is_empty() => {
+                Some(Err(Unreadable::Corrupt(store.received_after_ms(*seq).await?)))
+            }
+            value => value.as_ref().map(decode_hook),
+        };
+        hooks.insert(*seq, hook);
+    }
+    rows
+}
+
+fn decode_hook(value: &Bytes) -> Result<Arc<Envelope>, Unreadable> {
+    Envelope::decode_shared(value).map(Arc::new).map_err(Unreadable::Undecodable)
 }
 
 /// The results of a claim, valid once its batch is written.

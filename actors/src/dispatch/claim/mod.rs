@@ -6,6 +6,7 @@ mod closed;
 mod filing;
 pub(super) mod load;
 mod markers;
+pub(super) mod recent;
 pub(super) mod unclaimed;
 mod watermarks;
 mod weights;
@@ -19,6 +20,7 @@ use self::backlogs::{Backlogs, Rest};
 use self::filing::Filing;
 use self::load::{Claimable, Claiming, Parked, Routed, load};
 use self::markers::{MarkerPage, Markers, first_due, tenants_of};
+use self::recent::RecentRows;
 use self::unclaimed::Unclaimed;
 use self::watermarks::ScanWatermarks;
 use self::weights::Weights;
@@ -100,6 +102,7 @@ struct PageSplit {
 
 /// State kept between claims. All of it is safe to lose.
 pub(crate) struct Claims {
+    pub(crate) recent: RecentRows,
     markers: Markers,
     watermarks: ScanWatermarks,
     watermarks_since: Instant,
@@ -114,8 +117,9 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    pub(crate) fn new(config: &DispatchConfig, url_tenants: bool) -> Self {
+    pub(crate) fn new(config: &DispatchConfig, url_tenants: bool, recent: RecentRows) -> Self {
         Self {
+            recent,
             weights: Weights::new(&config.tenants),
             markers: Markers::default(),
             watermarks: ScanWatermarks::default(),
@@ -163,7 +167,9 @@ impl Claims {
             self.take(context, writer, inflight, &seen).await?;
         let mut dues: Vec<Due> = scans.iter().flat_map(|scan| &scan.taken).copied().collect();
         dues.sort_unstable_by_key(|due| (due.key.at_ms, due.key.seq, due.key.sink));
-        let claimed = claim_rows(context, &self.weights, writer, inflight, dues, report).await?;
+        let claimed =
+            claim_rows(context, &self.weights, &mut self.recent, writer, inflight, dues, report)
+                .await?;
         self.stamp_ms = self.stamp_ms.max(claimed.stamp_ms);
         report.unclaimed = match unserved {
             Some(_) => Unclaimed::NoCapacity,
@@ -197,14 +203,16 @@ impl Claims {
 
     /// Claims rows that have left an overflow queue.
     pub(crate) async fn claim_taken(
-        &self,
+        &mut self,
         dues: Vec<Due>,
         context: &ClaimContext<'_>,
         writer: &mut RowWriter,
         inflight: &mut InflightRows,
         report: &mut ClaimReport,
     ) -> Result<(), KvError> {
-        let claimed = claim_rows(context, &self.weights, writer, inflight, dues, report).await?;
+        let claimed =
+            claim_rows(context, &self.weights, &mut self.recent, writer, inflight, dues, report)
+                .await?;
         report.next_ms = claimed.parked_until_ms.into_iter().min();
         Ok(())
     }
@@ -399,6 +407,7 @@ fn share(
 async fn claim_rows(
     context: &ClaimContext<'_>,
     weights: &Weights,
+    recent: &mut RecentRows,
     writer: &mut RowWriter,
     inflight: &mut InflightRows,
     dues: Vec<Due>,
@@ -415,7 +424,7 @@ async fn claim_rows(
     let unread = Filing::new(context, inflight);
     let dues = unread.file_unread(writer.store(), dues, &mut ops, &mut claimable).await?;
     let mut filing = Filing::new(context, inflight);
-    for loaded in load(writer.store(), dues).await? {
+    for loaded in load(writer.store(), recent, dues).await? {
         if !loaded.readable().is_some_and(|row| filing.file(row, &mut ops, &mut claimable)) {
             claiming.claim(loaded, &mut ops, &mut claimable);
         }

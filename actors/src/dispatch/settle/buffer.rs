@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::dispatch::canary;
+use crate::dispatch::claim::recent::RecentRows;
 use crate::dispatch::lanes::{HandedOver, Handover, Lanes};
 use crate::dispatch::rows::inflight::InflightRows;
 use crate::dispatch::rows::outcome::{BATCH, Settled};
@@ -71,6 +72,7 @@ impl OutcomeBuffer {
         lanes: &mut Lanes,
         handover: &Handover<'_>,
         sole_rows: &SoleRows,
+        recent: &mut RecentRows,
     ) -> Result<(Vec<Settled>, HandedOver), KvError> {
         let count = self.settled.len().min(BATCH);
         let mut ops = Ops::with_capacity(count * 6 + 16, count * 256 + 1_024);
@@ -87,7 +89,7 @@ impl OutcomeBuffer {
         let ending = ending.filter(|settled| settled.lane.is_some() && settled.ends_the_row());
         let ending: Vec<&Settled> = ending.collect();
         let mut next =
-            lanes.hand_over(writer.store(), &ending, inflight, handover, &mut ops).await?;
+            lanes.hand_over(writer.store(), recent, &ending, inflight, handover, &mut ops).await?;
         let unknown = sole_rows.others(deleted.iter().map(|row| row.seq));
         let owed = Owed::look(writer.store(), &unknown.into_iter().collect()).await?;
         owed.clear(&deleted, markers, &mut ops);

@@ -161,7 +161,7 @@ impl DispatchState {
 
     /// Returns the rows that wait behind the heads of these lanes, oldest first, up to about `max_bytes`.
     async fn members(
-        &self,
+        &mut self,
         lanes: Vec<LaneKey>,
         max_bytes: usize,
     ) -> Result<Vec<(Member, Job)>, KvError> {
@@ -180,9 +180,9 @@ impl DispatchState {
                 }
             }
         }
-        let loaded =
-            load(store, members.iter().map(|member| lanes::due(*member, 0)).collect()).await?;
-        let Self { targets, rules, attempts, .. } = self;
+        let dues = members.iter().map(|member| lanes::due(*member, 0)).collect();
+        let loaded = load(store, &mut self.claims.recent, dues).await?;
+        let Self { targets, rules, attempts, .. } = &*self;
         let claiming = Claiming { targets, rules, attempts, now_ms: self.clock.now_ms() };
         Ok(members
             .into_iter()
@@ -293,7 +293,8 @@ impl DispatchState {
         });
         let rest = dues.split_off(taken.count());
         let mut by_queue: BTreeMap<QueueId, Vec<(Due, Job)>> = BTreeMap::new();
-        for (due, loaded) in dues.clone().into_iter().zip(load(self.writer.store(), dues).await?) {
+        let rows = load(self.writer.store(), &mut self.claims.recent, dues.clone()).await?;
+        for (due, loaded) in dues.into_iter().zip(rows) {
             let Self { targets, rules, attempts, .. } = &*self;
             let claiming = Claiming { targets, rules, attempts, now_ms: self.clock.now_ms() };
             let Some(job) = claiming.job(loaded) else { continue };

@@ -36,6 +36,7 @@ use super::canary;
 use super::check_ins::CheckIns;
 use super::claim::Claims;
 use super::claim::load::Claiming;
+use super::claim::recent::RecentRows;
 use super::claim::unclaimed::Unclaimed;
 use super::commits::Commits;
 use super::health::Health;
@@ -154,6 +155,7 @@ impl DispatchState {
         };
         let mut targets = Targets::new(args.sources.now());
         targets.url_tenants = args.url_tenants;
+        let recent = RecentRows::new(args.handle.feed.subscribe(), args.mark.get());
         Self {
             check_ins: args.check_in.clone().map(|it| CheckIns::new(it, config, myself.clone())),
             myself,
@@ -170,7 +172,7 @@ impl DispatchState {
             inflight: InflightRows::default(),
             outcomes: OutcomeBuffer::default(),
             commits: Commits::new(args.handle.synced.subscribe(), args.mark.get()),
-            claims: Claims::new(config, args.url_tenants),
+            claims: Claims::new(config, args.url_tenants, recent),
             closed: args.handle.watch_closed(),
             lanes: Lanes::new(),
             sweep: Sweep::of_dispatch(),
@@ -210,6 +212,7 @@ impl DispatchState {
     /// Does the pending work, and sets the timer for the next turn.
     pub(super) async fn turn(&mut self) {
         self.commits.receive();
+        self.claims.recent.receive();
         self.rules.retry = self.args.store.lifetime(self.rules.retry, |it| it.retry);
         self.run_housekeeping();
         self.adopt_sources();
@@ -338,10 +341,10 @@ impl DispatchState {
                 claims: !self.stopping && self.closed.borrow().is_empty(),
             };
             let (writer, inflight) = (&mut self.writer, &mut self.inflight);
-            let sole_rows = &self.commits.sole_rows;
+            let (sole_rows, recent) = (&self.commits.sole_rows, &mut self.claims.recent);
             let (written, next) = self
                 .outcomes
-                .write(writer, inflight, &mut self.lanes, &handover, sole_rows)
+                .write(writer, inflight, &mut self.lanes, &handover, sole_rows, recent)
                 .await?;
             next.jobs.into_iter().for_each(|job| self.queue(job));
             self.promoted(next.tenants, now_ms);

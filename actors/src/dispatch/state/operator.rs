@@ -32,6 +32,7 @@ impl DispatchState {
         }
         // Write all outcomes first, so that every remaining claimed row is either queued or being attempted.
         self.flush().await?;
+        self.claims.recent.clear();
         // Only an erase closes a tenant.
         self.health.erase(&self.closed.borrow());
         let mut purging = Purging {

@@ -188,7 +188,8 @@ impl DispatchState {
         ops: &mut Ops,
     ) -> Result<Vec<(Due, Job)>, KvError> {
         let mut jobs = Vec::with_capacity(dues.len());
-        for (due, loaded) in dues.clone().into_iter().zip(load(self.writer.store(), dues).await?) {
+        let rows = load(self.writer.store(), &mut self.claims.recent, dues.clone()).await?;
+        for (due, loaded) in dues.into_iter().zip(rows) {
             let Self { targets, rules, attempts, .. } = &*self;
             let claiming = Claiming { targets, rules, attempts, now_ms: self.clock.now_ms() };
             match claiming.job(loaded).filter(|job| job.target.queue == Some(id)) {

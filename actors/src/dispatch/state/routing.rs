@@ -67,7 +67,7 @@ impl DispatchState {
         let (targets, rules, attempts) = (&self.targets, &self.rules, &self.attempts);
         let claiming = Claiming { targets, rules, attempts, now_ms };
         let (mut ops, mut result) = (Ops::default(), Claimable::default());
-        let rows = load(self.writer.store(), dues).await?;
+        let rows = load(self.writer.store(), &mut self.claims.recent, dues).await?;
         let routed = rows.iter().filter(|row| claiming.route(row, &mut ops, &mut result)).count();
         if routed > 0 {
             // Record this before the write: a write that fails may still have been applied.

@@ -32,7 +32,7 @@ impl WriterState {
         for (seq, caller) in repeated {
             self.args.ledger.join(seq, caller);
         }
-        let Some(NewGroup { mut group, mut batch, losses, next_seq }) = new else {
+        let Some(NewGroup { mut group, mut batch, losses, next_seq, copies }) = new else {
             return logged.into_iter().for_each(|it| it.join_duplicates(&self.args.ledger));
         };
         let (hooks, last) = (next_seq.0.saturating_sub(plan.first.0), group.last);
@@ -45,6 +45,7 @@ impl WriterState {
         if !self.enter(group) {
             return logged.into_iter().for_each(LoggedGroup::refuse);
         }
+        self.args.ledger.attach_copies(copies);
         // From here on, a hook with a record is never rejected.
         if let Some(logged) = logged {
             logged.start(&self.args.ledger, (plan.first, last), &mut batch);

@@ -13,14 +13,14 @@ use ankusa_actors::queue::{Hints, Synced};
 use crate::dispatch::world::{EPOCH_MS, World, millis, rest, secs, stop};
 
 #[tokio::test(start_paused = true)]
-async fn a_hook_waits_for_two_reads_its_due_key_and_then_its_row_and_value() {
+async fn a_hook_waits_only_for_the_read_of_its_due_key() {
     let world = World::new(&[1]);
     let node = world.start().await;
     secs(2).await;
     world.disk.slow(SimOp::Read, Duration::from_millis(10));
     world.send(&node, "one").await;
     rest().await;
-    assert_eq!(world.probe().asked(), ["2020 one #1"]);
+    assert_eq!(world.probe().asked(), ["2010 one #1"]);
     assert_eq!(world.index(), "", "its marker goes all the same");
     stop(node).await;
 }

@@ -120,23 +120,30 @@ async fn a_replay_takes_a_corrupt_hook_from_its_intact_frame_in_the_archive() {
 
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_hook_of_a_paused_sink_waits() {
-    let a = Host::first().await.delivering().started().await;
+    let mut a = Host::first().await.delivering().started().await;
+    a.accept("1").await;
+    assert_eq!(a.delivered().await, "1");
     let sinks = || SinkSelection { source_id: SOURCE.to_owned(), sink_id: String::new() };
     a.admin().set_paused(sinks(), true).await.unwrap();
-    a.bench.disk.corrupt_row(Some((Cf::Hooks, HookKey(Seq::FIRST).encode().to_vec())));
-    a.accept("1 2").await;
+    // A running dispatch would get intact copies from the Syncer.
+    a.bench.settings.roles.dispatch = false;
+    let a = a.started().await;
+    a.accept("2 3").await;
+    a.bench.disk.corrupt_row(Some((Cf::Hooks, HookKey(Seq(2)).encode().to_vec())));
+    let a = a.delivering().started().await;
     secs(10).await;
     a.bench.disk.corrupt_row(None);
     a.admin().set_paused(sinks(), false).await.unwrap();
-    assert_eq!(a.delivered().await, "1 2");
+    assert_eq!(a.delivered().await, "1 2 3");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_delivery_row_waits_unchanged_and_stops_only_its_lane() {
-    let a = Host::first().await.delivering().started().await;
+    let a = Host::first().await;
     a.sinks.iter().for_each(|sink| sink.slow(Duration::from_secs(1)));
     a.accept("1 2 3").await;
     flushed(&a).await;
+    let a = a.delivering().started().await;
     let key = DeliveryKey { seq: Seq(3), sink: 0 }.encode().to_vec();
     a.bench.disk.corrupt_row(Some((Cf::Deliveries, key)));
     a.accept("4").await;

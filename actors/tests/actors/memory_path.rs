@@ -1,0 +1,255 @@
+//! Synced hooks reach their readers through memory, and the store still decides which of them exist.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::dispatch::Purgeable;
+use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::failure::FailureClass;
+use ankusa_actors::node::Node;
+use ankusa_actors::ports::sim::{Fault, SimEngine, SimOp, SimSink};
+use ankusa_actors::ports::{
+    DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, Outcome, Page, Scan, StoreStats,
+    Verified,
+};
+use ankusa_actors::queue::{CommitAnswer, NewHook};
+use ankusa_actors::sources::Source;
+use async_trait::async_trait;
+
+use crate::common::{Bench, HTTP, UNAVAILABLE, millis, secs};
+
+type Values = Vec<Option<Vec<u8>>>;
+
+/// The column family of each read, with the number of rows that it requested or scanned.
+#[derive(Clone, Default)]
+struct Reads(Arc<Mutex<Vec<(Cf, usize)>>>);
+
+impl Reads {
+    fn add(&self, cf: Cf, rows: usize) {
+        self.0.lock().unwrap().push((cf, rows));
+    }
+
+    fn of(&self, cf: Cf) -> Vec<usize> {
+        self.0.lock().unwrap().iter().filter(|read| read.0 == cf).map(|read| read.1).collect()
+    }
+
+    fn rows(&self, cf: Cf) -> usize {
+        self.of(cf).into_iter().sum()
+    }
+
+    fn clear(&self) {
+        self.0.lock().unwrap().clear();
+    }
+}
+
+/// An engine, a database or a snapshot that records its reads.
+struct Counting<T>(T, Reads);
+
+#[async_trait]
+impl Engine for Counting<SimEngine> {
+    async fn open(&self) -> Result<Box<dyn Kv>, OpenError> {
+        let kv = self.0.open().await?;
+        Ok(Box::new(Counting(kv, self.1.clone())))
+    }
+
+    async fn close(&self, kv: Box<dyn Kv>) {
+        self.0.close(kv).await;
+    }
+
+    async fn probe_disk(&self) -> Result<(), KvError> {
+        self.0.probe_disk().await
+    }
+
+    async fn room(&self) -> Result<DiskRoom, KvError> {
+        self.0.room().await
+    }
+
+    async fn set_reserve(&self, bytes: u64) -> Result<(), KvError> {
+        self.0.set_reserve(bytes).await
+    }
+}
+
+#[async_trait]
+impl Kv for Counting<Box<dyn Kv>> {
+    async fn apply(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
+        self.0.apply(batch, lane).await
+    }
+
+    async fn sync(&self) -> Result<(), KvError> {
+        self.0.sync().await
+    }
+
+    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.1.add(cf, 1);
+        self.0.get(cf, key)
+    }
+
+    async fn multi_get(&self, cf: Cf, keys: Vec<Vec<u8>>) -> Result<Values, KvError> {
+        self.1.add(cf, keys.len());
+        self.0.multi_get(cf, keys).await
+    }
+
+    async fn scan(&self, scan: Scan) -> Result<Page, KvError> {
+        let cf = scan.cf;
+        self.0.scan(scan).await.inspect(|page| self.1.add(cf, page.pairs.len()))
+    }
+
+    async fn at_one_moment(&self, look: Look) -> Result<(), KvError> {
+        let reads = self.1.clone();
+        let counted: Look = Box::new(move |moment: &dyn Moment| look(&Counting(moment, reads)));
+        self.0.at_one_moment(counted).await
+    }
+
+    async fn stats(&self) -> Result<StoreStats, KvError> {
+        self.0.stats().await
+    }
+
+    async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {
+        self.0.verify(cf, from, max_bytes).await
+    }
+}
+
+impl Moment for Counting<&dyn Moment> {
+    fn scan(&self, scan: Scan) -> Result<Page, KvError> {
+        let cf = scan.cf;
+        self.0.scan(scan).inspect(|page| self.1.add(cf, page.pairs.len()))
+    }
+
+    fn multi_get(&self, cf: Cf, keys: &[Vec<u8>]) -> Result<Values, KvError> {
+        self.1.add(cf, keys.len());
+        self.0.multi_get(cf, keys)
+    }
+}
+
+/// A node whose source has one sink. Its reads are counted from the end of its boot.
+struct Rig {
+    bench: Bench,
+    node: Node,
+    sink: Arc<SimSink>,
+    reads: Reads,
+}
+
+fn delivering() -> Bench {
+    let mut bench = Bench::default();
+    bench.settings.roles.dispatch = true;
+    bench
+}
+
+impl Rig {
+    async fn start(mut bench: Bench) -> Self {
+        let (sink, reads) = (Arc::new(SimSink::new(HTTP, "http")), Reads::default());
+        let source = Source::new("src", vec![sink.clone()]);
+        bench.sources = Arc::new([source].into_iter().collect());
+        bench.engine = Some(Arc::new(Counting(SimEngine::on(&bench.disk), reads.clone())));
+        let node = bench.start().await;
+        secs(2).await;
+        reads.clear();
+        Self { bench, node, sink, reads }
+    }
+
+    /// A node that claims nothing for 20 seconds, because the hook `first` occupies its only slot.
+    async fn busy() -> Self {
+        let mut bench = delivering();
+        bench.settings.dispatch.max_inflight = 1;
+        let rig = Self::start(bench).await;
+        rig.sink.slow(Duration::from_secs(20));
+        rig.accept("blue", "first").await;
+        millis(100).await;
+        rig.sink.slow(Duration::ZERO);
+        rig
+    }
+
+    async fn accept(&self, tenant: &str, body: &str) {
+        self.bench.acked(&self.node, tenant, body).await;
+    }
+
+    async fn accept_together(&self, hooks: impl Iterator<Item = NewHook>) {
+        let sent: Vec<_> = hooks.map(|hook| self.bench.sending(&self.node, hook)).collect();
+        for answer in sent {
+            assert!(matches!(answer.await.unwrap(), CommitAnswer::Committed(_)));
+        }
+    }
+
+    fn admin(&self) -> Admin {
+        Admin::new(self.node.handles().clone(), self.bench.settings.clone(), "test")
+    }
+
+    /// The body of every attempt, once the node is idle.
+    async fn attempted(&self) -> Vec<String> {
+        secs(120).await;
+        let attempts = self.sink.deliveries().into_iter();
+        attempts.map(|it| String::from_utf8(it.envelope.body.to_vec()).unwrap()).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_hook_or_row_is_read_while_the_sink_keeps_up() {
+    let rig = Rig::start(delivering()).await;
+    // Few hooks are claimed by their keys, and many by a scan.
+    for count in [1, 5, 500, 1] {
+        rig.accept_together((0..count).map(|_| rig.bench.hook("acme", "body"))).await;
+        millis(100).await;
+    }
+    assert_eq!(rig.attempted().await.len(), 507);
+    assert_eq!([Cf::Hooks, Cf::Deliveries].map(|cf| rig.reads.of(cf).len()), [0, 0]);
+    assert_eq!(rig.bench.stored(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_reads_its_row_from_the_store() {
+    let rig = Rig::start(delivering()).await;
+    rig.sink.answer([Outcome::Retry("busy".to_owned())]);
+    rig.accept("acme", "one").await;
+    assert_eq!(rig.attempted().await, ["one", "one"]);
+    assert_eq!(rig.sink.deliveries()[1].attempt, 2);
+    assert_eq!([Cf::Hooks, Cf::Deliveries].map(|cf| rig.reads.rows(cf)), [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_that_is_purged_before_its_claim_is_not_delivered() {
+    let rig = Rig::busy().await;
+    rig.accept("acme", "purged").await;
+    rig.accept("blue", "kept").await;
+    rig.admin().purge("acme", &BTreeSet::from([Purgeable::Pending]), None).await.unwrap();
+    assert_eq!(rig.attempted().await, ["first", "kept"]);
+    assert_eq!(rig.bench.stored(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_that_is_erased_before_its_claim_is_not_delivered() {
+    let rig = Rig::busy().await;
+    rig.accept("acme", "erased").await;
+    rig.accept("blue", "kept").await;
+    assert!(rig.admin().erase_tenant("acme").await.unwrap());
+    assert_eq!(rig.attempted().await, ["first", "kept"]);
+    assert_eq!(rig.bench.stored(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fence_removes_only_the_hooks_that_it_rejects() {
+    let rig = Rig::busy().await;
+    rig.accept("acme", "before").await;
+    rig.bench.disk.fail(Fault::refuse(SimOp::Sync, FailureClass::IoError));
+    assert_eq!(rig.bench.send(&rig.node, rig.bench.hook("acme", "fenced")).await, UNAVAILABLE);
+    secs(5).await;
+    rig.accept("acme", "after").await;
+    assert_eq!(rig.attempted().await, ["first", "before", "after"]);
+    assert_eq!(rig.bench.stored(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_oldest_hooks_of_a_backlog_beyond_the_budget_are_read_from_the_store() {
+    let rig = Rig::busy().await;
+    // About 550 of them fit.
+    let bodies: Vec<_> = (0..600).map(|ix| format!("{ix:03}").repeat(20_000)).collect();
+    for body in &bodies {
+        rig.accept("acme", body).await;
+    }
+    let attempted = rig.attempted().await;
+    assert!(attempted[1..] == bodies[..], "{} attempts", attempted.len());
+    let read = rig.reads.rows(Cf::Hooks);
+    assert!((40..60).contains(&read), "{read} hooks were read");
+}
