@@ -5,13 +5,15 @@
 //! A failure ends the tick, and the next one follows after a backoff. [`step`] writes one segment.
 //!
 //! * **Owns:** the archive obligations and `m:archive_upload`; it inserts all catalogue rows.
-//! * **Talks to:** the store and the object store. Nothing on the ack path waits for it.
+//! * **Talks to:** the store and the object store; receives copies of the hooks from the Syncer. Nothing on the ack path
+//!   waits for it.
 //! * **Supervised by:** `services`, one_for_one. It can be killed at any point: a successor resumes from the store.
 
 mod backlog;
 mod directory;
 mod discard;
 mod encode;
+mod recent;
 mod step;
 
 use std::collections::BTreeSet;
@@ -29,6 +31,7 @@ pub(super) use self::backlog::{Obligation, obligations};
 use self::directory::OpenDirectory;
 pub use self::discard::Discarded;
 pub(crate) use self::discard::discard;
+use self::recent::RecentHooks;
 use self::step::Partial;
 pub use self::step::{Adopted, Step};
 use super::{Archive, ArchiveError, ArchiveHandle};
@@ -94,6 +97,7 @@ pub struct CompactorState {
     generation: Option<u64>,
     sweep: Sweep,
     backlog: Backlog,
+    recent: RecentHooks,
     /// The hook whose age the status shows.
     oldest: Option<Seq>,
     /// The directory of the last segment.
@@ -123,6 +127,7 @@ impl Actor for Compactor {
             generation: None,
             sweep: Sweep::default(),
             backlog: Backlog::default(),
+            recent: RecentHooks::new(args.handle.feed.subscribe()),
             oldest: None,
             directory: None,
             budget: 0,
@@ -150,6 +155,7 @@ impl Actor for Compactor {
 
 impl CompactorState {
     async fn receive(&mut self, message: CompactorMsg, myself: &ActorRef<CompactorMsg>) {
+        self.recent.receive();
         match message {
             CompactorMsg::Tick => {
                 if let Some(wait) = self.tick().await {

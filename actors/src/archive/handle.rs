@@ -16,7 +16,7 @@ use super::{Archive, ArchiveError, Prune};
 use crate::model::archive::SegmentRow;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::ports::Cpu;
-use crate::queue::SyncedMark;
+use crate::queue::{HookFeed, SyncedMark};
 use crate::store::StoreHandle;
 use crate::supervision::{Doorbell, Slot};
 
@@ -63,6 +63,7 @@ pub struct ArchiveHandle {
     pub(super) mark: SyncedMark,
     pub(super) cpu: Arc<dyn Cpu>,
     pub(super) wake: Doorbell<CompactorMsg>,
+    pub(crate) feed: HookFeed,
     pub(super) status: Arc<watch::Sender<CompactorStatus>>,
     pub(super) watcher: Searcher,
     pub(crate) keeper: Slot<CatalogueKeeperMsg>,
@@ -84,6 +85,7 @@ impl ArchiveHandle {
             mark: mark.clone(),
             cpu: Arc::clone(cpu),
             wake: Doorbell::new(&slot, || CompactorMsg::Synced),
+            feed: HookFeed::default(),
             status: Arc::default(),
             watcher,
             keeper: Slot::default(),

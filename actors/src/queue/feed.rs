@@ -33,6 +33,8 @@ pub(crate) struct SyncedHook {
     /// The timestamp of its rows, in Unix milliseconds.
     pub(crate) at_ms: u64,
     pub(crate) rows: Vec<(u16, PendingRow)>,
+    /// Whether it has an archive obligation.
+    pub(crate) archive: bool,
 }
 
 impl SyncedHook {
@@ -98,7 +100,7 @@ mod tests {
         let mut receiver = feeds[0].subscribe();
         let hook = |(seq, size): (u64, &usize)| {
             let value = Bytes::from(vec![0_u8; size - ENTRY_BYTES]);
-            SyncedHook { seq: Seq(seq), value, at_ms: 0, rows: Vec::new() }
+            SyncedHook { seq: Seq(seq), value, at_ms: 0, rows: Vec::new(), archive: true }
         };
         send(&feeds, (1_u64..).zip(sizes).map(hook).collect());
         let seqs = |hooks: Message| hooks.iter().map(|hook| hook.seq.0).collect::<Vec<_>>();

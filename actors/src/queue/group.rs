@@ -192,11 +192,11 @@ impl Making<'_> {
         if entry.origin != Origin::Copy {
             self.losses.add_misfiltered(&entry.value);
         }
-        if !entry.rows.is_empty() {
+        if archive || !entry.rows.is_empty() {
             let rows =
                 if logged.is_some() { entry.rows.clone() } else { std::mem::take(&mut entry.rows) };
             let (value, at_ms) = (entry.value.clone(), self.plan.at_ms);
-            self.copies.push(SyncedHook { seq, value, at_ms, rows });
+            self.copies.push(SyncedHook { seq, value, at_ms, rows, archive });
         }
         let claim = if logged.is_some() { entry.key.clone() } else { entry.key.take() };
         if let (Some(claim), Some(held)) = (claim, held) {

@@ -98,7 +98,7 @@ impl Tree {
 
     pub(super) fn syncer(&self) -> ChildSpec {
         let (dispatch, archive) = (self.handles.dispatch.clone(), self.handles.archive.clone());
-        let handle = self.handles.syncer.clone().feeding(&dispatch.feed);
+        let handle = self.handles.syncer.clone().feeding(&dispatch.feed).feeding(&archive.feed);
         let args = SyncerArgs {
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),

@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
 use ankusa_actors::dispatch::Purgeable;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::node::Node;
-use ankusa_actors::ports::sim::{Fault, SimEngine, SimOp, SimSink};
+use ankusa_actors::ports::sim::{Fault, SimBlob, SimEngine, SimOp, SimSink};
 use ankusa_actors::ports::{
     DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, Outcome, Page, Scan, StoreStats,
     Verified,
@@ -18,6 +19,8 @@ use ankusa_actors::ports::{
 use ankusa_actors::queue::{CommitAnswer, NewHook};
 use ankusa_actors::sources::Source;
 use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::sync::watch;
 
 use crate::common::{Bench, HTTP, UNAVAILABLE, millis, secs};
 
@@ -252,4 +255,77 @@ async fn the_oldest_hooks_of_a_backlog_beyond_the_budget_are_read_from_the_store
     assert!(attempted[1..] == bodies[..], "{} attempts", attempted.len());
     let read = rig.reads.rows(Cf::Hooks);
     assert!((40..60).contains(&read), "{read} hooks were read");
+}
+
+/// A node that delivers nothing, and archives only when it is flushed.
+async fn archiving() -> (Rig, Arc<SimBlob>) {
+    let (mut bench, blob) = (Bench::default(), SimBlob::empty());
+    let config = ArchiveConfig { interval_ms: 0, ..ArchiveConfig::default() };
+    bench.settings.roles.storage = true;
+    bench.options.archive = Some(ArchiveSetup { blob: blob.clone(), config });
+    (Rig::start(bench).await, blob)
+}
+
+/// Archives the backlog, and returns the number of its hooks.
+async fn flush(node: &Node) -> u64 {
+    let report = watch::Sender::default();
+    node.handles().archive.flush(&report).await.unwrap();
+    report.borrow().hooks
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archived_hook_costs_two_reads_of_its_obligation_and_none_of_its_value() {
+    let (rig, _blob) = archiving().await;
+    let hook = |_| NewHook { sinks: Arc::from([]), ..rig.bench.hook("acme", "body") };
+    rig.accept_together((0..200).map(hook)).await;
+    rig.reads.clear();
+    assert_eq!(flush(&rig.node).await, 200);
+    // The oldest hook is read for the age that the status shows.
+    assert_eq!([Cf::Index, Cf::Hooks, Cf::Deliveries].map(|cf| rig.reads.rows(cf)), [400, 1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_from_memory_equals_one_from_the_store() {
+    // The second hook is too large to pass through memory.
+    let maker = Bench::default();
+    let hooks = [10, 100_000, 0, 5_000].map(|size| maker.hook("acme", &"x".repeat(size)).envelope);
+    let mut written: Vec<Vec<Bytes>> = Vec::new();
+    for (restarts, hooks_read) in [(false, 1), (true, 4)] {
+        let (Rig { bench, mut node, reads, .. }, blob) = archiving().await;
+        for envelope in hooks.clone() {
+            let hook = NewHook { envelope, ..bench.hook("acme", "") };
+            assert!(matches!(bench.send(&node, hook).await, CommitAnswer::Committed(_)));
+        }
+        if restarts {
+            assert!(node.stop(Duration::from_secs(60)).await);
+            node = bench.start().await;
+            secs(2).await;
+        }
+        reads.clear();
+        assert_eq!((flush(&node).await, reads.rows(Cf::Hooks)), (4, 1 + hooks_read));
+        let mut objects = blob.objects();
+        objects.retain(|key, _| key.ends_with(".seg") || key.ends_with(".idx"));
+        written.push(objects.into_values().collect());
+    }
+    assert_eq!(written[0].len(), 2);
+    assert!(written[0] == written[1], "the objects differ");
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_an_erased_nor_a_fenced_hook_is_archived_from_memory() {
+    let (rig, blob) = archiving().await;
+    rig.accept("acme", "erased body").await;
+    assert!(rig.admin().erase_tenant("acme").await.unwrap());
+    secs(120).await;
+    rig.accept("blue", "earlier body").await;
+    rig.bench.disk.fail(Fault::refuse(SimOp::Sync, FailureClass::IoError));
+    assert_eq!(rig.bench.send(&rig.node, rig.bench.hook("blue", "fenced body")).await, UNAVAILABLE);
+    secs(5).await;
+    rig.accept("blue", "later body").await;
+    assert_eq!(flush(&rig.node).await, 2);
+    let objects = blob.objects();
+    let is_archived =
+        |body: &str| objects.values().any(|it| String::from_utf8_lossy(it).contains(body));
+    let bodies = ["erased body", "earlier body", "fenced body", "later body"];
+    assert_eq!(bodies.map(is_archived), [false, true, false, true]);
 }

@@ -69,7 +69,7 @@ impl Backlog {
     }
 
     /// Fills the backlog and encodes it. Returns `None` if it is not full, and after any failure: the step that reads these
-    /// obligations again reports it.
+    /// obligations again reports it. It reads the store, because a Compactor that is two segments behind has lost copies.
     pub(super) async fn encode_ahead(
         mut self,
         store: StoreHandle,
@@ -81,7 +81,7 @@ impl Backlog {
             return None;
         }
         let pending = self.pending.clone();
-        let encoded = store.read_live(move |store| encode(store, &pending)).await.ok()?;
+        let encoded = store.read_live(move |store| encode(store, &pending, &[])).await.ok()?;
         self.encoded = Some(encoded.ok()?);
         Some(self)
     }

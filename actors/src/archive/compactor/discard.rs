@@ -65,6 +65,8 @@ impl CompactorState {
         seqs: RangeInclusive<Seq>,
     ) -> Result<Discarded, ArchiveError> {
         self.recover().await?;
+        // The erased hooks must not stay in memory.
+        self.recent.take_through(*seqs.end());
         let discarded = discard(&mut self.rows, tenant, seqs).await;
         match &discarded {
             Ok(Discarded { seqs, abandons_upload, next: _ }) => {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::backlog::Obligation;
+use super::recent::HookCopy;
 use crate::model::archive::{Day, Index, Location, SegmentWriter};
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
@@ -36,9 +37,11 @@ pub(super) type Unreadable = Vec<(Seq, &'static str)>;
 
 /// Encodes the longest prefix of `pending` that was received within two consecutive days, which is as far as a day scan
 /// searches. Equal hooks give equal bytes. It needs no snapshot, because a hook with an obligation never changes.
+/// Only the hooks that are not in `copies` are read.
 pub(super) fn encode(
     store: &dyn Moment,
     pending: &[Obligation],
+    copies: &[HookCopy],
 ) -> Result<Result<Encoded, Unreadable>, KvError> {
     let bytes: usize = pending.iter().map(|(_, value)| value.size as usize).sum();
     let chunk_hooks = (pending.len() * CHUNK_BYTES / bytes.max(1)).max(1);
@@ -46,7 +49,7 @@ pub(super) fn encode(
     let (mut entries, mut unreadable) = (Vec::with_capacity(pending.len()), Vec::new());
     let mut days: Option<(Day, Day)> = None;
     'hooks: for chunk in pending.chunks(chunk_hooks) {
-        for (&(seq, _), value) in chunk.iter().zip(read(store, chunk)?) {
+        for (&(seq, _), value) in chunk.iter().zip(values_of(store, chunk, copies)?) {
             let (id, value) = match identify(value) {
                 Ok(hook) => hook,
                 Err(reason) => {
@@ -75,6 +78,30 @@ pub(super) fn encode(
     Ok(Ok(Encoded { first, last, seqs, day, segment, sha256, index_object: index.encode(), index }))
 }
 
+/// Returns the value of each hook, from `copies` or else from the store.
+fn values_of(
+    store: &dyn Moment,
+    hooks: &[Obligation],
+    copies: &[HookCopy],
+) -> Result<Vec<Option<Bytes>>, KvError> {
+    let (mut values, mut unknown) = (Vec::with_capacity(hooks.len()), Vec::new());
+    for hook in hooks {
+        let at = copies.binary_search_by_key(&hook.0, |(seq, _)| *seq).ok();
+        let copy = at.and_then(|at| copies.get(at)).map(|(_, value)| value.clone());
+        if copy.is_none() {
+            unknown.push(*hook);
+        }
+        values.push(copy);
+    }
+    if !unknown.is_empty() {
+        let stored = read(store, &unknown)?;
+        for (value, stored) in values.iter_mut().filter(|value| value.is_none()).zip(stored) {
+            *value = stored.map(Bytes::from);
+        }
+    }
+    Ok(values)
+}
+
 /// Returns the stored value of each hook. Their seqs are usually consecutive, and a scan is cheaper than point reads.
 fn read(store: &dyn Moment, hooks: &[Obligation]) -> Result<Vec<Option<Vec<u8>>>, KvError> {
     let keys: Vec<_> = hooks.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
@@ -91,8 +118,8 @@ fn read(store: &dyn Moment, hooks: &[Obligation]) -> Result<Vec<Option<Vec<u8>>>
 }
 
 /// Checks that a stored value is a hook, and returns it with its id.
-fn identify(value: Option<Vec<u8>>) -> Result<(HookId, Bytes), &'static str> {
-    let value = Bytes::from(value.ok_or("missing")?);
+fn identify(value: Option<Bytes>) -> Result<(HookId, Bytes), &'static str> {
+    let value = value.ok_or("missing")?;
     if value.is_empty() {
         return Err(CORRUPT);
     }

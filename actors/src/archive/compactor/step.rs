@@ -109,9 +109,10 @@ impl CompactorState {
         if store.shared_volume.archive && !store.has_space_for(Demand::Segment(bytes)).await {
             return Err(ArchiveError::Interrupted("the store's volume has no space for a segment"));
         }
+        let copies = self.recent.take_through(pending.last().map_or(Seq(0), |(seq, _)| *seq));
         let encoded = match self.backlog.encoded.take().filter(|_| retry.is_none()) {
             Some(encoded) => Ok(encoded),
-            None => store.read_live(move |store| encode(store, &pending)).await?,
+            None => store.read_live(move |store| encode(store, &pending, &copies)).await?,
         };
         match (encoded, retry) {
             (Err(unreadable), _) if !unreadable.is_empty() => self.skip(&unreadable).await?,

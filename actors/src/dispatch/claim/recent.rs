@@ -92,7 +92,7 @@ mod tests {
     fn add(recent: &mut RecentRows, seq: u64) {
         let rows = vec![(0, PendingRow::new("module", "source", 4, ValueVersion::V0))];
         let value = Bytes::from_static(b"hook");
-        recent.add(&SyncedHook { seq: Seq(seq), value, at_ms: 7, rows });
+        recent.add(&SyncedHook { seq: Seq(seq), value, at_ms: 7, rows, archive: false });
     }
 
     fn take(recent: &mut RecentRows, seq: u64) -> bool {

@@ -74,6 +74,8 @@ async fn one_further_segment_is_read_during_an_upload() {
     let rig = Rig::start(ArchiveConfig { roll_bytes: 1, interval_ms: 0, ..config() }).await;
     let ids = [rig.accept("one").await, rig.accept("two").await, rig.accept("three").await];
     rig.accept("four").await;
+    // The Compactor loses its copies of the hooks.
+    let rig = rig.power_cycle().await;
     rig.blob.slow(Duration::from_secs(2));
     // A deleted hook reaches the archive only if it has been read by then.
     let delete_two = async {
@@ -225,6 +227,8 @@ async fn an_undecodable_hook_stays_local_and_does_not_block_the_others() {
     let mut rig = Rig::start(config()).await;
     rig.bench.stays_sound = false;
     let ids = [rig.accept("one").await, rig.accept("two").await, rig.accept("three").await];
+    // The Compactor loses its copies of the hooks.
+    let rig = rig.power_cycle().await;
     let mut batch = Batch::default();
     batch.put(Cf::Hooks, &HookKey(Seq(2)).encode(), format!("garbage {}", ids[1]).as_bytes());
     rig.node.handles().store.apply(batch, Lane::Background).await.unwrap();
@@ -238,6 +242,8 @@ async fn an_undecodable_hook_stays_local_and_does_not_block_the_others() {
 async fn a_missing_hook_does_not_shift_the_seqs_of_the_others() {
     let rig = Rig::start(config()).await;
     let ids = [rig.accept("one").await, rig.accept("two").await, rig.accept("three").await];
+    // The Compactor loses its copies of the hooks.
+    let rig = rig.power_cycle().await;
     let mut batch = Batch::default();
     batch.delete(Cf::Hooks, &HookKey(Seq(2)).encode());
     rig.node.handles().store.apply(batch, Lane::Background).await.unwrap();
