@@ -9,6 +9,7 @@ mod database;
 mod end_to_end;
 pub(super) mod fsync;
 mod http;
+mod log;
 mod server;
 mod store;
 
@@ -18,12 +19,35 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use super::process::Process;
+use crate::harness::drill::{CannotInject, OrCannot};
 pub(super) use store::Spent;
 
 /// The hidden subcommand that runs this binary as a floor.
 pub const COMMAND: &str = "bench-floor";
 
-/// The kind of floor.
+/// The first argument of the log floor.
+const LOG: &str = "log";
+
+/// A running log floor.
+pub(super) struct LogFloor {
+    pub(super) process: Process,
+    pub(super) port: u16,
+}
+
+impl LogFloor {
+    /// Starts the floor with its files in `directory`. With a `sink_port`, it also delivers and archives.
+    pub(super) fn start(directory: &Path, sink_port: Option<u16>) -> Result<Self, CannotInject> {
+        let mut arguments =
+            vec![COMMAND.to_owned(), LOG.to_owned(), directory.display().to_string()];
+        arguments.extend(sink_port.map(|port| port.to_string()));
+        let mut process = Process::start("the floor", arguments, &directory.join("floor.log"))?;
+        let port = process.line()?.parse::<u16>().or_cannot("read the port of the floor")?;
+        Ok(Self { process, port })
+    }
+}
+
+/// The kind of floor that `bench ingest` measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Floor {
     /// hyper, HMAC, UUIDv7, 201.
@@ -64,7 +88,7 @@ impl Floor {
 /// The error that stops a floor.
 type FloorError = Box<dyn Error + Send + Sync>;
 
-/// The floor process's entry point. Takes the output of [`Floor::arguments`], without the subcommand.
+/// The floor process's entry point. Takes the arguments that follow the subcommand.
 #[must_use]
 pub fn run(arguments: &[String]) -> ExitCode {
     match serve(arguments) {
@@ -77,12 +101,23 @@ pub fn run(arguments: &[String]) -> ExitCode {
 }
 
 fn serve(arguments: &[String]) -> Result<(), FloorError> {
+    end_with_standard_input();
+    match arguments {
+        [word, directory] if word == LOG => log::serve(Path::new(directory), None),
+        [word, directory, sink_port] if word == LOG => {
+            log::serve(Path::new(directory), Some(sink_port.parse::<u16>()?))
+        }
+        _ => serve_ingest(arguments),
+    }
+}
+
+/// Takes the output of [`Floor::arguments`], without the subcommand.
+fn serve_ingest(arguments: &[String]) -> Result<(), FloorError> {
     let [word, directory, like, warm_up, measured] = arguments else {
         return Err("a floor has a name, two directories and two times".into());
     };
     let floor = Floor::ALL.into_iter().find(|floor| floor.word() == word);
     let (directory, like) = (Path::new(directory), Path::new(like));
-    end_with_standard_input();
     match floor.ok_or("there is no such floor")? {
         Floor::Http => http::serve(),
         Floor::Store => {

@@ -125,7 +125,7 @@ fn colour(kind: Kind) -> &'static str {
     match kind {
         Kind::Ack => "ack",
         Kind::Full => "full",
-        Kind::Redis | Kind::Postgres | Kind::Restate => "peer",
+        Kind::Floor | Kind::FloorFull | Kind::Redis | Kind::Postgres | Kind::Restate => "peer",
     }
 }
 

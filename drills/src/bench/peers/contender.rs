@@ -18,6 +18,11 @@ pub enum Kind {
     Ack,
     /// The node: also deliver and archive, until the queue has drained.
     Full,
+    /// A minimal server without a database: verify, append, sync and ack.
+    Floor,
+    /// That server: also deliver and archive.
+    #[serde(rename = "floor-full")]
+    FloorFull,
     /// XADD with appendfsync always.
     Redis,
     /// INSERT with a unique key and synchronous_commit on.
@@ -33,7 +38,7 @@ impl Kind {
 
     pub(super) fn protocol(self) -> Protocol {
         match self {
-            Self::Ack | Self::Full => Protocol::Webhook,
+            Self::Ack | Self::Full | Self::Floor | Self::FloorFull => Protocol::Webhook,
             Self::Redis => Protocol::Redis,
             Self::Postgres => Protocol::Postgres,
             Self::Restate => Protocol::Restate,
@@ -45,6 +50,8 @@ impl Kind {
         match self {
             Self::Ack => ("ack", "Ankusa: ack"),
             Self::Full => ("full", "Ankusa: ack, deliver, archive"),
+            Self::Floor => ("floor", "Floor: ack"),
+            Self::FloorFull => ("floor-full", "Floor: ack, deliver, archive"),
             Self::Redis => ("redis", "Redis: XADD"),
             Self::Postgres => ("postgres", "PostgreSQL: INSERT"),
             Self::Restate => ("restate", "Restate: send"),
@@ -59,7 +66,7 @@ pub(super) struct Contender {
     pub(super) label: String,
     /// The position of the node's binary among those that are compared; 0 for a peer.
     pub(super) binary: usize,
-    /// The server's executable. `None` is the built-in node.
+    /// The server's executable. `None` is the built-in node or the floor.
     pub(super) program: Option<PathBuf>,
 }
 
@@ -93,6 +100,10 @@ pub(super) fn select(
             Kind::Ack | Kind::Full => {
                 let numbered = binaries.iter().cloned().enumerate();
                 contenders.extend(numbered.map(|(at, program)| Contender::new(kind, at, program)));
+                continue;
+            }
+            Kind::Floor | Kind::FloorFull => {
+                contenders.push(Contender::new(kind, 0, None));
                 continue;
             }
             Kind::Redis => on_path("redis-cli").and(on_path("redis-server")),

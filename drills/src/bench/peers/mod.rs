@@ -6,6 +6,7 @@
 
 mod chart;
 mod contender;
+mod floor;
 pub(super) mod node;
 mod results;
 mod servers;

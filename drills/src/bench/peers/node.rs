@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::contender::{Contender, Kind};
-use super::results::{Figures, Sample};
-use super::turn::{Load, Measured, micros_each, peak_rss_mib};
+use super::results::Sample;
+use super::turn::{Load, Measured, Start};
 use crate::bench::blob::peak;
 use crate::bench::clients::on_this_thread;
 use crate::bench::machine;
 use crate::bench::node::Node;
-use crate::bench::process::{cpu_of, our_cpu};
+use crate::bench::process::cpu_of;
 use crate::bench::queue::sink::Sink;
 use crate::bench::requests::SOURCE;
 use crate::harness::drill::CannotInject;
@@ -63,7 +63,7 @@ pub(super) fn measure(
     on_this_thread(async {
         sink.serve()?;
         let settings = describe(&node, contender).await?;
-        let (began, cpu, generator_cpu) = (Instant::now(), node.cpu()?, our_cpu()?);
+        let start = Start::now(&node.process)?;
         let mut samples = Vec::new();
         let mut figures = tokio::select! {
             figures = load.drive(node.http_port, Some(&node.process)) => figures?,
@@ -72,14 +72,7 @@ pub(super) fn measure(
         let acked = load.requests.acked();
         if full {
             drain(&node).await?;
-            // The interval runs from the first request to the empty queue, so it includes the warm-up and any backlog.
-            figures = Figures {
-                per_second: acked as f64 / began.elapsed().as_secs_f64(),
-                cpu_us: Some(micros_each(node.cpu()?.saturating_sub(cpu), acked)),
-                peak_rss_mib: peak_rss_mib(&node.process),
-                generator_cpu_us: micros_each(our_cpu()?.saturating_sub(generator_cpu), acked),
-                ..figures
-            };
+            figures = start.until_now(&node.process, acked, figures)?;
         }
         let stored = node.admin("/v1/queue").await?["hooks"].as_u64().unwrap_or_default();
         let (count, what) = if full { (sink.taken(), "delivered") } else { (stored, "stored") };

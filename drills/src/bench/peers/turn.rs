@@ -3,14 +3,14 @@
 use std::fs::File;
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
 use super::contender::{Contender, Kind};
-use super::node;
 use super::results::{Figures, Sample};
 use super::servers::Server;
+use super::{floor, node};
 use crate::bench::blob::peak;
 use crate::bench::clients::{self, Pace, Plan};
 use crate::bench::process::{Process, our_cpu};
@@ -75,6 +75,9 @@ impl Turn<'_> {
             (Kind::Redis, Some(program)) => Server::redis(program, directory),
             (Kind::Postgres, Some(program)) => Server::postgres(program, directory),
             (Kind::Restate, Some(program)) => Server::restate(program, directory),
+            (Kind::Floor | Kind::FloorFull, _) => {
+                return floor::measure(kind == Kind::FloorFull, directory, &load);
+            }
             _ => return node::measure(contender, directory, &load),
         }?;
         // The CPU time and memory of PostgreSQL are spread over many processes, and are not reported.
@@ -114,11 +117,40 @@ impl Load {
     }
 }
 
-pub(super) fn peak_rss_mib(process: &Process) -> Option<f64> {
+/// The time and the CPU times before the first request of a load.
+pub(super) struct Start {
+    at: Instant,
+    cpu: Duration,
+    generator_cpu: Duration,
+}
+
+impl Start {
+    pub(super) fn now(server: &Process) -> Result<Self, CannotInject> {
+        Ok(Self { at: Instant::now(), cpu: server.cpu()?, generator_cpu: our_cpu()? })
+    }
+
+    /// Replaces the rate and the costs with those since the first request, which include the warm-up and any backlog.
+    pub(super) fn until_now(
+        &self,
+        server: &Process,
+        acked: u64,
+        figures: Figures,
+    ) -> Result<Figures, CannotInject> {
+        Ok(Figures {
+            per_second: acked as f64 / self.at.elapsed().as_secs_f64(),
+            cpu_us: Some(micros_each(server.cpu()?.saturating_sub(self.cpu), acked)),
+            peak_rss_mib: peak_rss_mib(server),
+            generator_cpu_us: micros_each(our_cpu()?.saturating_sub(self.generator_cpu), acked),
+            ..figures
+        })
+    }
+}
+
+fn peak_rss_mib(process: &Process) -> Option<f64> {
     peak::of(process.pid()).map(|kib| kib / 1024.0)
 }
 
-pub(super) fn micros_each(time: Duration, count: u64) -> f64 {
+fn micros_each(time: Duration, count: u64) -> f64 {
     time.as_secs_f64() * 1e6 / count as f64
 }
 

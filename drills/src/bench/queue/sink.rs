@@ -4,16 +4,21 @@ use std::cell::Cell;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
 
 use crate::bench::protocol::answer_length;
 use crate::harness::drill::{CannotInject, OrCannot};
 
 /// The initial size of a connection's buffer. It grows to fit the largest request.
 const REQUEST_BYTES: usize = 16_384;
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const WAIT_POLL: Duration = Duration::from_millis(5);
 
 /// A minimal HTTP server that counts requests and responds immediately. It runs on the load generator's thread, because a
 /// separate thread would take a core from the node for every other request.
@@ -47,6 +52,16 @@ impl Sink {
     /// The number of requests served so far.
     pub(in crate::bench) fn taken(&self) -> u64 {
         self.taken.get()
+    }
+
+    /// Waits until the sink has served this many requests.
+    pub(in crate::bench) async fn wait_for(&self, requests: u64) -> Result<(), CannotInject> {
+        let served = async {
+            while self.taken() < requests {
+                sleep(WAIT_POLL).await;
+            }
+        };
+        timeout(WAIT_TIMEOUT, served).await.or_cannot("receive every acked hook at the sink")
     }
 }
 
