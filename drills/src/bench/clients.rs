@@ -59,8 +59,10 @@ pub(super) struct Answers<T> {
     /// The number of other responses.
     pub(super) refused: u64,
     pub(super) lasted: Duration,
-    /// The latency of the acks.
+    /// The latency of the acks, from when each request was due.
     pub(super) latency: Histogram,
+    /// The same from when each request was sent, which leaves out the wait for its connection's previous response.
+    pub(super) from_send: Histogram,
     /// CPU time of the server.
     pub(super) cpu: Duration,
     /// The results of `look` just before and just after the measured interval.
@@ -147,9 +149,9 @@ pub(super) async fn drive<T>(
         Ok(())
     };
     timeout(PATIENCE, last_answers).await.or_cannot("end the load: an answer is missing")??;
-    let latency = tally.latency.take();
+    let (latency, from_send) = (tally.latency.take(), tally.from_send.take());
     let (acked, refused) = (tally.acked.get(), tally.refused.get());
-    Ok(Answers { acked, refused, lasted, latency, cpu, seen })
+    Ok(Answers { acked, refused, lasted, latency, from_send, cpu, seen })
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -169,16 +171,18 @@ struct Tally {
     acked: Cell<u64>,
     refused: Cell<u64>,
     latency: RefCell<Histogram>,
+    from_send: RefCell<Histogram>,
 }
 
 impl Tally {
-    fn answered(&self, acked: bool, took: Duration) {
+    fn answered(&self, acked: bool, queued: Duration, from_send: Duration) {
         if self.phase.get() != Phase::Measured {
             return;
         }
         if acked {
             self.acked.set(self.acked.get() + 1);
-            self.latency.borrow_mut().record(took);
+            self.latency.borrow_mut().record(queued + from_send);
+            self.from_send.borrow_mut().record(from_send);
         } else {
             self.refused.set(self.refused.get() + 1);
         }
@@ -202,7 +206,7 @@ struct Client {
 impl Client {
     async fn closed(mut self) -> io::Result<()> {
         while self.tally.phase.get() != Phase::Over {
-            self.post(Instant::now()).await?;
+            self.post(None).await?;
         }
         Ok(())
     }
@@ -217,19 +221,22 @@ impl Client {
                 sleep_until(due.into()).await;
             }
             // The timer fires up to a millisecond late. That delay is the generator's, so it is not counted.
-            self.post(if had_to_wait { due } else { Instant::now() }).await?;
+            self.post(had_to_wait.then_some(due)).await?;
             due += schedule.every;
         }
         Ok(())
     }
 
-    async fn post(&mut self, since: Instant) -> io::Result<()> {
+    /// Sends the next request. `overdue` is the time at which it was due, if it had to wait for the connection.
+    async fn post(&mut self, overdue: Option<Instant>) -> io::Result<()> {
+        let sent = Instant::now();
+        let queued = overdue.map_or(Duration::ZERO, |due| sent.saturating_duration_since(due));
         let rest = self.requests.write(&mut self.request);
         let acked = self.connection.post(Buf::chain(self.request.as_slice(), rest)).await?;
         if acked {
             self.requests.count_ack();
         }
-        self.tally.answered(acked, since.elapsed());
+        self.tally.answered(acked, queued, sent.elapsed());
         Ok(())
     }
 }

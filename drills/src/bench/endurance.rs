@@ -2,6 +2,9 @@
 //!
 //! The node delivers, keeps history, archives and takes backups. Every retention is a few minutes, so each resource should
 //! level off in the first third of an hour. The thresholds compare the last third of the run with the second.
+//!
+//! The report also locates slow acks: in the load generator's queue, the node's WAL, a thread's wait for a core, or the
+//! machine. For the last, a *control* (the log floor) serves a light load from the same generator on the same disk.
 
 use std::convert::Infallible;
 use std::fs;
@@ -15,12 +18,15 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::blob::peak;
-use super::clients::{self, Pace, Plan, on_this_thread};
+use super::clients::{self, Answers, Pace, Plan, on_this_thread};
+use super::floor::LogFloor;
 use super::ingest::round::Fresh;
 use super::node::Node;
 use super::peers::node::{ALL_ROLES, drain, settings};
 use super::queue::sink::Sink;
 use super::requests::{Requests, SOURCE};
+use super::scrapes::Scrapes;
+use super::threads::Threads;
 use super::{Bar, BenchOptions, BenchReport, Side, machine, median};
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::usage::disk_bytes;
@@ -29,10 +35,30 @@ const SECONDS: u64 = 3_600;
 const CONNECTIONS: usize = 256;
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// The duration of the peak measurement, unless the run is shorter.
-const PEAK: Duration = Duration::from_secs(20);
+/// The lifetime of dedupe keys while the peak is measured. Sweeps delete keys as fast as they arrive whatever the lifetime,
+/// and a short one makes them begin early.
+const PEAK_DEDUPE_TTL_SECONDS: u64 = 5;
 
-/// The interval between samples, and the age at which segments are deleted. A short run samples more often.
+/// The load before the peak measurement lasts one backup interval and this long, which covers that lifetime and a sweep
+/// interval.
+const PEAK_LEAD: Duration = Duration::from_secs(15);
+
+/// The load of the control, which is light so that it takes little from the node.
+const CONTROL_PACE: Pace = Pace::PerSecond(50.0);
+const CONTROL_CONNECTIONS: usize = 32;
+
+/// The interval between samples of the threads. It is shorter than the time for which Tokio keeps an idle thread.
+const THREADS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The node's histograms of the stages of an ack.
+const HISTOGRAMS: [(&str, &str); 3] = [
+    ("request to response", "ankusa_ingest_duration_seconds"),
+    ("commit", "ankusa_wal_commit_duration_seconds"),
+    ("fsync", "ankusa_wal_sync_duration_seconds"),
+];
+
+/// The interval between samples and between backups, the duration of the peak measurement, and the age at which segments
+/// are deleted. A short run samples more often, and measures the peak for no longer than it runs.
 const MINUTE: Duration = Duration::from_secs(60);
 
 const DEDUPE_TTL_SECONDS: u64 = 300;
@@ -69,29 +95,25 @@ pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let directory = scratch.path().canonicalize().or_cannot("resolve the scratch directory")?;
     let mut lines = machine::describe(&directory)?;
     let measured = Duration::from_secs(options.seconds.unwrap_or(SECONDS).max(10));
-    let offered = Host::start(&directory, options)?.peak_rate(measured.min(PEAK))? / 2.0;
-    let host = Host::start(&directory, options)?;
-    let (plan, mut samples) = (host.plan(Pace::PerSecond(offered), measured), Vec::new());
-    let answers = on_this_thread(async {
-        host.sink.serve()?;
-        let answers = tokio::select! {
-            answers = clients::drive(plan, &host.requests, || host.node.cpu(), async || Ok(())) => answers?,
-            never = host.watch((measured / 20).min(MINUTE), &mut samples) => match never {},
-        };
-        drain(&host.node).await?;
-        Ok(answers)
-    })?;
+    let interval = measured.min(MINUTE);
+    let (peak_rate, peak_line) =
+        Host::start(&directory, options, PEAK_DEDUPE_TTL_SECONDS, interval)?.peak(interval)?;
+    let offered = peak_rate / 2.0;
+    let host = Host::start(&directory, options, DEDUPE_TTL_SECONDS, MINUTE)?;
+    let (control, mut samples) = (LogFloor::start(&directory, None)?, Vec::new());
+    let plan = host.plan(Pace::PerSecond(offered), measured);
+    let (answers, causes) = host.endure(plan, &control, &mut samples)?;
     lines.push(heading());
     lines.extend(samples.iter().map(row));
+    lines.push(peak_line);
     lines.push(format!(
-        "offered {offered:.0}/s, acked {:.0}/s, {} rejected, p50 {:.1} ms, p99 {:.1} ms, {:.1} us per hook, peak RSS {:.0} MiB",
+        "offered {offered:.0}/s, acked {:.0}/s, {} rejected, {:.1} us per hook, peak RSS {:.0} MiB",
         answers.per_second(),
         answers.refused,
-        answers.latency.percentile_ms(50),
-        answers.latency.percentile_ms(99),
         answers.cpu_us(),
         peak::of(host.node.process.pid()).unwrap_or(f64::NAN) / 1_024.0,
     ));
+    lines.extend(causes);
     let log = fs::read_to_string(host.directory.0.join("node.log")).unwrap_or_default();
     lines.extend(log.lines().take(20).map(|line| format!("the node logged: {line}")));
     let mut bars = growth(&samples);
@@ -102,7 +124,12 @@ pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
 }
 
 impl Host {
-    fn start(parent: &Path, options: &BenchOptions) -> Result<Self, CannotInject> {
+    fn start(
+        parent: &Path,
+        options: &BenchOptions,
+        dedupe_ttl_seconds: u64,
+        backup_interval: Duration,
+    ) -> Result<Self, CannotInject> {
         let (directory, sink) = (Fresh::below(parent, "node")?, Sink::bind()?);
         let local = |name: &str| {
             let root = directory.0.join(name);
@@ -113,10 +140,11 @@ impl Host {
         let mut settings = settings(ALL_ROLES, sink.port);
         settings["log"] = json!({"level": "warning"});
         settings["storage"] = archive;
-        settings["backup"] = json!({"enabled": true, "store": backups});
+        let interval_ms = backup_interval.as_secs() * 1_000;
+        settings["backup"] = json!({"enabled": true, "interval_ms": interval_ms, "store": backups});
         settings["history"] = json!({"max_bytes": HISTORY_BYTES});
         settings["sources"][SOURCE]["dedupe"] =
-            json!({"preset": "github", "ttl_seconds": DEDUPE_TTL_SECONDS});
+            json!({"preset": "github", "ttl_seconds": dedupe_ttl_seconds});
         let node = Node::start_with(&directory.0, options.baseline.as_deref(), settings)?;
         let connections = options.connections.unwrap_or(CONNECTIONS).max(1);
         Ok(Self { node, sink, requests: Rc::new(Requests::new()), connections, directory })
@@ -127,15 +155,71 @@ impl Host {
         Plan { port, connections, pace, warm_up: WARM_UP, measured }
     }
 
-    /// Returns the hooks per second of a closed load, from the first request until all are delivered and archived.
-    fn peak_rate(self, measured: Duration) -> Result<f64, CannotInject> {
+    /// Measures the peak rate for one backup interval, after sweeps and backups have begun. Also returns a line for the
+    /// report.
+    fn peak(self, interval: Duration) -> Result<(f64, String), CannotInject> {
+        let mut samples = Vec::new();
+        let measure = async {
+            self.saturate(interval + PEAK_LEAD).await?;
+            let before = self.node.metrics().await?;
+            let rate = self.saturate(interval).await?;
+            let after = self.node.metrics().await?;
+            let background = background(&Scrapes { before: &before, after: &after });
+            Ok::<_, CannotInject>((rate, format!("peak {rate:.0}/s, with {background}")))
+        };
         on_this_thread(async {
             self.sink.serve()?;
-            let (plan, began) = (self.plan(Pace::Closed, measured), Instant::now());
-            clients::drive(plan, &self.requests, || self.node.cpu(), async || Ok(())).await?;
-            drain(&self.node).await?;
-            Ok(self.requests.acked() as f64 / began.elapsed().as_secs_f64())
+            tokio::select! {
+                measured = measure => measured,
+                never = self.watch(interval / 4, &mut samples) => match never {},
+            }
         })
+    }
+
+    /// Returns the hooks per second of a closed load, from the first request until all are delivered and archived.
+    async fn saturate(&self, measured: Duration) -> Result<f64, CannotInject> {
+        let plan = self.plan(Pace::Closed, measured);
+        let (began, acked) = (Instant::now(), self.requests.acked());
+        clients::drive(plan, &self.requests, || self.node.cpu(), async || Ok(())).await?;
+        drain(&self.node).await?;
+        Ok((self.requests.acked() - acked) as f64 / began.elapsed().as_secs_f64())
+    }
+
+    /// Runs the loads of the node and of the control concurrently. Returns the node's result, with its metrics before and
+    /// after, and the lines that locate slow acks.
+    fn endure(
+        &self,
+        plan: Plan,
+        control: &LogFloor,
+        samples: &mut Vec<Sample>,
+    ) -> Result<(Answers<String>, Vec<String>), CannotInject> {
+        let light = Plan {
+            port: control.port,
+            connections: CONTROL_CONNECTIONS,
+            pace: CONTROL_PACE,
+            ..plan
+        };
+        let light_requests = Rc::new(Requests::new());
+        let mut threads = [self.node.process.pid(), std::process::id()].map(Threads::start);
+        let loads = async {
+            let scrape = async || self.node.metrics().await;
+            let node = clients::drive(plan, &self.requests, || self.node.cpu(), scrape);
+            let floor =
+                clients::drive(light, &light_requests, || control.process.cpu(), async || Ok(()));
+            tokio::try_join!(node, floor)
+        };
+        let (answers, controls) = on_this_thread(async {
+            self.sink.serve()?;
+            let both = tokio::select! {
+                both = loads => both?,
+                never = self.watch((plan.measured / 20).min(MINUTE), samples) => match never {},
+                never = watch_threads(&mut threads) => match never {},
+            };
+            drain(&self.node).await?;
+            Ok(both)
+        })?;
+        let lines = causes(&answers, &controls, &threads);
+        Ok((answers, lines))
     }
 
     /// Deletes old segments and appends samples until it is dropped. Also logs each sample to standard error.
@@ -165,6 +249,51 @@ impl Host {
             samples.push(sample);
         }
     }
+}
+
+/// Samples the threads until it is dropped.
+async fn watch_threads(processes: &mut [Threads; 2]) -> Infallible {
+    loop {
+        sleep(THREADS_INTERVAL).await;
+        processes.iter_mut().for_each(Threads::sample);
+    }
+}
+
+/// Formats the latencies and their possible causes. `threads` has those of the node and of the load generator.
+fn causes(node: &Answers<String>, control: &Answers<()>, threads: &[Threads; 2]) -> Vec<String> {
+    let scrapes = Scrapes { before: &node.seen.0, after: &node.seen.1 };
+    let mut lines = vec![
+        format!("ack, from when it was due: {}", node.latency.summary()),
+        format!("ack, from when it was sent: {}", node.from_send.summary()),
+        format!("control, from when it was due: {}", control.latency.summary()),
+        format!(
+            "control, from when it was sent: {}; {} rejected",
+            control.from_send.summary(),
+            control.refused
+        ),
+        format!("outcomes: {}", scrapes.counts("ankusa_ingest_requests_total", "outcome")),
+        format!("background work: {}", background(&scrapes)),
+    ];
+    for (stage, name) in HISTOGRAMS {
+        lines.push(format!(
+            "{stage}, counts by upper bound in seconds: {}",
+            scrapes.histogram(name)
+        ));
+    }
+    for (process, threads) in ["node", "load generator"].into_iter().zip(threads) {
+        lines.push(format!("threads of the {process}:"));
+        lines.extend(threads.lines());
+    }
+    lines
+}
+
+/// Formats the work of sweeps and backups.
+fn background(scrapes: &Scrapes<'_>) -> String {
+    format!(
+        "{:.0} dedupe keys swept, and backups ({})",
+        scrapes.total("ankusa_dedupe_pruned_total"),
+        scrapes.counts("ankusa_backup_runs_total", "result")
+    )
 }
 
 /// Deletes old files as a bucket's lifecycle rule would. The node's own retention is at least a day, which no disk holds.

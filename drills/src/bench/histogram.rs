@@ -50,8 +50,18 @@ impl Histogram {
 
     /// Returns a percentile in milliseconds, or NaN if there are no samples.
     pub(super) fn percentile_ms(&self, percent: u64) -> f64 {
+        self.per_mille_ms(percent * 10)
+    }
+
+    /// Formats the median and the tail.
+    pub(super) fn summary(&self) -> String {
+        let [p50, p99, p999, max] = [500, 990, 999, 1_000].map(|rank| self.per_mille_ms(rank));
+        format!("p50 {p50:.1} ms, p99 {p99:.1} ms, p99.9 {p999:.1} ms, max {max:.1} ms")
+    }
+
+    fn per_mille_ms(&self, per_mille: u64) -> f64 {
         // At least one, so that the lowest percentile is the smallest time and not zero.
-        let wanted = self.total.saturating_mul(percent).div_ceil(100).max(1);
+        let wanted = self.total.saturating_mul(per_mille).div_ceil(1_000).max(1);
         let mut seen = 0;
         for (at, count) in (0_u64..).zip(&self.counts) {
             seen += count;
@@ -104,6 +114,15 @@ mod tests {
         (1..=100).for_each(|nanos| counted.record(Duration::from_nanos(nanos)));
         let told = [0, 1, 50, 99, 100].map(|percent| counted.percentile_ms(percent) * 1e6);
         assert_eq!(told.map(f64::round), [1.0, 1.0, 50.0, 99.0, 100.0]);
+    }
+
+    #[test]
+    fn the_summary_separates_the_slowest_thousandth() {
+        let mut counted = Histogram::default();
+        for (samples, micros) in [(990, 100), (9, 500), (1, 900)] {
+            (0..samples).for_each(|_| counted.record(Duration::from_micros(micros)));
+        }
+        assert_eq!(counted.summary(), "p50 0.1 ms, p99 0.1 ms, p99.9 0.5 ms, max 0.9 ms");
     }
 
     #[test]

@@ -25,6 +25,8 @@ mod pull;
 pub mod queue;
 mod replay;
 mod requests;
+mod scrapes;
+mod threads;
 mod tracing;
 
 use std::fmt;
@@ -82,7 +84,7 @@ pub const BENCHES: [Bench; 18] = [
     },
     Bench {
         name: "endurance",
-        what: "the memory, descriptors, threads and disk space of one process over an hour at half its peak rate, with delivery, history, archive and backups",
+        what: "the memory, descriptors, threads, disk space and causes of slow acks of one process over an hour at half its peak rate, with delivery, history, archive and backups",
         run: endurance::run,
     },
     Bench {

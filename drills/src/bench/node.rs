@@ -133,7 +133,7 @@ impl Node {
     pub(super) async fn wait_until_delivered(&self) -> Result<(), CannotInject> {
         let started = Instant::now();
         while started.elapsed() < DELIVERED_WITHIN {
-            let text = get(self.admin_port, "/metrics").await?;
+            let text = self.metrics().await?;
             let left =
                 UNDELIVERED.iter().map(|name| sample_or_why(&text, name)).sum::<Result<f64, _>>();
             if left? == 0.0 {
@@ -174,9 +174,14 @@ impl Node {
         Ok(answer.or_cannot(&what)?.body)
     }
 
+    /// Reads the text of `/metrics`.
+    pub(super) async fn metrics(&self) -> Result<String, CannotInject> {
+        get(self.admin_port, "/metrics").await
+    }
+
     /// Reads the counters from the node's metrics.
     pub(super) async fn counted(&self) -> Result<Counted, CannotInject> {
-        let text = get(self.admin_port, "/metrics").await?;
+        let text = self.metrics().await?;
         let of = |name: &str| sample_or_why(&text, name);
         Ok(Counted {
             fsyncs: of("ankusa_wal_sync_duration_seconds_count")?,
