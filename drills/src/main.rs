@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::slice;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ankusa_drills::bench::cost::{self, CostOptions};
 use ankusa_drills::bench::peers::{self, Format, PeersOptions};
 use ankusa_drills::bench::{BENCHES, BenchOptions, floor, queue};
 use ankusa_drills::canary;
@@ -107,6 +108,8 @@ enum Command {
         baseline: Option<PathBuf>,
         #[command(flatten)]
         peers: PeersOptions,
+        #[command(flatten)]
+        cost: Box<CostOptions>,
     },
     /// Print the results of `bench peers` as a chart or as tables.
     Render {
@@ -154,6 +157,7 @@ fn main() -> ExitCode {
             dir,
             baseline,
             peers,
+            cost,
         } => {
             let directory = dir;
             let options = BenchOptions {
@@ -166,15 +170,7 @@ fn main() -> ExitCode {
                 directory,
                 baseline,
             };
-            if name == peers::NAME {
-                bench_peers(&options, &peers, report, json)
-            } else if peers == PeersOptions::default() {
-                bench(&name, &options, report, json)
-            } else {
-                complain(&CannotInject(format!(
-                    "bench {name} does not accept the options of `peers`"
-                )))
-            }
+            bench(&name, &options, &peers, &cost, report, json)
         }
         Command::Render { format, file } => render(format, &file),
         Command::Forgetful { at } => match forgetful::run(&at) {
@@ -317,11 +313,38 @@ fn run(name: &str, options: &DrillOptions, json: bool, expect_violation: bool) -
     ExitCode::from(VIOLATED)
 }
 
-fn bench(name: &str, options: &BenchOptions, report_only: bool, json: bool) -> ExitCode {
+fn bench(
+    name: &str,
+    options: &BenchOptions,
+    peers: &PeersOptions,
+    cost: &CostOptions,
+    report_only: bool,
+    json: bool,
+) -> ExitCode {
+    let reject = |owner: &str| {
+        complain(&CannotInject(format!("bench {name} does not accept the options of `{owner}`")))
+    };
+    if name != cost::NAME && *cost != CostOptions::default() {
+        return reject(cost::NAME);
+    }
+    if name == peers::NAME {
+        return bench_peers(options, peers, report_only, json);
+    }
+    // `cost` shares `--node` with `peers`.
+    let node = if name == cost::NAME { peers.node.clone() } else { Vec::new() };
+    let accepted = PeersOptions { node, ..PeersOptions::default() };
+    if *peers != accepted {
+        return reject(peers::NAME);
+    }
     let Some(bench) = BENCHES.into_iter().find(|bench| bench.name == name) else {
         return complain(&CannotInject(format!("there is no bench {name}: `list` names them")));
     };
-    match (bench.run)(options) {
+    let result = if name == cost::NAME {
+        cost::run(options, cost, &peers.node)
+    } else {
+        (bench.run)(options)
+    };
+    match result {
         Ok(report) => {
             say(&if json { report.json() } else { report.to_string() });
             bench_status(report.passes() || report_only)

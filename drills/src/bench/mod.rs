@@ -8,6 +8,7 @@ mod blob;
 mod brokers;
 mod bucket_log;
 mod clients;
+pub mod cost;
 mod dedupe;
 mod endurance;
 mod erase;
@@ -46,7 +47,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 18] = [
+pub const BENCHES: [Bench; 19] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -71,6 +72,11 @@ pub const BENCHES: [Bench; 18] = [
         name: "bucket-log",
         what: "an intake log in a bucket that adds 60 ms to each request: latency, requests, the peak rate compared with disk mode, and a recovery",
         run: bucket_log::run,
+    },
+    Bench {
+        name: cost::NAME,
+        what: "CPU per hook, saturated and at a fixed rate, and ack latency on a busy core, compared with a minimal durable server",
+        run: |options| cost::run(options, &cost::CostOptions::default(), &[]),
     },
     Bench {
         name: "dedupe",

@@ -191,6 +191,19 @@ impl Node {
     }
 }
 
+/// Resolves the `ankusa` binaries to measure. Without any, returns one `None`, which is the built-in node.
+pub(super) fn binaries(paths: &[PathBuf]) -> Result<Vec<Option<PathBuf>>, CannotInject> {
+    let mut binaries = Vec::new();
+    for path in paths {
+        binaries
+            .push(Some(path.canonicalize().or_cannot(format_args!("find {}", path.display()))?));
+    }
+    if binaries.is_empty() {
+        binaries.push(None);
+    }
+    Ok(binaries)
+}
+
 async fn get(port: u16, path: &str) -> Result<String, CannotInject> {
     let what = format!("ask the node for {path}");
     let mut connection = Connection::to_port(port).await.or_cannot(&what)?;

@@ -59,6 +59,21 @@ impl Process {
         self.child.id()
     }
 
+    /// Restricts all threads of the process, and those that it starts later, to one core.
+    ///
+    /// # Errors
+    /// `taskset` is not installed, or fails.
+    pub(super) fn pin(&self, core: u32) -> Result<(), CannotInject> {
+        let what = format!("pin {} with taskset", self.what);
+        let mut command = Command::new("taskset");
+        command.args(["-a", "-p", "-c"]).arg(core.to_string()).arg(self.pid().to_string());
+        let output = command.output().or_cannot(&what)?;
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).trim()).or_cannot(&what);
+        }
+        Ok(())
+    }
+
     /// Sends a signal, unless the process has exited.
     pub(super) fn signal(&mut self, signal: Signal) {
         // After the exit, the id may belong to another process.

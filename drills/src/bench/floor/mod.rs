@@ -29,6 +29,15 @@ pub const COMMAND: &str = "bench-floor";
 /// The first argument of the log floor.
 const LOG: &str = "log";
 
+/// The argument of a process that only uses CPU time.
+const BUSY: &str = "busy";
+
+/// Starts a process with one thread that never sleeps, at the benchmark's own priority.
+pub(super) fn start_busy(directory: &Path) -> Result<Process, CannotInject> {
+    let arguments = [COMMAND, BUSY].map(str::to_owned);
+    Process::start("a busy process", arguments, &directory.join("busy.log"))
+}
+
 /// A running log floor.
 pub(super) struct LogFloor {
     pub(super) process: Process,
@@ -103,6 +112,9 @@ pub fn run(arguments: &[String]) -> ExitCode {
 fn serve(arguments: &[String]) -> Result<(), FloorError> {
     end_with_standard_input();
     match arguments {
+        [word] if word == BUSY => loop {
+            std::hint::spin_loop();
+        },
         [word, directory] if word == LOG => log::serve(Path::new(directory), None),
         [word, directory, sink_port] if word == LOG => {
             log::serve(Path::new(directory), Some(sink_port.parse::<u16>()?))

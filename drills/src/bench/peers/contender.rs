@@ -7,8 +7,9 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::PeersOptions;
+use crate::bench::node::binaries;
 use crate::bench::protocol::Protocol;
-use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::drill::CannotInject;
 
 /// A server and the work that it does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
@@ -83,14 +84,7 @@ impl Contender {
 pub(super) fn select(
     options: &PeersOptions,
 ) -> Result<(Vec<Contender>, Vec<String>), CannotInject> {
-    let mut binaries = Vec::new();
-    for path in &options.node {
-        binaries
-            .push(Some(path.canonicalize().or_cannot(format_args!("find {}", path.display()))?));
-    }
-    if binaries.is_empty() {
-        binaries.push(None);
-    }
+    let binaries = binaries(&options.node)?;
     let (mut contenders, mut skipped) = (Vec::new(), Vec::new());
     for &kind in Kind::value_variants() {
         if !options.only.is_empty() && !options.only.contains(&kind) {

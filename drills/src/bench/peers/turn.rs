@@ -155,7 +155,7 @@ fn micros_each(time: Duration, count: u64) -> f64 {
 }
 
 /// Creates a directory that is deleted when dropped.
-pub(super) fn scratch(base: &Path) -> Result<TempDir, CannotInject> {
+pub(in crate::bench) fn scratch(base: &Path) -> Result<TempDir, CannotInject> {
     let directory = tempfile::Builder::new().prefix("bench-").tempdir_in(base);
     directory.or_cannot(format_args!("create a directory in {}", base.display()))
 }
