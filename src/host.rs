@@ -1,7 +1,6 @@
 //! The host's clock, randomness and CPU load, and an event sink that discards everything.
 
 mod jumps;
-pub(crate) mod priority;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,6 +11,7 @@ use ankusa_blob::transport::World;
 use tokio::runtime::Handle;
 
 pub(crate) use self::jumps::WatchedClock;
+use crate::priority;
 
 /// The wall clock.
 #[derive(Clone, Copy, Debug, Default)]

@@ -12,6 +12,7 @@ mod intake;
 mod kafka;
 pub mod node;
 mod preflight;
+mod priority;
 #[cfg(feature = "redis")]
 mod redis_sources;
 pub mod rocks;

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::blob::uploads_ended;
 use crate::config::{Config, Role};
 use crate::host::HostCpu;
-use crate::host::priority::lower_this_thread;
+use crate::priority::lower_this_thread;
 
 /// Time to wait for each runtime's blocking work after the tree has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -30,7 +30,7 @@ use super::guard::{self, CloseFacts};
 use super::reclaim::Reclaimer;
 use super::threads::{Periodic, Worker};
 use super::{scrub, stats};
-use crate::host::priority;
+use crate::priority;
 
 /// Maximum keys that `multi_get` looks up in memory on the caller's thread, at about 1 us each, so that a group of new
 /// dedupe keys needs no thread handoff. Larger requests, and keys that need the disk, go to the blocking pool, which costs

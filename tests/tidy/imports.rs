@@ -13,10 +13,10 @@ const COMMON: [&str; 8] =
 /// The only places that know all processes.
 const ASSEMBLY: [&str; 6] = ["settings", "handles", "health", "admin", "tree", "node"];
 /// What touches the world: each knows nothing but its port.
-const ADAPTERS: [&str; 7] =
-    ["rocks", "sinks", "intake", "redis_sources", "host", SHARED[0], SHARED[1]];
+const ADAPTERS: [&str; 8] =
+    ["rocks", "sinks", "intake", "redis_sources", "host", SHARED[0], SHARED[1], SHARED[2]];
 /// The modules that several adapters use.
-const SHARED: [&str; 2] = ["kafka", "credentials"];
+const SHARED: [&str; 3] = ["kafka", "credentials", "priority"];
 /// The node's libraries.
 const PACKAGES: [&str; 4] = ["ankusa_actors", "ankusa_blob", "ankusa_core", "ankusa_node"];
 /// The parts of the drills that judge the node.

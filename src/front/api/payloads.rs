@@ -111,9 +111,7 @@ async fn scan<T: Send + 'static>(
     let task = tokio::spawn(async move {
         let _permit = permit;
         let page = admin.search_payloads(query, filter, cursor, limit).await?;
-        Ok::<_, AdminError>(
-            crate::host::priority::bulk().spawn_blocking(move || render(page)).await,
-        )
+        Ok::<_, AdminError>(crate::priority::bulk().spawn_blocking(move || render(page)).await)
     });
     match task.await {
         Ok(Ok(Ok(rendered))) => Ok(rendered),
