@@ -55,7 +55,7 @@ async fn quarantine(State(api): State<Api>, parts: Parts) -> Answer {
     let listed = match api.authorizer.admit(&parts.uri, &parts.headers, "history:read") {
         Ok(_) => api.admin.search_quarantine(&filter, key, limit).await,
         Err(_) if key.is_none() => api.admin.quarantine_matching(&filter, limit).await,
-        Err(refusal) => return Err(refusal.into()),
+        Err(refusal) => return Err(refusal.into_response()),
     };
     Ok(Json(listed.map_err(failed)?))
 }
