@@ -14,6 +14,7 @@ mod catch_up;
 mod claim_reads;
 mod commit;
 mod common;
+mod costs;
 mod dedupe;
 mod direct;
 mod disk_space;

@@ -1,138 +1,31 @@
 //! Synced hooks reach their readers through memory, and the store still decides which of them exist.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
 use ankusa_actors::dispatch::Purgeable;
-use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::node::Node;
+use ankusa_actors::ports::Outcome;
 use ankusa_actors::ports::sim::{Fault, SimBlob, SimEngine, SimOp, SimSink};
-use ankusa_actors::ports::{
-    DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, Outcome, Page, Scan, StoreStats,
-    Verified,
-};
 use ankusa_actors::queue::{CommitAnswer, NewHook};
 use ankusa_actors::sources::Source;
-use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::watch;
 
+use crate::common::counting::{Counting, Rows};
 use crate::common::{Bench, HTTP, UNAVAILABLE, millis, secs};
-
-type Values = Vec<Option<Vec<u8>>>;
-
-/// The column family of each read, with the number of rows that it requested or scanned.
-#[derive(Clone, Default)]
-struct Reads(Arc<Mutex<Vec<(Cf, usize)>>>);
-
-impl Reads {
-    fn add(&self, cf: Cf, rows: usize) {
-        self.0.lock().unwrap().push((cf, rows));
-    }
-
-    fn of(&self, cf: Cf) -> Vec<usize> {
-        self.0.lock().unwrap().iter().filter(|read| read.0 == cf).map(|read| read.1).collect()
-    }
-
-    fn rows(&self, cf: Cf) -> usize {
-        self.of(cf).into_iter().sum()
-    }
-
-    fn clear(&self) {
-        self.0.lock().unwrap().clear();
-    }
-}
-
-/// An engine, a database or a snapshot that records its reads.
-struct Counting<T>(T, Reads);
-
-#[async_trait]
-impl Engine for Counting<SimEngine> {
-    async fn open(&self) -> Result<Box<dyn Kv>, OpenError> {
-        let kv = self.0.open().await?;
-        Ok(Box::new(Counting(kv, self.1.clone())))
-    }
-
-    async fn close(&self, kv: Box<dyn Kv>) {
-        self.0.close(kv).await;
-    }
-
-    async fn probe_disk(&self) -> Result<(), KvError> {
-        self.0.probe_disk().await
-    }
-
-    async fn room(&self) -> Result<DiskRoom, KvError> {
-        self.0.room().await
-    }
-
-    async fn set_reserve(&self, bytes: u64) -> Result<(), KvError> {
-        self.0.set_reserve(bytes).await
-    }
-}
-
-#[async_trait]
-impl Kv for Counting<Box<dyn Kv>> {
-    async fn apply(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
-        self.0.apply(batch, lane).await
-    }
-
-    async fn sync(&self) -> Result<(), KvError> {
-        self.0.sync().await
-    }
-
-    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.1.add(cf, 1);
-        self.0.get(cf, key)
-    }
-
-    async fn multi_get(&self, cf: Cf, keys: Vec<Vec<u8>>) -> Result<Values, KvError> {
-        self.1.add(cf, keys.len());
-        self.0.multi_get(cf, keys).await
-    }
-
-    async fn scan(&self, scan: Scan) -> Result<Page, KvError> {
-        let cf = scan.cf;
-        self.0.scan(scan).await.inspect(|page| self.1.add(cf, page.pairs.len()))
-    }
-
-    async fn at_one_moment(&self, look: Look) -> Result<(), KvError> {
-        let reads = self.1.clone();
-        let counted: Look = Box::new(move |moment: &dyn Moment| look(&Counting(moment, reads)));
-        self.0.at_one_moment(counted).await
-    }
-
-    async fn stats(&self) -> Result<StoreStats, KvError> {
-        self.0.stats().await
-    }
-
-    async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {
-        self.0.verify(cf, from, max_bytes).await
-    }
-}
-
-impl Moment for Counting<&dyn Moment> {
-    fn scan(&self, scan: Scan) -> Result<Page, KvError> {
-        let cf = scan.cf;
-        self.0.scan(scan).inspect(|page| self.1.add(cf, page.pairs.len()))
-    }
-
-    fn multi_get(&self, cf: Cf, keys: &[Vec<u8>]) -> Result<Values, KvError> {
-        self.1.add(cf, keys.len());
-        self.0.multi_get(cf, keys)
-    }
-}
 
 /// A node whose source has one sink. Its reads are counted from the end of its boot.
 struct Rig {
     bench: Bench,
     node: Node,
     sink: Arc<SimSink>,
-    reads: Reads,
+    rows: Rows,
 }
 
 fn delivering() -> Bench {
@@ -143,14 +36,14 @@ fn delivering() -> Bench {
 
 impl Rig {
     async fn start(mut bench: Bench) -> Self {
-        let (sink, reads) = (Arc::new(SimSink::new(HTTP, "http")), Reads::default());
+        let (sink, rows) = (Arc::new(SimSink::new(HTTP, "http")), Rows::default());
         let source = Source::new("src", vec![sink.clone()]);
         bench.sources = Arc::new([source].into_iter().collect());
-        bench.engine = Some(Arc::new(Counting(SimEngine::on(&bench.disk), reads.clone())));
+        bench.engine = Some(Arc::new(Counting(SimEngine::on(&bench.disk), rows.clone())));
         let node = bench.start().await;
         secs(2).await;
-        reads.clear();
-        Self { bench, node, sink, reads }
+        rows.clear();
+        Self { bench, node, sink, rows }
     }
 
     /// A node that claims nothing for 20 seconds, because the hook `first` occupies its only slot.
@@ -197,7 +90,7 @@ async fn no_hook_or_row_is_read_while_the_sink_keeps_up() {
         millis(100).await;
     }
     assert_eq!(rig.attempted().await.len(), 507);
-    assert_eq!([Cf::Hooks, Cf::Deliveries].map(|cf| rig.reads.of(cf).len()), [0, 0]);
+    assert_eq!([Cf::Hooks, Cf::Deliveries].map(|cf| rig.rows.reads(cf).len()), [0, 0]);
     assert_eq!(rig.bench.stored(), []);
 }
 
@@ -208,7 +101,7 @@ async fn a_retry_reads_its_row_from_the_store() {
     rig.accept("acme", "one").await;
     assert_eq!(rig.attempted().await, ["one", "one"]);
     assert_eq!(rig.sink.deliveries()[1].attempt, 2);
-    assert_eq!([Cf::Hooks, Cf::Deliveries].map(|cf| rig.reads.rows(cf)), [1, 1]);
+    assert_eq!([Cf::Hooks, Cf::Deliveries].map(|cf| rig.rows.read(cf)), [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -253,7 +146,7 @@ async fn the_oldest_hooks_of_a_backlog_beyond_the_budget_are_read_from_the_store
     }
     let attempted = rig.attempted().await;
     assert!(attempted[1..] == bodies[..], "{} attempts", attempted.len());
-    let read = rig.reads.rows(Cf::Hooks);
+    let read = rig.rows.read(Cf::Hooks);
     assert!((40..60).contains(&read), "{read} hooks were read");
 }
 
@@ -278,10 +171,10 @@ async fn an_archived_hook_costs_two_reads_of_its_obligation_and_none_of_its_valu
     let (rig, _blob) = archiving().await;
     let hook = |_| NewHook { sinks: Arc::from([]), ..rig.bench.hook("acme", "body") };
     rig.accept_together((0..200).map(hook)).await;
-    rig.reads.clear();
+    rig.rows.clear();
     assert_eq!(flush(&rig.node).await, 200);
     // The oldest hook is read for the age that the status shows.
-    assert_eq!([Cf::Index, Cf::Hooks, Cf::Deliveries].map(|cf| rig.reads.rows(cf)), [400, 1, 0]);
+    assert_eq!([Cf::Index, Cf::Hooks, Cf::Deliveries].map(|cf| rig.rows.read(cf)), [400, 1, 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -291,7 +184,7 @@ async fn a_segment_from_memory_equals_one_from_the_store() {
     let hooks = [10, 100_000, 0, 5_000].map(|size| maker.hook("acme", &"x".repeat(size)).envelope);
     let mut written: Vec<Vec<Bytes>> = Vec::new();
     for (restarts, hooks_read) in [(false, 1), (true, 4)] {
-        let (Rig { bench, mut node, reads, .. }, blob) = archiving().await;
+        let (Rig { bench, mut node, rows, .. }, blob) = archiving().await;
         for envelope in hooks.clone() {
             let hook = NewHook { envelope, ..bench.hook("acme", "") };
             assert!(matches!(bench.send(&node, hook).await, CommitAnswer::Committed(_)));
@@ -301,8 +194,8 @@ async fn a_segment_from_memory_equals_one_from_the_store() {
             node = bench.start().await;
             secs(2).await;
         }
-        reads.clear();
-        assert_eq!((flush(&node).await, reads.rows(Cf::Hooks)), (4, 1 + hooks_read));
+        rows.clear();
+        assert_eq!((flush(&node).await, rows.read(Cf::Hooks)), (4, 1 + hooks_read));
         let mut objects = blob.objects();
         objects.retain(|key, _| key.ends_with(".seg") || key.ends_with(".idx"));
         written.push(objects.into_values().collect());

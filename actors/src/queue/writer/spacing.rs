@@ -93,7 +93,7 @@ mod tests {
                 (spacing.next_group(GAP).map_or(arrival, |it| it.max(arrival)), 0);
             while arrival <= now {
                 hooks += 1;
-                arrival = every + if waits_for_acks { now } else { arrival };
+                arrival = if waits_for_acks { now } else { arrival } + every;
             }
             spacing.count(hooks, now);
             (groups, total) = (groups + 1, total + hooks);

@@ -1,5 +1,6 @@
 //! A complete node on a simulated disk, without HTTP listeners: hooks are submitted through the batchers.
 
+pub mod counting;
 pub mod late;
 pub mod probe;
 

@@ -17,7 +17,9 @@ async fn longest_ack_ms(busy_percent: u32, sink_ms: u64, batcher: BatcherConfig)
     longest_ack_ms_in(world, sink_ms).await
 }
 
-async fn longest_ack_ms_in(world: World, sink_ms: u64) -> u128 {
+async fn longest_ack_ms_in(mut world: World, sink_ms: u64) -> u128 {
+    // The Writer's spacing of small groups is another delay.
+    world.batcher.group_commit_delay_ms = 0;
     world.probe().script.slow(Duration::from_millis(sink_ms));
     let node = world.start().await;
     let ack_ms = async |hooks| {
