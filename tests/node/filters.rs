@@ -106,7 +106,7 @@ async fn a_filter_of_the_wrong_shape_is_reported_and_its_hooks_wait_for_the_corr
     })
     .await;
     assert_eq!((worker.seen().len(), &worker.last().body[..]), (1, bodies[0].as_bytes()));
-    node.ctl(&["dlq", "purge", "--source", "s", "--sink", "*", "--yes"]).await;
+    node.ctl(&["purge", "--source", "s", "--state", "dead", "--sink", "*", "--yes"]).await;
     assert_eq!(node.counter("dead").await, 0);
     node.assert_sound().await;
 }

@@ -89,6 +89,12 @@ async fn costs(delivers: bool, per_ms: usize) -> [usize; 3] {
 
 #[tokio::test(start_paused = true)]
 async fn a_hook_keeps_its_cost() {
-    let measured = [costs(false, 256).await, costs(true, 256).await, costs(true, 2).await];
-    assert_eq!(measured, [[0, 0, 0], [0, 0, 0], [0, 0, 0]]);
+    // Acks alone and with deliveries in large groups, and both at 2,000 hooks per second.
+    for (delivers, per_ms, most) in
+        [(false, 256, [5, 1, 18]), (true, 256, [10, 2, 65]), (true, 2, [12, 2, 83])]
+    {
+        let counts = costs(delivers, per_ms).await;
+        let is_within = counts.iter().zip(most).all(|(count, most)| (1..=most).contains(count));
+        assert!(is_within, "{counts:?} exceeds {most:?}");
+    }
 }

@@ -151,8 +151,8 @@ fn textual(state: &State, value: &Value) -> Result<Value, Error> {
     Ok(if value.is_none() { "".into() } else { value.clone() })
 }
 
-/// Removes the mark of an [original](variables::original) text, which the engine's filters would pass on to their result.
-fn unmarked(value: Value) -> Value {
+/// Removes the mark of an [original](variables::original) text, which the engine would pass on to a result.
+pub(super) fn unmarked(value: Value) -> Value {
     value.as_str().filter(|_| value.is_safe()).map(Value::from).unwrap_or(value)
 }
 

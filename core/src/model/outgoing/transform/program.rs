@@ -33,6 +33,9 @@ const MAX_NAMED_BYTES: usize = 256;
 /// The filter that charges for a value.
 pub(super) const CHARGE: &str = "_charge";
 
+/// The same for a sum, which is no [original](variables::original) text.
+const CHARGE_SUM: &str = "_charge_sum";
+
 /// The filter that charges only for a text, as the engine does for each filter. Indexing a text reads all of it.
 const CHARGE_TEXT: &str = "_charge_text";
 
@@ -143,6 +146,9 @@ fn environment(format: Format) -> Environment<'static> {
     environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     environment.set_formatter(move |output, _, value| Ok(output.write_str(&format.print(value)?)?));
     environment.add_filter(CHARGE, charged);
+    environment.add_filter(CHARGE_SUM, |state: &State, sum: &Value| {
+        charged(state, sum).map(filters::unmarked)
+    });
     environment.add_filter(CHARGE_TEXT, |_: &Value| ());
     filters::add_to(&mut environment);
     environment
@@ -354,7 +360,8 @@ fn with_charges<'s>(code: &Instructions<'s>) -> Instructions<'s> {
             instruction.clone()
         });
         if needs_charge(code, at, instruction) {
-            last = add(filter(CHARGE, 1));
+            let is_sum = matches!(instruction, Instruction::Add | Instruction::Mul);
+            last = add(filter(if is_sum { CHARGE_SUM } else { CHARGE }, 1));
         } else if is_read(instruction) && !matches!(code.get(at + 1), Some(Instruction::GetAttr(_)))
         {
             add(Instruction::DupTop);
