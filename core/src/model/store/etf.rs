@@ -172,13 +172,15 @@ fn le_u64(bytes: &[u8]) -> Option<u64> {
 /// Whether two of `keys` are equal. Never quadratic, because the keys are untrusted. Ascending keys, as this codec writes
 /// them, need one pass.
 fn has_duplicates<'k, 'a: 'k>(keys: impl Iterator<Item = &'k Term<'a>> + Clone) -> bool {
-    let atom = |key: &'k Term<'a>| key.as_atom().map(str::as_bytes);
-    let binary = |key: &'k Term<'a>| key.as_binary();
-    if is_ascending(keys.clone().map(atom)) || is_ascending(keys.clone().map(binary)) {
+    // Atoms precede binaries, and a stored hook has both.
+    let name = |key: &'k Term<'a>| {
+        let atom = key.as_atom().map(|atom| (false, atom.as_bytes()));
+        atom.or_else(|| Some((true, key.as_binary()?)))
+    };
+    if is_ascending(keys.clone().map(name)) {
         return false;
     }
-    let names: Option<Vec<_>> = keys.clone().map(atom).collect();
-    if let Some(mut names) = names.or_else(|| keys.clone().map(binary).collect()) {
+    if let Some(mut names) = keys.clone().map(name).collect::<Option<Vec<_>>>() {
         names.sort_unstable();
         return !is_ascending(names.into_iter().map(Some));
     }
@@ -187,6 +189,6 @@ fn has_duplicates<'k, 'a: 'k>(keys: impl Iterator<Item = &'k Term<'a>> + Clone) 
 }
 
 /// Whether all names are `Some` and strictly ascending. Always true for a single item.
-fn is_ascending<'k>(names: impl Iterator<Item = Option<&'k [u8]>>) -> bool {
+fn is_ascending<T: Ord>(names: impl Iterator<Item = Option<T>>) -> bool {
     names.is_sorted_by(|one, next| one.is_some() && one < next)
 }
