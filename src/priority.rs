@@ -9,8 +9,9 @@ use std::sync::LazyLock;
 use rustix::process::{Pid, getpid, getpriority_process, setpriority_process};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// The increase of the nice value. A lowered thread still gets a tenth of a core that it shares with a busy one.
-const STEPS: i32 = 10;
+/// The increase of the nice value. A lowered thread still gets a quarter of a core that it shares with a busy one. With 10,
+/// one busy neighbour stopped most deliveries of a load that the node could have carried.
+const STEPS: i32 = 5;
 
 /// The start of the names of RocksDB's compaction threads. Those that flush keep their priority, because commits stall
 /// as soon as the memtables are full.

@@ -128,6 +128,7 @@ async fn archived_hooks_that_a_filter_did_not_fit_need_attention_after_its_corre
     post(&node, "dismissed").await;
     assert_eq!(node.ctl(&["attention", "dismiss", "hooks_misfiltered"]).await.code, Some(0));
     let id = post(&node, "new").await;
+    let at = node.ctl(&["--json", "hook", &id]).await.value()["received_at"].as_u64().unwrap();
     assert_eq!(post(&node, "new").await, id);
     node.kill();
     node.configure(with("renamed", "json.labels[*]"));
@@ -135,12 +136,13 @@ async fn archived_hooks_that_a_filter_did_not_fit_need_attention_after_its_corre
     assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
     let is_reported = async || {
         let items = node.ctl(&["attention"]).await.out;
-        items.contains("1 misfiltered hook") && items.contains("old") && !items.contains("write")
+        items.contains("missed 1 hook") && items.contains("--sink old") && !items.contains("write")
     };
     assert!(is_reported().await);
-    let prune = async |until| node.ctl(&["archive", "prune", "--until", until, "--dry-run"]).await;
+    let prune =
+        async |until: &str| node.ctl(&["archive", "prune", "--until", until, "--dry-run"]).await;
     assert!(prune("now").await.err.contains("only copy"));
-    assert_eq!(prune("1h").await.code, Some(0));
+    assert_eq!(prune(&(at - 1).to_string()).await.code, Some(0), "the earlier hook is dismissed");
 
     let copy = node.ctl(&["hook", &id, "--redeliver"]).await;
     until("the copy is delivered", async || worker.seen().pop()).await;
@@ -148,6 +150,26 @@ async fn archived_hooks_that_a_filter_did_not_fit_need_attention_after_its_corre
     let replay = ["replays", "start", "archive", "--from", "1h", "--filter", "{json.labels: a}"];
     let told = node.ctl(&replay).await;
     assert!(told.err.contains("write json.labels[*]"), "{told:?}");
+}
+
+#[tokio::test]
+async fn in_direct_mode_a_missed_hook_needs_attention_after_the_correction() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let with = |path: &str| {
+        let mut filtered = sink(&worker);
+        filtered["filter"] = json!({path: "a"});
+        json!({"wal": {"type": "none"}, "sources": {"s": {"sinks": [sink(&worker), filtered]}}})
+    };
+    let mut node = TestNode::start(with("json.labels")).await;
+    assert_eq!(node.post("/webhooks/s", br#"{"labels":["a"]}"#).await.status, 201);
+    assert_eq!(node.stop().await, Some(0));
+    node.configure(with("json.labels[*]"));
+    node.boot().await;
+    until("the missed hook needs attention", async || {
+        let items = node.ctl(&["attention"]).await.out;
+        (items.contains("missed 1 hook") && items.contains("has no archive")).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

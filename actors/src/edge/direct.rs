@@ -34,6 +34,7 @@ impl Ingest {
             published.instrument(spans::commit("none")).await
         else {
             place.into_iter().for_each(Promise::keep);
+            self.count_misfiltered(source, &selection, id.at_ms());
             let is_kept = has_durable_sink(source, &selection);
             return self.accepted((source, id), &selection, is_kept, failure);
         };

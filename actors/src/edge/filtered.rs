@@ -50,6 +50,19 @@ impl Ingest {
         self.count_problems(source, selection);
     }
 
+    /// Records the sinks that miss a hook of direct mode.
+    pub(super) fn count_misfiltered(&self, source: &Source, selection: &Selection, at_ms: u64) {
+        for sink_id in source.misfiltered(selection) {
+            self.sources.tallies().sources.update(&source.id, |tally| {
+                let (hooks, first_ms, last_ms) =
+                    tally.misfiltered.entry(sink_id).or_insert((0, at_ms, at_ms));
+                (*hooks, *first_ms, *last_ms) =
+                    (*hooks + 1, at_ms.min(*first_ms), at_ms.max(*last_ms));
+                true
+            });
+        }
+    }
+
     pub(super) fn count_problems(&self, source: &Source, selection: &Selection) {
         for problem in selection.problems() {
             let Some(sink) = SinkRef::all(source).nth(problem.sink) else { continue };

@@ -15,6 +15,7 @@ use crate::store::scan;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ArchiveHealth {
+    pub(super) is_enabled: bool,
     pub(super) status: CompactorStatus,
     /// The time for which a hook waits for its segment to fill. `None` if only a flush writes segments.
     pub(super) roll: Option<Duration>,
@@ -33,7 +34,8 @@ impl ArchiveHealth {
         let config = handles.archive.archive().map(|archive| archive.config());
         let roll_ms = config.filter(|it| it.interval_ms > 0).map(|it| it.roll_ms + it.interval_ms);
         let (status, roll) = (handles.archive.status(), roll_ms.map(Duration::from_millis));
-        let mut archive = Self { status, roll, pending, ..Self::default() };
+        let mut archive =
+            Self { is_enabled: config.is_some(), status, roll, pending, ..Self::default() };
         // Without obligations, the scan would only pass over tombstones.
         if pending > 0 {
             let first = store.scan(scan(Cf::Index, ArchiveKey::all(), 1))?.pairs.pop();

@@ -120,8 +120,7 @@ kinds! {
         Hooks("deleted message", "Disk space was short, so queues with expire_after_ms lost their oldest messages.");
     HooksMissing "hooks_missing", "queue", "",
         Hooks("missing hook", "The store had a delivery without its hook. Check it with `ankusa ctl scrub`.");
-    HooksMisfiltered "hooks_misfiltered", "queue", "sources",
-        Hooks("misfiltered hook", "A sink missed them because its filter did not fit. Correct it, then replay that period from the archive, or else have the provider resend it.");
+    HooksMisfiltered "hooks_misfiltered", "queue", "sources", Own;
     HooksDamaged "hooks_damaged", "queue", "", Own;
     QuarantinedHooks "quarantined_hooks", "metrics", "quarantine", Own;
     QuarantineExpired "quarantine_expired", "metrics", "quarantine",

@@ -132,9 +132,15 @@ fn dead_letters(health: &Health, to: &mut Finder<'_>) {
     }
 }
 
-/// Returns the stored losses, and those that catch-up still tracks.
+/// Returns the stored losses, and those that catch-up and direct mode track.
 fn all_losses(health: &Health) -> Losses {
     let mut losses = health.losses.clone();
+    for source in &health.sources {
+        for (sink_id, &(hooks, first_ms, last_ms)) in &source.tally.misfiltered {
+            let key = Subject::Sink(&source.source_id, sink_id).key(Kind::HooksMisfiltered);
+            losses.add(key, Loss { hooks, first_ms, last_ms });
+        }
+    }
     for status in &health.catch_up {
         let subject = Subject::Source(&status.source_id);
         if let hooks @ 1.. = status.abandoned {
@@ -150,24 +156,33 @@ fn all_losses(health: &Health) -> Losses {
     losses
 }
 
-/// Returns the start of the part of a loss that the operator has not dismissed.
-fn undismissed_since_ms(health: &Health, key: &Key, loss: Loss) -> u64 {
-    let seen_ms = health.dismissals.get(key).map(|dismissal| dismissal.seen.last_ms);
-    // A recovery or a release can add older hooks.
-    seen_ms.filter(|at_ms| *at_ms < loss.last_ms).unwrap_or(loss.first_ms)
-}
-
 impl Health {
     /// Whether the archive before this time may have the only copy of hooks that an open item advises to replay.
     #[doc(hidden)]
     pub fn needs_archive_before(&self, before_ms: u64) -> bool {
         self.findings.open.iter().any(|finding| {
-            let is_reached =
-                |loss: &Loss| undismissed_since_ms(self, &finding.key, *loss) < before_ms;
+            let is_reached = |loss: &Loss| loss.first_ms < before_ms;
             finding.kind == Kind::DeadLettersEvicted
                 || finding.kind == Kind::HooksMisfiltered
                     && self.losses.0.get(&finding.key).is_some_and(is_reached)
         })
+    }
+}
+
+fn misfiltered(health: &Health, key: &Key, loss: Loss) -> String {
+    // A replay's range must end after it starts.
+    let (from, to) =
+        (format_instant(loss.first_ms), format_instant(loss.last_ms.saturating_add(1)));
+    let Key { source_id, name, .. } = key;
+    if health.archive.as_ref().is_some_and(|archive| archive.is_enabled) {
+        format!(
+            "Correct the filter, and run `ankusa ctl replays start archive --source {source_id} --sink {name} --from {from} \
+             --to {to}` before the archive's retention ends."
+        )
+    } else {
+        format!(
+            "They arrived from {from} to {to}. This node has no archive, so get them from another sink or the provider."
+        )
     }
 }
 
@@ -200,13 +215,7 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
                 ),
             )
         } else if kind == Kind::HooksMisfiltered {
-            (
-                Warning,
-                format!(
-                    "{hooks}, {}",
-                    between(undismissed_since_ms(health, &key, loss), loss.last_ms)
-                ),
-            )
+            (Warning, misfiltered(health, &key, loss))
         } else {
             let is_many = kind == Kind::DeadLettersEvicted && hooks >= MANY_DEAD;
             (
@@ -218,6 +227,11 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
         to.add(kind, severity, subject)
             .title(if kind == Kind::HooksDamaged {
                 format!("{} ({place})", count(hooks, "damaged hook"))
+            } else if kind == Kind::HooksMisfiltered {
+                format!(
+                    "A sink missed {} that its filter did not fit ({place})",
+                    count(hooks, "hook")
+                )
             } else {
                 String::new()
             })

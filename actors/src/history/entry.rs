@@ -219,7 +219,7 @@ impl HistoryEntry {
             (_, Some(wanted)) => self.by_sink(sink).any(|it| it == wanted),
             (Some(id), None) => {
                 self.by_sink(sink).any(|it| it != Outcome::Filtered)
-                    || self.deliveries.iter().any(|it| it.sink == id && it.replayed_to.is_some())
+                    || self.deliveries.iter().any(|it| it.has_left(id))
             }
         };
         let mut seen = self.deliveries.iter().flat_map(|delivery| {
@@ -321,6 +321,12 @@ fn entry<'a>(all: &'a mut Deliveries, key: DeliveryKey, sink: &str) -> &'a mut D
 }
 
 impl DeliveryEntry {
+    /// Whether it was for the sink `id` before a replay chose another.
+    fn has_left(&self, id: &str) -> bool {
+        (self.sink == id && self.replayed_to.is_some())
+            || self.attempts.iter().any(|it| it.replayed_to.as_deref() == Some(id))
+    }
+
     /// Whether `wanted` is `None`, or the sink that a replay has chosen, or else this delivery's own sink.
     fn goes_to(&self, wanted: Option<&str>, replayed_to: Option<&str>) -> bool {
         wanted.is_none_or(|id| id == replayed_to.unwrap_or(&self.sink))

@@ -31,7 +31,7 @@ pub struct BatcherConfig {
     /// Hooks of one writer group, > 0.
     pub group_commit_max_records: usize,
     /// The longest the Writer waits for a group to fill, in milliseconds, >= 0. From 400 hooks per second, small groups
-    /// are this far apart, which saves CPU and fsyncs. Nothing waits at a lower load, or with 0.
+    /// are this far apart, but at most 10 ms, which saves CPU and fsyncs. Nothing waits at a lower load, or with 0.
     pub group_commit_delay_ms: u64,
     /// A hook whose commit has not started within this time gets 503 and is never stored, in milliseconds, > 0. Providers
     /// disconnect after about five seconds, so a longer deadline stores hooks that no client is waiting for.

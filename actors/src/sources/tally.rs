@@ -232,6 +232,10 @@ pub(crate) struct SourceTally {
     /// By sink id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) filter_problems: BTreeMap<String, SinkProblems>,
+    /// By sink id, the hooks that a mismatched filter left out in direct mode, which has no commit to record them, and
+    /// the first and the last time.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) misfiltered: BTreeMap<String, (u64, u64, u64)>,
     /// The SNS topics that have deleted their subscription, and the times.
     pub(crate) unsubscribed: BTreeMap<String, u64>,
     /// The webhook that catch-up polled, and another one that sent a hook meanwhile.

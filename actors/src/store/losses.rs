@@ -156,9 +156,17 @@ impl Losses {
     /// Adds these losses to the stored ones. A corrupt row is replaced, so that it does not stop the writer's work.
     pub(crate) fn write(&self, store: &StoreHandle, batch: &mut Batch) -> Result<(), KvError> {
         for (key, loss) in &self.0 {
-            read(store, &key.encode(META_LOST))?
-                .map_or(*loss, |stored| loss.plus(stored))
-                .put(key, batch);
+            let mut sum = *loss;
+            if let Some(stored) = read::<Loss>(store, &key.encode(META_LOST))? {
+                sum = sum.plus(stored);
+                // Their period is the one to replay, so it starts again after a dismissal.
+                if key.kind == MISFILTERED
+                    && Dismissal::read(store, key)?.is_some_and(|it| it.seen.count >= stored.hooks)
+                {
+                    sum = Loss { hooks: sum.hooks, ..*loss };
+                }
+            }
+            sum.put(key, batch);
         }
         Ok(())
     }

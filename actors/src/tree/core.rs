@@ -98,7 +98,11 @@ impl Tree {
 
     pub(super) fn syncer(&self) -> ChildSpec {
         let (dispatch, archive) = (self.handles.dispatch.clone(), self.handles.archive.clone());
-        let handle = self.handles.syncer.clone().feeding(&dispatch.feed).feeding(&archive.feed);
+        let mut handle = self.handles.syncer.clone();
+        // A lower budget means that memory is short. Two feeds and two receivers can each have other copies.
+        if self.settings.dispatch.max_inflight_bytes >= 4 * crate::queue::MAX_COPIED_BYTES {
+            handle = handle.feeding(&dispatch.feed).feeding(&archive.feed);
+        }
         let args = SyncerArgs {
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),

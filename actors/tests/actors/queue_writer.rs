@@ -88,7 +88,7 @@ async fn groups_run_ahead_of_the_fsync_by_so_many_and_no_more() {
 
 #[tokio::test(start_paused = true)]
 async fn a_steady_load_shares_its_fsyncs_unless_the_delay_is_zero() {
-    for (delay_ms, syncs) in [(5, 200..=320), (0, 1_000..=1_010)] {
+    for (delay_ms, syncs) in [(5, 200..=320), (60_000, 100..=230), (0, 1_000..=1_010)] {
         let mut bench = Bench::default();
         bench.settings.batcher.group_commit_delay_ms = delay_ms;
         let node = bench.start().await;

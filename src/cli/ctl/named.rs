@@ -157,7 +157,9 @@ impl<'a> Named<'a> {
             && let Ok(sinks) = known_sinks(node, self.source).await
         {
             let ids: Vec<String> = sinks.iter().filter_map(|sink| owned(&sink.id)).collect();
-            for typed in self.sinks.iter().filter(|it| !sinks.iter().any(|sink| sink.matches(it))) {
+            // `*` is the sink of a dead letter that is for every sink.
+            let is_known = |it: &&Value| *it == "*" || sinks.iter().any(|sink| sink.matches(it));
+            for typed in self.sinks.iter().filter(|it| !is_known(it)) {
                 let name = owned(typed).unwrap_or_else(|| typed.to_string());
                 unknown.push(described("sink", &name, &ids));
             }

@@ -305,7 +305,7 @@ impl Claiming<'_> {
         let selected = unrouted.selected_sinks().or_else(|| {
             let selection = source.selector().select(hook);
             // The row is the only copy for each sink whose filter is still wrong.
-            let waits = source.selector().discards() && source.selector().is_in_doubt(&selection);
+            let waits = source.selector().is_in_doubt(&selection);
             (!selection.is_missed() && !waits).then(|| source.record(&selection))
         });
         let Some(selected) = selected else { return false };

@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::WriterState;
 use crate::model::ids::Seq;
+use crate::queue::config::BatcherConfig;
 use crate::queue::writer_handle::{CommitBatch, CommitEntry, Origin};
 
 /// A group at least this large makes the next one wait for its callers.
@@ -13,6 +14,9 @@ const LARGE_GROUP_HOOKS: usize = 64;
 
 /// A group of this many bytes is not held: its fixed cost is small in comparison.
 const LARGE_GROUP_BYTES: usize = 256 << 10;
+
+/// The longest hold, whatever is configured. The Writer reads no message meanwhile, and a longer one would save little.
+const MAX_HOLD_MS: u64 = 10;
 
 /// The most polls of a lingering group for more batches. Each poll lets the batchers run once.
 const LINGER_POLLS: usize = 8;
@@ -39,7 +43,10 @@ impl WriterState {
     /// Under a steady load, holds a small group until its turn, and while an fsync runs, because it could not be synced
     /// sooner. Waits at most `group_commit_delay_ms`.
     async fn hold(&self) {
-        let delay = Duration::from_millis(self.args.config.group_commit_delay_ms);
+        let BatcherConfig { group_commit_delay_ms, start_deadline_ms, .. } = self.args.config;
+        let delay = Duration::from_millis(
+            group_commit_delay_ms.min(start_deadline_ms / 10).min(MAX_HOLD_MS),
+        );
         let Some(turn) = self.spacing.next_group(delay).filter(|_| !delay.is_zero()) else {
             return;
         };
