@@ -126,6 +126,10 @@ async fn archived_hooks_that_a_filter_did_not_fit_need_attention_after_its_corre
     };
     let mut node = TestNode::start(with("old", "json.labels")).await;
     post(&node, "dismissed").await;
+    assert!(
+        !node.ctl(&["attention"]).await.out.contains("replays start"),
+        "the period still grows"
+    );
     assert_eq!(node.ctl(&["attention", "dismiss", "hooks_misfiltered"]).await.code, Some(0));
     let id = post(&node, "new").await;
     let at = node.ctl(&["--json", "hook", &id]).await.value()["received_at"].as_u64().unwrap();

@@ -125,9 +125,8 @@ async fn listeners_sinks_traces_and_commands_work_over_ipv6() {
 #[tokio::test]
 async fn only_threads_that_no_ack_waits_for_have_a_lower_priority() {
     let worker = Worker::start(Answer::status(200)).await;
-    let mut node = TestNode::new(demo(&worker));
-    node.configure(json!({"storage": {"type": "local"}}));
-    node.boot().await;
+    let node =
+        TestNode::start(json!({"storage": {"type": "local"}, "sources": demo(&worker)})).await;
     node.accepted(b"hook").await;
     assert_eq!(node.ctl(&["search", "--filter", "{json.a: b}"]).await.code, Some(0));
     let nice = |id| rustix::process::getpriority_process(id).ok();

@@ -34,8 +34,13 @@ impl ArchiveHealth {
         let config = handles.archive.archive().map(|archive| archive.config());
         let roll_ms = config.filter(|it| it.interval_ms > 0).map(|it| it.roll_ms + it.interval_ms);
         let (status, roll) = (handles.archive.status(), roll_ms.map(Duration::from_millis));
-        let mut archive =
-            Self { is_enabled: config.is_some(), status, roll, pending, ..Self::default() };
+        let mut archive = Self {
+            is_enabled: handles.has_role("storage"),
+            status,
+            roll,
+            pending,
+            ..Self::default()
+        };
         // Without obligations, the scan would only pass over tombstones.
         if pending > 0 {
             let first = store.scan(scan(Cf::Index, ArchiveKey::all(), 1))?.pairs.pop();

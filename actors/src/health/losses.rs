@@ -174,14 +174,21 @@ fn misfiltered(health: &Health, key: &Key, loss: Loss) -> String {
     let (from, to) =
         (format_instant(loss.first_ms), format_instant(loss.last_ms.saturating_add(1)));
     let Key { source_id, name, .. } = key;
-    if health.archive.as_ref().is_some_and(|archive| archive.is_enabled) {
+    let source = health.sources.iter().filter(|source| source.source_id == *source_id);
+    let mut problems = source.flat_map(|source| &source.filter_problems);
+    if !health.archive.as_ref().is_some_and(|archive| archive.is_enabled) {
         format!(
-            "Correct the filter, and run `ankusa ctl replays start archive --source {source_id} --sink {name} --from {from} \
-             --to {to}` before the archive's retention ends."
+            "They arrived from {from} to {to}. This node has no archive, so get them from another sink or the provider."
+        )
+    } else if problems.any(|(sink_id, it)| sink_id == name && it.mismatched > 0) {
+        // The period still grows.
+        format!(
+            "The first arrived at {from}. Correct the filter; this item then shows the command that replays them."
         )
     } else {
         format!(
-            "They arrived from {from} to {to}. This node has no archive, so get them from another sink or the provider."
+            "Run `ankusa ctl replays start archive --source {source_id} --sink {name} --from {from} --to {to} --watch` \
+             before the archive's retention ends."
         )
     }
 }

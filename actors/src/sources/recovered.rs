@@ -25,11 +25,10 @@ impl Source {
         SelectedSinks::new(&selected.collect::<Vec<_>>())
     }
 
-    /// Returns the ids of the enabled, durable sinks that a mismatched filter leaves out. They are stored with the hook too.
+    /// Returns the ids of the durable sinks that a mismatched filter leaves out. They are stored with the hook too.
     pub(crate) fn misfiltered(&self, selection: &Selection) -> Vec<String> {
         let id = |index: usize| {
-            let sink =
-                self.sinks.get(index).filter(|_| !self.switches.sinks_off.contains(&index))?;
+            let sink = self.sinks.get(index)?;
             Some(sink.name().map_or_else(|| format!("{}:{index}", sink.kind()), str::to_owned))
         };
         self.selector().misfiltered(selection).filter_map(id).collect()

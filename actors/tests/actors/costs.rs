@@ -94,6 +94,7 @@ async fn a_hook_keeps_its_cost() {
         [(false, 256, [5, 1, 18]), (true, 256, [10, 2, 65]), (true, 2, [12, 2, 83])]
     {
         let counts = costs(delivers, per_ms).await;
+        println!("{counts:?}");
         let is_within = counts.iter().zip(most).all(|(count, most)| (1..=most).contains(count));
         assert!(is_within, "{counts:?} exceeds {most:?}");
     }
