@@ -91,10 +91,9 @@ async fn costs(delivers: bool, per_ms: usize) -> [usize; 3] {
 async fn a_hook_keeps_its_cost() {
     // Acks alone and with deliveries in large groups, and both at 2,000 hooks per second.
     for (delivers, per_ms, most) in
-        [(false, 256, [5, 1, 18]), (true, 256, [10, 2, 65]), (true, 2, [12, 2, 83])]
+        [(false, 256, [5, 1, 18]), (true, 256, [10, 2, 37]), (true, 2, [12, 2, 55])]
     {
         let counts = costs(delivers, per_ms).await;
-        println!("{counts:?}");
         let is_within = counts.iter().zip(most).all(|(count, most)| (1..=most).contains(count));
         assert!(is_within, "{counts:?} exceeds {most:?}");
     }
