@@ -26,8 +26,8 @@ node:
   # Threads of the main runtime, 1 to 1024; null for one per core not used by dispatch_workers. Too few leave cores idle;
   # more threads than cores contend.
   runtime_workers: null
-  # Threads dedicated to delivery, 0 to 1024; null for half the cores, and at least 1, if the node has the roles edge and
-  # dispatch, otherwise 0. They have a lower priority than acks. With 0 the main runtime also delivers, at the same priority.
+  # Threads dedicated to delivery, 0 to 1024; null for half the cores if the node has the roles edge and dispatch,
+  # otherwise 0. With 0 the main runtime also delivers: a burst is acked faster, but deliveries wait behind it.
   dispatch_workers: null
 
 log:

@@ -50,8 +50,7 @@ impl Cpu for HostCpu {
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        // A new thread has the priority of its caller, so it must join the caller's pool.
-        Handle::try_current().as_ref().unwrap_or(&self.main).spawn_blocking(work);
+        self.main.spawn_blocking(work);
     }
 
     fn spawn_bulk(&self, work: Box<dyn FnOnce() + Send>) {

@@ -1,4 +1,7 @@
-//! Gives acks the CPU first, by lowering the priority of the threads that no ack waits for.
+//! Gives acks the CPU first, by lowering the priority of compaction and bulk work.
+//!
+//! Dispatch is not lowered. On a busy core that halved the deliveries of a load that the node could carry, and the backlog's
+//! flushes and reads made the acks no faster.
 //!
 //! A thread inherits the priority of the one that starts it, and cannot raise it again without a privilege. So a lowered
 //! thread must not start work on the main runtime's blocking pool, and must not write to RocksDB, where a commit would
@@ -9,8 +12,7 @@ use std::sync::LazyLock;
 use rustix::process::{Pid, getpid, getpriority_process, setpriority_process};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// The increase of the nice value. A lowered thread still gets a quarter of a core that it shares with a busy one. With 10,
-/// one busy neighbour stopped most deliveries of a load that the node could have carried.
+/// The increase of the nice value. A lowered thread still gets a quarter of a core that it shares with a busy one.
 const STEPS: i32 = 5;
 
 /// The start of the names of RocksDB's compaction threads. Those that flush keep their priority, because commits stall
@@ -24,10 +26,6 @@ fn lower(thread: Option<Pid>) {
     {
         _ = setpriority_process(thread, nice + STEPS);
     }
-}
-
-pub(crate) fn lower_this_thread() {
-    lower(None);
 }
 
 /// RocksDB starts these threads when it opens a database. Its own call for this would leave them 1.5% of a shared core.
@@ -45,7 +43,7 @@ pub(crate) fn lower_compaction_threads() {
 pub(crate) fn bulk() -> Handle {
     static BULK: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         let mut builder = Builder::new_current_thread();
-        builder.thread_name("ankusa-bulk").on_thread_start(lower_this_thread).build().ok()
+        builder.thread_name("ankusa-bulk").on_thread_start(|| lower(None)).build().ok()
     });
     BULK.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
 }

@@ -2,7 +2,6 @@
 //!
 //! On a single runtime, a delivery attempt queues behind every ready connection while it holds its slot, so under load
 //! deliveries fall behind with CPU to spare. Separate runtimes also keep each side's data in the cache of its own cores.
-//! The threads of dispatch have a lower priority, so that acks get a scarce CPU first.
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -14,7 +13,6 @@ use tokio::runtime::{Builder, Runtime};
 use crate::blob::uploads_ended;
 use crate::config::{Config, Role};
 use crate::host::HostCpu;
-use crate::priority::lower_this_thread;
 
 /// Time to wait for each runtime's blocking work after the tree has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,18 +28,15 @@ pub(super) struct Runtimes {
 impl Runtimes {
     pub(super) fn start(config: &Config) -> io::Result<Self> {
         let workers = Workers::of(config, available_parallelism().map_or(1, NonZeroUsize::get));
-        let runtime = |name, workers, on_start: fn()| {
+        let runtime = |name, workers| {
             Builder::new_multi_thread()
                 .worker_threads(workers)
                 .thread_name(name)
-                .on_thread_start(on_start)
                 .enable_all()
                 .build()
         };
-        let dispatch = (workers.dispatch > 0)
-            .then(|| runtime("ankusa-dispatch", workers.dispatch, lower_this_thread));
-        let main = runtime("ankusa-worker", workers.main, || ())?;
-        Ok(Self { main, dispatch: dispatch.transpose()? })
+        let dispatch = (workers.dispatch > 0).then(|| runtime("ankusa-dispatch", workers.dispatch));
+        Ok(Self { main: runtime("ankusa-worker", workers.main)?, dispatch: dispatch.transpose()? })
     }
 
     pub(super) fn cpu(&self) -> HostCpu {
@@ -70,7 +65,7 @@ impl Workers {
         let dispatch = match (config.has_role(Role::Dispatch), config.node.dispatch_workers) {
             (false, _) => 0,
             (true, Some(workers)) => workers,
-            (true, None) if config.has_role(Role::Edge) => (cores / 2).max(1),
+            (true, None) if config.has_role(Role::Edge) => cores / 2,
             (true, None) => 0,
         };
         let main = config.node.runtime_workers.unwrap_or(cores.saturating_sub(dispatch).max(1));
@@ -90,7 +85,7 @@ mod tests {
 
     #[test]
     fn edge_and_dispatch_halve_the_cores_and_a_role_alone_has_them_all() {
-        assert_eq!([1, 2, 5].map(|cores| workers("{}", cores)), [(1, 1), (1, 1), (3, 2)]);
+        assert_eq!([1, 2, 5].map(|cores| workers("{}", cores)), [(1, 0), (1, 1), (3, 2)]);
         assert_eq!(workers("{roles: [edge], dispatch_workers: 2}", 8), (8, 0));
         assert_eq!(workers("{roles: [dispatch]}", 8), (8, 0));
     }

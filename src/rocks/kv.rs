@@ -43,7 +43,7 @@ const ROW_HEAD_BYTES: usize = 16;
 /// The RocksDB implementation of [`Kv`]. Dropping it closes the database once the last call has returned.
 pub struct RocksKv {
     commit: Worker<Batch>,
-    /// RocksDB makes a commit wait for a write in progress, so that must not run at its caller's priority.
+    /// Writes outside the commit path. RocksDB serializes them anyway.
     background: Worker<Batch>,
     sync: Worker<()>,
     _maintenance: Periodic,

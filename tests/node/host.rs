@@ -123,7 +123,7 @@ async fn listeners_sinks_traces_and_commands_work_over_ipv6() {
 }
 
 #[tokio::test]
-async fn only_threads_that_no_ack_waits_for_have_a_lower_priority() {
+async fn only_compaction_and_bulk_work_have_a_lower_priority() {
     let worker = Worker::start(Answer::status(200)).await;
     let node =
         TestNode::start(json!({"storage": {"type": "local"}, "sources": demo(&worker)})).await;
@@ -138,5 +138,5 @@ async fn only_threads_that_no_ack_waits_for_have_a_lower_priority() {
         (nice(id)? > normal).then(|| name.trim().to_owned())
     });
     let lowered = Vec::from_iter(lowered.collect::<std::collections::BTreeSet<_>>());
-    assert_eq!(lowered, ["ankusa-bulk", "ankusa-dispatch", "rocksdb:low"]);
+    assert_eq!(lowered, ["ankusa-bulk", "rocksdb:low"]);
 }

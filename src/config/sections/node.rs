@@ -50,8 +50,8 @@ pub struct NodeConfig {
     /// Threads of the main runtime, 1 to 1024; `null` for one per core not used by `dispatch_workers`. The store and its
     /// background work have their own threads.
     pub runtime_workers: Option<usize>,
-    /// Threads dedicated to dispatch, 0 to 1024; with 0, dispatch runs on the main runtime. `null` for half the cores, and at
-    /// least 1, if the node also has the role `edge`, otherwise 0.
+    /// Threads dedicated to dispatch, 0 to 1024; with 0, dispatch runs on the main runtime. `null` for half the cores if
+    /// the node also has the role `edge`, otherwise 0.
     pub dispatch_workers: Option<usize>,
 }
 
