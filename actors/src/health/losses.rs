@@ -187,8 +187,9 @@ fn misfiltered(health: &Health, key: &Key, loss: Loss) -> String {
         )
     } else {
         format!(
-            "Run `ankusa ctl replays start archive --source {source_id} --sink {name} --from {from} --to {to} --watch` \
-             before the archive's retention ends."
+            "With the filter corrected and the sink enabled, run `ankusa ctl replays start archive --source {source_id} \
+             --sink {name} --from {from} --to {to} --watch` before the archive's retention ends. Dismiss this item after \
+             the replay has sent them."
         )
     }
 }

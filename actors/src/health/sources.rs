@@ -79,7 +79,7 @@ pub struct SourceHealth {
     /// The id of each enabled sink that was not selected for the latest hooks, and their number.
     #[serde(skip)]
     pub(super) unselected: Vec<(String, u64)>,
-    /// By the id of each enabled sink that has any.
+    /// By the id of each sink that has any.
     #[serde(skip)]
     pub(super) filter_problems: Vec<(String, SinkProblems)>,
 }
@@ -100,9 +100,8 @@ impl SourceHealth {
             keepers.filter(|(at, hooks)| **hooks > 0 && !source.switches.sinks_off.contains(at));
         let unselected = unselected
             .filter_map(|(at, hooks)| Some((SinkRef::all(source).nth(*at)?.id(), *hooks)));
-        let enabled =
-            SinkRef::all(source).filter(|it| !source.switches.sinks_off.contains(&it.index));
-        let problems = enabled.filter_map(|sink| {
+        // A disabled sink also misses the hooks that its filter does not fit: they become no dead letters.
+        let problems = SinkRef::all(source).filter_map(|sink| {
             let problems = tally.filter_problems.get(&sink.id())?;
             let is_current = selector.sink_fingerprint(sink.index) == Some(problems.fingerprint);
             is_current.then(|| (sink.id(), problems.clone()))

@@ -30,7 +30,7 @@ pub struct BatcherConfig {
     pub group_commit_max_bytes: usize,
     /// Hooks of one writer group, > 0.
     pub group_commit_max_records: usize,
-    /// The longest the Writer waits for a group to fill, in milliseconds, >= 0. From 400 hooks per second, small groups
+    /// The longest the Writer waits for a group to fill, in milliseconds, >= 0. At 400 to 10,000 hooks per second, small groups
     /// are this far apart, but at most 10 ms, which saves CPU and fsyncs. Nothing waits at a lower load, or with 0.
     pub group_commit_delay_ms: u64,
     /// A hook whose commit has not started within this time gets 503 and is never stored, in milliseconds, > 0. Providers
