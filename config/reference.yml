@@ -232,8 +232,9 @@ batcher:
   group_commit_max_bytes: 4194304
   # Maximum hooks per group commit, 1 to 1000000.
   group_commit_max_records: 4096
-  # The longest that the Writer waits for a group to fill under load, in milliseconds, >= 0. At 400 to 10,000 hooks per second, small
-  # groups are this far apart, but at most 10 ms, which saves CPU and fsyncs. It does not wait for senders that wait for each ack, or with 0.
+  # The longest that the Writer waits for a group to fill under load, in milliseconds, >= 0. At 400 to 10,000 hooks per
+  # second, small groups are this far apart, but at most 10 ms, which saves CPU and fsyncs. It stops waiting if that slows
+  # the senders.
   group_commit_delay_ms: 5
   # A hook whose batch has not started to commit within this time gets 503 and is never stored, in milliseconds, > 0. A
   # short deadline rejects hooks that a slow disk could still store; beyond about 5000 the provider has already timed out.
