@@ -223,7 +223,7 @@ impl Edge {
         }
         let head = head(&parts, origin);
         let span = spans::RequestSpan::start(&head.headers);
-        let answered = async {
+        let answered = pin!(async {
             let outcome = match self.ingest.begin(&head) {
                 Ok(admitted) if self.body_memory.is_full() => {
                     closing(self.ingest.no_room(admitted))
@@ -234,8 +234,8 @@ impl Edge {
             };
             spans::describe(|span| describe(span, &outcome));
             outcome
-        };
-        span.around(pin!(answered)).await
+        });
+        span.around(answered).await
     }
 
     /// Rejects heads that the parser accepts but this node does not.
@@ -284,7 +284,7 @@ impl Edge {
     async fn own_route(&self, path: &str) -> Option<Response<Full<Bytes>>> {
         match path {
             "/health" => Some(super::json(StatusCode::OK, &self.admin.ingest_health())),
-            "/ready" => Some(super::ready(&self.admin).await),
+            "/ready" => Some(Box::pin(super::ready(&self.admin)).await),
             "/openapi.json" => {
                 Some(super::json(StatusCode::OK, &openapi::document(&self.ingest.config)))
             }

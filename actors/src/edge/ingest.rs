@@ -181,19 +181,18 @@ impl Ingest {
             verification: Some(verification),
         };
         let is_for_the_pen = source.on_verify_failure == OnVerifyFailure::Quarantine;
+        // The rarer paths are boxed, so that they do not enlarge the future of every hook, which is copied several times.
         match (failure, place, path) {
             (Some(reason), Some(place), _) if is_for_the_pen => {
-                let decided = self
-                    .hold(path, &envelope, reason, place)
-                    .instrument(spans::commit("quarantine"))
-                    .await;
+                let held = Box::pin(self.hold(path, &envelope, reason, place));
+                let decided = held.instrument(spans::commit("quarantine")).await;
                 if decided.0 == IngestOutcome::Quarantined {
                     self.trace(HookStep::Quarantined, source, id, failure);
                 }
                 Ok(decided)
             }
             (_, place, AckPath::Sinks(direct)) => {
-                Ok(self.publish(direct, source, envelope, place, failure).await)
+                Ok(Box::pin(self.publish(direct, source, envelope, place, failure)).await)
             }
             (_, place, AckPath::Store | AckPath::StoreAndLog(_)) => {
                 let selection = source.selector().select(&envelope);
@@ -228,7 +227,7 @@ impl Ingest {
 
     async fn commit(
         &self,
-        (path, source): (AckPath<'_>, &Source),
+        (path, source): (AckPath<'_>, &Arc<Source>),
         (hook, mut selection): (NewHook, Selection),
         place: Option<Promise>,
         failure: Option<Reason>,
@@ -242,10 +241,8 @@ impl Ingest {
         let share_percent = self.limits.share_percent(hook.envelope.tenant());
         let options = SubmitOptions {
             share_percent,
-            sink_names: source.sink_names(),
+            source: Some(Arc::clone(source)),
             selection: selection.clone(),
-            record: (!selection.is_dead_letter()).then(|| source.record(&selection)),
-            misfiltered: source.misfiltered(&selection),
             summary: batcher.filter(|batcher| batcher.keeps_history()).map(|_| {
                 let has_row = |sink: u16| {
                     usize::from(sink) < hook.sinks.len() && selection.contains(sink.into())

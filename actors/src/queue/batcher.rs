@@ -9,18 +9,19 @@
 //! * **Supervised by:** `front`, one_for_one: it keeps rejecting hooks while the core is down.
 
 mod args;
+mod encode;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 pub use self::args::BatcherArgs;
+use self::encode::Encoder;
+pub(super) use self::encode::claim;
 use super::admission::{Admission, Permit};
 use super::config::BatcherConfig;
 use super::inbox::Inbox;
@@ -28,18 +29,13 @@ use super::ledger::Ledger;
 use super::recent_keys::KeyClaim;
 use super::reply::{Refusal, Reply, Waiting, reply};
 use super::summary::Commit;
-use super::writer_handle::{CommitEntry, Origin, WriterHandle};
+use super::writer_handle::{CommitEntry, WriterHandle};
 use crate::model::cf::Cf;
-use crate::model::delivery::PendingRow;
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
 use crate::model::history::Record;
-use crate::model::ids::DEFAULT_TENANT;
-use crate::model::keys::{DedupeKey, Held};
-use crate::model::ops::UNROUTED_SINK;
-use crate::model::ops::stored_size;
-use crate::model::selected::SelectedSinks;
-use crate::model::value_version::ValueVersion;
+use crate::model::keys::Held;
+use crate::sources::Source;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
 
@@ -70,23 +66,18 @@ pub struct NewHook {
     pub key_ttl_ms: Option<u64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct SubmitOptions {
     /// The tenant's share of the capacity that others leave. The default is `batcher.tenant_share_percent`.
     pub(crate) share_percent: Option<u32>,
-    /// The names to which the hook's rows are bound, in the order of its sinks.
-    pub(crate) sink_names: Vec<Option<String>>,
+    /// The source that admitted the hook. It names the hook's rows, and the sinks that are recorded with the hook.
+    pub(crate) source: Option<Arc<Source>>,
     /// The sinks that get a row.
     pub(crate) selection: Selection,
-    /// The record of those sinks, which is stored with the hook.
-    pub(crate) record: Option<SelectedSinks>,
-    /// The ids of the sinks that a mismatched filter left out. They are stored with the record.
-    pub(crate) misfiltered: Vec<String>,
     /// The hook's row for history.
     pub(crate) summary: Option<Record>,
 }
 
-#[derive(Debug)]
 struct Buffered {
     hook: NewHook,
     options: SubmitOptions,
@@ -276,13 +267,14 @@ impl BatcherState {
         while handle.inbox.len() < config.max_batch && Instant::now() < until {
             sleep_until(until.min(Instant::now() + POLL_INTERVAL)).await;
         }
+        let mut encoder = Encoder::new(*version);
         loop {
             let hooks = handle.inbox.take(config.max_batch);
             if hooks.is_empty() {
                 return;
             }
             let mut entries: Vec<CommitEntry> =
-                hooks.into_iter().map(|hook| encode(hook, *version)).collect();
+                hooks.into_iter().map(|hook| encoder.encode(hook)).collect();
             prefetch_keys(&mut entries, &handle.store, writer).await;
             writer.commit(entries).await;
         }
@@ -315,49 +307,4 @@ pub(super) async fn prefetch_keys(
             entries.retain(|entry| entry.key.is_none());
         }
     }
-}
-
-fn encode(buffered: Buffered, version: ValueVersion) -> CommitEntry {
-    let Buffered { hook, options, reply, permit, deadline } = buffered;
-    let SubmitOptions { share_percent: _, sink_names, selection, record, misfiltered, summary } =
-        options;
-    let NewHook { mut envelope, sinks, lanes, key_ttl_ms } = hook;
-    let value = Bytes::from(match &record {
-        Some(record) => envelope.encode_with(version, record, &misfiltered),
-        None => envelope.encode(version),
-    });
-    let size = stored_size(&value);
-    let row = |(sink, module): (u16, &&'static str)| {
-        let lane = lanes.get(usize::from(sink)).copied().flatten();
-        let name = sink_names.get(usize::from(sink)).and_then(Option::as_deref);
-        (sink, PendingRow::named(name, lane, module, &envelope.source_id, size, version))
-    };
-    let selected =
-        (0..).zip(sinks.iter()).filter(|(sink, _)| selection.contains(usize::from(*sink)));
-    let unrouted =
-        || (UNROUTED_SINK, PendingRow::unrouted(&envelope.source_id, size, None, version));
-    let rows = selected.map(row).chain(selection.is_dead_letter().then(unrouted)).collect();
-    let key = key_ttl_ms.and_then(|ttl_ms| claim(&envelope, ttl_ms));
-    let tenant = envelope.tenant_id.take().map_or(Cow::Borrowed(DEFAULT_TENANT), Cow::Owned);
-    let (origin, received_at_ms) = (Origin::Ingest, envelope.received_at_ms);
-    CommitEntry {
-        origin,
-        tenant,
-        received_at_ms,
-        value,
-        rows,
-        key,
-        summary,
-        reply,
-        permit,
-        deadline,
-    }
-}
-
-/// The key claim of a hook that has a dedupe key, before the lookup.
-pub(super) fn claim(envelope: &Envelope, ttl_ms: u64) -> Option<Box<KeyClaim>> {
-    let key = envelope.dedupe_key.as_deref()?;
-    let key = DedupeKey::new(envelope.tenant(), &envelope.source_id, key)?;
-    let (key, hook) = (Bytes::from(key.encode()), envelope.id);
-    Some(Box::new(KeyClaim { key, hook, ttl_ms, held: Held::Nothing, seen: 0 }))
 }

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::batcher::claim;
 use super::recent_keys::KeyClaim;
@@ -122,7 +122,7 @@ impl Survivor {
         let rule = sources.sources.get(&self.envelope.source_id)?.dedupe.as_ref()?;
         let ttl_ms =
             rule.ttl_ms().saturating_sub(settled_ms.saturating_sub(self.envelope.received_at_ms));
-        claim(&self.envelope, ttl_ms).filter(|_| ttl_ms > 0)
+        claim(&self.envelope, ttl_ms, &mut BytesMut::new()).filter(|_| ttl_ms > 0)
     }
 }
 

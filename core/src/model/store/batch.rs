@@ -81,6 +81,20 @@ impl Batch {
         self.ops.push(Op::Put { cf, key, value: Value::Inline(value) });
     }
 
+    /// Puts `value` under a key that `write` appends directly to the arena, to save an allocation.
+    pub(in crate::model) fn put_under(
+        &mut self,
+        cf: Cf,
+        write: impl FnOnce(&mut Vec<u8>),
+        value: &[u8],
+    ) {
+        let start = self.arena.len();
+        write(&mut self.arena);
+        let key = start..self.arena.len();
+        let value = Value::Inline(self.copy_to_arena(value));
+        self.ops.push(Op::Put { cf, key, value });
+    }
+
     pub fn delete(&mut self, cf: Cf, key: &[u8]) {
         let key = self.copy_to_arena(key);
         self.ops.push(Op::Delete { cf, key });

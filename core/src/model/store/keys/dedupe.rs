@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use bytes::BufMut;
+
 use super::raw::{Fields, Reader};
 use super::{after_all, starting_with};
 use crate::model::ids::HookId;
@@ -37,10 +39,20 @@ impl<'a> DedupeKey<'a> {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(1 + self.len());
-        out.push(Self::TAG);
-        self.write(&mut out);
+        let mut out = Vec::with_capacity(self.encoded_len());
+        self.encode_to(&mut out);
         out
+    }
+
+    #[doc(hidden)]
+    pub fn encoded_len(&self) -> usize {
+        1 + self.len()
+    }
+
+    #[doc(hidden)]
+    pub fn encode_to(&self, out: &mut impl BufMut) {
+        out.put_u8(Self::TAG);
+        self.write(out);
     }
 
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
@@ -56,14 +68,14 @@ impl<'a> DedupeKey<'a> {
         self.tenant.len() + 1 + 2 + self.source_id.len() + self.key.len()
     }
 
-    fn write(&self, out: &mut Vec<u8>) {
+    fn write(&self, out: &mut impl BufMut) {
         // `new` has checked the length.
         let source_len = u16::try_from(self.source_id.len()).unwrap_or(u16::MAX);
-        out.extend_from_slice(self.tenant.as_bytes());
-        out.push(0);
-        out.extend_from_slice(&source_len.to_be_bytes());
-        out.extend_from_slice(self.source_id.as_bytes());
-        out.extend_from_slice(self.key);
+        out.put_slice(self.tenant.as_bytes());
+        out.put_u8(0);
+        out.put_u16(source_len);
+        out.put_slice(self.source_id.as_bytes());
+        out.put_slice(self.key);
     }
 
     fn read(mut fields: Reader<'a>) -> Option<Self> {
@@ -137,11 +149,14 @@ impl<'a> ExpiryKey<'a> {
     pub const TAG: u8 = b'e';
 
     pub fn encode(&self) -> Vec<u8> {
-        let time = Self::time(self.expires_at_ms);
-        let mut out = Vec::with_capacity(time.len() + self.dedupe.len());
-        out.extend_from_slice(&time);
-        self.dedupe.write(&mut out);
+        let mut out = Vec::with_capacity(size_of::<u64>() + self.dedupe.encoded_len());
+        self.encode_to(&mut out);
         out
+    }
+
+    pub(in crate::model) fn encode_to(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&Self::time(self.expires_at_ms));
+        self.dedupe.write(out);
     }
 
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {

@@ -25,8 +25,8 @@ impl Ops {
             Held::By(before) => self.delete_expiry(key, before.expires_at_ms),
         }
         let expiry = ExpiryKey { expires_at_ms: value.expires_at_ms, dedupe: key };
-        self.batch.put(Cf::Index, &key.encode(), &value.encode());
-        self.batch.put(Cf::Index, &expiry.encode(), &[]);
+        self.batch.put_under(Cf::Index, |out| key.encode_to(out), &value.encode());
+        self.batch.put_under(Cf::Index, |out| expiry.encode_to(out), &[]);
     }
 
     /// Deletes an existing key and its entry for `expires_at_ms`. If the tenant has no ordinal, the key is counted only in
