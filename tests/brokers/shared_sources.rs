@@ -16,7 +16,7 @@ const HASH: &str = "ankusa:sources:default:sources";
 const K1: &str = "k1:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const K2: &str = "k2:AQECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 
-/// The ACL rules in `docs/sources.md`.
+/// The ACL rules in `docs/reference/receiving.md`.
 const RULES: &str = "~ankusa:sources:* &ankusa:sources:* +eval +evalsha +script|load +get +set +incr +hget +hset +hdel \
                      +hlen +hscan +rpush +lrange +pexpire +publish +subscribe +pubsub|numsub +ping +select";
 

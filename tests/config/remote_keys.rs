@@ -20,10 +20,10 @@ fn source(verify: &str) -> Result<Config, String> {
 
 #[test]
 fn the_blocks_of_the_manual_have_no_warning() {
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/signed-senders.md"))
-            .unwrap();
-    let blocks: Vec<&str> = page.split("```yaml\n").skip(1).collect();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/provider-blocks.md");
+    let page = std::fs::read_to_string(path).unwrap();
+    let section = page.split_once("\n## JWT, ").unwrap().1;
+    let blocks: Vec<&str> = section.split("```yaml\n").skip(1).collect();
     assert_eq!(blocks.len(), 8);
     for rest in blocks {
         let warnings = parse(rest.split_once("```").unwrap().0).unwrap().warnings().join("\n");

@@ -1,4 +1,6 @@
-//! Loads every source block of `docs/providers.md` and sends it a hook, as its provider would.
+//! Loads the source blocks of `docs/reference/provider-blocks.md` and sends each a hook, as its provider would.
+//!
+//! The tests in `remote_keys` cover the page's last section.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,9 +16,11 @@ use crate::providers::{
     Hook, PRESETS, Providers, SECRET, URL, b64, ed25519, hex, hmac_sha1, hmac_sha256, now_ms,
 };
 
+/// Returns the page up to its last section.
 fn page() -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/providers.md");
-    std::fs::read_to_string(path).unwrap()
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/provider-blocks.md");
+    let page = std::fs::read_to_string(path).unwrap();
+    page.split_once("\n## JWT, ").unwrap().0.to_owned()
 }
 
 /// Returns the page's sources, with each variable replaced by a value that the test can sign with.

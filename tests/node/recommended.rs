@@ -50,24 +50,22 @@ fn assert_current(name: &str, expected: &str) {
 #[tokio::test]
 async fn the_source_blocks_of_the_manual_are_those_of_init() {
     let (node, mut count) = (TestNode::new(json!({})), 0);
-    for name in ["docs/providers.md", "docs/signed-senders.md"] {
-        let mut parts: Vec<String> = shipped(name).split("```").map(str::to_owned).collect();
-        for block in &mut parts {
-            let Some(rest) = block.strip_prefix("yaml\nsources:\n  ") else { continue };
-            let id = rest.split(':').next().unwrap();
-            // These are alternatives to a provider's first block.
-            if !["asymmetric", "gitlab_signed"].contains(&id) {
-                let printed =
-                    ankusa(&node, &format!("init --provider {id} --print {WORKER}")).await;
-                assert_eq!(printed.code, Some(0), "{id}: {printed:?}");
-                let lines = printed.out.split_inclusive('\n').skip(1);
-                let lines: String = lines.filter(|line| !line.starts_with("    # ")).collect();
-                (*block, count) = (format!("yaml\nsources:\n  {id}:\n{lines}"), count + 1);
-            }
+    let name = "docs/reference/provider-blocks.md";
+    let mut parts: Vec<String> = shipped(name).split("```").map(str::to_owned).collect();
+    for block in &mut parts {
+        let Some(rest) = block.strip_prefix("yaml\nsources:\n  ") else { continue };
+        let id = rest.split(':').next().unwrap();
+        // These are alternatives to a provider's first block.
+        if !["asymmetric", "gitlab_signed"].contains(&id) {
+            let printed = ankusa(&node, &format!("init --provider {id} --print {WORKER}")).await;
+            assert_eq!(printed.code, Some(0), "{id}: {printed:?}");
+            let lines = printed.out.split_inclusive('\n').skip(1);
+            let lines: String = lines.filter(|line| !line.starts_with("    # ")).collect();
+            (*block, count) = (format!("yaml\nsources:\n  {id}:\n{lines}"), count + 1);
         }
-        assert_current(name, &parts.join("```"));
     }
-    assert!(count > 40, "the pages were not parsed");
+    assert_current(name, &parts.join("```"));
+    assert!(count > 40, "the page was not parsed");
     assert_eq!(fs::read_dir(node.path("")).unwrap().count(), 0);
 }
 

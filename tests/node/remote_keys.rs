@@ -105,7 +105,8 @@ async fn the_blocks_of_the_manual_accept_the_tokens_of_their_senders() {
     let text = |pointer: &str| vectors.pointer(pointer).unwrap().as_str().unwrap();
     let worker = Worker::start(Answer::status(200)).await;
     let mut sources = json!({});
-    for rest in include_str!("../../docs/signed-senders.md").split("```yaml\n").skip(1) {
+    let page = include_str!("../../docs/reference/provider-blocks.md");
+    for rest in page.split_once("\n## JWT, ").unwrap().1.split("```yaml\n").skip(1) {
         let block: Value = serde_saphyr::from_str(rest.split_once("```").unwrap().0).unwrap();
         let (id, source) = block["sources"].as_object().unwrap().iter().next().unwrap();
         if source["verify"]["body_hash_claim"].is_string() {
