@@ -37,7 +37,10 @@ mkdir "$work/tree"
 git archive "$release" | tar -x -m -C "$work/tree"
 document "$work/tree" old
 if [ "${1:-}" = --pin ]; then
-  scripts/public_api.py pin "$work/old" "$release" "$work/tree/docs/embedding.md" >"tests/released/api_$release.rs"
+  # The release's own manual lists the types that may grow. Up to 0.2.0, that list had a page of its own.
+  rules=$work/tree/docs/embedding.md
+  [ -f "$rules" ] || rules=$work/tree/docs/internals/contributing.md
+  scripts/public_api.py pin "$work/old" "$release" "$rules" >"tests/released/api_$release.rs"
   exit
 fi
 document . new
@@ -45,7 +48,7 @@ document . new
 [ -x "$tool/bin/cargo-semver-checks" ] ||
   CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --root "$tool" cargo-semver-checks --version "$version"
 
-# Some types may grow (docs/embedding.md). tests/released checks that no other does.
+# Some types may grow (docs/internals/contributing.md#compatibility). tests/released checks that no other does.
 checked_elsewhere='constructible_struct_adds_field|enum_variant_added|enum_no_repr_variant_discriminant_changed'
 # The explicit release type matters: from the versions alone, the tool would allow any break between two versions 0.x.
 failed=0

@@ -21,6 +21,15 @@ links() {
   sed '/^ *```/,/^ *```/d' "$1" | grep -oP '\]\(\K[^)#]+|^\[[^]]+\]: \K[^#]+' | grep -v '://' || true
 }
 
+# Prints the targets of the links of page $2 in directory $1, as sorted paths from that directory.
+targets() {
+  links "$1/$2" | while read -r link; do
+    realpath --canonicalize-missing --no-symlinks --relative-to=. "$(dirname "$2")/$link"
+  done | sort -u
+}
+
+mapfile -t pages < <(find README.md CHANGELOG.md drills/README.md docs -name '*.md')
+
 for package in deb tarball; do
   for file in alerts.yml dashboard.json; do
     cmp "deploy/monitoring/$file" "$work/$package/usr/share/ankusa/$file" || fail "the $package lacks $file"
@@ -34,9 +43,10 @@ for package in deb tarball; do
   [ -z "$dead" ] || fail "dead links in the $package:"$'\n'"$dead"
 
   # Only links to source code may be replaced with text.
-  for page in README.md CHANGELOG.md docs/*.md; do
-    lost=$(comm -23 <(links "$page" | sort -u) <(links "$manual/$page" | sort -u) |
-      grep -P '^[\w-]+\.(md|png|svg|json)$|^(\.\./)?(docs|config|openapi|examples|deploy)\b' || true)
+  for page in "${pages[@]}"; do
+    [ -f "$manual/$page" ] || fail "the $package lacks $page"
+    lost=$(comm -23 <(targets . "$page") <(targets "$manual" "$page") |
+      grep -P '^[^/]+\.md$|^(docs|config|openapi|examples|deploy)(/|$)' || true)
     [ -z "$lost" ] || fail "the $package lacks files that $page links to:"$'\n'"$lost"
   done
 done
