@@ -1,5 +1,5 @@
 //! The keys and values of the Elixir implementation that this node does not accept, each with its error message.
-//! `docs/elixir.md` has the same list.
+//! `docs/reference/elixir.md` has the same list.
 
 const ADMIN_AUTH: &str = "unknown key; use admin.tokens, a list of {name, token, scopes}";
 const SECRET_FILE: &str = "unknown key; use secret, with the value ${file:PATH}";
@@ -59,7 +59,7 @@ pub(super) fn equivalent_word(pattern: &str, word: &str) -> Option<&'static str>
 fn every_entry_is_rejected_and_in_the_manual() {
     use super::schema::{Place, place};
 
-    let manual = include_str!("../../docs/elixir.md");
+    let manual = include_str!("../../docs/reference/elixir.md");
     for &(key, error) in KEYS {
         assert_eq!(place(key), Place::Elixir(error), "{key}");
         let name = if error == SECRET_FILE { "secret_file" } else { key };

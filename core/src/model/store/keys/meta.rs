@@ -1,6 +1,6 @@
 //! The singleton rows: every key under `m:` in the `default` column family, and what backup, restore and erase do to it.
 //!
-//! 1. No other file spells such a key. `make tidy` checks that, and a test compares the table with `docs/formats.md`.
+//! 1. No other file spells such a key. `make tidy` checks that, and a test compares the table with `docs/reference/formats.md`.
 //! 2. A key that ends with a colon is a prefix, with one row for each source, tenant or other name.
 //! 3. The bytes are a stored format and never change. They have no meaning of their own: `m:ran:` is only a name.
 //! 4. Numbers are big-endian, and times are Unix milliseconds.
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_same_table() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/formats.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/formats.md");
         let page = std::fs::read_to_string(page).unwrap();
         let documented = page.lines().filter_map(|line| {
             let cells: Vec<_> = line.strip_prefix("| `m:")?.split('|').collect();
