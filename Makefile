@@ -44,7 +44,7 @@ build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked
 # With one code generation unit, which packages keep, the largest crate is compiled on one core.
 on_every_core = --config profile.release.package.ankusa-node.codegen-units=16
 
-.PHONY: help run install package test test-clients test-drills servers check fmt tidy lint features shellcheck python-lint drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
+.PHONY: help run install package test test-clients test-drills docs servers check fmt tidy lint features shellcheck python-lint drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1 /p' Makefile | \
@@ -78,6 +78,12 @@ test-clients: ## test with third-party clients, Chromium and the example workers
 
 test-drills: ## test the code of the drills and benchmarks
 	@scripts/test.sh drills
+
+# The selection and the features are those of scripts/test.sh, so that both share one build.
+docs: ## regenerate the reference pages of commands, keys, metrics, routes and alerts
+	@scripts/setup.sh --brokers
+	@$(with_dev_rocksdb) ANKUSA_UPDATE_GOLDEN=1 \
+		cargo test --workspace --exclude ankusa-drills --features ankusa-node/brokers --test reference
 
 servers: ## install the servers that drills and benchmarks start
 	@scripts/setup.sh --servers

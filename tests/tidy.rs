@@ -60,7 +60,6 @@ const RULES: &[Rule] = &[
     docs::pointers_resolve,
     docs::the_index_lists_every_page,
     docs::the_readme_is_short,
-    docs::metrics_page_matches_the_golden_file,
 ];
 
 #[test]

@@ -48,14 +48,19 @@ pub(super) struct InitArgs {
     #[arg(long, value_name = "NAME", value_delimiter = ',', ignore_case = true)]
     #[arg(value_parser = PossibleValuesParser::new(source::providers()))]
     provider: Vec<String>,
-    /// Deliver every hook to the worker at this URL. Default: write hooks to the log
+    /// Deliver every hook to the worker at this URL: add the sink `worker` to each source, and the egress rule that the URL
+    /// needs. Default: write hooks to the log
     #[arg(long, value_name = "URL", value_parser = targets::worker)]
     worker: Option<Url>,
-    /// Keep signed backups, the intake log and the archive here, so that a lost host loses no hook: a bucket such as
-    /// s3://BUCKET/PREFIX or gs://BUCKET/PREFIX, or a directory on another volume
+    /// Keep signed backups for seven days, the intake log and the archive here, so that a lost host loses no hook:
+    /// s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, `https://ACCOUNT.blob.core.windows.net/CONTAINER/PREFIX`,
+    /// oci://BUCKET@NAMESPACE/PREFIX?region=REGION, or a directory on another volume, whose parent must exist. A query can set
+    /// auth, endpoint, path_style and region. The last part of PREFIX is also intake.node_id, which is otherwise node-a.
+    /// Default: only an archive, in the data directory
     #[arg(long, value_name = "URL", value_parser = Store::parse)]
     store: Option<Store>,
-    /// Only print the provider's source, to add to an existing file
+    /// Only print the provider's source, indented for the section `sources` of an existing file. Its secrets are files if
+    /// that configuration has a directory for them, and otherwise variables
     #[arg(long, requires = "provider", conflicts_with_all = ["store", "data_dir"])]
     print: bool,
     /// The file to create

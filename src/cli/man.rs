@@ -71,6 +71,9 @@ fn subcommands(parent: &Command, path: &str, page: &mut Vec<u8>) -> io::Result<(
         man.render_synopsis_section(&mut sections)?;
         man.render_description_section(&mut sections)?;
         man.render_options_section(&mut sections)?;
+        if command.get_after_help().is_some() {
+            man.render_extra_section(&mut sections)?;
+        }
         let text = String::from_utf8_lossy(&sections);
         // Each rendered section repeats the preamble that the title has already written.
         for line in text.lines().filter(|line| !line.contains(".ds Aq")) {

@@ -19,6 +19,7 @@ mod ctl;
 mod demo;
 mod drain;
 mod env_file;
+mod examples;
 mod handover;
 mod healthcheck;
 mod http;
@@ -45,7 +46,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::config::EXIT_CONFIG;
@@ -105,7 +106,7 @@ enum Command {
     /// Encrypt the secrets in a stopped node's store with the current key
     #[command(subcommand)]
     Secrets(secrets::SecretsCommand),
-    /// Check the readiness of the local node. Exits 0 if it is ready
+    /// Check the readiness of the local node. Needs none of its secrets. Exits 0 if it is ready
     Healthcheck(healthcheck::HealthcheckArgs),
     /// Check the queue counters of a stopped node's store against its rows. Exits 0 if they are correct, 3 if not
     Recount(recount::RecountArgs),
@@ -132,9 +133,15 @@ enum Command {
     Ctl(Box<ctl::CtlArgs>),
 }
 
+/// Returns the argument parser, with an example in the help of each command.
+fn parser() -> clap::Command {
+    examples::attach(Cli::command(), "ankusa")
+}
+
 pub(crate) fn run(commit: Option<&str>, args: impl Iterator<Item = String>) -> ExitCode {
     let args = arguments::command_first(args.collect());
-    let cli = match Cli::try_parse_from(std::iter::once("ankusa".to_owned()).chain(args.clone())) {
+    let words = std::iter::once("ankusa".to_owned()).chain(args.clone());
+    let cli = match parser().try_get_matches_from(words).and_then(|it| Cli::from_arg_matches(&it)) {
         Ok(cli) => cli,
         // The error quotes the arguments, so it is escaped like any other.
         Err(usage) if usage.use_stderr() => {
@@ -158,7 +165,7 @@ pub(crate) fn run(commit: Option<&str>, args: impl Iterator<Item = String>) -> E
         Command::Init(args) => init::run(&args),
         Command::Send(args) => send::run(&args),
         Command::Listen(args) => listen::run(&args),
-        Command::Man => man::run(Cli::command()),
+        Command::Man => man::run(parser()),
         Command::Demo => demo::run(commit),
         Command::CheckConfig(args) => check_config::run(&args),
         Command::PrintConfig(file) => print_config::run(&file),

@@ -1,5 +1,6 @@
 //! JSON Schemas (draft 7) for editors, generated from the schema table. Descriptions are the comments of
-//! `config/reference.yml`. They check each key alone: rules between keys are left to `check-config`.
+//! `config/reference.yml`. They check each key alone: rules between keys are left to `check-config`. `x-reload`
+//! marks a key that a reload applies, together with the keys inside it.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use serde_json::{Map, Value, json};
 use super::load::body::SHOWN_ONLY;
 use super::load::shape::number::Unit;
 use super::load::shape::text::ALIASES;
+use super::reloadable;
 use super::schema::{self, CLAIM, EVENT_TYPE, FILTER, HISTORY, Kind, Place, SOURCE, join};
 use super::sections::object_store::STORES;
 use super::sections::sinks::PUBSUB_AUTH;
@@ -84,6 +86,9 @@ fn of(pattern: &str, descriptions: &BTreeMap<String, String>) -> Value {
     };
     if let Some(description) = descriptions.get(pattern) {
         schema["description"] = json!(description);
+    }
+    if reloadable::all().any(|(key, _)| *key == pattern) {
+        schema["x-reload"] = json!(true);
     }
     schema
 }

@@ -11,6 +11,7 @@ mod json_schema;
 pub(crate) mod key;
 mod load;
 mod redact;
+pub(crate) mod reloadable;
 pub mod schema;
 pub(crate) mod sections;
 pub(crate) mod urls;

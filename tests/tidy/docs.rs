@@ -1,7 +1,6 @@
-//! Checks of the manual that need only files: links and pointers to it, its index, the length of the README, and
-//! the metrics reference.
+//! Checks of the manual that need only files: links and pointers to it, its index, and the length of the README.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::source::{Failure, Source};
 
@@ -9,14 +8,6 @@ const INDEX: &str = "docs/README.md";
 const MAX_README_WORDS: usize = 600;
 /// The directory in which the packages repeat the checkout's layout.
 const INSTALLED_MANUAL: &str = "/usr/share/doc/ankusa/";
-const METRICS_PAGE: &str = "docs/metrics.md";
-const GOLDEN_METRICS: &str = "tests/golden/metrics.txt";
-
-/// Families that the golden file lacks, with their types and labels. Its node has no TLS certificate and no version.
-const NOT_IN_GOLDEN: [(&str, &str, &str); 2] = [
-    ("ankusa_build_info", "gauge", "version,commit"),
-    ("ankusa_tls_certificate_expiry_timestamp_seconds", "gauge", "listener"),
-];
 
 /// Every relative link in a Markdown file leads to a text file or a directory, and its fragment to a heading.
 pub(crate) fn links_resolve(sources: &[Source]) -> Vec<Failure> {
@@ -138,48 +129,6 @@ fn anchors(page: &Source) -> impl Iterator<Item = String> {
     })
 }
 
-/// The metrics page has exactly one table row for each metric family, with its labels and type.
-pub(crate) fn metrics_page_matches_the_golden_file(sources: &[Source]) -> Vec<Failure> {
-    let page = find(sources, METRICS_PAGE);
-    let mut expected = expected_rows(&find(sources, GOLDEN_METRICS).text);
-    let mut failures = Vec::new();
-    // The table of alerts also starts with metric names; only the reference tables have three columns.
-    let rows = prose(page).filter(|(_, line)| line.matches(" | ").count() == 2);
-    for (number, line) in rows.filter(|(_, line)| line.starts_with("| `ankusa_")) {
-        let name = line.split(['`', '{']).nth(1).unwrap_or_default();
-        let problem = match expected.remove(name) {
-            Some(start) if line.starts_with(&start) => continue,
-            Some(start) => format!("the row must start with: {start}"),
-            None => format!("`{name}` is repeated, or is not in {GOLDEN_METRICS}"),
-        };
-        failures.push(page.failure(number, "docs", problem));
-    }
-    let missing = expected.into_values().map(|start| format!("add a row: {start}"));
-    failures.extend(missing.map(|problem| page.failure(1, "docs", problem)));
-    failures
-}
-
-/// The first two cells of each family's row, by name.
-fn expected_rows(golden: &str) -> BTreeMap<&str, String> {
-    let row = |name: &str, kind: &str, labels: &str| match labels {
-        "" => format!("| `{name}` | {kind} |"),
-        labels => format!("| `{name}{{{labels}}}` | {kind} |"),
-    };
-    let mut rows: BTreeMap<&str, String> =
-        NOT_IN_GOLDEN.map(|(name, kind, labels)| (name, row(name, kind, labels))).into();
-    let implicit = ["instance", "le"];
-    for family in golden.split("# TYPE ").skip(1) {
-        let mut lines = family.lines();
-        let (name, kind) = lines.next().and_then(|line| line.split_once(' ')).expect(family);
-        let sample = lines.next().and_then(|line| line.split_once('{')).unwrap_or_default().1;
-        let pairs = sample.split("\",").filter_map(|pair| pair.split_once('='));
-        let labels: Vec<&str> =
-            pairs.map(|(label, _)| label).filter(|label| !implicit.contains(label)).collect();
-        rows.insert(name, row(name, kind, &labels.join(",")));
-    }
-    rows
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::source::{file, told};
@@ -235,22 +184,5 @@ mod tests {
         let check = |words| the_readme_is_short(&[file("README.md", &"word\n".repeat(words))]);
         assert_eq!(check(600), []);
         assert_eq!(told(&check(601)), [(1, "601 words, at most 600: move details to the manual")]);
-    }
-
-    #[test]
-    fn missing_unknown_and_wrong_metric_rows_are_reported() {
-        let golden = "# TYPE ankusa_a counter\nankusa_a{instance=\"i\",x=\"1\",y=\"2\"} 1\n\
-                      # TYPE ankusa_b gauge\nankusa_b{instance=\"i\",x=\"1\"} 1\n\
-                      # TYPE ankusa_c histogram\nankusa_c_bucket{instance=\"i\",le=\"1\"} 1\n";
-        let page = "| `ankusa_a{x,y}` | counter | A |\n| `ankusa_b` | gauge | B |\n| `ankusa_d` | gauge | D |\n\
-                    | `ankusa_tls_certificate_expiry_timestamp_seconds{listener}` | gauge | E |\n";
-        let sources = [file(GOLDEN_METRICS, golden), file(METRICS_PAGE, page)];
-        let expected = [
-            (2, "the row must start with: | `ankusa_b{x}` | gauge |"),
-            (3, "`ankusa_d` is repeated, or is not in tests/golden/metrics.txt"),
-            (1, "add a row: | `ankusa_build_info{version,commit}` | gauge |"),
-            (1, "add a row: | `ankusa_c` | histogram |"),
-        ];
-        assert_eq!(told(&metrics_page_matches_the_golden_file(&sources)), expected);
     }
 }

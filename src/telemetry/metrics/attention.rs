@@ -24,7 +24,8 @@ pub(crate) struct AttentionSeries {
 
 impl AttentionSeries {
     pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
-        let help = "Sources, sinks or other parts that need attention, by kind and severity";
+        let help = "Sources, sinks or other parts that need attention, by kind and severity. \
+                    `health_unknown` is also critical if this series is a minute overdue";
         Self {
             findings: to.add("ankusa_attention", help, Family::new(Gauge::default)),
             sampled: Mutex::default(),

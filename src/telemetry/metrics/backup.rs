@@ -30,7 +30,7 @@ pub struct BackupSeries {
 impl BackupSeries {
     pub(super) fn new(to: &mut Registrar, config: &BackupConfig) -> Self {
         let series = Self {
-            runs: to.counters("ankusa_backup_runs", "Backup runs by result"),
+            runs: to.counters("ankusa_backup_runs", "Backup runs: `ok` or `error`"),
             failures: to.counter("ankusa_backup_failures", "Failed backup runs"),
             uploaded: to.counters("ankusa_backup_uploaded_bytes", "Bytes uploaded to a backup target"),
             purge_failures: to.counters("ankusa_backup_purge_failures", "Failed attempts to delete old backups"),
@@ -41,7 +41,7 @@ impl BackupSeries {
                 "Age of the data in the last successful backup, also across restarts; 0 if backups are disabled",
             ),
             current: to.gauges("ankusa_backup_current", "0 if the backups in the target belong to another store, or to another copy of this one; otherwise 1"),
-            diverged: to.gauges("ankusa_backup_diverged", "Backups in the target that this store does not descend from"),
+            diverged: to.gauges("ankusa_backup_diverged", "Backups in the target that this store does not descend from, as of the last backup"),
             duration: to.gauge("ankusa_backup_duration_seconds", "Duration of the last successful backup"),
             size: to.gauge("ankusa_backup_size_bytes", "Size of the last successful backup"),
         };

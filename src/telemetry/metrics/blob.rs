@@ -28,7 +28,8 @@ impl BlobSeries {
         Self {
             operations: to.counters(
                 "ankusa_blob_store_operations",
-                "Completed object store operations, by outcome",
+                "Completed object store operations. A page of a listing counts as `list`, and a \
+                 size request as `get_range`",
             ),
             duration: to.histograms(
                 "ankusa_blob_store_duration_seconds",

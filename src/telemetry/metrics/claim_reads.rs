@@ -32,10 +32,23 @@ impl ClaimReadSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         let mut gauges = |name, help| to.add(name, help, Gauges::new(Gauge::default));
         Self {
-            active: gauges("ankusa_claim_gateway_inflight", "Claim requests in progress"),
-            limit: gauges("ankusa_claim_check_read_limit", "Concurrent reads allowed per store"),
-            inflight: gauges("ankusa_claim_check_read_inflight", "Reads in progress per store"),
-            queued: gauges("ankusa_claim_check_read_queued", "Reads waiting for a store's limit"),
+            active: gauges(
+                "ankusa_claim_gateway_inflight",
+                "Claim requests in progress, which count against \
+                 `claim_check.max_concurrent_reads`",
+            ),
+            limit: gauges(
+                "ankusa_claim_check_read_limit",
+                "Current limit of concurrent reads from an object store",
+            ),
+            inflight: gauges(
+                "ankusa_claim_check_read_inflight",
+                "Reads in progress from an object store",
+            ),
+            queued: gauges(
+                "ankusa_claim_check_read_queued",
+                "Reads waiting for an object store's limit",
+            ),
             cache_bytes: gauges("ankusa_claim_check_read_cache_bytes", "Size of the claim cache"),
             requests: to.counters("ankusa_claim_gateway_requests", "Claim requests, by status"),
             duration: to.histograms(
@@ -46,11 +59,12 @@ impl ClaimReadSeries {
                 .counters("ankusa_claim_check_redeems", "Claim requests, by `ok` or error code"),
             reads: to.counters(
                 "ankusa_claim_check_reads",
-                "Reads of a pack's index, manifest or claim, by source and result",
+                "Reads of a pack's `index`, `manifest` or `claim`, from the object store \
+                 (`store`), the `cache` or a `shared` read",
             ),
             cooldowns: to.counters(
                 "ankusa_claim_check_store_breaker_transitions",
-                "Starts (open) and ends (closed) of a claim store's cooldown",
+                "Starts (`open`) and ends (`closed`) of an object store's cooldown",
             ),
         }
     }

@@ -27,10 +27,14 @@ pub struct ClaimSeries {
 impl ClaimSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         let series = Self {
-            operations: to.counters("ankusa_claim_check_operations", "Check-ins of claim packs"),
+            operations: to.counters(
+                "ankusa_claim_check_operations",
+                "Check-ins of claim packs: `ok` or `error`",
+            ),
             failures: to.counters(
                 "ankusa_claim_check_failures",
-                "Failed check-ins, and directories that the claim sweeper could not prune",
+                "Failures of `check_in` (no object store accepted a pack) or `sweep` (a \
+                 directory could not be pruned)",
             ),
             claims: to.counter("ankusa_claim_check_claims", "Bodies written to claim packs"),
             bytes: to
@@ -39,10 +43,14 @@ impl ClaimSeries {
                 "ankusa_claim_check_deferred",
                 "Deliveries rescheduled because their check-in failed or was slow",
             ),
-            leases: to.gauge("ankusa_claim_leases", "Leases on claim packs"),
+            leases: to.gauge(
+                "ankusa_claim_leases",
+                "Claim packs that are protected from deletion, including those in their grace \
+                 period",
+            ),
             leases_pruned: to.counter(
                 "ankusa_claim_check_leases_pruned",
-                "Leases deleted after their grace period",
+                "Protections of claim packs that ended after their grace period",
             ),
             pruned: to.counter(
                 "ankusa_claim_check_pruned",
@@ -50,11 +58,12 @@ impl ClaimSeries {
             ),
             sweeps: to.counters(
                 "ankusa_claim_sweeps",
-                "Completed claim sweeps, by whether they deleted an object",
+                "Completed claim sweeps, by whether they deleted an object: `true` or `false`",
             ),
             backlog: to.gauge(
                 "ankusa_claim_check_sweep_backlog",
-                "Expired objects that the claim sweeper has listed and not yet deleted",
+                "Expired objects that the claim sweeper has listed and not yet deleted. Above 0 \
+                 while `claim_check.sweep_max_objects` limits it",
             ),
             partitions: to.gauge(
                 "ankusa_claim_check_sweep_partitions_left",

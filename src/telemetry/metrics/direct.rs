@@ -21,15 +21,20 @@ pub struct DirectSeries {
 
 impl DirectSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
-        let failures =
-            to.counters("ankusa_direct_failures", "Hooks that got 503 in direct mode, by reason");
+        let failures = to.counters(
+            "ankusa_direct_failures",
+            "Hooks that got 503 in direct mode: `sink`, `check_in`, `breaker_open`, \
+             `max_inflight`, `max_inflight_bytes`, `sink_concurrency`, `tenant_erasing` or \
+             `not_running`",
+        );
         Self {
             failures: DirectFailure::ALL
                 .map(|reason| (reason, failures.of([("reason", reason.as_str())])))
                 .into(),
             partial: to.counter(
                 "ankusa_direct_partial",
-                "Hooks that got 503 although a sink confirmed them",
+                "Hooks that got 503 although a sink confirmed them. The provider's retry is a \
+                 duplicate for that sink",
             ),
             inflight: to.gauge("ankusa_direct_inflight", "Hooks that are being published"),
             inflight_bytes: to.gauge(

@@ -47,7 +47,10 @@ pub(super) struct DispatchSeries {
 impl DispatchSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         Self {
-            deliveries: to.counters("ankusa_dispatch_deliveries", "Delivery attempts, by result"),
+            deliveries: to.counters(
+                "ankusa_dispatch_deliveries",
+                "Delivery attempts: `ok`, `error` or `timeout`",
+            ),
             attempts: to.add(
                 "ankusa_dispatch_attempt_duration_seconds",
                 "Duration of delivery attempts, by sink type and result",
@@ -55,18 +58,20 @@ impl DispatchSeries {
             ),
             latency: to.add(
                 "ankusa_delivery_latency_seconds",
-                "Time from the receipt of a hook to its successful delivery, including retries",
+                "Time from the receipt of a hook to its successful delivery, including retries. \
+                 Replay jobs and direct mode are not counted",
                 to.family(long_histogram),
             ),
             latencies: RwLock::default(),
             sinks: RwLock::default(),
             breaker_transitions: to.counters(
                 "ankusa_dispatch_breaker_transitions",
-                "Transitions of sink circuit breakers, by new state",
+                "Transitions of sink circuit breakers to `open`, `half_open` or `closed`",
             ),
             limited: to.counters(
                 "ankusa_dispatch_limited",
-                "Deliveries delayed by a limit of their sink, by reason",
+                "Deliveries delayed by a limit of their sink: `concurrency`, `rate_limit`, \
+                 `throttled`, `ramp_up`, or `deferred`, which includes the overflow queue",
             ),
             dead_lettered: to.counters(
                 "ankusa_dispatch_dead_lettered",
@@ -75,7 +80,8 @@ impl DispatchSeries {
             purged: {
                 let purged = to.counters(
                     "ankusa_dispatch_purged",
-                    "Deliveries deleted by an operator's purge or by expiry, by state",
+                    "Deliveries deleted by a purge, by state, or as `expired` by a pull sink's \
+                     `expire_after_ms`",
                 );
                 PURGED.map(|state| (state, purged.of([("state", state)]))).into()
             },
@@ -84,7 +90,8 @@ impl DispatchSeries {
             headers_dropped: {
                 let dropped = to.counters(
                     "ankusa_sink_headers_dropped",
-                    "Provider headers that were not forwarded to a worker, by reason",
+                    "Provider headers that were not forwarded: `hop_by_hop`, `credential`, \
+                     `not_stored`, `policy`, `replaced`, `invalid` or `count`",
                 );
                 DropReason::ALL
                     .map(|reason| (reason, dropped.of([("reason", reason.as_str())])))

@@ -23,10 +23,13 @@ impl FilterFamilies {
         Self {
             selected: to.counters(
                 "ankusa_filter_selected",
-                "Hooks selected for the sink, in a source that has filters",
+                "New hooks selected for the sink, in a source that has filters. Replays are not \
+                 counted",
             ),
-            unmatched: to
-                .counters("ankusa_filter_unmatched", "Hooks that no durable sink selected"),
+            unmatched: to.counters(
+                "ankusa_filter_unmatched",
+                "New hooks that no durable sink selected: `archived` or `discarded`",
+            ),
             undecided: to.counters(
                 "ankusa_filter_undecided",
                 "Hooks selected for a sink only because their body cannot be parsed",
@@ -37,7 +40,7 @@ impl FilterFamilies {
             ),
             unparsed: to.counters(
                 "ankusa_filter_unparsed",
-                "Hooks for which the sink's filter is undecided",
+                "Hooks that the sink gets only because its filter cannot read them",
             ),
         }
     }

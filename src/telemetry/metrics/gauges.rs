@@ -90,7 +90,8 @@ pub struct Gauges {
 fn tenant_pending(to: &mut Registrar) -> Family<Count> {
     let family: Family<Count> = to.gauges(
         "ankusa_tenant_pending",
-        "Deliveries waiting for their first attempt, for the tenants with the most; the rest are summed as other",
+        "Pending deliveries of the 32 tenants with the most. The rest, and tenants that \
+         only a URL has named, are summed as `other`",
     );
     family.of([("tenant", OTHER)]);
     family
@@ -108,10 +109,13 @@ impl Gauges {
         Self {
             store: StoreGauges::new(to),
             room: RoomSeries::new(to),
-            queue_pending: to
-                .gauge("ankusa_queue_pending", "Deliveries waiting for their first attempt"),
+            queue_pending: to.gauge(
+                "ankusa_queue_pending",
+                "Deliveries waiting for their first attempt, including lane members",
+            ),
             queue_scheduled: to.gauge("ankusa_queue_scheduled", "Deliveries waiting for a retry"),
-            queue_inflight: to.gauge("ankusa_queue_inflight", "Claimed deliveries in the store"),
+            queue_inflight: to
+                .gauge("ankusa_queue_inflight", "Deliveries in flight, as recorded in the store"),
             queue_dead: to.gauge("ankusa_queue_dead", "Deliveries in the dead-letter queue"),
             queue_archive_pending: to
                 .gauge("ankusa_queue_archive_pending", "Hooks not archived yet"),
@@ -131,11 +135,13 @@ impl Gauges {
             ),
             dispatch_running: to.gauge("ankusa_dispatch_running", "Delivery attempts in progress"),
             dispatch_claimed: to
-                .gauge("ankusa_dispatch_claimed", "Unfinished claimed deliveries in memory"),
-            dispatch_claimed_bytes: to
-                .gauge("ankusa_dispatch_claimed_bytes", "Bytes of claimed hooks"),
+                .gauge("ankusa_dispatch_claimed", "Deliveries in flight, which are held in memory"),
+            dispatch_claimed_bytes: to.gauge(
+                "ankusa_dispatch_claimed_bytes",
+                "Bytes of the hooks of the deliveries in flight",
+            ),
             dispatch_runnable: to
-                .gauge("ankusa_dispatch_runnable", "Claimed deliveries waiting for a slot"),
+                .gauge("ankusa_dispatch_runnable", "Deliveries in flight that wait for a slot"),
             quarantine_entries: to
                 .gauge("ankusa_quarantine_entries", "Hooks in the quarantine pen"),
             quarantine_bytes: to.gauge("ankusa_quarantine_bytes", "Bytes of the quarantine pen"),
@@ -147,7 +153,7 @@ impl Gauges {
             ),
             dispatch_tenant_inflight: to.gauges(
                 "ankusa_dispatch_tenant_inflight",
-                "Unfinished claimed deliveries of the tenants with the most",
+                "Deliveries in flight of the 32 tenants with the most",
             ),
             tenant_pending: tenant_pending(to),
             batcher_busy_delay: to.gauge(

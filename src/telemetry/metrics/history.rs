@@ -17,13 +17,20 @@ pub(super) struct HistorySeries {
 
 impl HistorySeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
-        let deleted =
-            to.counters("ankusa_history_deleted", "Hooks deleted from history, by reason");
+        let deleted = to.counters(
+            "ankusa_history_deleted",
+            "Hooks deleted from history: `retention`, `max_bytes`, `disk_space` or \
+             `disabled`",
+        );
         for reason in ["retention", "max_bytes", "disk_space", "disabled"] {
             deleted.of([("reason", reason)]);
         }
         Self {
-            bytes: to.gauge("ankusa_history_bytes", "Size of history, in bytes"),
+            bytes: to.gauge(
+                "ankusa_history_bytes",
+                "Estimated size of history on disk, without the newest rows, which are only in \
+                 memory and the WAL",
+            ),
             oldest_age: to.gauge(
                 "ankusa_history_oldest_age_seconds",
                 "Age of the oldest hook in history, or 0 if it is empty",

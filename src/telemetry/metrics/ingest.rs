@@ -57,8 +57,12 @@ pub(super) struct IngestSeries {
 impl IngestSeries {
     pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
         let families = SourceFamilies::new(to);
-        let refused = to
-            .counters("ankusa_ingest_refused", "Requests rejected before verification, by reason");
+        let refused = to.counters(
+            "ankusa_ingest_refused",
+            "Requests rejected before verification: `unknown_source`, `invalid_header`, \
+             `payload_too_large`, `body_read_failed`, `store_unavailable`, `no_route`, \
+             `method` or `ip_denied`",
+        );
         let sources = Shards::new();
         for id in config.sources.keys() {
             sources.set(id, Some(&families.of(id)));
@@ -73,10 +77,15 @@ impl IngestSeries {
                 .into(),
             verify_failures: to
                 .counters("ankusa_verify_failures", "Hooks that failed verification"),
-            key_fetches: to.counters("ankusa_key_fetches", "Fetches of public keys, by result"),
+            key_fetches: to.counters(
+                "ankusa_key_fetches",
+                "Fetches of public keys: `ok`, `failed`, or `not_found` if a request named a \
+                 certificate that does not exist",
+            ),
             rejected: to.counters(
                 "ankusa_ingest_rejected",
-                "Rejected requests to a known source, by reason",
+                "Rejected requests to a known source. The reason is the verification failure, \
+                 such as `no_match`, the error code, or `method_not_allowed`",
             ),
             rejection_log: RejectionLog::default(),
             load_shed: to.counter("ankusa_load_shed", "Hooks rejected with 503 overload"),

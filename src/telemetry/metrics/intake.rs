@@ -30,15 +30,15 @@ impl IntakeSeries {
     #[rustfmt::skip]
     pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
         let series = Self {
-            publishes: to.histograms("ankusa_intake_publish_duration_seconds", "Duration of each publish of a group to the intake log"),
-            failures: to.counters("ankusa_intake_failures", "Failed publishes to the intake log"),
-            reconciled: to.counters("ankusa_intake_reconciled", "Hooks whose failed half was completed in the background"),
-            refused: to.counters("ankusa_intake_refused", "Hooks rejected before either half of their commit started"),
-            ready: to.gauge("ankusa_intake_ready", "1 while the intake gate is closed, 0 while it rejects hooks"),
+            publishes: to.histograms("ankusa_intake_publish_duration_seconds", "Duration of each publish of a group to the intake log. The outcome is `ok` or a failure class"),
+            failures: to.counters("ankusa_intake_failures", "Failed publishes to the intake log, including retries: `permanent`, `not_found`, `throttled` or `unavailable`"),
+            reconciled: to.counters("ankusa_intake_reconciled", "Hooks whose failed write, `local` or `log`, was completed in the background"),
+            refused: to.counters("ankusa_intake_refused", "Hooks rejected before their write to the store or the intake log started: `breaker`, `backlog`, `pending_dedupe` or `record_too_large`"),
+            ready: to.gauge("ankusa_intake_ready", "1, or 0 while the node rejects hooks because the intake log is unusable"),
             records: to.gauge("ankusa_intake_pending_records", "Hooks that are not yet in both the store and the intake log"),
             bytes: to.gauge("ankusa_intake_pending_bytes", "Bytes of the pending hooks"),
             stuck: to.gauge("ankusa_intake_reconcile_stuck", "Pending hooks that are past the reconcile deadline or have a permanent error"),
-            oldest_carried: to.gauge("ankusa_intake_reconcile_oldest_age_seconds", "Age of the oldest pending hook with a failed half"),
+            oldest_carried: to.gauge("ankusa_intake_reconcile_oldest_age_seconds", "Age of the oldest pending hook whose write to the store or the intake log has failed"),
             offset_lag: to.gauge("ankusa_intake_offset_lag_seconds", "Age of the oldest pending hook that is not durable in the store, which holds the offset back"),
             read_lag: to.gauge("ankusa_intake_read_lag_seconds", "Time for which the node has been behind in reading the records that it did not publish"),
             retention_at_risk: to.gauge("ankusa_intake_retention_at_risk", "1 while retention has deleted, or will soon delete, records that the latest backup needs"),

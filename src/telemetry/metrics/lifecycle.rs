@@ -20,14 +20,19 @@ impl LifecycleSeries {
     pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
         let mut counters =
             |name: &str, help: &str| to.add(name, help, Family::new(Counter::default));
-        let delivered =
-            counters("ankusa_lifecycle_delivered", "Lifecycle events that a sink accepted");
+        let delivered = counters(
+            "ankusa_lifecycle_delivered",
+            "Lifecycle events that a sink accepted, including repeats and replays",
+        );
         let failed = counters(
             "ankusa_lifecycle_failed_attempts",
             "Failed attempts to deliver a lifecycle event",
         );
-        let dropped =
-            counters("ankusa_lifecycle_dropped", "Lifecycle events that did not reach a sink");
+        let dropped = counters(
+            "ankusa_lifecycle_dropped",
+            "Lifecycle events that did not reach a sink: `gave_up`, counted for each sink, \
+             or `unreadable`",
+        );
         // An alert on an increase misses the first sample of a series.
         for (_, kind) in EVENT_TYPES.into_iter().filter(|_| config.lifecycle.is_some()) {
             for reason in ["gave_up", "unreadable"] {

@@ -39,13 +39,19 @@ struct Tenants {
 
 impl LimitSeries {
     pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
-        let rejected =
-            to.counters("ankusa_rate_limit_rejected", "Verified hooks rejected by a rate limit");
+        let rejected = to.counters(
+            "ankusa_rate_limit_rejected",
+            "Verified hooks rejected by a rate limit. Tenants that only a URL has named \
+             count as `other`",
+        );
         let deleted = to.counters(
             "ankusa_quarantine_deleted",
-            "Quarantined hooks deleted by retention or by a purge",
+            "Quarantined hooks deleted by `retention` or `purge`",
         );
-        let evicted = to.counters("ankusa_dlq_evicted", "Archived dead letters deleted, by reason");
+        let evicted = to.counters(
+            "ankusa_dlq_evicted",
+            "Archived dead letters deleted: `retention`, `max_rows`, `max_bytes` or `purge`",
+        );
         for reason in DlqEviction::ALL {
             evicted.of([("tenant_id", OTHER), ("reason", reason.as_str())]);
         }

@@ -93,16 +93,25 @@ impl ListenerFamilies {
                 "ankusa_http_connections_at_limit",
                 "Times that new connections waited at the connection limit",
             ),
-            parse_failures: to
-                .counters("ankusa_http_parse_failures", "Rejected request heads, by kind of error"),
+            parse_failures: to.counters(
+                "ankusa_http_parse_failures",
+                "Rejected request heads: `invalid`, `ambiguous`, `headers_too_large`, \
+                 `uri_too_long`, or `proxy_protocol` for a missing or malformed PROXY protocol \
+                 header",
+            ),
             cuts: to.counters(
                 "ankusa_http_connections_cut",
-                "Connections closed by the node, by reason",
+                "Connections closed by the node: `idle`, `slow_head`, `slow_reader`, `resets`, \
+                 or `evicted` for a new connection at the limit",
             ),
-            handshake_failures: to
-                .counters("ankusa_tls_handshake_failures", "Failed TLS handshakes, by reason"),
-            reloads: to
-                .counters("ankusa_tls_reloads", "Reloads of changed certificate files, by result"),
+            handshake_failures: to.counters(
+                "ankusa_tls_handshake_failures",
+                "Failed TLS handshakes: `protocol`, `client_certificate`, `timeout` or `closed`",
+            ),
+            reloads: to.counters(
+                "ankusa_tls_reloads",
+                "Reloads of changed certificate files: `ok` or `error`",
+            ),
             certificate_ends: to.add(
                 "ankusa_tls_certificate_expiry_timestamp_seconds",
                 "Expiry of the active certificate, in Unix time",

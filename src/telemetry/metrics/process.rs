@@ -68,7 +68,8 @@ impl super::Metrics {
     ) -> Self {
         let build = super::Family::new(super::Gauge::<i64>::default);
         build.of([("version", version), ("commit", commit.unwrap_or("unknown"))]).set(1);
-        let help = "Always 1; the labels are the version and the commit";
+        let help = "Always 1; the labels are the version and the commit, which is `unknown` if the \
+                    build did not have it";
         self.registry.register("ankusa_build_info", help, build);
         self.registry.register_collector(Box::new(Process { started_at_ms }));
         self

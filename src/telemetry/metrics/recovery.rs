@@ -21,11 +21,13 @@ impl RecoverySeries {
         let series = Self {
             replayed: to.counters(
                 "ankusa_intake_replay",
-                "Records of the intake log that were replayed at boot",
+                "Records of the intake log that were replayed at boot: `applied`, `present`, \
+                 `collision`, `unroutable` or `skipped_unknown`",
             ),
             duration: to.gauge(
                 "ankusa_intake_replay_duration_seconds",
-                "Duration of the recovery from the intake log at boot",
+                "Duration of the recovery from the intake log at boot, including any wait for \
+                 the log",
             ),
         };
         series.record(&RecoverySummary::default(), Duration::ZERO);

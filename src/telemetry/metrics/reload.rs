@@ -17,7 +17,8 @@ pub(super) struct ReloadSeries {
 
 impl ReloadSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
-        let reloads = to.counters("ankusa_config_reloads", "Configuration reloads, by result");
+        let reloads =
+            to.counters("ankusa_config_reloads", "Configuration reloads: `ok` or `error`");
         let last_successful: Gauge<u64, AtomicU64> = to.gauge(
             "ankusa_config_last_reload_successful",
             "0 if the last configuration reload failed, otherwise 1",

@@ -36,7 +36,11 @@ impl ReplaySeries {
                 "ankusa_replay_auto_paused",
                 "Replay jobs paused because most of their deliveries failed",
             ),
-            jobs: to.add("ankusa_replay_jobs", "Live replay jobs", Family::new(Gauge::default)),
+            jobs: to.add(
+                "ankusa_replay_jobs",
+                "Replay jobs that are `running` or `paused`",
+                Family::new(Gauge::default),
+            ),
         };
         let help = "Maximum number of running and paused replay jobs";
         to.add("ankusa_replay_jobs_max", help, Gauge::<u64, AtomicU64>::default())

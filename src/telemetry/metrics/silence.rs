@@ -25,7 +25,8 @@ impl SilenceSeries {
         Self {
             every: family(
                 "ankusa_source_expect_every_seconds",
-                "Longest expected time between the source's hooks",
+                "The source's `expect_every_ms`. Only enabled sources with that key have this \
+                 series and the two timestamps",
             ),
             since: family(
                 "ankusa_source_expected_since_timestamp_seconds",
@@ -33,7 +34,7 @@ impl SilenceSeries {
             ),
             last_accepted: family(
                 "ankusa_source_last_accepted_timestamp_seconds",
-                "Time of the source's last accepted hook, or 0",
+                "Unix time of the source's last accepted hook or duplicate, or 0",
             ),
         }
     }

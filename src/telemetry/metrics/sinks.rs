@@ -51,22 +51,32 @@ fn labels(sink: &SinkStatus) -> [(&'static str, &str); 2] {
 
 impl SinkSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
-        let attempts = to.counters("ankusa_sink_attempts", "Delivery attempts, by sink and result");
+        let attempts = to.counters(
+            "ankusa_sink_attempts",
+            "Delivery attempts: `ok`, or `error`, which includes timeouts",
+        );
         Self {
             attempts,
             sampled: Mutex::default(),
             failing: to.gauges("ankusa_sink_failing", "1 if the sink's last attempt failed"),
-            breaker_open: to
-                .gauges("ankusa_sink_breaker_open", "1 if the sink's circuit breaker is open"),
+            breaker_open: to.gauges(
+                "ankusa_sink_breaker_open",
+                "1 if the sink's circuit breaker is open or half-open",
+            ),
             paused: to.gauges("ankusa_sink_paused", "1 if an operator has paused the sink"),
-            backlog: to.gauges("ankusa_sink_backlog", "Unfinished deliveries of the sink"),
+            backlog: to.gauges(
+                "ankusa_sink_backlog",
+                "Pending, scheduled and in-flight deliveries of the sink",
+            ),
             oldest_age: to.gauges(
                 "ankusa_sink_oldest_undelivered_age_seconds",
                 "Age of the oldest hook with an unfinished delivery to the sink",
             ),
             node_oldest_age: to.gauge(
                 "ankusa_queue_oldest_undelivered_age_seconds",
-                "Age of the oldest hook with an unfinished delivery",
+                "Age of the oldest hook with an unfinished delivery, or 0. Dead letters and \
+                 pull queues with `expire_after_ms` do not count, and a replayed hook has its \
+                 original age",
             ),
             leases: to.gauges("ankusa_pull_leases", "Messages of the queue that consumers hold"),
             waiting_requests: to

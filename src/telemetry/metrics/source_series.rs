@@ -81,8 +81,12 @@ pub(super) struct SourceFamilies {
 impl SourceFamilies {
     pub(super) fn new(to: &mut Registrar) -> Self {
         Self {
-            requests: to
-                .counters("ankusa_ingest_requests", "Requests to a known source, by outcome"),
+            requests: to.counters(
+                "ankusa_ingest_requests",
+                "Requests to a known source: `committed`, `duplicate`, `discarded` (by \
+                 filters), `handshake`, `quarantined`, `rejected` (401, or a failed handshake), \
+                 `unknown` (no response), or the error code of a 429 or 503",
+            ),
             durations: to
                 .histograms("ankusa_ingest_duration_seconds", "Time from request to response"),
             quarantine_rate_limited: to.counters(

@@ -30,7 +30,7 @@ impl SourceStoreSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         let changes = to.counters(
             "ankusa_source_changes",
-            "Sources created, updated or deleted through the API",
+            "Sources `created`, `updated` or `deleted` through the API",
         );
         Self {
             stored: to.gauge("ankusa_sources_stored", "Usable API sources in the store"),
@@ -52,7 +52,8 @@ impl SourceStoreSeries {
             ),
             shared_version: to.gauge(
                 "ankusa_source_store_version",
-                "The version of the shared sources that this node has loaded",
+                "The version of the shared sources that this node has loaded. It is equal on \
+                 nodes that are up to date",
             ),
             shared_refills: to.counter(
                 "ankusa_source_store_refills",

@@ -37,7 +37,10 @@ impl StoreSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         let write_failures =
             to.counters("ankusa_store_write_failures", "Failed store writes, by class; no_space also counts each time the disk becomes too full for new hooks");
-        let reopens = to.counters("ankusa_store_reopen", "Reopens of the store after a failure");
+        let reopens = to.counters(
+            "ankusa_store_reopen",
+            "Reopens of the store after a failure: `ok`, `error` or `deferred`",
+        );
         Self {
             write_failures: FailureClass::ALL
                 .map(|class| (class, write_failures.of([("class", class.as_str())])))
@@ -77,7 +80,7 @@ impl StoreSeries {
             ),
             reclaimed_bytes: to.counter(
                 "ankusa_store_reclaimed_bytes",
-                "Disk space returned by those flushes and compactions, in bytes",
+                "Disk space of deleted hooks that flushes and compactions returned, in bytes",
             ),
         }
     }

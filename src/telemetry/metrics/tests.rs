@@ -162,7 +162,8 @@ fn broker(event: BrokerEvent) -> Event<'static> {
 
 #[test]
 fn every_series_comes_out_as_documented() {
-    let metrics = metrics();
+    let metrics = metrics().with_process("1.2.3", None, 0);
+    metrics.listeners.ingest.certificate_ends(47);
     emit_one_of_each(&metrics);
     metrics.gauges.set_store(StoreStats {
         hooks: 1,
@@ -282,11 +283,17 @@ fn every_series_comes_out_as_documented() {
     metrics.attention.set(&Findings::default());
     metrics.backup.set_age(Duration::from_secs(39));
     metrics.backup.set_standing("primary", true, 2);
+    // The values of the process differ from run to run.
+    let steady = |line: &str| match line.split_once(' ') {
+        Some((series, _)) if series.starts_with("process_") => format!("{series} 0\n"),
+        _ => format!("{line}\n"),
+    };
+    let text: String = metrics.encode().lines().map(steady).collect();
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/metrics.txt");
     if std::env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
-        std::fs::write(golden, metrics.encode()).unwrap();
+        std::fs::write(golden, &text).unwrap();
     }
-    let (text, golden) = (metrics.encode(), std::fs::read_to_string(golden).unwrap());
+    let golden = std::fs::read_to_string(golden).unwrap();
     // Compare line by line, because the first differing line is easier to read than two complete texts.
     for (line, golden) in text.lines().zip(golden.lines()) {
         assert_eq!(line, golden);

@@ -37,7 +37,15 @@ pub(in crate::telemetry) struct TraceSeries {
 pub(super) fn register(to: &mut Registrar) {
     let TraceSeries { exported, dropped, failures, queued, .. } = &*SERIES;
     to.add("ankusa_trace_spans_exported", "Spans that the collector accepted", exported.clone());
-    to.add("ankusa_trace_spans_dropped", "Spans that were lost, by reason", dropped.clone());
-    to.add("ankusa_trace_export_failures", "Batches of spans that failed", failures.clone());
+    to.add(
+        "ankusa_trace_spans_dropped",
+        "Lost spans: `queue_full`, `export_failed`, or `rejected` by the collector",
+        dropped.clone(),
+    );
+    to.add(
+        "ankusa_trace_export_failures",
+        "Batches of spans that failed, after their retries",
+        failures.clone(),
+    );
     to.add("ankusa_trace_queue_spans", "Spans that wait for their export", queued.clone());
 }

@@ -27,7 +27,7 @@ impl WalSeries {
             ),
             commit_batch_size: to.add(
                 series::BATCH_SIZE,
-                "Total hooks committed",
+                "Total hooks committed, despite the name",
                 SumCounter::default(),
             ),
             commit_bytes: to.counter("ankusa_wal_commit_bytes", "Bytes of hooks committed"),

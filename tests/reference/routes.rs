@@ -1,0 +1,79 @@
+//! The page of the HTTP routes, from the OpenAPI documents.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::{check, codes, elements, members, read, table, text};
+
+const INTRODUCTION: &str = "\
+The documents also have every parameter and field, and each port serves its own at `GET /openapi.json`.
+[HTTP conventions](http.md) covers authentication, pagination, the control socket's own routes and the pull port.
+
+A route with a scope can also return 401 and 403. The table after each API's routes has the `error` codes of all its statuses.
+";
+
+const APIS: [(&str, &str); 4] = [
+    ("Ingest", "ingest"),
+    ("Admin API", "admin"),
+    ("Route guard", "routes"),
+    ("Claim gateway", "claim_check"),
+];
+
+#[test]
+fn the_routes_page_is_current() {
+    let page = INTRODUCTION.to_owned() + &APIS.map(|(title, name)| api(title, name)).concat();
+    check("routes", "HTTP routes", "the [OpenAPI documents](../../openapi)", &page);
+}
+
+fn api(title: &str, name: &str) -> String {
+    let file = format!("openapi/{name}.v1.json");
+    let document: Value = serde_json::from_str(&read(&file)).unwrap();
+    let (mut routes, mut errors) = (Vec::new(), BTreeSet::new());
+    for (path, methods) in members(&document["paths"]) {
+        for (method, operation) in members(methods) {
+            let description = operation["description"].as_str().unwrap_or_default();
+            let scope = description.split_once("scope `").and_then(|(_, it)| it.split('`').next());
+            let stated = format!("Requires the scope {}.", codes(scope));
+            let summary = operation["summary"].as_str().expect(path);
+            let mut failures = Vec::new();
+            for (status, response) in members(&operation["responses"]) {
+                if status.starts_with(['4', '5']) {
+                    let response = resolved(&document, response);
+                    let schema = &response["content"]["application/json"]["schema"];
+                    let words = codes(error_codes(&document, schema));
+                    if scope.is_none() || !["401", "403"].contains(&status.as_str()) {
+                        failures.push(format!("{status} {words}").trim_end().to_owned());
+                    }
+                    let meaning = text(response["description"].as_str().unwrap());
+                    errors.insert([status.clone(), words, meaning]);
+                }
+            }
+            routes.push([
+                format!("`{} {path}`", method.to_uppercase()),
+                codes(scope),
+                text(&format!("{summary}. {}", description.replace(&stated, ""))),
+                failures.join("; "),
+            ]);
+        }
+    }
+    format!(
+        "\n## {title}\n\n{} Source: [`{file}`](../../{file}).\n{}{}",
+        text(document["info"]["description"].as_str().unwrap()),
+        table(["Request", "Scope", "Description", "Errors"], routes),
+        table(["Status", "`error`", "Meaning"], errors),
+    )
+}
+
+fn resolved<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
+    value["$ref"].as_str().map_or(value, |to| document.pointer(&to[1..]).expect(to))
+}
+
+/// The values that a schema allows in the member `error`.
+fn error_codes<'a>(document: &'a Value, schema: &'a Value) -> BTreeSet<&'a str> {
+    let schema = resolved(document, schema);
+    let error = &schema["properties"]["error"];
+    let own = elements(&error["enum"]).chain(error.get("const")).filter_map(Value::as_str);
+    let alternatives = elements(&schema["oneOf"]).chain(elements(&schema["anyOf"]));
+    own.chain(alternatives.flat_map(|it| error_codes(document, it))).collect()
+}
