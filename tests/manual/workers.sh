@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the workers in examples/workers: compares them with docs/workers.md, lints and type-checks them, and runs each
-# against a node. Then runs the commands of docs/tutorial.md. Needs curl, openssl, python3 with venv, Node.js with npm, Go, and a
+# Tests the workers in examples/workers: compares them with docs/integrate/workers.md, lints and type-checks them, and runs each
+# against a node. Then runs the commands of docs/start/tutorial.md. Needs curl, python3 with venv, Node.js with npm, Go, and a
 # built `ankusa`.
 #
 #   tests/manual/workers.sh [PATH OF THE BINARY]
@@ -26,10 +26,12 @@ eventually() {
 listens() { : <>"/dev/tcp/127.0.0.1/$1"; }
 ready() { listens "$ingest" && ankusa healthcheck; }
 
-echo '== the page shows the files'
-for pair in python:python/worker.py js:javascript/worker.js go:go/main.go; do
-  sed -n "/^\`\`\`${pair%:*}\$/,/^\`\`\`\$/{/^\`\`\`/!p}" "$root/docs/workers.md" | diff - "${pair#*:}" ||
-    fail "docs/workers.md differs from examples/workers/${pair#*:}"
+echo '== the page shows the Python worker, and links to the others'
+page=docs/integrate/workers.md
+sed -n "/^\`\`\`python\$/,/^\`\`\`\$/{/^\`\`\`/!p}" "$root/$page" | diff - python/worker.py ||
+  fail "$page differs from examples/workers/python/worker.py"
+for language in javascript go; do
+  grep -qE "\]\(\.\./\.\./examples/workers/${language}[/)]" "$root/$page" || fail "$page has no link to examples/workers/$language"
 done
 
 # Everything runs on a copy, so that no tool writes to the checkout.
@@ -79,9 +81,9 @@ echo '== gofmt and go vet'
 )
 
 # Unused ports.
-read -r ingest admin pull WORKER_PORT < <(python3 -c '
+read -r ingest admin WORKER_PORT < <(python3 -c '
 import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(4)]
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
 print(*[s.getsockname()[1] for s in sockets])')
 SINK_SECRET=$(ankusa secret new)
 export WORKER_PORT SINK_SECRET ANKUSA_CONFIG=$work/ankusa.yml
@@ -148,7 +150,7 @@ echo '== the tutorial'
 unset SINK_SECRET ANKUSA_CONFIG
 export PIP_NO_INDEX=1 PIP_FIND_LINKS=$tools/python/wheels PIP_DISABLE_PIP_VERSION_CHECK=1 no_proxy=127.0.0.1
 # Only whole numbers are replaced, because an unused port can begin with the digits of a later one in this list.
-ports="s/(: ?)4000\b/\1$ingest/g; s/(: ?)4002\b/\1$admin/g; s/(: ?)4005\b/\1$pull/g; s/:8080\b/:$WORKER_PORT/g"
+ports="s/(: ?)4000\b/\1$ingest/g; s/(: ?)4002\b/\1$admin/g; s/:8080\b/:$WORKER_PORT/g"
 transcript=$work/tutorial.log block='' start=0 matched=0
 printed() { [[ $(tail -c "+$((start + 1))" "$transcript") == *${1//…/*}* ]]; }
 cd "$work/checkout"
@@ -170,6 +172,6 @@ while IFS= read -r -u 5 line; do
       esac
       ;;
   esac
-done 5<"$root/docs/tutorial.md"
+done 5<"$root/docs/start/tutorial.md"
 [ "$matched" -gt 0 ] || fail 'the tutorial shows no output'
 echo 'workers: ok' >&3
