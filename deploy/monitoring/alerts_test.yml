@@ -1,4 +1,7 @@
 # Run with `promtool test rules`. In each test, the node `bad` must raise the alert and the node `good` must not.
+#
+# The tests compare the series ALERTS, because alert_rule_test would repeat every annotation. A few also check a rendered
+# summary, and tests/node/monitoring.rs checks that the samples here have each label that a summary shows.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -32,22 +35,21 @@ tests:
           - exp_labels: {job: ankusa, instance: bad, kind: path_rejecting, severity: critical}
             exp_annotations:
               summary: "bad needs attention: path_rejecting"
-              runbook: docs/runbook.md#ankusacritical
-      - alertname: AnkusaWarning
-        eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, kind: hooks_expired, severity: warning}
-            exp_annotations:
-              summary: "bad needs attention: hooks_expired"
-              runbook: docs/runbook.md#ankusawarning
-      - alertname: AnkusaDeliveriesLate
-        eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: late, severity: critical}
-            exp_annotations:
-              summary: "late has a hook that is undelivered after its delivery target"
-              runbook: docs/runbook.md#ankusadeliverieslate
+              remedy: "Run `ankusa ctl status`, which shows the item of this kind with its subject and its remedy. After you have dealt with a loss, run `ankusa ctl attention dismiss ID`."
+              runbook: docs/reference/alerts.md#ankusacritical
     promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaCritical", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaCritical", alertstate="firing", job="ankusa", instance="bad", kind="path_rejecting", severity="critical"}', value: 1}
+      - expr: ALERTS{alertname="AnkusaWarning", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaWarning", alertstate="firing", job="ankusa", instance="bad", kind="hooks_expired", severity="warning"}', value: 1}
+      - expr: ALERTS{alertname="AnkusaDeliveriesLate", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDeliveriesLate", alertstate="firing", job="ankusa", instance="late", severity="critical"}', value: 1}
       - expr: count by (instance) (ALERTS{severity="critical"})
         eval_time: 40m
         exp_samples:
@@ -58,52 +60,40 @@ tests:
     input_series:
       - {series: 'up{job="ankusa", instance="bad"}', values: 0x60}
       - {series: 'up{job="ankusa", instance="good"}', values: 1x60}
-    alert_rule_test:
-      - alertname: AnkusaDown
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaDown", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad cannot be scraped
-              runbook: docs/runbook.md#ankusadown
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDown", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'process_start_time_seconds{job="ankusa", instance="bad"}', values: 0+1x60}
       - {series: 'process_start_time_seconds{job="ankusa", instance="good"}', values: 1x20 2x39}
-    alert_rule_test:
-      - alertname: AnkusaRestarting
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaRestarting", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad restarted more than twice in 30 minutes
-              runbook: docs/runbook.md#ankusarestarting
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaRestarting", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_instance_child_restarts_total{job="ankusa", instance="bad", child="dispatch"}', values: 0+1x60}
       - {series: 'ankusa_instance_child_restarts_total{job="ankusa", instance="good", child="dispatch"}', values: 5x60}
-    alert_rule_test:
-      - alertname: AnkusaActorsRestarting
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaActorsRestarting", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, child: dispatch}
-            exp_annotations:
-              summary: bad keeps restarting its actor dispatch
-              runbook: docs/runbook.md#ankusaactorsrestarting
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaActorsRestarting", alertstate="firing", job="ankusa", instance="bad", severity="warning", child="dispatch"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'process_open_fds{job="ankusa", instance="bad"}', values: 900x60}
       - {series: 'process_open_fds{job="ankusa", instance="good"}', values: 700x60}
       - {series: 'process_max_fds{job="ankusa", instance="bad"}', values: 1000x60}
       - {series: 'process_max_fds{job="ankusa", instance="good"}', values: 1000x60}
-    alert_rule_test:
-      - alertname: AnkusaFileDescriptorsLow
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaFileDescriptorsLow", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad uses over 80 % of its file descriptors
-              runbook: docs/runbook.md#ankusafiledescriptorslow
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaFileDescriptorsLow", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_http_connections_at_limit_total{job="ankusa", instance="bad", listener="ingest"}', values: 0+5x60}
@@ -113,52 +103,37 @@ tests:
       - {series: 'ankusa_http_parse_failures_total{job="ankusa", instance="good", kind="invalid"}', values: 0+5x60}
       - {series: 'ankusa_log_lines_dropped_total{job="ankusa", instance="bad"}', values: 0+5x60}
       - {series: 'ankusa_log_lines_dropped_total{job="ankusa", instance="good"}', values: 5x60}
-    alert_rule_test:
-      - alertname: AnkusaConnectionLimit
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaConnectionLimit", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, listener: ingest, severity: warning}
-            exp_annotations:
-              summary: bad is at the connection limit of its listener ingest
-              runbook: docs/runbook.md#ankusaconnectionlimit
-      - alertname: AnkusaProxyHeadersRejected
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaConnectionLimit", alertstate="firing", job="ankusa", instance="bad", listener="ingest", severity="warning"}', value: 1}
+      - expr: ALERTS{alertname="AnkusaProxyHeadersRejected", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, kind: proxy_protocol, severity: warning}
-            exp_annotations:
-              summary: bad closes connections from a trusted proxy that lack a valid PROXY protocol header
-              runbook: docs/runbook.md#ankusaproxyheadersrejected
-      - alertname: AnkusaLogLinesDropped
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaProxyHeadersRejected", alertstate="firing", job="ankusa", instance="bad", kind="proxy_protocol", severity="warning"}', value: 1}
+      - expr: ALERTS{alertname="AnkusaLogLinesDropped", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad drops log lines
-              runbook: docs/runbook.md#ankusaloglinesdropped
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaLogLinesDropped", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_config_last_reload_successful{job="ankusa", instance="bad"}', values: 0x60}
       - {series: 'ankusa_config_last_reload_successful{job="ankusa", instance="good"}', values: 1x60}
-    alert_rule_test:
-      - alertname: AnkusaReloadFailed
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaReloadFailed", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad rejected its configuration file
-              runbook: docs/runbook.md#ankusareloadfailed
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaReloadFailed", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_tls_certificate_expiry_timestamp_seconds{job="ankusa", instance="bad", listener="ingest"}', values: 1000000x60}
       - {series: 'ankusa_tls_certificate_expiry_timestamp_seconds{job="ankusa", instance="good", listener="ingest"}', values: 2000000x60}
-    alert_rule_test:
-      - alertname: AnkusaCertificateExpiring
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaCertificateExpiring", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, listener: ingest}
-            exp_annotations:
-              summary: bad has a certificate on ingest that expires within 14 days
-              runbook: docs/runbook.md#ankusacertificateexpiring
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaCertificateExpiring", alertstate="firing", job="ankusa", instance="bad", severity="warning", listener="ingest"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="bad", outcome="overload"}', values: 0+1x60}
@@ -175,19 +150,22 @@ tests:
           - exp_labels: {job: ankusa, instance: bad, severity: critical, outcome: overload}
             exp_annotations:
               summary: bad refuses hooks with 503 overload
-              runbook: docs/runbook.md#ankusahooksrefused
+              remedy: "Run `ankusa ctl status` to find the affected sources and the error. Only the providers' retries protect these hooks. See docs/operate/runbook.md#hooks-are-rejected."
+              runbook: docs/reference/alerts.md#ankusahooksrefused
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaHooksRefused", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaHooksRefused", alertstate="firing", job="ankusa", instance="bad", severity="critical", outcome="overload"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_source_accepting_none{job="ankusa", instance="bad", source_id="github"}', values: 0x10 1x49}
       - {series: 'ankusa_source_accepting_none{job="ankusa", instance="good", source_id="github"}', values: 1x36 0 1x22}
-    alert_rule_test:
-      - alertname: AnkusaSourceAcceptingNone
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaSourceAcceptingNone", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical, source_id: github}
-            exp_annotations:
-              summary: bad accepts no hooks of github
-              runbook: docs/runbook.md#ankusasourceacceptingnone
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaSourceAcceptingNone", alertstate="firing", job="ankusa", instance="bad", severity="critical", source_id="github"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_source_expect_every_seconds{job="ankusa", instance="old", source_id="stopped"}', values: 600x60}
@@ -211,46 +189,31 @@ tests:
       - {series: 'ankusa_source_expect_every_seconds{job="ankusa", instance="old", source_id="jumped"}', values: 600x60}
       - {series: 'ankusa_source_expected_since_timestamp_seconds{job="ankusa", instance="old", source_id="jumped"}', values: 0x60}
       - {series: 'ankusa_source_last_accepted_timestamp_seconds{job="ankusa", instance="old", source_id="jumped"}', values: 0x4 2592000x2 480x52}
-    alert_rule_test:
-      - alertname: AnkusaSourceSilent
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaSourceSilent", alertstate="firing"}
         eval_time: 42m
-        exp_alerts:
-          - exp_labels: {job: ankusa, severity: warning, source_id: jumped}
-            exp_annotations:
-              summary: No node has accepted a hook of jumped within its expect_every_ms
-              runbook: docs/runbook.md#ankusasourcesilent
-          - exp_labels: {job: ankusa, severity: warning, source_id: stopped}
-            exp_annotations:
-              summary: No node has accepted a hook of stopped within its expect_every_ms
-              runbook: docs/runbook.md#ankusasourcesilent
-          - exp_labels: {job: ankusa, severity: warning, source_id: never}
-            exp_annotations:
-              summary: No node has accepted a hook of never within its expect_every_ms
-              runbook: docs/runbook.md#ankusasourcesilent
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaSourceSilent", alertstate="firing", job="ankusa", severity="warning", source_id="jumped"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaSourceSilent", alertstate="firing", job="ankusa", severity="warning", source_id="stopped"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaSourceSilent", alertstate="firing", job="ankusa", severity="warning", source_id="never"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_sources_unreadable{job="ankusa", instance="bad"}', values: 0x10 1x49}
       - {series: 'ankusa_sources_unreadable{job="ankusa", instance="good"}', values: 1x10 0x49}
-    alert_rule_test:
-      - alertname: AnkusaSourcesUnreadable
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaSourcesUnreadable", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad rejects the hooks of a stored source that it cannot read
-              runbook: docs/runbook.md#ankusasourcesunreadable
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaSourcesUnreadable", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_sources_misconfigured{job="ankusa", instance="bad"}', values: 0x10 1x49}
       - {series: 'ankusa_sources_misconfigured{job="ankusa", instance="good"}', values: 1x10 0x49}
-    alert_rule_test:
-      - alertname: AnkusaSourcesMisconfigured
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaSourcesMisconfigured", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad has a stored source whose filters conflict with its configuration
-              runbook: docs/runbook.md#ankusasourcesmisconfigured
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaSourcesMisconfigured", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 5m
     input_series:
       - {series: 'ankusa_filter_unmatched_total{job="ankusa", instance="never-selected", source_id="shop", action="discarded"}', values: 1+1x320}
@@ -265,34 +228,22 @@ tests:
       - {series: 'ankusa_filter_selected_total{job="ankusa", instance="restarted", source_id="shop", sink_id="http:0"}', values: _x200 1x10}
       - {series: 'ankusa_filter_unmatched_total{job="ankusa", instance="quiet", source_id="shop", action="discarded"}', values: 5x320}
       - {series: 'ankusa_filter_unmatched_total{job="ankusa", instance="archiving", source_id="shop", action="archived"}', values: 1+1x320}
-    alert_rule_test:
-      - alertname: AnkusaSourceDiscardingAll
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaSourceDiscardingAll", alertstate="firing"}
         eval_time: 26h
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: never-selected, severity: warning, source_id: shop}
-            exp_annotations:
-              summary: never-selected discards every hook of shop
-              runbook: docs/runbook.md#ankusasourcediscardingall
-          - exp_labels: {job: ankusa, instance: first-discard, severity: warning, source_id: shop}
-            exp_annotations:
-              summary: first-discard discards every hook of shop
-              runbook: docs/runbook.md#ankusasourcediscardingall
-          - exp_labels: {job: ankusa, instance: selected-long-ago, severity: warning, source_id: shop}
-            exp_annotations:
-              summary: selected-long-ago discards every hook of shop
-              runbook: docs/runbook.md#ankusasourcediscardingall
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaSourceDiscardingAll", alertstate="firing", job="ankusa", instance="never-selected", severity="warning", source_id="shop"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaSourceDiscardingAll", alertstate="firing", job="ankusa", instance="first-discard", severity="warning", source_id="shop"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaSourceDiscardingAll", alertstate="firing", job="ankusa", instance="selected-long-ago", severity="warning", source_id="shop"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_catch_up_failing{job="ankusa", instance="bad", source_id="github"}', values: 1x60}
       - {series: 'ankusa_catch_up_failing{job="ankusa", instance="good", source_id="github"}', values: 0x29 1x30}
-    alert_rule_test:
-      - alertname: AnkusaCatchUpFailing
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaCatchUpFailing", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github}
-            exp_annotations:
-              summary: bad cannot catch up with GitHub for github
-              runbook: docs/runbook.md#ankusacatchupfailing
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaCatchUpFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="github"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_catch_up_abandoned{job="ankusa", instance="bad", source_id="github"}', values: 2x60}
@@ -301,18 +252,12 @@ tests:
       - {series: 'ankusa_catch_up_gap{job="ankusa", instance="bad", source_id="app"}', values: 1x60}
       - {series: 'ankusa_catch_up_abandoned{job="ankusa", instance="good", source_id="github"}', values: 0x60}
       - {series: 'ankusa_catch_up_gap{job="ankusa", instance="good", source_id="github"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaCatchUpLostHooks
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaCatchUpLostHooks", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical, source_id: github}
-            exp_annotations:
-              summary: bad could not recover hooks of github from GitHub
-              runbook: docs/runbook.md#ankusacatchuplosthooks
-          - exp_labels: {job: ankusa, instance: bad, severity: critical, source_id: app}
-            exp_annotations:
-              summary: bad could not recover hooks of app from GitHub
-              runbook: docs/runbook.md#ankusacatchuplosthooks
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaCatchUpLostHooks", alertstate="firing", job="ankusa", instance="bad", severity="critical", source_id="github"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaCatchUpLostHooks", alertstate="firing", job="ankusa", instance="bad", severity="critical", source_id="app"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_catch_up_polling{job="ankusa", instance="a", source_id="bad"}', values: 0x60}
@@ -326,34 +271,34 @@ tests:
           - exp_labels: {severity: warning, source_id: bad}
             exp_annotations:
               summary: No node polls GitHub for bad
-              runbook: docs/runbook.md#ankusacatchupnotpolled
+              remedy: "The node that `catch_up.node_id` names is down or does not exist. Start that node, or name another node and run `ankusa ctl reload`."
+              runbook: docs/reference/alerts.md#ankusacatchupnotpolled
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaCatchUpNotPolled", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaCatchUpNotPolled", alertstate="firing", severity="warning", source_id="bad"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_verify_failures_total{job="ankusa", instance="bad", source_id="github"}', values: 0+9x60}
       - {series: 'ankusa_verify_failures_total{job="ankusa", instance="good", source_id="github"}', values: 0+1x60}
       - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="bad", source_id="github"}', values: 0+10x60}
       - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="good", source_id="github"}', values: 0+10x60}
-    alert_rule_test:
-      - alertname: AnkusaVerificationFailing
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaVerificationFailing", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github}
-            exp_annotations:
-              summary: bad fails to verify most hooks of github
-              runbook: docs/runbook.md#ankusaverificationfailing
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaVerificationFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="github"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_key_fetches_total{job="ankusa", instance="bad", source_id="push", result="failed"}', values: 0+1x60}
       - {series: 'ankusa_key_fetches_total{job="ankusa", instance="good", source_id="push", result="failed"}', values: 0x34 1x25}
       - {series: 'ankusa_key_fetches_total{job="ankusa", instance="good", source_id="sns", result="not_found"}', values: 0+6x60}
-    alert_rule_test:
-      - alertname: AnkusaKeyFetchFailing
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaKeyFetchFailing", alertstate="firing"}
         eval_time: 38m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: push}
-            exp_annotations:
-              summary: bad cannot fetch the public keys of push
-              runbook: docs/runbook.md#ankusakeyfetchfailing
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaKeyFetchFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="push"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="bad", le="1.0"}', values: 0+90x60}
@@ -362,28 +307,22 @@ tests:
       - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="good", le="2.5"}', values: 0+100x60}
       - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="bad", le="+Inf"}', values: 0+100x60}
       - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="good", le="+Inf"}', values: 0+100x60}
-    alert_rule_test:
-      - alertname: AnkusaAcksSlow
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaAcksSlow", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad takes over a second for 1 % of its responses
-              runbook: docs/runbook.md#ankusaacksslow
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaAcksSlow", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_store_accepting{job="ankusa", instance="bad"}', values: 0x60}
       - {series: 'ankusa_store_accepting{job="ankusa", instance="good"}', values: 1x60}
       - {series: 'ankusa_store_unavailable_seconds{job="ankusa", instance="bad"}', values: 0x60}
       - {series: 'ankusa_store_unavailable_seconds{job="ankusa", instance="good"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaStoreUnavailable
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaStoreUnavailable", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad cannot store hooks
-              runbook: docs/runbook.md#ankusastoreunavailable
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaStoreUnavailable", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_store_free_bytes{job="ankusa", instance="bad"}', values: 3000-20x60}
@@ -394,98 +333,74 @@ tests:
       - {series: 'ankusa_disk_free_bytes{job="ankusa", instance="good"}', values: 3000x60}
       - {series: 'ankusa_disk_total_bytes{job="ankusa", instance="bad"}', values: 10000x60}
       - {series: 'ankusa_disk_total_bytes{job="ankusa", instance="good"}', values: 10000x60}
-    alert_rule_test:
-      - alertname: AnkusaDiskFilling
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaDiskFilling", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad will run out of disk space within 4 hours
-              runbook: docs/runbook.md#ankusadiskfilling
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDiskFilling", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_store_scrub_findings_total{job="ankusa", instance="bad"}', values: 0x10 1x49}
       - {series: 'ankusa_store_scrub_findings_total{job="ankusa", instance="good"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaStoreCorrupt
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaStoreCorrupt", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad found a corrupt store file
-              runbook: docs/runbook.md#ankusastorecorrupt
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaStoreCorrupt", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_intake_ready{job="ankusa", instance="bad"}', values: 0x60}
       - {series: 'ankusa_intake_ready{job="ankusa", instance="good"}', values: 1x60}
-    alert_rule_test:
-      - alertname: AnkusaIntakeLogDown
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaIntakeLogDown", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad rejects hooks because the intake log is unusable
-              runbook: docs/runbook.md#ankusaintakelogdown
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaIntakeLogDown", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_intake_reconcile_stuck{job="ankusa", instance="bad"}', values: 2x60}
       - {series: 'ankusa_intake_reconcile_stuck{job="ankusa", instance="good"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaIntakeStuck
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaIntakeStuck", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad has hooks in only one of the store and the intake log
-              runbook: docs/runbook.md#ankusaintakestuck
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaIntakeStuck", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_intake_last_gap_timestamp_seconds{job="ankusa", instance="bad"}', values: 600x60}
       - {series: 'ankusa_intake_last_gap_timestamp_seconds{job="ankusa", instance="good"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaIntakeGap
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaIntakeGap", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad found a gap in the intake log
-              runbook: docs/runbook.md#ankusaintakegap
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaIntakeGap", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_intake_retention_at_risk{job="ankusa", instance="bad"}', values: 1x60}
       - {series: 'ankusa_intake_retention_at_risk{job="ankusa", instance="good"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaIntakeRetention
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaIntakeRetention", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad needs a backup before the intake log's retention passes the last one
-              runbook: docs/runbook.md#ankusaintakeretention
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaIntakeRetention", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_intake_read_lag_seconds{job="ankusa", instance="bad"}', values: 900x60}
       - {series: 'ankusa_intake_read_lag_seconds{job="ankusa", instance="good"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaIntakeReadLag
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaIntakeReadLag", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad is behind in reading the intake log
-              runbook: docs/runbook.md#ankusaintakereadlag
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaIntakeReadLag", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_queue_oldest_undelivered_age_seconds{job="ankusa", instance="bad"}', values: 0+60x60}
       - {series: 'ankusa_queue_oldest_undelivered_age_seconds{job="ankusa", instance="good"}', values: 800x60}
-    alert_rule_test:
-      - alertname: AnkusaDeliveriesLate
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaDeliveriesLate", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad has a hook that is undelivered after its delivery target
-              runbook: docs/runbook.md#ankusadeliverieslate
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDeliveriesLate", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_sink_failing{job="ankusa", instance="bad", source_id="github", sink_id="http:0"}', values: 1x60}
@@ -499,218 +414,170 @@ tests:
           - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github, sink_id: "http:0"}
             exp_annotations:
               summary: bad cannot deliver from github to http:0
-              runbook: docs/runbook.md#ankusasinkfailing
+              remedy: "Run `ankusa ctl sinks`, which shows the last error and the worker's response. An error that starts with `auth:` concerns the sink's credentials, not the worker. See docs/operate/runbook.md#a-worker-is-down."
+              runbook: docs/reference/alerts.md#ankusasinkfailing
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaSinkFailing", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaSinkFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="github", sink_id="http:0"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_sink_paused{job="ankusa", instance="bad", source_id="github", sink_id="http:0"}', values: 1x60}
       - {series: 'ankusa_sink_paused{job="ankusa", instance="good", source_id="github", sink_id="http:0"}', values: 0x20 1x39}
-    alert_rule_test:
-      - alertname: AnkusaSinkPaused
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaSinkPaused", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github, sink_id: "http:0"}
-            exp_annotations:
-              summary: bad has had http:0 of github paused for 30 minutes
-              runbook: docs/runbook.md#ankusasinkpaused
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaSinkPaused", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="github", sink_id="http:0"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_pull_unpolled{job="ankusa", instance="bad", source_id="github", sink_id="builds"}', values: 1x60}
       - {series: 'ankusa_pull_unpolled{job="ankusa", instance="good", source_id="github", sink_id="builds"}', values: 0x34 1x25}
-    alert_rule_test:
-      - alertname: AnkusaQueueUnpolled
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaQueueUnpolled", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github, sink_id: builds}
-            exp_annotations:
-              summary: bad has hooks in github/builds, which no consumer polls
-              runbook: docs/runbook.md#ankusaqueueunpolled
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaQueueUnpolled", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="github", sink_id="builds"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_dispatch_dead_lettered_total{job="ankusa", instance="bad", source_id="github"}', values: _x35 1x24}
       - {series: 'ankusa_dispatch_dead_lettered_total{job="ankusa", instance="good", source_id="github"}', values: 7x60}
-    alert_rule_test:
-      - alertname: AnkusaDeadLetters
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaDeadLetters", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github}
-            exp_annotations:
-              summary: bad dead-lettered deliveries of github
-              runbook: docs/runbook.md#ankusadeadletters
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDeadLetters", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="github"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_dlq_full{job="ankusa", instance="bad"}', values: 1x60}
       - {series: 'ankusa_dlq_full{job="ankusa", instance="good"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaDeadLetterQueueFull
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaDeadLetterQueueFull", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad rejects hooks because the dead-letter queue is full
-              runbook: docs/runbook.md#ankusadeadletterqueuefull
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDeadLetterQueueFull", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="bad", sink="kafka"}', values: 0+1x60}
       - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="good", sink="kafka"}', values: 7x60}
-    alert_rule_test:
-      - alertname: AnkusaBrokerMisconfigured
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaBrokerMisconfigured", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical, sink: kafka}
-            exp_annotations:
-              summary: bad has wrong credentials or a wrong destination for kafka
-              runbook: docs/runbook.md#ankusabrokermisconfigured
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaBrokerMisconfigured", alertstate="firing", job="ankusa", instance="bad", severity="critical", sink="kafka"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_sink_batch_refused_total{job="ankusa", instance="bad", sink="sqs"}', values: 0+1x60}
       - {series: 'ankusa_sink_batch_refused_total{job="ankusa", instance="good", sink="sqs"}', values: 7x60}
-    alert_rule_test:
-      - alertname: AnkusaBrokerSaturated
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaBrokerSaturated", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, sink: sqs}
-            exp_annotations:
-              summary: bad has a full client queue for sqs
-              runbook: docs/runbook.md#ankusabrokersaturated
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaBrokerSaturated", alertstate="firing", job="ankusa", instance="bad", severity="warning", sink="sqs"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="bad", result="error"}', values: 0+1x60}
       - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="good", result="error"}', values: 1x60}
       - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="bad", result="ok"}', values: 0+1x60}
       - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="good", result="ok"}', values: 0+1x60}
-    alert_rule_test:
-      - alertname: AnkusaClaimCheckInFailing
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaClaimCheckInFailing", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, result: error}
-            exp_annotations:
-              summary: bad cannot write claims
-              runbook: docs/runbook.md#ankusaclaimcheckinfailing
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaClaimCheckInFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning", result="error"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="bad", status="503"}', values: 0+1x60}
       - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="good", status="503"}', values: 1x60}
       - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="bad", status="404"}', values: 0+1x60}
       - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="good", status="404"}', values: 0+1x60}
-    alert_rule_test:
-      - alertname: AnkusaClaimReadsFailing
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaClaimReadsFailing", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad cannot serve claims
-              runbook: docs/runbook.md#ankusaclaimreadsfailing
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaClaimReadsFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_lifecycle_lag_seconds{job="ankusa", instance="bad"}', values: 0+60x60}
       - {series: 'ankusa_lifecycle_lag_seconds{job="ankusa", instance="good"}', values: 5x60}
-    alert_rule_test:
-      - alertname: AnkusaLifecycleBehind
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaLifecycleBehind", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad is 15 minutes behind with lifecycle events
-              runbook: docs/runbook.md#ankusalifecyclebehind
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaLifecycleBehind", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_lifecycle_dropped_total{job="ankusa", instance="bad", reason="gave_up"}', values: 0x35 1x24}
       - {series: 'ankusa_lifecycle_dropped_total{job="ankusa", instance="new", reason="gave_up"}', values: _x35 1x24}
       - {series: 'ankusa_lifecycle_dropped_total{job="ankusa", instance="good", reason="gave_up"}', values: 0x5 1x54}
-    alert_rule_test:
-      - alertname: AnkusaLifecycleDropped
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaLifecycleDropped", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad dropped lifecycle events
-              runbook: docs/runbook.md#ankusalifecycledropped
-          - exp_labels: {job: ankusa, instance: new, severity: warning}
-            exp_annotations:
-              summary: new dropped lifecycle events
-              runbook: docs/runbook.md#ankusalifecycledropped
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaLifecycleDropped", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaLifecycleDropped", alertstate="firing", job="ankusa", instance="new", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_archive_oldest_unarchived_age_seconds{job="ankusa", instance="bad"}', values: 2000x60}
       - {series: 'ankusa_archive_oldest_unarchived_age_seconds{job="ankusa", instance="good"}', values: 2000x60}
       - {series: 'ankusa_limit{job="ankusa", instance="bad", name="storage.roll_ms"}', values: 30000x60}
       - {series: 'ankusa_limit{job="ankusa", instance="good", name="storage.roll_ms"}', values: 3600000x60}
-    alert_rule_test:
-      - alertname: AnkusaArchiveBehind
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaArchiveBehind", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad is 15 minutes behind with its archive
-              runbook: docs/runbook.md#ankusaarchivebehind
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaArchiveBehind", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_restore_resend_until_timestamp_seconds{job="ankusa", instance="bad"}', values: 600x60}
       - {series: 'ankusa_restore_resend_until_timestamp_seconds{job="ankusa", instance="good"}', values: 0x60}
       - {series: 'ankusa_restore_archive_pending{job="ankusa", instance="bad"}', values: 1x60}
       - {series: 'ankusa_restore_archive_pending{job="ankusa", instance="good"}', values: 1x10 0x49}
-    alert_rule_test:
-      - alertname: AnkusaRestoreNeedsResend
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaRestoreNeedsResend", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad may have lost acknowledged hooks in a restore
-              runbook: docs/runbook.md#ankusarestoreneedsresend
-      - alertname: AnkusaRestoreIncomplete
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaRestoreNeedsResend", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
+      - expr: ALERTS{alertname="AnkusaRestoreIncomplete", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning}
-            exp_annotations:
-              summary: bad cannot read hooks that were archived after its backup
-              runbook: docs/runbook.md#ankusarestoreincomplete
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaRestoreIncomplete", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_backup_age_seconds{job="ankusa", instance="bad"}', values: 2000x60}
       - {series: 'ankusa_backup_age_seconds{job="ankusa", instance="good"}', values: 2000x60}
       - {series: 'ankusa_limit{job="ankusa", instance="bad", name="backup.interval_ms"}', values: 60000x60}
       - {series: 'ankusa_limit{job="ankusa", instance="good", name="backup.interval_ms"}', values: 3600000x60}
-    alert_rule_test:
-      - alertname: AnkusaBackupStale
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaBackupStale", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical}
-            exp_annotations:
-              summary: bad has no recent backup
-              runbook: docs/runbook.md#ankusabackupstale
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaBackupStale", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_backup_current{job="ankusa", instance="bad", target="primary"}', values: 0x60}
       - {series: 'ankusa_backup_current{job="ankusa", instance="good", target="primary"}', values: 1x60}
-    alert_rule_test:
-      - alertname: AnkusaStoreNotCurrent
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaStoreNotCurrent", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical, target: primary}
-            exp_annotations:
-              summary: bad takes no primary backup, because its store is not the current one
-              runbook: docs/runbook.md#ankusastorenotcurrent
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaStoreNotCurrent", alertstate="firing", job="ankusa", instance="bad", severity="critical", target="primary"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_backup_diverged{job="ankusa", instance="bad", target="primary"}', values: 2x60}
       - {series: 'ankusa_backup_diverged{job="ankusa", instance="good", target="primary"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaBackupsDiverged
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaBackupsDiverged", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: warning, target: primary}
-            exp_annotations:
-              summary: bad has primary backups with hooks that its store may lack
-              runbook: docs/runbook.md#ankusabackupsdiverged
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaBackupsDiverged", alertstate="firing", job="ankusa", instance="bad", severity="warning", target="primary"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'ankusa_backup_verify_failed_total{job="ankusa", instance="bad", target="primary"}', values: 0x10 1x49}
       - {series: 'ankusa_backup_verify_failed_total{job="ankusa", instance="good", target="primary"}', values: 0x60}
-    alert_rule_test:
-      - alertname: AnkusaBackupCorrupt
+    promql_expr_test:
+      - expr: ALERTS{alertname="AnkusaBackupCorrupt", alertstate="firing"}
         eval_time: 40m
-        exp_alerts:
-          - exp_labels: {job: ankusa, instance: bad, severity: critical, target: primary}
-            exp_annotations:
-              summary: bad failed to verify its primary backup
-              runbook: docs/runbook.md#ankusabackupcorrupt
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaBackupCorrupt", alertstate="firing", job="ankusa", instance="bad", severity="critical", target="primary"}', value: 1}

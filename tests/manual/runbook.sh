@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Brings a node into each of the four everyday incidents of docs/runbook.md, runs every command of that entry as the page
-# has it, and checks the effects. The steps that the page leaves to the operator, such as fixing the worker, are done here.
+# Brings a node into each of the four everyday incidents of docs/operate/runbook.md, runs every command of that entry as the
+# page has it, and checks the effects. The steps that the page leaves to the operator, such as fixing the worker, are done here.
+# The entry for a lost host only links to docs/operate/lost-host.md, so its commands come from there.
 #
 #   tests/manual/runbook.sh BINARY
 #
@@ -10,7 +11,7 @@ binary=$(realpath "$1")
 if [ -z "${RUNBOOK_CAN_MOUNT:-}" ] && unshare -Urm true 2>/dev/null; then
   RUNBOOK_CAN_MOUNT=1 exec unshare -Urm "$0" "$binary"
 fi
-docs=$(realpath "$(dirname "$0")/../../docs")
+docs=$(realpath "$(dirname "$0")/../../docs/operate")
 
 work=$(mktemp -d)
 cd "$work"
@@ -31,11 +32,11 @@ section() {
     /^```/ { code = $0 == "```sh"; next } inside && code' "$docs/$1"
 }
 
-# Starts an entry with a new node. `run` then executes the entry's commands in their order.
+# Starts an entry with a new node: begin HEADING [PAGE]. `run` then executes the entry's commands in their order.
 begin() {
   title=$1
   echo "== $title"
-  mapfile -t commands < <(section runbook.md "$title" | sed "s|/var/lib/ankusa|$work/data|")
+  mapfile -t commands < <(section "${2:-runbook.md}" "$title" | sed "s|/var/lib/ankusa|$work/data|")
   echo 204 >status
   : >delivered
   start
@@ -168,7 +169,7 @@ for policy in reject quarantine; do
   echo "rotated-for-$policy" >provider-secret
   ! send early || fail "a hook with another secret was accepted"
   ankusa send github >output || fail "the page says that \`ankusa send\` succeeds"
-  if [ "$policy" = reject ]; then run 'github.*no_match' && run; else run && run 'github.*no_match'; fi
+  if [ "$policy" = reject ]; then run 'no_match +401 .*false'; else run 'no_match +202 .*true'; fi
   cp provider-secret node-secret
   run
   pop
@@ -218,8 +219,9 @@ else
 fi
 
 export BACKUPS=true
-begin 'The host is lost'
-[ "$(section runbook.md "$title")" = "$(section lost-host.md 'Replace a host')" ] || fail "lost-host.md has other commands"
+begin 'Replace a host' lost-host.md
+grep -A2 -x '## The host is lost' "$docs/runbook.md" | grep -qF '(lost-host.md#replace-a-host)' || fail "the runbook does not link to it"
+[ -z "$(section runbook.md 'The host is lost')" ] || fail "the runbook has commands of its own"
 echo 500 >status
 send backed-up
 eventually counts scheduled 1

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::common::load::Load;
 use crate::common::{TestNode, until};
 
-/// Metrics that need a broker, TLS, a claim or a failure. They are looked up in `docs/metrics.md`, which is itself checked
-/// against the code.
+/// Metrics that need a broker, TLS, a claim or a failure. They are looked up in `docs/reference/metrics.md`, which is
+/// generated from the code.
 const NOT_ON_THIS_NODE: [&str; 14] = [
     "ankusa_key_fetches_",
     "ankusa_filter_",
@@ -90,7 +90,8 @@ impl Prometheus {
             let name = metric["__name__"].as_str().unwrap().to_owned();
             labels.entry(name).or_default().extend(metric.keys().cloned());
         }
-        for row in read("docs/metrics.md").lines().filter_map(|line| line.strip_prefix("| `")) {
+        let page = read("docs/reference/metrics.md");
+        for row in page.lines().filter_map(|line| line.strip_prefix("| `")) {
             let mut words = row.split('`').next().unwrap().split(['{', ',', '}']);
             let name = words.next().unwrap();
             if NOT_ON_THIS_NODE.iter().any(|prefix| name.starts_with(prefix)) {
@@ -157,18 +158,28 @@ async fn check_rules(prometheus: &Prometheus, known: &Labels) {
     let rules = groups.as_array().unwrap().iter().flat_map(|it| it["rules"].as_array().unwrap());
     let rules: Vec<&Value> = rules.collect();
     assert_eq!(rules.len(), read("deploy/monitoring/alerts.yml").matches("- alert:").count());
-    let (runbook, tests) = (read("docs/runbook.md"), read("deploy/monitoring/alerts_test.yml"));
+    let page = read("docs/reference/alerts.md");
+    let tests = read("deploy/monitoring/alerts_test.yml");
     for rule in rules {
         let (name, query) = (rule["name"].as_str().unwrap(), rule["query"].as_str().unwrap());
         prometheus.query(query).await;
         let annotations = rule["annotations"].to_string();
-        assert_names_exist(query, &names_after(&annotations, "$labels."), known);
+        let shown = names_after(&annotations, "$labels.");
+        assert_names_exist(query, &shown, known);
         assert_eq!(
             rule["annotations"]["runbook"],
-            format!("docs/runbook.md#{}", name.to_lowercase())
+            format!("docs/reference/alerts.md#{}", name.to_lowercase())
         );
-        assert!(runbook.contains(&format!("\n### {name}\n")), "{name} has no runbook entry");
-        assert!(tests.contains(&format!("alertname: {name}\n")), "{name} has no unit test");
+        assert!(page.contains(&format!("## {name}\n")), "{name} has no heading in the manual");
+        let remedy = rule["annotations"]["remedy"].as_str().unwrap_or_default();
+        assert!(remedy.ends_with('.') && !remedy.contains("{{"), "{name} needs a plain remedy");
+        let sample = format!("labels: 'ALERTS{{alertname=\"{name}\",");
+        let samples: Vec<&str> = tests.lines().filter(|line| line.contains(&sample)).collect();
+        assert!(!samples.is_empty(), "{name} has no unit test");
+        for label in shown {
+            let pair = format!(" {label}=");
+            assert!(samples.iter().all(|it| it.contains(&pair)), "{name} has no label {label}");
+        }
     }
 }
 

@@ -335,7 +335,7 @@ fn every_stored_loss_has_a_kind_and_every_kind_is_in_the_manual() {
     ] {
         assert!(names.contains(&stored), "{stored}");
     }
-    let page = include_str!("../../../docs/attention.md");
+    let page = include_str!("../../../docs/reference/attention.md");
     for name in names {
         assert!(page.contains(&format!("`{name}`")), "{name}");
     }
