@@ -1,4 +1,4 @@
-# The node, built from this checkout. docs/deployment.md#container explains the options:
+# The node, built from this checkout. docs/operate/containers.md#docker explains the options:
 #
 #   docker build --build-arg ANKUSA_COMMIT="$(git rev-parse --short=8 HEAD)" -t ankusa .
 #   export ANKUSA_ADMIN_TOKEN=$(openssl rand -hex 24)

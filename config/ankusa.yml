@@ -7,7 +7,7 @@ admin:
   enabled: true
   port: 4002
 
-# Archives every hook to <data_dir>/default/segments. Use a bucket to survive the loss of the volume: docs/storage.md.
+# Archives every hook to <data_dir>/default/segments. Use a bucket to survive the loss of the volume: docs/operate/storage.md.
 storage:
   type: local
 

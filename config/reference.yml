@@ -10,7 +10,7 @@
 #
 # Numbers are integers, except rates. A key's name includes its unit; a key without a unit is a count. Durations and sizes
 # may also have a unit of their own, as in 10s or 8MiB. A *_ms value is at most one day, unless its comment gives another
-# bound. docs/configuration.md lists the accepted spellings.
+# bound. docs/reference/configuration.md#spellings lists the accepted spellings.
 
 node:
   # The node's roles, at least one: edge receives and commits hooks, dispatch delivers them, storage archives them,
@@ -59,11 +59,11 @@ http:
   # the balancer sends requests on closed connections. A long timeout keeps dead connections open.
   idle_timeout_ms: 75000
   # Maximum open connections of a listener, 1 to 1000000. Further connections replace idle ones, or wait. A low limit on
-  # open files reduces it: see docs/limits.md#file-descriptors.
+  # open files reduces it: see docs/reference/limits.md#file-descriptors.
   max_connections: 10000
   # Memory for all bodies being received, in bytes, 1 to 1099511627776 and at least max_body_bytes. It is in addition to
   # batcher.max_queue_bytes. Above it, hooks get 503 overload, so a low limit rejects bursts of large bodies. On a
-  # host with little memory, this and the other default budgets shrink: see docs/limits.md#memory.
+  # host with little memory, this and the other default budgets shrink: see docs/reference/limits.md#memory.
   max_body_memory_bytes: 268435456
   # Maximum headers per request, 1 to 1000. More get 431. A low limit rejects real providers; a high one costs memory.
   max_headers: 100
@@ -74,10 +74,10 @@ http:
   # from these; any other client is identified by its connection's address.
   trusted_proxies: []
   # If true, a connection from trusted_proxies must start with a PROXY protocol header, version 1 or 2, which names the
-  # client. Other peers connect without one. See docs/deployment.md#tcp-load-balancers.
+  # client. Other peers connect without one. See docs/operate/proxy.md#tcp-load-balancers.
   proxy_protocol: false
   # Request headers and query parameters that are not stored with a hook, so that they reach no disk, archive or sink.
-  # Each list holds up to 64 complete names, in any case. See docs/sources.md#stored-headers.
+  # Each list holds up to 64 complete names, in any case. See docs/reference/receiving.md#stored-headers.
   store_headers:
     # Headers to drop. A bearer source's token header is dropped too. A header that a source names in forward_headers or
     # ordered.by is kept.
@@ -168,7 +168,7 @@ metrics:
 
 tracing:
   # Whether the node exports OpenTelemetry traces. The standard OTEL_* variables override this section, and
-  # OTEL_EXPORTER_OTLP_ENDPOINT alone turns tracing on. See docs/monitoring.md#tracing.
+  # OTEL_EXPORTER_OTLP_ENDPOINT alone turns tracing on. See docs/reference/operations.md#tracing.
   enabled: false
   # The base URL of a collector's OTLP/HTTP receiver. Credentials go in the variable OTEL_EXPORTER_OTLP_HEADERS.
   otlp_endpoint: http://localhost:4318
@@ -332,7 +332,7 @@ store:
   reserve_bytes: 67108864
   # Below this much free space, not counting the reserve, new hooks get 503 store_unavailable. In bytes,
   # 0 to 1099511627776, capped at a sixteenth of the disk. The node raises this floor to the space that flushes,
-  # compactions and a local archive need; see docs/limits.md#working-space. With 0 there is no floor, and a full disk can stop
+  # compactions and a local archive need; see docs/reference/limits.md#working-space. With 0 there is no floor, and a full disk can stop
   # deliveries. A high value wastes space.
   min_free_bytes: 67108864
   # Free space at which new hooks are accepted again, in bytes, 0 to 1099511627776, >= min_free_bytes, capped at an eighth
@@ -391,7 +391,7 @@ quarantine:
   # Days after which a quarantined hook is deleted, 1 to 36500; null keeps them indefinitely. Checked every hour.
   retention_days: 30
 
-# The audit trail of administrative changes (docs/security.md#audit-trail). It is always on. The oldest rows are
+# The audit trail of administrative changes (docs/operate/security.md#audit-trail). It is always on. The oldest rows are
 # deleted first.
 audit:
   # Days after which a row is deleted, 1 to 36500. Checked every hour.
@@ -403,7 +403,7 @@ audit:
   # Rows by which the lifecycle sinks may fall behind, 1 to 10000000000. At this backlog, changes get 503 audit_backlog.
   outbox_max_backlog: 100000
 
-# A record of each accepted hook and its delivery attempts, without bodies (docs/history.md). Off by default: this section
+# A record of each accepted hook and its delivery attempts, without bodies (docs/reference/operations.md#history). Off by default: this section
 # turns it on, even if it is empty or `history: true`. Without it, or with `history: false`, the node deletes its history.
 history:
   # Days after which a hook leaves history, 1 to 36500.
@@ -472,7 +472,7 @@ dispatch:
     # Weights of individual tenants, 1 to 100 each, as in {acme: 4}.
     weights: {}
 
-# The port at which consumers poll the queues of pull sinks with an SQS client (docs/pull.md). Off without this section. It
+# The port at which consumers poll the queues of pull sinks with an SQS client (docs/integrate/pull.md). Off without this section. It
 # needs the role dispatch.
 pull:
   # The listen port, 0 to 65535, different from the other ports.
@@ -537,7 +537,7 @@ sources:
       # none, or a provider: adyen, discord, github, hubspot (v3), intercom, linear, meta, paddle,
       # sendgrid, shopify, slack, square, standard_webhooks, stream, stripe, svix, twilio, twitter (X), zendesk.
       # For other providers, configure a generic scheme: hmac, ed25519, ecdsa_p256, rsa.
-      # See docs/signed-senders.md for jwt, aws_sns, paypal and mailgun.
+      # See docs/reference/provider-blocks.md#jwt-amazon-sns-paypal-and-mailgun for jwt, aws_sns, paypal and mailgun.
       # Without signatures: bearer, basic, mtls.
       type: github
       # A secret, or a list of 1 to 8, newest first, any of which may match. Required unless the type uses a public key or
@@ -559,7 +559,7 @@ sources:
     # a tenant and source. A hook without a key is stored, and a flagged hook has no key. Default: none, so every retry is
     # stored as a new hook.
     dedupe: github
-    # Asks GitHub to redeliver the hooks that the node missed (docs/catch-up.md). Requires dedupe: github. Default: none.
+    # Asks GitHub to redeliver the hooks that the node missed (docs/integrate/catch-up.md). Requires dedupe: github. Default: none.
     catch_up:
       # Only github.
       type: github
@@ -577,10 +577,10 @@ sources:
     trust_url_tenant: false
     # This source's rate limit, in the format of rate_limits: {rate: 50, burst: 100}. null: no limit.
     rate_limit: null
-    # Reports the source as silent after this time without an accepted hook (docs/monitoring.md), in milliseconds, 1000 to
+    # Reports the source as silent after this time without an accepted hook (docs/operate/monitoring.md#silent-sources), in milliseconds, 1000 to
     # 31536000000, as in 6h. Choose more than its longest normal gap, such as a weekend. null: never.
     expect_every_ms: null
-    # The place of a hook's event type (docs/filters.md): a preset such as github, shopify, slack or stripe, or one of
+    # The place of a hook's event type (docs/integrate/filters.md): a preset such as github, shopify, slack or stripe, or one of
     # {header: NAME}, {json: PATH}, {form: NAME} and {query: NAME}. Filters can test it, and sinks receive it. Default: none.
     event_type: github
     # A hook that no sink selects: archive stores it for a later replay, and needs the role storage. discard acknowledges
@@ -612,8 +612,8 @@ sources:
         secret: "${WORKER_WHSEC}"
         # Allows deliveries without a secret. The worker then cannot verify that they come from this node.
         allow_unsigned: false
-        # http: credentials for the worker's platform (docs/worker-auth.md). With them, secret is optional, and the default
-        # of permanent_statuses omits 401 and 403. For nats and google_pubsub, see docs/brokers.md. Default: none.
+        # http: credentials for the worker's platform (docs/integrate/delivery.md#workers-that-require-authentication). With them, secret is optional, and the default
+        # of permanent_statuses omits 401 and 403. For nats and google_pubsub, see docs/integrate/brokers.md. Default: none.
         auth:
           # oauth2, aws_sigv4, google_id_token. Required for http.
           type: oauth2
@@ -646,7 +646,7 @@ sources:
         # Hooks without the value share one lane. A failing hook blocks only its own lane. The lane is assigned when the
         # hook is accepted, so a change here does not affect pending deliveries.
         ordered: false
-        # Selects the hooks that this sink gets (docs/filters.md). It has one key: all or any with a list of filters, not, or
+        # Selects the hooks that this sink gets (docs/integrate/filters.md). It has one key: all or any with a list of filters, not, or
         # a field with its test. The fields are event_type, tenant, content_type, header.NAME, json.PATH, form.NAME and
         # query.NAME. Default: every hook.
         filter: {event_type: [push, release]}
@@ -671,7 +671,7 @@ sources:
         # Each key given here replaces that key of dispatch.retry for this sink. Waits are at most 86400000 milliseconds.
         # max_elapsed_ms has no default. A sink that sets it does not inherit max_attempts.
         retry: {base_ms: 100, max_ms: 300000, max_attempts: 84, max_elapsed_ms: 259200000, jitter: true}
-        # Templates for what this sink sends instead of the hook's body and the provider's headers (docs/templates.md).
+        # Templates for what this sink sends instead of the hook's body and the provider's headers (docs/integrate/filters.md#templates).
         # At most 65536 bytes in total. Default: none.
         transform:
           # Required.
@@ -720,7 +720,7 @@ sources:
       hash: [x-customer-email]
       drop_query: [key]
     sinks: [{type: log}]
-  # Broker sinks (docs/brokers.md). Each also accepts name, enabled, ordered, filter, tls, concurrency, rate_limit and
+  # Broker sinks (docs/integrate/brokers.md). Each also accepts name, enabled, ordered, filter, tls, concurrency, rate_limit and
   # retry.
   brokers:
     sinks:
@@ -813,7 +813,7 @@ sources:
         token: null
         # google_pubsub: the JSON key of auth: service_account. null is the file in GOOGLE_APPLICATION_CREDENTIALS.
         service_account_key: null
-  # A pull sink (docs/pull.md), here the queue pulled/builds. It requires a name and the section pull, and also accepts
+  # A pull sink (docs/integrate/pull.md), here the queue pulled/builds. It requires a name and the section pull, and also accepts
   # enabled, ordered, filter and retry.
   pulled:
     sinks:
@@ -835,7 +835,7 @@ sources:
     # The challenge with which the provider validates the URL before it sends hooks. It stores nothing. Default: none.
     handshake:
       # asana, cloudevents, discord, dropbox, event_grid, linkedin, mailchimp, meta, microsoft_graph, monday, okta, slack,
-      # standard_webhooks, strava, trello, twitch, twitter_crc, woocommerce, zoom. docs/providers.md#handshakes lists the
+      # standard_webhooks, strava, trello, twitch, twitter_crc, woocommerce, zoom. docs/reference/receiving.md#handshakes lists the
       # verify.type that some of them require.
       type: discord
     sinks: [{type: log}]
@@ -848,7 +848,7 @@ sources:
       # `signed` contains {url}. The node cannot derive it from the request, because a proxy may serve the public URL.
       url: https://hooks.example/webhooks/twilio
     # The response to a stored hook, whether new, duplicate or quarantined. Default: the response that the provider counts
-    # as success (docs/providers.md), otherwise 201 with the id in JSON.
+    # as success (docs/reference/receiving.md#success-responses), otherwise 201 with the id in JSON.
     response:
       # 200 to 299. Default 200.
       status: 200
@@ -1086,14 +1086,14 @@ routes:
     # Default 127.0.0.1. A non-loopback address requires admin.tokens.
     ip: 127.0.0.1
 
-# CloudEvents about changes of sources and routes, erased tenants and restores (docs/tenants.md). Without this section
+# CloudEvents about changes of sources and routes, erased tenants and restores (docs/reference/receiving.md#lifecycle-events). Without this section
 # there are none.
 lifecycle:
   # At least one sink, with the keys of a source's sinks except filter. Each receives every event, in commit order and
   # at least once.
   sinks: [{type: log}]
 
-# The object store, and when the archive writes segments to it (docs/storage.md). Unless node.roles is set, this section
+# The object store, and when the archive writes segments to it (docs/operate/storage.md). Unless node.roles is set, this section
 # turns the role storage on. No ack waits for the object store, and a node starts while it is unreachable.
 # `ankusa blob-check` tests it without a node.
 storage:
@@ -1137,7 +1137,7 @@ storage:
     path_style: true
     # Credentials when neither profile nor access_key_id is set. auto: the first of AWS_ACCESS_KEY_ID, a web identity,
     # AWS_PROFILE, an ECS or EKS container role, the EC2 instance role and the default AWS profile. instance: always the
-    # instance role. See docs/storage.md#credentials.
+    # instance role. See docs/reference/credentials.md#s3.
     auth: auto
     # A profile with access keys in the AWS credentials or config file. Overrides the environment.
     profile: null
@@ -1255,7 +1255,7 @@ archive:
   # Turn it off if they belong to another deployment. Default true.
   search_siblings: true
 
-# The intake log of wal.type dual. Other modes use only node_id. See docs/intake-log.md.
+# The intake log of wal.type dual. Other modes use only node_id. See docs/reference/durability.md#the-intake-log.
 intake:
   # This node's name in archive keys and in the intake log: 1 to 64 of a-z 0-9 . _ -. Set it where the host name changes,
   # as in containers, and give a replacement node the same one. Required with wal.type dual. Also ANKUSA_INTAKE_NODE_ID.
@@ -1323,7 +1323,7 @@ intake:
   # Check the topic's replication, retention and message size at boot. Turn it off only for tests. Default true.
   verify_topic: true
 
-# Checkpoints of the store in an object store. See docs/lost-host.md.
+# Checkpoints of the store in an object store. See docs/operate/lost-host.md#backups.
 backup:
   # Take backups, and restore the latest at boot if the store does not exist. Default false.
   enabled: false
@@ -1358,7 +1358,7 @@ backup:
   # A second store that also receives every backup, and is restored from if the first fails. Default null.
   secondary: null
 
-# Large bodies for broker sinks, and the gateway that serves them to consumers. See docs/brokers.md#large-bodies.
+# Large bodies for broker sinks, and the gateway that serves them to consumers. See docs/integrate/brokers.md#large-bodies.
 claim_check:
   # The store for packs, shaped like storage without key_prefix: {type: s3, s3: {bucket: claims}}. The type is required.
   # Default null: the store of storage.

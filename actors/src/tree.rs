@@ -1,6 +1,6 @@
 //! The supervision tree: every child with its start order, restart strategy and shutdown. No other code starts an actor.
 //!
-//! `docs/architecture.md` has a diagram, which a test compares with a running node. Children stop in reverse start order. A
+//! `docs/internals/architecture.md` has a diagram, which a test compares with a running node. Children stop in reverse start order. A
 //! supervisor's stop limit is derived from its children's.
 
 mod catch_up;

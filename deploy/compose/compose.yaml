@@ -1,5 +1,5 @@
 # A node that delivers to a worker and archives and backs up to an S3 server, and a Prometheus that scrapes it.
-# See docs/deployment.md.
+# See docs/operate/containers.md#compose.
 name: ankusa
 
 services:

@@ -1,4 +1,4 @@
-//! The Prometheus metrics listed in `docs/metrics.md`, including one series for each numeric setting.
+//! The Prometheus metrics listed in `docs/reference/metrics.md`, including one series for each numeric setting.
 //!
 //! Series whose labels are known at boot are resolved once, so an event on the ingest path costs a lookup among the
 //! sources and an atomic add, with no allocation. These series therefore exist, at zero, before their first event.

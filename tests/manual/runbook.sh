@@ -220,7 +220,7 @@ fi
 
 export BACKUPS=true
 begin 'Replace a host' lost-host.md
-grep -A2 -x '## The host is lost' "$docs/runbook.md" | grep -qF '(lost-host.md#replace-a-host)' || fail "the runbook does not link to it"
+grep -A2 -x '## The host is lost' "$docs"/runbook.md | grep -qF '(lost-host.md#replace-a-host)' || fail "the runbook does not link to it"
 [ -z "$(section runbook.md 'The host is lost')" ] || fail "the runbook has commands of its own"
 echo 500 >status
 send backed-up

@@ -1,5 +1,5 @@
 //! The API of release be13d78f, generated from its rustdoc JSON: every public path, and the fields, variants and methods
-//! that can be named without type arguments. A pattern is exhaustive unless docs/embedding.md lets its type grow.
+//! that can be named without type arguments. A pattern is exhaustive unless the manual lets its type grow.
 
 fn actors() {
     use ankusa_actors::{SIM};

@@ -143,7 +143,7 @@ fn stop_of_core(board: &Board) -> Vec<String> {
     services.chain(rest.map(str::to_owned)).collect()
 }
 
-// The complete tree is compared with docs/architecture.md by a test of the node.
+// The complete tree is compared with docs/internals/architecture.md by a test of the node.
 #[tokio::test(start_paused = true)]
 async fn a_disabled_role_has_no_actors() {
     let all = ids(&board(&Tree::default().bench.start().await));

@@ -1,7 +1,7 @@
-# Each replica is an independent node with a volume of its own. See docs/scaling.md.
+# Each replica is an independent node with a volume of its own. See docs/operate/several-nodes.md.
 replicaCount: 1
 
-# A release's image, or one that you built from the Dockerfile. See docs/install.md.
+# A release's image, or one that you built from the Dockerfile. See docs/start/install.md.
 image:
   repository: ankusa
   # Default: the chart's appVersion.
@@ -12,7 +12,7 @@ imagePullSecrets: []
 # The node's configuration; see config/reference.yml. The chart sets node.data_dir, the listeners' addresses and ports,
 # and the tokens `admin` and `metrics`. Unless you set them, each pod uses its name as intake.node_id and, if there is a
 # `storage` section or several pods back up to one store, as storage.key_prefix. Pods reload a change of `sources`.
-# docs/deployment.md#kubernetes lists the optional ports and the changes that restart the pods.
+# docs/operate/kubernetes.md lists the optional ports and the changes that restart the pods.
 config:
   log: {format: json}
   # Keeps accepting hooks until the pod has left the Service's endpoints.
