@@ -12,7 +12,7 @@ use super::target::{Objects, backup_ids, manifest_key};
 use super::upload::{Destination, put};
 use super::{Access, BackupError, Target, TargetName};
 use crate::model::backup::lineage::Fork;
-use crate::model::backup::{BackupId, LATEST_KEY, Manifest};
+use crate::model::backup::{BackupId, LATEST_KEY, Manifest, ManifestError};
 use crate::model::cf::Cf;
 use crate::model::keys::meta::META_SALVAGED;
 use crate::model::units::millis;
@@ -132,6 +132,17 @@ impl Uploader {
             && destination.previous.as_ref().is_none_or(|previous| previous.id != latest)
         {
             let read = target.manifest(latest).await;
+            // The attention item ends with the old backups, which the first purge may already delete.
+            if let Ok(parsed) = &read
+                && matches!(parsed.check_signature(&target.keys), Err(ManifestError::BadSignature))
+            {
+                warn!(
+                    target = target.name.as_str(),
+                    id = %latest,
+                    "no key in backup.signing_key verifies the previous backup. If the key was replaced, list the old \
+                     key second, and copy the new key off this host"
+                );
+            }
             let is_unreachable = matches!(read, Err(BackupError::Unreachable { .. }));
             let is_first = !std::mem::replace(&mut destination.has_missed_previous, is_unreachable);
             // It also names the intact copies of corrupt files.
@@ -248,7 +259,10 @@ impl Uploader {
             *backups = backup_ids(&objects).chain([published.id]).collect();
             let diverged = backups.iter().filter(|id| !own.0.contains_key(id)).count();
             args.handle.found_diverged(target.name, diverged);
-            purger.purge(target, &objects, published, &expired).await
+            let result = purger.purge(target, &objects, published, &expired).await;
+            let bad = purger.bad_signatures.iter().copied().filter(|id| own.0.contains_key(id));
+            args.handle.found_bad_signatures(target.name, bad.collect());
+            result
         };
         if let Err(error) = purged.await {
             let target = target.name.as_str();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::target::{Objects, backup_ids, manifest_key};
 use super::{BackupError, Target};
-use crate::model::backup::{BackupId, FileKind, Manifest, SHARED_DIRECTORY};
+use crate::model::backup::{BackupId, FileKind, Manifest, ManifestError, SHARED_DIRECTORY};
 
 /// The failed deletes after which a pass leaves the remaining manifests, or the remaining files, to later passes.
 const MAX_FAILURES: usize = 4;
@@ -17,6 +17,8 @@ const MAX_FAILURES: usize = 4;
 pub(super) struct Purger {
     /// The manifests that are included in `users`.
     read: BTreeSet<BackupId>,
+    /// The retained backups whose signature matches none of the keys. An unsigned backup is not among them.
+    pub(super) bad_signatures: BTreeSet<BackupId>,
     /// The oldest and the newest backup that list each shared key.
     users: BTreeMap<String, (BackupId, BackupId)>,
     /// The last pass in which each key could not be deleted.
@@ -49,6 +51,7 @@ impl Purger {
             expired.iter().filter(|id| **id != published.id).map(|id| manifest_key(*id)).collect();
         let deleted = self.delete(target, expired).await;
         backups.retain(|id| !deleted.contains(&manifest_key(*id)));
+        self.bad_signatures.retain(|id| backups.contains(id));
 
         self.note(published);
         backups.insert(published.id);
@@ -72,7 +75,13 @@ impl Purger {
     async fn read_manifests(&mut self, target: &Target, backups: &BTreeSet<BackupId>) -> bool {
         for id in backups.difference(&self.read).copied().collect::<Vec<_>>() {
             match target.manifest(id).await {
-                Ok(parsed) => self.note(&parsed.manifest),
+                Ok(parsed) => {
+                    let checked = parsed.check_signature(&target.keys);
+                    if matches!(checked, Err(ManifestError::BadSignature)) {
+                        self.bad_signatures.insert(id);
+                    }
+                    self.note(&parsed.manifest);
+                }
                 Err(error) => {
                     self.error.get_or_insert(error);
                     return false;

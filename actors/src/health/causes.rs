@@ -233,6 +233,17 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
         let finding = to.add(Kind::BackupCorrupt, Critical, Subject::Part(target));
         finding.title(format!("The {target} backup failed verification")).detail(error);
     }
+    if let Some(newest) = backup.bad_signatures.last() {
+        let backups = backup.bad_signatures.len() as u64;
+        to.add(Kind::BackupKeyMissing, Critical, Subject::Node)
+            .title(format!("{} cannot be restored", count(backups, "backup")))
+            .detail(
+                "No key in backup.signing_key matches the signature; see `ankusa ctl backup list`. If the key was \
+                 replaced, list the old key second and restart. Copy the new key off this host, because the old key \
+                 cannot restore new backups.",
+            )
+            .dismissible(backups, newest.at_ms());
+    }
     if !backup.denials.is_empty() {
         to.add(Kind::BackupAccessDenied, Warning, Subject::Node)
             .title("The bucket's policy weakens the backups")

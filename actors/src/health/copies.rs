@@ -1,11 +1,13 @@
 //! The status of the other copies of the hooks: the archive, the backups and the intake log.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::archive::CompactorStatus;
 use crate::backup::{BackupHandle, BackupStatus};
 use crate::dispatch::rows::stored::read_hook;
 use crate::handles::Handles;
+use crate::model::backup::BackupId;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::ArchiveKey;
@@ -63,6 +65,7 @@ pub(crate) struct BackupHealth {
     pub(super) is_superseded: bool,
     pub(crate) advice: Option<String>,
     pub(crate) diverged: u64,
+    pub(super) bad_signatures: BTreeSet<BackupId>,
     pub(super) rollback_check_error: Option<String>,
     pub(super) awaits_erase_markers: bool,
     pub(super) denials: Vec<String>,
@@ -81,6 +84,7 @@ impl BackupHealth {
             is_superseded: superseded.is_some(),
             advice: superseded.or(status.last_error.clone().filter(|_| is_current == Some(false))),
             diverged: backup.targets().iter().map(|it| backup.diverged_in(it.name) as u64).sum(),
+            bad_signatures: backup.bad_signatures(),
             rollback_check_error: backup.rollback_check_error(),
             awaits_erase_markers: backup.awaits_erase_markers(),
             is_damaged: backup.is_damaged(),

@@ -103,6 +103,7 @@ kinds! {
     BackupStale "backup_stale", "backup", "backups", Own;
     BackupsDiverged "backups_diverged", "backup", "backups", Own;
     BackupCorrupt "backup_corrupt", "backup", "backups", Own;
+    BackupKeyMissing "backup_key_missing", "backup", "backups", Own;
     BackupAccessDenied "backup_access_denied", "backup", "backups", Own;
     RestoreNeedsResend "restore_needs_resend", "backup", "backups", Own;
     StoreReplaced "store_replaced", "backup", "", Own;

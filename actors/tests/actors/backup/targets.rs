@@ -246,3 +246,22 @@ async fn a_download_continues_with_the_newer_backup_when_its_own_is_purged() {
     let newer = rig.backup().run_now().await.unwrap().id;
     assert_eq!(download.await.unwrap().unwrap().unwrap().id, newer);
 }
+
+#[tokio::test(start_paused = true)]
+async fn backups_that_no_key_verifies_need_attention_until_the_key_is_listed_or_they_expire() {
+    let mut rig = Rig::start(BackupSettings::default()).await;
+    let steps: [(&[&str], bool); 4] =
+        [(&["old"], false), (&["new"], true), (&["new", "old"], false), (&["other"], true)];
+    for (keys, is_shown) in steps {
+        let signing_keys = SigningKeys::new(keys.iter().copied());
+        let change = |bench: &mut Bench| {
+            bench.options.backup.as_mut().unwrap().settings.signing_keys = signing_keys;
+        };
+        rig = rig.restart(change).await;
+        assert_eq!(rig.shows("backup_key_missing").await, is_shown, "{keys:?}");
+    }
+    for _ in 0..BackupSettings::default().keep {
+        assert_eq!(rig.run().await, "ok");
+    }
+    assert!(!rig.shows("backup_key_missing").await);
+}
