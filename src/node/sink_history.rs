@@ -33,8 +33,9 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
 
 pub(super) fn removed(id: &str) -> String {
     format!(
-        "sources.{id} was removed: any pending deliveries move to the dead-letter queue, and its URL returns 404. To deliver \
-         them, keep the source until `ankusa ctl sinks --source {id}` shows no backlog"
+        "sources.{id} was removed: any pending deliveries move to the dead-letter queue, a release skips any \
+         quarantined hooks, and its URL returns 404. To deliver them, keep the source until `ankusa ctl sinks --source {id}` \
+         shows no backlog and `ankusa ctl quarantine list --source {id}` is empty"
     )
 }
 

@@ -107,7 +107,7 @@ async fn replacing_an_api_source_warns_about_the_pending_deliveries_that_it_affe
 
     let expected = [
         "this change redirects 2 pending deliveries of the previous sinks[0] to a different sink",
-        "this change moves 2 pending deliveries of the previous sinks[1] to the dead-letter queue",
+        "this change moves 2 pending deliveries of the sink b to the dead-letter queue",
     ];
     assert_eq!(warnings.as_array().unwrap().len(), 2, "{warnings}");
     for (at, start) in expected.iter().enumerate() {

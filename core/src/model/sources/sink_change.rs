@@ -24,12 +24,19 @@ pub struct SinkSummary {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rules_sha256: Option<String>,
     ordered: bool,
+    /// Whether both the sink and its source are enabled. `None` in a summary that an earlier release recorded.
+    #[serde(default)]
+    enabled: Option<bool>,
 }
 
 impl SinkSummary {
     /// Summarizes each sink of `source`.
     pub fn of_source(source: &SourceSpec) -> Vec<Self> {
-        source.sinks.iter().map(Self::of).collect()
+        let summary = |sink: &SinkSpec| Self {
+            enabled: Some(source.enabled && sink.is_enabled()),
+            ..Self::of(sink)
+        };
+        source.sinks.iter().map(summary).collect()
     }
 
     /// A digest of the URL and the headers. 16 bits distinguish the sinks of a source, and cannot confirm the guess of a secret.
@@ -60,6 +67,7 @@ impl SinkSummary {
             headers_sha256: sha256_hex(headers.as_bytes()),
             rules_sha256: rules.map(|rules| sha256_hex(rules.as_bytes())),
             ordered: sink.ordered().is_some(),
+            enabled: None,
         }
     }
 
@@ -123,7 +131,10 @@ impl SinkChange<'_> {
             Some(count) => format!("{count} pending deliveries"),
             None => "any pending deliveries".to_owned(),
         };
-        let rows = format!("{rows} of the previous sinks[{from}]");
+        let rows = match &old.name {
+            Some(name) => format!("{rows} of the sink {name}"),
+            None => format!("{rows} of the previous sinks[{from}]"),
+        };
         let Some((to, new)) = bind(row, self.after) else {
             return Some(format!(
                 "this change moves {rows} to the dead-letter queue, because no sink matches"
@@ -133,6 +144,12 @@ impl SinkChange<'_> {
             return Some(format!(
                 "this change redirects {rows} to a different sink, the new sinks[{to}]; only deliveries \
                  created while their sink has a name follow it when sinks are removed or reordered"
+            ));
+        }
+        if (old.enabled, new.enabled) == (Some(true), Some(false)) {
+            return Some(format!(
+                "this change moves {rows} to the dead-letter queue, because the sink or its source has enabled: false; \
+                 `ankusa ctl sinks pause` keeps deliveries pending instead"
             ));
         }
         if new.module == PULL_MODULE && old.module != PULL_MODULE {
@@ -239,6 +256,26 @@ mod tests {
             let warnings = change.possible_warnings();
             let found: Vec<_> = warnings.iter().filter_map(|text| text.split(' ').nth(2)).collect();
             assert_eq!(found, verbs, "{before} -> {after}");
+        }
+    }
+
+    #[test]
+    fn disabling_a_source_or_a_sink_warns_once_and_names_the_sink() {
+        let summary = |enabled: bool, of_sink: bool| {
+            let sink = json!({"type": "http", "name": "billing", "url": "a", "enabled": of_sink});
+            let source = SourceSpec::open(vec![from_value(sink).unwrap()]);
+            SinkSummary::of_source(&SourceSpec { enabled, ..source })
+        };
+        let warnings = |before: &[SinkSummary], after: &[SinkSummary]| {
+            SinkChange { before, after }.possible_warnings().join("\n")
+        };
+        let on = summary(true, true);
+        let of_earlier_release = [SinkSummary { enabled: None, ..on[0].clone() }];
+        for off in [summary(false, true), summary(true, false)] {
+            assert!(warnings(&on, &off).contains("of the sink billing to the dead-letter queue"));
+            assert_eq!(warnings(&off, &off), "");
+            assert_eq!(warnings(&off, &on), "");
+            assert_eq!(warnings(&of_earlier_release, &off), "");
         }
     }
 
