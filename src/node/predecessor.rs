@@ -1,10 +1,11 @@
-//! Finds the traces of earlier data in the data directory: a store that the node would not open, or an archive that it would
-//! no longer read.
+//! Finds the traces of earlier data in the data directory: a store that the node would not open, an archive that it would
+//! no longer read, or history that it would delete.
 //!
-//! Each start records the place of the archive in a file outside the store, so that `check-config` can warn while the old
-//! node still has the store open. A missing file only costs that warning.
+//! Each start records the place of the archive, and whether history is on, in files outside the store, so that
+//! `check-config` can warn while the old node still has the store open. A missing file only costs that warning.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ankusa_actors::model::backup::CURRENT;
@@ -12,17 +13,18 @@ use rustix::process::{FlockType, fcntl_getlk};
 use tracing::warn;
 
 use super::sink_history;
-use crate::config::{Config, Role};
+use crate::config::{Config, Role, WalType};
 use crate::rocks::RESTORE_MARKER;
 
 const ARCHIVE_FILE: &str = "archive-place";
+const HISTORY_FILE: &str = "history-on";
 
 pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let outcome =
         if config.backup.enabled { "unless it finds a backup" } else { "without its hooks" };
     let store =
         earlier_store(config).map(|found| format!("{found}. The node starts empty, {outcome}"));
-    store.into_iter().chain(moved_archive(config)).collect()
+    store.into_iter().chain(moved_archive(config)).chain(removed_history(config)).collect()
 }
 
 fn has_store(instance: &Path) -> bool {
@@ -77,12 +79,56 @@ fn moved_archive(config: &Config) -> Option<String> {
     })
 }
 
-/// Records the place of the archive.
+fn removed_history(config: &Config) -> Option<String> {
+    let own = config.instance_dir();
+    let had_history = config.has_store() && has_store(&own) && own.join(HISTORY_FILE).exists();
+    let text = "history was turned off: the node deletes its stored history, beginning ten minutes after its start. To \
+                keep the history, restore the section and restart before then";
+    (had_history && config.history.is_none()).then(|| text.to_owned())
+}
+
+fn record_history(config: &Config) {
+    let file = config.instance_dir().join(HISTORY_FILE);
+    let recorded = match config.history {
+        Some(_) if config.wal.kind == WalType::None => Ok(()),
+        Some(_) => fs::write(&file, ""),
+        None => fs::remove_file(&file),
+    };
+    if let Some(error) = recorded.err().filter(|error| error.kind() != ErrorKind::NotFound) {
+        warn!(%error, path = %file.display(), "cannot record whether history is on; the next start cannot warn if that changes");
+    }
+}
+
+/// Records the place of the archive, and whether history is on.
 pub(super) fn record(config: &Config) {
+    record_history(config);
     let file = config.instance_dir().join(ARCHIVE_FILE);
     let place =
         archive_place(config).filter(|now| fs::read_to_string(&file).ok().as_ref() != Some(now));
     if let Some(Err(error)) = place.map(|place| fs::write(&file, place)) {
         warn!(%error, path = %file.display(), "cannot record the place of the archive; the next start cannot warn if it changes");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ankusa_actors::history::HistoryConfig;
+
+    use super::*;
+
+    #[test]
+    fn turning_history_off_warns_until_the_node_has_started_without_it() {
+        let (directory, mut off) = (tempfile::tempdir().unwrap(), Config::default());
+        off.node.data_dir = directory.path().to_owned();
+        let on = Config { history: Some(HistoryConfig::default()), ..off.clone() };
+        let store = off.instance_dir().join("store");
+        fs::create_dir_all(&store).unwrap();
+        fs::write(store.join(CURRENT), "").unwrap();
+        let warns = |config: &Config| warnings(config).concat().contains("history was turned off");
+        assert!(!warns(&off));
+        record(&on);
+        assert!(warns(&off) && !warns(&on));
+        record(&off);
+        assert!(!warns(&off));
     }
 }
