@@ -1,5 +1,6 @@
 //! `ankusa check-config`: prints every configuration error, or a one-line summary if there are none.
 
+mod file_access;
 mod production;
 pub(super) mod sample;
 mod trial;
@@ -44,18 +45,19 @@ pub(super) struct CheckArgs {
 pub(super) fn run(args: &CheckArgs) -> ExitCode {
     match args.config.load_with_warnings() {
         Ok((config, of_file)) => {
+            // A pipe cannot be read twice.
+            let file = Some(args.config.path()).filter(|path| path.is_file());
+            let text = file.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
             let of_stores = config.store_warnings(&Environment::of_the_process());
-            for warning in of_file.into_iter().chain(warnings(&config)).chain(of_stores) {
+            let all = of_file.into_iter().chain(warnings(&config)).chain(of_stores);
+            for warning in all.chain(file_access::warnings(&config, &text)) {
                 print_error(format_args!("warning: {warning}"));
             }
             if !args.hook.is_empty() {
                 return trial::run(&config, args);
             }
             if args.production {
-                // A pipe cannot be read twice.
-                let file = Some(args.config.path()).filter(|path| path.is_file());
-                let text = file.and_then(|path| std::fs::read_to_string(path).ok());
-                return production::run(&config, &text.unwrap_or_default(), args.json);
+                return production::run(&config, &text, args.json);
             }
             print(&format!("config OK: {}\n", summary(&config)))
         }

@@ -123,7 +123,7 @@ fn hand_over_on_signal(trees: Vec<Arc<Tree>>) -> io::Result<()> {
 
 /// Returns the owner of the store, unless that is root. Without a store, returns the first owner other than root of
 /// `<data_dir>/<instance>/store`, its parent and `<data_dir>`, or else of the nearest directory that exists.
-fn owner_of(store: &Path) -> Option<(u32, u32)> {
+pub(super) fn owner_of(store: &Path) -> Option<(u32, u32)> {
     let levels = if store.join("CURRENT").exists() { 1 } else { 3 };
     let store = std::path::absolute(store).ok()?;
     let missing = store.ancestors().take_while(|path| !path.exists()).count();
