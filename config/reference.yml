@@ -413,7 +413,8 @@ history:
   max_bytes: 2147483648
 
 dispatch:
-  # Delivery rows per claim, 1 to 100000. Small batches cost more scans; large ones claim rows that cannot start yet.
+  # Deliveries that dispatch takes at a time, 1 to 100000. Small batches cost more scans; large ones take deliveries
+  # that cannot start yet.
   batch: 128
   # Slots for concurrent attempts, 1 to 100000. With few, slow sinks delay all deliveries; each slot can use a connection.
   # An attempt that lasts more than a second frees its slot and continues.
@@ -421,7 +422,7 @@ dispatch:
   # Attempts that may continue without a slot, 1 to 10000000; null for eight times concurrency. Each uses a connection and
   # memory. With few, hanging sinks take slots from healthy ones.
   max_stalled: null
-  # Maximum claimed, unfinished deliveries, 1 to 10000000. Claiming pauses at the limit. They are held in memory, and all
+  # Maximum deliveries in flight, 1 to 10000000. Dispatch takes no more at the limit. They are held in memory, and all
   # are retried after a crash.
   max_inflight: 4096
   # The same limit in bytes of hooks, 1 to 1099511627776.
@@ -455,18 +456,18 @@ dispatch:
     jitter: true
   # Fair sharing of dispatch capacity between tenants.
   tenants:
-    # One tenant's share of the claimed rows, claimed bytes and concurrent attempts that other tenants are not using, in
+    # One tenant's share of the deliveries and bytes in flight and of the attempts that other tenants are not using, in
     # percent, 1 to 100. The rest stays free for the next tenant. A small share leaves more capacity idle; with 100 a
     # tenant whose sink hangs can use all of it.
     share_percent: 87
-    # The share of a tenant or sink that has finished nothing for two seconds while others have claims, in percent,
+    # The share of a tenant or sink that has finished nothing for two seconds while others are in flight, in percent,
     # 1 to 100, capped at share_percent. A smaller share leaves more capacity when many hang together; a larger one gives
     # more to a tenant that has just started.
     start_percent: 12
-    # Maximum claimed rows per tenant, 1 to 10000000 and at most dispatch.max_inflight; null for no limit other than its
+    # Maximum deliveries in flight per tenant, 1 to 10000000 and at most dispatch.max_inflight; null for no limit other than its
     # share.
     max_inflight: null
-    # A tenant's weight, 1 to 100. It determines how a claim is split among tenants with due deliveries, and how many
+    # A tenant's weight, 1 to 100. It determines how a batch is split among tenants with due deliveries, and how many
     # consecutive deliveries a tenant gets at a shared sink. Twice the weight gives twice the deliveries.
     default_weight: 1
     # Weights of individual tenants, 1 to 100 each, as in {acme: 4}.
@@ -1094,10 +1095,10 @@ lifecycle:
   sinks: [{type: log}]
 
 # The object store, and when the archive writes segments to it (docs/operate/storage.md). Unless node.roles is set, this section
-# turns the role storage on. No ack waits for the object store, and a node starts while it is unreachable.
+# turns the role storage on. No ack waits for the archive, and a node starts while the archive is unreachable.
 # `ankusa blob-check` tests it without a node.
 storage:
-  # local, s3 (also MinIO, R2 and other S3-compatible stores), gcs, azure or oci. The block of that name is used, and the
+  # local, s3 (also MinIO, R2 and other S3-compatible object stores), gcs, azure or oci. The block of that name is used, and the
   # others are ignored. Default local.
   type: local
   # The key prefix of segments and backups, but never of claims: "" or components of A-Z a-z 0-9 . _ - that each end with a
@@ -1116,8 +1117,8 @@ storage:
   # Age at which a segment's catalogue row is deleted, 1 to 36500. The objects stay, and a lookup by id still finds their
   # hooks, more slowly. Default 365.
   catalogue_retention_days: 365
-  # Whether the store is probed at boot: an object is created twice, read, listed and deleted. If the second create
-  # succeeds, two nodes could own one key, so the node does not start. If the store does not respond, the node logs that,
+  # Whether the object store is probed at boot: an object is created twice, read, listed and deleted. If the second create
+  # succeeds, two nodes could own one key, so the node does not start. If the object store does not respond, the node logs that,
   # starts, and retries the probe. null means true for an s3 endpoint that is not AWS, otherwise false.
   probe: null
   local:
@@ -1133,7 +1134,7 @@ storage:
     # https://host, with an optional port and path. null: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL unless access_key_id is
     # set, then AWS in that region.
     endpoint: null
-    # true puts the bucket in the URL's path; false puts it in the host name, which some stores require.
+    # true puts the bucket in the URL's path; false puts it in the host name, which some object stores require.
     path_style: true
     # Credentials when neither profile nor access_key_id is set. auto: the first of AWS_ACCESS_KEY_ID, a web identity,
     # AWS_PROFILE, an ECS or EKS container role, the EC2 instance role and the default AWS profile. instance: always the
@@ -1162,7 +1163,7 @@ storage:
     # until the deadline.
     retries: 2
     # Consecutive requests that fail, after their retries, before the circuit breaker opens, 0 to 1000000; 0 turns it off.
-    # While it is open, operations fail immediately. This key and the next two must be the same for every store of one
+    # While it is open, operations fail immediately. This key and the next two must be the same for every object store of one
     # bucket at one endpoint, because they share the breaker.
     breaker_failures: 5
     # The circuit breaker also opens if the second slowest of the last 100 small requests took longer, in milliseconds,
@@ -1175,7 +1176,7 @@ storage:
     # Part size, in bytes, 5242880 to 268435456 and a multiple of 262144. A few parts are in memory at a time.
     multipart_part_bytes: 8388608
     # Connections per pool, 1 to 10000. The endpoint gets up to pool_size times pool_count connections. This key and the
-    # next five must be the same for every store at one endpoint, because they share its connections.
+    # next five must be the same for every object store at one endpoint, because they share its connections.
     pool_size: 32
     # The multiplier of pool_size, 1 to 100.
     pool_count: 1
@@ -1184,7 +1185,7 @@ storage:
     # A PEM file (up to 4 MiB) of CA certificates that verify the server; null for the system's. STS and other token services are
     # verified with these or the system's.
     cacertfile: null
-    # An HTTP proxy for the store and its token service: http[s]://[user:password@]host:port. Metadata servers are never
+    # An HTTP proxy for the object store and its token service: http[s]://[user:password@]host:port. Metadata servers are never
     # proxied. null or "" connects directly; HTTPS_PROXY applies only if you write "${HTTPS_PROXY}" here.
     proxy: null
     # Comma-separated domains, addresses and networks that bypass the proxy, in the syntax of NO_PROXY.
@@ -1330,7 +1331,7 @@ backup:
   # Time between the starts of two backups, in milliseconds, > 0. A lost host loses the hooks of up to one
   # interval plus one upload. Default 60000.
   interval_ms: 60000
-  # Scheduled or requested backups kept in each store, 1 to 1000. Up to as many are kept of those between them, which
+  # Scheduled or requested backups kept in each object store, 1 to 1000. Up to as many are kept of those between them, which
   # follow a start or an administrative change. Default 3.
   keep: 3
   # Also keep a backup per hour for a day, and per day for this many days, 1 to 1000. They use more of the bucket, and keep
@@ -1352,23 +1353,23 @@ backup:
   # a string of at least 32 bytes, or a list whose first key signs and any key verifies.
   # With a key, an unsigned backup is not restored. Default null.
   signing_key: null
-  # The store for backups, shaped like storage without key_prefix: {type: s3, s3: {bucket: backups}}. The type is required,
-  # and a local root must exist. Default null: the store of storage.
+  # The object store for backups, shaped like storage without key_prefix: {type: s3, s3: {bucket: backups}}. The type is required,
+  # and a local root must exist. Default null: the object store of storage.
   store: null
-  # A second store that also receives every backup, and is restored from if the first fails. Default null.
+  # A second object store that also receives every backup, and is restored from if the first fails. Default null.
   secondary: null
 
 # Large bodies for broker sinks, and the gateway that serves them to consumers. See docs/integrate/brokers.md#large-bodies.
 claim_check:
-  # The store for packs, shaped like storage without key_prefix: {type: s3, s3: {bucket: claims}}. The type is required.
-  # Default null: the store of storage.
+  # The object store for packs, shaped like storage without key_prefix: {type: s3, s3: {bucket: claims}}. The type is required.
+  # Default null: the object store of storage.
   store: null
-  # Several stores instead of store, in failover order for writes, as in [{type: gcs, gcs: {bucket: claims}}]. Reads search
-  # all of them, so keep a store listed while it holds packs.
+  # Several object stores instead of store, in failover order for writes, as in [{type: gcs, gcs: {bucket: claims}}]. Reads search
+  # all of them, so keep an object store listed while it holds packs.
   stores: []
-  # The first store to try for a pack. ordered: the first of the list. hash: spread packs evenly.
+  # The first object store to try for a pack. ordered: the first of the list. hash: spread packs evenly.
   placement: ordered
-  # A store that failed is tried last for this time, in milliseconds, >= 0.
+  # An object store that failed is tried last for this time, in milliseconds, >= 0.
   store_cooldown_ms: 30000
   # The keys of new packs: flat, or sharded, which spreads a tenant over 32 prefixes. Reads accept both.
   key_layout: flat
@@ -1381,17 +1382,17 @@ claim_check:
   ref_ttl_ms: null
   # Serve unsigned references although ref_signing_keys is set. For the time in which older messages are consumed.
   accept_unsigned_refs: false
-  # Age at which packs without a lease are deleted from local stores, 1 to 36500. Default null: keep them.
+  # Age at which packs that are not in use are deleted from local directories, 1 to 36500. Default null: keep them.
   retention_days: null
   # The expiry of your bucket's lifecycle rule for claims/, 1 to 36500. The node rejects a configuration in which a hook
   # could outlive its pack. Default null: not checked.
   bucket_expiry_days: null
-  # A pack stays leased for this time after its last hook is deleted, in milliseconds, 0 to 315360000000. Set it above
+  # A pack stays in use for this time after its last hook is deleted, in milliseconds, 0 to 315360000000. Set it above
   # the longest lag of a consumer.
   redeem_grace_ms: 86400000
-  # Time between two sweeps of leases and packs, in milliseconds, > 0.
+  # Time between two sweeps of packs, in milliseconds, > 0.
   sweep_interval_ms: 3600000
-  # Leases read, and objects deleted, by one sweep, 1 to 1000000.
+  # Packs in use that are checked, and objects deleted, by one sweep, 1 to 1000000.
   sweep_max_objects: 10000
   # The gateway's port, 0 to 65535. This key and the following ones apply only with the role claim_check.
   port: 4001
@@ -1403,13 +1404,13 @@ claim_check:
   max_concurrent_reads: 1024
   # The limit of a request's reads, in milliseconds, > 0. A claim above 8 MiB gets this time for each 8 MiB.
   read_deadline_ms: 5000
-  # The limit of one read from one store, in milliseconds, > 0. Keep it below read_deadline_ms if there are several stores.
+  # The limit of one read from one object store, in milliseconds, > 0. Keep it below read_deadline_ms if there are several object stores.
   read_timeout_ms: 3000
-  # Further attempts at a store that did not respond, after the other stores, 0 to 10.
+  # Further attempts at an object store that did not respond, after the other object stores, 0 to 10.
   read_retries: 1
-  # Concurrent reads from one store, 1 to 10000. The limit halves while the store throttles or times out.
+  # Concurrent reads from one object store, 1 to 10000. The limit halves while the object store throttles or times out.
   read_max_inflight: 48
-  # Reads that wait for one store, 0 to 1000000. Further requests get 503 overloaded.
+  # Reads that wait for one object store, 0 to 1000000. Further requests get 503 overloaded.
   read_queue_max: 256
   # Memory for the claims that are being read or sent, in bytes, 1048576 to 1099511627776. Further requests wait.
   read_max_memory_bytes: 268435456
@@ -1454,7 +1455,7 @@ claim_check:
 #   ANKUSA_CLAIM_CHECK_IP                   claim_check.ip
 #   ANKUSA_CLAIM_CHECK_TOKEN                claim_check.auth.token
 #   ANKUSA_ROUTES_ENABLED                   routes.enabled
-#   ANKUSA_SOURCE_STORE_URL                 source_store.url
+#   ANKUSA_SOURCE_store_URL                 source_store.url
 #   ANKUSA_WAL_TYPE                         wal.type
 #   ANKUSA_INTAKE_NODE_ID                   intake.node_id
 #   ANKUSA_KEK                              secrets.kek
