@@ -13,6 +13,10 @@ use crate::store::losses::{Key, Loss, Losses};
 /// From this number on, the dead letters of one sink are an incident and not a few bad hooks.
 const MANY_DEAD: u64 = 10;
 
+/// A host that was replaced with an old copy of the configuration has hooks of sources that it lacks.
+const SOURCE_MISSING: &str = "; the configuration lacks this source, so its URL returns 404: add the source, reload, \
+                              and run `ankusa ctl dlq replay`";
+
 /// The number of hooks in a row after which filters that have selected none, or decided none, need attention.
 const MANY_UNMATCHED: u64 = 50;
 
@@ -103,12 +107,12 @@ fn dead_letters(health: &Health, to: &mut Finder<'_>) {
         return;
     }
     let mut counted = 0;
-    let mut add = |subject, backlog: Backlog, is_critical: bool| {
+    let mut add = |subject, backlog: Backlog, is_critical: bool, cause: &str| {
         if backlog.dead > 0 {
             let severity = Severity::critical_if(is_critical || backlog.dead >= MANY_DEAD);
             let finding = to.add(Kind::DeadLetters, severity, subject);
             finding
-                .detail(backlog.dead.to_string())
+                .detail(format!("{}{cause}", backlog.dead))
                 .dismissible(backlog.dead, backlog.last_dead_ms);
             finding.hooks = backlog.dead;
             counted += backlog.dead;
@@ -121,10 +125,15 @@ fn dead_letters(health: &Health, to: &mut Finder<'_>) {
             Subject::Sink(&sink.source_id, &sink.sink_id),
             sink.backlog.unwrap_or_default(),
             is_broker,
+            "",
         );
     }
     for ((source_id, sink_id), backlog) in &health.orphans {
-        add(Subject::Sink(source_id, sink_id), *backlog, false);
+        // Only a source of the API has a dot in its id. Backups contain it, and its deletion asks for these dead letters.
+        let is_missing = !(source_id.contains('.') && health.has_source_store)
+            && health.sources.binary_search_by(|it| it.source_id.cmp(source_id)).is_err();
+        let cause = if is_missing { SOURCE_MISSING } else { "" };
+        add(Subject::Sink(source_id, sink_id), *backlog, is_missing, cause);
     }
     if let Some(dead) = health.dead.filter(|_| counted == 0) {
         to.add(Kind::DeadLetters, Severity::critical_if(dead >= MANY_DEAD), Subject::Node).hooks =

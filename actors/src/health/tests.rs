@@ -123,6 +123,21 @@ fn a_path_that_has_stopped_is_critical_unless_its_source_was_disabled_or_deleted
 }
 
 #[test]
+fn a_dead_letter_of_a_source_that_the_configuration_lacks_is_critical() {
+    for (source_id, expected) in [("gone", "critical"), ("a", "warning"), ("acme.gone", "warning")]
+    {
+        let mut health = Health { now_ms: NOW_MS, has_source_store: true, ..Health::default() };
+        health.sources = vec![source("a", Requests::default())];
+        let backlog = Backlog { dead: 1, ..Backlog::default() };
+        health.orphans.insert((source_id.to_owned(), "w".to_owned()), backlog);
+        let items = health.evaluate().findings.items(|_| true);
+        assert_eq!((items[0].kind, items[0].severity.name()), ("dead_letters", expected));
+        let names_cause = items[0].detail.contains("gone → w (1; the configuration lacks");
+        assert_eq!(names_cause, expected == "critical", "{source_id}");
+    }
+}
+
+#[test]
 fn failed_connections_from_a_private_address_may_be_those_of_scanners() {
     for (address, letters, expected) in [
         ([192, 0, 2, 0], "awww", "warning connections_failing"),
