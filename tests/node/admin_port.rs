@@ -313,7 +313,8 @@ async fn a_hook_that_no_worker_will_take_is_listed_with_the_reason() {
     let listed = node.ctl(&["dlq", "list", "--source", "gone"]).await;
     assert_eq!(listed.code, Some(0));
     assert!(listed.out.starts_with("ID ") && listed.out.contains(&gone), "{}", listed.out);
-    assert!(listed.out.ends_with("total: 2\nnext_cursor: -\n"), "{}", listed.out);
+    let end = "total: 2 (ignores all filters except --tenant)\nnext_cursor: -\n";
+    assert!(listed.out.ends_with(end), "{}", listed.out);
     let filtered = node.ctl(&["dlq", "list", "--json", "--limit", "1"]).await.value();
     assert_eq!(filtered["entries"][0]["id"], broken.as_str());
     node.assert_sound().await;
