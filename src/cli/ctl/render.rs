@@ -147,17 +147,22 @@ fn tree(value: &Value) -> String {
     text
 }
 
-/// Converts a field name to a heading: `received_at` becomes `RECEIVED AT`.
+/// Converts a field name to a heading: `received_at` becomes `RECEIVED AT`. A point in time is printed as a date, so its
+/// heading has no unit.
 fn heading(name: &str) -> String {
+    let name = name.strip_suffix("_ms").filter(|name| is_time(name)).unwrap_or(name);
     printable(&name.replace('_', " ").to_uppercase())
+}
+
+fn is_time(name: &str) -> bool {
+    name.ends_with("_at") || ["at", "since", "until", "from", "to"].contains(&name)
 }
 
 /// Formats the value of the field `name` like [`cell`], but a point in time as RFC 3339.
 pub(super) fn field(name: &str, value: &Value) -> String {
     let name = name.rsplit('.').next().unwrap_or(name);
     let name = name.strip_suffix("_ms").unwrap_or(name);
-    let is_time = name.ends_with("_at") || ["at", "since", "until", "from", "to"].contains(&name);
-    let time = value.as_u64().filter(|ms| is_time && TIMES_MS.contains(ms));
+    let time = value.as_u64().filter(|ms| is_time(name) && TIMES_MS.contains(ms));
     time.map_or_else(|| cell(value), format_instant)
 }
 
@@ -227,6 +232,11 @@ mod tests {
         assert_eq!(answer(Shape::Rows("entries"), &value), expected);
         let none = json!({"hooks": [], "more": false});
         assert_eq!(answer(Shape::Rows("hooks"), &none), "no hooks\nmore: false\n");
+    }
+
+    #[test]
+    fn only_the_heading_of_a_duration_has_a_unit() {
+        assert_eq!(["created_at_ms", "took_ms"].map(heading), ["CREATED AT", "TOOK MS"]);
     }
 
     #[test]
