@@ -152,10 +152,13 @@ run
 eventually delivered paused waiting
 echo 500 >status
 send retried
-eventually counts scheduled 1
+echo other-source >body
+post
+eventually counts scheduled 2
 echo 204 >status
-run
+run 'made_due +2'
 eventually delivered retried
+eventually counts scheduled 0
 run 401
 run
 eventually delivered dead

@@ -1,9 +1,10 @@
 //! `ankusa ctl deliveries`, `ctl sinks` and `ctl retry`.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
@@ -97,12 +98,13 @@ struct Selection {
 }
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("of_source").args(["source", "id"]).multiple(true)))]
 pub(super) struct RetryArgs {
-    /// The source whose deliveries are retried
-    #[arg(long, value_name = "ID", required_unless_present = "id")]
+    /// Retry only this source's. Default: every source
+    #[arg(long, value_name = "ID")]
     source: Option<String>,
     /// Retry only this sink's: its name, or its type and position, such as http:0
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", requires = "of_source")]
     sink: Option<String>,
     /// Retry only this hook's
     #[arg(long, value_name = "ID")]
@@ -305,6 +307,16 @@ pub(super) async fn retry(
     Ok(totals.map_or(ExitCode::FAILURE, |totals| show(totals, json)))
 }
 
+/// Returns the sources with an active sink that may have waiting deliveries. The count of a backlog can lag.
+fn waiting_sources(report: &Value) -> BTreeSet<Option<String>> {
+    let sinks = report["sinks"].as_array().into_iter().flatten();
+    sinks
+        .filter(|sink| sink["state"] != "paused" && sink["state"] != "disabled")
+        .filter(|sink| sink["backlog"] != 0 || sink["consecutive_failures"] != 0)
+        .map(|sink| sink["source_id"].as_str().map(str::to_owned))
+        .collect()
+}
+
 /// Repeats the request until every row has been examined. With `json`, an error response is printed and becomes `None`.
 /// Messages name the node with `label`.
 pub(super) async fn retry_totals(
@@ -313,13 +325,21 @@ pub(super) async fn retry_totals(
     json: bool,
     label: &str,
 ) -> Result<Option<Map<String, Value>>, String> {
-    let (mut totals, mut cursor) = (Map::new(), None);
+    // A request retries one source.
+    let mut sources = if args.source.is_some() || args.id.is_some() {
+        BTreeSet::from([args.source.clone()])
+    } else {
+        waiting_sources(&Value::Object(Call::get("/v1/sinks").object(client).await?))
+    };
+    let zeros =
+        ["breakers_closed", "made_due", "paused", "dead"].map(|it| (it.to_owned(), json!(0)));
+    let (mut totals, mut cursor) = (Map::from_iter(zeros), None);
     let count = |totals: &Map<String, Value>, name: &str| {
         totals.get(name).and_then(Value::as_u64).unwrap_or(0)
     };
-    loop {
+    while let Some(source) = sources.first().cloned() {
         let query = [
-            ("source_id", args.source.clone()),
+            ("source_id", source),
             ("sink", args.sink.clone()),
             ("id", args.id.clone()),
             ("cursor", cursor),
@@ -334,9 +354,10 @@ pub(super) async fn retry_totals(
             totals.insert(name.clone(), (count(&totals, name) + count(&counts, name)).into());
         }
         if cursor.is_none() {
-            break;
+            sources.pop_first();
+        } else {
+            print_error(format_args!("{label}made due so far: {}", count(&totals, "made_due")));
         }
-        print_error(format_args!("{label}made due so far: {}", count(&totals, "made_due")));
     }
     if count(&totals, "made_due") + count(&totals, "breakers_closed") == 0 {
         print_error(format_args!(
