@@ -149,9 +149,14 @@ fn paths(health: &Health, to: &mut Finder<'_>) {
             Critical => Critical,
             Warning => Warning,
         };
+        let has_recovered = requests.failed_in_a_row == 0 && !is_gone && severity == Warning;
+        let (are, reach) = if has_recovered { ("were", "reached") } else { ("are", "reach") };
         let cause = match source {
             _ if last.is_some_and(|it| it.reason == "node_starting") => {
                 "The node took too long to start. Have the provider resend them."
+            }
+            _ if has_recovered => {
+                "The path accepts hooks again. Have the provider resend the rejected hooks."
             }
             _ if !is_gone => "Check the routes, their IP rules, http.prefix and the TLS settings.",
             Some(_) => "The source is disabled. Enable it, or remove the provider's webhook.",
@@ -162,7 +167,7 @@ fn paths(health: &Health, to: &mut Finder<'_>) {
         let is_retired = has_stopped && is_gone;
         let last_ms = if is_retired { requests.last_accepted_ms } else { last.map(|it| it.at) };
         to.add(Kind::PathRejecting, severity, Subject::Path(id, path))
-            .title(format!("Hooks to {path} are rejected before they reach source {id}"))
+            .title(format!("Hooks to {path} {are} rejected before they {reach} source {id}"))
             .detail(format!("{} {cause}", found.detail))
             .dismissible(is_retired.into(), last_ms.unwrap_or(0));
     }

@@ -138,6 +138,19 @@ fn a_dead_letter_of_a_source_that_the_configuration_lacks_is_critical() {
 }
 
 #[test]
+fn a_path_that_accepts_hooks_again_reports_its_rejections_as_past() {
+    for (letters, expected) in [("auuu", "are rejected"), ("auuua", "were rejected")] {
+        let requests = requests(letters, 1, 0);
+        let path = PathTally { source_id: "a".to_owned(), requests, ..PathTally::default() };
+        let mut health = Health { now_ms: NOW_MS, ..Health::default() };
+        health.sources = vec![source("a", Requests::default())];
+        health.paths.insert("/webhooks/a".to_owned(), path);
+        let items = health.evaluate().findings.items(|_| true);
+        assert!(items[0].title.contains(expected), "{}", items[0].title);
+    }
+}
+
+#[test]
 fn failed_connections_from_a_private_address_may_be_those_of_scanners() {
     for (address, letters, expected) in [
         ([192, 0, 2, 0], "awww", "warning connections_failing"),
