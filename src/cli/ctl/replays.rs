@@ -424,8 +424,22 @@ async fn follow(client: &Client, call: Call, json: bool) -> Result<ExitCode, Str
     if let Some(missing) = missing {
         job["missing"] = missing;
     }
+    if !json {
+        label_unfinished(&mut job, &id);
+    }
     let printed = show(job.as_object().cloned().unwrap_or_default(), json);
     Ok(if succeeded { printed } else { ExitCode::FAILURE })
+}
+
+/// A job is done once its deliveries are queued, so its count of delivered hooks can still rise.
+fn label_unfinished(job: &mut Value, id: &str) {
+    let [moved, delivered, dead] =
+        ["moved", "delivered", "dead"].map(|name| job[name].as_u64().unwrap_or(0));
+    if delivered + dead < moved {
+        job["delivered"] = json!(format!(
+            "{delivered} so far; for the current count: ankusa ctl replays show {id}"
+        ));
+    }
 }
 
 /// Reports on standard error why a stopped job did not send everything.
@@ -445,5 +459,19 @@ fn explain(job: &Value, id: &str) {
         print_error(format_args!("no {noun} matched the filter"));
     } else if job["state"] == "done" && job["moved"] == 0 {
         print_error(format_args!("warning: every {noun} was skipped, so nothing was sent"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_of_deliveries_that_can_still_rise_is_labelled() {
+        for (delivered, is_labelled) in [(0, true), (1, false)] {
+            let mut job = json!({"moved": 1, "delivered": delivered, "dead": 0});
+            label_unfinished(&mut job, "7");
+            assert_eq!(render::cell(&job["delivered"]).contains("so far"), is_labelled);
+        }
     }
 }
