@@ -99,7 +99,12 @@ pub(super) fn print_locations(config: &Config, needs: Needs) {
                 || of.scope == BlobScope::Backup)
         {
             let shown = of.store.shown(&root);
-            print_error(format_args!("note: {}: {shown}, key prefix {:?}", of.name, of.prefix));
+            let prefix = if of.scope == BlobScope::Claims {
+                "which nodes may share: claims need no key prefix".to_owned()
+            } else {
+                format!("key prefix {:?}", of.prefix)
+            };
+            print_error(format_args!("note: {}: {shown}, {prefix}", of.name));
         }
     }
     if let Some(settings) = config.intake_settings().filter(|_| needs.covers("intake")) {
