@@ -529,7 +529,7 @@ shutdown:
 sources:
   github:
     # The tenant that owns the hooks. A source of the tenant `default` is shared: it serves every tenant's URLs and stores
-    # each hook under the URL's tenant. Any other source serves only its own tenant's URLs.
+    # each hook under the URL's tenant. Any other source serves only its own tenant's URLs. Default: default.
     tenant: default
     # If false, the URL returns 404 like an unknown source, and pending deliveries become dead letters. Default true.
     enabled: true
@@ -569,7 +569,7 @@ sources:
       hook: repos/acme/shop/hooks/123
       # A token that may read and write the webhook.
       token: "${GITHUB_TOKEN}"
-      # The API. For GitHub Enterprise Server, https://HOST/api/v3. The section egress applies to it.
+      # The API. For GitHub Enterprise Server, https://HOST/api/v3. The section egress applies to it. Default https://api.github.com.
       api_url: https://api.github.com
       # The only node that polls: its intake.node_id, or without one its host name. Default: every node.
       node_id: ankusa-0
@@ -677,7 +677,7 @@ sources:
         transform:
           # Required.
           body: '{"text": "Hook {{ id }} from {{ source }}"}'
-          # Also selects how printed values are escaped.
+          # Also selects how printed values are escaped. Default application/json.
           content_type: application/json
           # Up to 16. An empty result omits the header.
           headers: {x-tenant: "{{ tenant }}"}

@@ -134,9 +134,24 @@ impl<'a> Key<'a> {
         rows
     }
 
+    /// Names the key whose comment covers this key: an earlier sibling that mentions it, or else the nearest ancestor.
+    fn referral(&self, all: &[&Self]) -> String {
+        let is_this = |key: &Self| key.path == self.path;
+        let mut found = None;
+        for key in all.iter().take_while(|key| !is_this(key)) {
+            let Some(description) = key.description() else { continue };
+            let is_sibling = key.path.strip_suffix(key.name) == self.path.strip_suffix(self.name);
+            let is_ancestor = key.with_descendants().into_iter().any(is_this);
+            if is_ancestor || (is_sibling && description.contains(self.name)) {
+                found = Some(&key.path);
+            }
+        }
+        found.map_or_else(String::new, |path| format!("See `{path}`."))
+    }
+
     fn row(&self, all: &[&Self]) -> [String; 5] {
-        let plain = self.description().unwrap_or("See above.");
-        let mut description = text(plain);
+        let plain = self.description().unwrap_or_default();
+        let mut description = if plain.is_empty() { self.referral(all) } else { text(plain) };
         let value =
             self.shown.first().filter(|it| members(it).count() == 0 || self.children.is_empty());
         let value = value.filter(|value| !elements(value).any(Value::is_object));
