@@ -569,7 +569,8 @@ sources:
       hook: repos/acme/shop/hooks/123
       # A token that may read and write the webhook.
       token: "${GITHUB_TOKEN}"
-      # The API. For GitHub Enterprise Server, https://HOST/api/v3. The section egress applies to it. Default https://api.github.com.
+      # The API. For GitHub Enterprise Server, https://HOST/api/v3. The section egress applies to it. Default
+      # https://api.github.com.
       api_url: https://api.github.com
       # The only node that polls: its intake.node_id, or without one its host name. Default: every node.
       node_id: ankusa-0
@@ -1353,8 +1354,8 @@ backup:
   # a string of at least 32 bytes, or a list whose first key signs and any key verifies.
   # With a key, an unsigned backup is not restored. Default null.
   signing_key: null
-  # The object store for backups, shaped like storage without key_prefix: {type: s3, s3: {bucket: backups}}. The type is required,
-  # and a local root must exist. Default null: the object store of storage.
+  # The object store for backups, shaped like storage without key_prefix: {type: s3, s3: {bucket: backups}}. The type is
+  # required, and a local root must exist. Default null: the object store of storage.
   store: null
   # A second object store that also receives every backup, and is restored from if the first fails. Default null.
   secondary: null
@@ -1364,8 +1365,8 @@ claim_check:
   # The object store for packs, shaped like storage without key_prefix: {type: s3, s3: {bucket: claims}}. The type is required.
   # Default null: the object store of storage.
   store: null
-  # Several object stores instead of store, in failover order for writes, as in [{type: gcs, gcs: {bucket: claims}}]. Reads search
-  # all of them, so keep an object store listed while it holds packs.
+  # Several object stores instead of store, in failover order for writes, as in [{type: gcs, gcs: {bucket: claims}}]. Reads
+  # search all of them, so keep an object store listed while it holds packs.
   stores: []
   # The first object store to try for a pack. ordered: the first of the list. hash: spread packs evenly.
   placement: ordered
@@ -1404,7 +1405,8 @@ claim_check:
   max_concurrent_reads: 1024
   # The limit of a request's reads, in milliseconds, > 0. A claim above 8 MiB gets this time for each 8 MiB.
   read_deadline_ms: 5000
-  # The limit of one read from one object store, in milliseconds, > 0. Keep it below read_deadline_ms if there are several object stores.
+  # The limit of one read from one object store, in milliseconds, > 0. Keep it below read_deadline_ms if there are several
+  # object stores.
   read_timeout_ms: 3000
   # Further attempts at an object store that did not respond, after the other object stores, 0 to 10.
   read_retries: 1

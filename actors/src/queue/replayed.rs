@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::admission::Admission;
@@ -62,7 +62,10 @@ impl ReplayEncoder {
         let selection = source.selector().select(envelope);
         let (record, misfiltered) = (source.record(&selection), source.misfiltered(&selection));
         let value = envelope.encode_with(self.version, &record, &misfiltered).into();
-        let key = source.dedupe.as_ref().and_then(|rule| claim(envelope, rule.ttl_ms()));
+        let key = source
+            .dedupe
+            .as_ref()
+            .and_then(|rule| claim(envelope, rule.ttl_ms(), &mut BytesMut::new()));
         ReplayedHook { key, ..self.encode(Origin::Release, envelope, value, source, |_| true) }
     }
 
