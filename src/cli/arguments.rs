@@ -100,7 +100,7 @@ pub(super) fn print_locations(config: &Config, needs: Needs) {
         {
             let shown = of.store.shown(&root);
             let prefix = if of.scope == BlobScope::Claims {
-                "which nodes may share: claims need no key prefix".to_owned()
+                "where claims use no key prefix".to_owned()
             } else {
                 format!("key prefix {:?}", of.prefix)
             };

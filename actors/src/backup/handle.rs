@@ -73,8 +73,9 @@ pub(super) struct Standing {
     /// The targets in which another copy of the store is current, and the advice.
     superseded: BTreeMap<TargetName, String>,
     diverged: BTreeMap<TargetName, usize>,
-    /// The store's backups whose signature matches none of the keys.
-    bad_signatures: BTreeMap<TargetName, BTreeSet<BackupId>>,
+    /// The backups whose signature matches none of the keys. They stay listed after they expire, which can be within
+    /// minutes, because the operator's copy of the key is still the wrong one.
+    bad_signatures: BTreeSet<BackupId>,
     pub(super) denied: BTreeSet<(TargetName, Access)>,
     /// The store's files that the last run found corrupt.
     pub(super) corrupt: BTreeSet<String>,
@@ -139,7 +140,7 @@ impl BackupHandle {
                 is_current: BTreeMap::new(),
                 superseded: BTreeMap::new(),
                 diverged: BTreeMap::new(),
-                bad_signatures: BTreeMap::new(),
+                bad_signatures: BTreeSet::new(),
                 denied: BTreeSet::new(),
                 corrupt: BTreeSet::new(),
                 is_damaged: false,
@@ -275,10 +276,9 @@ impl BackupHandle {
         self.standing.borrow().diverged.get(&target).copied().unwrap_or(0)
     }
 
-    /// The store's backups in any target whose signature matches none of the keys, as of the last purges.
+    /// The backups found since the start whose signature matches none of the keys.
     pub(crate) fn bad_signatures(&self) -> BTreeSet<BackupId> {
-        let standing = self.standing.borrow();
-        standing.bad_signatures.values().flatten().copied().collect()
+        self.standing.borrow().bad_signatures.clone()
     }
 
     /// Whether the last backup contains a file that is corrupt.
@@ -360,8 +360,8 @@ impl BackupHandle {
         self.standing.send_modify(|standing| standing.diverged.extend([(target, backups)]));
     }
 
-    pub(super) fn found_bad_signatures(&self, target: TargetName, backups: BTreeSet<BackupId>) {
-        self.standing.send_modify(|standing| standing.bad_signatures.extend([(target, backups)]));
+    pub(super) fn found_bad_signatures(&self, backups: impl IntoIterator<Item = BackupId>) {
+        self.standing.send_modify(|standing| standing.bad_signatures.extend(backups));
     }
 
     /// Makes the next run upload every file to a target, instead of reusing the files that it has.

@@ -132,10 +132,11 @@ impl Uploader {
             && destination.previous.as_ref().is_none_or(|previous| previous.id != latest)
         {
             let read = target.manifest(latest).await;
-            // The attention item ends with the old backups, which the first purge may already delete.
+            // The first purge may delete this backup without reading it.
             if let Ok(parsed) = &read
                 && matches!(parsed.check_signature(&target.keys), Err(ManifestError::BadSignature))
             {
+                self.args.handle.found_bad_signatures([latest]);
                 warn!(
                     target = target.name.as_str(),
                     id = %latest,
@@ -260,8 +261,8 @@ impl Uploader {
             let diverged = backups.iter().filter(|id| !own.0.contains_key(id)).count();
             args.handle.found_diverged(target.name, diverged);
             let result = purger.purge(target, &objects, published, &expired).await;
-            let bad = purger.bad_signatures.iter().copied().filter(|id| own.0.contains_key(id));
-            args.handle.found_bad_signatures(target.name, bad.collect());
+            let bad = purger.bad_signatures.drain(..).filter(|id| own.0.contains_key(id));
+            args.handle.found_bad_signatures(bad);
             result
         };
         if let Err(error) = purged.await {

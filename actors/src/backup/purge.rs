@@ -17,8 +17,8 @@ const MAX_FAILURES: usize = 4;
 pub(super) struct Purger {
     /// The manifests that are included in `users`.
     read: BTreeSet<BackupId>,
-    /// The retained backups whose signature matches none of the keys. An unsigned backup is not among them.
-    pub(super) bad_signatures: BTreeSet<BackupId>,
+    /// The backups read since the caller emptied this list whose signature matches none of the keys. An unsigned backup is not among them.
+    pub(super) bad_signatures: Vec<BackupId>,
     /// The oldest and the newest backup that list each shared key.
     users: BTreeMap<String, (BackupId, BackupId)>,
     /// The last pass in which each key could not be deleted.
@@ -51,7 +51,6 @@ impl Purger {
             expired.iter().filter(|id| **id != published.id).map(|id| manifest_key(*id)).collect();
         let deleted = self.delete(target, expired).await;
         backups.retain(|id| !deleted.contains(&manifest_key(*id)));
-        self.bad_signatures.retain(|id| backups.contains(id));
 
         self.note(published);
         backups.insert(published.id);
@@ -78,7 +77,7 @@ impl Purger {
                 Ok(parsed) => {
                     let checked = parsed.check_signature(&target.keys);
                     if matches!(checked, Err(ManifestError::BadSignature)) {
-                        self.bad_signatures.insert(id);
+                        self.bad_signatures.push(id);
                     }
                     self.note(&parsed.manifest);
                 }

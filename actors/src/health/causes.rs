@@ -236,11 +236,10 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
     if let Some(newest) = backup.bad_signatures.last() {
         let backups = backup.bad_signatures.len() as u64;
         to.add(Kind::BackupKeyMissing, Critical, Subject::Node)
-            .title(format!("{} cannot be restored", count(backups, "backup")))
+            .title(format!("No signing key verifies {}", count(backups, "earlier backup")))
             .detail(
-                "No key in backup.signing_key matches the signature; see `ankusa ctl backup list`. If the key was \
-                 replaced, list the old key second and restart. Copy the new key off this host, because the old key \
-                 cannot restore new backups.",
+                "If backup.signing_key was replaced, list the old key second and restart. Copy the new key off this \
+                 host, because the old key cannot restore new backups.",
             )
             .dismissible(backups, newest.at_ms());
     }

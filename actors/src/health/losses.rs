@@ -13,10 +13,6 @@ use crate::store::losses::{Key, Loss, Losses};
 /// From this number on, the dead letters of one sink are an incident and not a few bad hooks.
 const MANY_DEAD: u64 = 10;
 
-/// A host that was replaced with an old copy of the configuration has hooks of sources that it lacks.
-const SOURCE_MISSING: &str = "; the configuration lacks this source, so its URL returns 404: add the source, reload, \
-                              and run `ankusa ctl dlq replay`";
-
 /// The number of hooks in a row after which filters that have selected none, or decided none, need attention.
 const MANY_UNMATCHED: u64 = 50;
 
@@ -132,13 +128,23 @@ fn dead_letters(health: &Health, to: &mut Finder<'_>) {
         // Only a source of the API has a dot in its id. Backups contain it, and its deletion asks for these dead letters.
         let is_missing = !(source_id.contains('.') && health.has_source_store)
             && health.sources.binary_search_by(|it| it.source_id.cmp(source_id)).is_err();
-        let cause = if is_missing { SOURCE_MISSING } else { "" };
-        add(Subject::Sink(source_id, sink_id), *backlog, is_missing, cause);
+        let cause = if is_missing { source_missing(source_id) } else { String::new() };
+        add(Subject::Sink(source_id, sink_id), *backlog, is_missing, &cause);
     }
     if let Some(dead) = health.dead.filter(|_| counted == 0) {
         to.add(Kind::DeadLetters, Severity::critical_if(dead >= MANY_DEAD), Subject::Node).hooks =
             dead;
     }
+}
+
+/// A host that was replaced with an old copy of the configuration has hooks of sources that it lacks.
+fn source_missing(id: &str) -> String {
+    let remedy =
+        if id.contains('.') { "add source_store, restart" } else { "add the source, reload" };
+    format!(
+        "; the configuration lacks this source, so its URL returns 404: {remedy}, and run \
+         `ankusa ctl dlq replay --source {id}`"
+    )
 }
 
 /// Returns the stored losses, and those that catch-up and direct mode track.

@@ -17,6 +17,9 @@ use crate::sources::tally::{BURST_MS, Burst, Requests};
 /// This many failures in a row are a series. Fewer can be a scanner's.
 const SERIES: u64 = 3;
 
+/// After this time without a rejection, a path that has accepted a hook again counts as repaired.
+const QUIET_MS: u64 = 120_000;
+
 /// A series is critical if the last accepted hook is this old. A rate limit admits hooks between its rejections.
 const ACCEPTED_WITHIN_MS: u64 = 60_000;
 
@@ -149,7 +152,10 @@ fn paths(health: &Health, to: &mut Finder<'_>) {
             Critical => Critical,
             Warning => Warning,
         };
-        let has_recovered = requests.failed_in_a_row == 0 && !is_gone && severity == Warning;
+        // A rule that denies some of a provider's addresses alternates between accepted and rejected hooks.
+        let is_quiet = last.is_some_and(|it| it.at.saturating_add(QUIET_MS) <= health.now_ms);
+        let has_recovered =
+            requests.failed_in_a_row == 0 && is_quiet && !is_gone && severity == Warning;
         let (are, reach) = if has_recovered { ("were", "reached") } else { ("are", "reach") };
         let cause = match source {
             _ if last.is_some_and(|it| it.reason == "node_starting") => {

@@ -139,8 +139,12 @@ fn a_dead_letter_of_a_source_that_the_configuration_lacks_is_critical() {
 
 #[test]
 fn a_path_that_accepts_hooks_again_reports_its_rejections_as_past() {
-    for (letters, expected) in [("auuu", "are rejected"), ("auuua", "were rejected")] {
-        let requests = requests(letters, 1, 0);
+    for (letters, age_ms, expected) in [
+        ("auuu", 120_000, "are rejected"),
+        ("auuua", 0, "are rejected"),
+        ("auuua", 120_000, "were rejected"),
+    ] {
+        let requests = requests(letters, 1, age_ms);
         let path = PathTally { source_id: "a".to_owned(), requests, ..PathTally::default() };
         let mut health = Health { now_ms: NOW_MS, ..Health::default() };
         health.sources = vec![source("a", Requests::default())];

@@ -142,7 +142,8 @@ impl RecentKeys {
     }
 
     fn forget(&mut self, synced: Seq) {
-        while self.by_key.len() > KEEP
+        // Keys that recur add changes, but no entries of `by_key`.
+        while self.by_key.len().max(self.changes.len()) > KEEP
             && self.changes.front().is_some_and(|oldest| oldest.last <= synced)
             && let Some(oldest) = self.changes.pop_front()
         {
@@ -200,6 +201,17 @@ mod tests {
         let seen = epoch.get();
         let next = RecentKeys::new(epoch.clone());
         assert!(!next.completes(seen) && next.completes(epoch.get()));
+    }
+
+    #[test]
+    fn a_key_that_recurs_does_not_accumulate() {
+        let mut recent = RecentKeys::new(KeyEpoch::default());
+        for n in 1..=2 * KEEP as u64 {
+            recent.change(key(0), by(n), Seq(n));
+            recent.applied(Seq(n), Seq(n - 1));
+        }
+        assert_eq!(recent.changes.len(), KEEP);
+        assert_eq!(recent.now(&key(0), Held::Nothing).0, by(2 * KEEP as u64));
     }
 
     #[test]

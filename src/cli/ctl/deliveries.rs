@@ -307,14 +307,21 @@ pub(super) async fn retry(
     Ok(totals.map_or(ExitCode::FAILURE, |totals| show(totals, json)))
 }
 
-/// Returns the sources with an active sink that may have waiting deliveries. The count of a backlog can lag.
-fn waiting_sources(report: &Value) -> BTreeSet<Option<String>> {
-    let sinks = report["sinks"].as_array().into_iter().flatten();
-    sinks
+/// Returns the sources with an active sink that may have waiting deliveries; the count of a backlog can lag. Also returns
+/// the paused deliveries and the dead letters of the other sources, which no request will count.
+fn waiting_sources(report: &Value) -> (BTreeSet<Option<String>>, [u64; 2]) {
+    let sinks = || report["sinks"].as_array().into_iter().flatten();
+    let source = |sink: &Value| sink["source_id"].as_str().map(str::to_owned);
+    let sources: BTreeSet<_> = sinks()
         .filter(|sink| sink["state"] != "paused" && sink["state"] != "disabled")
         .filter(|sink| sink["backlog"] != 0 || sink["consecutive_failures"] != 0)
-        .map(|sink| sink["source_id"].as_str().map(str::to_owned))
-        .collect()
+        .map(source)
+        .collect();
+    let others = || sinks().filter(|sink| !sources.contains(&source(sink)));
+    let paused = others().filter(|sink| sink["state"] == "paused");
+    let paused = paused.filter_map(|sink| sink["backlog"].as_u64()).sum();
+    let dead = others().filter_map(|sink| sink["dead"].as_u64()).sum();
+    (sources, [paused, dead])
 }
 
 /// Repeats the request until every row has been examined. With `json`, an error response is printed and becomes `None`.
@@ -326,14 +333,14 @@ pub(super) async fn retry_totals(
     label: &str,
 ) -> Result<Option<Map<String, Value>>, String> {
     // A request retries one source.
-    let mut sources = if args.source.is_some() || args.id.is_some() {
-        BTreeSet::from([args.source.clone()])
+    let (mut sources, [paused, dead]) = if args.source.is_some() || args.id.is_some() {
+        (BTreeSet::from([args.source.clone()]), [0, 0])
     } else {
         waiting_sources(&Value::Object(Call::get("/v1/sinks").object(client).await?))
     };
-    let zeros =
-        ["breakers_closed", "made_due", "paused", "dead"].map(|it| (it.to_owned(), json!(0)));
-    let (mut totals, mut cursor) = (Map::from_iter(zeros), None);
+    let initial = [("breakers_closed", 0), ("made_due", 0), ("paused", paused), ("dead", dead)];
+    let mut totals = Map::from_iter(initial.map(|(name, count)| (name.to_owned(), json!(count))));
+    let mut cursor = None;
     let count = |totals: &Map<String, Value>, name: &str| {
         totals.get(name).and_then(Value::as_u64).unwrap_or(0)
     };
@@ -370,4 +377,24 @@ pub(super) async fn retry_totals(
         ));
     }
     Ok(Some(totals))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_of_every_source_counts_the_deliveries_of_the_sources_that_it_skips() {
+        let sinks = [
+            ("a", "failing", 1, 2),
+            ("a", "paused", 3, 0),
+            ("b", "paused", 4, 5),
+            ("c", "ok", 0, 6),
+        ];
+        let sinks = sinks.map(|(source, state, backlog, dead)| {
+            json!({"source_id": source, "state": state, "backlog": backlog, "dead": dead, "consecutive_failures": 0})
+        });
+        let expected = (BTreeSet::from([Some("a".to_owned())]), [4, 11]);
+        assert_eq!(waiting_sources(&json!({"sinks": sinks})), expected);
+    }
 }

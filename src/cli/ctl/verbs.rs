@@ -89,7 +89,7 @@ pub(super) enum Verb {
     Deliveries(DeliveriesArgs),
     /// Show the health of each sink, or pause or resume deliveries to it
     Sinks(SinksArgs),
-    /// Close a source's circuit breakers and attempt its waiting deliveries now
+    /// Close the circuit breakers and attempt the waiting deliveries now
     Retry(RetryArgs),
     /// List, replay or purge dead letters
     #[command(subcommand)]

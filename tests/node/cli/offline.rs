@@ -29,7 +29,7 @@ async fn offline_commands_need_only_their_own_secrets_and_read_them_from_a_file(
     for (line, code, error) in [
         ("recount", 0, "is not set. This command does not need it"),
         ("migrate --dry-run", 0, "/data/default/store\n"),
-        ("blob-check", 0, "claims need no key prefix"),
+        ("blob-check", 0, "claims use no key prefix"),
         ("backup verify", 78, "${BACKUP_KEY} is not set\nnote: --env-file"),
         ("backup verify --env-file keys", 0, "/segments, key prefix \"\"\n"),
         ("restore --to other --env-file prefixed", 1, "/segments, key prefix \"b/\"\n"),

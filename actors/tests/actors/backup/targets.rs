@@ -248,7 +248,7 @@ async fn a_download_continues_with_the_newer_backup_when_its_own_is_purged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn backups_that_no_key_verifies_need_attention_until_the_key_is_listed_or_they_expire() {
+async fn backups_that_no_key_verifies_need_attention_even_after_they_expire() {
     let mut rig = Rig::start(BackupSettings::default()).await;
     let steps: [(&[&str], bool); 4] =
         [(&["old"], false), (&["new"], true), (&["new", "old"], false), (&["other"], true)];
@@ -263,5 +263,5 @@ async fn backups_that_no_key_verifies_need_attention_until_the_key_is_listed_or_
     for _ in 0..BackupSettings::default().keep {
         assert_eq!(rig.run().await, "ok");
     }
-    assert!(!rig.shows("backup_key_missing").await);
+    assert!(rig.shows("backup_key_missing").await);
 }
