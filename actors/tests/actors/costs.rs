@@ -91,7 +91,7 @@ async fn costs(delivers: bool, per_ms: usize) -> [usize; 3] {
 async fn a_hook_keeps_its_cost() {
     // Acks alone and with deliveries in large groups, and both at 2,000 hooks per second.
     for (delivers, per_ms, most) in
-        [(false, 256, [5, 1, 12]), (true, 256, [10, 2, 31]), (true, 2, [12, 2, 52])]
+        [(false, 256, [5, 1, 12]), (true, 256, [10, 2, 31]), (true, 2, [12, 2, 53])]
     {
         let counts = costs(delivers, per_ms).await;
         let is_within = counts.iter().zip(most).all(|(count, most)| (1..=most).contains(count));

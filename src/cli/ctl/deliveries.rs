@@ -318,7 +318,7 @@ fn waiting_sources(report: &Value) -> (BTreeSet<Option<String>>, [u64; 2]) {
         .map(source)
         .collect();
     let others = || sinks().filter(|sink| !sources.contains(&source(sink)));
-    let paused = others().filter(|sink| sink["state"] == "paused");
+    let paused = others().filter(|sink| !sink["paused_at"].is_null());
     let paused = paused.filter_map(|sink| sink["backlog"].as_u64()).sum();
     let dead = others().filter_map(|sink| sink["dead"].as_u64()).sum();
     (sources, [paused, dead])
@@ -392,7 +392,9 @@ mod tests {
             ("c", "ok", 0, 6),
         ];
         let sinks = sinks.map(|(source, state, backlog, dead)| {
-            json!({"source_id": source, "state": state, "backlog": backlog, "dead": dead, "consecutive_failures": 0})
+            let paused_at = (state == "paused").then_some(1);
+            json!({"source_id": source, "state": state, "paused_at": paused_at, "backlog": backlog, "dead": dead,
+                "consecutive_failures": 0})
         });
         let expected = (BTreeSet::from([Some("a".to_owned())]), [4, 11]);
         assert_eq!(waiting_sources(&json!({"sinks": sinks})), expected);
