@@ -1,6 +1,7 @@
 //! The rules that recognize a known symptom, and add its cause and remedy to the list. They often report it before a hook is
 //! affected, but a refusal, a delay or a loss is found without them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::findings::Severity::{Critical, Warning};
@@ -154,6 +155,13 @@ fn sources(health: &Health, to: &mut Finder<'_>) {
         let finding = to.add(Kind::KeysFailing, Warning, Subject::Source(id));
         finding.detail(format!("Hooks that need a new key get 503: {error}"));
     }
+    let waiting = health.orphans.iter().filter(|(_, backlog)| backlog.rows > 0);
+    for id in waiting.map(|((id, _), _)| id).collect::<BTreeSet<_>>() {
+        if let Some(advice) = source_missing(health, id) {
+            to.add(Kind::SourceMisconfigured, Critical, Subject::Source(id))
+                .detail(format!("Deliveries are pending, but {advice}"));
+        }
+    }
     for source in health.sources.iter().filter(|source| !source.is_off) {
         let subject = Subject::Source(&source.source_id);
         if let Some(conflict) = &source.conflict {
@@ -204,6 +212,21 @@ fn sinks(health: &Health, to: &mut Finder<'_>) {
                 .detail(sink.last_error.clone().unwrap_or_default());
         }
     }
+}
+
+/// Returns the advice if the configuration lacks the source of stored deliveries, as after a restore with an old copy of it.
+pub(super) fn source_missing(health: &Health, id: &str) -> Option<String> {
+    // Only a source of the API has a dot in its id. Backups contain it, and its deletion asks for dead letters.
+    let is_of_api = id.contains('.');
+    let is_missing = !(is_of_api && health.has_source_store)
+        && health.sources.binary_search_by(|it| it.source_id.as_str().cmp(id)).is_err();
+    let remedy = if is_of_api { "add source_store, restart" } else { "add the source, reload" };
+    is_missing.then(|| {
+        format!(
+            "the configuration lacks this source, so its URL returns 404: {remedy}, and run \
+             `ankusa ctl dlq replay --source {id}`"
+        )
+    })
 }
 
 fn copies(health: &Health, to: &mut Finder<'_>) {

@@ -1,5 +1,6 @@
 //! Did a hook end undelivered? Each finding comes from a durable fact, and can be dismissed.
 
+use super::causes::source_missing;
 use super::findings::Severity::{Critical, Warning};
 use super::findings::{Finder, Severity, Subject};
 use super::words::count;
@@ -125,26 +126,18 @@ fn dead_letters(health: &Health, to: &mut Finder<'_>) {
         );
     }
     for ((source_id, sink_id), backlog) in &health.orphans {
-        // Only a source of the API has a dot in its id. Backups contain it, and its deletion asks for these dead letters.
-        let is_missing = !(source_id.contains('.') && health.has_source_store)
-            && health.sources.binary_search_by(|it| it.source_id.cmp(source_id)).is_err();
-        let cause = if is_missing { source_missing(source_id) } else { String::new() };
-        add(Subject::Sink(source_id, sink_id), *backlog, is_missing, &cause);
+        let cause = source_missing(health, source_id).map(|advice| format!("; {advice}"));
+        add(
+            Subject::Sink(source_id, sink_id),
+            *backlog,
+            cause.is_some(),
+            cause.as_deref().unwrap_or(""),
+        );
     }
     if let Some(dead) = health.dead.filter(|_| counted == 0) {
         to.add(Kind::DeadLetters, Severity::critical_if(dead >= MANY_DEAD), Subject::Node).hooks =
             dead;
     }
-}
-
-/// A host that was replaced with an old copy of the configuration has hooks of sources that it lacks.
-fn source_missing(id: &str) -> String {
-    let remedy =
-        if id.contains('.') { "add source_store, restart" } else { "add the source, reload" };
-    format!(
-        "; the configuration lacks this source, so its URL returns 404: {remedy}, and run \
-         `ankusa ctl dlq replay --source {id}`"
-    )
 }
 
 /// Returns the stored losses, and those that catch-up and direct mode track.

@@ -138,6 +138,18 @@ fn a_dead_letter_of_a_source_that_the_configuration_lacks_is_critical() {
 }
 
 #[test]
+fn a_pending_delivery_of_a_source_that_the_configuration_lacks_is_critical() {
+    let found = |source_id: &str| {
+        list(|health| {
+            health.sources = vec![source("a", Requests::default())];
+            let backlog = Backlog { rows: 1, ..Backlog::default() };
+            health.orphans.insert((source_id.to_owned(), "w".to_owned()), backlog);
+        })
+    };
+    assert_eq!([found("gone"), found("a")], ["critical source_misconfigured", ""]);
+}
+
+#[test]
 fn a_path_that_accepts_hooks_again_reports_its_rejections_as_past() {
     for (letters, age_ms, expected) in [
         ("auuu", 120_000, "are rejected"),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
@@ -98,13 +98,12 @@ struct Selection {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("of_source").args(["source", "id"]).multiple(true)))]
 pub(super) struct RetryArgs {
     /// Retry only this source's. Default: every source
     #[arg(long, value_name = "ID")]
     source: Option<String>,
     /// Retry only this sink's: its name, or its type and position, such as http:0
-    #[arg(long, value_name = "ID", requires = "of_source")]
+    #[arg(long, value_name = "ID")]
     sink: Option<String>,
     /// Retry only this hook's
     #[arg(long, value_name = "ID")]
@@ -309,8 +308,9 @@ pub(super) async fn retry(
 
 /// Returns the sources with an active sink that may have waiting deliveries; the count of a backlog can lag. Also returns
 /// the paused deliveries and the dead letters of the other sources, which no request will count.
-fn waiting_sources(report: &Value) -> (BTreeSet<Option<String>>, [u64; 2]) {
-    let sinks = || report["sinks"].as_array().into_iter().flatten();
+fn waiting_sources(report: &Value, only: Option<&str>) -> (BTreeSet<Option<String>>, [u64; 2]) {
+    let is_selected = |sink: &&Value| only.is_none_or(|id| sink["sink"] == id);
+    let sinks = || report["sinks"].as_array().into_iter().flatten().filter(is_selected);
     let source = |sink: &Value| sink["source_id"].as_str().map(str::to_owned);
     let sources: BTreeSet<_> = sinks()
         .filter(|sink| sink["state"] != "paused" && sink["state"] != "disabled")
@@ -336,7 +336,10 @@ pub(super) async fn retry_totals(
     let (mut sources, [paused, dead]) = if args.source.is_some() || args.id.is_some() {
         (BTreeSet::from([args.source.clone()]), [0, 0])
     } else {
-        waiting_sources(&Value::Object(Call::get("/v1/sinks").object(client).await?))
+        waiting_sources(
+            &Value::Object(Call::get("/v1/sinks").object(client).await?),
+            args.sink.as_deref(),
+        )
     };
     let initial = [("breakers_closed", 0), ("made_due", 0), ("paused", paused), ("dead", dead)];
     let mut totals = Map::from_iter(initial.map(|(name, count)| (name.to_owned(), json!(count))));
@@ -397,6 +400,8 @@ mod tests {
                 "consecutive_failures": 0})
         });
         let expected = (BTreeSet::from([Some("a".to_owned())]), [4, 11]);
-        assert_eq!(waiting_sources(&json!({"sinks": sinks})), expected);
+        let report = json!({"sinks": sinks});
+        assert_eq!(waiting_sources(&report, None), expected);
+        assert_eq!(waiting_sources(&report, Some("other")), (BTreeSet::new(), [0, 0]));
     }
 }
