@@ -60,7 +60,7 @@ impl Uploader {
         // A failed listing prevents the purge, but not the backup.
         let (objects, began) = (target.objects().await, Instant::now());
         let mut own = self.own_backups(identity, target, objects.as_ref().ok()).await?;
-        self.read_previous(target, before.latest(), &own).await?;
+        self.read_previous(target, before.latest(), identity).await?;
         let marks = self.prepare(identity, target, (&objects, &own), &mut manifest, purpose)?;
         let destination = self.destinations.entry(target.name).or_default();
         let (object, bytes) = destination
@@ -126,7 +126,7 @@ impl Uploader {
         &mut self,
         target: &Target,
         latest: Option<BackupId>,
-        own: &Backups,
+        identity: &Identity,
     ) -> Result<(), BackupError> {
         let destination = self.destinations.entry(target.name).or_default();
         if let Some(latest) = latest
@@ -135,7 +135,7 @@ impl Uploader {
             let read = target.manifest(latest).await;
             // The first purge may delete this backup without reading it. After a take-over it is another node's.
             if let Ok(parsed) = &read
-                && own.0.contains_key(&latest)
+                && identity.lineage.ancestors.contains(latest)
                 && matches!(parsed.check_signature(&target.keys), Err(ManifestError::BadSignature))
             {
                 self.args.handle.found_bad_signatures([latest]);

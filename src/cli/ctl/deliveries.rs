@@ -12,7 +12,7 @@ use super::super::{print, print_error};
 use super::call::{Call, LONG_LIMIT, PageArgs, with_query};
 use super::client::Client;
 use super::jobs::{object, request, show};
-use super::named::Named;
+use super::named::{Named, sinks_of};
 use super::render::{self, Shape};
 
 /// The fields in the tables. `--json` has all of them.
@@ -309,8 +309,10 @@ pub(super) async fn retry(
 /// Returns the sources with an active sink that may have waiting deliveries; the count of a backlog can lag. Also returns
 /// the paused deliveries and the dead letters of the other sources, which no request will count.
 fn waiting_sources(report: &Value, only: Option<&str>) -> (BTreeSet<Option<String>>, [u64; 2]) {
-    let is_selected = |sink: &&Value| only.is_none_or(|id| sink["sink"] == id);
-    let sinks = || report["sinks"].as_array().into_iter().flatten().filter(is_selected);
+    let all = report["sinks"].as_array().into_iter().flatten().zip(sinks_of(report));
+    let selected = all.filter(|(_, known)| only.is_none_or(|typed| known.matches(&json!(typed))));
+    let selected: Vec<&Value> = selected.map(|(sink, _)| sink).collect();
+    let sinks = || selected.iter().copied();
     let source = |sink: &Value| sink["source_id"].as_str().map(str::to_owned);
     let sources: BTreeSet<_> = sinks()
         .filter(|sink| sink["state"] != "paused" && sink["state"] != "disabled")
@@ -396,12 +398,12 @@ mod tests {
         ];
         let sinks = sinks.map(|(source, state, backlog, dead)| {
             let paused_at = (state == "paused").then_some(1);
-            json!({"source_id": source, "state": state, "paused_at": paused_at, "backlog": backlog, "dead": dead,
+            json!({"source_id": source, "type": "http", "state": state, "paused_at": paused_at, "backlog": backlog, "dead": dead,
                 "consecutive_failures": 0})
         });
         let expected = (BTreeSet::from([Some("a".to_owned())]), [4, 11]);
         let report = json!({"sinks": sinks});
         assert_eq!(waiting_sources(&report, None), expected);
-        assert_eq!(waiting_sources(&report, Some("other")), (BTreeSet::new(), [0, 0]));
+        assert_eq!(waiting_sources(&report, Some("http:1")), (BTreeSet::new(), [3, 0]));
     }
 }

@@ -177,7 +177,11 @@ pub(super) async fn known_sinks(
     source: Option<&str>,
 ) -> Result<Vec<KnownSink>, String> {
     let query = [("source_id", source.map(str::to_owned))];
-    let report = look_up(node, with_query("/v1/sinks", query)).await?;
+    Ok(sinks_of(&look_up(node, with_query("/v1/sinks", query)).await?))
+}
+
+/// Returns the sinks of a response to `GET /v1/sinks`, in its order.
+pub(super) fn sinks_of(report: &Value) -> Vec<KnownSink> {
     let (mut known, mut index) = (Vec::<KnownSink>::new(), 0_usize);
     for sink in report["sinks"].as_array().into_iter().flatten() {
         let source = sink["source_id"].clone();
@@ -186,7 +190,7 @@ pub(super) async fn known_sinks(
         let aliases = [json!(positional), json!(index)];
         known.push(KnownSink { source, id: sink["sink"].clone(), aliases });
     }
-    Ok(known)
+    known
 }
 
 async fn look_up(node: &Client, target: String) -> Result<Value, String> {
