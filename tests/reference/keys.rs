@@ -159,7 +159,7 @@ impl<'a> Key<'a> {
         if self.is_required {
             default = "required".to_owned();
         } else if self.path.starts_with("sources.") {
-            // The reference's sources are examples. A value is a default only if its comment does not say otherwise,
+            // The reference's sources are examples. A value is a default only if its comment states no other,
             // and if it is not free text.
             let is_word = self.forms.iter().any(|form| form["enum"].is_array());
             let is_text = default.contains('"') && !is_word;

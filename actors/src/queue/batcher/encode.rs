@@ -96,3 +96,20 @@ pub(in crate::queue) fn claim(
     let (key, hook) = (buffer.split().freeze(), envelope.id);
     Some(Box::new(KeyClaim { key, hook, ttl_ms, held: Held::Nothing, seen: 0 }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hook_never_gets_the_record_of_another_version_of_its_source() {
+        let source = |module: &'static str| {
+            Arc::new(Source { modules: [module].into(), ..Source::new("a", Vec::new()) })
+        };
+        let (mut encoder, all) = (Encoder::new(ValueVersion::V1), Selection::default());
+        for module in ["A", "B", "A"] {
+            let record = encoder.record(&source(module), &all);
+            assert_eq!(record.sinks()[0].sink.module, Some(module));
+        }
+    }
+}
