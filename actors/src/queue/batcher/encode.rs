@@ -99,7 +99,23 @@ pub(in crate::queue) fn claim(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{from_value, json};
+
     use super::*;
+    use crate::model::filter::Selector;
+    use crate::model::ids::HookId;
+
+    #[test]
+    fn a_hook_never_gets_the_record_of_another_selection() {
+        let sink = json!({"type": "http", "url": "https://w.example/", "filter": {"json.n": 1}});
+        let selector = Selector::of(&from_value(json!({"sinks": [sink]})).unwrap()).unwrap();
+        let source = Arc::new(Source { modules: ["A"].into(), ..Source::new("a", Vec::new()) });
+        let mut encoder = Encoder::new(ValueVersion::V1);
+        for (body, sinks) in [(r#"{"n":1}"#, 1), (r#"{"n":2}"#, 0), (r#"{"n":1}"#, 1)] {
+            let selection = selector.select(&Envelope::new(HookId::v7(1, 2), "a", body));
+            assert_eq!(encoder.record(&source, &selection).sinks().len(), sinks, "{body}");
+        }
+    }
 
     #[test]
     fn a_hook_never_gets_the_record_of_another_version_of_its_source() {
