@@ -10,8 +10,8 @@ use http::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
 };
 use percent_encoding::{CONTROLS, utf8_percent_encode};
-use sha2::{Digest, Sha256};
 
+use ankusa_actors::model::digest::sha256;
 use ankusa_actors::model::envelope::{Envelope, VerificationTerm};
 use ankusa_actors::model::filter::EVENT_TYPE_HEADER;
 use ankusa_actors::model::forward::{self, DropReason};
@@ -341,7 +341,7 @@ impl Values {
 
     fn sha256_hex(&mut self, bytes: &[u8]) -> Option<HeaderValue> {
         let mut digits = [0; 64];
-        hex::encode_to_slice(Sha256::digest(bytes), &mut digits).ok()?;
+        hex::encode_to_slice(sha256(bytes), &mut digits).ok()?;
         self.of(&digits)
     }
 

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use sha2::{Digest, Sha256};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -29,7 +28,7 @@ use crate::model::audit::Entry;
 use crate::model::backup::lineage::Fork;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::digest::hex;
+use crate::model::digest::sha256_hex;
 use crate::model::ids::Seq;
 use crate::model::keys::{META_ARCHIVE_RECONCILE, META_NEXT_SEQ, read_u64};
 use crate::model::value_version::ValueVersion;
@@ -301,7 +300,7 @@ impl WatcherState {
             window.include(*record.restored_at_ms.insert(clock.now_ms()));
         }
         let Some(report) = record.report(&LogFacts::read(&committer.store)?) else { return Ok(()) };
-        let digest = hex(&Sha256::digest(report.to_string()));
+        let digest = sha256_hex(report.to_string().as_bytes());
         if digest == record.audited {
             return Ok(());
         }

@@ -8,12 +8,12 @@ use ankusa_actors::claim_check::{
     ClaimCheckSettings, IntegrityCheck, ReadSettings, StorePlacement,
 };
 use ankusa_actors::model::claim::{KeyLayout, REF_KEY_MIN_BYTES, RefKeys};
+use ankusa_actors::model::digest::sha256;
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::BlobScope;
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::admin::MIN_TOKEN_BYTES;
 use super::secrets::split_keys;
@@ -199,7 +199,7 @@ impl ClaimTokenConfig {
     /// Returns the token's SHA-256; `None` if there is no `token`, and `sha256` is not 64 hex digits.
     pub(crate) fn digest(&self) -> Option<[u8; 32]> {
         if let Some(token) = &self.token {
-            return Some(Sha256::digest(token.reveal()).into());
+            return Some(sha256(token.reveal()));
         }
         let mut digest = [0; 32];
         hex::decode_to_slice(self.sha256.as_ref()?.reveal(), &mut digest).ok().map(|()| digest)

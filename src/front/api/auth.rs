@@ -8,7 +8,6 @@ use axum::response::{IntoResponse, Response};
 use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use hyper::{HeaderMap, StatusCode, Uri};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 
 use super::caller::Principal;
 use super::hosts::AllowedHosts;
@@ -16,6 +15,7 @@ use super::refusal::Refusal;
 use crate::config::{
     AdminConfig, ClaimAuthConfig, ClaimAuthMode, ClaimTokenConfig, Secret, TokenConfig,
 };
+use ankusa_actors::model::digest::sha256;
 
 /// Checks requests against tokens and scopes. Without tokens it allows every request: the port is then on loopback, or is a
 /// socket protected by its file mode. Clones share their rules, which a reload replaces.
@@ -114,7 +114,7 @@ impl Authorizer {
         };
         let for_all = |token: &Secret| Token {
             name: "token".to_owned(),
-            digest: Sha256::digest(token.reveal()).into(),
+            digest: sha256(token.reveal()),
             scopes: vec!["*".to_owned()],
         };
         self.rules.store(Arc::new(Rules {
@@ -149,7 +149,7 @@ impl Rules {
     fn new(tokens: &[TokenConfig], hosts: Option<AllowedHosts>) -> Self {
         let token = |config: &TokenConfig| Token {
             name: config.name.clone(),
-            digest: Sha256::digest(config.token.reveal().as_bytes()).into(),
+            digest: sha256(config.token.reveal().as_bytes()),
             scopes: config.scopes.clone(),
         };
         Self { tokens: tokens.iter().map(token).collect(), hosts, requires_certificate: false }
@@ -175,8 +175,7 @@ impl Rules {
         let given = given.and_then(|value| value.split_once(' '));
         let given = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
         let given = given.map(|(_, token)| token.trim_start_matches(' '));
-        let digest: [u8; 32] =
-            Sha256::digest(given.ok_or(Refused::Unauthorized)?.as_bytes()).into();
+        let digest = sha256(given.ok_or(Refused::Unauthorized)?.as_bytes());
         let known = self.tokens.iter().find(|token| token.digest == digest);
         known.map(Some).ok_or(Refused::Unauthorized)
     }

@@ -14,8 +14,8 @@ use std::io::{self, Read, Write as _};
 use std::path::Path;
 
 use ankusa_actors::model::cf::Cf;
-use ankusa_actors::model::digest::hex;
-use sha2::{Digest, Sha256};
+use ankusa_actors::model::digest::{hex, sha256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 pub(crate) const NAME: &str = "SEAL";
 const TEMPORARY: &str = "SEAL.tmp";
@@ -95,7 +95,7 @@ impl Seal {
             }
             text.push_str("closed cleanly\n");
         }
-        let sum = hex(&Sha256::digest(&text));
+        let sum = hex(&sha256(&text));
         let _ = writeln!(text, "sha256 {sum}");
         text
     }
@@ -171,15 +171,15 @@ pub(crate) fn write(store: &Path, seal: &Seal) -> io::Result<()> {
 /// for sealing, hashes the entire file and then fsyncs it. Otherwise a power cut could lose bytes that the seal covers.
 pub(crate) fn hash_prefix(path: &Path, len: Option<u64>) -> io::Result<(u64, String)> {
     let file = File::open(path)?;
-    let mut sha = Sha256::new();
+    let mut sha = Context::new(&SHA256);
     let bytes = io::copy(&mut (&file).take(len.unwrap_or(u64::MAX)), &mut Hasher(&mut sha))?;
     if len.is_none() {
         file.sync_all()?;
     }
-    Ok((bytes, hex(&sha.finalize())))
+    Ok((bytes, hex(sha.finish().as_ref())))
 }
 
-struct Hasher<'a>(&'a mut Sha256);
+struct Hasher<'a>(&'a mut Context);
 
 impl io::Write for Hasher<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -200,7 +200,7 @@ mod tests {
         Seal {
             manifest: "MANIFEST-000012".to_owned(),
             manifest_bytes: 1_334,
-            manifest_sha256: hex(&Sha256::digest(b"a manifest")),
+            manifest_sha256: hex(&sha256(b"a manifest")),
             next_seq: 1_501,
             state: State::Open,
         }
@@ -257,7 +257,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         fs::write(&path, b"abcdef").unwrap();
-        let sum = |bytes: &[u8]| hex(&Sha256::digest(bytes));
+        let sum = |bytes: &[u8]| hex(&sha256(bytes));
         assert_eq!(hash_prefix(&path, None).unwrap(), (6, sum(b"abcdef")));
         assert_eq!(hash_prefix(&path, Some(3)).unwrap(), (3, sum(b"abc")));
         assert_eq!(hash_prefix(&path, Some(9)).unwrap(), (6, sum(b"abcdef")));

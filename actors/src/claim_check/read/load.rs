@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use sha2::{Digest, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::claim_check::stores::{ClaimStores, Location, ReadError};
 use crate::model::claim::pack::{self, MANIFEST_HEAD_BYTES, Manifest, PackError, Placement};
 use crate::model::claim::{ClaimId, PackId};
+use crate::model::digest;
 use crate::ports::{Cpu, GET_MAX_BYTES};
 
 /// The largest read under one deadline. A larger claim is read in steps.
@@ -96,8 +96,7 @@ impl Loader {
                 let loaded = self.exactly(pack, Placement { offset, length }, known).await?;
                 let Some(expected) = sha256 else { return Ok(loaded) };
                 let bytes = loaded.bytes.clone();
-                let digest =
-                    self.cpu.run_blocking(move || <[u8; 32]>::from(Sha256::digest(&bytes)));
+                let digest = self.cpu.run_blocking(move || digest::sha256(&bytes));
                 let is_intact = digest.await.ok_or(ReadError::Interrupted)? == expected;
                 if is_intact { Ok(loaded) } else { Err(PackError::Mismatch(id).into()) }
             }

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use aws_lc_rs::hmac::{HMAC_SHA256, Key};
 use base64::Engine;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
+
+use crate::model::digest::hmac_of;
 
 /// The rest of a secret with this prefix is base64. Any other secret is used as raw bytes.
 const ENCODED_PREFIX: &str = "whsec_";
@@ -26,7 +27,7 @@ pub enum BadSecret {
 /// The keys of one sink, each as an already keyed HMAC state, so that signing only hashes the message.
 #[derive(Clone)]
 pub struct Signer {
-    keyed: Vec<Hmac<Sha256>>,
+    keyed: Vec<Key>,
 }
 
 impl Signer {
@@ -62,19 +63,15 @@ impl Signer {
         out: &mut impl fmt::Write,
     ) -> fmt::Result {
         for (index, keyed) in self.keyed.iter().enumerate() {
-            let mut mac = keyed.clone();
-            for part in [id.as_bytes(), b".", timestamp, b".", body] {
-                mac.update(part);
-            }
-            let tag = mac.finalize().into_bytes();
+            let tag = hmac_of(keyed, &[id.as_bytes(), b".", timestamp, b".", body]);
             out.write_str(if index == 0 { "v1," } else { " v1," })?;
-            write!(out, "{}", Base64Display::new(&tag, &STANDARD))?;
+            write!(out, "{}", Base64Display::new(tag.as_ref(), &STANDARD))?;
         }
         Ok(())
     }
 }
 
-fn key(secret: &str) -> Result<Hmac<Sha256>, BadSecret> {
+fn key(secret: &str) -> Result<Key, BadSecret> {
     if secret.trim().is_empty() {
         return Err(BadSecret::Empty);
     }
@@ -89,8 +86,7 @@ fn key(secret: &str) -> Result<Hmac<Sha256>, BadSecret> {
     if bytes.is_empty() {
         return Err(BadSecret::Empty);
     }
-    // HMAC accepts a key of any length, so this error cannot occur.
-    Hmac::new_from_slice(bytes).map_err(|_| BadSecret::Empty)
+    Ok(Key::new(HMAC_SHA256, bytes))
 }
 
 #[cfg(test)]

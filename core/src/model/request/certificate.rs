@@ -8,12 +8,13 @@ mod name;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use sha2::{Digest, Sha256};
 use x509_parser::asn1_rs::{Class, Tag};
 use x509_parser::certificate::X509CertificateParser;
 use x509_parser::error::X509Error;
 use x509_parser::nom::Parser;
 use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
+
+use crate::model::digest::sha256;
 
 /// The maximum number of names per certificate. A certificate with more is rejected.
 const MAX_NAMES: usize = 1_000;
@@ -85,7 +86,7 @@ impl Certificate {
             subject,
             common_names,
             alt_names,
-            public_key_sha256: Sha256::digest(certificate.public_key().raw).into(),
+            public_key_sha256: sha256(certificate.public_key().raw),
             not_before_s: certificate.validity().not_before.timestamp(),
             not_after_s: certificate.validity().not_after.timestamp(),
         })

@@ -8,11 +8,11 @@ mod spelling;
 use std::borrow::Cow;
 use std::fmt;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-use sha2::{Digest, Sha256};
 
 pub use self::spelling::fold_ordering_keys;
 use super::header_name::is_header_name;
@@ -206,8 +206,11 @@ pub fn lane(source_id: &str, sink: u16, key: &[u8]) -> u128 {
 }
 
 fn hash(parts: &[&[u8]]) -> u128 {
-    let digest = parts.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
-    digest.iter().take(16).fold(0, |lane, byte| lane << 8 | u128::from(*byte))
+    let mut digest = Context::new(&SHA256);
+    for part in parts {
+        digest.update(part);
+    }
+    digest.finish().as_ref().iter().take(16).fold(0, |lane, byte| lane << 8 | u128::from(*byte))
 }
 
 /// Returns a header's value. Repeated values are joined as they are when forwarded to a sink.

@@ -2,9 +2,8 @@
 
 use std::net::IpAddr;
 
-use sha2::{Digest, Sha256};
-
 use super::certificate::{BadCertificate, Certificate};
+use crate::model::digest::sha256;
 
 /// The identity in a client certificate that a configured CA has signed. A client without a certificate has no identity,
 /// and one with an invalid certificate fails the TLS handshake.
@@ -39,7 +38,7 @@ impl PeerIdentity {
             emails: certificate.alt_names.emails,
             uris: certificate.alt_names.uris,
             ips: certificate.alt_names.ips,
-            certificate_sha256: Sha256::digest(der).into(),
+            certificate_sha256: sha256(der),
             public_key_sha256: certificate.public_key_sha256,
         })
     }

@@ -7,11 +7,10 @@
 use std::fmt;
 use std::ops::Range;
 
-use sha2::{Digest, Sha256};
-
 use super::delivery::DeliveryRow;
 use super::ids::{HookId, Seq, TenantOrd};
 use super::keys::{ActiveKey, DeliveryKey, DueKey};
+use crate::model::digest::sha256;
 pub use crate::model::keys::meta::META_RECEIPTS;
 
 /// The module atom that delivery rows store for a `pull` sink.
@@ -72,7 +71,7 @@ impl QueueId {
     const FIRST: u64 = 1 << 52;
 
     pub fn of(source_id: &str, sink: &str) -> Self {
-        let digest = Sha256::digest([source_id, sink].join("/"));
+        let digest = sha256([source_id, sink].join("/"));
         let start = digest.first_chunk().copied().map_or(0, u64::from_be_bytes);
         Self(Self::FIRST + (start >> 12))
     }
@@ -118,7 +117,7 @@ impl Receipt {
 
     /// Tells the leases of a row apart: the attempt, from 1, plus a hash of the replay job that restarted the attempts.
     pub fn lease_number(row: &DeliveryRow) -> u32 {
-        let hash = row.replay.as_ref().and_then(|id| Sha256::digest(id).first_chunk().copied());
+        let hash = row.replay.as_ref().and_then(|id| sha256(id).first_chunk().copied());
         hash.map_or(0, u32::from_be_bytes).wrapping_add(row.attempts).wrapping_add(1)
     }
 

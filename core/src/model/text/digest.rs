@@ -1,10 +1,30 @@
-//! Hex-encoded SHA-256, as used in headers and messages.
+//! SHA-256 and its HMAC. AWS-LC computes them: on a CPU without SHA instructions it takes half the time of the `sha2` crate.
 
-use sha2::{Digest, Sha256};
+use aws_lc_rs::{digest, hmac};
+
+#[doc(hidden)]
+pub fn sha256(bytes: impl AsRef<[u8]>) -> [u8; 32] {
+    let mut sum = [0; digest::SHA256_OUTPUT_LEN];
+    sum.copy_from_slice(digest::digest(&digest::SHA256, bytes.as_ref()).as_ref());
+    sum
+}
 
 /// Returns the SHA-256 as 64 lowercase hex digits.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes))
+    hex(&sha256(bytes))
+}
+
+pub(crate) fn hmac_sha256(key: &[u8], message: &[u8]) -> hmac::Tag {
+    hmac_of(&hmac::Key::new(hmac::HMAC_SHA256, key), &[message])
+}
+
+/// Returns the HMAC of the concatenated parts.
+pub(crate) fn hmac_of(key: &hmac::Key, parts: &[&[u8]]) -> hmac::Tag {
+    let mut context = hmac::Context::with_key(key);
+    for part in parts {
+        context.update(part);
+    }
+    context.sign()
 }
 
 /// Encodes each byte as two lowercase hex digits.

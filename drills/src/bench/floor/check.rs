@@ -2,20 +2,18 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use hmac::{Hmac, KeyInit, Mac};
+use aws_lc_rs::hmac;
 use hyper::HeaderMap;
-use sha2::Sha256;
 
 use crate::harness::load::SECRET;
 
-/// An HMAC that is keyed once and cloned for each request.
+/// An HMAC that is keyed once.
 #[derive(Clone)]
-pub(super) struct Key(Hmac<Sha256>);
+pub(super) struct Key(hmac::Key);
 
 impl Key {
-    /// Never returns `None`: HMAC accepts a key of any length.
-    pub(super) fn new() -> Option<Self> {
-        Hmac::new_from_slice(SECRET.as_bytes()).ok().map(Self)
+    pub(super) fn new() -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()))
     }
 
     /// Returns whether GitHub's signature header matches the body.
@@ -25,9 +23,7 @@ impl Key {
             return false;
         };
         let Some(signature) = from_hex(signature) else { return false };
-        let mut mac = self.0.clone();
-        mac.update(body);
-        mac.verify_slice(&signature).is_ok()
+        hmac::verify(&self.0, body, &signature).is_ok()
     }
 }
 
@@ -78,7 +74,7 @@ mod tests {
 
     #[test]
     fn only_the_right_signature_fits() {
-        let key = Key::new().unwrap();
+        let key = Key::new();
         let body = body(1);
         let with = |value: &str| {
             let mut headers = HeaderMap::new();

@@ -36,7 +36,7 @@ pub(super) fn serve(keep: impl Keep) -> Result<(), FloorError> {
 }
 
 async fn accept(keep: impl Keep) -> Result<(), FloorError> {
-    let key = Key::new().ok_or("HMAC takes any key")?;
+    let key = Key::new();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     say(&listener.local_addr()?.port().to_string())?;
     loop {

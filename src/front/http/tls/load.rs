@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ankusa_actors::model::certificate::Certificate;
+use ankusa_actors::model::digest::sha256;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
-use sha2::{Digest, Sha256};
 
 use crate::config::{ClientAuth, TlsConfig};
 
@@ -67,16 +67,12 @@ impl Files {
 
     /// Returns a digest that is equal if the files have the same contents or the same read errors.
     pub(super) fn digest(&self) -> [u8; 32] {
-        let mut digest = Sha256::new();
-        for file in [&self.certificates, &self.key, &self.authorities] {
-            let part: [u8; 32] = match file {
-                None => [0; 32],
-                Some(Ok(bytes)) => Sha256::digest(bytes).into(),
-                Some(Err(problem)) => Sha256::digest(problem).into(),
-            };
-            digest.update(part);
-        }
-        digest.finalize().into()
+        let parts = [&self.certificates, &self.key, &self.authorities].map(|file| match file {
+            None => [0; 32],
+            Some(Ok(bytes)) => sha256(bytes),
+            Some(Err(problem)) => sha256(problem),
+        });
+        sha256(parts.as_flattened())
     }
 
     /// Builds the server configuration. Returns `None` if no files are configured.

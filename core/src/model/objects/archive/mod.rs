@@ -13,7 +13,7 @@ mod manifest;
 mod row;
 mod segment;
 
-use sha2::{Digest, Sha256};
+use crate::model::digest::sha256;
 
 pub use index::{Index, Location};
 pub use layout::{Day, Directory, Layout, SegmentName, is_same_node, node_name};
@@ -79,11 +79,11 @@ impl FormatError {
 
 /// Appends the SHA-256 of `object` to it, and returns the digest.
 fn append_trailer(object: &mut Vec<u8>) -> [u8; TRAILER_BYTES] {
-    let digest: [u8; TRAILER_BYTES] = Sha256::digest(&*object).into();
+    let digest = sha256(&*object);
     object.extend_from_slice(&digest);
     digest
 }
 
 fn is_digest_of(content: &[u8], trailer: &[u8; TRAILER_BYTES]) -> bool {
-    Sha256::digest(content).as_slice() == trailer
+    sha256(content) == *trailer
 }

@@ -2,12 +2,10 @@
 
 use std::fmt;
 
-use hmac::{Hmac, KeyInit, Mac};
 use serde_json::Value;
-use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
-use crate::model::digest::hex;
+use crate::model::digest::{hex, hmac_sha256};
 
 pub const SIGNING_KEY_MIN_BYTES: usize = 32;
 
@@ -26,12 +24,12 @@ impl SigningKeys {
 
     #[doc(hidden)]
     pub fn sign(&self, text: &str) -> Option<String> {
-        signature(self.0.first()?, text)
+        Some(signature(self.0.first()?, text))
     }
 
     #[doc(hidden)]
     pub fn verifies(&self, text: &str, claimed: &str) -> bool {
-        let mut signatures = self.0.iter().filter_map(|key| signature(key, text));
+        let mut signatures = self.0.iter().map(|key| signature(key, text));
         signatures.any(|own| own.as_bytes().ct_eq(claimed.as_bytes()).into())
     }
 }
@@ -42,10 +40,8 @@ impl fmt::Debug for SigningKeys {
     }
 }
 
-fn signature(key: &str, text: &str) -> Option<String> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).ok()?;
-    mac.update(text.as_bytes());
-    Some(hex(&mac.finalize().into_bytes()))
+fn signature(key: &str, text: &str) -> String {
+    hex(hmac_sha256(key.as_bytes(), text.as_bytes()).as_ref())
 }
 
 /// JSON without whitespace, with the members sorted at every depth.

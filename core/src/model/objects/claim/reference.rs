@@ -12,11 +12,10 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
 use super::ClaimId;
+use crate::model::digest::hmac_sha256;
 use crate::model::ids::is_name;
 
 const URN: &str = "urn:ankusa:claim:";
@@ -127,7 +126,7 @@ impl RefKeys {
     /// Builds a reference that is valid through `exp_s`. Without keys, it is unsigned and never expires.
     pub fn reference(&self, tenant: &str, id: ClaimId, exp_s: u64) -> ClaimRef {
         let exp_s = exp_s.clamp(1, MAX_EXP_S);
-        let text = self.0.first().and_then(|key| sign(key, tenant, id, exp_s));
+        let text = self.0.first().map(|key| sign(key, tenant, id, exp_s));
         let signature = text.map(|text| Signature { exp_s, text });
         ClaimRef { tenant: tenant.to_owned(), id, signature }
     }
@@ -146,8 +145,7 @@ impl RefKeys {
             let is_accepted = self.is_empty() || accept_unsigned;
             return if is_accepted { Ok(()) } else { Err(RefRejection::Unsigned) };
         };
-        let mut valid =
-            self.0.iter().filter_map(|key| sign(key, &reference.tenant, reference.id, *exp_s));
+        let mut valid = self.0.iter().map(|key| sign(key, &reference.tenant, reference.id, *exp_s));
         if !valid.any(|valid| valid.as_bytes().ct_eq(text.as_bytes()).into()) {
             return Err(RefRejection::BadSignature);
         }
@@ -161,8 +159,7 @@ impl fmt::Debug for RefKeys {
     }
 }
 
-fn sign(key: &str, tenant: &str, id: ClaimId, exp_s: u64) -> Option<String> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).ok()?;
-    mac.update(format!("{URN}v2:{tenant}:{id}:{exp_s}").as_bytes());
-    Some(URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
+fn sign(key: &str, tenant: &str, id: ClaimId, exp_s: u64) -> String {
+    let text = format!("{URN}v2:{tenant}:{id}:{exp_s}");
+    URL_SAFE_NO_PAD.encode(hmac_sha256(key.as_bytes(), text.as_bytes()))
 }

@@ -10,11 +10,10 @@
 //! The signature covers the digest, and so the log and the number: a signed object is valid only under its own key.
 
 use bytes::{Buf, BufMut, Bytes};
-use sha2::{Digest, Sha256};
 
 use super::LogRecord;
 use crate::model::backup::SigningKeys;
-use crate::model::digest::{hex, sha256_hex};
+use crate::model::digest::{hex, sha256, sha256_hex};
 
 const MAGIC: &[u8] = b"ANKL";
 const VERSION: u8 = 1;
@@ -76,7 +75,7 @@ impl LogObject {
                 put_field(&mut out, field);
             }
         }
-        let digest = Sha256::digest(&out);
+        let digest = sha256(&out);
         out.put_slice(&digest);
         out.put_slice(keys.sign(&signed_text(&digest)).unwrap_or_default().as_bytes());
         out.resize(length, 0);
@@ -106,7 +105,7 @@ impl LogObject {
         }
         let content = object.slice(..object.len() - DIGEST_BYTES - SIGNATURE_BYTES);
         let (digest, signature) = object[content.len()..].split_at(DIGEST_BYTES);
-        if Sha256::digest(&content)[..] != *digest {
+        if sha256(&content)[..] != *digest {
             return Err("an object has the wrong checksum");
         }
         let signature = String::from_utf8_lossy(signature);
@@ -169,5 +168,5 @@ pub fn decode_floor(object: &[u8]) -> Option<u64> {
 pub fn decode_log_id(object: &[u8]) -> u128 {
     let text = str::from_utf8(object).ok().map(str::trim).filter(|text| text.len() == 32);
     let id = text.and_then(|text| u128::from_str_radix(text, 16).ok());
-    id.unwrap_or_else(|| (&Sha256::digest(object)[..]).get_u128())
+    id.unwrap_or_else(|| (&sha256(object)[..]).get_u128())
 }

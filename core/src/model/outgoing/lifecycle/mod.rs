@@ -2,14 +2,13 @@
 
 mod incarnation;
 
-use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Value, json};
-use sha2::Sha256;
 
 pub use incarnation::{BadIncarnation, Incarnations};
 
 use crate::model::audit::AuditRow;
 use crate::model::date::rfc3339_of_ms;
+use crate::model::digest::hmac_sha256;
 use crate::model::envelope::Envelope;
 use crate::model::etf::TermWriter;
 use crate::model::ids::{DEFAULT_TENANT, HookId, LIFECYCLE_SOURCE};
@@ -62,9 +61,8 @@ impl EventOrigin<'_> {
         if let Some(incarnation) = incarnation {
             writer.text(incarnation);
         }
-        let mut mac = Hmac::<Sha256>::new_from_slice(self.key).ok()?;
-        mac.update(&term);
-        Some(HookId::v8(u128::from_be_bytes(*mac.finalize().into_bytes().first_chunk()?)))
+        let tag = hmac_sha256(self.key, &term);
+        Some(HookId::v8(u128::from_be_bytes(*tag.as_ref().first_chunk()?)))
     }
 
     /// Returns a row's event as the hook that a sink receives. `None` if its type is unknown or `entity` is not JSON.

@@ -56,7 +56,7 @@ fn a_certificate_is_read_as_openssl_reads_it() {
         emails: expected.alt_names.emails,
         uris: expected.alt_names.uris,
         ips: expected.alt_names.ips,
-        certificate_sha256: Sha256::digest(whole()).into(),
+        certificate_sha256: sha256(whole()),
         public_key_sha256: expected.public_key_sha256,
     };
     assert_eq!(PeerIdentity::from_certificate(&whole()), Ok(identity));

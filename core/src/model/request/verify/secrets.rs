@@ -2,14 +2,13 @@
 
 use std::fmt;
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use hmac::{Hmac, KeyInit, Mac};
-use sha1::Sha1;
-use sha2::{Sha256, Sha512};
 
 use super::descriptor::{Encoding, HashFunction, SecretDecode};
+use crate::model::digest::hmac_of;
 
 /// The maximum number of secrets per source. Each secret is tried for every hook that the earlier ones do not match.
 pub const MAX_SECRETS: usize = 8;
@@ -90,10 +89,9 @@ impl fmt::Debug for Secrets {
 
 /// An HMAC state that has processed only its key.
 #[derive(Clone)]
-pub(super) enum Key {
-    Sha256(Hmac<Sha256>),
-    Sha512(Hmac<Sha512>),
-    Sha1(Hmac<Sha1>),
+pub(super) struct Key {
+    hash: HashFunction,
+    keyed: hmac::Key,
 }
 
 impl Key {
@@ -121,41 +119,25 @@ impl Key {
         if bytes.is_empty() {
             return Err(SecretError::Empty);
         }
-        // HMAC accepts a key of any length, so the error below cannot occur.
-        let keyed = match hash {
-            HashFunction::Sha256 => Hmac::new_from_slice(bytes).map(Self::Sha256),
-            HashFunction::Sha512 => Hmac::new_from_slice(bytes).map(Self::Sha512),
-            HashFunction::Sha1 => Hmac::new_from_slice(bytes).map(Self::Sha1),
+        let algorithm = match hash {
+            HashFunction::Sha256 => hmac::HMAC_SHA256,
+            HashFunction::Sha512 => hmac::HMAC_SHA512,
+            HashFunction::Sha1 => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
         };
-        keyed.map_err(|_| SecretError::Empty)
+        Ok(Self { hash, keyed: hmac::Key::new(algorithm, bytes) })
     }
 
     pub(super) const fn hash(&self) -> HashFunction {
-        match self {
-            Self::Sha256(_) => HashFunction::Sha256,
-            Self::Sha512(_) => HashFunction::Sha512,
-            Self::Sha1(_) => HashFunction::Sha1,
-        }
+        self.hash
     }
 
     /// Returns the signature of the concatenated parts, encoded as in the header.
     pub(super) fn sign(&self, parts: &[&[u8]], encoding: Encoding) -> EncodedSignature {
-        match self {
-            Self::Sha256(keyed) => sign(keyed.clone(), parts, encoding),
-            Self::Sha512(keyed) => sign(keyed.clone(), parts, encoding),
-            Self::Sha1(keyed) => sign(keyed.clone(), parts, encoding),
+        let tag = hmac_of(&self.keyed, parts);
+        match encoding {
+            Encoding::Hex => EncodedSignature::hex(tag.as_ref()),
+            Encoding::Base64 => EncodedSignature::base64(tag.as_ref()),
         }
-    }
-}
-
-fn sign(mut mac: impl Mac, parts: &[&[u8]], encoding: Encoding) -> EncodedSignature {
-    for part in parts {
-        mac.update(part);
-    }
-    let digest = mac.finalize().into_bytes();
-    match encoding {
-        Encoding::Hex => EncodedSignature::hex(&digest),
-        Encoding::Base64 => EncodedSignature::base64(&digest),
     }
 }
 

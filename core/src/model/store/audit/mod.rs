@@ -4,15 +4,13 @@ mod filter;
 mod row;
 mod term;
 
-use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Map, Value};
-use sha2::Sha256;
 
 pub use filter::AuditFilter;
 pub use row::{AuditRow, AuditRowError, Usage};
 
 use super::etf::TermWriter;
-use crate::model::digest::hex;
+use crate::model::digest::{hex, hmac_sha256};
 
 /// The maximum size of a row's detail as JSON, in bytes. A larger one is stored as `{"truncated": true}`.
 const MAX_DETAIL_BYTES: usize = 64 << 10;
@@ -140,8 +138,8 @@ impl Entry {
             action: self.action.to_owned(),
             tenant: self.tenant.clone(),
             resource: Some(self.resource.clone()),
-            before_hash: self.before.as_ref().and_then(|subject| subject_hash(key, subject)),
-            after_hash: self.after.as_ref().and_then(|subject| subject_hash(key, subject)),
+            before_hash: self.before.as_ref().map(|subject| subject_hash(key, subject)),
+            after_hash: self.after.as_ref().map(|subject| subject_hash(key, subject)),
             result: self.outcome.as_str().to_owned(),
             revision: self.revision,
             detail: if fits { self.detail.clone() } else { truncated() },
@@ -151,10 +149,8 @@ impl Entry {
 }
 
 /// HMAC-SHA256 of the subject's deterministic term. It is keyed, so that a reader cannot use it to guess a secret.
-fn subject_hash(key: &[u8], subject: &Value) -> Option<String> {
+fn subject_hash(key: &[u8], subject: &Value) -> String {
     let mut encoded = Vec::new();
     term::write(&mut TermWriter::versioned(&mut encoded), subject);
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).ok()?;
-    mac.update(&encoded);
-    Some(hex(&mac.finalize().into_bytes()))
+    hex(hmac_sha256(key, &encoded).as_ref())
 }

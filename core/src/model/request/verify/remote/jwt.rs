@@ -4,12 +4,12 @@
 //! `jwk` and `x5c`) are ignored.
 
 use serde_json::{Map, Value};
-use sha2::{Digest, Sha256};
 
 use super::super::credential::{BearerVerifier, digest};
 use super::super::secrets::from_base64url;
 use super::key_set::algorithm;
 use super::{Content, KeyUrl, Reason, Request, Signed, Window};
+use crate::model::digest::sha256;
 
 /// The maximum length of a token, in bytes.
 const MAX_TOKEN_BYTES: usize = 16 << 10;
@@ -44,7 +44,7 @@ impl Rules {
         };
         let has_hash = |name: &String| {
             let sent = token.claims.get(name).and_then(Value::as_str);
-            sent.is_some_and(|sent| digest(sent) == Ok(Sha256::digest(body).into()))
+            sent.is_some_and(|sent| digest(sent) == Ok(sha256(body)))
         };
         let is_valid = self.claims.iter().all(has) && self.body_hash_claim.iter().all(has_hash);
         if is_valid { Ok((token, algorithm)) } else { Err(Reason::NoMatch) }
