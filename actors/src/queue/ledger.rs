@@ -330,6 +330,21 @@ mod tests {
         assert!(ledger.is_clean());
     }
 
+    #[test]
+    fn a_fenced_hook_never_reaches_dispatch_in_memory() {
+        let copy = |seq| {
+            let value = bytes::Bytes::new();
+            SyncedHook { seq: Seq(seq), value, at_ms: 0, rows: Vec::new(), archive: true }
+        };
+        let ledger = Ledger::default();
+        ledger.attach_copies(vec![copy(1)]);
+        ledger.fence();
+        ledger.fenced();
+        ledger.attach_copies(vec![copy(2), copy(3)]);
+        let taken: Vec<_> = ledger.take_copies(Seq(2)).iter().map(|hook| hook.seq).collect();
+        assert_eq!(taken, [Seq(2)]);
+    }
+
     fn caller(answer: CommitAnswer) -> (Caller, Waiting) {
         let (reply, waiting) = reply();
         assert!(reply.start());

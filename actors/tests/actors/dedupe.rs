@@ -309,6 +309,22 @@ async fn expired_keys_are_ended_every_ten_seconds_and_full_chunks_follow_each_ot
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sweep_pauses_for_half_the_period_in_which_its_chunk_expired() {
+    let mut bench = bench();
+    bench.settings.dedupe.sweep_chunk = 2;
+    let node = bench.start().await;
+    // The keys expire at 62, 64, 66 and 68 s, and the sweep at 70 s finds all of them.
+    for key in ["a", "b", "c", "d"] {
+        secs(2).await;
+        acked(&bench, &node, key, key).await;
+    }
+    millis(TTL_MS + 2_500).await;
+    assert_eq!(keys(&bench).len(), 2);
+    secs(1).await;
+    assert_eq!(keys(&bench), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_taken_again_while_it_is_swept_is_left_alone() {
     let mut bench = bench();
     bench.settings.dedupe.sweep_interval_ms = 1_000;

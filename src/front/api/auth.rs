@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ankusa_actors::model::digest::sha256;
 use arc_swap::ArcSwap;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -15,7 +16,6 @@ use super::refusal::Refusal;
 use crate::config::{
     AdminConfig, ClaimAuthConfig, ClaimAuthMode, ClaimTokenConfig, Secret, TokenConfig,
 };
-use ankusa_actors::model::digest::sha256;
 
 /// Checks requests against tokens and scopes. Without tokens it allows every request: the port is then on loopback, or is a
 /// socket protected by its file mode. Clones share their rules, which a reload replaces.
