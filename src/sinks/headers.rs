@@ -5,13 +5,13 @@
 use std::fmt::{Display, Write};
 use std::sync::{Arc, OnceLock};
 
-use ankusa_actors::model::digest::sha256;
 use bytes::{Bytes, BytesMut};
 use http::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
 };
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
+use ankusa_actors::model::digest::sha256;
 use ankusa_actors::model::envelope::{Envelope, VerificationTerm};
 use ankusa_actors::model::filter::EVENT_TYPE_HEADER;
 use ankusa_actors::model::forward::{self, DropReason};
