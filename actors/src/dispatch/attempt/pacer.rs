@@ -66,6 +66,13 @@ impl Pacer {
         Self { policy, origin: now, bucket: 0, ramp: None, last_pause: Duration::ZERO }
     }
 
+    /// Continues the rate limit of the sink's previous definition, unless the limit itself has changed.
+    pub(crate) fn continue_from(&mut self, previous: &Self) {
+        if self.policy.rate_limit == previous.policy.rate_limit {
+            (self.origin, self.bucket) = (previous.origin, previous.bucket);
+        }
+    }
+
     /// Returns the limit that prevents another attempt, if any. A ramp-up ignores stalled attempts, so that hooks that hang
     /// cannot block it.
     pub(crate) fn hold(&self, running: usize, stalled: usize, now: Instant) -> Option<Hold> {

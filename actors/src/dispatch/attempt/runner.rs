@@ -194,6 +194,11 @@ impl Attempts {
         self.shared.inner().scheduler.forget(|job| claims.contains(&job.claimed.key()));
     }
 
+    /// See [`Scheduler::replace`].
+    pub(crate) fn replace(&self, old: &Target, new: &Target) {
+        self.shared.inner().scheduler.replace(&old.key, &new.key, new.policy, Instant::now());
+    }
+
     /// Removes and returns the queued jobs of sinks that are not in `keys`. Running attempts continue.
     pub(crate) fn take_all_but(&self, keys: &BTreeSet<usize>) -> Vec<Job> {
         self.shared.inner().scheduler.take_all_but(|key| keys.contains(key))

@@ -18,6 +18,7 @@ use super::breaker::{BreakerPolicy, Candidate, Class, Gate, Observation, Transit
 use super::sink_queue::Item;
 use crate::dispatch::shares::{Percents, window};
 use crate::model::ids::TenantOrd;
+use crate::model::sink_policy::SinkPolicy;
 
 /// The concurrency limits.
 #[derive(Clone, Copy, Debug)]
@@ -104,6 +105,8 @@ pub(crate) struct Scheduler<K, T> {
     limits: Limits,
     policy: BreakerPolicy,
     sinks: BTreeMap<K, SinkState<T>>,
+    /// For each replaced sink that still has attempts, the key of its current definition.
+    successors: BTreeMap<K, K>,
     /// Sinks that need only a slot.
     ring: VecDeque<K>,
     /// Pipelined sinks that can start an attempt.
@@ -126,6 +129,7 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             limits,
             policy,
             sinks: BTreeMap::new(),
+            successors: BTreeMap::new(),
             ring: VecDeque::new(),
             pipelined_ring: VecDeque::new(),
             timers: BTreeSet::new(),
@@ -167,7 +171,8 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
     /// Queues an item, or returns it if the sink's circuit breaker is open.
     pub(crate) fn push(&mut self, key: &K, new: New<T>, now: Instant) -> Option<Parked<T>> {
         let New { item, tenant, weight } = new;
-        let sink = self.sinks.entry(key.clone()).or_insert_with(|| SinkState::new(&item, now));
+        let sink =
+            self.sinks.entry(key.clone()).or_insert_with(|| SinkState::new(item.policy(), now));
         let gate = sink.breaker.gate(Some(item.candidate()), now);
         if let Gate::Park(until) = gate {
             return Some((item, until));
@@ -280,6 +285,7 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
         };
         let effects = sink.end(permit, observed, self.limits, &self.policy, now);
         self.waiting -= effects.parked.len();
+        let is_idle = sink.running + sink.stalled == 0;
         match (sink.is_pipelined, permit.stalled) {
             (true, true) => self.pipelined_stalled = self.pipelined_stalled.saturating_sub(1),
             (true, false) => self.pipelined_running = self.pipelined_running.saturating_sub(1),
@@ -287,7 +293,34 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             (false, false) => self.leave_slot(permit.tenant),
         }
         self.enter_ring(key, now);
+        self.end_inherited(key, is_idle, now);
         effects
+    }
+
+    /// Records that `new` is the next definition of the sink `old`, so that a change does not exceed the sink's own limits.
+    pub(crate) fn replace(&mut self, old: &K, new: &K, policy: SinkPolicy, now: Instant) {
+        let Some(previous) = self.sinks.get_mut(old) else { return };
+        let own = previous.running + previous.stalled;
+        let mut sink = SinkState::new(policy, now);
+        sink.inherited = own + std::mem::take(&mut previous.inherited);
+        sink.pacer.continue_from(&previous.pacer);
+        self.sinks.insert(new.clone(), sink);
+        self.successors.values_mut().filter(|key| *key == old).for_each(|key| key.clone_from(new));
+        if own > 0 {
+            self.successors.insert(old.clone(), new.clone());
+        }
+    }
+
+    /// If the sink `key` was replaced, releases the place that its attempt took in the current definition.
+    fn end_inherited(&mut self, key: &K, is_last: bool, now: Instant) {
+        let Some(successor) = self.successors.get(key).cloned() else { return };
+        if is_last {
+            self.successors.remove(key);
+        }
+        if let Some(sink) = self.sinks.get_mut(&successor) {
+            sink.inherited = sink.inherited.saturating_sub(1);
+        }
+        self.enter_ring(&successor, now);
     }
 
     fn leave_slot(&mut self, tenant: TenantOrd) {
@@ -331,7 +364,7 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             }
             taken.extend(sink.queue.extract(|_| Some(())).into_iter().map(|(item, ())| item));
             sink.in_ring = false;
-            sink.running + sink.stalled > 0
+            sink.running + sink.stalled + sink.inherited > 0
         });
         self.ring.retain(|key| stays(key));
         self.pipelined_ring.retain(|key| stays(key));

@@ -70,6 +70,16 @@ pub(crate) struct TargetChanges {
     pub(crate) added: Vec<Arc<Target>>,
 }
 
+impl TargetChanges {
+    /// The old and the new target of each sink that is in both lists.
+    pub(crate) fn replaced(&self) -> impl Iterator<Item = (&Target, &Target)> {
+        let removed: BTreeMap<_, _> =
+            self.removed.iter().map(|old| ((&old.source.id, &old.id), &**old)).collect();
+        let added = self.added.iter();
+        added.filter_map(move |new| Some((*removed.get(&(&new.source.id, &new.id))?, &**new)))
+    }
+}
+
 /// The reason that a row cannot be bound to a sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Unbound {

@@ -17,6 +17,7 @@ impl DispatchState {
         };
         self.must_route = true;
         self.pull.follow(&changes);
+        changes.replaced().for_each(|(old, new)| self.attempts.replace(old, new));
         let waiting = if changes.removed.is_empty() {
             Vec::new()
         } else {

@@ -50,6 +50,28 @@ async fn a_concurrency_limit_counts_stalled_attempts_and_applies_to_one_sink() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn attempts_from_before_a_reload_count_toward_the_limits_of_their_sink() {
+    for has_rate_limit in [false, true] {
+        let world = World::new(&[1]);
+        if has_rate_limit {
+            limit_rate(&world, 1, 1);
+        } else {
+            world.probe().policy.lock().unwrap().concurrency = Some(1);
+            world.probe().script.slow(Duration::from_secs(1));
+        }
+        let node = world.start().await;
+        world.send_many(&node, 0, "acme", 3).await;
+        for _ in 0..4 {
+            millis(300).await;
+            world.reload(&node);
+        }
+        secs(5).await;
+        assert_eq!((world.probe().times(), world.hooks()), (vec![0, 1_000, 2_000], 0));
+        stop(node).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_backlog_of_a_limited_sink_does_not_block_another_and_drains_at_its_rate() {
     let mut world = World::new(&[1, 1]);
     world.dispatch.max_inflight = 160;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ankusa_actors::admin::Admin;
 use ankusa_actors::dispatch::{DispatchConfig, DispatchSnapshot};
 use ankusa_actors::edge::Routing;
 use ankusa_actors::model::batch::Batch;
@@ -303,6 +304,14 @@ impl World {
             .options(self.options.clone())
             .settings(settings);
         builder.start(Arc::clone(&self.sources)).await.unwrap()
+    }
+
+    /// Replaces the only source with a new definition that has the same sinks.
+    pub(crate) fn reload(&self, node: &Node) {
+        let settings = NodeBuilder::default_settings();
+        let sources = [source(0, self.probes.clone())].into_iter().collect();
+        Admin::new(node.handles().clone(), settings.clone(), "")
+            .reconfigure(&sources, &settings.rate_limits);
     }
 
     pub(crate) fn probe(&self) -> &Probe {

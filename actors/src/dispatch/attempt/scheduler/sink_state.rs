@@ -12,6 +12,7 @@ use crate::dispatch::attempt::pacer::{Hold, Pacer};
 use crate::dispatch::attempt::sink_queue::{Item, SinkQueue};
 use crate::dispatch::shares::{is_recent, window};
 use crate::model::ids::TenantOrd;
+use crate::model::sink_policy::SinkPolicy;
 
 /// The default limit of a pipelined sink's concurrent attempts.
 const PIPELINED_MAX: usize = 1_024;
@@ -29,6 +30,8 @@ pub(super) struct SinkState<T> {
     pub(super) running: usize,
     /// Stalled attempts.
     pub(super) stalled: usize,
+    /// Attempts under the sink's previous definitions. They count only toward its own `concurrency`.
+    pub(super) inherited: usize,
     /// The time at which a fast attempt last ended.
     ended_at: Option<Instant>,
     /// The end and the duration of its last attempt.
@@ -46,21 +49,21 @@ pub(super) struct SinkState<T> {
 }
 
 impl<T: Item> SinkState<T> {
-    /// Creates the state of the sink that `item` targets.
-    pub(super) fn new(item: &T, now: Instant) -> Self {
+    pub(super) fn new(policy: SinkPolicy, now: Instant) -> Self {
         Self {
             queue: SinkQueue::new(),
             running: 0,
             stalled: 0,
+            inherited: 0,
             ended_at: None,
             last_ended_at: None,
             last_took: Duration::ZERO,
             breaker: Breaker::default(),
-            pacer: Pacer::new(item.policy(), now),
+            pacer: Pacer::new(policy, now),
             limited_by: None,
             in_ring: false,
-            is_pipelined: item.policy().is_pipelined,
-            has_concurrency: item.policy().concurrency.is_some(),
+            is_pipelined: policy.is_pipelined,
+            has_concurrency: policy.concurrency.is_some(),
         }
     }
 
@@ -95,7 +98,7 @@ impl<T: Item> SinkState<T> {
     }
 
     pub(super) fn hold(&self, now: Instant) -> Option<Hold> {
-        self.pacer.hold(self.running, self.stalled, now)
+        self.pacer.hold(self.running, self.stalled + self.inherited, now)
     }
 
     /// Whether the sink may take another slot, given the totals of all sinks. A sink that may be hanging runs no more
