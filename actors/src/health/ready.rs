@@ -39,10 +39,11 @@ impl ReadyChecks {
             checks.push(("store", store.map(FailureClass::as_str)));
             checks.push(("disk", disk.map(FailureClass::as_str)));
         }
-        // A gate that needs a request as its probe does not fail the check, because a load balancer must keep sending some.
+        // An open gate alone does not fail the check. It may need a request as its probe, so a load balancer must keep
+        // sending some.
         if let Some(intake) = handles.ledger.intake() {
             let reason = intake.is_down().then_some("down").or(intake.hold().map(Hold::as_str));
-            checks.push(("intake", reason.or(intake.gate_failure())));
+            checks.push(("intake", reason.or(intake.has_wrong_clock().then_some("wrong_clock"))));
         }
         if let Some(direct) = &handles.direct {
             checks.push(("sinks", direct.failure().await));

@@ -36,12 +36,9 @@ impl Gate {
         self.is_down
     }
 
-    /// The reason for `/ready` to fail, if the gate is open and closes without a provider's request as its probe.
-    pub(super) fn failure(&self, settings: &IntakeSettings) -> Option<&'static str> {
-        let error = self.error.as_ref().filter(|_| self.is_open(settings))?;
-        let needs_probe = error.class == IntakeClass::Permanent || self.probe_at.is_some();
-        let reason = if *error == IntakeError::wrong_clock() { "wrong_clock" } else { "down" };
-        (!needs_probe).then_some(reason)
+    /// Unlike other failures of a reachable log, this one concerns only this host, and needs no probe to end.
+    pub(super) fn has_wrong_clock(&self, settings: &IntakeSettings) -> bool {
+        self.is_open(settings) && self.error == Some(IntakeError::wrong_clock())
     }
 
     pub(super) fn error(&self) -> Option<&IntakeError> {
@@ -118,12 +115,12 @@ mod tests {
     fn a_wrong_clock_is_reported_from_the_opening_of_the_gate_until_a_retry_succeeds() {
         let settings = IntakeSettings { breaker_failures: 2, ..IntakeSettings::new("node-a") };
         let mut gate = Gate::default();
-        for expected in [None, Some("wrong_clock")] {
+        for expected in [false, true] {
             gate.failed(&settings, IntakeError::wrong_clock(), false);
             gate.polled(&settings, 0, None);
-            assert_eq!(gate.failure(&settings), expected);
+            assert_eq!(gate.has_wrong_clock(&settings), expected);
         }
         gate.confirmed(&settings);
-        assert_eq!(gate.failure(&settings), None);
+        assert!(!gate.has_wrong_clock(&settings));
     }
 }

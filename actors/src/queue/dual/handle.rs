@@ -126,8 +126,8 @@ impl IntakeHandle {
         self.state().is_down()
     }
 
-    pub(crate) fn gate_failure(&self) -> Option<&'static str> {
-        self.state().gate.failure(self.settings())
+    pub(crate) fn has_wrong_clock(&self) -> bool {
+        self.state().gate.has_wrong_clock(self.settings())
     }
 
     pub fn status(&self) -> IntakeStatus {

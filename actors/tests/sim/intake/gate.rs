@@ -49,11 +49,9 @@ async fn consecutive_failures_open_the_gate_and_a_retry_closes_it() {
     }
     let pending = world.status().pending;
     assert_eq!((pending.records, pending.carried, pending.stuck), (3, 3, 3));
-    let (is_ready, ready) = world.admin().ready().await;
-    assert_eq!((is_ready, &ready["reasons"]), (false, &json!({"intake": "down"})));
+    assert!(world.admin().ready().await.0, "the log is reachable");
     world.log.heal();
     millis(1_200).await;
-    assert!(world.admin().ready().await.0, "no request was needed");
     world.accept("d").await;
     secs(1).await;
     assert_eq!(world.logged(), numbered(&["a", "b", "c", "d"]));
@@ -70,7 +68,6 @@ async fn after_permanent_errors_one_new_group_at_a_time_is_the_probe() {
     secs(1).await;
     assert_eq!(world.send("failed probe").await, Unknown);
     assert_eq!(world.send("too early again").await, UNAVAILABLE);
-    assert!(world.admin().ready().await.0, "a load balancer must send the probes");
     world.log.heal();
     world.log.set_latency(std::time::Duration::from_millis(100));
     secs(1).await;
