@@ -22,7 +22,7 @@ use super::scheduler::{Effects, New, Pace, Parked, Permit, Scheduler, Started};
 use super::sink_queue::Item;
 use crate::dispatch::rows::job::{AttemptResult, FinishedAttempt, Job, Response};
 use crate::dispatch::rows::outcome::BATCH;
-use crate::dispatch::rows::targets::Target;
+use crate::dispatch::rows::targets::{Target, TargetChanges};
 use crate::dispatch::{DispatchMsg, canary};
 use crate::model::delivery::response_text;
 use crate::model::keys::ClaimedKey;
@@ -194,9 +194,15 @@ impl Attempts {
         self.shared.inner().scheduler.forget(|job| claims.contains(&job.claimed.key()));
     }
 
-    /// See [`Scheduler::replace`].
-    pub(crate) fn replace(&self, old: &Target, new: &Target) {
-        self.shared.inner().scheduler.replace(&old.key, &new.key, new.policy, Instant::now());
+    /// Like [`Self::take_all_but`], but first passes each changed sink's attempts on to its new definition. One lock covers
+    /// both, so that no job of an old definition starts uncounted.
+    pub(crate) fn replace(&self, changes: &TargetChanges, keys: &BTreeSet<usize>) -> Vec<Job> {
+        let replaced = changes.replaced();
+        let scheduler = &mut self.shared.inner().scheduler;
+        for (old, new) in replaced {
+            scheduler.replace(&old.key, &new.key, new.policy, Instant::now());
+        }
+        scheduler.take_all_but(|key| keys.contains(key))
     }
 
     /// Removes and returns the queued jobs of sinks that are not in `keys`. Running attempts continue.

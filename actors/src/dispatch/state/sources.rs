@@ -17,11 +17,10 @@ impl DispatchState {
         };
         self.must_route = true;
         self.pull.follow(&changes);
-        changes.replaced().for_each(|(old, new)| self.attempts.replace(old, new));
         let waiting = if changes.removed.is_empty() {
             Vec::new()
         } else {
-            self.attempts.take_all_but(&self.targets.live_keys)
+            self.attempts.replace(&changes, &self.targets.live_keys)
         };
         self.rebind(waiting);
     }
