@@ -1,11 +1,11 @@
 //! Checksums of request and response bodies.
 
 use ankusa_core::ports::BlobError;
+use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use md5::Md5;
-use sha2::{Digest, Sha256};
+use md5::{Digest, Md5};
 
 use super::body::total;
 
@@ -63,17 +63,13 @@ impl RunningMd5 {
 
 fn of(kind: DigestKind, pieces: &[Bytes]) -> Vec<u8> {
     match kind {
-        DigestKind::Sha256 => hashed::<Sha256>(pieces),
-        DigestKind::Md5 => hashed::<Md5>(pieces),
+        DigestKind::Sha256 => {
+            let mut digest = Context::new(&SHA256);
+            pieces.iter().for_each(|piece| digest.update(piece));
+            digest.finish().as_ref().to_vec()
+        }
+        DigestKind::Md5 => pieces.iter().fold(Md5::new(), Md5::chain_update).finalize().to_vec(),
     }
-}
-
-fn hashed<D: Digest>(pieces: &[Bytes]) -> Vec<u8> {
-    let mut digest = D::new();
-    for piece in pieces {
-        digest.update(piece);
-    }
-    digest.finalize().to_vec()
 }
 
 /// Verifies a response body against the digest sent with it. A value that is not a base64 digest of `kind`, such as an S3

@@ -185,7 +185,7 @@ impl Unfinished {
         Err(Errno::WOULDBLOCK)
     }
 
-    pub(super) fn sync(&self) -> Result<(), BlobError> {
+    fn sync(&self) -> Result<(), BlobError> {
         self.file.sync_all().map_err(|error| failed("sync", self.key.as_str(), errno(&error)))
     }
 }

@@ -12,9 +12,6 @@ use crate::body::read_in_time;
 /// The chunk size for reading and writing a body, in bytes.
 const CHUNK_BYTES: u64 = 4 << 20;
 
-/// A large file is fsynced at this interval, so that the final fsync is a bounded step too.
-const SYNC_EVERY_BYTES: u64 = 16 * CHUNK_BYTES;
-
 /// Returns the deadline of a step that starts now.
 type NextDeadline<'a> = &'a (dyn Fn() -> Option<Instant> + Sync);
 
@@ -61,9 +58,6 @@ impl LocalFs {
             let end = body.bytes().min(at + CHUNK_BYTES);
             let pieces = read_in_time(body, at..end, deadline()).await?;
             file = blocking(deadline(), move || file.with(&pieces)).await?;
-            if end.is_multiple_of(SYNC_EVERY_BYTES) {
-                file = blocking(deadline(), move || file.sync().map(|()| file)).await?;
-            }
             at = end;
         }
         Ok(file)

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ankusa_core::model::digest::sha256;
 use ankusa_core::model::percent;
 use ankusa_core::ports::{
     BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, GET_MAX_BYTES,
@@ -14,7 +15,6 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_NONE_MATCH, RANGE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use reqwest::Request;
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use url::Url;
 
@@ -95,7 +95,7 @@ impl Bucket {
     ) -> Result<Ask, BlobError> {
         let mut ask = Ask::new(Method::POST, self.url(path, query));
         let details = Bytes::from(details.to_string());
-        let digest = STANDARD.encode(Sha256::digest(&details));
+        let digest = STANDARD.encode(sha256(&details));
         ask.headers.insert(CONTENT_SHA256, value(&digest)?);
         ask.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         Self::set_body(&mut ask, vec![details]);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_core::model::certificate::Certificate;
-use ankusa_core::model::digest::hex;
+use ankusa_core::model::digest::{hex, sha256};
 use ankusa_core::ports::{BlobError, Clock};
 use async_trait::async_trait;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -23,7 +23,6 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use url::Url;
 
@@ -187,7 +186,7 @@ impl Federation {
         });
         let body = body.to_string();
         let mut request = Request::new(Method::POST, endpoint);
-        let digest = STANDARD.encode(Sha256::digest(&body));
+        let digest = STANDARD.encode(sha256(&body));
         let headers = request.headers_mut();
         headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
