@@ -62,7 +62,8 @@ pub(super) async fn report(tree: Liveness, admin: Admin) {
         }
         let (is_ready, details) = admin.ready().await;
         Some(match details.get("reasons") {
-            _ if is_ready => (State::Ready, "ready".to_owned()),
+            Some(reasons) if is_ready => (State::Ready, format!("ready, but failing: {reasons}")),
+            None if is_ready => (State::Ready, "ready".to_owned()),
             Some(reasons) => (State::Blocked, format!("not ready: {reasons}")),
             None => (State::Blocked, "not ready".to_owned()),
         })

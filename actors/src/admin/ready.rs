@@ -25,7 +25,7 @@ impl Admin {
     /// `reasons` one of the eight failure classes for each that fails. The check `dlq` appears only while it fails, with
     /// its own reasons and with `advice`. The check `backup` appears with `backup.max_age_ms`, and affects the status only
     /// with `backup.require_fresh`. It also fails, with `advice`, if the store is not current. `store` is `none` if no ack depends on a store. The check `sinks` appears in
-    /// direct mode.
+    /// direct mode. The reason `writes_failing` of the check `intake` does not affect the status.
     pub async fn ready(&self) -> (bool, Value) {
         let checks = ReadyChecks::read(&self.handles, Probe::Write).await;
         (checks.status() == "ready", checks.to_json(&self.settings.instance))

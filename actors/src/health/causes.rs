@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::findings::Severity::{Critical, Warning};
 use super::findings::{Finder, Subject};
+use super::ready::WRITES_FAILING;
 use super::words::{about, count, singular_or, size};
 use super::{Health, Kind};
 use crate::catch_up::CatchUpActivity;
@@ -41,8 +42,12 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
     let failures =
         ready.failures().map(|(check, why)| format!("{check}: {}", why.replace('_', " ")));
     let mut parts: Vec<_> = failures.collect();
-    if ready.status() != "ready" && !(is_superseded && parts.len() == 1) {
-        parts.insert(0, ready.status().to_owned());
+    let is_ready = ready.status() == "ready";
+    let is_rejecting = !is_ready || ready.failures().any(|(_, why)| why == WRITES_FAILING);
+    if is_rejecting && !(is_superseded && parts.len() == 1) {
+        if !is_ready {
+            parts.insert(0, ready.status().to_owned());
+        }
         parts.extend(ready.advice.clone());
         let finding = to.add(Kind::NotReady, Critical, Subject::Node);
         let is_stopping = ready.status() == "draining";

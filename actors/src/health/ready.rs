@@ -7,6 +7,10 @@ use crate::handles::Handles;
 use crate::model::failure::FailureClass;
 use crate::queue::dual::Hold;
 
+/// A reachable intake log fails its writes, so hooks are rejected. The status stays `ready`: the gate may need a request as
+/// its probe, so a load balancer must keep sending some.
+pub(super) const WRITES_FAILING: &str = "writes_failing";
+
 /// Whether the check of the store includes a synced write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
@@ -39,18 +43,18 @@ impl ReadyChecks {
             checks.push(("store", store.map(FailureClass::as_str)));
             checks.push(("disk", disk.map(FailureClass::as_str)));
         }
-        // An open gate alone does not fail the check. It may need a request as its probe, so a load balancer must keep
-        // sending some.
         if let Some(intake) = handles.ledger.intake() {
             let reason = intake.is_down().then_some("down").or(intake.hold().map(Hold::as_str));
-            checks.push(("intake", reason.or(intake.has_wrong_clock().then_some("wrong_clock"))));
+            let reason = reason.or(intake.has_wrong_clock().then_some("wrong_clock"));
+            checks.push(("intake", reason.or(intake.is_gate_open().then_some(WRITES_FAILING))));
         }
         if let Some(direct) = &handles.direct {
             checks.push(("sinks", direct.failure().await));
         }
         let dlq = handles.dlq.full();
         checks.extend(dlq.map(|why| ("dlq", Some(why.as_str()))));
-        let mut is_unavailable = checks.iter().any(|(_, failure)| failure.is_some());
+        let mut is_unavailable =
+            checks.iter().any(|(_, failure)| failure.is_some_and(|why| why != WRITES_FAILING));
         let backup = &handles.backup;
         let (superseded, is_fresh) =
             ((!backup.superseded_in().is_empty()).then_some(NOT_CURRENT), backup.is_fresh());

@@ -126,6 +126,10 @@ impl IntakeHandle {
         self.state().is_down()
     }
 
+    pub(crate) fn is_gate_open(&self) -> bool {
+        self.state().gate.is_open(self.settings())
+    }
+
     pub(crate) fn has_wrong_clock(&self) -> bool {
         self.state().gate.has_wrong_clock(self.settings())
     }

@@ -6,7 +6,7 @@ use ankusa_actors::queue::CommitAnswer::{Duplicate, Unknown};
 use serde_json::json;
 
 use super::{UNAVAILABLE, World, numbered};
-use crate::common::{millis, secs};
+use crate::common::{attention, millis, secs};
 
 #[tokio::test(start_paused = true)]
 async fn an_unreachable_log_opens_the_gate_and_fails_readiness_until_it_returns() {
@@ -49,9 +49,15 @@ async fn consecutive_failures_open_the_gate_and_a_retry_closes_it() {
     }
     let pending = world.status().pending;
     assert_eq!((pending.records, pending.carried, pending.stuck), (3, 3, 3));
-    assert!(world.admin().ready().await.0, "the log is reachable");
+    let (is_ready, ready) = world.admin().ready().await;
+    assert!(is_ready, "the log is reachable");
+    assert_eq!(ready["reasons"], json!({"intake": "writes_failing"}));
+    let is_reported =
+        async || attention(&world.admin()).await.iter().any(|item| item.kind == "not_ready");
+    assert!(is_reported().await);
     world.log.heal();
     millis(1_200).await;
+    assert!(!is_reported().await);
     world.accept("d").await;
     secs(1).await;
     assert_eq!(world.logged(), numbered(&["a", "b", "c", "d"]));

@@ -123,7 +123,8 @@ async function probe() {
   const state = await Promise.all([get('health'), get('ready')]).catch(() => null);
   if (state && !state[1].startup) isDirect = state[1].store === 'none';
   patch(part('zone'), `Times in ${ZONE}`, ZONE !== offset() && ` (${offset()})`);
-  patch(part('node'), badge(state?.[1].status ?? 'unreachable'), state?.[0].version && h('span.muted', {}, `${state[0].instance} · v${state[0].version}`));
+  const status = state?.[1].status === 'ready' && state[1].reasons?.intake ? 'rejecting' : state?.[1].status;
+  patch(part('node'), badge(status ?? 'unreachable'), state?.[0].version && h('span.muted', {}, `${state[0].instance} · v${state[0].version}`));
 }
 
 /** @param {string} theme */

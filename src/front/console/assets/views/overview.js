@@ -52,8 +52,9 @@ function attention(items, reasons, after) {
  * @returns {Attention[]}
  */
 function notReady({ status, reasons = {}, startup, advice }) {
-  if (status === 'ready') return [];
-  const detail = [status, startup?.phase, ...Object.entries(reasons).map(([check, why]) => `${check}: ${words(why)}`), advice];
+  const isReady = status === 'ready';
+  if (isReady && reasons.intake === undefined) return [];
+  const detail = [!isReady && status, startup?.phase, ...Object.entries(reasons).map(([check, why]) => `${check}: ${words(why)}`), advice];
   const title = status === 'draining' ? 'The node is stopping' : 'The node is not accepting hooks';
   return [{ severity: 'critical', title, detail: detail.filter(Boolean).join('; '), view: null, source_id: null }];
 }
