@@ -22,7 +22,7 @@ use super::scheduler::{Effects, New, Pace, Parked, Permit, Scheduler, Started};
 use super::sink_queue::Item;
 use crate::dispatch::rows::job::{AttemptResult, FinishedAttempt, Job, Response};
 use crate::dispatch::rows::outcome::BATCH;
-use crate::dispatch::rows::targets::{Target, TargetChanges};
+use crate::dispatch::rows::targets::{Target, Targets};
 use crate::dispatch::{DispatchMsg, canary};
 use crate::model::delivery::response_text;
 use crate::model::keys::ClaimedKey;
@@ -194,20 +194,18 @@ impl Attempts {
         self.shared.inner().scheduler.forget(|job| claims.contains(&job.claimed.key()));
     }
 
-    /// Like [`Self::take_all_but`], but first passes each changed sink's attempts on to its new definition. One lock covers
-    /// both, so that no job of an old definition starts uncounted.
-    pub(crate) fn replace(&self, changes: &TargetChanges, keys: &BTreeSet<usize>) -> Vec<Job> {
-        let replaced = changes.replaced();
-        let scheduler = &mut self.shared.inner().scheduler;
-        for (old, new) in replaced {
-            scheduler.replace(&old.key, &new.key, new.policy, Instant::now());
-        }
-        scheduler.take_all_but(|key| keys.contains(key))
+    /// Removes and returns the queued jobs of these old targets. Running attempts continue. See [`Scheduler::retire`].
+    pub(crate) fn retire(&self, removed: &[Arc<Target>], current: &Targets) -> Vec<Job> {
+        let retire = |old: &Arc<Target>| {
+            let next = current.successor(old).map(|next| (next.key, next.policy));
+            self.shared.inner().scheduler.retire(&old.key, next, Instant::now())
+        };
+        removed.iter().flat_map(retire).collect()
     }
 
-    /// Removes and returns the queued jobs of sinks that are not in `keys`. Running attempts continue.
-    pub(crate) fn take_all_but(&self, keys: &BTreeSet<usize>) -> Vec<Job> {
-        self.shared.inner().scheduler.take_all_but(|key| keys.contains(key))
+    /// See [`Scheduler::suspend`].
+    pub(crate) fn suspend(&self, target: &Target) -> Vec<Job> {
+        self.shared.inner().scheduler.suspend(&target.key)
     }
 
     /// Starts as many attempts as the concurrency limits allow.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::sink_state::SinkState;
-use super::breaker::{BreakerPolicy, Candidate, Class, Gate, Observation, Transition};
+use super::breaker::{Breaker, BreakerPolicy, Candidate, Class, Gate, Observation, Transition};
 use super::sink_queue::Item;
 use crate::dispatch::shares::{Percents, window};
 use crate::model::ids::TenantOrd;
@@ -27,8 +27,8 @@ pub(crate) struct Limits {
     pub(crate) total: usize,
     /// Stalled attempts.
     pub(crate) stalled: usize,
-    /// Attempts to one sink, stalled or not.
-    pub(crate) per_key: usize,
+    /// Attempts to one sink, stalled or not, if an operator has set a limit. Otherwise `total` applies.
+    pub(crate) per_key: Option<usize>,
     /// The share that one sink or tenant may use of the slots, and of the stalled limit, that others are not using.
     pub(crate) percents: Percents,
 }
@@ -105,9 +105,9 @@ pub(crate) struct Scheduler<K, T> {
     limits: Limits,
     policy: BreakerPolicy,
     sinks: BTreeMap<K, SinkState<T>>,
-    /// For each replaced sink that still has attempts, the key of its current definition.
-    successors: BTreeMap<K, K>,
-    /// Sinks that need only a slot.
+    /// The replaced and deleted sinks that still have attempts, each with the key of its current definition.
+    retired: BTreeMap<K, Option<K>>,
+    /// Sinks that need only a slot. An entry may be stale.
     ring: VecDeque<K>,
     /// Pipelined sinks that can start an attempt.
     pipelined_ring: VecDeque<K>,
@@ -129,7 +129,7 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             limits,
             policy,
             sinks: BTreeMap::new(),
-            successors: BTreeMap::new(),
+            retired: BTreeMap::new(),
             ring: VecDeque::new(),
             pipelined_ring: VecDeque::new(),
             timers: BTreeSet::new(),
@@ -293,34 +293,55 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             (false, false) => self.leave_slot(permit.tenant),
         }
         self.enter_ring(key, now);
-        self.end_inherited(key, is_idle, now);
-        effects
-    }
-
-    /// Records that `new` is the next definition of the sink `old`, so that a change does not exceed the sink's own limits.
-    pub(crate) fn replace(&mut self, old: &K, new: &K, policy: SinkPolicy, now: Instant) {
-        let Some(previous) = self.sinks.get_mut(old) else { return };
-        let own = previous.running + previous.stalled;
-        let mut sink = SinkState::new(policy, now);
-        sink.inherited = own + std::mem::take(&mut previous.inherited);
-        sink.pacer.continue_from(&previous.pacer);
-        self.sinks.insert(new.clone(), sink);
-        self.successors.values_mut().filter(|key| *key == old).for_each(|key| key.clone_from(new));
-        if own > 0 {
-            self.successors.insert(old.clone(), new.clone());
+        let Some(successor) = self.retired.get(key).cloned() else { return effects };
+        if is_idle {
+            self.retired.remove(key);
+            self.sinks.remove(key);
         }
-    }
-
-    /// If the sink `key` was replaced, releases the place that its attempt took in the current definition.
-    fn end_inherited(&mut self, key: &K, is_last: bool, now: Instant) {
-        let Some(successor) = self.successors.get(key).cloned() else { return };
-        if is_last {
-            self.successors.remove(key);
-        }
-        if let Some(sink) = self.sinks.get_mut(&successor) {
+        if let Some(successor) = successor
+            && let Some(sink) = self.sinks.get_mut(&successor)
+        {
             sink.inherited = sink.inherited.saturating_sub(1);
+            self.enter_ring(&successor, now);
         }
-        self.enter_ring(&successor, now);
+        // The failures of an old definition say nothing about the current one.
+        Effects { transition: None, pause: None, ..effects }
+    }
+
+    /// Ends the definition `old` of a sink, and returns its queued items. Its attempts count toward the limits of the next
+    /// definition, if there is one.
+    pub(crate) fn retire(
+        &mut self,
+        old: &K,
+        next: Option<(K, SinkPolicy)>,
+        now: Instant,
+    ) -> Vec<T> {
+        let taken = self.suspend(old);
+        let Some(previous) = self.sinks.remove(old) else { return taken };
+        let own = previous.running + previous.stalled;
+        let next = next.map(|(key, policy)| {
+            let mut sink = SinkState::new(policy, now);
+            sink.pacer.continue_from(&previous.pacer);
+            sink.inherited = own + previous.inherited;
+            self.sinks.insert(key.clone(), sink);
+            key
+        });
+        let earlier = self.retired.values_mut().filter(|key| key.as_ref() == Some(old));
+        earlier.for_each(|key| key.clone_from(&next));
+        if own > 0 {
+            self.sinks.insert(old.clone(), previous);
+            self.retired.insert(old.clone(), next);
+        }
+        taken
+    }
+
+    /// Removes and returns the queued items of a sink, and closes its circuit breaker. The state of its limits remains.
+    pub(crate) fn suspend(&mut self, key: &K) -> Vec<T> {
+        let Some(sink) = self.sinks.get_mut(key) else { return Vec::new() };
+        sink.breaker = Breaker::default();
+        let taken = sink.queue.extract(|_| Some(()));
+        self.waiting -= taken.len();
+        taken.into_iter().map(|(item, ())| item).collect()
     }
 
     fn leave_slot(&mut self, tenant: TenantOrd) {
@@ -355,24 +376,6 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
         }
     }
 
-    /// Removes and returns the queued items of sinks that fail `stays`, and drops those sinks if they have nothing running.
-    pub(crate) fn take_all_but(&mut self, stays: impl Fn(&K) -> bool) -> Vec<T> {
-        let mut taken = Vec::new();
-        self.sinks.retain(|key, sink| {
-            if stays(key) {
-                return true;
-            }
-            taken.extend(sink.queue.extract(|_| Some(())).into_iter().map(|(item, ())| item));
-            sink.in_ring = false;
-            sink.running + sink.stalled + sink.inherited > 0
-        });
-        self.ring.retain(|key| stays(key));
-        self.pipelined_ring.retain(|key| stays(key));
-        self.timers.retain(|(_, key)| stays(key));
-        self.waiting -= taken.len();
-        taken
-    }
-
     pub(crate) fn waiting(&self) -> usize {
         self.waiting
     }
@@ -389,7 +392,8 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
 
     /// Sinks whose breaker is open.
     pub(crate) fn breakers_open(&self) -> usize {
-        self.sinks.values().filter(|sink| sink.breaker.is_open()).count()
+        let open = self.sinks.iter().filter(|(_, sink)| sink.breaker.is_open());
+        open.filter(|(key, _)| !self.retired.contains_key(key)).count()
     }
 }
 

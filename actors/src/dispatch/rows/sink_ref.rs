@@ -30,6 +30,21 @@ impl<'a> SinkRef<'a> {
         row.bind(source_id, sinks.map(|it| (it.sink.module(), it.sink.name(), it))).ok()
     }
 
+    /// The position of this sink in another definition of its source. Limits protect a receiver, so a sink with a new
+    /// destination is another sink. No two sinks get the same position.
+    pub(crate) fn position_in(&self, source: &Source) -> Option<usize> {
+        let other = self.closest_in(source)?;
+        (other.closest_in(self.source)?.index == self.index).then_some(other.index)
+    }
+
+    fn closest_in<'b>(&self, source: &'b Source) -> Option<SinkRef<'b>> {
+        let (own, index) = (self.sink, self.index);
+        SinkRef::all(source)
+            .filter(|it| it.sink.module() == own.module())
+            .filter(|it| it.sink.destination() == own.destination())
+            .min_by_key(|it| (it.sink.name() != own.name(), it.index.abs_diff(index)))
+    }
+
     pub(crate) fn id(&self) -> String {
         self.sink.name().map_or_else(|| self.positional_id(), str::to_owned)
     }

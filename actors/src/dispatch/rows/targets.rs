@@ -50,8 +50,8 @@ pub(crate) struct Targets {
     by_source: BTreeMap<String, Vec<Arc<Target>>>,
     /// The targets of enabled sources, by owner and key. Disabled sinks are included, because they also get rows.
     by_tenant: BTreeMap<String, BTreeMap<usize, Arc<Target>>>,
-    /// The keys of all targets.
-    pub(crate) live_keys: BTreeSet<usize>,
+    /// The number of targets.
+    count: usize,
     /// The queues of all targets.
     queues: BTreeSet<QueueId>,
     /// [`crate::dispatch::DispatchArgs::url_tenants`].
@@ -68,16 +68,6 @@ pub(crate) struct Targets {
 pub(crate) struct TargetChanges {
     pub(crate) removed: Vec<Arc<Target>>,
     pub(crate) added: Vec<Arc<Target>>,
-}
-
-impl TargetChanges {
-    /// The old and the new target of each sink that is in both lists.
-    pub(crate) fn replaced(&self) -> impl Iterator<Item = (&Target, &Target)> {
-        let removed: BTreeMap<_, _> =
-            self.removed.iter().map(|old| ((&old.source.id, &old.id), &**old)).collect();
-        let added = self.added.iter();
-        added.filter_map(move |new| Some((*removed.get(&(&new.source.id, &new.id))?, &**new)))
-    }
 }
 
 /// The reason that a row cannot be bound to a sink.
@@ -130,7 +120,7 @@ impl Targets {
 
     fn add(&mut self, source: &Arc<Source>) -> Vec<Arc<Target>> {
         let targets = self.targets_of(source);
-        self.live_keys.extend(targets.iter().map(|target| target.key));
+        self.count += targets.len();
         for target in targets.iter().filter(|_| !source.switches.is_off) {
             let of_owner = self.by_tenant.entry(source.tenant.clone()).or_default();
             of_owner.insert(target.key, Arc::clone(target));
@@ -142,8 +132,8 @@ impl Targets {
     fn remove(&mut self, source: &Source) -> Vec<Arc<Target>> {
         let targets = self.by_source.remove(&source.id).unwrap_or_default();
         let mut of_owner = self.by_tenant.remove(&source.tenant).unwrap_or_default();
+        self.count -= targets.len();
         for target in &targets {
-            self.live_keys.remove(&target.key);
             of_owner.remove(&target.key);
             target.overflows.iter().for_each(|queue| _ = self.queues.remove(queue));
         }
@@ -211,7 +201,7 @@ impl Targets {
     /// Whether a tenant of this sink can have rows of another one.
     pub(crate) fn has_siblings(&self, target: &Target) -> bool {
         self.by_tenant.get(&target.source.tenant).is_some_and(|all| all.len() > 1)
-            || (self.url_tenants && self.live_keys.len() > 1)
+            || (self.url_tenants && self.count > 1)
     }
 
     /// The longest wait that a sink's own `retry` can give a row, in milliseconds. Assumes the maximum while a source is
@@ -235,9 +225,10 @@ impl Targets {
         targets.filter(move |target| target.key >= first)
     }
 
-    /// The keys of the targets that are not paused.
-    pub(crate) fn keys(&self) -> BTreeSet<usize> {
-        self.all().filter(|target| !self.is_paused(target)).map(|target| target.key).collect()
+    /// The current target of the sink that a removed target was for.
+    pub(crate) fn successor(&self, old: &Target) -> Option<&Target> {
+        let targets = self.of_source(&old.source.id);
+        targets.get(old.sink_ref().position_in(&targets.first()?.source)?).map(Arc::as_ref)
     }
 
     pub(crate) fn of_source(&self, source_id: &str) -> &[Arc<Target>] {
@@ -421,8 +412,17 @@ mod tests {
         let changes = targets.follow(second, 0).unwrap();
         let keys = |list: &[Arc<Target>]| list.iter().map(|it| it.key).collect::<Vec<_>>();
         assert_eq!((keys(&changes.removed), keys(&changes.added)), (vec![0, 1], vec![3, 4]));
-        assert_eq!(targets.live_keys, BTreeSet::from([2, 3, 4]));
         assert_eq!((key(&targets, "changed"), key(&targets, "kept")), (3, 2));
-        assert_eq!(targets.keys(), BTreeSet::from([2, 3, 4]));
+        assert_eq!(targets.all().map(|it| it.key).collect::<Vec<_>>(), [3, 2, 4]);
+        assert_eq!(targets.count, 3);
+    }
+
+    #[test]
+    fn a_moved_sink_succeeds_itself_and_a_removed_one_has_no_successor() {
+        let before = [source("gone", &["A"]), source("s", &["A", "B", "C", "C"])];
+        let mut targets = Targets::new(set(before));
+        let removed = targets.follow(set([source("s", &["C", "A"])]), 0).unwrap().removed;
+        let successors = removed.iter().map(|old| targets.successor(old).map(|it| it.index));
+        assert_eq!(successors.collect::<Vec<_>>(), [None, Some(1), None, Some(0), None]);
     }
 }

@@ -392,7 +392,7 @@ impl DispatchState {
 fn limits(config: &DispatchConfig) -> Limits {
     Limits {
         total: config.concurrency.max(1),
-        per_key: config.sink_concurrency.unwrap_or(config.concurrency).max(1),
+        per_key: config.sink_concurrency.map(|limit| limit.max(1)),
         stalled: config.stalled(),
         percents: if canary::NO_SHARES.is_on() {
             Percents { share: 100, start: 100 }

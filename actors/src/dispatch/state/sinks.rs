@@ -78,7 +78,7 @@ impl DispatchState {
         self.resuming =
             if pauses.has_resuming() { Resuming::From(None) } else { Resuming::Nothing };
         self.targets.pauses = Arc::new(pauses);
-        self.rebind_queued();
+        self.rebind_paused();
         self.pull.wake_all();
     }
 

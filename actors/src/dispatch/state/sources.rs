@@ -17,17 +17,14 @@ impl DispatchState {
         };
         self.must_route = true;
         self.pull.follow(&changes);
-        let waiting = if changes.removed.is_empty() {
-            Vec::new()
-        } else {
-            self.attempts.replace(&changes, &self.targets.live_keys)
-        };
+        let waiting = self.attempts.retire(&changes.removed, &self.targets);
         self.rebind(waiting);
     }
 
-    /// Binds the queued rows of changed and paused sinks again.
-    pub(super) fn rebind_queued(&mut self) {
-        let waiting = self.attempts.take_all_but(&self.targets.keys());
+    /// Binds the queued rows of paused sinks again, which parks them.
+    pub(super) fn rebind_paused(&mut self) {
+        let paused = self.targets.all().filter(|target| self.targets.is_paused(target));
+        let waiting = paused.flat_map(|target| self.attempts.suspend(target)).collect();
         self.rebind(waiting);
     }
 

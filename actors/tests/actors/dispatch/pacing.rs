@@ -6,6 +6,7 @@ use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::gcra::{Gcra, Rate};
 use ankusa_actors::ports::Outcome;
 
+use crate::dispatch::sinks::{admin, of_s0};
 use crate::dispatch::world::{World, millis, retry, secs, stop};
 
 fn throttle(ms: u64) -> Outcome {
@@ -69,6 +70,21 @@ async fn attempts_from_before_a_reload_count_toward_the_limits_of_their_sink() {
         assert_eq!((world.probe().times(), world.hooks()), (vec![0, 1_000, 2_000], 0));
         stop(node).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_and_a_resume_do_not_refill_the_rate_limit() {
+    let world = World::new(&[1]);
+    limit_rate(&world, 1, 1);
+    let node = world.start().await;
+    world.send_many(&node, 0, "acme", 3).await;
+    for is_paused in [true, false, true, false] {
+        millis(200).await;
+        admin(&node).set_paused(of_s0(""), is_paused).await.unwrap();
+    }
+    secs(5).await;
+    assert_eq!((world.probe().times(), world.hooks()), (vec![0, 1_000, 2_000], 0));
+    stop(node).await;
 }
 
 #[tokio::test(start_paused = true)]

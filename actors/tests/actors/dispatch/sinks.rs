@@ -17,13 +17,13 @@ use serde_json::{Value, json};
 use crate::dispatch::lanes::by_source;
 use crate::dispatch::world::{HTTP, World, millis, retry, secs, stop};
 
-fn admin(node: &Node) -> Admin {
+pub(super) fn admin(node: &Node) -> Admin {
     let mut settings = NodeBuilder::default_settings();
     settings.roles.dispatch = true;
     Admin::new(node.handles().clone(), settings, "test")
 }
 
-fn of_s0(sink_id: &str) -> SinkSelection {
+pub(super) fn of_s0(sink_id: &str) -> SinkSelection {
     SinkSelection { source_id: "s0".to_owned(), sink_id: sink_id.to_owned() }
 }
 

@@ -30,7 +30,7 @@ pub(super) struct SinkState<T> {
     pub(super) running: usize,
     /// Stalled attempts.
     pub(super) stalled: usize,
-    /// Attempts under the sink's previous definitions. They count only toward its own `concurrency`.
+    /// Attempts under the sink's previous definitions. They count only toward the limits that an operator has set.
     pub(super) inherited: usize,
     /// The time at which a fast attempt last ended.
     ended_at: Option<Instant>,
@@ -70,7 +70,9 @@ impl<T: Item> SinkState<T> {
     /// The limit of concurrent attempts, apart from the sink's own `concurrency`.
     fn max_concurrent(&self, limits: Limits, now: Instant) -> usize {
         match (self.is_pipelined, self.has_concurrency) {
-            (false, _) => limits.per_key,
+            (false, _) => {
+                limits.per_key.map_or(limits.total, |limit| limit.saturating_sub(self.inherited))
+            }
             (true, true) => usize::MAX,
             (true, false) if is_recent(self.ended_at, now) => PIPELINED_MAX,
             (true, false) => PIPELINED_START,

@@ -35,7 +35,7 @@ const TWO: TenantOrd = TenantOrd(2);
 fn scheduler(total: usize, per_key: usize, share_percent: u32) -> Q {
     let config = DispatchConfig { breaker_failures: 2, ..DispatchConfig::default() };
     let percents = Percents { share: share_percent, start: share_percent };
-    let limits = Limits { total, stalled: 8 * total, per_key, percents };
+    let limits = Limits { total, stalled: 8 * total, per_key: Some(per_key), percents };
     Scheduler::new(limits, BreakerPolicy::new(&config))
 }
 
@@ -43,7 +43,7 @@ fn scheduler(total: usize, per_key: usize, share_percent: u32) -> Q {
 const PERCENTS: Percents = Percents { share: 87, start: 12 };
 
 fn scheduler_with(total: usize, stalled: usize) -> Q {
-    let limits = Limits { total, stalled, per_key: total, percents: PERCENTS };
+    let limits = Limits { total, stalled, per_key: None, percents: PERCENTS };
     Scheduler::new(limits, BreakerPolicy::new(&DispatchConfig::default()))
 }
 
@@ -326,4 +326,39 @@ async fn an_open_breaker_parks_the_queue_and_probes_with_the_newest_least_failed
     let effects = scheduler.end(&"a", &probes[0].permit, observed(4, Answer::Failed), at(1));
     assert_eq!(effects.parked, [(10_001, at(3)), (3, at(3))]);
     assert_eq!(scheduler.waiting(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_attempts_of_old_definitions_count_only_toward_a_limit_that_was_set() {
+    for (per_key, expected) in [(Some(3), [1, 2]), (None, [3, 0])] {
+        let (mut scheduler, now) = (scheduler(3, 3, 100), Instant::now());
+        scheduler.limits.per_key = per_key;
+        let mut old = Vec::new();
+        for (key, next) in [("first", "second"), ("second", "last")] {
+            scheduler.push(&key, new(ONE, 1), now);
+            let mut permit = scheduler.start(now).unwrap().permit;
+            assert!(scheduler.stall(&key, &mut permit, now));
+            scheduler.retire(&key, Some((next, SinkPolicy::default())), now);
+            old.push((key, permit));
+        }
+        (0..5).for_each(|item| _ = scheduler.push(&"last", new(ONE, item), now));
+        let before = start(&mut scheduler, now).len();
+        for (key, permit) in old {
+            scheduler.end(&key, &permit, observed(1, Answer::Ok), now);
+        }
+        assert_eq!([before, start(&mut scheduler, now).len()], expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_failures_of_a_deleted_sink_open_no_breaker_and_its_last_attempt_frees_its_state() {
+    let (mut scheduler, now) = (scheduler(10, 3, 100), Instant::now());
+    (1..=4).for_each(|item| _ = scheduler.push(&"a", new(ONE, item), now));
+    let running = start(&mut scheduler, now);
+    assert_eq!(scheduler.retire(&"a", None, now), [4]);
+    for Started { item, permit } in running {
+        let effects = scheduler.end(&"a", &permit, observed(item, Answer::Failed), now);
+        assert_eq!((effects.transition, scheduler.breakers_open()), (None, 0));
+    }
+    assert!(scheduler.sinks.is_empty() && scheduler.retired.is_empty());
 }
