@@ -56,34 +56,21 @@ pub(crate) struct DirectArgs {
     pub(crate) handle: DirectHandle,
 }
 
-/// One version of a source. A change to the source starts with closed breakers.
+/// One version of a source. A change to the source starts with closed breakers and free slots: counting earlier publishes
+/// would reject hooks until those of a hanging sink time out.
 struct SourceState {
+    /// Keeps the address, which is this entry's key, from being reused.
     source: Arc<Source>,
     sinks: Vec<SinkState>,
 }
 
-impl SourceState {
-    fn is_of(&self, source: &Arc<Source>) -> bool {
-        Arc::ptr_eq(&self.source, source)
-    }
-
-    /// The publishes in flight to the sink that is at `index` in `source`, which may be another version.
-    fn inflight(&self, source: &Arc<Source>, index: usize) -> usize {
-        if self.is_of(source) {
-            return self.sinks.get(index).map_or(0, SinkState::inflight);
-        }
-        SinkRef::all(&self.source)
-            .zip(self.sinks.iter().map(SinkState::inflight))
-            .filter(|(sink, inflight)| *inflight > 0 && sink.position_in(source) == Some(index))
-            .map(|(_, inflight)| inflight)
-            .sum()
-    }
+fn key(source: &Arc<Source>) -> usize {
+    Arc::as_ptr(source).addr()
 }
 
 pub(crate) struct DirectState {
     args: DirectArgs,
-    /// The versions of each source, by its id.
-    sources: BTreeMap<String, Vec<SourceState>>,
+    sources: BTreeMap<usize, SourceState>,
     tasks: JoinSet<()>,
 }
 
@@ -154,24 +141,20 @@ impl DirectState {
         {
             return Err(DirectFailure::TenantErasing.into());
         }
-        let versions = self.sources.entry(source.id.clone()).or_default();
-        let at = versions.iter().position(|state| state.is_of(source)).unwrap_or_else(|| {
-            let sinks = SinkRef::all(source).map(|sink| SinkState::new(sink, args)).collect();
-            versions.push(SourceState { source: Arc::clone(source), sinks });
-            versions.len() - 1
+        let state = self.sources.entry(key(source)).or_insert_with(|| SourceState {
+            sinks: SinkRef::all(source).map(|sink| SinkState::new(sink, args)).collect(),
+            source: Arc::clone(source),
         });
         let selection = &request.selection;
         let may_be_lost = source.selector().discards() && !selection.needs_archive();
         if !has_durable_sink(source, selection) && !may_be_lost {
             return Err(DirectFailure::Sink.into());
         }
-        let inflight = |index| versions.iter().map(|it| it.inflight(source, index)).sum::<usize>();
-        let sinks = versions[at].sinks.iter().enumerate();
-        sinks
-            .filter(|(index, _)| selection.contains(*index))
-            .try_for_each(|(index, sink)| sink.admits(inflight(index), now))?;
-        let sinks = versions[at].sinks.iter_mut().enumerate();
-        let sinks = sinks.filter(|(index, _)| selection.contains(*index));
+        let mut sinks =
+            state.sinks.iter().enumerate().filter(|(index, _)| selection.contains(*index));
+        sinks.try_for_each(|(_, sink)| sink.admits(now))?;
+        let sinks =
+            state.sinks.iter_mut().enumerate().filter(|(index, _)| selection.contains(*index));
         Ok(sinks.filter_map(|(index, sink)| sink.begin(args).then_some(index)).collect())
     }
 
@@ -182,8 +165,7 @@ impl DirectState {
         attempts: Vec<Option<Attempt>>,
         probes: &[usize],
     ) {
-        let mut versions = self.sources.get_mut(&source.id).into_iter().flatten();
-        let Some(state) = versions.find(|state| state.is_of(source)) else { return };
+        let Some(state) = self.sources.get_mut(&key(source)) else { return };
         for (index, (sink, attempt)) in state.sinks.iter_mut().zip(attempts).enumerate() {
             if selection.contains(index) {
                 sink.end(attempt, probes.contains(&index), &self.args);
@@ -193,7 +175,7 @@ impl DirectState {
 
     fn is_failing(&self) -> bool {
         let window = Duration::from_millis(self.args.handle.config().sink_error_window_ms);
-        self.sources.values().flatten().any(|state| {
+        self.sources.values().any(|state| {
             state.sinks.iter().any(|sink| sink.failed_within(window))
                 && is_current(&self.args.sources, &state.source)
         })
@@ -202,8 +184,7 @@ impl DirectState {
     fn health(&self) -> BTreeMap<(String, String), SinkHealth> {
         let (set, mut health) = (self.args.sources.now(), BTreeMap::new());
         for source in set.sources.iter() {
-            let mut versions = self.sources.get(&source.id).into_iter().flatten();
-            let state = versions.find(|state| state.is_of(source));
+            let state = self.sources.get(&key(source));
             for sink in SinkRef::all(source) {
                 let known = state.and_then(|state| state.sinks.get(sink.index));
                 let idle = || SinkHealth { breaker: "closed", ..SinkHealth::default() };
@@ -215,12 +196,9 @@ impl DirectState {
     }
 
     fn prune(&mut self) {
-        self.sources.retain(|_, versions| {
-            versions.retain(|state| {
-                is_current(&self.args.sources, &state.source)
-                    || state.sinks.iter().any(|sink| sink.inflight() > 0)
-            });
-            !versions.is_empty()
+        self.sources.retain(|_, state| {
+            is_current(&self.args.sources, &state.source)
+                || state.sinks.iter().any(SinkState::is_busy)
         });
     }
 }

@@ -79,15 +79,14 @@ impl SinkState {
         }
     }
 
-    /// `inflight` includes the publishes under the sink's other definitions.
-    pub(super) fn admits(&self, inflight: usize, now: Instant) -> Result<(), NotPublished> {
+    pub(super) fn admits(&self, now: Instant) -> Result<(), NotPublished> {
         match self.breaker {
             Breaker::Open(until) if now < until => Err(NotPublished {
                 reason: DirectFailure::BreakerOpen,
                 retry_after_ms: millis(until - now),
             }),
             Breaker::HalfOpen => Err(DirectFailure::BreakerOpen.into()),
-            Breaker::Closed | Breaker::Open(_) if inflight < self.max_inflight => Ok(()),
+            Breaker::Closed | Breaker::Open(_) if self.inflight < self.max_inflight => Ok(()),
             Breaker::Closed | Breaker::Open(_) => Err(DirectFailure::SinkConcurrency.into()),
         }
     }
@@ -171,8 +170,8 @@ impl SinkState {
         health.last_failure = Some(SinkFailure { at_ms, hook, error, response });
     }
 
-    pub(super) const fn inflight(&self) -> usize {
-        self.inflight
+    pub(super) const fn is_busy(&self) -> bool {
+        self.inflight > 0
     }
 
     pub(super) fn failed_within(&self, window: Duration) -> bool {

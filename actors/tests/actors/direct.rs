@@ -204,21 +204,6 @@ async fn each_limit_rejects_a_hook_before_it_reaches_a_sink() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_publish_from_before_a_reload_counts_toward_the_limit_of_its_sink() {
-    let [slow] = sinks();
-    slow.slow(SECOND * 2);
-    let config = DirectConfig { sink_concurrency: 1, ..DirectConfig::default() };
-    let [before, after] = [(); 2].map(|()| bench(config.clone(), vec![("a", vec![slow.clone()])]));
-    let node = before.start().await;
-    let waiting = sending(&node, "a", "hook");
-    sleep(SECOND).await;
-    admin(&before, &node).reconfigure(&after.sources, &after.settings.rate_limits);
-    assert_eq!(send(&node, "a").await.0, Answer::unavailable("overload"));
-    assert_eq!(waiting.await.unwrap().status(), Some(201));
-    assert_eq!(status(&node, "a").await, 201);
-}
-
 /// Passes the claim of a body over four bytes to a [`SimSink`], as the delivery's replay id. Panics on the body `panic`.
 struct Claiming(Arc<SimSink>);
 
