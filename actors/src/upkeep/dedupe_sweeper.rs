@@ -146,8 +146,6 @@ impl DedupeSweeperState {
         let next = pairs.last().map(|(last, _)| [last.as_slice(), &[0]].concat());
         let entries = pairs.into_iter().filter(|(key, value)| !is_sentinel(cf, key, value));
         let mut keys: Vec<ExpiredKey> = entries.map(|(entry, _)| expired(entry)).collect();
-        // In key order, each lookup and each deletion starts from the position of the previous one.
-        keys.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         let seen = writer.look_at_keys();
         if keys.is_empty() {
             return Ok(Chunk { keys, seen, next, is_full: more });
