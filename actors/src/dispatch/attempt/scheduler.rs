@@ -304,7 +304,7 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             sink.inherited = sink.inherited.saturating_sub(1);
             self.enter_ring(&successor, now);
         }
-        // The failures of an old definition say nothing about the current one.
+        // A failure of an old definition is not reported as a change of the current one.
         Effects { transition: None, pause: None, ..effects }
     }
 
