@@ -16,7 +16,7 @@ mod encode;
 mod recent;
 mod step;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,6 +102,8 @@ pub struct CompactorState {
     oldest: Option<Seq>,
     /// The directory of the last segment.
     directory: Option<OpenDirectory>,
+    /// The key and the digest of each create since the last successful one. On some stores it can still land, and replace an object.
+    unconfirmed: BTreeMap<String, String>,
     /// Segments that may still be written before the next tick.
     budget: u32,
     failures: u32,
@@ -130,6 +132,7 @@ impl Actor for Compactor {
             recent: RecentHooks::new(args.handle.feed.subscribe()),
             oldest: None,
             directory: None,
+            unconfirmed: BTreeMap::new(),
             budget: 0,
             failures: 0,
             args,

@@ -42,14 +42,18 @@ impl OpenDirectory {
     }
 
     /// Opens the node's directory of `day`. If another store with the same node name has written `first` or later seqs
-    /// there, or an upload was abandoned, opens the first alternate directory that is free.
+    /// there, or an upload was abandoned, opens the first alternate directory that is free and `is_usable`.
     pub(super) async fn choose(
         archive: &Archive,
         day: Day,
         first: Seq,
+        is_usable: impl Fn(&Directory) -> bool,
     ) -> Result<Self, ArchiveError> {
         for alternate in 1..=MAX_ALTERNATES {
             let directory = archive.bucket.layout.directory(day, &archive.config.node, alternate);
+            if !is_usable(&directory) {
+                continue;
+            }
             let open = Self::load(archive, directory).await?;
             if open.accepts(day, first) {
                 return Ok(open);

@@ -14,7 +14,7 @@
 //! If another full segment waits, it is read and encoded while this one is written. That changes only memory: keys are
 //! chosen, objects written and obligations cleared for one segment at a time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 use tracing::{debug, error};
@@ -24,7 +24,7 @@ use super::CompactorState;
 use super::backlog::{Backlog, Obligation, obligations};
 use super::directory::OpenDirectory;
 use super::encode::{CORRUPT, Encoded, Unreadable, encode};
-use crate::model::archive::{FORMAT, SegmentName, SegmentRow};
+use crate::model::archive::{Directory, FORMAT, SegmentName, SegmentRow};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
@@ -68,6 +68,11 @@ pub enum Adopted {
     Present,
     /// A longer upload of the same hooks is catalogued.
     Conflict,
+}
+
+/// A range that has lost hooks in its middle, to an erase or to corruption, has the same name and other bytes.
+fn may_send(unconfirmed: &BTreeMap<String, String>, name: &SegmentName, encoded: &Encoded) -> bool {
+    unconfirmed.get(&name.key()).is_none_or(|sha256| *sha256 == encoded.sha256)
 }
 
 impl CompactorState {
@@ -118,7 +123,8 @@ impl CompactorState {
             (Err(unreadable), _) if !unreadable.is_empty() => self.skip(&unreadable).await?,
             (Ok(encoded), None) => return self.write_and_encode_next(encoded).await,
             (Ok(encoded), Some(name))
-                if (encoded.first, encoded.last) == (name.first, name.last) =>
+                if (encoded.first, encoded.last) == (name.first, name.last)
+                    && may_send(&self.unconfirmed, &name, &encoded) =>
             {
                 return self.write(&name, encoded).await;
             }
@@ -215,9 +221,15 @@ impl CompactorState {
     /// Step 2: chooses the key and records it durably.
     async fn begin_upload(&mut self, encoded: &Encoded) -> Result<SegmentName, ArchiveError> {
         let Encoded { day, first, last, .. } = *encoded;
-        let open = match self.directory.take().filter(|open| open.accepts(day, first)) {
+        let is_usable =
+            |it: &Directory| may_send(&self.unconfirmed, &it.segment(first, last), encoded);
+        let open = match self
+            .directory
+            .take()
+            .filter(|open| open.accepts(day, first) && is_usable(&open.directory))
+        {
             Some(open) => open,
-            None => OpenDirectory::choose(&self.args.archive, day, first).await?,
+            None => OpenDirectory::choose(&self.args.archive, day, first, is_usable).await?,
         };
         let name = self.directory.insert(open).directory.segment(first, last);
         let mut batch = Batch::default();
@@ -241,6 +253,7 @@ impl CompactorState {
         let (Some(row), Some(directory)) = (row, name.directory()) else {
             return self.abandon_upload().await.map(|()| Step::Replan);
         };
+        self.unconfirmed.insert(name.key(), sha256.clone());
         let row = SegmentRow { sha256: Some(sha256), ..row };
         if crate::canary::CLEAR_BEFORE_PUT.is_on() {
             self.catalogue(row.first_seq, &row, &seqs, Ops::default()).await?;
@@ -253,6 +266,7 @@ impl CompactorState {
             self.abandon_upload().await?;
         }
         created?;
+        self.unconfirmed.clear();
         archive.bucket.put(&row.idx_key, index_object).await?;
 
         let open = match self.directory.take().filter(|open| open.directory == directory) {

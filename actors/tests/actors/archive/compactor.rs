@@ -316,3 +316,19 @@ async fn two_live_nodes_with_one_name_overwrite_no_segment() {
     assert_eq!(one.body(of_two).await.unwrap(), "of two");
     assert_eq!(two.body(of_one).await.unwrap(), "of one");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_has_lost_a_hook_avoids_the_key_of_its_failed_upload() {
+    let rig = Rig::start(config()).await;
+    let ids = [rig.accept("a").await, rig.accept("b").await, rig.accept("c").await];
+    rig.blob.fail(down(BlobVerb::PutIfAbsent));
+    assert!(rig.flush().await.is_err());
+    let mut batch = Batch::default();
+    batch.delete(Cf::Hooks, &HookKey(Seq(2)).encode());
+    rig.node.handles().store.apply(batch, Lane::Commit).await.unwrap();
+    rig.blob.heal();
+    rig.flush().await.unwrap();
+    assert_eq!(rig.ranges(), [(1, 3)]);
+    rig.blob.plant(&format!("{TODAY}seg-{:020}-{:020}.seg", 1, 3), "the late upload");
+    assert_eq!(rig.body(ids[2]).await.unwrap(), "c");
+}
