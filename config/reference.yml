@@ -1281,6 +1281,10 @@ intake:
   node_id: null
   # The kind of log. bucket: objects in the primary backup store. kafka: the topic below. Default kafka.
   type: kafka
+  # The response to hooks while the log fails. reject: 503, so every acknowledged hook survives the loss of the host. accept:
+  # a hook waits for the log for two seconds at most, and is then acknowledged once it is on the local disk. The node copies
+  # such hooks when the log works again. Default reject.
+  when_down: reject
   bucket:
     # The least time between two writes to the bucket, unless a batch is full. 0 to 5000, and at most half of
     # publish_timeout_ms. It bounds the cost of requests, and adds to the latency of a busy node. Default 100.
@@ -1313,8 +1317,8 @@ intake:
       username: null
       # Default null.
       password: null
-  # The time limit of one publish, 100 to 14999. After it, the connections of the group's hooks are closed without a
-  # response, and the publish is repeated in the background. Default 2000.
+  # The time limit of one publish, 100 to 14999. After it, the publish is repeated in the background. With when_down reject,
+  # the connections of its hooks are closed without a response. Default 2000, or 8000 with type bucket.
   publish_timeout_ms: 2000
   # The age at which a hook with an unfinished half is reported as stuck, 1000 to 600000. Retries continue. Default 20000.
   reconcile_deadline_ms: 20000

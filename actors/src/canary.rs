@@ -41,3 +41,6 @@ pub(crate) const PUBLISHES_CORRUPT: Canary = Canary::new("canary-publishes-corru
 
 /// A survivor gets the sinks that the present filters select.
 pub(crate) const SELECTS_AGAIN: Canary = Canary::new("canary-selects-again");
+
+/// Hooks that have bypassed the intake log count as protected without a backup.
+pub(crate) const SKIP_BACK_FILL: Canary = Canary::new("canary-skip-back-fill");

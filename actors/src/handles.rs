@@ -195,7 +195,10 @@ impl Handles {
     pub async fn receive(&self, admitted: Admitted, head: RequestHead, body: Bytes) -> Outgoing {
         let path = match &self.direct {
             Some(direct) => AckPath::Sinks(direct),
-            None => self.ledger.intake().map_or(AckPath::Store, AckPath::StoreAndLog),
+            None => self
+                .ledger
+                .intake()
+                .map_or(AckPath::Store, |it| AckPath::StoreAndLog(it, &self.store)),
         };
         self.ingest.finish_on(path, Some(&self.keys), admitted, head, body).await
     }
@@ -236,7 +239,13 @@ impl Handles {
 
 fn intake(ports: &Ports, options: &NodeOptions) -> Option<IntakeHandle> {
     let (setup, has_backups) = (options.intake.as_ref()?, options.backup.is_some());
-    Some(IntakeHandle::new(setup, &ports.events, &ports.entropy, has_backups))
+    Some(IntakeHandle::new(
+        setup,
+        &ports.events,
+        &ports.entropy,
+        has_backups,
+        options.accepts_without_log,
+    ))
 }
 
 fn batchers(

@@ -111,6 +111,8 @@ pub struct Health {
     pub restore: Option<RestoreHealth>,
     /// The periods of earlier stores that were not restored, oldest first.
     pub(crate) replaced: Vec<Period>,
+    /// The evidence of the first of them and the way to its backups, if this store started empty.
+    pub(crate) predecessor: Option<String>,
     /// The segments that were the newest at a start, and that the archive lacks.
     pub(crate) archive_missing: Vec<Period>,
     /// The latest known time, while the clock is far ahead of it.

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "sim")]
 mod builder;
+mod other_prefixes;
 mod recovery;
 mod rehearsal;
 mod released;
@@ -20,6 +21,10 @@ use crate::supervision::{Supervisor, SupervisorArgs, SupervisorMsg};
 use crate::tree::{MakeFront, Tree};
 
 pub use crate::handles::Handles;
+#[doc(hidden)]
+pub use crate::restore::choice::{
+    NotRestored, OpenLog, Restore, RestoreVolume, Restored, check_restored,
+};
 pub use crate::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;

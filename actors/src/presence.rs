@@ -49,6 +49,10 @@ const PROMPT_RETRIES: u32 = 5;
 const MAX_DISPUTES: u32 = 3;
 const DISPUTE_WINDOW: Duration = Duration::from_secs(60);
 
+/// The key of the record for backups, below `storage.key_prefix`.
+#[doc(hidden)]
+pub const BACKUP_RECORD: &str = "nodes/backup.json";
+
 /// The most bytes of a record that are read.
 const MAX_RECORD_BYTES: u64 = 4_096;
 

@@ -102,6 +102,9 @@ pub struct NodeOptions {
     pub is_draining: bool,
     /// With it, the node is in dual mode. The store must have been recovered from this log.
     pub intake: Option<IntakeSetup>,
+    /// `intake.when_down: accept`. It needs `backup`.
+    #[doc(hidden)]
+    pub accepts_without_log: bool,
     /// Without it, the key `catch_up` of a source has no effect.
     pub catch_up: Option<CatchUpSetup>,
     /// Without them, no body is checked in.
@@ -123,6 +126,9 @@ pub struct NodeOptions {
     /// The store is new, although the backup store or the data directory shows an earlier one.
     #[doc(hidden)]
     pub has_predecessor: bool,
+    /// The places of the backups, as the status of a new store names them.
+    #[doc(hidden)]
+    pub backup_places: Vec<String>,
     /// The records with which the node keeps a second one from using its keys.
     #[doc(hidden)]
     pub presence: Vec<Presence>,

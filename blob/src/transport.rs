@@ -269,6 +269,7 @@ impl Transport {
         if let Some(pass) = pass {
             pass.retried();
         }
+        tracing::debug!(retried = %error, "a request to the {} store failed", self.scope.as_str());
         self.world.events.emit(&Event::Blob(BlobEvent::Retried { scope: self.scope }));
         sleep_until(again_at).await;
         Ok(None)

@@ -40,6 +40,7 @@ pub const NAMES: &[&str] = &[
     "canary-refuse-before-fence",
     "canary-selects-again",
     "canary-seq-reuse",
+    "canary-skip-back-fill",
     "canary-skip-sha",
     "canary-skips-floor",
     "canary-split-batch",

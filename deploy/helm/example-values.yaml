@@ -20,7 +20,7 @@ config:
   quarantine: {retention_days: 30, rate: 200, burst: 10000}
   dispatch: {retry: {max_elapsed_ms: 3d}}
   wal: {type: dual}
-  intake: {type: bucket, max_record_bytes: 33MiB}
+  intake: {type: bucket, when_down: accept, max_record_bytes: 33MiB}
   backup:
     enabled: true
     signing_key: "${file:/etc/ankusa/BACKUP_KEY}"

@@ -331,7 +331,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} rejects hooks because the intake log is unusable"
-          remedy: "Run `ankusa ctl status --verbose`, where `intake.error` has the cause. Do not restart the node: it keeps delivering, and accepts hooks again when the intake log works. See docs/operate/runbook.md#the-intake-log-is-down."
+          remedy: "Run `ankusa ctl status --verbose`, where `intake.error` has the cause. The node keeps delivering, and accepts hooks again when the intake log works. See docs/operate/runbook.md#the-intake-log-is-down."
           runbook: docs/reference/alerts.md#ankusaintakelogdown
       - alert: AnkusaIntakeStuck
         expr: >-
@@ -340,7 +340,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has hooks in only one of the store and the intake log"
-          remedy: "Read the log line `hooks are stuck with one half of their commit`, and run `ankusa ctl status --verbose`. None of these hooks was acknowledged, and the node keeps retrying. See docs/operate/runbook.md#the-intake-log-is-down."
+          remedy: "Read the log line `hooks are stuck with one half of their commit`, and run `ankusa ctl status --verbose`. The node keeps retrying. It has acknowledged these hooks only with `intake.when_down: accept`. See docs/operate/runbook.md#the-intake-log-is-down."
           runbook: docs/reference/alerts.md#ankusaintakestuck
       - alert: AnkusaIntakeGap
         expr: >-

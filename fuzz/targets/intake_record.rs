@@ -3,7 +3,9 @@
 //! The input is the key, a line per header as `name=value`, an empty line, and the value.
 #![no_main]
 
-use ankusa_actors::model::intake::{FIRST_INCARNATION, IntakeMeta, LogRecord, LogState, Producer};
+use ankusa_actors::model::intake::{
+    FIRST_INCARNATION, IntakeMeta, LogRecord, LogState, Producer, Unlogged,
+};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -17,7 +19,7 @@ fuzz_target!(|bytes: &[u8]| {
     });
     let value = bytes.get(end + 2..).unwrap_or_default().to_vec().into();
     let logged = LogRecord { key, headers: headers.collect(), value };
-    let _ = logged.decode_quarantined();
+    let _ = (logged.decode_quarantined(), logged.unlogged(), Unlogged::decode(Some(bytes)));
     if let Ok(record) = logged.decode() {
         let again =
             Producer::new("node", FIRST_INCARNATION).record(record.seq, record.value.clone());

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use ankusa_actors::backup::{Progress, Target, Verification, list_backups, verification_report};
 use ankusa_actors::model::backup::{BackupId, Manifest, random_token};
-use ankusa_actors::ports::{Clock, Cpu, Entropy};
+use ankusa_actors::node::Restored;
+use ankusa_actors::ports::{Blob, Clock, Cpu, Engine, Entropy};
 use ankusa_actors::store::recount_offline;
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -20,8 +21,8 @@ use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_com
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::{self, HostClock, HostCpu, HostEntropy, NoEvents};
-use crate::node::restore::{self, RestoreError, Restored};
-use crate::node::{rehearsal, rocks_options, stores};
+use crate::node::restore::{self, RestoreError};
+use crate::node::{recovery, rehearsal, rocks_options, stores};
 use crate::rocks::{Contents, RestoreDirectory, RocksEngine};
 use crate::telemetry;
 
@@ -109,6 +110,8 @@ struct Session {
     /// `backup.enabled`, as it is configured.
     is_enabled: bool,
     targets: Vec<Target>,
+    /// The store of an intake log in a bucket.
+    intake: Option<Arc<dyn Blob>>,
     progress: watch::Sender<Progress>,
 }
 
@@ -155,8 +158,9 @@ impl Session {
         let world = host::world(Arc::new(NoEvents));
         let cpu: Arc<dyn Cpu> =
             Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
-        let targets = stores::open(&config, &world)?.backup.targets(&cpu);
-        Ok(Self { config, is_enabled: true, targets, progress: watch::Sender::default() })
+        let opened = stores::open(&config, &world)?;
+        let (targets, intake) = (opened.backup.targets(&cpu), opened.intake);
+        Ok(Self { config, is_enabled: true, targets, intake, progress: watch::Sender::default() })
     }
 
     /// Prints and returns the limits of a check that passes. `only` is the target, if the check has read only one.
@@ -216,10 +220,12 @@ impl Session {
                 ));
             }
         }
-        let (engine, started) =
-            (RocksEngine::new(path, rocks_options(&self.config)), Instant::now());
+        let engine: Arc<dyn Engine> = Arc::new(RocksEngine::new(path, rocks_options(&self.config)));
+        let log =
+            || Ok(recovery::open_log(&self.config, self.intake.clone(), true)?.map(|it| it.log));
+        let started = Instant::now();
         let download = restore::download(
-            &self.targets,
+            (&self.targets, &log),
             wanted,
             (&directory, &engine),
             &self.progress,
@@ -233,8 +239,9 @@ impl Session {
                 .map(|target| target.no_backup().to_string())
                 .collect::<String>()
         };
-        let Restored { target, manifest, .. } = restored.ok_or_else(no_backup)?;
-        Ok(json!({
+        let Restored { target, manifest, first_error, fallback } =
+            restored.ok_or_else(no_backup)?;
+        let mut report = json!({
             "target": target.as_str(),
             "id": manifest.id,
             "files": manifest.files.len(),
@@ -242,7 +249,12 @@ impl Session {
             "next_seq": manifest.next_seq,
             "data_age_ms": age_ms(&manifest),
             "recovery_ms": started.elapsed().as_millis(),
-        }))
+        });
+        if let Some((fallback, error)) = fallback.zip(first_error) {
+            report["corrupt_backup_id"] = json!(fallback.latest);
+            report["corruption"] = json!(error.to_string());
+        }
+        Ok(report)
     }
 
     async fn rehearse(&self, parent: Option<&Path>, json: bool) -> Result<ExitCode, String> {
@@ -283,6 +295,15 @@ impl Session {
         let printed = show(&report, json);
         if report["intake"]["lost_positions"].as_u64() > Some(0) {
             return Err("intake_truncated: a replacement would lose the hooks in a gap of the intake log; run `ankusa ctl backup now`".to_owned());
+        }
+        // As in disk mode, a rehearsal passes with the secondary's copy of the latest backup.
+        let is_copy =
+            report["target"] == "secondary" && report["id"] == report["corrupt_backup_id"];
+        if let Some(error) = report["corruption"].as_str().filter(|_| !is_copy) {
+            let id = ctl::cell(&report["id"]);
+            return Err(format!(
+                "{error}. A replacement would start from backup {id}; run `ankusa ctl backup verify`, and then `ankusa ctl backup now`"
+            ));
         }
         Ok(if recount.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) })
     }

@@ -4,7 +4,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::ports::{BlobError, Cpu, MultipartConditions};
+use ankusa_actors::ports::{Blob, BlobError, BlobKey, Cpu, MultipartConditions};
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::handover::Handover;
@@ -18,6 +19,15 @@ use crate::telemetry;
 
 /// Time limit for all checks of one store. The store's own deadlines may be shorter.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The test of overlapping creates. A body fits a socket's buffer, so an early rejection is not lost.
+const OVERLAP_ROUNDS: usize = 5;
+const OVERLAP_CREATES: u8 = 4;
+const OVERLAP_BYTES: usize = 60_000;
+const OVERLAP_TIMEOUT: Duration = Duration::from_secs(30);
+
+const NOT_ATOMIC: &str = "WARNING: several overlapping creates of one key succeeded, so two running nodes with one key_prefix can \
+                          overwrite each other's hooks; stop a node before its replacement starts, or upgrade the server";
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
     let config = match file.load_for(Needs::ObjectStores) {
@@ -46,7 +56,7 @@ async fn check(config: &Config) -> Result<bool, String> {
     let entropy = Arc::clone(&world.entropy);
     let mut all_safe = true;
     let opened = stores::open(config, &world)?;
-    for Distinct { names, shown, prefix, store, .. } in opened.distinct {
+    for Distinct { names, shown, prefix, store, fallback_advice, .. } in opened.distinct {
         // A closed standard output is not a failure of the store.
         let _ = print(&format!("{names}: {shown}\n"));
         let key = probe_key(&prefix, entropy.as_ref())
@@ -59,7 +69,13 @@ async fn check(config: &Config) -> Result<bool, String> {
         } else {
             Ok(MultipartConditions::NotUsed)
         };
-        let _ = print(&lines(&report, &multipart));
+        let overlap = if is_safe { Some(overlap(store.as_ref(), &key).await) } else { None };
+        let _ = print(&lines(&report, &multipart, overlap));
+        if let Some(advice) =
+            stores::if_unconditional(&report.verdict(), &fallback_advice).strip_prefix(". ")
+        {
+            let _ = print(&format!("{advice}\n"));
+        }
         all_safe &= is_safe;
     }
     // A store that has failed may deny everything.
@@ -75,8 +91,36 @@ async fn check(config: &Config) -> Result<bool, String> {
     Ok(all_safe)
 }
 
+/// Creates keys that start with `key` from several requests concurrently, and returns the result as text. A race can be missed,
+/// and one node does not depend on the result, so it is not part of the verdict.
+async fn overlap(store: &dyn Blob, key: &BlobKey) -> String {
+    let untested = |why: String| format!("WARNING: overlapping creates could not be tested: {why}");
+    for round in 0..OVERLAP_ROUNDS {
+        let key = match BlobKey::new(format!("{key}-{round}")) {
+            Ok(key) => key,
+            Err(why) => return untested(why.to_string()),
+        };
+        let deadline = || Some(Instant::now() + OVERLAP_TIMEOUT);
+        let create = |byte| store.put_if_absent(&key, vec![byte; OVERLAP_BYTES].into(), deadline());
+        let mut results = join_all((0..OVERLAP_CREATES).map(create)).await;
+        let _ = store.delete(&key, deadline()).await;
+        results.retain(|result| *result != Err(BlobError::AlreadyExists));
+        if results.iter().flatten().count() > 1 {
+            return NOT_ATOMIC.to_owned();
+        } else if results != [Ok(())] {
+            let error = results.into_iter().find_map(Result::err);
+            return untested(error.unwrap_or(BlobError::AlreadyExists).to_string());
+        }
+    }
+    "ok".to_owned()
+}
+
 /// Formats the report, one line per check.
-fn lines(report: &Report, multipart: &Result<MultipartConditions, BlobError>) -> String {
+fn lines(
+    report: &Report,
+    multipart: &Result<MultipartConditions, BlobError>,
+    overlap: Option<String>,
+) -> String {
     let line = |name: &str, result: &str| format!("  {name:<12}  {result}\n");
     let checks = report.0.iter().map(|(check, finding)| match finding {
         Finding::Kept => line(check.as_str(), "ok"),
@@ -94,5 +138,6 @@ fn lines(report: &Report, multipart: &Result<MultipartConditions, BlobError>) ->
         Verdict::Unsafe { .. } => "UNSAFE: a node must not use it",
         Verdict::Unknown { .. } => "unknown: the check could not be completed",
     };
-    checks.chain(multipart).chain([line("", verdict)]).collect()
+    let overlap = overlap.map(|result| line("overlap", &result));
+    checks.chain(multipart).chain(overlap).chain([line("", verdict)]).collect()
 }

@@ -13,7 +13,7 @@ use super::backup::{parse_id, restore_into, show};
 use super::handover::Handover;
 use super::{ConfigFile, print_error};
 use crate::config::{Config, Needs};
-use crate::node::drain::{self, Left};
+use crate::node::drain::{self, InLog, Left};
 use crate::rocks::Contents;
 use crate::telemetry;
 
@@ -27,7 +27,7 @@ pub(super) struct DrainArgs {
     /// Also resume paused sinks, replay the dead letters, and release the quarantined hooks that now verify
     #[arg(long)]
     all: bool,
-    /// With --all: exit 0 although dead letters or quarantined hooks are left. They are lost with the volume
+    /// With --all: exit 0 although dead letters or quarantined hooks are left, which are lost with the volume, or the intake log is unread
     #[arg(long, requires = "all")]
     abandon: bool,
     /// Serve the pull sinks at this port instead of pull.port. With --backup, they are served only with this option
@@ -100,12 +100,18 @@ async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Lef
     drain::run(config, store, args.all, may_listen, &stopped).await
 }
 
-const UNREPLAYED: &str = "hooks in the intake log that did not fit the volume. Start the node in dual mode until it is ready. If \
-                          another store has replaced this one, it replays them: add --all --abandon";
+const UNREPLAYED: &str = "hooks in the intake log that did not fit the volume. Repeat the command in dual mode, or start the \
+                          node until it is ready. If another store has replaced this one, it replays them: add --all --abandon";
+
+const NOT_DUAL: &str = "to replay the intake log, which has the hooks since its backup. Repeat the command with wal.type dual \
+                        and the lost node's intake section. If the log is gone, or another store has replayed it, add --all --abandon";
+
+const REPLAY_FAILED: &str = "to replay the intake log, which has the hooks since its backup. Follow the error that is logged above, \
+                             and repeat the command. If the log is gone, or another store has replayed it, add --all --abandon";
 
 /// A quarantined hook that no secret verifies does not count: one forged request must not fail every drain.
 fn advice(
-    Left { rows, unreleased, is_complete, is_corrupt, is_replaying }: Left,
+    Left { rows, unreleased, is_complete, is_corrupt, in_log }: Left,
     args: &DrainArgs,
 ) -> Option<&'static str> {
     let (dead, quarantined) = if args.all && is_corrupt {
@@ -127,10 +133,13 @@ fn advice(
     let abandons = args.abandon && is_complete;
     let kinds = [
         (rows.deliveries > 0, "unfinished deliveries; run the command again to continue"),
+        // First, because the advice for the other kinds would abandon these hooks too.
+        (in_log == Some(InLog::NoSpace) && !abandons, UNREPLAYED),
+        (in_log == Some(InLog::NotDual) && !abandons, NOT_DUAL),
+        (in_log == Some(InLog::ReplayFailed) && !abandons, REPLAY_FAILED),
         (rows.dead > 0 && !abandons, dead),
         (rows.unarchived > 0, "hooks to archive; run the command again with a working archive"),
         (unreleased > 0 && !abandons, quarantined),
-        (is_replaying && !abandons, UNREPLAYED),
     ];
     kinds.into_iter().find_map(|(is_left, advice)| is_left.then_some(advice))
 }

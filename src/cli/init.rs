@@ -56,7 +56,7 @@ pub(super) struct InitArgs {
     /// needs. PROVIDER=URL gives one provider its own worker, and can be repeated. Default: write hooks to the log
     #[arg(long, value_name = "[PROVIDER=]URL", value_parser = Worker::parse)]
     worker: Vec<Worker>,
-    /// Keep signed backups for seven days, the intake log and the archive here, so that a lost host loses no hook:
+    /// Keep signed backups for seven days, the intake log and the archive here, so that a lost host can be replaced:
     /// s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, `https://ACCOUNT.blob.core.windows.net/CONTAINER/PREFIX`,
     /// oci://BUCKET@NAMESPACE/PREFIX?region=REGION, or a directory on another volume, whose parent must exist. A query can set
     /// auth, endpoint, path_style and region. The last part of PREFIX is also intake.node_id, which is otherwise node-a.

@@ -124,7 +124,9 @@ async fn check_bucket(
     let directory = format!("{}intake/", config.storage.key_prefix);
     facts["directory"] = json!(directory);
     if let Ok(key) = probe_key(&directory, &HostEntropy) {
-        for (check, finding) in probe(bucket, &key, Instant::now() + PROBE_TIMEOUT).await.0 {
+        let report = probe(bucket, &key, Instant::now() + PROBE_TIMEOUT).await;
+        let (verdict, first) = (report.verdict(), problems.len());
+        for (check, finding) in report.0 {
             problems.push(match finding {
                 Finding::Kept => continue,
                 Finding::Broken(why) => format!("{}: {why}", check.as_str()),
@@ -132,6 +134,9 @@ async fn check_bucket(
                     format!("{} under {directory}: {error}; {}", check.as_str(), what_to_do(&error))
                 }
             });
+        }
+        if let Some(problem) = problems.get_mut(first) {
+            problem.push_str(stores::if_unconditional(&verdict, &config.fallback_advice()));
         }
     }
     let positions = log.positions(0).await?;

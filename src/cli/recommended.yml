@@ -7,8 +7,9 @@ quarantine: {retention_days: 30, rate: 200, burst: 10000}
 # Retries a failing delivery for three days, which outlasts a weekend. It then becomes a dead letter.
 dispatch: {retry: {max_elapsed_ms: 3d}}
 ---
-# Acknowledges a hook only once the object store has it too, so a lost host loses none. Ingest stops while that is down.
+# Acknowledges a hook once the object store has it too, so that it survives a lost host.
 wal: {type: dual}
-intake: {type: bucket, node_id: node-a, max_record_bytes: 33MiB}
+# While the object store is down, hooks are acknowledged on the local disk, and copied later. `reject` responds with 503.
+intake: {type: bucket, node_id: node-a, when_down: accept, max_record_bytes: 33MiB}
 # A node that starts this file on an empty volume restores the latest backup.
 backup: {enabled: true, signing_key: "${BACKUP_KEY}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}

@@ -132,6 +132,10 @@ pub struct Config {
     /// It is here for the same reason as [`Self::retry_max_elapsed_ms`].
     #[serde(skip)]
     pub intake_bucket: IntakeBucket,
+    /// `intake.when_down: accept`, likewise.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub accepts_without_log: bool,
     pub backup: BackupConfig,
     pub claim_check: ClaimCheckConfig,
     /// The sources, by id.
@@ -151,6 +155,8 @@ impl Config {
         }
         json["health"]["late_after_ms"] = millis(self.health_settings().late_after).into();
         json["intake"]["bucket"] = serde_json::json!(self.intake_bucket);
+        json["intake"]["when_down"] =
+            if self.accepts_without_log { "accept" } else { "reject" }.into();
         if self.intake_bucket.is_selected {
             json["intake"]["type"] = "bucket".into();
         }

@@ -24,6 +24,7 @@ use tracing::warn;
 
 use super::http::listener::{Acceptor, Origin, Serve, Server, Stop, Terms};
 use super::ingest::{Edge, Outcome, Unanswered};
+use crate::telemetry::logs::LastError;
 
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -93,7 +94,8 @@ pub(crate) async fn serve(
         return;
     }
     let start = |EarlyListener { acceptor, terms, proxies, health }| {
-        let service = Arc::new(Starting { health, phase: phase.clone(), since });
+        let last_error = matches!(acceptor, Acceptor::Unix(_)).then(LastError::subscribe);
+        let service = Arc::new(Starting { health, phase: phase.clone(), since, last_error });
         Server::start_behind(proxies, acceptor, terms, service)
     };
     let servers: Vec<_> = listeners.into_iter().map(start).collect();
@@ -114,8 +116,10 @@ pub(crate) async fn serve_ingest(
     if timeout(GRACE, handover.wait_for(|due| *due)).await.is_ok() {
         return;
     }
-    let (starting, (rejected, mut all)) =
-        (Arc::new(Starting { health, phase, since }), mpsc::channel(MAX_REJECTED));
+    let (starting, (rejected, mut all)) = (
+        Arc::new(Starting { health, phase, since, last_error: None }),
+        mpsc::channel(MAX_REJECTED),
+    );
     let service = Holding { starting, edge: edge.clone(), rejected };
     let server = Server::start_behind(proxies, acceptor, terms, service);
     drop(handover.wait_for(|due| *due).await);
@@ -136,6 +140,8 @@ struct Starting {
     health: Value,
     phase: watch::Receiver<Phase>,
     since: Instant,
+    /// Only on the control socket: the ports authenticate no request during the boot.
+    last_error: Option<LastError>,
 }
 
 impl Starting {
@@ -163,7 +169,15 @@ impl Starting {
                 "reasons": {"store": "not_running"},
                 "startup": startup,
             }),
-            _other => json!({"error": "store_unavailable", "message": "the node is starting"}),
+            _other => {
+                let mut body =
+                    json!({"error": "store_unavailable", "message": "the node is starting"});
+                if let Some(last_error) = &self.last_error {
+                    body["startup"] = startup;
+                    last_error.add_to(&mut body);
+                }
+                body
+            }
         };
         let mut response = super::json(StatusCode::SERVICE_UNAVAILABLE, &body);
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));

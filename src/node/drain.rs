@@ -1,4 +1,6 @@
 //! Runs a store only to deliver its backlog. It serves only the pull port, and writes to no backup or intake log.
+//!
+//! The backlog of the node's own store includes the hooks that a start would take from the archive and the intake log.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -7,11 +9,13 @@ use std::time::Duration;
 
 use ankusa_actors::admin::{Admin, Remaining, ReplayRequestError, SinkError};
 use ankusa_actors::backup::{BackupError, Target};
-use ankusa_actors::intake::replay_end;
+use ankusa_actors::intake::recovery::RecoveryRequest;
+use ankusa_actors::intake::{awaits_replay, replay_end};
 use ankusa_actors::model::failure::SALVAGE_ADVICE;
 use ankusa_actors::model::replay::SkipReason;
-use ankusa_actors::node::{Handles, Node, NodeOptions, Ports};
-use ankusa_actors::ports::Clock;
+use ankusa_actors::node::{Handles, Mode, Node, NodeOptions, NodeSettings, Ports, recover};
+use ankusa_actors::ports::{Blob, Clock};
+use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::{Front, MakeFront};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -21,11 +25,13 @@ use tracing::{info, warn};
 
 use super::limits::{ConnectionLimits, open_file_limit};
 use super::listeners::{http1_limits, pull_tls};
-use super::restore::stopped;
+use super::recovery::open_log;
+use super::restore::{self, Booted, stopped};
 use super::{assembly, keys, parts, sockets, stores};
 use crate::config::{Config, Role, WalType};
 use crate::front::http::listener::Terms;
 use crate::front::pull::PullServer;
+use crate::front::starting::Phase;
 use crate::host::{self, HostClock, HostCpu};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
@@ -48,8 +54,24 @@ pub(crate) struct Left {
     /// The drain was not interrupted.
     pub(crate) is_complete: bool,
     pub(crate) is_corrupt: bool,
-    /// A recovery has left records in the intake log.
-    pub(crate) is_replaying: bool,
+    pub(crate) in_log: Option<InLog>,
+}
+
+/// The reason that records of the store's node are only in the intake log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InLog {
+    NoSpace,
+    NotDual,
+    ReplayFailed,
+}
+
+/// Returns `None` if the store is not known to lack records. `given` is the mode in the configuration.
+fn left_in_log(admin: &Admin, is_own: bool, given: WalType) -> Result<Option<InLog>, String> {
+    let store = &admin.handles.store;
+    let is_awaited = is_own && awaits_replay(store).map_err(|error| error.to_string())?;
+    let is_cut = replay_end(store).map_err(|error| error.to_string())?.is_some();
+    let unread = if given == WalType::Dual { InLog::ReplayFailed } else { InLog::NotDual };
+    Ok(is_cut.then_some(InLog::NoSpace).or(is_awaited.then_some(unread)))
 }
 
 /// The hooks that a complete release has left in the quarantine pen.
@@ -70,17 +92,15 @@ pub(crate) async fn run(
     may_listen: bool,
     stop: &watch::Receiver<bool>,
 ) -> Result<Left, String> {
-    config.node.roles.retain(|role| *role == Role::Storage);
-    // Without a listener, the edge role only runs the quarantine pen.
-    config.node.roles.extend([Role::Edge, Role::Dispatch]);
-    config.wal.kind = WalType::Disk;
-    // The current store publishes the lifecycle events.
-    config.lifecycle = None;
+    let given = only_deliver(&mut config);
     let (clock, metrics): (Arc<dyn Clock>, _) =
         (Arc::new(HostClock), Arc::new(Metrics::new(&config)));
     let rules = Arc::new(SourceRules::new(&config, &clock).map_err(|error| error.to_string())?);
     let config = super::memory::fitted(&config);
-    let objects = stores::open(&config, &host::world(Arc::clone(&metrics) as _))?;
+    let mut with_log = config.clone();
+    // The settings of a topic matter only to a writer.
+    (with_log.wal.kind, with_log.intake.verify_topic) = (given, false);
+    let objects = stores::open(&with_log, &host::world(Arc::clone(&metrics) as _))?;
     let options = parts::options(&config, &objects, keys::load(&config.secrets).await?, &rules)?;
     let options = NodeOptions { is_draining: true, ..options };
     let engine = assembly::engine(&config, store, false).await?;
@@ -90,12 +110,22 @@ pub(crate) async fn run(
     if let Some(backup) = &options.backup {
         check_reachable(&backup.targets(&ports.cpu)).await?;
     }
+    let sources = parts::sources(&config, &rules)?;
+    // The log after a diverged backup belongs to the current store.
+    let is_own = store == config.instance_dir().join("store");
+    if is_own {
+        let node = (ports.clone(), settings.clone(), options.clone());
+        complete(store, node, (&with_log, objects.intake), &sources, stop).await?;
+    } else if given == WalType::Dual {
+        info!(
+            "--backup delivers no later hooks from the intake log; `ankusa restore` and `ankusa drain` do"
+        );
+    }
     // A port in use is not an error, because the store may have no deliveries for it.
     let socket = may_listen.then(|| sockets::pull(&config).inspect_err(|error| warn!("{error}")));
     let socket = socket.and_then(Result::ok).flatten();
     let is_listening = socket.is_some();
     let front = front(&config, socket, &ports, &metrics)?;
-    let sources = parts::sources(&config, &rules)?;
     let node = Node::start_with(ports, settings.clone(), options, sources, front).await;
     let mut node = node.map_err(|error| error.to_string())?;
     let admin = Admin::new(node.handles().clone(), settings, assembly::VERSION);
@@ -108,8 +138,9 @@ pub(crate) async fn run(
         delivered = deliver(&admin, is_all, is_listening, &mut release) => delivered.map(|()| true),
     };
     log_expired(&admin).await;
+    log_restore(&admin);
     let remaining = admin.remaining().await.map_err(|error| error.to_string());
-    let is_replaying = replay_end(&admin.handles.store).map_err(|error| error.to_string());
+    let in_log = left_in_log(&admin, is_own, given);
     let limit = node.stop_limit();
     node.stop(limit).await;
     let (is_complete, rows) = (delivered?, remaining?);
@@ -119,10 +150,59 @@ pub(crate) async fn run(
     Ok(Left {
         rows,
         is_complete,
-        is_replaying: is_replaying?.is_some(),
+        in_log: in_log?,
         is_corrupt: is_corrupt || admin.handles.store.take_corruption().is_some(),
         unreleased: release.map_or(rows.quarantined, unreleased),
     })
+}
+
+/// Turns off everything that a drain does not need. Returns the mode that was configured.
+fn only_deliver(config: &mut Config) -> WalType {
+    config.node.roles.retain(|role| *role == Role::Storage);
+    // Without a listener, the edge role only runs the quarantine pen.
+    config.node.roles.extend([Role::Edge, Role::Dispatch]);
+    // The current store publishes the lifecycle events.
+    config.lifecycle = None;
+    std::mem::replace(&mut config.wal.kind, WalType::Disk)
+}
+
+/// Completes a restore, and replays the intake log. A failed replay does not keep the stored hooks from their sinks: the
+/// store shows afterwards whether it lacks records.
+async fn complete(
+    store: &Path,
+    (ports, settings, mut options): (Ports, NodeSettings, NodeOptions),
+    (config, bucket): (&Config, Option<Arc<dyn Blob>>),
+    sources: &SourceSetup,
+    stop: &watch::Receiver<bool>,
+) -> Result<(), String> {
+    let unread =
+        |error: String| warn!(%error, "cannot replay the intake log; delivering the stored hooks");
+    if let Ok(Some(log)) = open_log(config, bucket, true).map_err(unread) {
+        (options.mode, options.intake) = (Mode::Dual, Some(log));
+    }
+    let (node, phase) = ((ports, settings, options), watch::Sender::new(Phase::Preparing));
+    if restore::at_boot(store, node.clone(), sources, &phase, stop).await? == Booted::Interrupted {
+        return Err("interrupted during the restore; run the command again to continue".to_owned());
+    }
+    if node.2.intake.is_some() {
+        let (request, progress) = (RecoveryRequest::default(), watch::Sender::default());
+        match recover(node, sources.clone(), &request, &progress, stopped(stop.clone())).await {
+            Ok(summary) => info!("replayed the intake log: {summary}"),
+            Err(error) => unread(error.to_string()),
+        }
+    }
+    Ok(())
+}
+
+/// Logs the hooks that a restore has not found, because no node may ever show this store's report.
+fn log_restore(admin: &Admin) {
+    let report = admin.restore_report().unwrap_or_default();
+    let Some(advice) = report["advice"].as_str() else { return };
+    if report["resend"].is_object() || report["archive"] == "pending" {
+        warn!("the store's restore report: {advice}");
+    } else {
+        info!("the store's restore report: {advice}");
+    }
 }
 
 /// Serves the pull port, without which the deliveries of pull sinks would never finish.

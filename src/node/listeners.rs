@@ -13,7 +13,6 @@ use ankusa_actors::supervision::{ChildSpec, Shutdown, Slot};
 use ankusa_actors::tree::Front;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
 
 use super::assembly::{BootError, VERSION};
 use super::limits::ConnectionLimits;
@@ -46,9 +45,6 @@ const DRAIN_ADMIN: Duration = Duration::from_secs(1);
 
 /// Time that a listener gets in addition to its drain before it is killed.
 const STOP_EXTRA: Duration = Duration::from_secs(5);
-
-/// The interval at which a starting ingest listener checks the gate.
-const GATE_POLL: Duration = Duration::from_millis(10);
 
 /// Time that a reload in progress gets at a stop.
 const STOP_RELOADER: Duration = Duration::from_secs(1);
@@ -405,12 +401,11 @@ impl FrontParts {
         // In a new log, the gate is open until the first backup. Hooks wait for that as for the rest of the boot.
         let gate_closed = move || {
             let intake = intake.clone().filter(|_| edge.borrow().is_none());
-            let closed = async move {
-                while intake.as_ref().is_some_and(|intake| intake.status().is_gate_open) {
-                    sleep(GATE_POLL).await;
+            async move {
+                if let Some(intake) = intake {
+                    intake.await_gate(starting::HOLD).await;
                 }
-            };
-            async { drop(timeout(starting::HOLD, closed).await) }
+            }
         };
         Some(ChildSpec::new("ingest", shutdown, &Slot::default(), make).after(gate_closed))
     }

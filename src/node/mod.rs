@@ -226,6 +226,7 @@ pub(crate) fn final_backup_error_file(socket: &Path) -> PathBuf {
 async fn stop_node(node: Node, mut signals: Signals, socket: &Path) -> ExitCode {
     let (limit, backup, file) =
         (node.stop_limit(), node.handles().backup.clone(), final_backup_error_file(socket));
+    let intake = node.handles().ledger.intake().cloned();
     // The log has the error too.
     let report = |error: Option<String>| {
         let _ =
@@ -239,6 +240,9 @@ async fn stop_node(node: Node, mut signals: Signals, socket: &Path) -> ExitCode 
             if stopped {
                 let damaged = backup.is_damaged().then(|| "it contains a corrupt file".to_owned());
                 report(damaged.or(backup.status().last_error));
+                if backup.status().last_error.is_some() && intake.is_some_and(|it| it.only_local_since_ms().is_some()) {
+                    error!("acknowledged hooks are only on this volume; start the node on it again, or run `ankusa drain` once the object store works");
+                }
                 info!("stopped");
                 ExitCode::SUCCESS
             } else {
@@ -276,6 +280,9 @@ fn banner(config: &Config) {
     let store = std::path::absolute(&store).unwrap_or(store);
     let durability = match config.wal.kind {
         WalType::Disk => "Durable to power loss on THIS host only.",
+        WalType::Dual if config.accepts_without_log => {
+            "Each ack also waits for the intake log, unless that is down."
+        }
         WalType::Dual => "Each ack also waits for the intake log.",
         WalType::None => "It holds no accepted hooks: each ack waits for the sinks.",
     };

@@ -9,6 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ankusa_actors::model::backup::CURRENT;
+use ankusa_actors::ports::BlobScope;
 use rustix::process::{FlockType, fcntl_getlk};
 use tracing::warn;
 
@@ -57,6 +58,13 @@ pub(super) fn earlier_store(config: &Config) -> Option<String> {
     let others = fs::read_dir(&config.node.data_dir).ok()?.flatten().map(|entry| entry.path());
     let other = others.filter(is_abandoned).min()?;
     Some(format!("node.instance: {} has no store, but {} has one", own.display(), other.display()))
+}
+
+/// Describes the places in which a node without a store looks for a backup.
+pub(super) fn backup_places(config: &Config) -> Vec<String> {
+    let backups = config.object_stores().into_iter().filter(|it| it.scope == BlobScope::Backup);
+    let root = config.local_root();
+    backups.map(|it| format!("{} under {}backup/", it.store.shown(&root), it.prefix)).collect()
 }
 
 fn archive_place(config: &Config) -> Option<String> {

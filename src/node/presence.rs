@@ -8,7 +8,7 @@ use std::time::Duration;
 use ankusa_actors::archive::sibling_prefixes;
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::ports::{Blob, BlobKey, BlobScope, BlobStores};
-use ankusa_actors::presence::{Presence, Record, read};
+use ankusa_actors::presence::{BACKUP_RECORD, Presence, Record, read};
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt};
 use rustix::io::Errno;
@@ -21,8 +21,6 @@ use crate::config::{Config, Role, WalType};
 /// The timeout of each request during a boot. A new store waits longer, because it may restore the holder's backup.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(1);
 const FIRST_BOOT_TIMEOUT: Duration = Duration::from_secs(5);
-
-const BACKUP_RECORD: &str = "nodes/backup.json";
 
 /// Records of other prefixes that are read concurrently.
 const CONCURRENT_READS: usize = 16;

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::stores::Distinct;
+use super::stores::{Distinct, if_unconditional};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Verdict, multipart_warning, probe, probe_key};
 use crate::host::HostEntropy;
@@ -172,6 +172,7 @@ enum Summary {
 
 fn summarize(store: &Distinct, verdict: &Verdict) -> Summary {
     let Distinct { names, shown, .. } = store;
+    let fallback = if_unconditional(verdict, &store.fallback_advice);
     match verdict {
         Verdict::Safe => {
             info!("the object store for {names} ({shown}) passed all checks");
@@ -180,13 +181,13 @@ fn summarize(store: &Distinct, verdict: &Verdict) -> Summary {
         Verdict::Unsafe { check, why } => {
             let check = check.as_str();
             Summary::Unsafe(format!(
-                "the object store for {names} ({shown}) must not be used: {check}: {why}"
+                "the object store for {names} ({shown}) must not be used: {check}: {why}{fallback}"
             ))
         }
         Verdict::Unknown { check, error } => {
             let (check, advice) = (check.as_str(), what_to_do(error));
             let text = format!(
-                "the object store for {names} ({shown}) could not be checked: {check}: {error}; {advice}"
+                "the object store for {names} ({shown}) could not be checked: {check}: {error}; {advice}{fallback}"
             );
             match error.advice() {
                 ankusa_actors::ports::BlobAdvice::Operator => error!("{text}"),

@@ -65,6 +65,7 @@ pub(super) async fn at_boot(
     phase.send_replace(Phase::Recovering(progress.subscribe()));
     let began = Instant::now();
     match recover(node, sources.clone(), &request, &progress, stopped(stop.clone())).await {
+        Ok(_) if progress.borrow().is_waiting => Ok(true),
         Ok(summary) => {
             info!(
                 took_ms = began.elapsed().as_millis(),

@@ -1,22 +1,24 @@
 //! Restores the store from a backup: at boot, and for `ankusa restore`.
 //!
-//! 1. [`download`] reads a backup from the first target that has a valid one, publishes `CURRENT`, and checks that the
+//! 1. [`download`] reads the backup that [`Restore`] chooses, publishes `CURRENT`, and checks that the
 //!    database opens with the next seq that the backup recorded.
 //! 2. At boot, [`prepare_store_with`] queues the hooks that were archived after it, and begins a new incarnation.
 //! 3. The marker is removed, and the node starts as on any other store.
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
-use ankusa_actors::backup::{BackupError, Progress, Target, TargetName, restore_order};
-use ankusa_actors::model::backup::{BackupId, CURRENT, Manifest};
+use ankusa_actors::backup::{BackupError, Progress, Target, TargetName};
+use ankusa_actors::model::backup::{BackupId, CURRENT};
 use ankusa_actors::model::failure::SALVAGE_ADVICE;
 use ankusa_actors::node::{
-    NodeOptions, NodeSettings, Ports, PrepareError, PrepareOptions, StoreOrigin, prepare_store_with,
+    NodeOptions, NodeSettings, NotRestored, OpenLog, Ports, PrepareError, PrepareOptions, Restore,
+    RestoreVolume, Restored, StoreOrigin, check_restored, prepare_store_with,
 };
-use ankusa_actors::ports::Engine;
+use ankusa_actors::ports::{Engine, KvError, RestoreDir};
 use ankusa_actors::sources::SourceSetup;
-use ankusa_actors::store::next_seq_offline;
+use async_trait::async_trait;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -27,6 +29,8 @@ use crate::rocks::{Contents, RESTORE_MARKER, RestoreDirectory, RestoreMarker, re
 pub(crate) enum RestoreError {
     #[error(transparent)]
     Backup(#[from] BackupError),
+    #[error(transparent)]
+    Download(#[from] NotRestored),
     #[error(transparent)]
     Prepare(#[from] PrepareError),
     #[error("write_failed: {0}")]
@@ -44,12 +48,29 @@ pub(crate) enum RestoreError {
     Interrupted(String, &'static str),
 }
 
-/// A successful [`download`].
-pub(crate) struct Restored {
-    pub(crate) target: TargetName,
-    pub(crate) manifest: Manifest,
-    /// Whether the primary was skipped because one of its files is missing or corrupt.
-    primary_is_corrupt: bool,
+struct Volume<'a> {
+    directory: &'a RestoreDirectory,
+    engine: &'a Arc<dyn Engine>,
+    is_chosen: bool,
+}
+
+#[async_trait]
+impl RestoreVolume for Volume<'_> {
+    fn receiving(&self, target: TargetName, is_fallback: bool) -> Box<dyn RestoreDir> {
+        Box::new(self.directory.receiving(target, self.is_chosen, is_fallback))
+    }
+
+    async fn commit(&self) -> Result<Arc<dyn Engine>, KvError> {
+        self.directory.commit().await.map(|()| Arc::clone(self.engine))
+    }
+
+    async fn revert(&self) -> Result<(), KvError> {
+        self.directory.revert().await
+    }
+
+    async fn confirm(&self) -> Result<(), KvError> {
+        self.directory.confirm().await
+    }
 }
 
 /// The result of [`at_boot`].
@@ -61,65 +82,21 @@ pub(super) enum Booted {
     Interrupted,
 }
 
-/// Restores the backup `wanted`, or the latest, from the first target where that succeeds. `engine` must open `directory`.
-/// Returns `None` if no target has a backup.
-///
-/// # Errors
-/// The first target's error. The directory then has no `CURRENT`.
+/// Runs [`Restore::run`] on `directory`, which `engine` must open.
 pub(crate) async fn download(
-    targets: &[Target],
+    (targets, log): (&[Target], OpenLog<'_>),
     wanted: Option<BackupId>,
-    (directory, engine): (&RestoreDirectory, &dyn Engine),
+    (directory, engine): (&RestoreDirectory, &Arc<dyn Engine>),
     progress: &watch::Sender<Progress>,
     stop: &watch::Receiver<bool>,
 ) -> Result<Option<Restored>, RestoreError> {
-    let mut first_error = None::<BackupError>;
-    for target in restore_order(targets).await {
-        let directory = &directory.receiving(target.name, wanted.is_some());
-        let downloaded = tokio::select! {
-            biased;
-            () = stopped(stop.clone()) => return Err(PrepareError::Stopped.into()),
-            downloaded = target.download(wanted, Some(directory), progress) => downloaded,
-        };
-        let error = match downloaded {
-            Ok(None) => continue,
-            Ok(Some(manifest)) => {
-                directory.commit().await.map_err(BackupError::Write)?;
-                // An open cannot be interrupted.
-                let Err(error) = check(engine, manifest.next_seq).await else {
-                    let primary_is_corrupt =
-                        first_error.is_some_and(|error| error.bad_key().is_some());
-                    return Ok(Some(Restored {
-                        target: target.name,
-                        manifest,
-                        primary_is_corrupt,
-                    }));
-                };
-                directory.revert().await.map_err(BackupError::Write)?;
-                error
-            }
-            Err(error) => error,
-        };
-        warn!(%error, target = target.name.as_str(), "cannot restore from this target");
-        first_error.get_or_insert(error);
-    }
-    first_error.map_or(Ok(None), |error| Err(error.into()))
+    let volume = &Volume { directory, engine, is_chosen: wanted.is_some() };
+    Ok(Restore { targets, volume, log, progress, stop }.run(wanted).await?)
 }
 
 pub(super) async fn stopped(mut stop: watch::Receiver<bool>) {
     if stop.wait_for(|stop| *stop).await.is_err() {
         std::future::pending::<()>().await;
-    }
-}
-
-async fn check(engine: &dyn Engine, recorded: Option<u64>) -> Result<(), BackupError> {
-    let incomplete = BackupError::CheckpointIncomplete;
-    let found = next_seq_offline(engine).await.map_err(|error| incomplete(error.to_string()))?;
-    match recorded.filter(|recorded| found < *recorded) {
-        Some(recorded) => Err(incomplete(format!(
-            "the restored store's next seq is {found}, and the backup recorded {recorded}: hooks are missing"
-        ))),
-        None => Ok(()),
     }
 }
 
@@ -144,7 +121,10 @@ pub(super) async fn at_boot(
             }
             Ok(booted)
         }
-        Err(RestoreError::Prepare(PrepareError::Stopped)) => Ok(Booted::Interrupted),
+        Err(
+            RestoreError::Prepare(PrepareError::Stopped)
+            | RestoreError::Download(NotRestored::Stopped),
+        ) => Ok(Booted::Interrupted),
         Err(error) => Err(format!("store_restore_failed: {}: {error}", store.display())),
     }
 }
@@ -167,19 +147,20 @@ async fn restore_if_needed(
         _restores => {}
     }
     let (directory, contents) = RestoreDirectory::lock(store)?;
-    let into = (&directory, &*ports.engine);
+    let into = (&directory, &ports.engine);
+    let log = || Ok(options.intake.as_ref().map(|intake| Arc::clone(&intake.log)));
     let (marker, booted) = match contents {
         Contents::Database => return Ok(Booted::Ready),
         Contents::Unrecognized(names) => return Err(RestoreError::Unrecognized(names)),
         Contents::Restored(marker) => {
             info!(backup = marker.backup, "the store's restore is not complete; reconciling now");
-            check(&*ports.engine, marker.next_seq).await?;
+            check_restored(&*ports.engine, marker.next_seq).await?;
             (marker, Booted::Ready)
         }
-        Contents::Empty => restore_latest(targets, None, into, phase, stop).await?,
+        Contents::Empty => restore_latest((targets, &log), None, into, phase, stop).await?,
         Contents::Interrupted(marker) => {
             info!(backup = marker.backup, "a restore was interrupted; starting it again");
-            restore_latest(targets, marker.backup, into, phase, stop).await?
+            restore_latest((targets, &log), marker.backup, into, phase, stop).await?
         }
     };
     let origin = match marker.backup {
@@ -207,9 +188,9 @@ async fn restore_if_needed(
 
 /// `interrupted` is the backup that an earlier attempt found. If so, a missing backup is an error.
 async fn restore_latest(
-    targets: Option<Vec<Target>>,
+    (targets, log): (Option<Vec<Target>>, OpenLog<'_>),
     interrupted: Option<String>,
-    (directory, engine): (&RestoreDirectory, &dyn Engine),
+    (directory, engine): (&RestoreDirectory, &Arc<dyn Engine>),
     phase: &watch::Sender<Phase>,
     stop: &watch::Receiver<bool>,
 ) -> Result<(RestoreMarker, Booted), RestoreError> {
@@ -219,8 +200,8 @@ async fn restore_latest(
         if targets.is_some() { "no backup exists now" } else { "backup.enabled is false" };
     let targets = targets.unwrap_or_default();
     info!(path = %directory.path().display(), "the store does not exist; checking for a backup");
-    let restored = download(&targets, None, (directory, engine), &progress, stop).await?;
-    let Some(Restored { target, manifest, primary_is_corrupt }) = restored else {
+    let restored = download((&targets, log), None, (directory, engine), &progress, stop).await?;
+    let Some(Restored { target, manifest, first_error, fallback }) = restored else {
         if let Some(backup) = interrupted {
             return Err(RestoreError::Interrupted(backup, why_none));
         }
@@ -242,6 +223,9 @@ async fn restore_latest(
             warn!(%id, bytes, created_at_ms, "restored from the SECONDARY backup")
         }
     }
+    // A fallback is recorded in the store, which then reuses no file.
+    let primary_is_corrupt =
+        fallback.is_none() && first_error.is_some_and(|it| it.bad_key().is_some());
     let booted = if primary_is_corrupt { Booted::PrimaryIsCorrupt } else { Booted::Ready };
     Ok((RestoreMarker::of(&manifest), booted))
 }

@@ -12,6 +12,7 @@ use ankusa_actors::ports::{Blob, BlobScope, BlobStores};
 
 use crate::blob::local_fs::{LocalFs, LocalFsSpec};
 use crate::blob::observed::Observed;
+use crate::blob::probe::{Check, Verdict};
 use crate::blob::transport::World;
 use crate::config::{Config, Environment, NamedStore, ObjectStore, SECONDARY};
 
@@ -39,7 +40,19 @@ pub(crate) struct Distinct {
     pub(crate) prefix: String,
     /// Whether it is probed at boot.
     pub(crate) probes: bool,
+    /// [`Config::fallback_advice`] for the primary backup store, and otherwise empty.
+    pub(crate) fallback_advice: String,
     pub(crate) store: Arc<dyn Blob>,
+}
+
+/// Returns `advice` if the store ignores or rejects the condition of a create, and otherwise nothing.
+pub(crate) fn if_unconditional<'a>(verdict: &Verdict, advice: &'a str) -> &'a str {
+    let applies = match verdict {
+        Verdict::Safe => false,
+        Verdict::Unsafe { check, .. } => *check == Check::CreateAgain,
+        Verdict::Unknown { error, .. } => error.lacks_conditional_writes(),
+    };
+    if applies { advice } else { "" }
 }
 
 /// Opens every store. Stores with the same endpoint share connections, and stores in the same bucket share a circuit
@@ -76,7 +89,7 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
         claims: in_scope(BlobScope::Claims).collect(),
     };
     let secondary = opened.iter().find(|(of, _)| of.name == SECONDARY);
-    let backup = BackupSetup {
+    let mut backup = BackupSetup {
         primary: Arc::clone(&stores.backup),
         secondary: secondary.map(|(_, store)| Arc::clone(store)),
         settings: config.backup_settings(),
@@ -86,6 +99,12 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     let claims = ClaimStores::new(claims, config.claim_check_settings(), &world.events);
     let primary = opened.iter().find(|(of, _)| of.scope == BlobScope::Backup);
     let intake = primary.filter(|_| config.bucket_log().is_some());
+    // The back-fill and the final backup must not wait for a circuit breaker after an outage.
+    if let Some((of, _)) =
+        primary.filter(|_| config.accepts_without_log && config.intake_settings().is_some())
+    {
+        backup.primary = open_without_breaker(config, of, world, &mut folders)?;
+    }
     let intake = intake.map(|(of, _)| open_for_log(config, of, world, &mut folders)).transpose()?;
     Ok(Opened { stores, backup, claims, intake, distinct: distinct(config, &opened) })
 }
@@ -100,12 +119,25 @@ fn open_for_log(
 ) -> Result<Arc<dyn Blob>, String> {
     let mut store = of.store.clone();
     if let Some(transport) = store.block.transport_mut() {
-        transport.breaker_failures = 0;
         transport.pool_size = transport.pool_size.max(LOG_CONNECTIONS);
         transport.multipart_threshold_bytes =
             transport.multipart_part_bytes.max(LogObject::MAX_BYTES as u64);
     }
-    let world = World { pools: Arc::default(), breakers: Arc::default(), ..world.clone() };
+    let world = World { pools: Arc::default(), ..world.clone() };
+    open_without_breaker(config, &NamedStore { store: &store, ..of.clone() }, &world, folders)
+}
+
+fn open_without_breaker(
+    config: &Config,
+    of: &NamedStore<'_>,
+    world: &World,
+    folders: &mut BTreeMap<PathBuf, Arc<dyn Blob>>,
+) -> Result<Arc<dyn Blob>, String> {
+    let mut store = of.store.clone();
+    if let Some(transport) = store.block.transport_mut() {
+        transport.breaker_failures = 0;
+    }
+    let world = World { breakers: Arc::default(), ..world.clone() };
     open_one(config, &NamedStore { store: &store, ..of.clone() }, &world, folders)
 }
 
@@ -172,11 +204,14 @@ fn distinct(config: &Config, opened: &[(&NamedStore<'_>, Arc<dyn Blob>)]) -> Vec
             known.probes |= of.store.probes();
             continue;
         }
+        let is_primary =
+            config.backup.store.as_ref().unwrap_or(&config.storage.store).block == of.store.block;
         let found = Distinct {
             names: of.name.clone(),
             shown: of.store.shown(&config.local_root()),
             prefix: of.prefix.to_owned(),
             probes: of.store.probes(),
+            fallback_advice: if is_primary { config.fallback_advice() } else { String::new() },
             store: Arc::clone(store),
         };
         distinct.push((of.store, found));

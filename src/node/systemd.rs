@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::front::starting::Phase;
+use crate::telemetry::logs::LastError;
 
 /// The interval of the checks until `READY=1` is sent.
 const WHILE_STARTING: Duration = Duration::from_millis(250);
@@ -40,13 +41,16 @@ enum State {
     Ready,
 }
 
-/// Reports the phase of the boot, and never returns.
+/// Reports the phase of the boot and its last error, and never returns.
 pub(super) async fn report_boot(phase: watch::Receiver<Phase>) {
+    let last_error = LastError::subscribe();
     report_each(async || {
         let phase = phase.borrow();
         let is_waiting = matches!(&*phase, Phase::Recovering(it) if it.borrow().is_waiting);
         let state = if is_waiting { State::Blocked } else { State::Starting };
-        Some((state, format!("starting: {}", phase.to_json())))
+        let mut status = phase.to_json();
+        last_error.add_to(&mut status);
+        Some((state, format!("starting: {status}")))
     })
     .await;
 }

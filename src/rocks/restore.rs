@@ -30,6 +30,9 @@ const MARKER_MAX_BYTES: u64 = 4_096;
 /// The first line of a marker when no backup existed.
 const FRESH: &str = "fresh";
 
+/// The line of the marker while a fallback has not passed its checks, which need the database.
+const UNCONFIRMED: &str = "confirmed=false\n";
+
 /// The content of the marker: the backup's id or `fresh`, then `name=value` lines for the steps after the download.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreMarker {
@@ -73,7 +76,7 @@ pub enum Contents {
     Database,
     /// A database whose restore has not been completed by a boot.
     Restored(RestoreMarker),
-    /// A restore that was interrupted before `CURRENT`.
+    /// A restore that was interrupted before `CURRENT`, or before its fallback was confirmed.
     Interrupted(RestoreMarker),
     /// Database files with neither `CURRENT` nor a marker, sorted. They may be a corrupt store that is worth recovering.
     Unrecognized(Vec<String>),
@@ -89,8 +92,9 @@ impl Contents {
         };
         let has_current = names.contains(CURRENT);
         if names.contains(RESTORE_MARKER) {
-            let marker = RestoreMarker::decode(&read_marker(store)?);
-            return Ok(if has_current {
+            let text = read_marker(store)?;
+            let marker = RestoreMarker::decode(&text);
+            return Ok(if has_current && !text.contains(UNCONFIRMED) {
                 Self::Restored(marker)
             } else {
                 Self::Interrupted(marker)
@@ -130,6 +134,7 @@ pub struct RestoreDirectory {
     spare_bytes: u64,
     /// The target that is being read, and whether the operator named the backup.
     origin: (TargetName, bool),
+    is_fallback: bool,
     _lock: Arc<File>,
 }
 
@@ -150,7 +155,10 @@ impl RestoreDirectory {
             make_private(path);
         }
         let (path, origin) = (path.to_owned(), (TargetName::Primary, false));
-        Ok((Self { path, spare_bytes: 0, origin, _lock: Arc::new(lock) }, contents))
+        Ok((
+            Self { path, spare_bytes: 0, origin, is_fallback: false, _lock: Arc::new(lock) },
+            contents,
+        ))
     }
 
     /// Rejects a backup that would leave less than `spare_bytes` free on the disk.
@@ -160,8 +168,8 @@ impl RestoreDirectory {
     }
 
     /// Returns a handle that records this origin in the marker.
-    pub(crate) fn receiving(&self, target: TargetName, is_chosen: bool) -> Self {
-        Self { origin: (target, is_chosen), ..self.clone() }
+    pub(crate) fn receiving(&self, target: TargetName, is_chosen: bool, is_fallback: bool) -> Self {
+        Self { origin: (target, is_chosen), is_fallback, ..self.clone() }
     }
 
     /// Reads the origin from the marker; `None` for a new store.
@@ -215,6 +223,11 @@ impl RestoreDirectory {
         self.remove(CURRENT).await
     }
 
+    /// Records that a fallback has passed its checks.
+    pub(crate) async fn confirm(&self) -> Result<(), KvError> {
+        self.run(|path| mark(path, &read_marker(path)?.replace(UNCONFIRMED, ""))).await
+    }
+
     /// Removes the marker: from now on this is an ordinary store.
     ///
     /// # Errors
@@ -237,13 +250,22 @@ impl RestoreDirectory {
     }
 }
 
-/// Writes the marker durably, then deletes the files of an earlier attempt except `keep`. Foreign files stay.
-fn mark_and_clear(path: &Path, marker: &str, keep: &BTreeSet<String>) -> io::Result<()> {
+fn mark(path: &Path, marker: &str) -> io::Result<()> {
     let mut file = File::create(path.join(MARKER_TEMPORARY))?;
     file.write_all(marker.as_bytes())?;
     file.sync_all()?;
     fs::rename(path.join(MARKER_TEMPORARY), path.join(RESTORE_MARKER))?;
-    sync_directory(path)?;
+    sync_directory(path)
+}
+
+/// Writes the marker durably, then deletes the files of an earlier attempt except `keep`. Foreign files stay.
+fn mark_and_clear(path: &Path, marker: &str, keep: &BTreeSet<String>) -> io::Result<()> {
+    // The new marker must not confirm the database of an interrupted fallback.
+    if path.join(CURRENT).exists() {
+        fs::remove_file(path.join(CURRENT))?;
+        sync_directory(path)?;
+    }
+    mark(path, marker)?;
     for name in file_names(path)?.difference(keep) {
         if is_store_data(name) || FileKind::of(name).is_some() || name == CURRENT_TEMPORARY {
             fs::remove_file(path.join(name))?;
@@ -259,10 +281,11 @@ impl RestoreDir for RestoreDirectory {
         let needed = missing.fold(self.spare_bytes, |sum, file| sum.saturating_add(file.size));
         let ((target, is_chosen), keep) = (self.origin, keep.clone());
         let marker = format!(
-            "{}created_at_ms={}\ntarget={}\nchosen={is_chosen}\n",
+            "{}created_at_ms={}\ntarget={}\nchosen={is_chosen}\n{}",
             RestoreMarker::of(manifest).encode(),
             manifest.created_at_ms,
-            target.as_str()
+            target.as_str(),
+            if self.is_fallback { UNCONFIRMED } else { "" }
         );
         self.run(move |path| {
             mark_and_clear(path, &marker, &keep)?;
@@ -316,6 +339,26 @@ mod tests {
         for (marker, text) in [(full, full_text), (RestoreMarker::default(), "fresh\n")] {
             assert_eq!((marker.encode().as_str(), &RestoreMarker::decode(text)), (text, &marker));
         }
+    }
+
+    #[tokio::test]
+    async fn a_fallback_is_interrupted_until_it_is_confirmed() {
+        let golden: serde_json::Value =
+            serde_json::from_str(include_str!("../../tests/golden/backup.json")).unwrap();
+        let manifest = golden["unsigned_with_extensions"].as_str().unwrap();
+        let manifest = Manifest::decode(manifest.as_bytes(), None).unwrap().manifest;
+        let (dir, marker) = (tempfile::tempdir().unwrap(), RestoreMarker::of(&manifest));
+        let directory = RestoreDirectory::lock(dir.path()).unwrap().0.receiving(
+            TargetName::Primary,
+            false,
+            true,
+        );
+        directory.begin(&manifest, &BTreeSet::new()).await.unwrap();
+        directory.create(CURRENT).await.unwrap();
+        directory.commit().await.unwrap();
+        assert_eq!(Contents::of(dir.path()).unwrap(), Contents::Interrupted(marker.clone()));
+        directory.confirm().await.unwrap();
+        assert_eq!(Contents::of(dir.path()).unwrap(), Contents::Restored(marker));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Logging: one line per event on standard error, as text or JSON.
 
+mod last_error;
 mod output;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -21,6 +22,7 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 use super::metrics::logs::{DROPPED, PANICS};
 use crate::config::{LogConfig, LogFormat, LogLevel};
+pub(crate) use last_error::LastError;
 use output::Buffer;
 
 /// The size of the lines that may wait for the reader of standard error: about 20,000 lines.
@@ -53,7 +55,7 @@ pub fn start(config: &LogConfig) {
 /// Like [`start`], with a layer that receives spans.
 pub(super) fn start_with(config: &LogConfig, spans: Option<Spans>) {
     let (layer, filter) = layer(config, || Stderr);
-    let log = Registry::default().with(layer);
+    let log = Registry::default().with(layer.and_then(last_error::layer()).boxed());
     let installed = match spans {
         Some(spans) => log.with(spans).try_init(),
         None => log.try_init(),

@@ -448,6 +448,28 @@ async fn blob_check(node: &TestNode) -> Told {
 }
 
 #[tokio::test]
+async fn a_bucket_without_conditional_creates_gets_the_lines_for_backups_alone() {
+    let lines = "`wal: {type: disk}`, `node: {roles: [edge, dispatch]}`, `storage: {probe: false}`";
+    for status in [200, 501] {
+        let bucket = Worker::start(Answer::status(status)).await;
+        let mut node = TestNode::new(json!({
+            "node": {"roles": ["edge", "dispatch", "storage"]},
+            "storage": s3(&bucket.url(""), json!({})),
+            "wal": {"type": "dual"},
+            "intake": {"type": "bucket", "node_id": "a"},
+            "backup": {"enabled": true},
+        }));
+        let mut intake_check = node.command();
+        intake_check.args(["intake", "check", "--config"]).arg(node.config_file());
+        for said in [blob_check(&node).await, run(intake_check).await] {
+            assert!(said.code == Some(1) && said.out.contains(lines), "{said:?}");
+        }
+        node.spawn();
+        node.logged(lines).await;
+    }
+}
+
+#[tokio::test]
 async fn blob_check_tries_every_store_once_without_a_node() {
     let mut node = TestNode::new(json!({}));
     let roots = ["one", "two"].map(|name| text(&node.path(name)));
@@ -455,7 +477,7 @@ async fn blob_check_tries_every_store_once_without_a_node() {
     node.configure(json!({"storage": {"key_prefix": "node-a/", "local": {"root": roots[0]}},
         "claim_check": {"stores": [store(&roots[1]), store(&roots[0])]}}));
     let checks = "  create        ok\n  create again  ok\n  get           ok\n  range         ok\n  list          ok\n  \
-                  delete        ok\n                safe\n";
+                  delete        ok\n  overlap       ok\n                safe\n";
     let expected = format!(
         "segments, backup, claims[1]: local {}\n{checks}claims: local {}\n{checks}",
         roots[0], roots[1]
@@ -494,7 +516,7 @@ async fn a_real_bucket_is_tried_at_a_start_and_serves_every_verb() {
     let storage = json!({"type": "s3", "key_prefix": "node-a/", "s3": spec});
     let mut node = TestNode::new(json!({"sources": demo(&worker), "storage": storage}));
     let checks = "  create        ok\n  create again  ok\n  get           ok\n  range         ok\n  list          ok\n  \
-                  delete        ok\n  multipart     ok\n                safe\n";
+                  delete        ok\n  multipart     ok\n  overlap       ok\n                safe\n";
     let named = format!("segments, backup, claims: s3 blob-ctl at {endpoint}\n{checks}");
     assert_eq!(blob_check(&node).await, told(0, &named, ""));
     node.boot().await;
@@ -649,4 +671,26 @@ async fn a_stopping_node_waits_for_the_abort_of_an_interrupted_upload() {
     assert_eq!(blob(&node, &["put", "k", &source, "--store", "segments"]).await.code, Some(20));
     assert_eq!(node.stop().await, Some(0));
     assert_eq!(aborts.load(Ordering::SeqCst), 3, "{}", node.log());
+}
+
+#[tokio::test]
+async fn with_accept_a_node_starts_without_its_bucket_and_no_breaker_delays_its_backups() {
+    let mut node = TestNode::new(json!({
+        "wal": {"type": "dual"},
+        "intake": {"type": "bucket", "node_id": "node-a", "when_down": "accept"},
+        "backup": {"enabled": true},
+        "sources": {"demo": {"sinks": [{"type": "log"}]}},
+    }));
+    fs::create_dir(node.path("bucket")).unwrap();
+    node.configure(json!({"storage": {"type": "local", "local": {"root": node.path("bucket")}}}));
+    node.boot().await;
+    node.kill();
+    node.configure(json!({"backup": {"store": s3(&nobody(), json!({"breaker_failures": 1}))}}));
+    node.boot().await;
+    let acked = node.post("/webhooks/demo", b"{}").await;
+    assert_eq!((acked.status, acked.header("ankusa-durability")), (201, Some("fsync")));
+    for _ in 0..2 {
+        let Told { err, .. } = node.ctl(&["backup", "now"]).await;
+        assert!(err.contains("backup_unreachable") && !err.contains("breaker_open"), "{err}");
+    }
 }

@@ -94,13 +94,15 @@ fn a_log_in_the_bucket_needs_no_other_key() {
     };
     let config = bucket(&[("intake.bucket.interval_ms", json!("1s"))]).unwrap();
     assert_eq!(config.backup.max_age_ms, Some(3_600_000));
+    let explicit = bucket(&[("intake.publish_timeout_ms", json!(2_000))]).unwrap();
+    assert_eq!([&config, &explicit].map(|it| it.intake.publish_timeout_ms), [8_000, 2_000]);
     let shown = &redacted(&config)["intake"];
     assert_eq!(
         (&shown["type"], &shown["bucket"]["interval_ms"]),
         (&json!("bucket"), &json!(1_000))
     );
     for (key, value) in
-        [("intake.bucket.interval_ms", 1_001), ("intake.max_record_bytes", 100_000_000)]
+        [("intake.bucket.interval_ms", 4_001), ("intake.max_record_bytes", 100_000_000)]
     {
         assert!(bucket(&[(key, json!(value))]).unwrap_err().starts_with(key));
     }

@@ -185,6 +185,7 @@ logged=("${ephemeral[@]}" "${backups[@]}" --set config.wal.type=dual)
 ! render "${ephemeral[@]}" "${backups[@]}" >/dev/null 2>&1 || fail "a pod has neither a persistent volume nor a log"
 ! render "${ephemeral[@]}" --set config.wal.type=dual >/dev/null 2>&1 || fail "a pod has its log on an ephemeral volume"
 ! render "${logged[@]}" --set 'config.node.roles={edge,storage}' >/dev/null 2>&1 || fail "a pod has its archive on an ephemeral volume"
+! render "${logged[@]}" --set config.intake.when_down=accept >/dev/null 2>&1 || fail "a pod accepts hooks on an ephemeral volume alone"
 in_directory=("${ephemeral[@]}" --set 'config.wal.type=dual,config.backup.store.type=local,config.backup.store.local.root=/mnt/a/b')
 in_directory+=(--set-json 'extraVolumeMounts=[{"name": "a", "mountPath": "/mnt/a"}]')
 render "${in_directory[@]}" --set-json 'extraVolumes=[{"name": "a", "nfs": {}}]' >/dev/null || fail "a log cannot be on another volume"

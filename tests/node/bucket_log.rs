@@ -122,6 +122,40 @@ async fn a_restore_of_an_older_backup_reports_the_records_that_a_later_one_has_r
 }
 
 #[tokio::test]
+async fn a_corrupt_latest_backup_fails_a_rehearsal_but_not_a_replacement() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = logging(&worker);
+    node.configure(json!({"backup": {"keep": 5}}));
+    node.boot().await;
+    assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(0));
+    node.accepted(b"hook").await;
+    let latest = node.ctl(&["--json", "backup", "now"]).await.value()["id"].take();
+    node.kill();
+    let manifest = format!("bucket/backup/{}/manifest.json", latest.as_str().unwrap());
+    fs::write(node.path(&manifest), "{").unwrap();
+    let rehearsal_fails_with = async |text: &str| {
+        let mut rehearse = node.command();
+        rehearse.args(["backup", "rehearse", "--config"]).arg(node.config_file());
+        let rehearsed = run(rehearse).await;
+        assert!(rehearsed.code == Some(1) && rehearsed.err.contains(text), "{}", rehearsed.err);
+    };
+    let batch = batches(&node.path("bucket")).pop().unwrap();
+    let intact = fs::read(&batch).unwrap();
+    fs::write(&batch, &intact[..200]).unwrap();
+    rehearsal_fails_with("No earlier backup can replace it: the intake log has a gap").await;
+    fs::write(&batch, intact).unwrap();
+    rehearsal_fails_with("A replacement would start from backup").await;
+
+    start_empty(&mut node).await;
+    assert_eq!(delivered(&worker), [b"hook".into()].into());
+    let report = node.status().await["restore"].take();
+    assert_eq!((&report["corrupt_backup_id"], &report["resend"]), (&latest, &Value::Null));
+    for verb in ["now", "verify"] {
+        assert_eq!(node.ctl(&["backup", verb]).await.code, Some(0));
+    }
+}
+
+#[tokio::test]
 async fn a_trim_keeps_what_the_oldest_backup_needs() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut node = logging(&worker);

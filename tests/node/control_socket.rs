@@ -180,7 +180,7 @@ async fn status_and_tree_say_how_the_node_is() {
             "scrub": {"reading": null, "rows": 0, "bytes": 0, "disk_bytes": 0, "findings": [],
                 "last": null}, "next_seq": 3,
             "claims": {"leases": 0, "uploads": 0, "last_error": null},
-            "backup": null, "restore": null, "lifecycle": null, "synced_through": 2, "unsynced_groups": 0, "fencing": false, "buffered_hooks": 0,
+            "backup": null, "restore": null, "new_store": null, "lifecycle": null, "synced_through": 2, "unsynced_groups": 0, "fencing": false, "buffered_hooks": 0,
             "queue": {"pending": 0, "scheduled": 2, "inflight": 0, "dead": 0, "bytes": null,
                 "archive_pending": 0, "dedupe": 0, "dead_bytes": 0, "lanes": 0, "lanes_blocked": 0, "lane_members": 0},
             "dispatch": {"running": 0, "claimed": 0, "breakers_open": 0, "backlogs_resting": 0, "busy_delay_ms": 0}})

@@ -38,6 +38,7 @@ mod kill;
 mod lifecycle;
 mod limits;
 mod listen;
+mod lost_node;
 mod monitoring;
 mod older_stores;
 mod openapi;

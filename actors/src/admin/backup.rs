@@ -6,6 +6,7 @@ use super::Admin;
 use crate::backup::RunReport;
 use crate::health::BackupHealth;
 use crate::model::units::millis;
+use crate::store::new_store::NewStore;
 
 /// The result of a run, as `POST /v1/backup/now` and the status show it.
 pub fn describe_run(run: &RunReport) -> Value {
@@ -19,6 +20,10 @@ pub fn describe_run(run: &RunReport) -> Value {
 }
 
 impl Admin {
+    pub(super) fn new_store(&self) -> Option<Value> {
+        NewStore::report(&self.handles.store, self.handles.ingest.clock.now_ms())
+    }
+
     /// The member `backup` of `ctl status`; `None` if backups are disabled.
     pub(super) fn backup_summary(&self) -> Option<Value> {
         let all = self.handles.backup.settings().map(|_| self.backup_status())?;
@@ -48,6 +53,7 @@ impl Admin {
             "failures": status.failures,
             "last_error": status.last_error,
             "restore": self.restore_report(),
+            "new_store": self.new_store(),
             "verified": Value::Object(verified.collect()),
         })
     }

@@ -27,6 +27,8 @@ impl Admin {
             "state": if status.is_down { "down" } else { "up" },
             "gate": if status.is_gate_open { "open" } else { "closed" },
             "hold": intake.hold().map(Hold::as_str),
+            "is_bypassed": intake.is_bypassed(),
+            "only_local_since_ms": intake.only_local_since_ms(),
             "retention": intake.retention().as_str(),
             "gaps": log.gaps,
             "last_gap_at": log.last_gap_ms,

@@ -58,6 +58,7 @@ impl Admin {
             "claims": self.claims(),
             "lifecycle": self.lifecycle(),
             "restore": self.restore_report(),
+            "new_store": self.new_store(),
         }));
         if let Some(direct) = &self.handles.direct {
             status["direct"] =

@@ -171,6 +171,7 @@ impl Uploader {
             match target.manifest(id).await.map(|parsed| parsed.manifest.store_id) {
                 Ok(Some(store_id)) if store_id != identity.store_id => {}
                 Ok(_) => identity.lineage.ancestors.extend([id]),
+                Err(error) if error.is_outage() && !is_forbidden(&error) => return Err(error),
                 Err(error) => warn!(%error, "cannot read an earlier backup; it counts as diverged"),
             }
         }
@@ -193,7 +194,8 @@ impl Uploader {
         identity.lineage.ancestors.extend([token]);
         identity.save(&self.args.source.store).await?;
         for _ in 0..MAX_ATTEMPTS {
-            let record = identity.record(&head, token, is_backup);
+            let mut record = identity.record(&head, token, is_backup);
+            record.summary = target.summarize(&self.args.source.store, token).await;
             let appended =
                 if head.is_denied { None } else { Some(target.append(&head, &record).await) };
             // Only a record can end another store's claim.

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::model::backup::{BackupId, ManifestError};
 use crate::model::ops::STORE_FORMAT;
-use crate::ports::{BlobError, KvError};
+use crate::ports::{BlobAdvice, BlobError, KvError};
 
 /// Each message starts with a stable code.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -67,6 +67,31 @@ impl BackupError {
     pub fn to_json(&self) -> Value {
         let message = self.to_string();
         json!({"error": message.split(':').next(), "message": message})
+    }
+
+    /// Whether a read ended without showing the state of the backup.
+    pub(crate) const fn is_outage(&self) -> bool {
+        matches!(self, Self::Unreachable { .. } | Self::Download { .. } | Self::Interrupted(_))
+            && !self.is_damage()
+    }
+
+    /// Whether a read fails until an operator acts.
+    pub(super) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Unreachable { error, .. } | Self::Download { error, .. } if matches!(error.advice(), BlobAdvice::Operator))
+    }
+
+    /// Whether an object of the backup is missing or corrupt. A wrong signing key has the same effect.
+    pub(crate) const fn is_damage(&self) -> bool {
+        if let Self::ManifestInvalid { why, .. } = self {
+            return !matches!(why, ManifestError::UnsupportedVersion(_));
+        }
+        matches!(
+            self,
+            Self::SizeMismatch { .. }
+                | Self::ChecksumMismatch { .. }
+                | Self::Download { error: BlobError::NotFound | BlobError::Integrity(_), .. }
+                | Self::Unreachable { error: BlobError::Integrity(_), .. }
+        )
     }
 
     /// The key of the file that is missing or corrupt in the target, if that is the error.

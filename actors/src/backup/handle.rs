@@ -25,6 +25,9 @@ use crate::supervision::Slot;
 pub(crate) const NOT_CURRENT: &str = "Another copy of this store has taken over its backups. To continue with this store, run \
     `ankusa ctl backup take-over`. To continue with the other, stop this node and run `ankusa drain`";
 
+/// The member of a result in [`BackupStatus::verified`] that is present if the target could not be read.
+pub(crate) const OUTAGE: &str = "outage";
+
 /// A successful run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunReport {
@@ -369,18 +372,50 @@ impl BackupHandle {
         self.slot.cast(BackupMsg::Repair { target, key: None });
     }
 
-    /// Verifies every target, in the caller's task. Failures are logged and counted.
+    /// Verifies every target, in the caller's task. Failures are logged and counted, but an outage is only returned.
     pub async fn verify(&self, progress: &watch::Sender<Progress>) -> Vec<Verification> {
         let mut verifications = Vec::new();
         for target in self.targets() {
-            let expects_backup = self.status.borrow().published.contains(&target.name);
-            let verification = Verification::of(target, progress).await;
-            if expects_backup || !matches!(verification.result, Err(BackupError::NoBackup { .. })) {
-                self.record(&verification);
-            }
-            verifications.push(verification);
+            verifications.push(self.verify_one(target, progress).await.0);
         }
         verifications
+    }
+
+    /// Also returns whether an outage has prevented a result.
+    pub(super) async fn verify_one(
+        &self,
+        target: &Target,
+        progress: &watch::Sender<Progress>,
+    ) -> (Verification, bool) {
+        let expects_backup = self.status.borrow().published.contains(&target.name);
+        let mut verification = Verification::of(target, progress).await;
+        // A store that serves `LATEST` and keeps rejecting another object, such as one in cold storage, fails every restore.
+        let is_selective = verification.result.as_ref().is_err_and(BackupError::is_rejection)
+            && target.latest().await.is_ok();
+        if is_selective {
+            verification = Verification::of(target, progress).await;
+        }
+        match &verification.result {
+            Err(BackupError::NoBackup { .. }) if !expects_backup => {}
+            Err(error) if error.is_outage() && !(is_selective && error.is_rejection()) => {
+                warn!(target = target.name.as_str(), %error, "cannot read the backup to verify it");
+                return (verification, true);
+            }
+            Ok(_) | Err(_) => self.record(&verification),
+        }
+        (verification, false)
+    }
+
+    /// Records an outage after which the caller tries again. A backup that was found corrupt stays so.
+    pub(super) fn record_outage(&self, verification: &Verification) {
+        let mut result = verification.to_json();
+        result[OUTAGE] = true.into();
+        self.status.send_modify(|status| {
+            let last = status.verified.get(&verification.target);
+            if last.is_none_or(|(_, it)| it.get("error").is_none() || it.get(OUTAGE).is_some()) {
+                status.verified.insert(verification.target, (Instant::now(), result));
+            }
+        });
     }
 
     fn record(&self, verification: &Verification) {

@@ -103,7 +103,7 @@ impl Uploader {
         args.handle.published_in(target.name, run, marks.contains(&Mark::Damaged));
         self.has_published = true;
         own.0.insert(id, marks);
-        self.purge(target, objects, &own, &manifest).await;
+        self.purge(identity, target, objects, &own, &manifest).await;
         pointed.map(|()| Published { bytes, is_scheduled })
     }
 
@@ -129,7 +129,7 @@ impl Uploader {
         identity: &Identity,
     ) -> Result<(), BackupError> {
         let destination = self.destinations.entry(target.name).or_default();
-        if let Some(latest) = latest
+        if let Some(latest) = latest.filter(|id| !identity.lineage.distrusts(*id))
             && destination.previous.as_ref().is_none_or(|previous| previous.id != latest)
         {
             let read = target.manifest(latest).await;
@@ -247,6 +247,7 @@ impl Uploader {
 
     async fn purge(
         &mut self,
+        identity: &Identity,
         target: &Target,
         objects: Result<Objects, BackupError>,
         own: &Backups,
@@ -264,7 +265,7 @@ impl Uploader {
             args.handle.found_diverged(target.name, diverged);
             let result = purger.purge(target, &objects, published, &expired).await;
             let bad = purger.bad_signatures.drain(..).filter(|id| own.0.contains_key(id));
-            args.handle.found_bad_signatures(bad);
+            args.handle.found_bad_signatures(bad.filter(|id| !identity.lineage.distrusts(*id)));
             result
         };
         if let Err(error) = purged.await {

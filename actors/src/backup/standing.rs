@@ -138,6 +138,7 @@ impl Identity {
             backup: if is_backup { Some(token) } else { head.latest() },
             newest: head.newest().map_or(token, |newest| newest.max(token)),
             ancestors: self.lineage.ancestors.clone(),
+            summary: None,
         }
     }
 }

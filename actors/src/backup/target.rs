@@ -10,12 +10,14 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 
+use super::standing::read_lineage;
 use super::{BackupError, BackupSettings};
 use crate::model::backup::{
     BackupId, LATEST_KEY, MANIFEST_MAX_BYTES, MANIFEST_NAME, Manifest, ManifestError, Parsed,
     SigningKeys, TargetName,
 };
 use crate::ports::{Blob, BlobBody, BlobError, BlobKey, BlobListing, BlobPager, Cpu};
+use crate::store::StoreHandle;
 
 /// A store that fails more slowly would delay the final backup.
 const QUICK_FAILURE: Duration = Duration::from_secs(3);
@@ -185,7 +187,7 @@ impl Target {
     }
 
     /// Reads a manifest and checks its signature.
-    pub(super) async fn trusted_manifest(&self, id: BackupId) -> Result<Manifest, BackupError> {
+    pub(crate) async fn trusted_manifest(&self, id: BackupId) -> Result<Manifest, BackupError> {
         let parsed = self.manifest(id).await?;
         parsed.check_signature(&self.keys).map_err(|why| self.invalid(&manifest_key(id), why))?;
         if parsed.is_signed() && self.keys.is_empty() {
@@ -213,11 +215,13 @@ impl Target {
     ///
     /// # Errors
     /// Its manifest is unreadable or invalid. A repair, another key or another release may restore that backup later.
-    pub(crate) async fn latest_position(&self) -> Result<u64, BackupError> {
+    pub(crate) async fn latest_position(&self, store: &StoreHandle) -> Result<u64, BackupError> {
+        let lineage = read_lineage(store)?;
         for id in backup_ids(&self.objects().await?).rev().collect::<Vec<_>>() {
             match self.trusted_manifest(id).await {
                 Ok(it) => return Ok(it.intake_offset.map_or(0, |offset| offset.saturating_add(1))),
                 Err(BackupError::ManifestInvalid { why: ManifestError::NotFound, .. }) => {}
+                Err(error) if error.is_damage() && lineage.distrusts(id) => {}
                 Err(error) => return Err(error),
             }
         }

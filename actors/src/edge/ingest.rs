@@ -34,6 +34,7 @@ use crate::queue::dual::IntakeHandle;
 use crate::queue::{BatcherHandle, Commit, CommitAnswer, NewHook, Refusal, SubmitOptions};
 use crate::sources::{Source, SourceTable};
 use crate::spans;
+use crate::store::StoreHandle;
 
 /// The outcome of a request for the metrics, and its response.
 pub(super) type Decided = (IngestOutcome, Answer);
@@ -42,7 +43,7 @@ pub(super) type Decided = (IngestOutcome, Answer);
 #[derive(Clone, Copy)]
 pub(crate) enum AckPath<'a> {
     Store,
-    StoreAndLog(&'a IntakeHandle),
+    StoreAndLog(&'a IntakeHandle, &'a StoreHandle),
     Sinks(&'a DirectHandle),
 }
 
@@ -52,7 +53,7 @@ impl AckPath<'_> {
         match self {
             _ if outcome == IngestOutcome::Discarded => "none",
             Self::Store => "fsync",
-            Self::StoreAndLog(_) => "fsync+log",
+            Self::StoreAndLog(..) => "fsync+log",
             Self::Sinks(_) if outcome == IngestOutcome::Quarantined => "fsync",
             Self::Sinks(_) => "sinks",
         }
@@ -84,7 +85,7 @@ impl Ingest {
 
     pub(crate) async fn finish_on(
         &self,
-        path: AckPath<'_>,
+        mut path: AckPath<'_>,
         keys: Option<&KeysHandle>,
         mut admitted: Admitted,
         head: RequestHead,
@@ -121,10 +122,11 @@ impl Ingest {
         if failure.is_none() || source.on_verify_failure == OnVerifyFailure::AcceptFlag {
             self.count_genuine((source, tenant_id.as_deref()), &head, now_ms);
         }
-        let decided =
-            pin!(self.decide((path, &admitted.source), tenant_id, head, body, now_ms, failure));
-        let decided =
-            self.count_if_late(&source.id, decided).await.unwrap_or_else(|refused| refused);
+        let decided = {
+            let to = (&mut path, &admitted.source);
+            let decided = pin!(self.decide(to, tenant_id, head, body, now_ms, failure));
+            self.count_if_late(&source.id, decided).await.unwrap_or_else(|refused| refused)
+        };
         let durability = path.durability(decided.0);
         Outgoing { durability, ..self.conclude(&admitted, decided, failure) }
     }
@@ -139,10 +141,10 @@ impl Ingest {
         Judge { now_unix_s, max_inflated_bytes: self.max_body_bytes(source) }
     }
 
-    /// Stores or rejects a hook. `failure` is the reason that it failed verification.
+    /// Stores or rejects a hook. `failure` is the reason that it failed verification. `path` becomes the one that it took.
     async fn decide(
         &self,
-        (path, source): (AckPath<'_>, &Arc<Source>),
+        (path, source): (&mut AckPath<'_>, &Arc<Source>),
         tenant_id: Option<String>,
         head: RequestHead,
         body: Bytes,
@@ -184,7 +186,7 @@ impl Ingest {
         };
         envelope.headers.extend(evidence);
         // The rarer paths are boxed, so that they do not enlarge the future of every hook, which is copied several times.
-        match (failure, place, path) {
+        match (failure, place, *path) {
             (Some(reason), Some(place), _) if is_for_the_pen => {
                 let held = Box::pin(self.hold(path, &envelope, reason, place));
                 let decided = held.instrument(spans::commit("quarantine")).await;
@@ -197,7 +199,7 @@ impl Ingest {
                 let hook = (self.select(source, &envelope, is_of_provider), envelope);
                 Ok(Box::pin(self.publish(direct, source, hook, place, failure)).await)
             }
-            (_, place, AckPath::Store | AckPath::StoreAndLog(_)) => {
+            (_, place, AckPath::Store | AckPath::StoreAndLog(..)) => {
                 let selection = self.select(source, &envelope, is_of_provider);
                 if selection.is_unmatched() && selection.is_discarded() {
                     return Ok(self.accepted((source, id), &selection, false, failure));
@@ -230,7 +232,7 @@ impl Ingest {
 
     async fn commit(
         &self,
-        (path, source): (AckPath<'_>, &Arc<Source>),
+        (path, source): (&mut AckPath<'_>, &Arc<Source>),
         (hook, mut selection): (NewHook, Selection),
         place: Option<Promise>,
         failure: Option<Reason>,
@@ -255,14 +257,17 @@ impl Ingest {
             }),
         };
         let span =
-            spans::commit(if matches!(path, AckPath::StoreAndLog(_)) { "dual" } else { "disk" });
+            spans::commit(if matches!(path, AckPath::StoreAndLog(..)) { "dual" } else { "disk" });
         let queued = batcher
             .ok_or(Refusal::StoreUnavailable)
             .and_then(|batcher| batcher.submit_with(hook, options));
-        let answer = match queued {
-            Ok((waiting, deadline)) => waiting.answer(deadline).instrument(span).await,
-            Err(refusal) => CommitAnswer::Refused(refusal),
+        let (answer, is_local) = match queued {
+            Ok((waiting, deadline)) => waiting.outcome(deadline).instrument(span).await,
+            Err(refusal) => (CommitAnswer::Refused(refusal), false),
         };
+        if is_local {
+            *path = AckPath::Store;
+        }
         match answer {
             CommitAnswer::Committed(_) => {
                 place.into_iter().for_each(Promise::keep);

@@ -9,12 +9,13 @@ use super::ingest::{AckPath, Decided, Ingest};
 use super::limits::Sender;
 use super::pen::{PenRefusal, Promise};
 use super::request_head::RequestHead;
+use crate::model::batch::Batch;
 use crate::model::client_ip::client_ip;
 use crate::model::envelope::{Envelope, VerificationTerm};
 use crate::model::ids::DEFAULT_TENANT;
 use crate::model::source::OnVerifyFailure;
 use crate::model::verify::Reason;
-use crate::ports::{Event, IngestOutcome};
+use crate::ports::{Event, IngestOutcome, Lane};
 use crate::queue::CommitAnswer;
 use crate::sources::Source;
 
@@ -84,19 +85,18 @@ impl Ingest {
     /// may follow a record.
     pub(super) async fn hold(
         &self,
-        path: AckPath<'_>,
+        path: &mut AckPath<'_>,
         envelope: &Envelope,
         reason: Reason,
         place: Promise,
     ) -> Decided {
-        let logged = match path {
-            AckPath::StoreAndLog(intake) => Some((intake, self.quarantine.encode(envelope))),
-            AckPath::Store | AckPath::Sinks(_) => None,
-        };
-        if let Some((intake, value)) = &logged
-            && let Err(refusal) = intake.allowance().admit(value.len())
-        {
-            return self.refused(refusal);
+        let mut logged = None;
+        if let AckPath::StoreAndLog(intake, store) = *path {
+            let value = self.quarantine.encode(envelope);
+            match intake.allowance().admit(value.len()) {
+                Ok(has_record) => logged = Some((intake, store, has_record.then_some(value))),
+                Err(refusal) => return self.refused(refusal),
+            }
         }
         let answer = match self.quarantine.submit(envelope, reason.as_str(), place) {
             Ok((waiting, deadline)) => waiting.answer(deadline).await,
@@ -108,10 +108,17 @@ impl Ingest {
         match answer {
             // The pen does not deduplicate, so `Duplicate` never occurs.
             CommitAnswer::Committed(_) | CommitAnswer::Duplicate(_) => {
-                if let Some((intake, value)) = logged
-                    && intake.publish_quarantined(reason.as_str(), value).await.is_err()
+                if let Some((intake, store, value)) = logged
+                    && !intake.publish_quarantined(reason.as_str(), value).await
                 {
-                    return (IngestOutcome::Unknown, Answer::CloseUnanswered);
+                    if !intake.accepts_local() {
+                        return (IngestOutcome::Unknown, Answer::CloseUnanswered);
+                    }
+                    let mut batch = Batch::default();
+                    intake.note_unlogged(&[envelope.received_at_ms], &mut batch);
+                    // The hook is durable either way, and the store reports a failure.
+                    let _ = store.apply_synced(batch, Lane::Commit).await;
+                    *path = AckPath::Store;
                 }
                 (IngestOutcome::Quarantined, Answer::quarantined(reason.as_term_text()))
             }

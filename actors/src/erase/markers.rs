@@ -26,6 +26,9 @@ use crate::store::StoreHandle;
 /// The longest time for which a start waits for the markers.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The same time in a boot that has already waited for its intake log in vain. It holds hooks, which would get 503.
+const HURRIED_START_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The time limit of a read in the background, and the time between two.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_INTERVAL: Duration = Duration::from_secs(10);
@@ -89,8 +92,13 @@ pub(super) async fn unless_denied(
     Ok(())
 }
 
-pub(super) async fn read_at_start(store: &StoreHandle, backup: &BackupHandle) -> Vec<Markers> {
-    let read = read(store, backup, START_TIMEOUT).await;
+pub(super) async fn read_at_start(
+    store: &StoreHandle,
+    backup: &BackupHandle,
+    is_hurried: bool,
+) -> Vec<Markers> {
+    let read =
+        read(store, backup, if is_hurried { HURRIED_START_TIMEOUT } else { START_TIMEOUT }).await;
     for (target, markers) in backup.targets().iter().zip(&read) {
         if let Some(error) = &markers.error {
             let target = target.name.as_str();
@@ -109,16 +117,24 @@ pub(super) fn merged(read: &[Markers]) -> Erased {
 
 /// Returns the rows that adopt the erases in `markers` which the store has not finished.
 pub(super) fn adoption(store: &StoreHandle, markers: &Erased) -> Result<Batch, KvError> {
+    adoption_in(|key| store.get(Cf::Default, key), markers)
+}
+
+/// [`adoption`] for the store whose `default` column family `get` reads.
+pub(crate) fn adoption_in(
+    get: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, KvError>,
+    markers: &Erased,
+) -> Result<Batch, KvError> {
     let mut batch = Batch::default();
     for (tenant, at_ms) in markers.iter() {
         let progress_at = |key: &[u8]| {
-            let value = store.get(Cf::Default, key)?;
+            let value = get(key)?;
             Ok::<_, KvError>(value.map(|value| super::decode_progress(tenant, &value, at_ms)))
         };
         let (running_key, finishing_key) =
             (EraseKey::Progress(tenant).encode(), FinishingKey(tenant).encode());
         let tombstone = EraseKey::Tombstone(tenant).encode();
-        let own_ms = store.get(Cf::Default, &tombstone)?.as_deref().and_then(read_u64);
+        let own_ms = get(&tombstone)?.as_deref().and_then(read_u64);
         let finishing = progress_at(&finishing_key)?;
         // Another copy of the store may have finished this erase earlier, and accepted hooks since. Its time then counts.
         // A time that is only 1 ms earlier is that of the previous erase, on a clock that was set back.
@@ -160,7 +176,7 @@ pub(crate) async fn adopt_erases(
     store: &StoreHandle,
     backup: &BackupHandle,
 ) -> Result<bool, KvError> {
-    let read = read_at_start(store, backup).await;
+    let read = read_at_start(store, backup, false).await;
     let batch = adoption(store, &merged(&read))?;
     if !batch.is_empty() {
         store.apply_synced(batch, Lane::Background).await?;

@@ -39,7 +39,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 pub use handle::{EraseHandle, Erasing};
-pub(crate) use markers::adopt_erases;
+pub(crate) use markers::{adopt_erases, adoption_in};
 pub use state::EraserState;
 
 use crate::archive::ArchiveHandle;

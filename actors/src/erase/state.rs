@@ -20,6 +20,7 @@ use crate::model::ids::Seq;
 use crate::model::keys::{CounterKey, SourceRevisionKey, read_u64, u64_value};
 use crate::model::ops::Ops;
 use crate::ports::{EraseEvent, Event, KvError, Lane, latest_ms};
+use crate::queue::dual::stored::read_log_state;
 use crate::queue::erased_through;
 use crate::store::RowWriter;
 use crate::supervision::Tasks;
@@ -68,7 +69,8 @@ impl EraserState {
         let mut read = Vec::new();
         // At boot, close the tenants before Dispatch starts. The Writer has read the same rows, except adopted ones.
         if !state.has_worked() {
-            read = markers::read_at_start(&state.args.store, &state.args.backup).await;
+            let is_hurried = read_log_state(&state.args.store).is_ok_and(|log| log.is_unchecked);
+            read = markers::read_at_start(&state.args.store, &state.args.backup, is_hurried).await;
             state.add_markers(&markers::merged(&read));
             if state.load().await.is_ok() && state.adopt().await.is_ok() {
                 let _ = state.publish();

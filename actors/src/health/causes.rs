@@ -21,11 +21,14 @@ const LOW_DISK_PARTS: u64 = 10;
 /// A restart needs attention for this long.
 const RECENT_RESTART: Duration = Duration::from_secs(3_600);
 
+/// Long enough for several attempts to verify a backup.
+const VERIFY_GRACE: Duration = Duration::from_secs(3_600);
+
 /// A shorter outage of the object store is only a warning.
 const BUCKET_GRACE: Duration = Duration::from_secs(300);
 
 pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
-    for rule in [readiness, clock, node, store, sources, sinks, copies, waiting] {
+    for rule in [readiness, clock, node, store, sources, sinks, only_local, copies, waiting] {
         rule(health, to);
     }
 }
@@ -48,7 +51,9 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
         if !is_ready {
             parts.insert(0, ready.status().to_owned());
         }
-        parts.extend(ready.advice.clone());
+        parts.extend(
+            health.intake.iter().filter_map(|it| it.error.clone()).chain(ready.advice.clone()),
+        );
         let finding = to.add(Kind::NotReady, Critical, Subject::Node);
         let is_stopping = ready.status() == "draining";
         finding
@@ -242,6 +247,38 @@ pub(super) fn source_missing(health: &Health, id: &str) -> Option<String> {
     })
 }
 
+fn only_local(health: &Health, to: &mut Finder<'_>) {
+    let Some(intake) = &health.intake else { return };
+    let (since_ms, backup) = (intake.only_local_since_ms, health.backup.as_ref());
+    let title = match since_ms.map(format_instant) {
+        Some(since) => format!("Hooks since {since} may be only on this host"),
+        None if intake.is_bypassed => "New hooks will be only on this host".to_owned(),
+        None => return,
+    };
+    let cause = intake.error.as_ref().or(backup.and_then(|it| it.status.last_error.as_ref()));
+    let detail = match cause {
+        _ if backup.is_some_and(|it| it.is_superseded) => {
+            "The store that has replaced this one lacks them. Stop this node, and run `ankusa drain` before you delete its volume.".to_owned()
+        }
+        Some(cause) => format!(
+            "Keep the volume until the intake log and the backups work again; the node then copies the hooks itself. \
+             `ankusa intake check` tests the log. The last error: {cause}"
+        ),
+        None => "The node is waiting for the intake log or a backup. Keep the volume until then.".to_owned(),
+    };
+    // The wall clock covers the time before a restart, once this process has failed too.
+    let since_ms = cause.and(since_ms);
+    let stored = Duration::from_millis(since_ms.map_or(0, |it| health.now_ms.saturating_sub(it)));
+    let stored = backup.map_or(stored, |it| stored.min(it.status.age()));
+    to.add_escalating(
+        Kind::HooksOnlyLocal,
+        Subject::Node,
+        if stored < BUCKET_GRACE { BUCKET_GRACE } else { Duration::ZERO },
+    )
+    .title(title)
+    .detail(detail);
+}
+
 fn copies(health: &Health, to: &mut Finder<'_>) {
     if let Some(status) = health.archive.as_ref().map(|it| &it.status).filter(|it| it.failures > 0)
     {
@@ -265,7 +302,12 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
             .title(count(diverged, "diverged backup"))
             .detail(format!("{subject} may hold hooks that this store never had."));
     }
-    for (target, error) in backup.verification_errors() {
+    for (target, error) in backup.verification_errors(true) {
+        to.add_escalating(Kind::BackupUnverified, Subject::Part(target), VERIFY_GRACE)
+            .title(format!("The {target} backup cannot be read for its verification"))
+            .detail(error);
+    }
+    for (target, error) in backup.verification_errors(false) {
         let finding = to.add(Kind::BackupCorrupt, Critical, Subject::Part(target));
         finding.title(format!("The {target} backup failed verification")).detail(error);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::archive::CompactorStatus;
-use crate::backup::{BackupHandle, BackupStatus};
+use crate::backup::{BackupHandle, BackupStatus, OUTAGE};
 use crate::dispatch::rows::stored::read_hook;
 use crate::handles::Handles;
 use crate::model::backup::BackupId;
@@ -12,7 +12,7 @@ use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::ArchiveKey;
 use crate::ports::{KvError, Moment};
-use crate::queue::dual::{IntakeHandle, Retention};
+use crate::queue::dual::{Hold, IntakeHandle, Retention};
 use crate::store::scan;
 
 #[derive(Clone, Debug, Default)]
@@ -94,9 +94,13 @@ impl BackupHealth {
         }
     }
 
-    /// The targets whose last verification failed, and the errors.
-    pub(super) fn verification_errors(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    /// The targets whose last verification failed, with or without an outage, and the errors.
+    pub(super) fn verification_errors(
+        &self,
+        is_outage: bool,
+    ) -> impl Iterator<Item = (&'static str, &str)> {
         let verified = self.status.verified.iter();
+        let verified = verified.filter(move |(_, (_, it))| it.get(OUTAGE).is_some() == is_outage);
         verified.filter_map(|(target, (_, result))| {
             Some((target.as_str(), result["message"].as_str()?))
         })
@@ -109,6 +113,9 @@ pub(crate) struct IntakeHealth {
     pub(super) last_gap: Option<(u64, u64)>,
     pub(super) is_retention_at_risk: bool,
     pub(super) is_trim_failing: bool,
+    pub(super) only_local_since_ms: Option<u64>,
+    /// New hooks bypass the log, for another reason than the first backup.
+    pub(super) is_bypassed: bool,
     pub(super) stuck: usize,
     pub(super) read_lag: Duration,
     pub(super) error: Option<String>,
@@ -121,6 +128,8 @@ impl IntakeHealth {
             last_gap: log.last_gap_ms.map(|at_ms| (log.gaps, at_ms)),
             is_retention_at_risk: intake.retention() != Retention::Ok,
             is_trim_failing: intake.is_trim_failing(),
+            only_local_since_ms: intake.only_local_since_ms(),
+            is_bypassed: intake.is_bypassed() && intake.hold() != Some(Hold::AwaitingBackup),
             stuck: status.pending.stuck,
             read_lag: intake.read_lag(),
             error: status.error.map(|error| error.to_string()),

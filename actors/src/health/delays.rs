@@ -197,8 +197,10 @@ fn jobs(health: &Health, to: &mut Finder<'_>) {
                 .detail(status.error.clone().unwrap_or_default());
         }
     }
-    if let Some(intake) =
-        health.intake.as_ref().filter(|it| it.stuck > 0 || it.read_lag > late_after)
+    if let Some(intake) = health
+        .intake
+        .as_ref()
+        .filter(|it| (it.stuck > 0 && it.only_local_since_ms.is_none()) || it.read_lag > late_after)
     {
         to.add(Kind::IntakeStuck, Warning, Subject::Node)
             .title("Hooks are in only one of the store and the intake log")

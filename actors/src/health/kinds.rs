@@ -64,6 +64,7 @@ kinds! {
     StoreCorrupt "store_corrupt", "node", "", Own;
     IntakeGap "intake_gap", "node", "", Own;
     IntakeRetention "intake_retention", "node", "backups", Own;
+    HooksOnlyLocal "hooks_only_local", "node", "backups", Own;
     IntakeTrimFailing "intake_trim_failing", "node", "backups", Own;
     IntakeStuck "intake_stuck", "node", "", Own;
     SourceUnreadable "source_unreadable", "sinks", "", Sources("unreadable");
@@ -103,11 +104,13 @@ kinds! {
     BackupStale "backup_stale", "backup", "backups", Own;
     BackupsDiverged "backups_diverged", "backup", "backups", Own;
     BackupCorrupt "backup_corrupt", "backup", "backups", Own;
+    BackupUnverified "backup_unverified", "backup", "backups", Own;
     BackupKeyMissing "backup_key_missing", "backup", "backups", Own;
     BackupAccessDenied "backup_access_denied", "backup", "backups", Own;
     RestoreNeedsResend "restore_needs_resend", "backup", "backups", Own;
     StoreReplaced "store_replaced", "backup", "", Own;
     RestoreUnsure "restore_unsure", "backup", "backups", Own;
+    RestoreFellBack "restore_fell_back", "backup", "backups", Own;
     RestoreIncomplete "restore_incomplete", "backup", "backups", Own;
     RollbackCheckFailing "rollback_check_failing", "backup", "", Own;
     RestoreWaiting "restore_waiting", "backup", "", Own;

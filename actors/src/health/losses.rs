@@ -41,7 +41,7 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
         to.add(Kind::IntakeGap, Critical, Subject::Node)
             .title("The intake log has a gap")
             .detail(format!(
-                "The node could not read a part of the log at {}.",
+                "At {}, the node found that it cannot get the hooks of a part of the log.",
                 format_instant(at_ms)
             ))
             .dismissible(gaps, at_ms);
@@ -63,13 +63,25 @@ fn restores(health: &Health, to: &mut Finder<'_>) {
         let (from, until) = (format_instant(window.from_ms), format_instant(window.to_ms));
         let earlier = format!("An earlier restore needed a resend from {from} to {until}.");
         to.add(Kind::RestoreNeedsResend, Critical, Subject::Node)
-            .title("A restore may have lost hooks")
+            .title(if restore.restored_at_ms > 0 {
+                "A restore may have lost hooks"
+            } else {
+                "Hooks of another copy of the store may be missing"
+            })
             .detail(if restore.resend_until_ms.is_some() {
                 restore.advice.clone()
             } else {
                 earlier
             })
             .dismissible(restore.windows.len() as u64, window.to_ms);
+    }
+    if let Some(restore) = &health.restore
+        && let Some(advice) = &restore.fallback_advice
+    {
+        to.add(Kind::RestoreFellBack, Warning, Subject::Node)
+            .title("A restore found the latest backup corrupt")
+            .detail(advice)
+            .dismissible(1, restore.restored_at_ms);
     }
     if let Some(restore) = health.restore.as_ref().filter(|it| it.unsure_deliveries > 0) {
         to.add(Kind::RestoreUnsure, Warning, Subject::Node)
@@ -79,13 +91,15 @@ fn restores(health: &Health, to: &mut Finder<'_>) {
     }
     if let Some(period) = health.replaced.last() {
         let until_ms = period.to_ms.unwrap_or(0);
+        let evidence = health.predecessor.as_deref().filter(|_| health.replaced.len() == 1).unwrap_or(
+            "The archive, the backup store or the data directory shows hooks that this store never had.",
+        );
         to.add(Kind::StoreReplaced, Critical, Subject::Node)
             .title("The volume was lost or rolled back, and no backup was restored")
             .detail(format!(
-                "The archive, the backup store or the data directory shows hooks that this store never had. If their \
-                 volume exists, run `ankusa drain` on it. Otherwise have the providers resend their hooks {}, run \
-                 `ankusa ctl archive reconcile`, and replay the archived hooks that may be undelivered. If two nodes have \
-                 this name, give each its own intake.node_id.",
+                "{evidence} If the earlier volume exists, run `ankusa drain` on it. Otherwise have the providers resend \
+                 their hooks {}, run `ankusa ctl archive reconcile`, and replay the archived hooks that may be \
+                 undelivered. If two nodes have this name, give each its own intake.node_id.",
                 between(period.from_ms, until_ms)
             ))
             .dismissible(health.replaced.len() as u64, until_ms);

@@ -16,6 +16,7 @@ use crate::ports::{KvError, Moment};
 use crate::sources::SourceSet;
 use crate::store::gaps::{Cause, Period};
 use crate::store::losses::{Dismissal, Key, Losses};
+use crate::store::new_store::NewStore;
 
 /// The longest wait for the checks of `/ready`. It exceeds the timeout of their probe.
 const READY_WAIT: Duration = Duration::from_secs(6);
@@ -28,6 +29,7 @@ struct Stored {
     archive: Result<ArchiveHealth, KvError>,
     restore: Result<Option<RestoreHealth>, KvError>,
     replaced: Result<Option<Vec<Period>>, KvError>,
+    predecessor: Option<String>,
     archive_missing: Result<Option<Vec<Period>>, KvError>,
     unpublished: Result<u64, KvError>,
     losses: Result<Losses, KvError>,
@@ -46,6 +48,7 @@ impl Stored {
             archive: pending.and_then(|pending| ArchiveHealth::read(handles, store, pending)),
             restore: RestoreHealth::read(&handles.store),
             replaced: Cause::StoreReplaced.read(&handles.store),
+            predecessor: NewStore::read(&handles.store).ok().and_then(|it| it?.advice()),
             archive_missing: Cause::ArchiveMissing.read(&handles.store),
             unpublished: if handles.audit.publishes() { handles.audit.backlog() } else { Ok(0) },
             losses: Losses::read_all(store),
@@ -175,6 +178,7 @@ impl Health {
         self.restore = self.known("report of the restore", stored.restore).flatten();
         self.replaced =
             self.known("record of earlier stores", stored.replaced).flatten().unwrap_or_default();
+        self.predecessor = stored.predecessor;
         self.archive_missing = self
             .known("record of missing segments", stored.archive_missing)
             .flatten()

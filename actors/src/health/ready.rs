@@ -12,6 +12,9 @@ use crate::supervision::ChildState;
 /// its probe, so a load balancer must keep sending some.
 pub(super) const WRITES_FAILING: &str = "writes_failing";
 
+/// Hooks are accepted without the intake log, so the status stays `ready`.
+const BYPASSED: &str = "bypassed";
+
 /// Whether the check of the store includes a synced write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
@@ -47,7 +50,11 @@ impl ReadyChecks {
         if let Some(intake) = handles.ledger.intake() {
             let reason = intake.is_down().then_some("down").or(intake.hold().map(Hold::as_str));
             let reason = reason.or(intake.has_wrong_clock().then_some("wrong_clock"));
-            checks.push(("intake", reason.or(intake.is_gate_open().then_some(WRITES_FAILING))));
+            let reason = reason.or(intake.is_gate_open().then_some(WRITES_FAILING));
+            checks.push((
+                "intake",
+                reason.map(|it| if intake.accepts_local() { BYPASSED } else { it }),
+            ));
         }
         if let Some(direct) = &handles.direct {
             checks.push(("sinks", direct.failure().await));
@@ -62,8 +69,9 @@ impl ReadyChecks {
         }
         let dlq = handles.dlq.full();
         checks.extend(dlq.map(|why| ("dlq", Some(why.as_str()))));
-        let mut is_unavailable =
-            checks.iter().any(|(_, failure)| failure.is_some_and(|why| why != WRITES_FAILING));
+        let mut is_unavailable = checks.iter().any(|(_, failure)| {
+            failure.is_some_and(|why| why != WRITES_FAILING && why != BYPASSED)
+        });
         let backup = &handles.backup;
         let (superseded, is_fresh) =
             ((!backup.superseded_in().is_empty()).then_some(NOT_CURRENT), backup.is_fresh());

@@ -16,7 +16,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tracing::error;
 
 use super::gap::Gap;
-use super::{IntakeHandle, follow, safeguard, trim};
+use super::{IntakeHandle, back_fill, follow, safeguard, trim};
 use crate::archive::Archive;
 use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
@@ -84,7 +84,7 @@ impl IntakeArgs {
     pub(super) async fn report(&self, gap: Gap) {
         let (since_ms, now_ms) = (self.handle.log_state().read_at_ms, self.clock.now_ms());
         self.note(Fact::Gap(now_ms));
-        self.update_report(|facts| facts.add_gap(since_ms, now_ms)).await;
+        self.update_report(|facts| gap.add_to(facts, since_ms, now_ms)).await;
         self.audit.record(gap.report(&self.handle.settings().node_id, false)).await;
         self.save().await;
     }
@@ -129,6 +129,7 @@ impl Actor for Intake {
         upkeep.spawn_loop("poll", publish::poll(args.handle.clone()));
         upkeep.spawn_loop("follow", follow::follow(args.clone()));
         upkeep.spawn_loop("safeguard", safeguard::safeguard(args.clone()));
+        upkeep.spawn_loop("back_fill", back_fill::back_fill(args.clone()));
         if let Some(keep) = args.handle.setup().log.keeps() {
             upkeep.spawn_loop("trim", trim::trim(args.clone(), keep));
         }
@@ -160,13 +161,16 @@ impl Actor for Intake {
         Ok(())
     }
 
-    /// Waits for the first publish of every group. The next boot republishes the groups that are still unconfirmed.
+    /// Waits for the first publish of every group, unless no caller needs it. The next boot republishes the groups that are still unconfirmed.
     async fn post_stop(
         &self,
         _: ActorRef<IntakeMsg>,
         state: &mut IntakeState,
     ) -> Result<(), ActorProcessingErr> {
         state.args.handle.set_publisher(None);
+        if state.args.handle.accepts_local() {
+            state.publisher.shutdown().await;
+        }
         state.publisher.join().await;
         state.upkeep.shutdown().await;
         state.flush(true).await;
@@ -210,7 +214,8 @@ impl IntakeState {
     fn report(&mut self) {
         let status = self.args.handle.status();
         let pending = status.pending;
-        if pending.stuck > 0 && !self.has_stuck {
+        if pending.stuck > 0 && !self.has_stuck && self.args.handle.only_local_since_ms().is_none()
+        {
             let reason = status.error.as_ref().map(ToString::to_string);
             error!(
                 records = pending.stuck,

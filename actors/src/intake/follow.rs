@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use tokio::time::sleep;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::actor::IntakeArgs;
 use super::gap::{Cause, Gap};
@@ -17,7 +17,7 @@ use super::recovery::end_recovery;
 use super::stored::Successors;
 use crate::model::batch::Batch;
 use crate::model::ids::Seq;
-use crate::model::intake::{BadRecord, Content, LogRecord, Record};
+use crate::model::intake::{Content, LogRecord, Record};
 use crate::model::ops::Ops;
 use crate::model::quarantine::HeldKey;
 use crate::ports::{Lane, LogPage, LogRead};
@@ -40,7 +40,14 @@ pub(super) async fn follow(args: IntakeArgs) {
     let mut survivors = Survivors::running(&args.committer, &args.sources, args.version)
         .checking(args.archive.as_ref());
     loop {
+        while args.handle.unpublished().is_some() && !args.rejoin(&pages, &mut survivors).await {
+            sleep(args.handle.settings().probe).await;
+        }
         sleep(POLL_INTERVAL).await;
+        // The Writer may have loaded the store only now.
+        if args.handle.unpublished().is_some() {
+            continue;
+        }
         if args.handle.is_replay_done() == Some(true) {
             args.end_replay().await;
         }
@@ -81,7 +88,7 @@ impl IntakeArgs {
     }
 
     /// Moves the cursor to `end`, unless the log is replaced.
-    async fn catch_up(
+    pub(super) async fn catch_up(
         &self,
         epoch: u64,
         end: u64,
@@ -124,7 +131,7 @@ impl IntakeArgs {
     async fn apply(
         &self,
         epoch: u64,
-        page: LogPage,
+        mut page: LogPage,
         survivors: &mut Survivors,
     ) -> Result<(), Blocked> {
         let successors = Successors::read(&self.store).map_err(|error| error.to_string())?;
@@ -134,6 +141,13 @@ impl IntakeArgs {
         {
             // A replaced store that is cut off from the bucket cannot know that it is not current.
             self.backup.secure().await.map_err(|error| error.to_string())?;
+        }
+        let state = self.handle.log_state();
+        let is_new =
+            |_, it: &LogRecord| it.is_of(node) && self.own_seq(it).is_none() && !state.has_had(it);
+        if let Some((Gap { wanted, earliest, cause }, _)) = Gap::cut(&mut page, is_new) {
+            self.skip(epoch, wanted..earliest, cause).await;
+            return Ok(());
         }
         let (foreign, own_seq) = self.select(page.records);
         let mut foreign = foreign.into_iter().peekable();
@@ -166,21 +180,20 @@ impl IntakeArgs {
         Ok(())
     }
 
+    /// Returns the seq of a record of this process.
+    fn own_seq(&self, record: &LogRecord) -> Option<Seq> {
+        record.origin().filter(|(writer, _)| *writer == self.handle.writer()).map(|(_, seq)| seq)
+    }
+
     /// Returns the records that this store has never had, and the highest seq of this process among the others.
     fn select(&self, records: Vec<(u64, LogRecord)>) -> (Vec<(u64, Content)>, Seq) {
         let (node, state) = (&self.handle.settings().node_id, self.handle.log_state());
         let (mut foreign, mut own_seq) = (Vec::new(), Seq(0));
         for (position, record) in records.into_iter().filter(|(_, record)| record.is_of(node)) {
-            if let Some((_, seq)) = record.origin().filter(|it| it.0 == self.handle.writer()) {
+            if let Some(seq) = self.own_seq(&record) {
                 own_seq = own_seq.max(seq);
             } else if !state.has_had(&record) {
-                match record.content() {
-                    Ok(content) => foreign.push((position, content)),
-                    Err(BadRecord::Unknown) => {}
-                    Err(error) => {
-                        error!(position, %error, "skipping a malformed record of the intake log");
-                    }
-                }
+                foreign.extend(record.content().map(|content| (position, content)));
             }
         }
         (foreign, own_seq)

@@ -5,19 +5,24 @@
 //!
 //! 1. The stored offset passes a record of this node id only after the store has had it, whichever process published it,
 //!    or with a reported [gap].
-//! 2. No hook is acked until a backup contains the store's position in the current log.
+//! 2. No hook is acked with `fsync+log` until a backup contains the store's position in the current log.
+//! 3. A hook that is acked without its record is reported as being only on this host until the log or a backup has it.
 
 pub(crate) mod actor;
+mod back_fill;
 mod follow;
 mod gap;
 mod pages;
 pub mod recovery;
 mod refill;
+mod rejoin;
 mod republish;
 mod safeguard;
 mod stored;
 mod trim;
 
+#[doc(hidden)]
+pub use stored::awaits_replay;
 pub(crate) use stored::{is_logged, record_mode};
 
 #[doc(hidden)]

@@ -8,12 +8,14 @@
 //! 4. Republish the stored hooks above the watermark that the replay did not find in the log.
 //! 5. Replay the records that arrived between those, and move the watermark to the last seq.
 //!
-//! If the records of step 3 do not fit the volume, the running node [replays the rest](super::follow) as it delivers hooks.
+//! If the records of step 3 do not fit the volume, the running node [replays the rest](super::follow) as it delivers hooks. If
+//! the log fails, a boot may [leave every step](defer) to the running node.
 //!
 //! Every step can be repeated, so an interrupted recovery is simply run again. Only the store and the source store run
 //! meanwhile, because recovery writes hooks below the highest seq, where dispatch and the Compactor would miss them.
 
 mod checks;
+mod defer;
 mod replay;
 mod report;
 mod republish;
@@ -24,10 +26,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use self::checks::Found;
+pub(super) use self::checks::check_log;
 use self::replay::Replay;
 pub use self::report::{
     RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary, ReplayFrom,
@@ -39,13 +42,13 @@ use super::stored::Successors;
 use super::{IntakeSetup, read_meta};
 use crate::archive::ArchiveHandle;
 use crate::audit::{AuditArgs, commit_without_actor};
-use crate::backup::Target;
+use crate::backup::BackupHandle;
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
 use crate::model::ids::Seq;
-use crate::model::intake::{IntakeMarks, IntakeMeta, LogState, META_INTAKE_LOG};
+use crate::model::intake::{IntakeMarks, IntakeMeta, LogRecord, LogState, META_INTAKE_LOG};
 use crate::model::keys::meta::{META_INTAKE_RECOVERING, META_INTAKE_REPLAY_END};
 use crate::model::keys::{
     HookKey, META_INCARNATION_PENDING, META_NEXT_SEQ, is_sentinel, read_u64, u64_value,
@@ -53,8 +56,10 @@ use crate::model::keys::{
 use crate::model::ops::Ops;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Direction, IntakeClass, IntakeError, KvError, Lane, LogPage, LogRead, Scan};
+use crate::queue::dual::publish::within;
 use crate::queue::dual::stored::{read_incarnation, read_log_state, replay_end};
 use crate::sources::SourceTable;
+use crate::store::new_store::NewStore;
 use crate::store::restore_record::LogFacts;
 use crate::store::{StoreHandle, scan};
 
@@ -70,10 +75,14 @@ pub(crate) struct Recovery<'a> {
     pub(crate) sources: &'a SourceTable,
     /// `None` without the storage role.
     pub(crate) archive: Option<&'a ArchiveHandle>,
-    /// The primary backup store, if backups are on.
-    pub(crate) backups: Option<&'a Target>,
+    pub(crate) backup: &'a BackupHandle,
+    pub(crate) accepts_without_log: bool,
+    /// The time limit of each step that needs the log, if the node may start without it. [`Self::run`] sets it.
+    pub(crate) patience: Option<Duration>,
     pub(crate) audit: AuditArgs,
     pub(crate) version: ValueVersion,
+    /// A drain follows, so nothing is written to the log.
+    pub(crate) is_draining: bool,
 }
 
 /// The relation of the store to the log, as it changes during a recovery.
@@ -97,15 +106,46 @@ struct Position {
 }
 
 impl Recovery<'_> {
-    pub(crate) async fn run(&self) -> Result<RecoverySummary, RecoveryError> {
+    /// `adopt_erases` precedes the replay: an erase must have its end time, or the tenant's later hooks would be skipped.
+    pub(crate) async fn run(
+        &mut self,
+        adopt_erases: impl Future<Output = Result<bool, KvError>>,
+    ) -> Result<RecoverySummary, RecoveryError> {
         self.wait_for_store().await?;
         let meta = read_meta(self.store)?;
         meta.check_node(&self.intake.settings.node_id)?;
-        let mut found = self.wait_for_log(meta.partition).await?;
+        self.note_other_mode().await?;
+        self.patience = self.choose_patience()?;
+        let connect = async {
+            let found = self.wait_for_log(meta.partition).await?;
+            if !self.request.dry_run {
+                adopt_erases.await?;
+            }
+            Ok::<_, RecoveryError>(found)
+        };
+        let recovered = async { self.recover(meta.clone(), self.bounded(connect).await?).await };
+        match recovered.await {
+            Err(cause @ (RecoveryError::Log(_) | RecoveryError::Unverified(_)))
+                if self.patience.is_some() =>
+            {
+                self.defer(&cause).await?;
+                self.progress.send_modify(|progress| progress.is_waiting = true);
+                Ok(self.progress.borrow().summary)
+            }
+            result => result,
+        }
+    }
+
+    async fn recover(
+        &self,
+        meta: IntakeMeta,
+        mut found: Found,
+    ) -> Result<RecoverySummary, RecoveryError> {
         let mut log = read_log_state(self.store)?;
         let is_restored = self.begin(&meta, &mut log).await?;
-        let mut lost = None;
+        let (mut lost, mut facts) = (None, LogFacts::read(self.store)?);
         if is_restored {
+            self.inherit_unlogged(&mut log, &mut facts)?;
             lost = self.extend_to_latest_backup(&meta, &mut log, &mut found).await?;
         }
         let (marked_seq, next_seq) = self.next_seq().await?;
@@ -115,11 +155,11 @@ impl Recovery<'_> {
             partition: found.partition,
             marks: IntakeMarks { watermark, ..meta.marks },
             log,
-            facts: LogFacts::read(self.store)?,
+            facts,
             writer: random_token(self.audit.entropy.bits()),
             next_seq,
             confirmed: BTreeSet::new(),
-            successors: (self.request.is_boot && !is_restored)
+            successors: ((self.request.is_boot || self.is_draining) && !is_restored)
                 .then(|| Successors::read(self.store))
                 .transpose()?,
             is_continued,
@@ -135,19 +175,20 @@ impl Recovery<'_> {
             self.pass_gap(gap, true, &mut at).await?;
         }
         let summary = self.progress.borrow().summary;
-        if only_counts && summary.records > summary.present + summary.skipped {
-            return Err(RecoveryError::NotReplayed(
-                summary.records - summary.present - summary.skipped,
-            ));
+        let missing = summary.records.saturating_sub(summary.present + summary.skipped);
+        if only_counts && missing > 0 {
+            return Err(RecoveryError::NotReplayed(missing));
         }
-        let end = self.republish(&mut at).await?;
+        let end = if self.is_draining { 0 } else { self.republish(&mut at).await? };
         // Otherwise the running node reads the records in between.
         if !only_counts && fits {
             fits = self.replay(&mut replay, found.partition, at.next()..end, &mut at).await?;
         }
         replay.warn_of_unroutable();
 
-        at.marks.watermark = Seq(at.next_seq.0.saturating_sub(1));
+        if !self.is_draining {
+            at.marks.watermark = Seq(at.next_seq.0.saturating_sub(1));
+        }
         at.facts.is_replayed |= fits;
         at.facts.is_replaying = !fits;
         if at.next() >= found.extent.end {
@@ -195,7 +236,8 @@ impl Recovery<'_> {
             at.log.lost_end = at.log.lost_end.max(Some(meta.marks.next()));
             warn!(expected = %at.log.identity, found = %found.identity, "the intake log is another one, or has lost its last records");
         }
-        let (start, gap) = self.find_gap(meta, found, is_new, at.is_restored)?;
+        let (start, gap) =
+            self.find_gap(meta, found, is_new, at.is_restored || self.is_draining)?;
         if is_new {
             // The node's last partition in this log is unknown.
             for partition in (0..found.partitions).filter(|it| *it != found.partition) {
@@ -214,27 +256,32 @@ impl Recovery<'_> {
         if let Some(gap) = gap {
             self.pass_gap(gap, self.request.dry_run, at).await?;
         }
-        if let Some(end) = at.log.lost_end.take().filter(|_| !self.request.dry_run) {
+        if let Some(end) = at.log.lost_end.take_if(|_| !self.request.dry_run && !self.is_draining) {
             self.retry(|| self.intake.log.skip_to(&found.identity, end)).await?;
         }
         Ok(start)
     }
 
-    /// Returns whether the store lacks the last hooks of the node that it continues. If so, records that fact, and then
+    /// Returns whether the store lacks the last hooks of the node that it continues.
+    fn is_restored(&self, meta: &IntakeMeta, log: &LogState) -> Result<bool, KvError> {
+        let incarnation = read_incarnation(self.store)?;
+        Ok(self.store.get(Cf::Default, META_INCARNATION_PENDING)?.is_some()
+            || self.store.get(Cf::Default, META_INTAKE_RECOVERING)?.is_some()
+            // A restore in another mode has begun its incarnation already.
+            || log.incarnation.as_ref().is_some_and(|last| *last != incarnation)
+            || meta.node.is_none()
+            || self.request.is_restored)
+    }
+
+    /// Returns [`Self::is_restored`]. If so, records that fact, and then
     /// begins the restored store's incarnation, which erases the other evidence.
     async fn begin(&self, meta: &IntakeMeta, log: &mut LogState) -> Result<bool, KvError> {
         let is_pending = self.store.get(Cf::Default, META_INCARNATION_PENDING)?.is_some();
         let is_marked = self.store.get(Cf::Default, META_INTAKE_RECOVERING)?.is_some();
-        // A restore in another mode has begun its incarnation already.
-        let incarnation = read_incarnation(self.store)?;
-        let is_from_backup = log.incarnation.as_ref().is_some_and(|last| *last != incarnation);
-        log.incarnation = Some(incarnation);
-        log.needs_backup &= !is_from_backup;
-        let is_restored = is_pending
-            || is_marked
-            || is_from_backup
-            || meta.node.is_none()
-            || self.request.is_restored;
+        let (is_restored, incarnation) =
+            (self.is_restored(meta, log)?, read_incarnation(self.store)?);
+        log.needs_backup &= log.incarnation.as_ref().is_none_or(|last| *last == incarnation);
+        (log.incarnation, log.is_unchecked, log.unpublished_ms) = (Some(incarnation), false, None);
         if is_restored && !self.request.dry_run {
             if !is_marked {
                 let mut batch = Batch::default();
@@ -296,6 +343,13 @@ impl Recovery<'_> {
                 (page.next, end) = (page.records[first].0, page.records[first].0);
                 page.records.truncate(first);
             }
+            if !replay.only_counts {
+                self.note_predecessor(&page, at).await?;
+            }
+            if let Some(after) = self.pass_unreadable(&mut page, partition, replay, at).await? {
+                next = after;
+                continue;
+            }
             let records = page.records.len().min(max_records);
             let Some(mut ops) = replay.chunk(page.records, at).await? else {
                 // The running node would queue again the records before the first one that the store lacks.
@@ -323,24 +377,61 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    /// Repeats a call of the log until it succeeds, fails permanently or reaches [`STALL_LIMIT`].
+    /// Applies [`Gap::cut`], and returns the position after the gap.
+    async fn pass_unreadable(
+        &self,
+        page: &mut LogPage,
+        partition: u32,
+        replay: &Replay<'_>,
+        at: &mut Position,
+    ) -> Result<Option<u64>, RecoveryError> {
+        let (node, is_own) = (&self.intake.settings.node_id, partition == at.partition);
+        let is_new = |position, it: &LogRecord| {
+            it.is_of(node) && !at.log.has_had(it) && (!is_own || position >= at.next())
+        };
+        let Some((gap, records)) = Gap::cut(page, is_new) else { return Ok(None) };
+        self.progress.send_modify(|RecoveryProgress { summary, .. }| {
+            summary.records += records;
+            summary.skipped += records;
+        });
+        // The position in another partition must not be stored.
+        self.pass_gap(gap, replay.only_counts || !is_own, at).await?;
+        Ok(Some(gap.earliest))
+    }
+
+    /// Repeats a call of the log until it succeeds, fails permanently, or reaches [`STALL_LIMIT`] or [`Self::patience`].
     async fn retry<T, F: Future<Output = Result<T, IntakeError>>>(
         &self,
         call: impl Fn() -> F,
     ) -> Result<T, IntakeError> {
         let began = Instant::now();
-        loop {
-            let timed_out = |_| Err(IntakeError::new(IntakeClass::Unavailable, "timed out"));
-            match timeout(longest_call(&*self.intake.log), call()).await.unwrap_or_else(timed_out) {
-                Err(error)
-                    if error.class != IntakeClass::Permanent && began.elapsed() < STALL_LIMIT =>
-                {
-                    warn!(%error, "the intake log failed during recovery; retrying");
-                    sleep(self.intake.settings.probe).await;
+        let attempts = async {
+            loop {
+                match within(longest_call(&*self.intake.log), call()).await {
+                    Err(error)
+                        if error.class != IntakeClass::Permanent
+                            && began.elapsed() < STALL_LIMIT =>
+                    {
+                        warn!(%error, "the intake log failed during recovery; retrying");
+                        sleep(self.intake.settings.probe).await;
+                    }
+                    result => return result,
                 }
-                result => return result,
             }
+        };
+        self.bounded(attempts).await
+    }
+
+    /// A store publishes nothing before it has a seq or a position, so a record of its node is then an earlier store's.
+    async fn note_predecessor(&self, page: &LogPage, at: &Position) -> Result<(), KvError> {
+        let node = &self.intake.settings.node_id;
+        if at.next_seq == Seq::FIRST
+            && page.records.iter().any(|(_, it)| it.is_of(node))
+            && read_meta(self.store)?.node.is_none()
+        {
+            NewStore::found_in_log(self.store, node).await?;
         }
+        Ok(())
     }
 
     /// Completes a batch with the rows that describe `at`.

@@ -27,10 +27,7 @@ impl IntakeArgs {
             return;
         }
         // These groups may contain marks of the old log, which must not be stored after the new identity.
-        let entered = self.ledger.totals().entered;
-        while self.ledger.totals().resolved < entered {
-            sleep(LEDGER_POLL).await;
-        }
+        self.await_groups().await;
         info!(%identity, partition, "starting a new position in the intake log");
         let (epoch, wanted) = self.handle.move_to(identity, partition, earliest);
         self.report(Gap { wanted, earliest, cause: Cause::Replaced }).await;
@@ -52,6 +49,14 @@ impl IntakeArgs {
         }
     }
 
+    /// Waits until every group that is in the ledger now is durable or fenced.
+    pub(super) async fn await_groups(&self) {
+        let entered = self.ledger.totals().entered;
+        while self.ledger.totals().resolved < entered {
+            sleep(LEDGER_POLL).await;
+        }
+    }
+
     /// Waits until the new topic passes the check of a boot. Returns false after any wait, because the topic may have been
     /// replaced again.
     async fn is_topic_safe(&self) -> bool {
@@ -68,7 +73,7 @@ impl IntakeArgs {
             }
             if std::mem::take(&mut is_first) {
                 error!(
-                    "intake_unverified: {problems}. Rejecting hooks until the new topic passes `ankusa intake check`"
+                    "intake_unverified: {problems}. The new topic is not used until it passes `ankusa intake check`"
                 );
             }
             sleep(settings.probe).await;
@@ -76,7 +81,7 @@ impl IntakeArgs {
     }
 
     /// Stores the new position, and publishes the hooks above `done`, which follows the progress.
-    async fn publish_stored(&self, done: &mut Seq, through: Seq) -> Result<(), String> {
+    pub(super) async fn publish_stored(&self, done: &mut Seq, through: Seq) -> Result<(), String> {
         let (intake, store) = (&self.handle, &self.store);
         let producer = intake.producer().ok_or("the store is not loaded")?;
         self.save().await.ok_or("the store does not accept writes")?;

@@ -40,7 +40,7 @@ pub(super) async fn safeguard(args: IntakeArgs) {
             None | Some(Hold::Replaying) if args.handle.producer().is_some() => {
                 watch.check(&args).await
             }
-            None | Some(Hold::LogReplaced | Hold::Replaying) => {}
+            None | Some(Hold::LogReplaced | Hold::Unchecked | Hold::Replaying) => {}
             Some(Hold::AwaitingBackup) => {
                 let secured = args.secure().await;
                 match &secured {
@@ -49,7 +49,7 @@ pub(super) async fn safeguard(args: IntakeArgs) {
                     }
                     Err(reason) if !is_failing => error!(
                         reason,
-                        "rejecting hooks until a backup contains the position in the intake log; retrying"
+                        "the intake log is not used until a backup contains the position in it; retrying"
                     ),
                     Err(_logged) => {}
                 }
@@ -62,7 +62,7 @@ pub(super) async fn safeguard(args: IntakeArgs) {
 
 impl IntakeArgs {
     /// Takes a backup that contains the current position.
-    async fn secure(&self) -> Result<(), String> {
+    pub(super) async fn secure(&self) -> Result<(), String> {
         let epoch = self.handle.destination(0).epoch;
         let next = self.save().await.ok_or("the store does not accept writes")?;
         self.backup.secure().await.map_err(|error| error.to_string())?;

@@ -8,15 +8,26 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::intake::{FIRST_INCARNATION, LogRecord};
 use crate::model::keys::META_INCARNATION;
-use crate::model::keys::meta::META_INTAKE_OFF;
+use crate::model::keys::meta::{META_INTAKE_OFF, META_INTAKE_RECOVERING};
 use crate::model::lifecycle::Incarnations;
 use crate::ports::{KvError, Lane};
 use crate::store::StoreHandle;
-use crate::store::restore_record::LogFacts;
+use crate::store::restore_record::{LogFacts, RestoreRecord};
 
 /// Whether the log has the hooks that followed this state of the store.
 pub(crate) fn is_logged(store: &StoreHandle) -> Result<bool, KvError> {
     Ok(read_meta(store)?.node.is_some() && store.get(Cf::Default, META_INTAKE_OFF)?.is_none())
+}
+
+/// Whether the store is known to lack records of the log: no recovery has followed its restore, or one is unfinished.
+///
+/// # Errors
+/// The store cannot be read.
+#[doc(hidden)]
+pub fn awaits_replay(store: &StoreHandle) -> Result<bool, KvError> {
+    Ok(store.get(Cf::Default, META_INTAKE_RECOVERING)?.is_some()
+        || super::replay_end(store)?.is_some()
+        || (RestoreRecord::read(store)?.was_logged && !LogFacts::read(store)?.is_replayed))
 }
 
 /// Records the mode for [`is_logged`]. Must precede the first ack and the first backup of a process.

@@ -10,6 +10,7 @@ use crate::erase::adopt_erases;
 use crate::intake::recovery::{
     Recovery, RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary,
 };
+use crate::intake::{awaits_replay, read_meta};
 use crate::sources::SourceSetup;
 use crate::tree::{Front, Tree};
 
@@ -27,6 +28,8 @@ pub async fn recover(
 ) -> Result<RecoverySummary, RecoveryError> {
     let intake = options.intake.clone().ok_or(RecoveryError::NotDual)?;
     let (audit, sources) = (options.audit.clone(), sources.into());
+    let is_draining = options.is_draining;
+    let accepts_without_log = options.accepts_without_log;
     let front = Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() });
     let node = Node::spawn(
         ports.clone(),
@@ -39,27 +42,31 @@ pub async fn recover(
     let node = node.await.map_err(|error| RecoveryError::Open(error.to_string()))?;
     let (handles, Ports { clock, entropy, events, .. }) = (node.handles(), ports);
     let (instance, handle) = (settings.instance, handles.audit.clone());
-    let recovery = Recovery {
+    let mut recovery = Recovery {
         intake: &intake,
         request,
         progress,
         store: &handles.store,
         sources: handles.sources.table(),
         archive: settings.roles.storage.then_some(&handles.archive),
-        backups: handles.backup.targets().first(),
+        backup: &handles.backup,
+        accepts_without_log,
+        patience: None,
         audit: AuditArgs { config: audit, instance, clock, entropy, events, handle },
         version: settings.value_version,
+        is_draining,
     };
     progress.send_replace(RecoveryProgress::default());
     let recovered = tokio::select! {
         biased;
         () = stop => Err(RecoveryError::Stopped),
         recovered = async {
-            // An erase must have its end time, or the tenant's later hooks would be skipped.
-            if !request.dry_run && handles.store.state().open {
-                adopt_erases(&handles.store, &handles.backup).await?;
+            // A store that has never read a log lacks none of its hooks.
+            let store = &handles.store;
+            if is_draining && read_meta(store)?.node.is_none() && !awaits_replay(store)? {
+                return Ok(RecoverySummary::default());
             }
-            recovery.run().await
+            recovery.run(adopt_erases(store, &handles.backup)).await
         } => recovered,
     };
     let limit = node.stop_limit();

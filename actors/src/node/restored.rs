@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use super::other_prefixes::OtherPrefixes;
 use super::{Handles, Node, NodeOptions, NodeSettings, Ports};
 use crate::archive::{Archive, ArchiveError, NodeFilter, ReconcileReport};
 use crate::backup::{RestoredFrom, compare_clock, descend_from};
@@ -30,7 +31,7 @@ use crate::ports::{Clock, KvError, Lane};
 use crate::restore::search::{OfflineSeqs, Pass};
 use crate::restore::{self, Backup};
 use crate::sources::{SourceSetup, Sources};
-use crate::store::gaps::note_predecessor;
+use crate::store::new_store::NewStore;
 use crate::store::restore_record::RestoreRecord;
 use crate::survivors::{BOOT_PATIENCE, Survivors};
 use crate::tree::{Front, Tree};
@@ -93,7 +94,11 @@ pub async fn prepare_store_with(
     let (incarnation, clock) = (random_token(ports.entropy.bits()), Arc::clone(&ports.clock));
     let (from, is_dual, version) =
         (options.restored_from, options.intake.is_some(), settings.value_version);
-    let has_predecessor = options.has_predecessor;
+    let (has_predecessor, backup_places) = (options.has_predecessor, options.backup_places.clone());
+    let node_id = options.intake.as_ref().map(|it| &it.settings.node_id);
+    let node_id = node_id.or(options.presence.first().map(|it| &it.own.node)).cloned();
+    let search = |(backups, node)| OtherPrefixes { backups, cpu: Arc::clone(&ports.cpu), node };
+    let other_prefixes = options.backup.clone().zip(node_id).map(search);
     let front = Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() });
     let mut sources = sources.unwrap_or_else(|| Arc::new(Sources::default()).into());
     sources.store.take_if(|_| *origin == StoreOrigin::New);
@@ -108,6 +113,8 @@ pub async fn prepare_store_with(
         incarnation,
         is_dual,
         has_predecessor,
+        backup_places,
+        other_prefixes,
         version,
     };
     let prepared = tokio::select! {
@@ -128,6 +135,9 @@ struct Preparation<'a> {
     incarnation: String,
     is_dual: bool,
     has_predecessor: bool,
+    backup_places: Vec<String>,
+    /// `None` without backups or without a node id.
+    other_prefixes: Option<OtherPrefixes>,
     version: ValueVersion,
 }
 
@@ -156,8 +166,8 @@ impl Preparation<'_> {
             }
             Ok(()) => {}
         }
-        if *origin == StoreOrigin::New && self.has_predecessor().await {
-            note_predecessor(store, self.clock.now_ms()).await?;
+        if *origin == StoreOrigin::New {
+            self.find_predecessor().await.save(store).await?;
         }
         let next_seq = self.next_seq()?.max(Seq(self.report.borrow().highest_seq).plus(1));
         let mut ops = Ops::default();
@@ -173,10 +183,23 @@ impl Preparation<'_> {
     }
 
     /// The restore has just read every target, so one that fails now is skipped.
-    async fn has_predecessor(&self) -> bool {
+    async fn find_predecessor(&self) -> NewStore {
+        let mut new = NewStore::new(self.clock.now_ms(), self.backup_places.clone());
+        if let Some(other_prefixes) = &self.other_prefixes {
+            other_prefixes.search(&mut new).await;
+        }
         let targets = self.handles.backup.targets().iter();
         let used = join_all(targets.map(|it| timeout(BOOT_PATIENCE, it.has_been_used()))).await;
-        self.has_predecessor || used.iter().any(|it| matches!(it, Ok(Ok(true))))
+        let was_used = used.iter().any(|it| matches!(it, Ok(Ok(true))));
+        let is_archived = !used.is_empty() && self.report.borrow().highest_seq > 0;
+        let signs = [
+            (was_used, "An earlier store has published backups under this prefix"),
+            (is_archived, "The archive has hooks of this node"),
+            (self.has_predecessor, "The data directory shows an earlier store"),
+        ];
+        let sign = signs.into_iter().find_map(|(is_found, sign)| is_found.then(|| sign.to_owned()));
+        new.evidence = new.evidence.take().or(sign);
+        new
     }
 
     fn next_seq(&self) -> Result<Seq, KvError> {

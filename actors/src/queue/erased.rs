@@ -9,7 +9,7 @@ use crate::model::envelope::Envelope;
 use crate::model::erase::{EraseKey, Erased, FinishingKey};
 use crate::model::ids::{DEFAULT_TENANT, Seq};
 use crate::model::keys::HookKey;
-use crate::ports::KvError;
+use crate::ports::{KvError, Pair};
 use crate::store::damage::or_empty;
 use crate::store::{StoreHandle, scan};
 
@@ -68,13 +68,17 @@ pub(crate) fn is_erased(store: &StoreHandle, hook: &Envelope) -> Result<bool, Kv
 
 /// Reads every erase in one scan, which sees a single state of the store.
 pub(crate) async fn read_all(store: &StoreHandle) -> Result<Erased, KvError> {
+    Ok(erased_in(store.scan(scan(Cf::Default, EraseKey::all(), usize::MAX)).await?.pairs))
+}
+
+pub(crate) fn erased_in(rows: Vec<Pair>) -> Erased {
     let mut erased = Erased::default();
-    for (key, value) in store.scan(scan(Cf::Default, EraseKey::all(), usize::MAX)).await?.pairs {
+    for (key, value) in rows {
         if let Some(key) = EraseKey::decode(&key) {
             erased.raise(key.tenant(), key.erases_through(&value).unwrap_or(Erased::EVERYTHING));
         }
     }
-    Ok(erased)
+    erased
 }
 
 /// Reads the tenants that have a finishing row.

@@ -174,7 +174,7 @@ impl Making<'_> {
             Some(Verdict::New(held)) => Some(held),
             None => None,
         };
-        let admitted = logged.as_mut().map(|logged| logged.admit(&entry, self.plan.archive));
+        let admitted = logged.as_mut().map(|logged| logged.admit(&mut entry, self.plan.archive));
         let logged = match admitted {
             Some(Err(refusal)) => return entry.reply.send(CommitAnswer::Refused(refusal)),
             Some(Ok(true)) => logged,

@@ -36,7 +36,7 @@ pub(crate) use batcher::SubmitOptions;
 pub use batcher::{BatcherHandle, NewHook};
 pub use config::{BatcherConfig, DedupeConfig, TenantsConfig};
 pub(crate) use erased::{
-    closed_through, erased_through, is_erased, read_all as read_erased, received_through,
+    closed_through, erased_in, erased_through, is_erased, read_all as read_erased, received_through,
 };
 pub(crate) use feed::{ENTRY_BYTES, HookFeed, HookReceiver, MAX_COPIED_BYTES, SyncedHook};
 pub(crate) use inbox::Inbox;

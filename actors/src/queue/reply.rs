@@ -14,7 +14,8 @@ use crate::sync::atomic::{AtomicU8, Ordering};
 /// The outcome of committing one hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitAnswer {
-    /// An fsync that covers it has returned. In dual mode, the intake log has confirmed it too.
+    /// An fsync that covers it has returned. In dual mode, the intake log has confirmed it too, unless `intake.when_down`
+    /// is `accept`.
     Committed(Seq),
     /// The hook is not stored, because this earlier hook holds its dedupe key. An fsync has covered the earlier hook.
     Duplicate(HookId),
@@ -53,14 +54,16 @@ const GIVEN_UP: u8 = 2;
 /// The committing side. Dropping it sends a reply: `Refused` if the hook was never started, otherwise `Unknown`.
 #[derive(Debug)]
 pub struct Reply {
-    sender: Option<oneshot::Sender<CommitAnswer>>,
+    sender: Option<oneshot::Sender<(CommitAnswer, bool)>>,
+    /// In dual mode, an ack does not cover a record in the intake log.
+    pub(super) is_local: bool,
     state: Arc<AtomicU8>,
 }
 
 /// The waiting side. Dropping it cancels the hook, unless it has been started.
 #[derive(Debug)]
 pub struct Waiting {
-    receiver: oneshot::Receiver<CommitAnswer>,
+    receiver: oneshot::Receiver<(CommitAnswer, bool)>,
     state: Arc<AtomicU8>,
 }
 
@@ -68,7 +71,10 @@ pub struct Waiting {
 pub(crate) fn reply() -> (Reply, Waiting) {
     let (sender, receiver) = oneshot::channel();
     let state = Arc::new(AtomicU8::new(WAITING));
-    (Reply { sender: Some(sender), state: Arc::clone(&state) }, Waiting { receiver, state })
+    (
+        Reply { sender: Some(sender), is_local: false, state: Arc::clone(&state) },
+        Waiting { receiver, state },
+    )
 }
 
 fn settle(state: &AtomicU8, to: u8) -> bool {
@@ -85,7 +91,7 @@ impl Reply {
     pub fn send(mut self, answer: CommitAnswer) {
         if let Some(sender) = self.sender.take() {
             // The caller may be gone; that does not change the outcome.
-            let _ = sender.send(answer);
+            let _ = sender.send((answer, self.is_local));
         }
     }
 }
@@ -99,20 +105,26 @@ impl Drop for Reply {
         } else {
             CommitAnswer::Refused(Refusal::StoreUnavailable)
         };
-        let _ = sender.send(answer);
+        let _ = sender.send((answer, false));
     }
 }
 
 impl Waiting {
     /// Waits for the reply. A hook that is not started by `deadline` is cancelled and rejected immediately.
-    pub async fn answer(mut self, deadline: Instant) -> CommitAnswer {
-        match timeout_at(deadline, &mut self.receiver).await {
-            Ok(answer) => answer.unwrap_or(CommitAnswer::Unknown),
+    pub async fn answer(self, deadline: Instant) -> CommitAnswer {
+        self.outcome(deadline).await.0
+    }
+
+    /// [`Self::answer`], and whether an ack in dual mode covers only the store.
+    pub(crate) async fn outcome(mut self, deadline: Instant) -> (CommitAnswer, bool) {
+        let received = match timeout_at(deadline, &mut self.receiver).await {
+            Ok(received) => received,
             Err(_elapsed) if settle(&self.state, GIVEN_UP) => {
-                CommitAnswer::Refused(Refusal::StoreUnavailable)
+                Ok((CommitAnswer::Refused(Refusal::StoreUnavailable), false))
             }
-            Err(_elapsed) => (&mut self.receiver).await.unwrap_or(CommitAnswer::Unknown),
-        }
+            Err(_elapsed) => (&mut self.receiver).await,
+        };
+        received.unwrap_or((CommitAnswer::Unknown, false))
     }
 }
 

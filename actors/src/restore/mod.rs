@@ -1,6 +1,7 @@
-//! The work that follows the download of a backup: queueing the hooks that were archived after it, and reporting the window in
-//! which hooks may have been lost.
+//! Restores: downloading a backup, queueing the hooks that were archived after it, and reporting the window in which hooks
+//! may have been lost.
 //!
+//! * [`choice`] selects and downloads the backup.
 //! * [`begin`] records the restore, and starts a *search* of the archive.
 //! * [`search`] runs one pass of it. The first pass precedes the start of the node, so its hooks precede newer ones.
 //! * The [`watcher`] repeats the pass on the running node, and publishes the report whenever it changes.
@@ -12,6 +13,8 @@
 //! 2. A hook is not queued if the store knows its id: it waits to be archived, or a catalogued segment lists it.
 //! 3. The archive cannot fail a boot, and delays it only while segments are being read.
 
+pub(crate) mod choice;
+mod fallback;
 pub(crate) mod search;
 pub(crate) mod watcher;
 
@@ -19,7 +22,7 @@ use serde_json::Value;
 use tracing::warn;
 
 use crate::archive::Archive;
-use crate::backup::{ForkKind, TargetName};
+use crate::backup::{ForkKind, TargetName, fallback_to};
 use crate::model::backup::BackupId;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -55,6 +58,7 @@ pub(crate) async fn begin(
     let mut record = RestoreRecord {
         backup_id: id.map(|id| id.to_string()),
         target: target.map(|target| target.as_str().to_owned()),
+        fallback: fallback_to(store, id)?,
         // The displaced copy may have run without the intake log.
         was_logged: was_logged && take_over.is_none(),
         ..earlier.succeed(&LogFacts::read(store)?, at_ms, now_ms)

@@ -21,6 +21,7 @@ pub(crate) mod gaps;
 mod handle;
 mod lifetimes;
 pub(crate) mod losses;
+pub(crate) mod new_store;
 mod not_open;
 mod offline;
 mod paging;

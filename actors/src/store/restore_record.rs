@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::StoreHandle;
-use crate::model::backup::lineage::Fork;
+use crate::model::backup::lineage::{Fallback, Fork};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
@@ -134,6 +134,8 @@ pub struct RestoreRecord {
     pub(crate) backup_id: Option<String>,
     pub(crate) backup_at_ms: Option<u64>,
     pub(crate) target: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) fallback: Option<Fallback>,
     /// The first start of the node; `None` before it, and for a store that only has a gap in its log.
     pub(crate) restored_at_ms: Option<u64>,
     /// The backup was taken in dual mode.
@@ -142,6 +144,9 @@ pub struct RestoreRecord {
     pub(crate) window: Option<Window>,
     /// The windows of earlier restores, oldest first.
     pub(crate) earlier: Vec<Window>,
+    /// The windows of earlier restores that the intake log has closed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) earlier_unconfirmed: Vec<Window>,
     pub(crate) hooks_from_archive: u64,
     /// The deliveries that those hooks may lack, because they have no record of their sinks.
     #[serde(skip_serializing_if = "is_default")]
@@ -217,9 +222,9 @@ impl RestoreRecord {
         let is_clock_wrong = backup_ms > now_ms.saturating_add(MARGIN_MS);
         let margin_ms = if is_clock_wrong { WRONG_CLOCK_MARGIN_MS } else { MARGIN_MS };
         let window = Window::around(backup_ms, margin_ms).union(Window::around(now_ms, margin_ms));
-        let mut earlier = self.resends(log);
-        earlier.drain(..earlier.len().saturating_sub(MAX_EARLIER_WINDOWS));
-        Self { backup_at_ms, window: Some(window), earlier, ..Self::default() }
+        let [earlier, earlier_unconfirmed] = [self.resends(log), self.unconfirmed(log)]
+            .map(|mut all| all.split_off(all.len().saturating_sub(MAX_EARLIER_WINDOWS)));
+        Self { backup_at_ms, window: Some(window), earlier, earlier_unconfirmed, ..Self::default() }
     }
 
     /// Starts a search for the hooks in a gap of the log, unless one covers it. Returns whether it did.
@@ -247,13 +252,25 @@ impl RestoreRecord {
         serde_json::from_slice(value).ok()
     }
 
+    /// Whether the store gets every record that followed the backup.
+    fn is_closed(&self, log: &LogFacts) -> bool {
+        self.was_logged && (log.is_replayed || log.is_replaying) && !log.is_gap_since_backup
+    }
+
+    /// The windows in which hooks are missing only if the old node ran without its log. Nothing off that host can show this.
+    fn unconfirmed(&self, log: &LogFacts) -> Vec<Window> {
+        self.earlier_unconfirmed
+            .iter()
+            .copied()
+            .chain(self.window.filter(|_| self.is_closed(log)))
+            .collect()
+    }
+
     /// The window for which providers must resend. Hooks from the archive do not narrow it: the archive has no quarantined
     /// hooks, and another host may have accepted hooks in the same period.
     fn resend(&self, log: &LogFacts) -> Option<Window> {
-        let is_closed =
-            self.was_logged && (log.is_replayed || log.is_replaying) && !log.is_gap_since_backup;
         let unbounded = log.is_gap_since_backup.then(Window::default);
-        let since_backup = self.window.or(unbounded).filter(|_| !is_closed);
+        let since_backup = self.window.or(unbounded).filter(|_| !self.is_closed(log));
         since_backup.into_iter().chain(log.gap).reduce(Window::union)
     }
 
@@ -272,7 +289,7 @@ impl RestoreRecord {
                 if log.is_replaying {
                     "No hook needs a resend so far."
                 } else {
-                    "No acknowledged hook was lost."
+                    "No hook is known to be lost."
                 }
                 .to_owned()
             },
@@ -281,6 +298,13 @@ impl RestoreRecord {
                 format!("Have the providers resend their hooks from {from} to {to}.")
             },
         );
+        if let Some(window) = self.window.filter(|_| self.is_closed(log)) {
+            let until = format_instant(window.from_ms);
+            advice.push_str(&format!(
+                " The hooks are complete up to {until}. Later hooks are missing only if the old node ran without its intake \
+                 log: with intake.when_down accept while the log was down or slow, or with wal.type disk."
+            ));
+        }
         let is_recent =
             |window: &&Window| Some(window.to_ms.saturating_add(SEARCH_MS)) >= self.backup_at_ms;
         for Window { from_ms, to_ms } in self.earlier.iter().filter(is_recent) {
@@ -298,6 +322,7 @@ impl RestoreRecord {
         } else if self.was_logged && !log.is_replayed && log.gap.is_none() {
             advice.push_str(" The intake log is not replayed: start the node with wal.type dual.");
         }
+        advice.extend(self.fallback.map(|it| format!(" {}", fallback_advice(it))));
         if self.is_archive_pending() {
             advice.push_str(
                 " Part of the archive is not read yet; its hooks are queued once it is readable.",
@@ -318,7 +343,7 @@ impl RestoreRecord {
             (None, false, true) => "pending",
             (None, false, false) => "none",
         };
-        Some(json!({
+        let mut report = json!({
             "backup_id": self.backup_id,
             "backup_at": self.backup_at_ms.map(format_instant),
             "target": self.target,
@@ -332,9 +357,28 @@ impl RestoreRecord {
             "log": log_state,
             "resend": resend.map(Window::describe),
             "earlier": self.earlier.iter().map(|window| window.describe()).collect::<Vec<_>>(),
+            "unconfirmed": self.unconfirmed(log).into_iter().map(Window::describe).collect::<Vec<_>>(),
             "advice": self.advice(log),
-        }))
+        });
+        if let Some(fallback) = self.fallback {
+            report["corrupt_backup_id"] = json!(fallback.latest);
+        }
+        Some(report)
     }
+}
+
+pub(crate) fn fallback_advice(Fallback { restored, latest }: Fallback) -> String {
+    if restored == latest {
+        return format!(
+            "LATEST or a copy of the backup {latest} was corrupt, and an intact copy was restored."
+        );
+    }
+    format!(
+        "The latest backup {latest} was corrupt, so the earlier backup {restored} was restored. Repeat the administrative \
+         changes since {}, such as those of sources, secrets, routes and pauses. Erased hooks stay erased, but erase a tenant \
+         of that period again to delete its sources.",
+        format_instant(restored.at_ms())
+    )
 }
 
 /// The part of the report that affects the health.
@@ -347,6 +391,7 @@ pub struct RestoreHealth {
     /// That period, after those of earlier restores.
     pub(crate) windows: Vec<Window>,
     pub(crate) advice: String,
+    pub(crate) fallback_advice: Option<String>,
     pub(crate) unsure_deliveries: u64,
     pub(crate) restored_at_ms: u64,
 }
@@ -360,6 +405,7 @@ impl RestoreHealth {
             is_archive_pending: record.is_archive_pending(),
             windows: record.resends(&log),
             advice: record.advice(&log),
+            fallback_advice: record.fallback.map(fallback_advice),
             unsure_deliveries: record.unsure_deliveries + log.unsure_deliveries,
             restored_at_ms: record.restored_at_ms.unwrap_or(0),
         }))

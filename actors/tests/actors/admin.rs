@@ -250,6 +250,7 @@ async fn the_status_is_what_a_person_reads_first() {
         "claims": null,
         "backup": null,
         "restore": null,
+        "new_store": null,
     });
     assert_eq!(admin.status(), expected);
     assert_eq!(admin.counter(Field::Pending).unwrap(), 2);

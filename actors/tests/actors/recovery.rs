@@ -261,14 +261,16 @@ async fn stored_hooks_that_the_log_lacks_are_republished_despite_failed_publishe
     rig.append(2, &hooks[1].envelope);
     rig.commit(hooks).await;
     [LogFault::Hang, LogFault::Partial].into_iter().for_each(|fault| rig.log.fail_once(fault));
-    assert_eq!(counts(rig.boot().await), "records=1 present=1 republished=2");
+    assert_eq!(rig.recover(RecoveryRequest::default()).await, "records=1 present=1 republished=2");
     let seqs: Vec<_> =
         rig.log.records(0).iter().map(|(_, record)| record.decode().unwrap().seq.0).collect();
     assert_eq!((seqs, rig.marks()), (vec![2, 1, 1, 3], (Some(3), 3)));
 
     rig.commit([rig.bench.hook("acme", "d")]).await;
     rig.log.fail_until_healed(LogFault::Hang);
-    assert!(matches!(rig.boot().await, Err(RecoveryError::Log(_))), "a recovery does not hang");
+    let recovered = rig.run(&RecoveryRequest::default(), pending()).await;
+    assert!(matches!(recovered, Err(RecoveryError::Log(_))), "a recovery does not hang");
+    assert_eq!(counts(rig.boot().await), "", "a boot leaves the hook to the running node");
     assert_eq!(rig.marks(), (Some(3), 3));
 }
 

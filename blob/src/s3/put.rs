@@ -120,7 +120,9 @@ impl S3 {
             return BlobError::AlreadyExists;
         }
         // A 501 that names no header may also be about encryption.
-        let is_unimplemented = answer.status == StatusCode::NOT_IMPLEMENTED && self.sse.is_empty();
+        let is_unimplemented = (answer.status == StatusCode::NOT_IMPLEMENTED
+            || refusal.code == "NotImplemented")
+            && self.sse.is_empty();
         if if_absent && (is_unimplemented || rejects_header(answer, &IF_NONE_MATCH)) {
             let message = describe_error(answer.status, &refusal);
             return BlobError::Misconfigured(format!("{NO_CONDITIONAL_WRITES}: {message}"));

@@ -6,16 +6,20 @@
 //! | `<id>/records/<number>` | A [batch of records](LogObject). Record `i` has the position `number * STRIDE + i` |
 //! | `<id>/floors/<generation>` | A floor: the objects below this number are trimmed |
 //!
-//! No object is ever overwritten. Invariants:
+//! Every write is a conditional create. Invariants:
 //!
 //! 1. A number is created only after the one before it, or behind lost ones, so a missing number at or above the floor is a gap.
 //! 2. The floor is raised before the objects below it are deleted. Floors are never deleted, so a process that was paused for
 //!    any time finds every later one by its number.
 //! 3. A publish succeeds only if, *after* its create, the id is unchanged, the floor is not above the object, and the object
 //!    before it exists. A create can succeed on a number that was deleted, where no reader looks.
+//! 4. Nothing depends on a number under which other bytes may have been sent. Some stores test the condition when a request
+//!    begins, so a *late write*, of a failed call or a dead process, replaces what was created since. By invariant 1 only the first
+//!    free number can have one. A *spacer* takes that number: an empty batch, or a floor that repeats the previous one.
 
 mod directory;
 mod reader;
+mod repeat;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -52,11 +56,13 @@ pub struct BucketLogSettings {
     pub interval: Duration,
     /// The least age of an object that is trimmed.
     pub keep: Duration,
-    /// The time limit of a request that transfers no records.
+    /// The time limit of a small publish, and of a request that transfers no records.
     pub timeout: Duration,
     pub signing_keys: SigningKeys,
     /// A missing log reads as an empty one instead of being created, and the check of access writes nothing.
     pub is_read_only: bool,
+    /// Ends the error of a store without conditional creates.
+    pub fallback_advice: String,
 }
 
 impl Default for BucketLogSettings {
@@ -68,6 +74,7 @@ impl Default for BucketLogSettings {
             timeout: Duration::from_secs(2),
             signing_keys: SigningKeys::default(),
             is_read_only: false,
+            fallback_advice: String::new(),
         }
     }
 }
@@ -112,6 +119,10 @@ impl fmt::Debug for BucketLog {
 fn identity_of(head: Head) -> LogIdentity {
     let id = if head.log == 0 { "none".to_owned() } else { format!("{:032x}", head.log) };
     LogIdentity::new(Some(LogIdentity::BUCKET.to_owned()), Some(id))
+}
+
+const fn upload_time(bytes: usize) -> Duration {
+    Duration::from_millis(bytes as u64 / MIN_BYTES_PER_MS)
 }
 
 fn interrupted() -> IntakeError {
@@ -220,14 +231,15 @@ impl IntakeLog for BucketLog {
                 return Ok(());
             }
         }
-        Err(permanent(
+        Err(permanent(format!(
             "the backup store ignores the condition of a create, so one process could overwrite the hooks of another; \
-             intake.type bucket needs a store that supports If-None-Match",
-        ))
+             intake.type bucket needs a store that supports If-None-Match{}",
+            directory.settings.fallback_advice
+        )))
     }
 
     fn upload_time(&self, bytes: usize) -> Duration {
-        Duration::from_millis(bytes as u64 / MIN_BYTES_PER_MS)
+        upload_time(bytes)
     }
 
     /// Creates an empty object behind the lost ones, which readers then report as a gap.
@@ -237,6 +249,7 @@ impl IntakeLog for BucketLog {
         if identity_of(head) != *log || head.next >= number {
             return Ok(());
         }
+        let _ = self.writer.send(Request::Reserve(number));
         let empty = LogObject {
             log: head.log,
             number,

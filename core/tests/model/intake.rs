@@ -5,7 +5,7 @@ use ankusa_core::model::batch::{Batch, Change};
 use ankusa_core::model::ids::Seq;
 use ankusa_core::model::intake::{
     BadIntakeRow, BadRecord, IntakeMarks, IntakeMeta, LogObject, LogRecord, LogState, Producer,
-    decode_floor, decode_log_id, encode_floor, write_writer,
+    Unlogged, decode_floor, decode_log_id, encode_floor, write_writer,
 };
 use bytes::Bytes;
 use serde_json::{Value, from_value};
@@ -158,5 +158,32 @@ fn bucket_objects_are_the_golden_bytes_and_no_changed_byte_of_a_signed_one_is_ac
             (encode_floor(floor).as_str(), decode_floor(object.as_bytes())),
             (object, Some(floor))
         );
+    }
+}
+
+#[test]
+fn a_period_without_records_has_the_golden_rows_and_record() {
+    for vector in golden("unlogged") {
+        let [count, from_ms, to_ms] =
+            ["count", "from_ms", "to_ms"].map(|it| vector[it].as_u64().unwrap());
+        let (period, row) = (
+            Unlogged { count, from_ms, to_ms },
+            hex::decode(vector["row"].as_str().unwrap()).unwrap(),
+        );
+        assert_eq!((Unlogged::decode(Some(&row)), &period.encode()), (Ok(period), &row));
+        assert!((0..row.len()).all(|length| Unlogged::decode(Some(&row[..length])).is_err()));
+
+        let logged = record(&vector);
+        assert_eq!(Producer::new("node-a", "0").with_writer("w-unlogged").unlogged(period), logged);
+        assert_eq!((logged.unlogged(), logged.decode()), (Some(period), Err(BadRecord::Unknown)));
+
+        let row = vector["state"].as_str().unwrap().as_bytes();
+        let state = LogState::decode([Some(row), None]).unwrap();
+        assert!(state.has_had(&logged) && state.encode() == row);
+        let state = state
+            .with_back_fill(Some(&hex::decode(vector["back_fill"].as_str().unwrap()).unwrap()))
+            .unwrap();
+        assert_eq!((state.unlogged_recorded, state.unlogged_backed_up), (258, 7));
+        assert_eq!(state.encode(), row, "an earlier release would drop the counts from this row");
     }
 }

@@ -35,7 +35,8 @@ persistence:
   size: 10Gi
   # Default: the cluster's default class. It must honour fsync.
   storageClass: ""
-  # Use an emptyDir instead of a persistent volume. It needs the intake log: config.wal.type dual. Every new pod then restores
+  # Use an emptyDir instead of a persistent volume. It needs the intake log: config.wal.type dual, and
+  # config.intake.when_down reject. Every new pod then restores
   # the latest backup, and repeats the deliveries since that backup unless its predecessor stopped cleanly.
   ephemeral: false
 

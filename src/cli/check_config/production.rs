@@ -160,6 +160,15 @@ fn durability(config: &Config, findings: &mut Findings) {
         "intake.verify_topic",
         "the topic may have too few replicas or too short a retention; remove this key",
     );
+    findings.advice(
+        config.wal.kind == WalType::Dual && !config.accepts_without_log,
+        "intake.when_down",
+        write_key(
+            "hooks get 503 while the intake log is down, and some providers never retry",
+            "intake",
+            "when_down",
+        ) + ", unless the volume is ephemeral",
+    );
     if backup.enabled {
         for text in on_store_disk(config) {
             findings.loss(true, "storage", text);

@@ -50,7 +50,9 @@ impl StatusArgs {
         let mut status = status.clone();
         let [_, sources, sinks] =
             [ATTENTION, SOURCE_HEALTH, SINKS].map(|it| status.shift_remove(it).unwrap_or_default());
-        let internals = if self.verbose { facts(&status.into()) } else { String::new() };
+        let new_store = status.get("new_store").and_then(|it| it.get("message"));
+        let new_store = new_store.map(|it| cell(it) + "\n").unwrap_or_default();
+        let internals = if self.verbose { facts(&status.into()) } else { new_store };
         (internals + &source_health(&sources) + &sink_health(&sinks)).trim_start().to_owned()
     }
 }

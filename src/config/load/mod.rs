@@ -99,6 +99,7 @@ impl Config {
         let has_store_type = given.contains("source_store.type");
         let has_client_auth = given.contains("pull.tls.client_auth");
         let limits_bodies = given.contains("http.max_body_bytes");
+        let limits_publishes = given.contains("intake.publish_timeout_ms");
         let limits_attempts = given.contains("dispatch.retry.max_attempts");
         let figment = Figment::from(Defaults).merge(given);
         let merged = figment.find_value("").map_err(|error| at_path(&error, None))?;
@@ -110,6 +111,8 @@ impl Config {
         ConfigErrors::none_of(stores::complete(&mut shaped, &environment))?;
         let max_elapsed_ms = dispatch::take_max_elapsed(&mut shaped);
         let late_after_ms = health::take_late_after(&mut shaped);
+        let accepts_without_log =
+            intake::take_when_down(&mut shaped).is_some_and(|it| it == "accept");
         let intake_bucket = intake::take_bucket(&mut shaped).unwrap_or_default();
         let mut config = Self::deserialize(&shaped).map_err(|error| {
             // An unexpanded value that is invalid was omitted, and its key may be required.
@@ -125,8 +128,8 @@ impl Config {
         }
         config.http.max_body_bytes_is_set = limits_bodies;
         (config.retry_max_elapsed_ms, config.late_after_ms) = (max_elapsed_ms, late_after_ms);
-        config.intake_bucket = intake_bucket;
-        intake::add_bucket_defaults(&mut config);
+        (config.intake_bucket, config.accepts_without_log) = (intake_bucket, accepts_without_log);
+        intake::add_bucket_defaults(&mut config, limits_publishes);
         // The default number of attempts would end the retries before their time limit.
         if max_elapsed_ms.is_some() && !limits_attempts {
             config.dispatch.retry.max_attempts = MAX_COUNT;

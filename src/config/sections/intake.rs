@@ -24,6 +24,9 @@ const MAX_BUCKET_RECORD_BYTES: usize = 64 << 20;
 /// The default of `backup.max_age_ms` with a log in a bucket, unless two intervals are longer.
 const BUCKET_BACKUP_AGE_MS: u64 = 3_600_000;
 
+/// The default of `publish_timeout_ms` with a log in a bucket. It outlasts a slow request, and most providers wait ten seconds.
+const BUCKET_PUBLISH_TIMEOUT_MS: u64 = 8_000;
+
 const MECHANISMS: [&str; 3] = ["plain", "scram_sha_256", "scram_sha_512"];
 
 /// The keys of the dual commit are described at [`IntakeSettings`].
@@ -140,6 +143,7 @@ impl Default for IntakeConfig {
 pub(super) const KEYS: &[(&str, Kind)] = &[
     ("node_id", Kind::TextOrNull),
     ("type", Kind::Word(&["kafka", "bucket"])),
+    ("when_down", Kind::Word(&["reject", "accept"])),
     ("bucket.interval_ms", Kind::Whole { min: 0, max: 5_000 }),
     ("bucket.keep_ms", over_zero(30 * MAX_MS)),
     ("fleet", Kind::Text),
@@ -254,7 +258,31 @@ impl Config {
             timeout: ms(self.intake.publish_timeout_ms),
             signing_keys: self.backup_settings().signing_keys,
             is_read_only: false,
+            fallback_advice: self.fallback_advice(),
         })
+    }
+
+    /// Returns the end of the error of a primary backup store without conditional creates: the lines that keep its backups.
+    pub(crate) fn fallback_advice(&self) -> String {
+        let (storage, own) = (&self.storage.store, self.backup.store.as_ref());
+        let is_shared = own.is_none_or(|own| own.block == storage.block);
+        let roles = self.node.roles.iter().filter(|role| **role != Role::Storage);
+        let roles = roles.map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
+        let lines = [
+            (self.wal.kind == WalType::Dual && self.intake_bucket.is_selected, "wal: {type: disk}"),
+            (is_shared && self.has_role(Role::Storage), &format!("node: {{roles: [{roles}]}}")),
+            (is_shared && storage.probes(), "storage: {probe: false}"),
+            (own.is_some_and(|own| own.probes()), "backup: {store: {probe: false}}"),
+        ];
+        let lines: Vec<_> = lines.iter().filter(|it| it.0).map(|it| it.1).collect();
+        if lines.is_empty() || !self.backup.enabled {
+            return String::new();
+        }
+        format!(
+            ". This store can hold backups, but no intake log or archive. Without a log, a lost host loses the hooks since \
+             its last backup. To accept that, merge these lines into the configuration: `{}`",
+            lines.join("`, `")
+        )
     }
 
     /// Returns the largest body that fits a record of the intake log; `None` in other modes.
@@ -276,6 +304,13 @@ pub(in crate::config) fn rename_tls_flag(file: &mut Dict) {
     }
 }
 
+/// Removes `intake.when_down` from a valid tree, and returns it.
+pub(in crate::config) fn take_when_down(root: &mut Value) -> Option<String> {
+    let Value::Dict(_, root) = root else { return None };
+    let Value::Dict(_, intake) = root.get_mut("intake")? else { return None };
+    intake.remove("when_down")?.into_string()
+}
+
 /// Removes `intake.bucket` and `intake.type: bucket` from a valid tree, and returns them.
 pub(in crate::config) fn take_bucket(root: &mut Value) -> Option<IntakeBucket> {
     let Value::Dict(_, root) = root else { return None };
@@ -285,8 +320,11 @@ pub(in crate::config) fn take_bucket(root: &mut Value) -> Option<IntakeBucket> {
     Some(IntakeBucket { is_selected: kind?.as_str() == Some("bucket"), ..keys })
 }
 
-pub(in crate::config) fn add_bucket_defaults(config: &mut Config) {
+pub(in crate::config) fn add_bucket_defaults(config: &mut Config, limits_publishes: bool) {
     if config.bucket_log().is_some() {
+        if !limits_publishes {
+            config.intake.publish_timeout_ms = BUCKET_PUBLISH_TIMEOUT_MS;
+        }
         let backup = &mut config.backup;
         backup.max_age_ms.get_or_insert(BUCKET_BACKUP_AGE_MS.max(2 * backup.interval_ms));
     }
@@ -359,6 +397,7 @@ pub(super) fn check_node_id(config: &Config, errors: &mut Vec<ConfigError>) {
 pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     let intake = &config.intake;
     let is_unused = IntakeConfig { node_id: None, ..intake.clone() } != IntakeConfig::default()
+        || config.accepts_without_log
         || config.intake_bucket != IntakeBucket::default();
     if config.bucket_log().is_some() {
         let keys = ["intake.fleet", "intake.topic", "intake.kafka", "intake.verify_topic"];

@@ -24,6 +24,7 @@ pub(super) struct IntakeSeries {
     read_lag: SampledAge,
     retention_at_risk: Sampled,
     last_gap: Sampled,
+    only_local_since: Sampled,
 }
 
 impl IntakeSeries {
@@ -43,6 +44,7 @@ impl IntakeSeries {
             read_lag: to.gauge("ankusa_intake_read_lag_seconds", "Time for which the node has been behind in reading the records that it did not publish"),
             retention_at_risk: to.gauge("ankusa_intake_retention_at_risk", "1 while retention has deleted, or will soon delete, records that the latest backup needs"),
             last_gap: to.gauge("ankusa_intake_last_gap_timestamp_seconds", "Unix time of the store's latest gap in the intake log, or 0"),
+            only_local_since: to.gauge("ankusa_intake_only_local_since_timestamp_seconds", "Unix time since which acknowledged hooks may be only on this host, or 0"),
         };
         // An alert on an increase needs the series before its first failure.
         if config.wal.kind == WalType::Dual {
@@ -62,6 +64,7 @@ impl IntakeSeries {
     pub(super) fn sample(&self, risks: IntakeRisks) {
         self.read_lag.set_ms(millis(risks.read_lag));
         self.retention_at_risk.set(u64::from(risks.is_retention_at_risk));
+        self.only_local_since.set(risks.only_local_since_ms.unwrap_or(0) / 1_000);
         self.last_gap.set(risks.last_gap_ms.unwrap_or(0) / 1_000);
     }
 

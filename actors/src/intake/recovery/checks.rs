@@ -12,20 +12,20 @@ use crate::intake::{IntakeSetup, choose_partition};
 use crate::model::audit::Caller;
 use crate::model::intake::{IntakeMeta, LogIdentity, LogState};
 use crate::model::ops::Ops;
-use crate::ports::{IntakeClass, IntakeError, KvError, LogPositions};
+use crate::ports::{IntakeClass, IntakeError, LogPositions};
 
-/// The attempts that `ankusa recover` makes to reach the log. A boot has no limit.
+/// The attempts that `ankusa recover` makes to reach the log. A boot has no such limit.
 const OFFLINE_ATTEMPTS: u32 = 3;
 
 /// A boot that waits for the log repeats its message this often.
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
 /// The log, and this node's partition in it.
-pub(super) struct Found {
-    pub(super) identity: LogIdentity,
-    pub(super) partitions: u32,
+pub(in crate::intake) struct Found {
+    pub(in crate::intake) identity: LogIdentity,
+    pub(in crate::intake) partitions: u32,
     pub(super) partition: u32,
-    pub(super) extent: LogPositions,
+    pub(in crate::intake) extent: LogPositions,
 }
 
 impl Found {
@@ -36,6 +36,23 @@ impl Found {
             || (log.identity.contradicts(&self.identity)
                 && !crate::canary::IGNORE_LOG_IDENTITY.is_on())
     }
+}
+
+pub(in crate::intake) async fn check_log(
+    intake: &IntakeSetup,
+    stamped: Option<u32>,
+) -> Result<Found, IntakeError> {
+    let IntakeSetup { log, settings } = intake;
+    if settings.verify_topic {
+        let problems = topic_problems(&log.topic().await?, settings);
+        if !problems.is_empty() {
+            return Err(IntakeError::new(IntakeClass::Permanent, problems.join("; ")));
+        }
+    }
+    let (identity, partitions) = (log.identity().await?, log.partitions().await?);
+    let partition = choose_partition(&settings.node_id, stamped, partitions);
+    log.check_access(partition).await?;
+    Ok(Found { identity, partitions, partition, extent: log.positions(partition).await? })
 }
 
 impl Recovery<'_> {
@@ -55,7 +72,7 @@ impl Recovery<'_> {
     pub(super) async fn wait_for_log(&self, stamped: Option<u32>) -> Result<Found, RecoveryError> {
         let (mut attempts, mut logged_at) = (0, None::<Instant>);
         loop {
-            let problem = match self.check_log(stamped).await {
+            let problem = match check_log(self.intake, stamped).await {
                 Ok(found) => {
                     self.progress.send_modify(|progress| progress.is_waiting = false);
                     return Ok(found);
@@ -66,30 +83,19 @@ impl Recovery<'_> {
             let is_final =
                 problem.class != IntakeClass::Unavailable || attempts >= OFFLINE_ATTEMPTS;
             let problem = RecoveryError::Unverified(problem.detail);
-            if is_final && !self.request.is_boot {
+            if (is_final && !self.request.is_boot)
+                || (self.accepts_without_log && self.patience.is_some())
+            {
                 return Err(problem);
             }
             if self.request.is_boot && logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
                 error!("waiting for the intake log: {problem}");
                 logged_at = Some(Instant::now());
             }
+            tracing::debug!(retried = %problem, "waiting for the intake log");
             self.progress.send_modify(|progress| progress.is_waiting = true);
             sleep(self.intake.settings.probe).await;
         }
-    }
-
-    async fn check_log(&self, stamped: Option<u32>) -> Result<Found, IntakeError> {
-        let IntakeSetup { log, settings } = self.intake;
-        if settings.verify_topic {
-            let problems = topic_problems(&log.topic().await?, settings);
-            if !problems.is_empty() {
-                return Err(IntakeError::new(IntakeClass::Permanent, problems.join("; ")));
-            }
-        }
-        let (identity, partitions) = (log.identity().await?, log.partitions().await?);
-        let partition = choose_partition(&settings.node_id, stamped, partitions);
-        log.check_access(partition).await?;
-        Ok(Found { identity, partitions, partition, extent: log.positions(partition).await? })
     }
 
     /// A later backup than the restored one may have a position beyond the end of a log in a bucket. The records up to there are
@@ -103,9 +109,11 @@ impl Recovery<'_> {
         let log = &self.intake.log;
         // A store that has never used a log has no position in one, and its backups may predate the signing key.
         let has_used_log = log.keeps().is_some() && meta.partition.is_some();
-        let Some(backups) = self.backups.filter(|_| has_used_log) else { return Ok(None) };
+        let Some(backups) = self.backup.targets().first().filter(|_| has_used_log) else {
+            return Ok(None);
+        };
         let latest = || async {
-            backups.latest_position().await.map_err(|error| {
+            backups.latest_position(self.store).await.map_err(|error| {
                 let text = format!(
                     "cannot compare the end of the log with the latest backup: {error}; make that manifest readable, or \
                      delete it if its backup will never be restored"
@@ -118,7 +126,7 @@ impl Recovery<'_> {
             return Ok(None);
         } else if found.has_replaced(meta, state) {
             state.lost_end = state.lost_end.max(Some(end));
-        } else if self.request.dry_run {
+        } else if self.request.dry_run || self.is_draining {
             let cause = Cause::Damaged("an object is missing");
             return Ok(Some(Gap { wanted: found.extent.end, earliest: end, cause }));
         } else {
@@ -171,9 +179,18 @@ impl Recovery<'_> {
         gap: Gap,
         only_counts: bool,
         at: &mut Position,
-    ) -> Result<(), KvError> {
+    ) -> Result<(), RecoveryError> {
+        // No node would show this gap, and its cause may be only a missing signing key.
+        if let (Cause::Damaged(cause), true) = (gap.cause, self.is_draining) {
+            let detail = format!(
+                "{cause} at position {}. Restore the object, or its key in backup.signing_key. Unless another store has \
+                 replaced this one, `ankusa recover --allow-gap` skips that part and keeps the later hooks",
+                gap.wanted
+            );
+            return Err(IntakeError::new(IntakeClass::Permanent, detail).into());
+        }
         let since_ms = at.log.read_at_ms.filter(|_| !at.is_restored);
-        at.facts.add_gap(since_ms, self.audit.clock.now_ms());
+        gap.add_to(&mut at.facts, since_ms, self.audit.clock.now_ms());
         at.marks.offset = at.marks.offset.max(gap.earliest.checked_sub(1));
         let operator = self.request.allow_gap.clone();
         let entry = gap.report(&self.intake.settings.node_id, operator.is_some());
@@ -185,6 +202,6 @@ impl Recovery<'_> {
         }
         let (batch, caller) =
             (self.finish(Ops::default(), at), operator.unwrap_or_else(Caller::system));
-        commit_without_actor(self.audit.clone(), Some((batch, &caller, entry))).await
+        Ok(commit_without_actor(self.audit.clone(), Some((batch, &caller, entry))).await?)
     }
 }

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tracing::{error, warn};
+use tracing::warn;
 
 use super::{Position, Recovery, RecoverySummary, ReplayFrom};
 use crate::archive::ArchiveHandle;
@@ -21,7 +21,7 @@ use crate::intake::republish::StoredHooks;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
-use crate::model::intake::{BadRecord, Content, LogRecord, Record};
+use crate::model::intake::{Content, LogRecord, Record};
 use crate::model::keys::{HookKey, QuarantinePart};
 use crate::model::ops::Ops;
 use crate::model::quarantine::HeldKey;
@@ -125,7 +125,7 @@ impl<'a> Replay<'a> {
         let (node, mut contents) = (&self.recovery.intake.settings.node_id, Vec::new());
         // An operator who names a position wants its hooks again.
         let skips_had = self.recovery.request.from == ReplayFrom::Stored;
-        for (position, record) in page.into_iter().filter(|(_, record)| record.is_of(node)) {
+        for (_, record) in page.into_iter().filter(|(_, record)| record.is_of(node)) {
             if record.origin().is_some_and(|(writer, _)| writer == at.writer) {
                 continue;
             }
@@ -133,14 +133,10 @@ impl<'a> Replay<'a> {
             match record.content() {
                 Ok(content) if !self.survivors.is_erased(content.envelope()) => {
                     contents.push((content, skips_had && at.log.has_had(&record)));
-                    continue;
                 }
-                Ok(_) | Err(BadRecord::Unknown) => {}
-                Err(error) => {
-                    error!(position, %error, "skipping a malformed record of the intake log")
-                }
+                // The caller has reported a gap, unless the store has had the record.
+                Ok(_) | Err(_) => self.summary.skipped += 1,
             }
-            self.summary.skipped += 1;
         }
         contents
     }

@@ -21,7 +21,7 @@ pub enum ReplayFrom {
 /// The default is `ankusa recover` without options.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryRequest {
-    /// A boot waits for the log without a limit, and obeys `intake.recover_on_boot`.
+    /// A boot waits for the log or starts without it, and obeys `intake.recover_on_boot`.
     pub is_boot: bool,
     pub from: ReplayFrom,
     /// Counts, and writes neither to the store nor to the log.

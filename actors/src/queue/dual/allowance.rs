@@ -12,6 +12,8 @@ pub(crate) struct Allowance<'a> {
     pub(super) settings: &'a IntakeSettings,
     pub(super) events: &'a Arc<dyn Events>,
     pub(super) passes_gate: bool,
+    /// A hook that the log cannot accept bypasses it.
+    pub(super) accepts_local: bool,
     /// The size of the pending set, including the hooks admitted so far.
     pub(super) records: usize,
     pub(super) bytes: usize,
@@ -20,13 +22,13 @@ pub(crate) struct Allowance<'a> {
 }
 
 impl Allowance<'_> {
-    /// Admits a provider's hook whose stored value has `bytes`.
-    pub(crate) fn admit(&mut self, bytes: usize) -> Result<(), Refusal> {
+    /// Admits a provider's hook whose stored value has `bytes`. Returns whether it gets a record.
+    pub(crate) fn admit(&mut self, bytes: usize) -> Result<bool, Refusal> {
         if !self.fits_a_record(bytes) {
-            return Err(self.refuse(IntakeRefusal::RecordTooLarge));
+            return self.refuse(IntakeRefusal::RecordTooLarge);
         }
         if !self.passes_gate {
-            return Err(self.refuse(IntakeRefusal::Breaker));
+            return self.refuse(IntakeRefusal::Breaker);
         }
         self.reserve(bytes)
     }
@@ -36,19 +38,22 @@ impl Allowance<'_> {
     }
 
     /// Reserves capacity in the pending set. An empty set accepts a hook of any size.
-    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Refusal> {
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<bool, Refusal> {
         self.is_full |= self.records >= self.settings.max_pending_records
             || (self.records > 0 && self.bytes + bytes > self.settings.max_pending_bytes);
         if self.is_full {
-            return Err(self.refuse(IntakeRefusal::Backlog));
+            return self.refuse(IntakeRefusal::Backlog);
         }
         self.records += 1;
         self.bytes += bytes;
-        Ok(())
+        Ok(true)
     }
 
-    fn refuse(&self, reason: IntakeRefusal) -> Refusal {
+    fn refuse(&self, reason: IntakeRefusal) -> Result<bool, Refusal> {
+        if self.accepts_local {
+            return Ok(false);
+        }
         self.events.emit(&Event::Intake(IntakeEvent::Refused(reason)));
-        Refusal::IntakeUnavailable { retry_after_s: self.settings.retry_after_s }
+        Err(Refusal::IntakeUnavailable { retry_after_s: self.settings.retry_after_s })
     }
 }

@@ -53,7 +53,9 @@ impl Cursor {
     }
 
     fn count(&mut self, group: Confirmed) {
-        if group.first > self.passed && group.end > self.next && self.counted.len() < MAX_GROUPS {
+        // The first positions of a group may hold no record, so a read can pass them without passing a seq.
+        let is_ahead = group.end >= self.next.saturating_add(group.positions.max(1));
+        if group.first > self.passed && is_ahead && self.counted.len() < MAX_GROUPS {
             self.positions += group.positions;
             self.end = self.end.max(group.end);
             self.counted.push(group);
@@ -71,6 +73,15 @@ impl Cursor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_position_that_a_read_has_passed_does_not_hide_a_foreign_record() {
+        // Position 0 is the first group's and empty, and position 2 is another process's.
+        let mut cursor = Cursor::at(1);
+        cursor.confirmed(Seq(1), 2, 1);
+        cursor.confirmed(Seq(2), 1, 3);
+        assert_eq!(cursor.next(), 1);
+    }
 
     #[test]
     fn own_records_advance_the_cursor_only_when_they_fill_the_range() {

@@ -1,24 +1,28 @@
 //! The gate: a circuit breaker in front of the intake log. While it is *open*, new hooks get 503 before either half of
-//! their commit has started.
+//! their commit has started, or bypass the log if that is optional.
 //!
 //! Every failed group is retried, and a retry that succeeds closes the gate, so no provider's request has to test the
-//! log. The exception is a permanent error, which may concern only that one group: then a new group is the probe.
+//! log. The exception is a permanent error, which may concern only that one group: then a new group is the probe,
+//! or the record of the back-fill.
 
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::IntakeSettings;
-use crate::ports::{IntakeClass, IntakeError};
+use crate::ports::{IntakeClass, IntakeError, IntakeLog};
 
 /// Fixed, because operators filter logs by it.
 const LOG_TARGET: &str = "ankusa_actors::intake::gate";
 
 #[derive(Debug, Default)]
 pub(super) struct Gate {
+    /// `intake.when_down: accept`.
+    pub(super) is_optional: bool,
+    /// The number of consecutive polls that may fail without an effect.
+    tolerated_polls: u32,
+    failed_polls: u32,
     /// Consecutive groups whose first publish failed.
     failures: u32,
-    /// The partition's leader did not respond to the last poll.
-    is_down: bool,
     /// The time from which a new group may pass as a probe.
     probe_at: Option<Instant>,
     /// Successful publishes so far.
@@ -28,12 +32,21 @@ pub(super) struct Gate {
 }
 
 impl Gate {
+    /// A poll of a bucket is one of many independent requests, whereas a broker that fails one has lost its connection.
+    pub(super) fn new(log: &dyn IntakeLog, is_optional: bool) -> Self {
+        Self { is_optional, tolerated_polls: u32::from(log.keeps().is_some()), ..Self::default() }
+    }
+
     pub(super) fn is_open(&self, settings: &IntakeSettings) -> bool {
-        self.is_down || self.failures >= settings.breaker_failures
+        self.is_down() || self.failures >= settings.breaker_failures
     }
 
     pub(super) fn is_down(&self) -> bool {
-        self.is_down
+        self.failed_polls > self.tolerated_polls
+    }
+
+    pub(super) fn has_responded(&self) -> bool {
+        self.failed_polls == 0
     }
 
     /// Unlike other failures of a reachable log, this one concerns only this host, and needs no probe to end.
@@ -52,7 +65,7 @@ impl Gate {
     /// Whether the next group may have new hooks.
     pub(super) fn admits(&self, settings: &IntakeSettings) -> bool {
         !self.is_open(settings)
-            || (!self.is_down && self.probe_at.is_some_and(|at| at <= Instant::now()))
+            || (!self.is_down() && self.probe_at.is_some_and(|at| at <= Instant::now()))
     }
 
     /// Records that a group has started. Only one probe is in flight at a time.
@@ -62,7 +75,8 @@ impl Gate {
 
     pub(super) fn confirmed(&mut self, settings: &IntakeSettings) {
         self.change(settings, |gate| {
-            *gate = Self { confirmations: gate.confirmations + 1, ..Self::default() };
+            gate.confirmations += 1;
+            (gate.failures, gate.failed_polls, gate.probe_at, gate.error) = (0, 0, None, None);
         });
     }
 
@@ -72,8 +86,8 @@ impl Gate {
         }
         self.change(settings, |gate| {
             gate.failures = gate.failures.saturating_add(u32::from(!is_retry));
-            let is_permanent = error.class == IntakeClass::Permanent;
-            gate.probe_at = is_permanent.then(|| Instant::now() + settings.probe);
+            let needs_probe = error.class == IntakeClass::Permanent && !gate.is_optional;
+            gate.probe_at = needs_probe.then(|| Instant::now() + settings.probe);
             gate.error = Some(error);
         });
     }
@@ -87,8 +101,10 @@ impl Gate {
     ) {
         self.change(settings, |gate| {
             let error = error.filter(|_| gate.confirmations == confirmations);
-            let was_down = std::mem::replace(&mut gate.is_down, error.is_some());
-            if gate.is_down || (was_down && gate.failures == 0) {
+            let was_down = gate.is_down();
+            gate.failed_polls =
+                if error.is_some() { gate.failed_polls.saturating_add(1) } else { 0 };
+            if gate.is_down() || (was_down && gate.failures == 0) {
                 gate.error = error;
             }
         });
@@ -98,6 +114,12 @@ impl Gate {
         let was_open = self.is_open(settings);
         change(self);
         match (was_open, self.is_open(settings), &self.error) {
+            (false, true, Some(error)) if self.is_optional => {
+                warn!(target: LOG_TARGET, %error, "the intake log is down; accepting hooks on this host's disk alone");
+            }
+            (true, false, _) if self.is_optional => {
+                info!(target: LOG_TARGET, "the intake log works again")
+            }
             (false, true, Some(error)) => {
                 warn!(target: LOG_TARGET, %error, "intake gate opened; rejecting hooks with 503 intake_unavailable");
             }
@@ -110,6 +132,22 @@ impl Gate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tolerated_poll_opens_the_gate_only_if_the_next_one_fails_too() {
+        let settings = IntakeSettings::new("node-a");
+        let mut gate = Gate { tolerated_polls: 1, ..Gate::default() };
+        for (fails, is_open) in
+            [(true, false), (false, false), (true, false), (true, true), (false, false)]
+        {
+            gate.polled(
+                &settings,
+                0,
+                fails.then(|| IntakeError::new(IntakeClass::Unavailable, "slow")),
+            );
+            assert_eq!((gate.is_open(&settings), gate.error().is_some()), (is_open, is_open));
+        }
+    }
 
     #[test]
     fn a_wrong_clock_is_reported_from_the_opening_of_the_gate_until_a_retry_succeeds() {

@@ -1,6 +1,7 @@
 //! The state of dual mode that the Writer, the Syncer and the intake actor share. Like the ledger, of which it is a part,
 //! it is created with the supervision tree: a crash of any of them loses neither a group nor its callers.
 
+mod local;
 mod position;
 
 use std::fmt;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
+pub(super) use self::local::LOG_WAIT;
 use self::position::Position;
 pub(crate) use self::position::{Destination, Hold, Unread};
 use super::allowance::Allowance;
@@ -18,7 +20,7 @@ use super::logged::LoggedHook;
 use super::pending::{Attached, Pending, PendingTotals, Waiter};
 use super::progress::Progress;
 use super::publish::Publish;
-use super::stored::{read_log_state, read_meta, read_producer, replay_end};
+use super::stored::{read_log_state, read_meta, read_producer, read_unlogged, replay_end};
 use super::{IntakeSettings, IntakeSetup};
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
@@ -39,7 +41,7 @@ use crate::store::StoreHandle;
 const RETRY: RetryPolicy =
     RetryPolicy { base_ms: 100, max_ms: 5_000, max_attempts: u32::MAX, jitter: true };
 
-/// The delay after a permanent error.
+/// The delay after a permanent error, unless the hooks were acked.
 const RETRY_PERMANENT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -58,6 +60,11 @@ impl State {
 
     fn is_down(&self) -> bool {
         self.gate.is_down() || !self.is_running()
+    }
+
+    /// Whether new hooks get records.
+    fn is_usable(&self, settings: &IntakeSettings) -> bool {
+        self.is_running() && !self.gate.is_open(settings) && self.hold().is_none()
     }
 }
 
@@ -104,7 +111,9 @@ impl IntakeHandle {
         events: &Arc<dyn Events>,
         entropy: &Arc<dyn Entropy>,
         has_backups: bool,
+        is_optional: bool,
     ) -> Self {
+        let gate = Gate::new(&*setup.log, is_optional);
         Self(Arc::new(Shared {
             setup: setup.clone(),
             events: Arc::clone(events),
@@ -112,7 +121,7 @@ impl IntakeHandle {
             writer: random_token(entropy.bits()),
             has_backups,
             producer: OnceLock::new(),
-            state: Mutex::default(),
+            state: Mutex::new(State { gate, ..State::default() }),
             progress: watch::Sender::default(),
         }))
     }
@@ -140,11 +149,9 @@ impl IntakeHandle {
             partition: self.producer().map(|_| state.position.partition),
             marks: state.marks(),
             pending: state.pending.totals(self.settings()),
-            is_gate_open: state.gate.is_open(self.settings())
-                || !state.is_running()
-                || state.hold().is_some(),
+            is_gate_open: !state.is_usable(self.settings()) && !state.accepts_local(),
             is_down: state.is_down(),
-            error: state.gate.error().cloned(),
+            error: state.position.rejoin_error.as_ref().or(state.gate.error()).cloned(),
         }
     }
 
@@ -172,8 +179,13 @@ impl IntakeHandle {
     /// Changes the state, and sends the resulting acks outside the lock.
     fn settle<T>(&self, change: impl FnOnce(&mut State, &mut Vec<Waiter>) -> T) -> T {
         let mut acks = Vec::new();
-        let result = change(&mut self.state(), &mut acks);
-        for Waiter { caller, .. } in acks {
+        let (result, is_held) = {
+            let mut state = self.state();
+            (change(&mut state, &mut acks), state.hold().is_some())
+        };
+        for Waiter { mut caller, .. } in acks {
+            // No restore would find the record.
+            caller.reply.is_local |= is_held;
             caller.reply.send(caller.answer);
         }
         result
@@ -192,17 +204,22 @@ impl IntakeHandle {
             let invalid = |detail| KvError { class: FailureClass::Other, op: "load", detail };
             let (node, meta) = (&self.settings().node_id, read_meta(store)?);
             meta.check_node(node).map_err(|mismatch| invalid(mismatch.to_string()))?;
-            let partition = meta.partition.filter(|_| meta.marks.watermark.plus(1) >= next_seq);
+            let (log, assigned) = (read_log_state(store)?, Seq(next_seq.0.saturating_sub(1)));
+            let unpublished = log.is_unchecked.then_some((meta.marks.watermark, assigned));
+            let partition =
+                meta.partition.filter(|_| meta.marks.watermark >= assigned || log.is_unchecked);
             let partition = partition.ok_or_else(|| {
                 invalid("intake_not_recovered: run `ankusa recover` first".to_owned())
             })?;
             let producer = read_producer(store, node)?.with_writer(self.writer());
-            let log = read_log_state(store)?;
             self.0.progress.send_replace(Progress::resume(&log));
             let mut position = Position::resume(partition, log, self.0.has_backups);
             position.replay_end = replay_end(store)?;
+            (position.unlogged, position.unpublished) = (read_unlogged(store)?, unpublished);
+            // The last write of the row may have failed.
+            position.unlogged.count = position.unlogged.count.max(position.log.unlogged_recorded);
             let mut state = self.state();
-            state.pending = Pending::resume(meta.marks, Seq(next_seq.0.saturating_sub(1)));
+            state.pending = Pending::resume(meta.marks, assigned);
             state.position = position;
             let _ = self.0.producer.set(producer);
         }
@@ -217,6 +234,7 @@ impl IntakeHandle {
             passes_gate: state.is_running()
                 && state.gate.admits(settings)
                 && state.hold().is_none(),
+            accepts_local: state.accepts_local(),
             records: state.pending.records,
             bytes: state.pending.bytes,
             is_full: false,
@@ -261,13 +279,17 @@ impl IntakeHandle {
     /// Makes the caller of a duplicate wait for the hook `original`, or rejects it if that hook may lack its record.
     /// Returns the caller if the hook is not pending.
     pub(crate) fn join(&self, original: HookId, caller: Caller) -> Option<Caller> {
-        let attached = {
-            let mut state = self.state();
-            match state.hold() {
-                Some(_) => Attached::Carried(caller),
-                None => state.pending.attach(original, caller),
-            }
-        };
+        let (attached, may_lack_record) = self.settle(|state, acks| {
+            let accepts_local_half = state.accepts_local();
+            let may_lack_record = state.hold().is_some()
+                || state.unlogged().is_some_and(|it| original.at_ms() <= it.to_ms);
+            let attached = if may_lack_record && !accepts_local_half {
+                Attached::Carried(caller)
+            } else {
+                state.pending.attach(original, Waiter { caller, accepts_local_half }, acks)
+            };
+            (attached, may_lack_record)
+        });
         match attached {
             Attached::Waiting => None,
             Attached::Carried(caller) => {
@@ -275,7 +297,10 @@ impl IntakeHandle {
                 caller.reply.send(CommitAnswer::Refused(Refusal::IntakePending));
                 None
             }
-            Attached::NotPending(caller) => Some(caller),
+            Attached::NotPending(mut caller) => {
+                caller.reply.is_local = may_lack_record;
+                Some(caller)
+            }
         }
     }
 
@@ -342,7 +367,7 @@ impl IntakeHandle {
                     let longest =
                         if gate.is_open(settings) { settings.probe } else { Duration::MAX };
                     let delay = |failures| match RETRY.after(failures, self.0.entropy.unit()) {
-                        Next::RetryIn(ms) if !is_permanent => {
+                        Next::RetryIn(ms) if !is_permanent || gate.is_optional => {
                             Duration::from_millis(ms).min(longest)
                         }
                         Next::RetryIn(_) | Next::GiveUp => RETRY_PERMANENT,

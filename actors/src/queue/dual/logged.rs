@@ -42,6 +42,8 @@ pub(in crate::queue) struct LoggedGroup<'a> {
     hooks: Vec<LoggedHook>,
     waiters: Vec<Waiter>,
     duplicates: Vec<Duplicate>,
+    /// The receive times of the hooks that bypass the log.
+    unlogged_ms: Vec<u64>,
 }
 
 impl<'a> LoggedGroup<'a> {
@@ -52,6 +54,7 @@ impl<'a> LoggedGroup<'a> {
             hooks: Vec::with_capacity(capacity),
             waiters: Vec::with_capacity(capacity),
             duplicates: Vec::new(),
+            unlogged_ms: Vec::new(),
         }
     }
 
@@ -63,17 +66,27 @@ impl<'a> LoggedGroup<'a> {
     /// The hook needs a record, and the log cannot accept one now.
     pub(in crate::queue) fn admit(
         &mut self,
-        entry: &CommitEntry,
+        entry: &mut CommitEntry,
         archive: bool,
     ) -> Result<bool, Refusal> {
         let (bytes, is_stored) = (entry.value.len(), archive || !entry.rows.is_empty());
-        match entry.origin {
-            Origin::Ingest if is_stored => self.allowance.admit(bytes).map(|()| true),
-            Origin::Release if is_stored && self.allowance.fits_a_record(bytes) => {
-                self.allowance.reserve(bytes).map(|()| true)
+        let allowance = &mut self.allowance;
+        let has_record = match entry.origin {
+            Origin::Ingest if is_stored => allowance.admit(bytes)?,
+            Origin::Release if is_stored && allowance.accepts_local => allowance.admit(bytes)?,
+            Origin::Release if is_stored && allowance.fits_a_record(bytes) => {
+                allowance.reserve(bytes)?
             }
-            Origin::Ingest | Origin::Release | Origin::Copy | Origin::Survivor { .. } => Ok(false),
+            Origin::Ingest | Origin::Release | Origin::Copy | Origin::Survivor { .. } => {
+                return Ok(false);
+            }
+        };
+        // After the loss of a release, its hook is in the pen again.
+        if !has_record && entry.origin == Origin::Ingest {
+            entry.reply.is_local = true;
+            self.unlogged_ms.push(entry.received_at_ms);
         }
+        Ok(has_record)
     }
 
     /// Adds an admitted hook.
@@ -92,7 +105,8 @@ impl<'a> LoggedGroup<'a> {
         } = entry;
         self.hooks.push(LoggedHook { seq, value, key, tenant, received_at_ms, rows, summary });
         let caller = Caller { reply, answer: CommitAnswer::Committed(seq), permit };
-        self.waiters.push(Waiter { caller, accepts_local_half: origin == Origin::Release });
+        let accepts_local_half = origin == Origin::Release || self.allowance.accepts_local;
+        self.waiters.push(Waiter { caller, accepts_local_half });
     }
 
     pub(in crate::queue) fn repeat(&mut self, original: HookId, seq: Option<Seq>, caller: Caller) {
@@ -103,6 +117,9 @@ impl<'a> LoggedGroup<'a> {
     pub(in crate::queue) fn start(mut self, ledger: &Ledger, span: (Seq, Seq), batch: &mut Batch) {
         let (hooks, waiters) = (std::mem::take(&mut self.hooks), std::mem::take(&mut self.waiters));
         self.intake.start(span, hooks, waiters).write(batch);
+        if !self.unlogged_ms.is_empty() {
+            self.intake.note_unlogged(&self.unlogged_ms, batch);
+        }
         self.join_duplicates(ledger);
     }
 

@@ -5,6 +5,8 @@
 //! connection is closed without a response and the group is *carried*: the intake actor publishes it again, or the Writer
 //! writes it again under the same seqs.
 //!
+//! With `intake.when_down: accept`, the local half suffices while the log fails or is slow.
+//!
 //! This module has the commit and the state that it shares with the actor, which is in [`crate::intake`].
 
 mod allowance;

@@ -3,7 +3,8 @@
 //! The *local half* of a group is its write and fsync, and the *log half* is its publish. Invariants:
 //!
 //! 1. A group stays until both halves are complete. A failed half is repeated, never undone.
-//! 2. A provider gets its ack when both halves are complete. At the first failure it gets no response.
+//! 2. A provider gets its ack when both halves are complete. At the first failure it gets no response. If it accepts the
+//!    local half, it gets its ack once the log half is *late*: failed or overdue.
 //! 3. Groups become durable in seq order, and a fence loses a suffix of them. Two seqs therefore describe the local
 //!    halves of all groups.
 //! 4. The offset stays below every position that a group without its local half may have in the log, and
@@ -53,6 +54,7 @@ struct Entry {
     floor: u64,
     log: LogHalf,
     failed_publishes: u32,
+    is_late: bool,
     has_permanent_error: bool,
     was_fenced: bool,
 }
@@ -141,6 +143,7 @@ impl Pending {
             floor: self.log_end,
             log: LogHalf::Publishing,
             failed_publishes: 0,
+            is_late: false,
             has_permanent_error: false,
             was_fenced: false,
         };
@@ -151,15 +154,21 @@ impl Pending {
     }
 
     /// Attaches the caller of a duplicate to the group of the hook `original`.
-    pub(super) fn attach(&mut self, original: HookId, caller: Caller) -> Attached {
-        match self.keyed.get(&original).and_then(|first| self.groups.get_mut(first)) {
-            None => Attached::NotPending(caller),
-            Some(entry) if entry.is_carried() => Attached::Carried(caller),
-            Some(entry) => {
-                entry.waiters.push(Waiter { caller, accepts_local_half: false });
-                Attached::Waiting
-            }
+    pub(super) fn attach(
+        &mut self,
+        original: HookId,
+        waiter: Waiter,
+        acks: &mut Vec<Waiter>,
+    ) -> Attached {
+        let found = self.keyed.get(&original).and_then(|it| Some((*it, self.groups.get_mut(it)?)));
+        let Some((first, entry)) = found else { return Attached::NotPending(waiter.caller) };
+        let is_lost = entry.was_fenced && first > self.durable_through;
+        if is_lost || (entry.is_carried() && !waiter.accepts_local_half) {
+            return Attached::Carried(waiter.caller);
         }
+        entry.waiters.push(waiter);
+        self.settle(first, acks);
+        Attached::Waiting
     }
 
     /// Records an fsync that covers the groups up to `last`. Returns the number of fenced records that it made durable.
@@ -196,9 +205,21 @@ impl Pending {
         entry.failed_publishes = entry.failed_publishes.saturating_add(1);
         entry.has_permanent_error = is_permanent;
         entry.log = LogHalf::RetryAt(Instant::now() + delay(entry.failed_publishes));
-        let waiting = entry.waiters.extract_if(.., |waiter| !waiter.accepts_local_half);
-        abandon(waiting);
+        self.overdue(first, acks);
+    }
+
+    /// Ends the wait of a group's callers for its log half.
+    pub(super) fn overdue(&mut self, first: Seq, acks: &mut Vec<Waiter>) {
+        let Some(entry) = self.groups.get_mut(&first) else { return };
+        entry.is_late = true;
+        abandon(entry.waiters.extract_if(.., |waiter| !waiter.accepts_local_half));
         self.settle(first, acks);
+    }
+
+    /// The receive time of the first hook whose log half is late.
+    pub(super) fn oldest_late_ms(&self) -> Option<u64> {
+        let late = self.groups.values().find(|it| it.is_late && it.log != LogHalf::Confirmed)?;
+        Some(late.hooks.first()?.received_at_ms)
     }
 
     /// Moves the waiters of a group to `acks` if its halves permit, and removes it if both are complete.
@@ -207,12 +228,13 @@ impl Pending {
         if first > self.durable_through {
             return;
         }
-        // After a failed publish, only those that accept the local half are left.
-        if entry.log == LogHalf::Confirmed
-            || entry.failed_publishes > 0
-            || crate::canary::ACK_BEFORE_LOG.is_on()
-        {
+        if entry.log == LogHalf::Confirmed || crate::canary::ACK_BEFORE_LOG.is_on() {
             acks.append(&mut entry.waiters);
+        } else if entry.is_late {
+            for mut waiter in entry.waiters.extract_if(.., |waiter| waiter.accepts_local_half) {
+                waiter.caller.reply.is_local = true;
+                acks.push(waiter);
+            }
         }
         if entry.log == LogHalf::Confirmed
             && let Some(entry) = self.groups.remove(&first)
@@ -264,7 +286,7 @@ impl Pending {
         for entry in self.groups.values_mut() {
             entry.floor = earliest;
             if entry.log == LogHalf::Confirmed {
-                entry.log = LogHalf::RetryAt(Instant::now());
+                (entry.log, entry.is_late) = (LogHalf::RetryAt(Instant::now()), true);
             }
         }
         self.abandon_providers();

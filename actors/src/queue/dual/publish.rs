@@ -1,5 +1,6 @@
 //! The log half of a commit, and the loops that publish and that poll the log.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,10 +9,10 @@ use futures_util::StreamExt;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::IntakeHandle;
-use super::handle::Destination;
+use super::handle::{Destination, LOG_WAIT};
 use super::logged::LoggedHook;
 use crate::model::envelope::EnvelopeError;
 use crate::model::ids::Seq;
@@ -60,8 +61,20 @@ impl Publish {
             // Widens the window in which a drill can observe the broken rule.
             sleep(Duration::from_millis(250)).await;
         }
-        let result = self.attempt().await;
+        let result = self.attempt_without_stalling().await;
         self.result = Some(result);
+    }
+
+    /// Releases the callers that accept the local half in time. The attempt continues.
+    async fn attempt_without_stalling(&self) -> Result<(Destination, Appended), IntakeError> {
+        let mut attempt = pin!(self.attempt());
+        if self.intake.accepts_local() {
+            match timeout_at(self.started + LOG_WAIT, &mut attempt).await {
+                Ok(result) => return result,
+                Err(_elapsed) => self.intake.overdue(self.first),
+            }
+        }
+        attempt.await
     }
 
     async fn attempt(&self) -> Result<(Destination, Appended), IntakeError> {
@@ -102,21 +115,22 @@ impl IntakeHandle {
         Ok((to, within(limit, log.append(to.partition, records)).await?))
     }
 
-    /// Makes one attempt to publish a hook that is durable in the quarantine pen. After an error the hook must get no
-    /// response, so the publish need not be repeated.
-    pub(crate) async fn publish_quarantined(
-        &self,
-        reason: &str,
-        value: Bytes,
-    ) -> Result<(), IntakeError> {
+    /// Makes one attempt to publish a hook that is durable in the quarantine pen, and returns whether it succeeded. Without a
+    /// `value` the hook bypasses the log. A failure is not repeated: the hook gets no response, or waits for the back-fill.
+    pub(crate) async fn publish_quarantined(&self, reason: &str, value: Option<Bytes>) -> bool {
+        let Some(value) = value else { return false };
         let (started, next_seq) = (Instant::now(), self.assigned().plus(1));
-        let record = self.producer().ok_or_else(not_running)?.quarantined(next_seq, reason, value);
-        let sent = self.send(vec![record.map_err(invalid)?], 0).await;
+        let publish = async {
+            let record =
+                self.producer().ok_or_else(not_running)?.quarantined(next_seq, reason, value);
+            let (to, appended) = self.send(vec![record.map_err(invalid)?], 0).await?;
+            self.confirm_quarantined(next_seq, to, appended)
+        };
         let result =
-            sent.and_then(|(to, appended)| self.confirm_quarantined(next_seq, to, appended));
-        let failure = result.as_ref().err().map(|error| error.class);
+            if self.accepts_local() { within(LOG_WAIT, publish).await } else { publish.await };
+        let failure = result.err().map(|error| error.class);
         self.emit(IntakeEvent::Published { failure, took: started.elapsed() });
-        result
+        failure.is_none()
     }
 }
 
@@ -135,7 +149,7 @@ pub(crate) async fn within_limit<T>(
     within(intake.settings().publish_timeout, call).await
 }
 
-async fn within<T>(
+pub(crate) async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, IntakeError>>,
 ) -> Result<T, IntakeError> {

@@ -2,8 +2,12 @@
 
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
-use crate::model::intake::{BadIntakeRow, FIRST_INCARNATION, IntakeMeta, LogState, Producer};
-use crate::model::keys::meta::META_INTAKE_REPLAY_END;
+use crate::model::intake::{
+    BadIntakeRow, FIRST_INCARNATION, IntakeMeta, LogState, Producer, Unlogged,
+};
+use crate::model::keys::meta::{
+    META_INTAKE_BACK_FILL, META_INTAKE_REPLAY_END, META_INTAKE_UNLOGGED,
+};
 use crate::model::keys::{META_INCARNATION, META_INCARNATION_PENDING, read_u64};
 use crate::model::lifecycle::Incarnations;
 use crate::ports::KvError;
@@ -21,7 +25,12 @@ pub fn read_meta(store: &StoreHandle) -> Result<IntakeMeta, KvError> {
 /// Returns the default for a store that no recovery of this release has seen.
 pub(crate) fn read_log_state(store: &StoreHandle) -> Result<LogState, KvError> {
     let [state, writer] = LogState::KEYS.map(|key| store.get(Cf::Default, key));
-    LogState::decode([state?.as_deref(), writer?.as_deref()]).map_err(corrupt)
+    let state = LogState::decode([state?.as_deref(), writer?.as_deref()]).map_err(corrupt)?;
+    state.with_back_fill(store.get(Cf::Default, META_INTAKE_BACK_FILL)?.as_deref()).map_err(corrupt)
+}
+
+pub(crate) fn read_unlogged(store: &StoreHandle) -> Result<Unlogged, KvError> {
+    Unlogged::decode(store.get(Cf::Default, META_INTAKE_UNLOGGED)?.as_deref()).map_err(corrupt)
 }
 
 /// Returns the position at which the running node's part of a recovery ends, if there is one.

@@ -218,6 +218,22 @@ async fn a_backup_is_published_by_its_record_even_if_the_response_or_latest_is_l
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_record_or_pointer_of_an_earlier_run_hides_no_backup() {
+    for prefix in ["lineage/", LATEST] {
+        let rig = Rig::start(BackupSettings::default()).await;
+        let last =
+            || rig.primary.objects().into_iter().rfind(|it| it.0.starts_with(prefix)).unwrap();
+        let (_, late) = last();
+        rig.accept("one").await;
+        assert_eq!(rig.run().await, "ok");
+        let newest = latest(&rig.primary).id;
+        rig.primary.plant(&last().0, late);
+        assert_eq!(rig.backup().targets()[0].latest().await.unwrap(), Some(newest));
+        assert_eq!(rig.run().await, "ok");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_store_from_a_stale_secondary_leaves_the_primary_alone_and_keeps_backing_up() {
     let (primary, secondary) = (SimBlob::empty(), SimBlob::empty());
     let on = async |bench| Rig::on(bench, &primary, Some(&secondary), Default::default()).await;

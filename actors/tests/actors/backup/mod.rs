@@ -3,6 +3,7 @@
 mod access;
 mod checkpoint;
 mod damage;
+mod fallback;
 mod lifecycle;
 mod lineage;
 mod retention;

@@ -103,9 +103,9 @@ async fn an_older_backup_misses_no_hook_after_the_log_has_lost_its_last_objects(
             secs(if is_running { 10 } else { 0 }).await;
             world.stop().await;
             connect(&mut world, &bucket);
-            assert!(world.try_boot().await.is_err());
+            world.try_boot().await.unwrap();
+            assert!(world.status().is_gate_open);
             bucket.heal();
-            world.boot().await;
         } else if !is_running {
             world.stop().await;
             connect(&mut world, &bucket);

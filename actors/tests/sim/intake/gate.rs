@@ -23,6 +23,7 @@ async fn an_unreachable_log_opens_the_gate_and_fails_readiness_until_it_returns(
         "type": "kafka", "node": "node-a", "partition": 0, "offset": 0, "watermark": 1, "state": "down", "gate": "open",
         "pending": {"records": 0, "bytes": 0, "carried": 0, "stuck": 0}, "error": "unavailable: the log is down",
         "cluster_id": "sim", "topic_id": "1", "hold": null, "retention": "ok", "gaps": 0, "last_gap_at": null,
+        "is_bypassed": false, "only_local_since_ms": null,
     });
     assert_eq!(world.admin().wal().await["intake"], expected);
     assert_eq!(world.admin().status()["intake"], expected);

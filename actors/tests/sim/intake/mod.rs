@@ -5,6 +5,7 @@ mod gate;
 mod halves;
 mod marks;
 mod others;
+mod outage;
 mod pen;
 mod position;
 mod seeded;
@@ -17,6 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::edge::RequestHead;
 use ankusa_actors::intake::recovery::RecoveryRequest;
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup, IntakeStatus};
 use ankusa_actors::model::batch::Batch;
@@ -215,6 +217,23 @@ impl World {
         assert!(matches!(answer, CommitAnswer::Committed(_)), "{body}: {answer:?}");
     }
 
+    /// Sends a request whose body is its dedupe key. Returns the status, if there is a response, and the durability.
+    async fn post(&self, source: &str, body: &'static str) -> (Option<u16>, &'static str) {
+        let head = RequestHead {
+            method: "POST".to_owned(),
+            path: format!("/webhooks/{source}"),
+            headers: vec![("x-id".into(), body.into())],
+            content_length: None,
+            remote: None,
+            peer: None,
+            query: None,
+        };
+        let handles = self.node().handles();
+        let admitted = handles.ingest.admit(&head).unwrap();
+        let outgoing = handles.receive(admitted, head, body.into()).await;
+        (outgoing.answer.status(), outgoing.durability)
+    }
+
     fn set_sink_down(&self, is_down: bool) {
         self.sink.is_down.store(is_down, Ordering::Relaxed);
     }
@@ -227,6 +246,7 @@ impl World {
     /// The seq and the body of each distinct record.
     fn logged(&self) -> Vec<(u64, String)> {
         let records = self.log.records(0).into_iter().filter(|(_, record)| record.is_of(NODE));
+        let records = records.filter(|(_, record)| record.unlogged().is_none());
         let records = records.map(|(_, record)| record.decode().unwrap());
         let distinct: BTreeSet<_> = records.map(|it| (it.seq.0, body(&it.envelope))).collect();
         distinct.into_iter().collect()

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::edge::RequestHead;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass::IoError;
 use ankusa_actors::model::ids::Seq;
@@ -37,20 +36,9 @@ impl World {
 
     /// Returns the status of the response, if there is one.
     async fn forge(&self, body: &'static str) -> Option<u16> {
-        let head = RequestHead {
-            method: "POST".to_owned(),
-            path: "/webhooks/strict".to_owned(),
-            headers: Vec::new(),
-            content_length: None,
-            remote: None,
-            peer: None,
-            query: None,
-        };
-        let handles = self.node().handles();
-        let admitted = handles.ingest.admit(&head).unwrap();
-        let outgoing = handles.receive(admitted, head, body.into()).await;
-        assert_eq!(outgoing.durability, "fsync+log");
-        outgoing.answer.status()
+        let (status, durability) = self.post("strict", body).await;
+        assert_eq!(durability, "fsync+log");
+        status
     }
 
     async fn pen(&self) -> Value {
@@ -122,4 +110,17 @@ async fn a_hook_that_another_process_quarantined_enters_the_pen_once() {
     let (size, pen) = (world.node().handles().quarantine.size().unwrap(), world.pen().await);
     assert_eq!((size.entries, &pen[0]["size"]), (1, &json!(size.bytes)));
     assert_eq!(pen[0]["reason"], ":no_match");
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_accept_a_hook_is_quarantined_without_the_log_and_a_power_cut_does_not_forget_that() {
+    let mut world = World::strict().await;
+    world.stop().await;
+    world.bench.options.accepts_without_log = true;
+    world.boot().await;
+    world.log.fail_until_healed(LogFault::Hang);
+    assert_eq!(world.post("strict", "held").await, (Some(202), "fsync"));
+    world.end(SimDisk::cut_power).await;
+    world.boot().await;
+    assert!(world.only_local().await.is_some());
 }

@@ -40,7 +40,7 @@ impl World {
     }
 }
 
-fn set_down(blob: &SimBlob, is_down: bool) {
+pub(super) fn set_down(blob: &SimBlob, is_down: bool) {
     blob.heal();
     if is_down {
         let error = BlobError::Transport("down".to_owned());

@@ -37,9 +37,7 @@ async fn the_running_node_replays_what_did_not_fit_before_it_accepts_new_hooks()
         world.accept("d").await;
         secs(1).await;
         assert_eq!(world.delivered(), ["a", "b", "c", "d"]);
-        assert_eq!(
-            world.admin().restore_report().unwrap()["advice"],
-            "No acknowledged hook was lost."
-        );
+        let advice = world.admin().restore_report().unwrap()["advice"].to_string();
+        assert!(advice.contains("No hook is known to be lost"), "{advice}");
     }
 }

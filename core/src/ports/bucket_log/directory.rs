@@ -4,12 +4,14 @@
 //! number on any store, whatever is missing below it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join3;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout};
 
+use super::repeat::hedged;
 use super::{BucketLogSettings, failed, permanent};
 use crate::model::intake::{decode_floor, decode_log_id, encode_floor};
 use crate::ports::{Blob, BlobError, BlobKey, BlobListing, BlobPager, Cpu, Entropy, IntakeError};
@@ -27,6 +29,9 @@ const SMALL_BYTES: u64 = 256;
 
 /// The objects of other processes that are found one by one. A listing finds more.
 const MAX_PROBES: usize = 3;
+
+/// The least time limit of a page of a listing, which many stores serve more slowly than an object.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 const CONCURRENT_DELETES: usize = 16;
 
@@ -78,17 +83,16 @@ pub(super) struct Directory {
 
 /// The extent of the log.
 impl Directory {
-    /// Finds the current log. Creates one if there is none.
-    pub(super) async fn load(&self) -> Result<Head, IntakeError> {
+    /// Finds the current log. Creates the log `new` if there is none.
+    pub(super) async fn load(&self, new: u128) -> Result<Head, IntakeError> {
         let log = loop {
             if let Some(log) = self.id().await? {
                 break log;
             }
-            let log = self.entropy.bits();
             if self.settings.is_read_only {
                 return Ok(Head::default());
-            } else if self.create(ID, format!("{log:032x}\n").into(), self.deadline()).await? {
-                break log;
+            } else if self.create(ID, format!("{new:032x}\n").into(), self.deadline()).await? {
+                break new;
             }
         };
         self.extent(log).await
@@ -170,10 +174,15 @@ impl Directory {
         self.delete_below_floor(head).await
     }
 
-    /// If another process has created this generation, its floor applies instead.
+    /// Creates a spacer, and then the floor. If another process has created either generation, its floor applies instead.
     async fn raise_floor(&self, head: Head, floor: u64) -> Result<(), IntakeError> {
-        let name = Series::Floors(head.log).name(head.generation);
-        self.create(&name, encode_floor(floor).into(), self.deadline()).await.map(drop)
+        for (generation, floor) in (head.generation..).zip([head.floor, floor]) {
+            let name = Series::Floors(head.log).name(generation);
+            if !self.create(&name, encode_floor(floor).into(), self.deadline()).await? {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Also deletes what an interrupted trim or a paused process has left.
@@ -233,7 +242,9 @@ impl Directory {
         deadline: Option<Instant>,
     ) -> Result<Option<Bytes>, IntakeError> {
         let key = self.key(name)?;
-        match self.blob.get_range(&key, 0, limit, deadline).await {
+        let get = || self.blob.get_range(&key, 0, limit, deadline);
+        let read = if limit <= SMALL_BYTES { hedged(0, get).await } else { get().await };
+        match read {
             Ok(bytes) => Ok(Some(bytes)),
             Err(BlobError::NotFound) => Ok(None),
             Err(error) => Err(failed("read", key.as_str(), &error)),
@@ -248,9 +259,13 @@ impl Directory {
         deadline: Option<Instant>,
     ) -> Result<bool, IntakeError> {
         let key = self.key(name)?;
-        match self.blob.put_if_absent(&key, content.into(), deadline).await {
+        let create = || self.blob.put_if_absent(&key, content.clone().into(), deadline);
+        match hedged(content.len(), create).await {
             Ok(()) => Ok(true),
             Err(BlobError::AlreadyExists) => Ok(false),
+            Err(error) if error.lacks_conditional_writes() => Err(permanent(
+                failed("create", key.as_str(), &error).detail + &self.settings.fallback_advice,
+            )),
             Err(error) => Err(failed("create", key.as_str(), &error)),
         }
     }
@@ -286,16 +301,19 @@ impl Directory {
     }
 
     async fn names(&self, prefix: &str) -> Result<Vec<String>, IntakeError> {
+        hedged(0, || self.list_once(prefix)).await.map_err(|error| failed("list", prefix, &error))
+    }
+
+    async fn list_once(&self, prefix: &str) -> Result<Vec<String>, BlobError> {
         let query =
             BlobListing { prefix: prefix.to_owned(), delimited: true, ..Default::default() };
         let (mut pager, mut names) = (BlobPager::new(Arc::clone(&self.blob), query), Vec::new());
-        loop {
-            let page = timeout(self.settings.timeout, pager.next()).await;
-            match page.unwrap_or(Err(BlobError::Deadline)) {
-                Ok(Some(page)) => names.extend(page.names().into_iter().map(str::to_owned)),
-                Ok(None) => return Ok(names),
-                Err(error) => return Err(failed("list", prefix, &error)),
-            }
+        let limit = self.settings.timeout.max(LIST_TIMEOUT);
+        while let Some(page) =
+            timeout(limit, pager.next()).await.unwrap_or(Err(BlobError::Deadline))?
+        {
+            names.extend(page.names().into_iter().map(str::to_owned));
         }
+        Ok(names)
     }
 }

@@ -1,5 +1,7 @@
 //! The log on a simulated bucket, with faults. `contract::intake` has what it shares with other logs.
 
+mod late;
+
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -103,7 +105,7 @@ async fn a_failed_create_leaves_neither_a_hole_nor_a_false_success() {
     publish(&log, "a").await;
     for (fault, value, class) in [
         (
-            BlobFault::answer_lost(BlobVerb::PutIfAbsent, BlobError::Deadline),
+            BlobFault::answer_lost(BlobVerb::PutIfAbsent, BlobError::Deadline).until_healed(),
             "b",
             IntakeClass::Unavailable,
         ),
@@ -120,6 +122,7 @@ async fn a_failed_create_leaves_neither_a_hole_nor_a_false_success() {
     ] {
         bucket.fail(fault);
         assert_eq!(log.publish(0, records(value)).await.unwrap_err().class, class);
+        bucket.heal();
         publish(&log, value).await;
     }
     assert_eq!(contents(&log).await, "abbcdd");
@@ -137,7 +140,7 @@ async fn a_hanging_bucket_keeps_no_record_whose_caller_has_left() {
         assert!(timeout(Duration::from_secs(2), log.publish(0, record())).await.is_err());
     };
     join_all([0, 500, 1_000].map(hook)).await;
-    sleep(LATENCY).await;
+    sleep(BucketLogSettings::default().timeout).await;
     assert!(value.is_unique());
     bucket.slow(Duration::ZERO);
     publish(&log, "b").await;
@@ -182,7 +185,7 @@ async fn a_trim_keeps_young_and_needed_objects_and_completes_an_interrupted_one(
     assert_eq!(keys_in(&bucket, "/records/").len(), 2);
 
     // A damaged floor costs nothing.
-    assert!(bucket.damage(&keys_in(&bucket, "/floors/")[1], 2));
+    assert!(bucket.damage(keys_in(&bucket, "/floors/").last().unwrap(), 2));
     assert_eq!(contents(&open(&bucket, 2)).await, "de");
     trim(&log, 9, u64::MAX).await;
     let empty = open(&bucket, 3).positions(0).await.unwrap();

@@ -33,6 +33,9 @@ pub struct IntakeRisks {
     pub is_retention_at_risk: bool,
     /// The time since the node had last accounted for every record of its partition.
     pub read_lag: Duration,
+    /// The Unix time in milliseconds since which acknowledged hooks may be only on this host.
+    #[doc(hidden)]
+    pub only_local_since_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

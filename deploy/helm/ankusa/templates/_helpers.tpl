@@ -120,6 +120,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if ne (toString (.Values.config.wal).type) "dual" -}}
 {{- fail "persistence.ephemeral would lose hooks without the intake log: set config.wal.type to dual, and config.intake.type to bucket" -}}
 {{- end -}}
+{{- if ne (toString (default "reject" (.Values.config.intake).when_down)) "reject" -}}
+{{- fail "persistence.ephemeral would lose the hooks that are accepted while the intake log is down: set config.intake.when_down to reject" -}}
+{{- end -}}
 {{- $ephemeral := list -}}
 {{- range .Values.extraVolumes }}{{ if or (hasKey . "emptyDir") (hasKey . "ephemeral") }}{{ $ephemeral = append $ephemeral .name }}{{ end }}{{ end -}}
 {{- $stores := list ((.Values.config.backup).store | default .Values.config.storage | default dict) -}}

@@ -123,7 +123,7 @@ async function probe() {
   const state = await Promise.all([get('health'), get('ready')]).catch(() => null);
   if (state && !state[1].startup) isDirect = state[1].store === 'none';
   patch(part('zone'), `Times in ${ZONE}`, ZONE !== offset() && ` (${offset()})`);
-  const status = state?.[1].status === 'ready' && state[1].reasons?.intake ? 'rejecting' : state?.[1].status;
+  const status = state?.[1].status === 'ready' && state[1].reasons?.intake === 'writes_failing' ? 'rejecting' : state?.[1].status;
   patch(part('node'), badge(status ?? 'unreachable'), state?.[0].version && h('span.muted', {}, `${state[0].instance} · v${state[0].version}`));
 }
 

@@ -31,7 +31,7 @@ interface Backup {
   enabled: boolean; targets: string[]; age_ms: number | null; fresh: boolean | null; running: boolean; failures: number;
   last_error: string | null; last: { id: string; bytes: number; uploaded_bytes: number; took_ms: number } | null;
   verified: Record<string, { ago_ms: number; error: string | null }>; advice: string | null; diverged: number;
-  restore: Restore | null;
+  restore: Restore | null; new_store: { message: string } | null;
 }
 interface ResendWindow { from: string; to: string; from_ms: number; to_ms: number }
 interface Restore {

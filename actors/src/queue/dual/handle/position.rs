@@ -16,7 +16,7 @@ use tracing::error;
 
 use super::{IntakeHandle, State};
 use crate::model::ids::Seq;
-use crate::model::intake::{IntakeMarks, LogIdentity, LogState};
+use crate::model::intake::{IntakeMarks, LogIdentity, LogState, Unlogged};
 use crate::ports::{Appended, Event, IntakeClass, IntakeError, IntakeRisks, LogPositions};
 use crate::queue::dual::progress::{Fact, Progress, Retention};
 
@@ -32,7 +32,7 @@ enum Phase {
 pub(super) struct Position {
     pub(super) partition: u32,
     /// Without the fields that [`Progress`] has.
-    log: LogState,
+    pub(super) log: LogState,
     phase: Phase,
     epoch: u64,
     /// The cursor in the log that was replaced.
@@ -41,6 +41,10 @@ pub(super) struct Position {
     extent: Option<LogPositions>,
     /// The end of a recovery that did not fit the volume.
     pub(super) replay_end: Option<u64>,
+    pub(super) unlogged: Unlogged,
+    /// During [`Hold::Unchecked`], the hooks above the first seq and up to the second may lack their records.
+    pub(super) unpublished: Option<(Seq, Seq)>,
+    pub(super) rejoin_error: Option<IntakeError>,
 }
 
 impl Position {
@@ -50,10 +54,12 @@ impl Position {
     }
 }
 
-/// The reason that the node acks no hook although the log may be reachable.
+/// The reason that no hook gets a record although the log may be reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
     LogReplaced,
+    /// The node has started without the log.
+    Unchecked,
     AwaitingBackup,
     /// New hooks would take the space that the rest of a recovery needs, and overtake it.
     Replaying,
@@ -63,6 +69,7 @@ impl Hold {
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::LogReplaced => "log_replaced",
+            Self::Unchecked => "recovering",
             Self::AwaitingBackup => "awaiting_backup",
             Self::Replaying => "replaying",
         }
@@ -92,6 +99,7 @@ impl State {
     pub(super) fn hold(&self) -> Option<Hold> {
         match self.position.phase {
             Phase::Lost | Phase::Refilling => Some(Hold::LogReplaced),
+            Phase::Steady if self.position.unpublished.is_some() => Some(Hold::Unchecked),
             Phase::Steady if self.position.log.needs_backup => Some(Hold::AwaitingBackup),
             Phase::Steady => self.position.replay_end.map(|_| Hold::Replaying),
         }
@@ -100,7 +108,14 @@ impl State {
     pub(super) fn marks(&self) -> IntakeMarks {
         match self.position.phase {
             Phase::Lost | Phase::Refilling => IntakeMarks::default(),
-            Phase::Steady => self.pending.marks(),
+            Phase::Steady => {
+                let marks = self.pending.marks();
+                let watermark = self
+                    .position
+                    .unpublished
+                    .map_or(marks.watermark, |it| marks.watermark.min(it.0));
+                IntakeMarks { watermark, ..marks }
+            }
         }
     }
 
@@ -138,7 +153,7 @@ impl State {
             error!(
                 target: "ankusa_actors::intake",
                 evidence,
-                "the intake log was replaced; rejecting hooks until the stored ones are in the new log and in a backup"
+                "the intake log was replaced; it is not used until the stored hooks are in the new log and in a backup"
             );
         }
         self.restart(Phase::Lost, 0);
@@ -194,6 +209,7 @@ impl IntakeHandle {
         let mut risks = IntakeRisks::default();
         risks.last_gap_ms = self.log_state().last_gap_ms;
         risks.is_retention_at_risk = self.retention() != Retention::Ok;
+        risks.only_local_since_ms = self.only_local_since_ms();
         risks.read_lag = self.read_lag();
         self.0.events.emit(&Event::IntakeRisks(risks));
     }
@@ -202,7 +218,11 @@ impl IntakeHandle {
     pub(crate) fn rows(&self) -> (u32, IntakeMarks, LogState) {
         let (progress, state) = (self.progress(), self.state());
         let Position { partition, ref log, epoch, .. } = state.position;
-        (partition, state.marks(), progress.complete(log.clone(), epoch))
+        let mut log = progress.complete(log.clone(), epoch);
+        // A start without the log has not published the previous process's hooks yet.
+        log.has_local_acks &= log.is_unchecked;
+        log.has_local_acks |= state.gate.is_optional && state.pending.oldest_late_ms().is_some();
+        (partition, state.marks(), log)
     }
 
     pub(crate) fn assigned(&self) -> Seq {
@@ -300,7 +320,7 @@ impl IntakeHandle {
     /// Whether the log of `epoch` is the current one, and responds.
     pub(crate) fn is_reachable(&self, epoch: u64) -> bool {
         let state = self.state();
-        epoch == state.position.epoch && !state.gate.is_down()
+        epoch == state.position.epoch && state.gate.has_responded()
     }
 
     /// Begins to refill the log `identity`. Returns the new epoch, and the cursor in the log that was replaced.
@@ -322,6 +342,28 @@ impl IntakeHandle {
     /// Records that the store has had every hook up to `through`, which this process is about to publish again.
     pub(crate) fn will_republish(&self, through: Seq) {
         self.state().position.log.add_writer(self.writer(), through);
+    }
+
+    /// See [`Position::unpublished`].
+    pub(crate) fn unpublished(&self) -> Option<(Seq, Seq)> {
+        self.state().position.unpublished
+    }
+
+    pub(crate) fn republished(&self, through: Seq) {
+        self.state().position.unpublished.iter_mut().for_each(|(done, _)| *done = through);
+    }
+
+    /// Returns the previous error.
+    pub(crate) fn rejoin_failed(&self, error: IntakeError) -> Option<IntakeError> {
+        self.state().position.rejoin_error.replace(error)
+    }
+
+    /// Ends [`Hold::Unchecked`].
+    pub(crate) fn rejoined(&self) {
+        let Position { log, phase, unpublished, rejoin_error, .. } = &mut self.state().position;
+        (*unpublished, *rejoin_error, log.is_unchecked, log.unpublished_ms) =
+            (None, None, false, None);
+        log.lost_end.take_if(|_| *phase == Phase::Steady);
     }
 
     /// Ends the refill of `epoch`, unless the log has been replaced again.

@@ -103,6 +103,26 @@ pub struct Lineage {
     /// The last backup of each target that lacks `base`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub earlier_bases: BTreeMap<String, Fork>,
+    /// The last restore that found the latest backup corrupt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<Fallback>,
+}
+
+/// A restore that found the latest backup corrupt. The ids are equal if it found an intact copy of that backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fallback {
+    pub restored: BackupId,
+    pub latest: BackupId,
+}
+
+/// The state of a store in dual mode that an earlier backup must be able to reach, to replace the latest one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The first position of the intake log that the store had not read.
+    pub position: u64,
+    /// The digest of the store's erases.
+    pub erases: String,
+    pub signature: Option<String>,
 }
 
 /// A state of the store that another copy may share.
@@ -136,9 +156,16 @@ pub struct LineageRecord {
     pub newest: BackupId,
     /// Those of the store that wrote the record, so that a listing can mark diverged backups without that store.
     pub ancestors: Ancestors,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Summary>,
 }
 
 impl Lineage {
+    /// Whether the backup precedes a [`Fallback`]. It may then be corrupt, and have other files under this store's names.
+    pub fn distrusts(&self, id: BackupId) -> bool {
+        self.fallback.is_some_and(|fallback| id <= fallback.latest)
+    }
+
     /// The state from which a copy that was restored from `target` would continue.
     pub fn base_in(&self, target: &str) -> Option<Fork> {
         self.earlier_bases.get(target).copied().or(self.base)

@@ -5,6 +5,7 @@ mod meta;
 mod object;
 mod record;
 mod state;
+mod unlogged;
 
 pub use identity::LogIdentity;
 pub use meta::{
@@ -20,3 +21,5 @@ pub use record::{
     Record,
 };
 pub use state::{LogState, META_INTAKE_LOG, META_INTAKE_WRITER, write_writer};
+#[doc(hidden)]
+pub use unlogged::Unlogged;

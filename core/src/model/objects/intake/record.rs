@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::Unlogged;
 use crate::model::envelope::{Envelope, EnvelopeError};
 use crate::model::ids::Seq;
 use crate::model::quarantine::{HeldKey, Summary};
@@ -16,10 +17,13 @@ const TENANT: &str = "ankusa_intake_tenant";
 const SOURCE: &str = "ankusa_intake_source";
 const WRITER: &str = "ankusa_intake_writer";
 const REASON: &str = "ankusa_intake_reason";
+const FROM: &str = "ankusa_intake_from_ms";
+const TO: &str = "ankusa_intake_to_ms";
 
 const VERSION_1: &[u8] = b"1";
 const KIND_HOOK: &[u8] = b"hook";
 const KIND_QUARANTINED: &[u8] = b"quarantined";
+const KIND_UNLOGGED: &[u8] = b"unlogged";
 
 /// The longest reason of a quarantined hook, which is stored as an atom.
 const MAX_REASON_BYTES: usize = 64;
@@ -87,6 +91,21 @@ impl Producer {
         Ok(record)
     }
 
+    /// Builds the record of a period whose hooks have no records. It has no value, and its seq is the period's count.
+    #[doc(hidden)]
+    pub fn unlogged(&self, Unlogged { count, from_ms, to_ms }: Unlogged) -> LogRecord {
+        let headers = [
+            (VERSION, Bytes::from_static(VERSION_1)),
+            (KIND, Bytes::from_static(KIND_UNLOGGED)),
+            (NODE, self.node.clone()),
+            (SEQ, count.to_string().into()),
+            (INCARNATION, self.incarnation.clone()),
+            (FROM, from_ms.to_string().into()),
+            (TO, to_ms.to_string().into()),
+        ];
+        self.finish(headers, Bytes::new())
+    }
+
     fn build(
         &self,
         kind: &'static [u8],
@@ -104,9 +123,17 @@ impl Producer {
             (TENANT, envelope.tenant().to_owned().into()),
             (SOURCE, envelope.source_id.into()),
         ];
+        Ok(self.finish(headers, value))
+    }
+
+    fn finish(
+        &self,
+        headers: impl IntoIterator<Item = (&'static str, Bytes)>,
+        value: Bytes,
+    ) -> LogRecord {
         let headers = headers.into_iter().chain(self.writer.clone().map(|writer| (WRITER, writer)));
         let headers = headers.map(|(name, value)| (Bytes::from_static(name.as_bytes()), value));
-        Ok(LogRecord { key: self.node.clone(), headers: headers.collect(), value })
+        LogRecord { key: self.node.clone(), headers: headers.collect(), value }
     }
 }
 
@@ -170,7 +197,6 @@ impl Content {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadRecord {
-    /// A reader skips and counts such a record.
     #[error("the record has a version or kind that this release does not know")]
     Unknown,
     #[error("the record's header {0} is missing, repeated or invalid")]
@@ -222,10 +248,24 @@ impl LogRecord {
         std::str::from_utf8(self.header(INCARNATION)?).ok()
     }
 
+    /// Returns the period, if this is a valid record of [`Producer::unlogged`].
+    #[doc(hidden)]
+    pub fn unlogged(&self) -> Option<Unlogged> {
+        (self.header(KIND)? == KIND_UNLOGGED && self.header(VERSION)? == VERSION_1).then_some(())?;
+        Some(Unlogged {
+            count: self.seq()?.0,
+            from_ms: self.number(FROM)?,
+            to_ms: self.number(TO)?,
+        })
+    }
+
     fn seq(&self) -> Option<Seq> {
-        let digits = self.header(SEQ).filter(|seq| seq.iter().all(u8::is_ascii_digit))?;
-        let seq = std::str::from_utf8(digits).ok()?.parse().ok()?;
-        (1..=MAX_SEQ).contains(&seq).then_some(Seq(seq))
+        self.number(SEQ).filter(|seq| (1..=MAX_SEQ).contains(seq)).map(Seq)
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        let digits = self.header(name).filter(|it| it.iter().all(u8::is_ascii_digit))?;
+        std::str::from_utf8(digits).ok()?.parse().ok()
     }
 
     fn decode_kind(&self, kind: &[u8]) -> Result<Record, BadRecord> {

@@ -6,6 +6,7 @@ use super::{BadIntakeRow, LogIdentity, LogRecord};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
+use crate::model::keys::meta::META_INTAKE_BACK_FILL;
 pub use crate::model::keys::meta::{META_INTAKE_LOG, META_INTAKE_WRITER};
 
 /// The records of an older process are far below the offset. If one is read anyway, its hook is delivered again.
@@ -38,6 +39,30 @@ pub struct LogState {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_end: Option<u64>,
+    /// The last boot has left its recovery to the running node.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_unchecked: bool,
+    /// The receive time of the oldest hook that this recovery has to publish.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_default")]
+    pub unpublished_ms: Option<u64>,
+    /// Hooks were acked whose publishes have not succeeded yet.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_local_acks: bool,
+    /// The [`count`](super::Unlogged::count) of the last period that the log has a record of.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub unlogged_recorded: u64,
+    /// The count of the last one that a backup has too.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub unlogged_backed_up: u64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl LogState {
@@ -69,6 +94,24 @@ impl LogState {
     #[doc(hidden)]
     pub fn write(&self, batch: &mut Batch) {
         batch.put(Cf::Default, META_INTAKE_LOG, &self.encode());
+        if self.unlogged_recorded > 0 {
+            let counts = [self.unlogged_recorded, self.unlogged_backed_up].map(u64::to_be_bytes);
+            batch.put(Cf::Default, META_INTAKE_BACK_FILL, counts.as_flattened());
+        }
+    }
+
+    /// Adds the counts of the back-fill. They have their own row, which a release that does not know them leaves unchanged.
+    ///
+    /// # Errors
+    /// The row is malformed.
+    #[doc(hidden)]
+    pub fn with_back_fill(mut self, row: Option<&[u8]>) -> Result<Self, BadIntakeRow> {
+        let (&[recorded, backed_up], []) = row.unwrap_or(&[0; 16]).as_chunks() else {
+            return Err(BadIntakeRow(META_INTAKE_BACK_FILL));
+        };
+        [self.unlogged_recorded, self.unlogged_backed_up] =
+            [recorded, backed_up].map(u64::from_be_bytes);
+        Ok(self)
     }
 
     /// Records that the store has had every record of the process `token` up to `seq`.

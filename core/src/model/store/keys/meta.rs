@@ -180,6 +180,9 @@ table! {
     pub const META_BACKED_UP_AT = b"m:ran:backup", "backup", Housekeeping, Written, Kept;
     /// u64: the time of the last complete verification of the backups.
     pub const META_VERIFIED_AT = b"m:ran:backup_verify", "backup", Housekeeping, Kept, Kept;
+    /// JSON, version 1: where a new store found no backup, and the evidence of an earlier store.
+    #[doc(hidden)]
+    pub const META_NEW_STORE = b"m:new_store", "restore", Needed, Kept, Kept;
     /// JSON: the report of the last restore, and the progress of its search of the archive.
     pub const META_RESTORE = b"m:restore", "restore", Needed, Written, Kept;
     /// JSON: the intake log's part of that report.
@@ -202,6 +205,12 @@ table! {
     pub const META_INTAKE_LOG = b"m:intake_log", "intake", Needed, Kept, Kept;
     /// Empty. Present while a store that has been in dual mode runs in another one, so that its hooks have no records.
     pub const META_INTAKE_OFF = b"m:intake_off", "intake", Needed, Kept, Kept;
+    /// A version and three u64: the number of hooks without a record in the log, and the latest period of such hooks.
+    #[doc(hidden)]
+    pub const META_INTAKE_UNLOGGED = b"m:intake_unlogged", "intake", Needed, Kept, Kept;
+    /// Two u64: the numbers of those hooks whose period the log has a record of, and that a backup has too.
+    #[doc(hidden)]
+    pub const META_INTAKE_BACK_FILL = b"m:intake_back_fill", "intake", Needed, Kept, Kept;
     /// Empty. Present until the first recovery of a restored or new store ends. Such a store lacks its last hooks, so a gap
     /// in the log stops its boot.
     pub const META_INTAKE_RECOVERING = b"m:intake_recovering", "intake", Needed, Kept, Kept;

@@ -30,6 +30,13 @@ impl SimDisk {
         })
     }
 
+    /// Replaces the rows of a closed disk with the durable rows of `other`.
+    #[doc(hidden)]
+    pub fn replace_rows(&self, other: &Self) {
+        let durable = other.state().durable.clone();
+        self.state().durable = durable;
+    }
+
     /// Adds the rows of one `.sst` file of a checkpoint to a closed disk.
     pub fn restore(&self, file: &[u8]) {
         let Some((index, mut rest)) = file.split_first_chunk() else { return };

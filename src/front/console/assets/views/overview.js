@@ -53,7 +53,7 @@ function attention(items, reasons, after) {
  */
 function notReady({ status, reasons = {}, startup, advice }) {
   const isReady = status === 'ready';
-  if (isReady && reasons.intake === undefined) return [];
+  if (isReady && reasons.intake !== 'writes_failing') return [];
   const detail = [!isReady && status, startup?.phase, ...Object.entries(reasons).map(([check, why]) => `${check}: ${words(why)}`), advice];
   const title = status === 'draining' ? 'The node is stopping' : 'The node is not accepting hooks';
   return [{ severity: 'critical', title, detail: detail.filter(Boolean).join('; '), view: null, source_id: null }];
@@ -99,6 +99,7 @@ export function overview(page, isDirect) {
     for (const reason of list?.unchecked ?? []) unchecked.add(reason);
     return [
       attention(list?.items ?? notReady(ready), [...unchecked].sort(), view.refresh),
+      backup?.new_store && h('div.notice.plain', {}, h('div', {}, h('strong', {}, 'New store'), h('p', {}, backup.new_store.message))),
       worstSinks(report?.sinks ?? [], isDirect),
       h('div.grid.wide.charts', {},
         chart('Ack rate', intervals, number, [[perSecond('acks'), 'per second']]),

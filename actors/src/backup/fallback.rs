@@ -1,0 +1,138 @@
+//! The evidence with which a restore can use another backup if the latest is corrupt.
+//!
+//! It is in the target's highest record, because any object of the backup itself may be the corrupt one.
+
+use aws_lc_rs::digest::{SHA256, digest};
+
+use super::retention::{Backups, Mark};
+use super::standing::read_lineage;
+use super::target::backup_ids;
+use super::{BackupError, Target};
+use crate::model::backup::BackupId;
+use crate::model::backup::lineage::{Ancestors, Fallback, Summary};
+use crate::model::cf::Cf;
+use crate::model::digest::hex;
+use crate::model::erase::Erased;
+use crate::model::keys::meta::META_INTAKE_OFF;
+use crate::ports::KvError;
+use crate::queue::dual::stored::{read_log_state, read_meta, read_unlogged};
+use crate::queue::read_erased;
+use crate::store::StoreHandle;
+
+/// The current store of a target, as its last record describes it.
+pub(crate) struct Current {
+    pub(crate) latest: BackupId,
+    /// The id in a corrupt `LATEST` that names no backup.
+    pub(crate) stray: Option<BackupId>,
+    /// The error is the reason why no earlier backup can be checked.
+    pub(crate) summary: Result<Summary, &'static str>,
+    ancestors: Ancestors,
+}
+
+pub(crate) fn erase_digest(erased: &Erased) -> String {
+    let lines: Vec<_> =
+        erased.iter().map(|(tenant, at_ms)| format!("{tenant}.{at_ms}\n")).collect();
+    hex(digest(&SHA256, lines.concat().as_bytes()).as_ref())
+}
+
+fn signed_text(token: BackupId, Summary { position, erases, .. }: &Summary) -> String {
+    format!("lineage/{token}.{position}.{erases}")
+}
+
+/// Returns the fallback that has restored the backup `id` into this store, if one has.
+pub(crate) fn fallback_to(
+    store: &StoreHandle,
+    id: Option<BackupId>,
+) -> Result<Option<Fallback>, KvError> {
+    Ok(read_lineage(store)?.fallback.filter(|it| Some(it.restored) == id))
+}
+
+impl Target {
+    /// Returns the summary for the record `token`; `None` unless the store uses the intake log and can be read.
+    pub(super) async fn summarize(&self, store: &StoreHandle, token: BackupId) -> Option<Summary> {
+        let is_off = store.get(Cf::Default, META_INTAKE_OFF).ok()?.is_some();
+        let meta = read_meta(store).ok().filter(|meta| meta.node.is_some() && !is_off)?;
+        // The log shows no trace of these hooks yet.
+        let log = read_log_state(store).ok()?;
+        if log.has_local_acks
+            || log.unpublished_ms.is_some()
+            || read_unlogged(store).ok()?.count > log.unlogged_recorded
+        {
+            return None;
+        }
+        let erases = erase_digest(&read_erased(store).await.ok()?);
+        let summary = Summary { position: meta.marks.next(), erases, signature: None };
+        Some(Summary { signature: self.keys.sign(&signed_text(token, &summary)), ..summary })
+    }
+
+    /// Returns `None` if no record describes the latest backup.
+    pub(crate) async fn current(&self) -> Result<Option<Current>, BackupError> {
+        let head = self.head(0).await?;
+        let (stray, Some(record)) = (head.unrecorded(), head.record) else { return Ok(None) };
+        if stray.is_some() || head.pointer.is_none() {
+            // A store that writes no records may have published since.
+            let objects = self.objects().await?;
+            let has_files =
+                |id: BackupId| objects.keys().any(|key| key.starts_with(&id.to_string()));
+            if backup_ids(&objects).any(|id| id > record.newest) || stray.is_some_and(has_files) {
+                return Ok(None);
+            }
+        }
+        // A valid signature also tells a corrupt manifest from one that another key has signed.
+        let is_signed = |it: &Summary| {
+            let claimed = it.signature.as_deref().unwrap_or_default();
+            self.keys.is_empty() || self.keys.verifies(&signed_text(record.token, it), claimed)
+        };
+        let summary = match record.summary {
+            Some(summary) if is_signed(&summary) => Ok(summary),
+            Some(_) => Err("no key in backup.signing_key has signed the latest lineage record"),
+            None => {
+                Err("the latest backup was taken without the intake log, or by an earlier release")
+            }
+        };
+        let ancestors = record.ancestors;
+        let latest = record.backup.filter(|id| ancestors.contains(*id));
+        Ok(latest.map(|latest| Current { latest, stray, summary, ancestors }))
+    }
+
+    /// Returns the latest backup of `current`, and the sound ones that it descends from.
+    pub(crate) async fn candidates(&self, current: &Current) -> Result<Vec<BackupId>, BackupError> {
+        let mut backups = Backups::of(&self.objects().await?).0;
+        backups.retain(|id, marks| {
+            let is_sound = !marks.contains(&Mark::Damaged) && !marks.contains(&Mark::Diverged);
+            *id == current.latest
+                || (*id < current.latest && is_sound && current.ancestors.contains(*id))
+        });
+        Ok(backups.into_keys().collect())
+    }
+
+    /// Whether the backup is known to list one of these full keys.
+    pub(crate) async fn lists_any(&self, id: BackupId, keys: &[String]) -> bool {
+        let files = self.manifest(id).await.map(|it| it.manifest.files).unwrap_or_default();
+        files.iter().any(|file| keys.contains(&self.full_key(file.relative_key())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::backup::SigningKeys;
+    use crate::model::backup::lineage::{Lineage, LineageRecord};
+
+    #[test]
+    fn the_summary_and_the_fallback_keep_their_formats() {
+        let golden: serde_json::Value =
+            serde_json::from_str(include_str!("../../../tests/golden/backup.json")).unwrap();
+        let vector = |name: &str| golden[name].as_str().unwrap().as_bytes();
+        let row = vector("lineage_row_after_fallback");
+        assert_eq!(Lineage::decode(row).unwrap().encode(), row);
+        let record = LineageRecord::decode(vector("lineage_record_with_summary")).unwrap();
+        let (summary, mut erased) = (record.summary.unwrap(), Erased::default());
+        erased.raise("acme", 5);
+        assert_eq!(summary.erases, erase_digest(&erased));
+        assert_eq!(
+            summary.signature,
+            SigningKeys::new(["k"]).sign(&signed_text(record.token, &summary))
+        );
+    }
+}

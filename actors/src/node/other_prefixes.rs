@@ -1,0 +1,96 @@
+//! Searches the prefixes next to a new store's, and those below it, for backups of its node id.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt};
+use tokio::time::timeout;
+
+use crate::archive::sibling_prefixes;
+use crate::backup::{BackupError, BackupSetup};
+use crate::model::backup::ManifestError;
+use crate::ports::{BlobKey, Cpu};
+use crate::presence::{self, BACKUP_RECORD};
+use crate::store::new_store::NewStore;
+
+/// The longest that the search delays a first start.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+const CONCURRENT_READS: usize = 16;
+const NAMED_PREFIXES: usize = 5;
+
+pub(super) struct OtherPrefixes {
+    pub(super) backups: BackupSetup,
+    pub(super) cpu: Arc<dyn Cpu>,
+    pub(super) node: String,
+}
+
+enum Holder {
+    None,
+    OtherNode,
+    ThisNode,
+}
+
+impl OtherPrefixes {
+    /// Adds the findings to `new`. A failure only makes them partial: the node needs no permission outside its prefix.
+    pub(super) async fn search(&self, new: &mut NewStore) {
+        let is_late = timeout(PATIENCE, self.read_all(new)).await.is_err();
+        new.is_partial |= is_late;
+    }
+
+    async fn read_all(&self, new: &mut NewStore) {
+        let (own, mut prefixes) = (&self.backups.settings.key_prefix, BTreeSet::new());
+        // The siblings of one of the node's directories are the prefixes below its own.
+        for prefix in [own.clone(), format!("{own}backup/")] {
+            match sibling_prefixes(&self.backups.primary, &prefix).await {
+                Ok(found) => prefixes.extend(found),
+                Err(_) => new.is_partial = true,
+            }
+        }
+        prefixes.remove(own);
+        let read = |prefix: String| async move { (self.holder(&prefix).await, prefix) };
+        let mut holders = stream::iter(prefixes).map(read).buffered(CONCURRENT_READS);
+        while let Some((holder, prefix)) = holders.next().await {
+            match holder {
+                Some(Holder::ThisNode) => {
+                    let found = format!("node {} under the prefix {prefix:?}", self.node);
+                    let all =
+                        new.evidence.take().map(|earlier| format!("{earlier} and {prefix:?}"));
+                    new.evidence = all.or(Some(format!("There are backups of {found}")));
+                }
+                Some(Holder::OtherNode) if new.other_prefixes.len() < NAMED_PREFIXES => {
+                    new.other_prefixes.push(prefix);
+                }
+                Some(Holder::OtherNode | Holder::None) => {}
+                None => new.is_partial = true,
+            }
+        }
+    }
+
+    /// Returns `None` if the prefix cannot be read.
+    async fn holder(&self, prefix: &str) -> Option<Holder> {
+        let key = BlobKey::new(format!("{prefix}{BACKUP_RECORD}")).ok()?;
+        match presence::read(&self.backups.primary, &key, None).await.ok()? {
+            None => return Some(Holder::None),
+            Some(record) if record.node != self.node => return Some(Holder::OtherNode),
+            Some(_) => {}
+        }
+        let mut there = self.backups.clone();
+        prefix.clone_into(&mut there.settings.key_prefix);
+        let target = there.targets(&self.cpu).into_iter().next()?;
+        let manifest = match target.latest().await {
+            Ok(None) => return Some(Holder::None),
+            Ok(Some(id)) => target.trusted_manifest(id).await,
+            Err(error) => Err(error),
+        };
+        // Two runs of `ankusa init` can choose the same node id, but never the same signing key.
+        Some(match manifest {
+            Err(BackupError::ManifestInvalid {
+                why: ManifestError::BadSignature | ManifestError::Unsigned,
+                ..
+            }) => Holder::OtherNode,
+            Ok(_) | Err(_) => Holder::ThisNode,
+        })
+    }
+}

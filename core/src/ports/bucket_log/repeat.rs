@@ -1,0 +1,58 @@
+//! Repeats requests that hang or fail. Every attempt of a request sends the same bytes.
+
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::upload_time;
+use crate::ports::{BlobAdvice, BlobError, IntakeClass, IntakeError};
+
+/// The time without a response after which a request is sent again. Later attempts are twice as far apart.
+const HEDGE_AFTER: Duration = Duration::from_secs(1);
+const MAX_ATTEMPTS: usize = 5;
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Returns the first definite response to a request that uploads `bytes`. Earlier attempts continue, because every request may be
+/// slow, and none starts while the slowest link would still be busy.
+pub(super) async fn hedged<T, F: Future<Output = Result<T, BlobError>>>(
+    bytes: usize,
+    request: impl Fn() -> F,
+) -> Result<T, BlobError> {
+    let (mut attempts, mut cause) = (FuturesUnordered::new(), None);
+    let mut patience = HEDGE_AFTER;
+    for count in 1.. {
+        attempts.extend((count <= MAX_ATTEMPTS).then(&request));
+        let until = Instant::now() + patience + upload_time(bytes);
+        while let Ok(Some(result)) = timeout_at(until, attempts.next()).await {
+            match result {
+                Err(BlobError::Deadline) => {}
+                Err(error) if matches!(error.advice(), BlobAdvice::Retry { .. }) => {
+                    cause = Some(error)
+                }
+                Ok(_) | Err(_) => return result,
+            }
+        }
+        if attempts.is_empty() {
+            break;
+        }
+        patience = 2 * HEDGE_AFTER;
+    }
+    Err(cause.unwrap_or(BlobError::Deadline))
+}
+
+/// Repeats a call while the store is unavailable. No attempt starts after `until`. The store's adapter waits out a throttle itself.
+pub(super) async fn retried<T, F: Future<Output = Result<T, IntakeError>>>(
+    until: Instant,
+    call: impl Fn() -> F,
+) -> Result<T, IntakeError> {
+    loop {
+        let result = call().await;
+        let may_pass = result.as_ref().is_err_and(|error| error.class == IntakeClass::Unavailable);
+        if !may_pass || Instant::now() + RETRY_DELAY > until {
+            return result;
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}

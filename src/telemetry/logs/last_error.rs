@@ -1,0 +1,66 @@
+//! Publishes the last error in the log while a boot is subscribed, so that every step that waits shows its cause.
+//!
+//! An *error* is an event of that level, a warning with the field `error`, or any event with the field `retried`, which is for
+//! retries that are too frequent for a warning. `log.level` has no effect on this.
+
+use std::fmt::Debug;
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use tokio::sync::watch;
+use tracing::field::Field;
+use tracing::{Event, Level, Metadata};
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::layer::Context;
+use tracing_subscriber::{Layer, Registry};
+
+/// systemd discards a message above 4,096 bytes, and JSON can escape a character as six.
+const MAX_CHARS: usize = 600;
+
+static LAST: LazyLock<watch::Sender<Option<(String, Instant)>>> = LazyLock::new(Default::default);
+
+/// A subscription. Errors are recorded only while one exists.
+pub(crate) struct LastError(watch::Receiver<Option<(String, Instant)>>);
+
+impl LastError {
+    pub(crate) fn subscribe() -> Self {
+        Self(LAST.subscribe())
+    }
+
+    /// Adds the error and its age to a JSON object, if there has been one.
+    pub(crate) fn add_to(&self, object: &mut serde_json::Value) {
+        if let Some((error, at)) = &*self.0.borrow() {
+            object["last_error"] = error.as_str().into();
+            object["last_error_ago_ms"] = serde_json::json!(at.elapsed().as_millis());
+        }
+    }
+}
+
+pub(super) fn layer() -> impl Layer<Registry> {
+    Recorder.with_filter(filter_fn(is_error).with_max_level_hint(Level::DEBUG))
+}
+
+fn is_error(event: &Metadata<'_>) -> bool {
+    let (level, has) = (*event.level(), |name: &str| event.fields().field(name).is_some());
+    event.is_event()
+        && event.target().starts_with("ankusa")
+        && (level == Level::ERROR || (level == Level::WARN && has("error")) || has("retried"))
+}
+
+struct Recorder;
+
+impl Layer<Registry> for Recorder {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, Registry>) {
+        if LAST.is_closed() {
+            return;
+        }
+        let mut parts = Vec::new();
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            if matches!(field.name(), "message" | "error" | "retried") {
+                parts.push(format!("{value:?}"));
+            }
+        });
+        let error = parts.join(": ").chars().take(MAX_CHARS).collect();
+        LAST.send_replace(Some((error, Instant::now())));
+    }
+}
