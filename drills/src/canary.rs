@@ -32,12 +32,13 @@ pub const ALL: [(&str, bool); 24] = [
 ];
 
 /// The canaries that the simulated host replacements detect, instead of a drill.
-pub const SIMULATED: [&str; 7] = [
+pub const SIMULATED: [&str; 8] = [
     "canary-damage-stops",
     "canary-publishes-corrupt",
     "canary-selects-again",
     "canary-log-identity",
     "canary-offset-follows-end",
+    "canary-skip-back-fill",
     "canary-skips-floor",
     "canary-stale-publishes",
 ];

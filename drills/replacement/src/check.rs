@@ -3,11 +3,12 @@
 mod damage;
 mod losses;
 mod order;
+mod outages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::ledger::{At, Delivery, Erase, Ledger, Response};
+use crate::ledger::{At, Backup, Delivery, Erase, Ledger, Response, StoreId};
 use crate::load::Kind;
 use crate::sequence::{Link, Setup};
 
@@ -17,7 +18,8 @@ const SLACK_MS: u64 = 250;
 /// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// `lost`, `rejected`, `filter`, `order`, `dedupe`, `erase`, `publish`, `purge`, `intact`, or `stuck` if the advice led nowhere.
+    /// `lost`, `rejected`, `filter`, `order`, `dedupe`, `erase`, `publish`, `purge`, `intact`, `durability`, `available`,
+    /// `report`, `two_writers`, or `stuck` if the advice led nowhere.
     pub rule: &'static str,
     pub detail: String,
 }
@@ -66,6 +68,9 @@ pub(crate) struct Check<'a> {
     pub(crate) archived: BTreeSet<usize>,
     /// The rows of `ankusa backup list` at the end.
     pub(crate) listed: Vec<serde_json::Value>,
+    /// [`crate::Cluster::ACK_MS`] and [`crate::Cluster::RESTART_MS`].
+    pub(crate) ack_ms: u64,
+    pub(crate) restart_ms: u64,
 }
 
 impl Check<'_> {
@@ -84,6 +89,7 @@ impl Check<'_> {
             }
         }
         verdict.count("restores", ledger.restores.len());
+        verdict.count("fallbacks", ledger.fallbacks.len());
         verdict.count("gaps_reported", ledger.gaps.len());
         verdict.count("windows_reported", ledger.windows.len());
         self.losses(verdict);
@@ -95,6 +101,7 @@ impl Check<'_> {
         self.publishers(verdict);
         self.purges(verdict);
         self.intact_backups(verdict);
+        self.outages(verdict);
     }
 
     /// The most by which the clocks of two hosts, or of a host and the ledger, have differed.
@@ -206,12 +213,24 @@ impl Check<'_> {
         }
     }
 
+    /// Whether a store descends from a backup, or from a fallback that has taken its place.
+    fn succeeds(&self, store: StoreId, backup: &Backup) -> bool {
+        let ledger = self.ledger;
+        ledger.descends(store, backup.store, backup.begun)
+            || ledger.fallbacks.iter().any(|&(heir, skipped)| {
+                let skipped = &ledger.backups[skipped];
+                ledger.descends(store, heir, At::default())
+                    && backup.begun <= skipped.begun
+                    && self.succeeds(skipped.store, backup)
+            })
+    }
+
     /// A store purges only its own ancestors.
     fn purges(&self, verdict: &mut Verdict) {
         for backup in &self.ledger.backups {
             let Some((store, _)) = backup.purged else { continue };
             verdict.count("backups_purged", 1);
-            if !self.ledger.descends(store, backup.store, backup.begun) {
+            if !self.succeeds(store, backup) {
                 let detail = format!(
                     "store {store} purged {} of store {}, which is on another branch",
                     backup.id, backup.store

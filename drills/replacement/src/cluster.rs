@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::config::Config;
 use crate::generate::Rng;
 use crate::load::Request;
-use crate::sequence::{Host, Link};
+use crate::sequence::{Host, Link, Outage};
 
 /// The command that a host runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +95,12 @@ pub trait Cluster {
     /// The longest time by which a boot or a stop delays a long load, in milliseconds. Short loads meet them midway.
     const BOOT_MS: u64;
 
+    /// The longest time for which a hook waits for the log with `intake.when_down: accept`, in milliseconds.
+    const ACK_MS: u64;
+
+    /// The longest start of a store that has served before, in milliseconds.
+    const RESTART_MS: u64;
+
     fn pass(&mut self, ms: u64);
 
     /// Starts a program on a host that runs none.
@@ -115,7 +121,10 @@ pub trait Cluster {
     /// Flips a bit in a store. Returns `None` if it is empty, and otherwise the row that was damaged, if that is known.
     fn flip_in_volume(&mut self, host: Host, rng: &mut Rng) -> Result<Option<Damaged>, String>;
 
-    fn set_link(&mut self, host: Host, link: Link, is_up: bool) -> Result<(), String>;
+    fn set_link(&mut self, host: Host, link: Link, outage: Option<Outage>) -> Result<(), String>;
+
+    /// Completes the writes that [`Outage::DelaysWrites`] still holds.
+    fn land_writes(&mut self);
 
     fn change_topic(&mut self, change: TopicChange) -> Result<(), String>;
 

@@ -5,11 +5,12 @@
 //! check few exemptions.
 
 mod damage;
+mod outage;
 
 use crate::MAX_HOSTS;
 use crate::cluster::{Signal, TopicChange, VolumeChange};
 use crate::load::{API_SOURCES, TENANTS};
-use crate::sequence::{Host, Link, Log, LogDamage, Sequence, Setup, Step};
+use crate::sequence::{Host, Link, Log, LogDamage, Outage, Sequence, Setup, Step};
 
 /// The offsets of a wall clock. A row that a fast clock has scheduled up to an hour ahead waits for that time, so there is
 /// no offset between a few seconds and an hour.
@@ -99,24 +100,36 @@ struct Generator {
 }
 
 impl Sequence {
+    /// Returns a sequence with Kafka and `intake.when_down: reject`, whose links fail only with errors. Regression tests name its
+    /// steps by their indexes.
     #[must_use]
     pub fn generate(seed: u64) -> Self {
-        Self::generate_with(seed, Log::Kafka)
+        Self::draw(seed, Log::Kafka, false)
     }
 
     /// `log` matters only if the seed selects dual mode.
     #[must_use]
     pub fn generate_with(seed: u64, log: Log) -> Self {
+        Self::draw(seed, log, !seed.is_multiple_of(3))
+    }
+
+    fn draw(seed: u64, log: Log, has_outages: bool) -> Self {
         let mut rng = Rng(seed);
-        let setup = Setup {
+        let mut setup = Setup {
             hosts: rng.pick(&[2, MAX_HOSTS]),
             is_dual: !rng.one_in(3),
             log,
+            accepts_without_log: false,
+            tests_condition_early: false,
             has_archive: rng.one_in(2),
             backup_interval_ms: rng.pick(&[2_000, 5_000, 60_000]),
             partitions: rng.pick(&[1, 2, 3]),
             prefers_take_over: rng.one_in(2),
         };
+        if has_outages {
+            setup.accepts_without_log = setup.is_dual && !rng.one_in(3);
+            setup.tests_condition_early = rng.one_in(2);
+        }
         let is_possible = |kind| kind != Kind::Topic || setup.is_dual;
         let enabled = WEIGHTS
             .into_iter()
@@ -138,7 +151,11 @@ impl Sequence {
                 generator.load();
             }
             let kind = generator.rng.pick(&generator.kinds);
-            generator.fault(kind);
+            if has_outages && generator.rng.one_in(3) {
+                generator.outage();
+            } else {
+                generator.fault(kind);
+            }
             generator.load();
         }
         // A surviving volume can make up for a recovery that skipped its hooks.
@@ -289,7 +306,7 @@ impl Generator {
 
     fn cut(&mut self, host: Host, link: Link) {
         self.cuts.push((host, link));
-        self.steps.push(Step::Cut(host, link));
+        self.steps.push(Step::Cut(host, link, Outage::Errors));
     }
 
     /// Replaces a host that is still running: healthy, paused, or cut off from both buckets.

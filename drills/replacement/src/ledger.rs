@@ -46,6 +46,10 @@ pub(crate) struct Run {
     pub(crate) program: Program,
     pub(crate) began: At,
     pub(crate) ended: At,
+    /// The last moment at which the operator saw it starting.
+    pub(crate) busy: At,
+    /// The moments at which it was paused or told to stop.
+    pub(crate) interrupted: Vec<At>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +67,21 @@ pub(crate) struct Hook {
     pub(crate) sent: At,
     pub(crate) response: Response,
     pub(crate) responded: At,
+    /// The ack had `ankusa-durability: fsync`.
+    pub(crate) is_local: bool,
+    /// The body of an error response.
+    pub(crate) error: String,
+}
+
+/// One response to `ctl status`.
+#[derive(Clone, Debug)]
+pub(crate) struct Status {
+    pub(crate) store: StoreId,
+    pub(crate) requested: At,
+    /// It has no `only_local_since_ms`.
+    pub(crate) is_protected: bool,
+    /// Every window of its restore report, in Unix milliseconds.
+    pub(crate) windows: Vec<(u64, u64)>,
 }
 
 #[derive(Clone, Debug)]
@@ -137,6 +156,8 @@ pub struct Ledger {
     pub(crate) deliveries: Vec<Delivery>,
     pub(crate) backups: Vec<Backup>,
     pub(crate) restores: Vec<Restore>,
+    /// The stores that were restored in the place of a corrupt latest backup, each with the index of that backup.
+    pub(crate) fallbacks: BTreeSet<(StoreId, usize)>,
     pub(crate) erases: Vec<Erase>,
     /// The objects that record an erase, each with its bucket and key.
     pub(crate) markers: Vec<(Link, String, At)>,
@@ -144,11 +165,16 @@ pub struct Ledger {
     pub(crate) cuts: Vec<(Host, Link, At, At)>,
     /// The periods in which every record of the log was destroyed.
     pub(crate) log_losses: Vec<Range<At>>,
+    /// The hooks whose last record a late write has replaced.
+    pub(crate) overwritten: BTreeMap<usize, At>,
     pub(crate) has_topic_changed: bool,
     /// The reports of a gap in the log.
     pub(crate) gaps: Vec<At>,
     /// The windows that restores reported, in Unix milliseconds.
     pub(crate) windows: Vec<(u64, u64)>,
+    pub(crate) statuses: Vec<Status>,
+    /// The moments at which a host's volume was filled.
+    pub(crate) fills: Vec<(Host, At)>,
     pub(crate) flips: Vec<Flip>,
     /// The reports of damaged hooks.
     pub(crate) damage_reports: Vec<At>,
@@ -186,8 +212,8 @@ impl SharedLedger {
 }
 
 impl Ledger {
-    /// Enters the response to a hook.
-    pub fn responded(&mut self, number: usize, status: u16, body: &[u8]) {
+    /// Enters the response to a hook, with its header `ankusa-durability`.
+    pub fn responded(&mut self, number: usize, status: u16, durability: &str, body: &[u8]) {
         let response = match status {
             200..300 if body.ends_with(br#""duplicate":true}"#) => Response::Duplicate,
             200..300 => Response::Accepted,
@@ -195,7 +221,15 @@ impl Ledger {
         };
         let hook = &mut self.hooks[number];
         (hook.response, hook.responded) = (response, self.now);
-        let line = format!("hook {number} {:?} on store {}: {response:?}", hook.kind, hook.store);
+        let mut detail = durability;
+        if matches!(response, Response::Rejected(_)) {
+            hook.error = String::from_utf8_lossy(body).into_owned();
+            detail = &hook.error;
+        } else {
+            hook.is_local = durability == "fsync";
+        }
+        let line =
+            format!("hook {number} {:?} on store {}: {response:?} {detail}", hook.kind, hook.store);
         self.note(line);
     }
 
@@ -247,6 +281,12 @@ impl Ledger {
         }
     }
 
+    /// Enters the bytes of a log in a bucket before and after late writes have landed.
+    pub fn landed(&mut self, before: &[u8], after: &[u8]) {
+        let gone = &numbers_in(before) - &numbers_in(after);
+        self.overwritten.extend(gone.into_iter().map(|hook| (hook, self.now)));
+    }
+
     /// Enters a delete of an object that has reached a bucket.
     pub fn deleted(&mut self, host: Host, bucket: Link, key: &str) {
         let (Some(store), Some((id, MANIFEST))) = (self.volumes[host], directory_and_name(key))
@@ -281,7 +321,8 @@ impl Ledger {
         self.journal.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    pub(crate) fn note(&mut self, line: String) {
+    /// Adds a line to the journal.
+    pub fn note(&mut self, line: String) {
         self.journal.push((self.now.ms, line));
     }
 
@@ -295,7 +336,15 @@ impl Ledger {
 
     pub(crate) fn send(&mut self, host: Host, kind: Kind) -> Option<Request> {
         let (store, sent) = (self.volumes[host]?, self.now);
-        self.hooks.push(Hook { kind, store, sent, response: Response::None, responded: At::NEVER });
+        self.hooks.push(Hook {
+            kind,
+            store,
+            sent,
+            response: Response::None,
+            responded: At::NEVER,
+            is_local: false,
+            error: String::new(),
+        });
         Some(kind.request(self.hooks.len() - 1))
     }
 
@@ -308,13 +357,26 @@ impl Ledger {
             self.stores[store].chosen.push(self.now);
         }
         self.note(format!("host {host} runs {program:?} on store {store}"));
-        self.runs.push(Run { host, store, program, began: self.now, ended: At::NEVER });
+        self.runs.push(Run {
+            host,
+            store,
+            program,
+            began: self.now,
+            ended: At::NEVER,
+            busy: self.now,
+            interrupted: Vec::new(),
+        });
     }
 
-    pub(crate) fn ended(&mut self, host: Host) {
+    /// Changes the host's last run, with the present moment.
+    pub(crate) fn update_run(&mut self, host: Host, change: impl FnOnce(&mut Run, At)) {
         if let Some(run) = self.runs.iter_mut().rfind(|run| run.host == host) {
-            run.ended = run.ended.min(self.now);
+            change(run, self.now);
         }
+    }
+
+    pub(crate) fn run_of(&self, hook: &Hook) -> Option<&Run> {
+        self.runs.iter().rfind(|run| run.store == hook.store && run.began < hook.sent)
     }
 
     pub(crate) fn takes_over(&mut self, host: Host) {

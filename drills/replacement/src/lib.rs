@@ -27,7 +27,7 @@ pub use generate::Rng;
 pub use ledger::{Ledger, SharedLedger};
 pub use load::{API_TENANT, PULLED, Request, api_source, dispatch_config};
 pub use operator::run;
-pub use sequence::{Host, Link, Log, LogDamage, Sequence, Setup, Step};
+pub use sequence::{Host, Link, Log, LogDamage, Outage, Sequence, Setup, Step};
 
 /// The most hosts in a sequence.
 pub const MAX_HOSTS: usize = 3;

@@ -13,7 +13,7 @@ use crate::filters::Filtered;
 use crate::generate::Rng;
 use crate::ledger::{At, Erase, SharedLedger};
 use crate::load::{API_SOURCES, Kind, PLAIN, TENANTS, numbers_in};
-use crate::sequence::{Host, Link, Sequence, Setup, Step};
+use crate::sequence::{Host, Link, Outage, Sequence, Setup, Step};
 
 /// The time between two polls of a host, in milliseconds.
 const POLL_MS: u64 = 100;
@@ -29,6 +29,7 @@ struct Operator<'a, C> {
     setup: Setup,
     has_filters: bool,
     has_pull: bool,
+    has_hangs: bool,
     rng: Rng,
     is_paused: [bool; MAX_HOSTS],
     /// The file of each host, and the one with which its last program started.
@@ -67,6 +68,7 @@ pub fn run<C: Cluster>(
         setup,
         has_filters,
         has_pull,
+        has_hangs: false,
         rng,
         is_paused,
         configs,
@@ -90,7 +92,9 @@ pub fn run<C: Cluster>(
     let listed = cluster.backups()?;
     // After a dead end, every hook that remains would count as lost.
     if verdict.findings.is_empty() {
-        Check { ledger: &ledger.enter(), setup, archived, listed }.run(&mut verdict);
+        let (ack_ms, restart_ms) = (C::ACK_MS, C::RESTART_MS);
+        Check { ledger: &ledger.enter(), setup, archived, listed, ack_ms, restart_ms }
+            .run(&mut verdict);
     }
     Ok(verdict)
 }
@@ -112,11 +116,9 @@ impl<C: Cluster> Operator<'_, C> {
                 drop(ledger);
                 self.cluster.set_clock(host, offset_ms)?;
             }
-            Step::Cut(host, link) | Step::Reconnect(host, link) => {
-                let is_up = matches!(step, Step::Reconnect(..));
-                self.cluster.set_link(host, link, is_up)?;
-                self.ledger.enter().set_link(host, link, is_up);
-            }
+            Step::Cut(host, link, outage) => self.set_link(host, link, Some(outage))?,
+            Step::Reconnect(host, link) => self.set_link(host, link, None)?,
+            Step::LandWrites => self.cluster.land_writes(),
             Step::Topic(change) => {
                 let began = self.ledger.enter().now();
                 self.cluster.change_topic(change)?;
@@ -141,8 +143,13 @@ impl<C: Cluster> Operator<'_, C> {
             Step::Receiver(is_up) => self.ledger.enter().is_receiver_up = is_up,
             Step::FlipInVolume(host) => self.flip_in_volume(host)?,
             Step::FlipInBucket(bucket) => self.flip_in_bucket(bucket)?,
+            Step::DamageLatestBackup => self.damage_latest_backup()?,
             Step::SetSinks(host, sinks) => self.configs[host].sinks = sinks,
-            Step::Fill(host, is_full) => self.cluster.set_full(host, is_full)?,
+            Step::Fill(host, is_full) => {
+                let now = self.ledger.enter().now();
+                self.ledger.enter().fills.extend(is_full.then_some((host, now)));
+                self.cluster.set_full(host, is_full)?;
+            }
             Step::Drain { host, has_outage } => self.drain_early(host, has_outage)?,
             Step::RotateKey => self.configs.iter_mut().for_each(|config| config.keys += 1),
             Step::DeleteBackups => self.delete_backups()?,
@@ -150,11 +157,30 @@ impl<C: Cluster> Operator<'_, C> {
         Ok(())
     }
 
+    fn set_link(&mut self, host: Host, link: Link, outage: Option<Outage>) -> Result<(), String> {
+        self.has_hangs |= outage == Some(Outage::Hangs);
+        self.cluster.set_link(host, link, outage)?;
+        self.ledger.enter().set_link(host, link, outage.is_none());
+        Ok(())
+    }
+
+    /// Enters the status of a node that may accept hooks without its log. Returns whether the node has shown that it has none.
+    fn read_status(&mut self, host: Host) -> bool {
+        let requested = self.ledger.enter().now();
+        self.setup.accepts_without_log
+            && self.is_serving(host)
+            && self
+                .ctl(host, Ctl::Status, COMMAND_MS)
+                .is_ok_and(|status| self.ledger.enter().showed(host, requested, &status))
+    }
+
     fn state(&mut self, host: Host) -> State {
         let state = self.cluster.state(host);
-        if matches!(state, State::Ended(_)) {
-            self.ledger.enter().ended(host);
-        }
+        self.ledger.enter().update_run(host, |run, now| match state {
+            State::Busy if run.interrupted.is_empty() => run.busy = now,
+            State::Busy | State::Serving => {}
+            State::Ended(_) => run.ended = run.ended.min(now),
+        });
         state
     }
 
@@ -202,6 +228,9 @@ impl<C: Cluster> Operator<'_, C> {
         if signal != Signal::Stop {
             self.is_paused[host] = signal == Signal::Pause && !self.has_ended(host);
         }
+        if matches!(signal, Signal::Pause | Signal::Stop) {
+            self.ledger.enter().update_run(host, |run, now| run.interrupted.push(now));
+        }
         self.cluster.signal(host, signal)?;
         self.state(host);
         Ok(())
@@ -212,6 +241,7 @@ impl<C: Cluster> Operator<'_, C> {
             return Ok(());
         }
         if change != VolumeChange::Snapshot {
+            self.read_status(host);
             self.signal(host, Signal::Kill)?;
         }
         self.cluster.change_volume(host, change)?;
@@ -258,6 +288,7 @@ impl<C: Cluster> Operator<'_, C> {
             self.cluster.pass(ms / hooks);
             // A load balancer sends hooks to every host that serves, whatever the host reports.
             for host in 0..self.setup.hosts {
+                self.read_status(host);
                 if self.is_serving(host) {
                     let kind = Kind::draw(&mut self.rng, &mut self.keys, &self.sources);
                     for kind in [kind].into_iter().chain(self.additional(host)) {

@@ -20,6 +20,19 @@ impl Link {
     pub const ALL: [Self; 3] = [Self::Primary, Self::Secondary, Self::Log];
 }
 
+/// The way in which a link fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    Errors,
+    /// No request gets a response.
+    Hangs,
+    DeniesWrites,
+    /// After this many writes, each one fails for its caller, and takes effect at the next [`Step::LandWrites`].
+    DelaysWrites {
+        after: u64,
+    },
+}
+
 /// The value of `intake.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Log {
@@ -44,6 +57,10 @@ pub struct Setup {
     pub hosts: usize,
     pub is_dual: bool,
     pub log: Log,
+    /// `intake.when_down` is `accept`.
+    pub accepts_without_log: bool,
+    /// The buckets test the condition of a create before they read its body, so a late create replaces an object.
+    pub tests_condition_early: bool,
     pub has_archive: bool,
     pub backup_interval_ms: u64,
     /// The topic's first number of partitions.
@@ -66,8 +83,10 @@ pub enum Step {
     Volume(Host, VolumeChange),
     /// Sets the offset of the wall clock from the true time, in milliseconds.
     SetClock(Host, i64),
-    Cut(Host, Link),
+    Cut(Host, Link, Outage),
     Reconnect(Host, Link),
+    /// Completes the delayed writes, also those of processes that have ended.
+    LandWrites,
     Topic(TopicChange),
     DamageLog(LogDamage),
     /// Creates an API-managed source, or replaces it.
@@ -84,6 +103,8 @@ pub enum Step {
     Receiver(bool),
     FlipInVolume(Host),
     FlipInBucket(Link),
+    /// Truncates the newest manifest in each bucket.
+    DamageLatestBackup,
     /// Changes the host's file. It takes effect at the next start.
     SetSinks(Host, Sinks),
     /// Fills the host's present and later volumes, or frees them.

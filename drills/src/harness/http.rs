@@ -86,6 +86,18 @@ impl Connection {
         body: Bytes,
         patience: Duration,
     ) -> Result<Answer, NoAnswer> {
+        Ok(self.exchange(method, path, headers, body, patience).await?.0)
+    }
+
+    /// Like [`Self::send`], and also returns the response's headers.
+    pub(crate) async fn exchange(
+        &mut self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+        patience: Duration,
+    ) -> Result<(Answer, hyper::HeaderMap), NoAnswer> {
         let mut request = Request::builder()
             .method(method)
             .uri(path)
@@ -103,9 +115,9 @@ impl Connection {
                 Some(_) => NoAnswer::NotSent(failed.into_error()),
                 None => NoAnswer::Broken(failed.into_error()),
             })?;
-            let status = response.status();
-            let body = response.into_body().collect().await?.to_bytes();
-            Ok(Answer { status, body })
+            let (head, body) = response.into_parts();
+            let body = body.collect().await?.to_bytes();
+            Ok((Answer { status: head.status, body }, head.headers))
         };
         timeout(patience, exchange).await.map_err(|_| NoAnswer::TimedOut(patience))?
     }

@@ -3,12 +3,15 @@
 mod adjusting;
 pub mod asking;
 mod configuration;
+mod initializing;
 mod launching;
 
 use std::ffi::OsString;
 use std::io::BufReader;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::Child;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ankusa_drills_check::Dump;
@@ -57,6 +60,8 @@ pub struct NodeSetup {
     environment: Vec<(OsString, OsString)>,
     /// A wrapper program that execs the node, and its leading arguments.
     wrapper: Vec<OsString>,
+    /// A listening socket, which the wrapper gets as its standard input.
+    socket: Option<Arc<OwnedFd>>,
 }
 
 impl NodeSetup {
@@ -99,6 +104,7 @@ impl NodeSetup {
             http_port,
             environment: Vec::new(),
             wrapper: Vec::new(),
+            socket: None,
         })
     }
 

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::backup::{RestoredFrom, restore_order};
+use ankusa_actors::backup::{RestoredFrom, TargetName};
 use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest};
 use ankusa_actors::model::audit::Caller;
 use ankusa_actors::model::backup::{BackupId, Manifest};
 use ankusa_actors::node::{
-    Mode, Node, NodeOptions, NodeSettings, Ports, PrepareError, PrepareOptions, StoreOrigin,
-    prepare_store_with, recover,
+    Mode, Node, NodeOptions, NodeSettings, Ports, PrepareError, PrepareOptions, Restore,
+    RestoreVolume, Restored, StoreOrigin, prepare_store_with, recover,
 };
 use ankusa_actors::ports::sim::{SimDisk, SimEngine};
-use ankusa_actors::ports::{KvError, RestoreDir, RestoreFile};
+use ankusa_actors::ports::{Engine, KvError, RestoreDir, RestoreFile};
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::{Front, MakeFront};
 use ankusa_drills_replacement::{Host, Program, SharedLedger};
@@ -160,28 +160,24 @@ impl Boot {
     /// Restores the backup `wanted`, or the latest, from the first target where that succeeds.
     async fn download(&self, wanted: Option<BackupId>) -> Result<(), String> {
         let targets = self.options.backup.as_ref().unwrap().targets(&self.ports.cpu);
-        let mut first_error = None;
-        for target in restore_order(&targets).await {
-            let (directory, progress) = (Directory::default(), watch::Sender::default());
-            match target.download(wanted, Some(&directory), &progress).await {
-                Ok(None) => {}
-                Ok(Some(Manifest { id, created_at_ms, archive_node, .. })) => {
-                    let files = directory.0.lock().unwrap();
-                    files
-                        .iter()
-                        .for_each(|(_, file)| self.volume.disk.restore(&file.0.lock().unwrap()));
-                    let mut from = RestoredFrom::new(id);
-                    (from.created_at_ms, from.target) = (Some(created_at_ms), target.name);
-                    from.is_chosen = wanted.is_some();
-                    self.volume
-                        .set(Contents::Marked(StoreOrigin::Restored { archive_node }, Some(from)));
-                    info!(%id, target = target.name.as_str(), "restored from the backup");
-                    return Ok(());
-                }
-                Err(error) => drop(first_error.get_or_insert(error.to_string())),
-            }
-        }
-        first_error.map_or(Ok(()), Err)
+        let download = Download::default();
+        let restore = Restore {
+            targets: &targets,
+            volume: &download,
+            log: &|| Ok(self.options.intake.as_ref().map(|it| it.log.clone())),
+            progress: &watch::Sender::default(),
+            stop: &self.stop,
+        };
+        let restored = restore.run(wanted).await.map_err(|error| error.to_string())?;
+        let Some(Restored { target, manifest, .. }) = restored else { return Ok(()) };
+        let Manifest { id, created_at_ms, archive_node, .. } = manifest;
+        self.volume.disk.replace_rows(&download.disk.lock().unwrap());
+        let mut from = RestoredFrom::new(id);
+        (from.created_at_ms, from.target) = (Some(created_at_ms), target);
+        from.is_chosen = wanted.is_some();
+        self.volume.set(Contents::Marked(StoreOrigin::Restored { archive_node }, Some(from)));
+        info!(%id, target = target.as_str(), "restored from the backup");
+        Ok(())
     }
 
     /// Returns false if a stop interrupted it.
@@ -227,9 +223,39 @@ async fn stop(node: Node) {
     assert!(node.stop(limit).await, "the stop timed out");
 }
 
-/// The downloaded files, by name.
+/// A restore in progress, which a kill discards.
 #[derive(Default)]
-struct Directory(Mutex<Vec<(String, File)>>);
+struct Download {
+    directory: Directory,
+    disk: Mutex<Arc<SimDisk>>,
+}
+
+#[async_trait]
+impl RestoreVolume for Download {
+    fn receiving(&self, _: TargetName, _: bool) -> Box<dyn RestoreDir> {
+        self.directory.0.lock().unwrap().clear();
+        Box::new(self.directory.clone())
+    }
+
+    async fn commit(&self) -> Result<Arc<dyn Engine>, KvError> {
+        let (files, mut disk) = (self.directory.0.lock().unwrap(), self.disk.lock().unwrap());
+        *disk = Arc::default();
+        files.iter().for_each(|(_, file)| disk.restore(&file.0.lock().unwrap()));
+        Ok(Arc::new(SimEngine::on(&disk)))
+    }
+
+    async fn revert(&self) -> Result<(), KvError> {
+        Ok(())
+    }
+
+    async fn confirm(&self) -> Result<(), KvError> {
+        Ok(())
+    }
+}
+
+/// The downloaded files, by name.
+#[derive(Clone, Default)]
+struct Directory(Arc<Mutex<Vec<(String, File)>>>);
 
 #[derive(Clone, Default)]
 struct File(Arc<Mutex<Vec<u8>>>);

@@ -17,7 +17,7 @@ use ankusa_actors::node::{Mode, NodeBuilder, NodeOptions, NodeSettings, Ports, R
 use ankusa_actors::ports::sim::{SimBlob, SimCpu, SimEngine, SimEntropy, SimLog};
 use ankusa_actors::ports::{BucketLog, BucketLogSettings, Cpu, Event, Events, IntakeLog};
 use ankusa_drills_replacement::{
-    Cluster, Config, Ctl, Damaged, Host, Link, Log, Program, Request, Rng, Sequence, Setup,
+    Cluster, Config, Ctl, Damaged, Host, Link, Log, Outage, Program, Request, Rng, Sequence, Setup,
     SharedLedger, Signal, State, TopicChange, VolumeChange, dispatch_config,
 };
 use serde_json::Value;
@@ -33,6 +33,9 @@ use crate::common::{EPOCH_MS, assert_sound, millis};
 
 const NODE: &str = "node-a";
 const PREFIX: &str = "node-a/";
+
+/// The default of `intake.publish_timeout_ms` with a log in a bucket.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The lengths of a turn while several processes run, in milliseconds. A single process always gets the longest.
 const SLICES_MS: [u64; 5] = [3, 10, 40, 100, 100];
@@ -92,13 +95,16 @@ fn connect<T>(
     server: &Arc<T>,
     host: Host,
     link: Link,
+    setup: Setup,
     ledger: &SharedLedger,
 ) -> Arc<Connection<T>> {
     Arc::new(Connection {
         server: Arc::clone(server),
         host,
         link,
-        is_cut: false.into(),
+        outage: None.into(),
+        late: Vec::new().into(),
+        tests_condition_early: setup.tests_condition_early,
         ledger: ledger.clone(),
         creates: (5 * host as u64).into(),
         delayed: None.into(),
@@ -116,9 +122,10 @@ impl SimCluster {
             snapshot: None,
             clock_offset_ms: 0,
             is_full: false,
-            buckets: [0, 1].map(|index| connect(&buckets[index], host, Link::ALL[index], &ledger)),
-            log: connect(&log, host, Link::Log, &ledger),
-            bucket_log: connect(&buckets[0], host, Link::Log, &ledger),
+            buckets: [0, 1]
+                .map(|index| connect(&buckets[index], host, Link::ALL[index], setup, &ledger)),
+            log: connect(&log, host, Link::Log, setup, &ledger),
+            bucket_log: connect(&buckets[0], host, Link::Log, setup, &ledger),
             process: None,
             error: None,
         };
@@ -158,7 +165,13 @@ impl SimCluster {
             return host.log.clone();
         }
         let (key_prefix, keep) = (PREFIX.to_owned(), Duration::from_secs(1));
-        let settings = BucketLogSettings { key_prefix, keep, signing_keys, ..Default::default() };
+        let settings = BucketLogSettings {
+            key_prefix,
+            keep,
+            timeout: BUCKET_TIMEOUT,
+            signing_keys,
+            ..Default::default()
+        };
         let Ports { clock, cpu, entropy, .. } = ports.clone();
         Arc::new(BucketLog::start(host.bucket_log.clone(), settings, clock, cpu, entropy))
     }
@@ -174,11 +187,14 @@ impl SimCluster {
             ..ArchiveConfig::default()
         };
         let archive = ArchiveSetup { blob: primary.clone(), config };
+        let defaults = IntakeSettings::new(NODE);
+        let is_kafka = self.setup.log == Log::Kafka;
         let intake = IntakeSetup {
             log: self.log(host, ports, signing_keys.clone()),
             settings: IntakeSettings {
-                verify_topic: self.setup.log == Log::Kafka,
-                ..IntakeSettings::new(NODE)
+                verify_topic: is_kafka,
+                publish_timeout: if is_kafka { defaults.publish_timeout } else { BUCKET_TIMEOUT },
+                ..defaults
             },
         };
         let settings = BackupSettings {
@@ -193,6 +209,7 @@ impl SimCluster {
             archive: self.setup.has_archive.then_some(archive),
             intake: self.setup.is_dual.then_some(intake),
             backup: Some(BackupSetup { primary, secondary: Some(secondary), settings }),
+            accepts_without_log: self.setup.accepts_without_log,
             ..NodeOptions::default()
         }
     }
@@ -237,6 +254,8 @@ impl Cluster for SimCluster {
     const LOAD: u64 = 1;
     const PATIENCE_MS: u64 = 90_000;
     const BOOT_MS: u64 = 0;
+    const ACK_MS: u64 = 2_500;
+    const RESTART_MS: u64 = 11_000;
 
     fn pass(&mut self, mut ms: u64) {
         while ms > 0 {
@@ -341,11 +360,29 @@ impl Cluster for SimCluster {
         Ok(Some(Some(value)))
     }
 
-    fn set_link(&mut self, host: Host, link: Link, is_up: bool) -> Result<(), String> {
+    fn set_link(&mut self, host: Host, link: Link, outage: Option<Outage>) -> Result<(), String> {
         let SimHost { buckets: [primary, secondary], log, bucket_log, .. } = &self.hosts[host];
-        let log = if self.setup.log == Log::Kafka { &log.is_cut } else { &bucket_log.is_cut };
-        [&primary.is_cut, &secondary.is_cut, log][link as usize].store(!is_up, Ordering::Relaxed);
+        let log = if self.setup.log == Log::Kafka { &log.outage } else { &bucket_log.outage };
+        *[&primary.outage, &secondary.outage, log][link as usize].lock().unwrap() = outage;
         Ok(())
+    }
+
+    fn land_writes(&mut self) {
+        let log = |this: &mut Self| -> Vec<u8> {
+            this.objects(Link::Primary, "intake/")
+                .unwrap()
+                .into_iter()
+                .flat_map(|it| it.1)
+                .collect()
+        };
+        let before = log(self);
+        for SimHost { buckets: [primary, secondary], log, bucket_log, .. } in &self.hosts {
+            for late in [&primary.late, &secondary.late, &log.late, &bucket_log.late] {
+                late.lock().unwrap().drain(..).rev().for_each(|write| runtime().block_on(write));
+            }
+        }
+        let after = log(self);
+        self.ledger.enter().landed(&before, &after);
     }
 
     fn change_topic(&mut self, change: TopicChange) -> Result<(), String> {

@@ -2,7 +2,7 @@
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::NodeFilter;
-use ankusa_actors::edge::{Answer, RequestHead, SourceChange};
+use ankusa_actors::edge::{Answer, Outgoing, RequestHead, SourceChange};
 use ankusa_actors::health::Probe;
 use ankusa_actors::model::stored_source::SourceName;
 use ankusa_drills_replacement::{API_TENANT, Ctl, Request, SharedLedger, api_source};
@@ -25,12 +25,12 @@ pub async fn send(admin: Admin, request: Request, ledger: SharedLedger) {
         remote: None,
         peer: None,
     };
-    let answer = match admin.handles.ingest.admit(&head) {
-        Ok(admitted) => admin.handles.receive(admitted, head, request.body.into()).await.answer,
-        Err(answer) => answer,
+    let Outgoing { answer, durability, .. } = match admin.handles.ingest.admit(&head) {
+        Ok(admitted) => admin.handles.receive(admitted, head, request.body.into()).await,
+        Err(answer) => answer.into(),
     };
     if let Answer::Send { status, body, .. } = answer {
-        ledger.enter().responded(request.number, status, body.as_bytes());
+        ledger.enter().responded(request.number, status, durability, body.as_bytes());
     }
 }
 

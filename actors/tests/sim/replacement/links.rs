@@ -2,7 +2,7 @@
 //! can fall before or after its effect.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,19 +12,26 @@ use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobMeta, IntakeClass, IntakeError, IntakeLog,
     LogPage, LogPositions, TopicSettings,
 };
-use ankusa_drills_replacement::{Host, Link, SharedLedger};
+use ankusa_drills_replacement::{Host, Link, Outage, SharedLedger};
 use async_trait::async_trait;
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The delay of the request and of the response of a write. A read has none, which halves the cost of a run.
 const ONE_WAY: Duration = Duration::from_millis(4);
+
+/// The time after which a client abandons a request that has no earlier deadline.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 pub struct Connection<T> {
     pub server: Arc<T>,
     pub host: Host,
     pub link: Link,
-    pub is_cut: AtomicBool,
+    pub outage: Mutex<Option<Outage>>,
+    /// The effects of the writes that an outage has delayed.
+    pub late: Mutex<Vec<BoxFuture<'static, ()>>>,
+    pub tests_condition_early: bool,
     pub ledger: SharedLedger,
     /// The creates of a log in a bucket so far, and the one that is still on its way.
     pub creates: AtomicU64,
@@ -37,25 +44,127 @@ impl<T> fmt::Debug for Connection<T> {
     }
 }
 
-impl<T> Connection<T> {
-    fn check<E>(&self, error: fn() -> E) -> Result<&T, E> {
-        if self.is_cut.load(Ordering::Relaxed) { Err(error()) } else { Ok(&self.server) }
+pub trait Server {
+    type Error;
+
+    fn error(outage: Outage) -> Self::Error;
+}
+
+impl Server for SimBlob {
+    type Error = BlobError;
+
+    fn error(outage: Outage) -> BlobError {
+        match outage {
+            Outage::Errors | Outage::DelaysWrites { .. } => {
+                BlobError::Transport("the link is cut".to_owned())
+            }
+            Outage::Hangs => BlobError::Deadline,
+            Outage::DeniesWrites => BlobError::Forbidden("writes are denied".to_owned()),
+        }
+    }
+}
+
+impl Server for SimLog {
+    type Error = IntakeError;
+
+    fn error(outage: Outage) -> IntakeError {
+        if outage == Outage::DeniesWrites {
+            return IntakeError::new(IntakeClass::Permanent, "writes are denied");
+        }
+        IntakeError::new(IntakeClass::Unavailable, "the link is cut")
+    }
+}
+
+impl<T: Server> Connection<T> {
+    fn outage(&self) -> Option<Outage> {
+        *self.outage.lock().unwrap()
     }
 
-    async fn write<R, E>(
+    async fn fail(outage: Outage, deadline: Option<Instant>) -> T::Error {
+        if outage == Outage::Hangs {
+            sleep_until(deadline.into_iter().fold(Instant::now() + TIMEOUT, Instant::min)).await;
+        }
+        T::error(outage)
+    }
+
+    async fn reach(&self, deadline: Option<Instant>) -> Result<&T, T::Error> {
+        match self.outage() {
+            Some(outage @ (Outage::Errors | Outage::Hangs)) => {
+                Err(Self::fail(outage, deadline).await)
+            }
+            Some(Outage::DeniesWrites | Outage::DelaysWrites { .. }) | None => Ok(&self.server),
+        }
+    }
+
+    async fn exchange<R>(
         &self,
-        error: fn() -> E,
-        call: impl Future<Output = Result<R, E>>,
-    ) -> Result<R, E> {
+        deadline: Option<Instant>,
+        call: impl Future<Output = Result<R, T::Error>>,
+    ) -> Result<R, T::Error> {
         sleep(ONE_WAY).await;
-        self.check(error)?;
+        self.reach(deadline).await?;
         let result = call.await;
         sleep(ONE_WAY).await;
-        self.check(error).and(result)
+        self.reach(deadline).await.and(result)
+    }
+
+    /// Fails a write that the outage denies or delays. `effect` returns the delayed write, whose caller alternately gets a timeout
+    /// and an immediate error.
+    async fn admit<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        deadline: Option<Instant>,
+        effect: impl FnOnce(Arc<T>) -> F,
+    ) -> Result<(), T::Error> {
+        let failure = match &mut *self.outage.lock().unwrap() {
+            Some(Outage::DeniesWrites) => Outage::DeniesWrites,
+            Some(Outage::DelaysWrites { after: 0 }) => {
+                let mut late = self.late.lock().unwrap();
+                late.push(Box::pin(effect(Arc::clone(&self.server))));
+                [Outage::Hangs, Outage::Errors][(late.len() + self.host) % 2]
+            }
+            Some(Outage::DelaysWrites { after }) => {
+                *after -= 1;
+                return Ok(());
+            }
+            Some(Outage::Errors | Outage::Hangs) | None => return Ok(()),
+        };
+        Err(Self::fail(failure, deadline).await)
     }
 }
 
 impl Connection<SimBlob> {
+    async fn admit_upload(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        is_create: bool,
+        deadline: Option<Instant>,
+    ) -> Result<(), BlobError> {
+        if self.outage().is_none() {
+            return Ok(());
+        }
+        let bytes = body.read(0..body.bytes()).await?.concat();
+        let effect = |server: Arc<SimBlob>| {
+            let (key, ledger) = (key.to_string(), self.ledger.clone());
+            ledger.enter().note(format!("{self:?} delays {key}"));
+            // When it lands, the host may have another volume.
+            if key.ends_with("/manifest.json") {
+                ledger.enter().wrote(self.host, self.link, &key);
+            }
+            let was_absent = self.tests_condition_early.then(|| !server.keys().contains(&key));
+            async move {
+                let old = server.objects().remove(&key);
+                if !is_create || was_absent.unwrap_or(old.is_none()) {
+                    let verb =
+                        if old.is_some_and(|old| old != bytes) { "replaces" } else { "stores" };
+                    ledger.enter().note(format!("a late write {verb} {key}"));
+                    server.plant(&key, bytes);
+                }
+            }
+        };
+        self.admit(deadline, effect).await
+    }
+
     /// Some responses are lost, and some creates fail but arrive just before or after the next one.
     async fn create_in_log(
         &self,
@@ -82,14 +191,6 @@ impl Connection<SimBlob> {
     }
 }
 
-fn no_bucket() -> BlobError {
-    BlobError::Transport("the link is cut".to_owned())
-}
-
-fn no_log() -> IntakeError {
-    IntakeError::new(IntakeClass::Unavailable, "the link is cut")
-}
-
 #[async_trait]
 impl Blob for Connection<SimBlob> {
     async fn put(
@@ -98,7 +199,8 @@ impl Blob for Connection<SimBlob> {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        self.write(no_bucket, async {
+        self.exchange(deadline, async {
+            self.admit_upload(key, &body, false, deadline).await?;
             self.server.put(key, body, deadline).await?;
             self.ledger.enter().wrote(self.host, self.link, key.as_str());
             Ok(())
@@ -112,7 +214,8 @@ impl Blob for Connection<SimBlob> {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        self.write(no_bucket, async {
+        self.exchange(deadline, async {
+            self.admit_upload(key, &body, true, deadline).await?;
             if self.link == Link::Log {
                 return self.create_in_log(key, body, deadline).await;
             }
@@ -124,7 +227,10 @@ impl Blob for Connection<SimBlob> {
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
-        self.write(no_bucket, async {
+        self.exchange(deadline, async {
+            let late = key.clone();
+            self.admit(deadline, |server| async move { drop(server.delete(&late, None).await) })
+                .await?;
             self.server.delete(key, deadline).await?;
             self.ledger.enter().deleted(self.host, self.link, key.as_str());
             Ok(())
@@ -133,7 +239,7 @@ impl Blob for Connection<SimBlob> {
     }
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
-        self.check(no_bucket)?.get(key, deadline).await
+        self.reach(deadline).await?.get(key, deadline).await
     }
 
     async fn get_range(
@@ -143,11 +249,11 @@ impl Blob for Connection<SimBlob> {
         length: u64,
         deadline: Option<Instant>,
     ) -> Result<Bytes, BlobError> {
-        self.check(no_bucket)?.get_range(key, offset, length, deadline).await
+        self.reach(deadline).await?.get_range(key, offset, length, deadline).await
     }
 
     async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
-        self.check(no_bucket)?.head(key, deadline).await
+        self.reach(deadline).await?.head(key, deadline).await
     }
 
     /// A listing is slow, so it can be outdated when it arrives.
@@ -156,18 +262,24 @@ impl Blob for Connection<SimBlob> {
         prefix: &str,
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
-        self.write(no_bucket, self.server.list(prefix, deadline)).await
+        self.exchange(deadline, self.server.list(prefix, deadline)).await
     }
 }
 
 #[async_trait]
 impl IntakeLog for Connection<SimLog> {
     async fn publish(&self, partition: u32, records: Vec<LogRecord>) -> Result<u64, IntakeError> {
-        self.write(no_log, self.server.publish(partition, records)).await
+        self.exchange(None, async {
+            let late = records.clone();
+            self.admit(None, |server| async move { drop(server.publish(partition, late).await) })
+                .await?;
+            self.server.publish(partition, records).await
+        })
+        .await
     }
 
     async fn positions(&self, partition: u32) -> Result<LogPositions, IntakeError> {
-        self.check(no_log)?.positions(partition).await
+        self.reach(None).await?.positions(partition).await
     }
 
     async fn read(
@@ -176,14 +288,14 @@ impl IntakeLog for Connection<SimLog> {
         from: u64,
         max_records: usize,
     ) -> Result<LogPage, IntakeError> {
-        self.write(no_log, self.server.read(partition, from, max_records)).await
+        self.exchange(None, self.server.read(partition, from, max_records)).await
     }
 
     async fn topic(&self) -> Result<TopicSettings, IntakeError> {
-        self.check(no_log)?.topic().await
+        self.reach(None).await?.topic().await
     }
 
     async fn identity(&self) -> Result<LogIdentity, IntakeError> {
-        self.check(no_log)?.identity().await
+        self.reach(None).await?.identity().await
     }
 }

@@ -27,6 +27,7 @@ const SEEDS: u64 = 48;
 /// The situations that a range of seeds must reach.
 const COVERED: &[&str] = &[
     "acked",
+    "back_filled",
     "backups_deleted",
     "backups_purged",
     "diverged_backups",
@@ -34,6 +35,7 @@ const COVERED: &[&str] = &[
     "duplicates",
     "early_drains",
     "erases_finished",
+    "fallbacks",
     "fenced_stores",
     "filtered_discarded",
     "filtered_selected",
@@ -44,10 +46,13 @@ const COVERED: &[&str] = &[
     "gaps_accepted",
     "intact_backups_kept",
     "lanes_in_order",
+    "local_hooks_need_drain",
+    "local_lost_in_reported_window",
     "lost_in_reported_window",
     "older_restores",
     "rejected",
     "replays",
+    "restarts_in_outages",
     "restores",
     "rollbacks",
     "sources_changed",
@@ -55,8 +60,15 @@ const COVERED: &[&str] = &[
     "unanswered",
 ];
 
-const COVERED_IN_BUCKET: &[&str] =
-    &["acked", "log_trims", "logs_damaged", "restores", "unanswered"];
+const COVERED_IN_BUCKET: &[&str] = &[
+    "acked",
+    "back_filled",
+    "local_lost_in_reported_window",
+    "log_trims",
+    "logs_damaged",
+    "restores",
+    "unanswered",
+];
 
 fn run(sequence: &Sequence) -> (Verdict, SharedLedger) {
     let mut cluster = SimCluster::new(sequence);
@@ -148,7 +160,7 @@ fn a_clock_that_is_a_year_ahead_or_a_corrupt_hook_breaks_no_rule() {
 #[test]
 fn a_seed_determines_its_journal() {
     for seed in 0..4 {
-        let journal = || run(&Sequence::generate(seed)).1.enter().journal();
+        let journal = || run(&Sequence::generate_with(seed, Log::Kafka)).1.enter().journal();
         assert_eq!(journal(), journal(), "seed {seed}");
     }
 }

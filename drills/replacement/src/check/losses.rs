@@ -44,7 +44,7 @@ impl Check<'_> {
                 }
                 Response::Accepted | Response::None | Response::Rejected(_) => *it == number,
             };
-            let excuses = same().filter(is_original).map(|it| self.excuse(it));
+            let excuses = same().filter(is_original).map(|it| self.excuse(it, hook));
             match excuses.reduce(Result::or).unwrap_or(Err("it duplicates no hook")) {
                 Ok(name) => verdict.count(name, 1),
                 Err(why) => {
@@ -60,8 +60,9 @@ impl Check<'_> {
         }
     }
 
-    /// Returns the name of the exemption for an undelivered hook, or the reason that there is none.
-    fn excuse(&self, number: usize) -> Result<&'static str, &'static str> {
+    /// Returns the name of the exemption for an undelivered hook, or the reason that there is none. `ack` is the hook or
+    /// a duplicate of it.
+    fn excuse(&self, number: usize, ack: &Hook) -> Result<&'static str, &'static str> {
         let (ledger, hook) = (self.ledger, &self.ledger.hooks[number]);
         if self.may_be_erased(hook) {
             return Ok("erased");
@@ -78,8 +79,13 @@ impl Check<'_> {
         if self.first_backup_with(hook).is_some() && !may_be_damaged {
             return Err("a backup contained it");
         }
+        if ack.is_local && self.was_protected(ack) && !may_be_damaged {
+            return Err("its node no longer showed `only_local_since_ms`");
+        }
+        // After the back-fill, a duplicate's ack relies on that backup.
+        let has_record = self.setup.is_dual && !(ack.is_local || hook.is_local && may_be_damaged);
         // After a change of the topic, a new store may choose another partition than a predecessor that still runs.
-        let is_logged = self.setup.is_dual && !ledger.has_topic_changed;
+        let is_logged = has_record && !ledger.has_topic_changed;
         let has_no_backup =
             ledger.backup_damage.iter().any(|at| ledger.predecessors.iter().any(|it| it > at));
         if has_no_backup && !is_logged {
@@ -93,13 +99,22 @@ impl Check<'_> {
         if self.archived.contains(&number) && is_in_backups {
             return Err("the archive contains it");
         }
-        if self.setup.is_dual {
+        if has_record {
             let lost = ledger.log_losses.iter().find(|lost| lost.end > hook.sent);
             let lost = lost.ok_or("the log contains it")?;
             let is_reported = ledger.gaps.iter().any(|gap| *gap > lost.start);
             return is_reported.then_some("lost_in_reported_gap").ok_or("no node reported a gap");
         }
-        if self.is_in_window(hook) {
+        self.excuse_without_record(hook)
+    }
+
+    /// Continues [`Self::excuse`] for a hook whose only copy was on a volume that is gone.
+    fn excuse_without_record(&self, hook: &Hook) -> Result<&'static str, &'static str> {
+        let ledger = self.ledger;
+        let mut later = ledger.statuses.iter().filter(|it| it.requested > hook.sent);
+        if later.any(|status| self.is_in_window(hook, &status.windows)) {
+            return Ok("local_lost_in_reported_window");
+        } else if self.is_in_window(hook, &ledger.windows) {
             return Ok("lost_in_reported_window");
         }
         // Only a later restore of this store's own history can know of the hook. Otherwise the store had already been
@@ -127,6 +142,8 @@ impl Check<'_> {
             Err("no restore reported its window")
         } else if is_continued {
             Err("no store reported its predecessor")
+        } else if self.setup.is_dual {
+            Ok("exempt_local_lost_without_restore")
         } else {
             Ok("exempt_lost_without_restore")
         }
@@ -145,14 +162,11 @@ impl Check<'_> {
         self.ledger.stores[store].parent.map_or(store, |(parent, _)| self.origin(parent))
     }
 
-    fn is_in_window(&self, hook: &Hook) -> bool {
+    pub(super) fn is_in_window(&self, hook: &Hook, windows: &[(u64, u64)]) -> bool {
         let margin_ms = self.skew_ms() + SLACK_MS;
         let (earliest_ms, latest_ms) =
             (hook.sent.ms - margin_ms, hook.responded.ms.saturating_add(margin_ms));
-        self.ledger
-            .windows
-            .iter()
-            .any(|(from_ms, to_ms)| *from_ms <= latest_ms && earliest_ms <= *to_ms)
+        windows.iter().any(|(from_ms, to_ms)| *from_ms <= latest_ms && earliest_ms <= *to_ms)
     }
 
     /// An erase covers the hooks that were received before it finished. Its own store rejects hooks while it is in

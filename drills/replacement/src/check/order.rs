@@ -18,11 +18,7 @@ impl Check<'_> {
         for (lane, last) in last {
             let older = &hooks[last.hook];
             // A request without a response can be committed until its process ends.
-            let run = self
-                .ledger
-                .runs
-                .iter()
-                .rfind(|it| it.store == older.store && it.began < older.sent);
+            let run = self.ledger.run_of(older);
             let settled = older.responded.min(run.map_or(At::NEVER, |run| run.ended));
             let newer = self.ledger.deliveries.iter().filter(|it| {
                 let hook = &hooks[it.hook];
@@ -93,6 +89,7 @@ impl Check<'_> {
         }
         // The next store began without the hook, and cannot know whether it was delivered.
         let is_logged = self.setup.is_dual
+            && !hook.is_local
             && !self.may_be_trimmed(hook)
             && !ledger.log_losses.iter().any(|lost| lost.end > from && lost.start < until);
         let backed_up = self.first_backup_with(hook).map_or(At::NEVER, |backup| backup.begun);

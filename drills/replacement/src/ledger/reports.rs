@@ -1,9 +1,12 @@
-//! Reads the reports of a node from its log, as an operator does.
+//! Reads the reports of a node from its log and its status, as an operator does.
 
-use super::Ledger;
+use serde_json::Value;
+
+use super::{At, Ledger, Status};
 use crate::sequence::Host;
 
 const RESTORED: [&str; 2] = ["restored from the backup", "restored from the SECONDARY backup"];
+const FELL_BACK: &str = " was corrupt, so the earlier backup";
 const RESEND: &str = "resend their hooks from ";
 const GAP: &str = "intake_truncated: the intake log has a gap";
 const PREDECESSOR: [&str; 2] =
@@ -11,6 +14,23 @@ const PREDECESSOR: [&str; 2] =
 const DAMAGED: [&str; 2] = ["is damaged on the disk", "cannot archive an unreadable hook"];
 
 impl Ledger {
+    /// Enters a response to `ctl status`. Returns whether it shows no hook that is only on this host.
+    pub(crate) fn showed(&mut self, host: Host, requested: At, status: &Value) -> bool {
+        let Some(store) = self.volumes[host] else { return false };
+        let is_protected = status["intake"].get("only_local_since_ms").is_some_and(Value::is_null);
+        let report = &status["restore"];
+        let lists = ["earlier", "unconfirmed"].into_iter().filter_map(|it| report[it].as_array());
+        let bounds = |window: &Value| window["from_ms"].as_u64().zip(window["to_ms"].as_u64());
+        let windows = lists.flatten().chain([&report["resend"]]).filter_map(bounds).collect();
+        let status = Status { store, requested, is_protected, windows };
+        let last = self.statuses.iter().rfind(|it| it.store == store);
+        if last.is_none_or(|it| it.is_protected != is_protected || it.windows != status.windows) {
+            self.note(format!("{status:?}"));
+        }
+        self.statuses.push(status);
+        is_protected
+    }
+
     /// Enters one line of a host's log. Its fields have the form `name=value`.
     pub fn logged(&mut self, host: Host, line: &str) {
         self.note(format!("host {host}: {line}"));
@@ -21,6 +41,10 @@ impl Ledger {
             && let Some(id) = field("id")
         {
             self.restored(host, id);
+        }
+        if let Some((before, _)) = line.split_once(FELL_BACK) {
+            let skipped = self.backups.iter().position(|backup| before.ends_with(&backup.id));
+            self.fallbacks.extend(self.volumes[host].zip(skipped));
         }
         if line.contains(GAP) {
             self.gaps.push(self.now);

@@ -19,6 +19,9 @@ use crate::sequence::{Host, Link, Step};
 /// The time in which a current node reads the records that other stores have written, in milliseconds.
 const CATCH_UP_MS: u64 = 2_500;
 
+/// The time after an outage in which a request may still hang, in milliseconds.
+const HANG_MS: u64 = 15_000;
+
 /// The reasons with which the restore of a damaged or deleted backup fails.
 const BAD_BACKUP: [&str; 5] = [
     "manifest_invalid",
@@ -56,6 +59,12 @@ impl<C: Cluster> Operator<'_, C> {
             self.perform(Step::SetSinks(host, Sinks::Original))?;
             self.signal(host, Signal::Resume)?;
         }
+        self.cluster.land_writes();
+        let healed_ms = self.ledger.enter().cuts.iter().map(|cut| cut.3.ms).max();
+        if let Some(healed_ms) = healed_ms.filter(|_| self.has_hangs && self.setup.is_dual) {
+            let now_ms = self.ledger.enter().now().ms;
+            self.cluster.pass((healed_ms + HANG_MS).saturating_sub(now_ms));
+        }
         match self.follow_advice() {
             Ok(()) => {}
             Err(Halt::Stuck(detail)) => self.verdict.violated("stuck", detail),
@@ -79,6 +88,7 @@ impl<C: Cluster> Operator<'_, C> {
         let mut has_current = false;
         for (index, &host) in hosts.iter().enumerate() {
             self.boot(host)?;
+            self.wait_for_back_fill(host)?;
             let mut is_current = self.is_current(host)?;
             self.verdict.count("fenced_stores", (!is_current).into());
             if !is_current
@@ -141,6 +151,19 @@ impl<C: Cluster> Operator<'_, C> {
             && BAD_BACKUP.iter().any(|reason| error.contains(reason))
     }
 
+    /// Deletes a damaged manifest, if the error of a boot advises that.
+    fn delete_manifest(&mut self, error: &str) -> Result<bool, String> {
+        if !error.contains("or delete it if its backup") || !self.is_of_damaged_backup(error) {
+            return Ok(false);
+        }
+        let objects = self.cluster.objects(Link::Primary, "backup/")?;
+        let Some((key, _)) = objects.iter().find(|(key, _)| error.contains(key)) else {
+            return Ok(false);
+        };
+        self.verdict.count("manifests_deleted", 1);
+        self.cluster.set_object(Link::Primary, key, None).map(|()| true)
+    }
+
     /// Restores the newest backup that is intact. Without one, deletes them all, so that a node starts empty.
     fn restore_intact(&mut self, host: Host) -> Result<(), String> {
         let backups = self.cluster.backups()?;
@@ -173,6 +196,9 @@ impl<C: Cluster> Operator<'_, C> {
                     self.salvage(host)?;
                     self.launch(host, Program::Node)?;
                 }
+                State::Ended(Some(error)) if self.delete_manifest(&error)? => {
+                    self.launch(host, Program::Node)?;
+                }
                 State::Ended(Some(error)) if !is_restored && self.is_of_damaged_backup(&error) => {
                     is_restored = true;
                     self.restore_intact(host)?;
@@ -189,6 +215,23 @@ impl<C: Cluster> Operator<'_, C> {
         self.signal(host, Signal::Stop)?;
         let has_ended = self.wait(C::PATIENCE_MS, |this| this.has_ended(host));
         has_ended.then_some(()).ok_or_else(|| Halt::Stuck(format!("host {host} does not stop")))
+    }
+
+    /// Without any command, a store with hooks that are only on its host backs them up, or reports that it needs a drain.
+    fn wait_for_back_fill(&mut self, host: Host) -> Result<(), Halt> {
+        let is_settled = |this: &mut Self| {
+            if !this.is_serving(host) || this.read_status(host) {
+                return true;
+            }
+            let items = this.ctl(host, Ctl::Attention, C::PATIENCE_MS);
+            let needs_drain = items.is_ok_and(|it| it.to_string().contains("`ankusa drain`"));
+            this.verdict.count("local_hooks_need_drain", needs_drain.into());
+            needs_drain
+        };
+        if !self.setup.accepts_without_log || self.wait(C::PATIENCE_MS, is_settled) {
+            return Ok(());
+        }
+        Err(Halt::Stuck(format!("host {host} neither back-fills nor advises a drain")))
     }
 
     /// Requests a backup, which is the last step of the manual's procedure.
@@ -272,6 +315,7 @@ impl<C: Cluster> Operator<'_, C> {
             let now = ledger.now();
             ledger.damage_reports.push(now);
         }
+        self.read_status(host);
         // The check looks for unmatched hooks in the archive alone.
         if self.has_filters && self.setup.has_archive {
             // The first attempt fails if another store has just written the same key.

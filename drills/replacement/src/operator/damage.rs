@@ -104,6 +104,19 @@ impl<C: Cluster> Operator<'_, C> {
         self.cluster.set_object(bucket, &key, Some(bytes))
     }
 
+    pub(super) fn damage_latest_backup(&mut self) -> Result<(), String> {
+        for bucket in [Link::Primary, Link::Secondary] {
+            let mut objects = self.cluster.objects(bucket, "backup/")?.into_iter();
+            if let Some((key, mut bytes)) = objects.rfind(|it| it.0.ends_with("/manifest.json")) {
+                bytes.truncate(bytes.len() / 2);
+                self.cluster.set_object(bucket, &key, Some(bytes))?;
+                let now = self.ledger.enter().now();
+                self.ledger.enter().backup_damage.push(now);
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes everything below `backup/`, as an expiration rule on the wrong prefix does.
     pub(super) fn delete_backups(&mut self) -> Result<(), String> {
         for bucket in [Link::Primary, Link::Secondary] {

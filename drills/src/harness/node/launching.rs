@@ -8,17 +8,26 @@ use std::time::Duration;
 use super::configuration::is_configuration;
 use super::{COMMAND, Node, NodeSetup, NotReady};
 
+/// The environment variable that names an `ankusa` binary to run instead of the built-in node.
+const VARIABLE: &str = "ANKUSA_DRILLS_NODE";
+
 impl NodeSetup {
     /// Builds `ankusa VERB --config FILE`.
     pub(crate) fn command(&self, verb: &[&str]) -> io::Result<Command> {
-        let this = std::env::current_exe()?;
-        let mut words = self.wrapper.iter().cloned().chain([this.into_os_string()]);
+        let program = match std::env::var_os(VARIABLE) {
+            Some(binary) => vec![binary],
+            None => vec![std::env::current_exe()?.into(), COMMAND.into()],
+        };
+        let mut words = self.wrapper.iter().cloned().chain(program);
         let mut command = Command::new(words.next().unwrap_or_default());
-        command.args(words).arg(COMMAND).args(verb).arg("--config").arg(&self.config);
-        command.envs(self.environment.iter().cloned()).stdin(Stdio::null());
+        command.args(words).args(verb).arg("--config").arg(&self.config);
         // Keep the drill's own environment from overriding the node's configuration.
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_configuration(name)) {
             command.env_remove(name);
+        }
+        command.envs(self.environment.iter().cloned()).stdin(Stdio::null());
+        if let Some(socket) = &self.socket {
+            command.stdin(socket.try_clone()?);
         }
         Ok(command)
     }

@@ -10,7 +10,7 @@ mod host;
 use std::time::Instant;
 
 use ankusa_drills_brokers::{Kafka, Relay};
-use ankusa_drills_replacement::{Coverage, Log, MAX_HOSTS, Sequence, Verdict};
+use ankusa_drills_replacement::{Coverage, Log, MAX_HOSTS, Sequence, Step, Verdict};
 use tokio::runtime::Runtime;
 
 use self::cluster::Processes;
@@ -34,6 +34,9 @@ const SEQUENCES: u64 = 20;
 
 /// A short run continues for up to this many sequences until it has acknowledged a hook and restored a backup.
 const COVERED_WITHIN: u64 = 5;
+
+/// The longest load, in milliseconds. Longer outages are affordable only in virtual time.
+const MAX_LOAD_MS: u64 = 5_000;
 
 /// The primary and the secondary.
 const BUCKETS: [&str; 2] = [BUCKET, "secondary"];
@@ -70,8 +73,13 @@ fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     let mut done = 0;
     while is_due(done) || !is_covered(&coverage) && done < COVERED_WITHIN {
         let seed = options.seed.wrapping_add(done);
-        let sequence =
+        let mut sequence =
             Sequence::generate_with(seed, if seed % 4 < 2 { Log::Kafka } else { Log::Bucket });
+        for (_, step) in &mut sequence.steps {
+            if let Step::Load { ms, .. } = step {
+                *ms = MAX_LOAD_MS.min(*ms);
+            }
+        }
         let verdict = run_sequence(&sequence, &runtime, &mut servers, &scratch)?;
         for finding in &verdict.findings {
             report.violated_as(finding.rule, format!("seed {}: {}", sequence.seed, finding.detail));

@@ -7,3 +7,4 @@ pub mod bucket_faults;
 pub(crate) mod catch_up;
 pub mod list_faults;
 pub mod restore_crash;
+pub(crate) mod sent_hooks;

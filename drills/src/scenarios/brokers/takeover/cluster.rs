@@ -4,10 +4,10 @@ use std::fmt::Display;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use ankusa_drills_proxy::Fault;
+use ankusa_drills_proxy::{Fault, Rule, When};
 use ankusa_drills_replacement::{
-    API_TENANT, Cluster, Config, Ctl, Damaged, Host, Link, Program, Request, Rng, Sequence,
-    SharedLedger, Signal, State, TopicChange, VolumeChange, api_source,
+    API_TENANT, Cluster, Config, Ctl, Damaged, Host, Link, Log, Outage, Program, Request, Rng,
+    Sequence, SharedLedger, Signal, State, TopicChange, VolumeChange, api_source,
 };
 use ankusa_drills_replay::control::Word;
 use futures_util::TryStreamExt;
@@ -37,6 +37,9 @@ const FROZEN_WITHIN: Duration = Duration::from_millis(100);
 /// The time for which a provider waits for a response.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(30);
 
+/// The delay of a late write to a bucket. It exceeds the time for which a hook waits with `intake.when_down: accept`.
+const LATE_BY: Duration = Duration::from_secs(3);
+
 pub(super) struct Processes<'a> {
     hosts: Vec<Machine>,
     runtime: &'a Runtime,
@@ -53,6 +56,25 @@ pub(super) struct Processes<'a> {
 
 fn text(error: impl Display) -> String {
     error.to_string()
+}
+
+/// Returns the rules of an outage of the requests whose target contains `holds`.
+fn rules(outage: Option<Outage>, holds: &str) -> Vec<Rule> {
+    let rule = |fault, method, after| Rule {
+        when: When { method, holds: holds.to_owned(), after, times: None },
+        fault,
+    };
+    match outage {
+        None => Vec::new(),
+        Some(Outage::Errors) => vec![rule(Fault::Reset, None, 0)],
+        Some(Outage::Hangs) => vec![rule(Fault::Blackhole, None, 0)],
+        Some(Outage::DeniesWrites) => [Method::PUT, Method::POST, Method::DELETE]
+            .map(|method| rule(Fault::status(403), Some(method), 0))
+            .into(),
+        Some(Outage::DelaysWrites { after }) => {
+            vec![rule(Fault::Late(LATE_BY), Some(Method::PUT), after)]
+        }
+    }
 }
 
 fn now_ms() -> u64 {
@@ -119,9 +141,13 @@ impl<'a> Processes<'a> {
     fn observe(&mut self) {
         let mut requests = Vec::new();
         for (host, machine) in self.hosts.iter().enumerate() {
-            for ((proxy, is_up), link) in machine.buckets.iter().zip(Link::ALL) {
+            for (proxy, link) in machine.buckets.iter().zip(Link::ALL) {
+                let is_up = matches!(
+                    machine.outages[link as usize],
+                    None | Some(Outage::DelaysWrites { .. })
+                );
                 requests.extend(
-                    proxy.take_seen().into_iter().filter(|_| *is_up).map(|seen| (seen, host, link)),
+                    proxy.take_seen().into_iter().filter(|_| is_up).map(|seen| (seen, host, link)),
                 );
             }
         }
@@ -199,6 +225,9 @@ impl Cluster for Processes<'_> {
     const LOAD: u64 = 10;
     const PATIENCE_MS: u64 = 120_000;
     const BOOT_MS: u64 = 10_000;
+    // Only the simulation checks times.
+    const ACK_MS: u64 = u64::MAX;
+    const RESTART_MS: u64 = u64::MAX;
 
     fn pass(&mut self, ms: u64) {
         let until = Instant::now() + Duration::from_millis(ms);
@@ -275,20 +304,33 @@ impl Cluster for Processes<'_> {
         Ok(self.hosts[host].flip(rng).map_err(text)?.then_some(None))
     }
 
-    fn set_link(&mut self, host: Host, link: Link, is_up: bool) -> Result<(), String> {
+    fn set_link(&mut self, host: Host, link: Link, outage: Option<Outage>) -> Result<(), String> {
         self.observe();
-        if let Some((proxy, was_up)) = self.hosts[host].buckets.get_mut(link as usize) {
-            proxy.break_by((!is_up).then(|| Fault::Reset.always()));
-            *was_up = is_up;
-        } else if std::mem::replace(&mut self.hosts[host].has_log, is_up) != is_up {
-            let relay = &mut self.servers.relays[host];
+        let Machine { buckets: [primary, secondary], outages, .. } = &mut self.hosts[host];
+        let before = std::mem::replace(&mut outages[link as usize], outage);
+        primary.break_by([rules(outages[0], ""), rules(outages[2], "intake")].concat());
+        secondary.break_by(rules(outages[1], ""));
+        if link != Link::Log || self.shared.setup.log != Log::Kafka {
+            return Ok(());
+        }
+        // The relay cannot distinguish writes from reads.
+        let is_closed = |outage| matches!(outage, Some(Outage::Errors | Outage::DeniesWrites));
+        let relay = &mut self.servers.relays[host];
+        if is_closed(outage) {
             self.runtime.block_on(relay.stop());
-            if is_up {
-                self.runtime.block_on(relay.listen()).map_err(text)?;
-            }
+        } else if is_closed(before) {
+            self.runtime.block_on(relay.listen()).map_err(text)?;
+        }
+        if outage.is_some() {
+            relay.pause()
+        } else {
+            relay.release()
         }
         Ok(())
     }
+
+    /// A write lands after [`LATE_BY`], or when the relay is released.
+    fn land_writes(&mut self) {}
 
     fn change_topic(&mut self, change: TopicChange) -> Result<(), String> {
         let (kafka, topic, count) = (&self.servers.kafka, &self.shared.topic, &mut self.partitions);
@@ -324,10 +366,17 @@ impl Cluster for Processes<'_> {
             let Request { number, path, header, body } = request;
             let headers: Vec<_> =
                 header.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            if let Ok(answer) =
-                connection.send(Method::POST, &path, &headers, body.into(), RESPONSE_WITHIN).await
+            if let Ok((answer, headers)) = connection
+                .exchange(Method::POST, &path, &headers, body.into(), RESPONSE_WITHIN)
+                .await
             {
-                ledger.enter().responded(number, answer.status.as_u16(), &answer.body);
+                let durability = headers.get("ankusa-durability").and_then(|it| it.to_str().ok());
+                ledger.enter().responded(
+                    number,
+                    answer.status.as_u16(),
+                    durability.unwrap_or_default(),
+                    &answer.body,
+                );
             }
         });
     }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use ankusa_drills_proxy::Proxy;
 use ankusa_drills_replacement::{
-    Config, Host, Log, PULL_SINK, PULLED, Program, Rng, Setup, SharedLedger, State, dispatch_config,
+    Config, Host, Log, Outage, PULL_SINK, PULLED, Program, Rng, Setup, SharedLedger, State,
+    dispatch_config,
 };
 use serde_json::{Value, json};
 
@@ -40,9 +41,10 @@ pub(super) struct Machine {
     pub(super) volume: PathBuf,
     pub(super) snapshot: PathBuf,
     pub(super) faults: Faults,
-    /// The links to the primary and the secondary, and whether each is up.
-    pub(super) buckets: [(Proxy, bool); 2],
-    pub(super) has_log: bool,
+    /// The links to the primary and the secondary.
+    pub(super) buckets: [Proxy; 2],
+    /// The state of those links, and of the link to the log.
+    pub(super) outages: [Option<Outage>; 3],
     pub(super) process: Option<Node>,
     pub(super) state: State,
     pub(super) is_paused: bool,
@@ -103,6 +105,9 @@ impl Shared {
             config["intake"] =
                 json!({"node_id": "node-a", "type": "bucket", "bucket": {"keep_ms": 1_000}});
         }
+        if self.setup.accepts_without_log {
+            config["intake"]["when_down"] = json!("accept");
+        }
         config
     }
 
@@ -130,11 +135,10 @@ impl Machine {
             scratch.subdirectory(&host.to_string())?,
             scratch.subdirectory(&format!("{host}/data"))?,
         );
-        let proxy =
-            async || Proxy::start(s3).await.or_cannot("start a proxy").map(|proxy| (proxy, true));
+        let proxy = async || Proxy::start(s3).await.or_cannot("start a proxy");
         let (buckets, faults) =
             ([proxy().await?, proxy().await?], Faults::new(&volume, directory.join("page"))?);
-        let config = shared.config(buckets.each_ref().map(|(proxy, _)| proxy.address()), broker);
+        let config = shared.config(buckets.each_ref().map(Proxy::address), broker);
         let [pull_port] = ports::free()?;
         Ok(Self {
             url: format!("{}/{host}", shared.receiver),
@@ -147,7 +151,7 @@ impl Machine {
             volume,
             faults,
             buckets,
-            has_log: true,
+            outages: [None; 3],
             process: None,
             state: State::Ended(None),
             is_paused: false,
