@@ -368,20 +368,17 @@ impl Cluster for SimCluster {
     }
 
     fn land_writes(&mut self) {
-        let log = |this: &mut Self| -> Vec<u8> {
-            this.objects(Link::Primary, "intake/")
-                .unwrap()
-                .into_iter()
-                .flat_map(|it| it.1)
-                .collect()
-        };
-        let before = log(self);
+        let mut before = self.objects(Link::Primary, "intake/").unwrap();
         for SimHost { buckets: [primary, secondary], log, bucket_log, .. } in &self.hosts {
             for late in [&primary.late, &secondary.late, &log.late, &bucket_log.late] {
                 late.lock().unwrap().drain(..).rev().for_each(|write| runtime().block_on(write));
             }
         }
-        let after = log(self);
+        let after = self.objects(Link::Primary, "intake/").unwrap();
+        // A trim can run meanwhile.
+        before.retain(|(key, _)| after.iter().any(|it| it.0 == *key));
+        let [before, after] =
+            [before, after].map(|objects| Vec::from_iter(objects.into_iter().flat_map(|it| it.1)));
         self.ledger.enter().landed(&before, &after);
     }
 
