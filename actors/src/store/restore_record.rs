@@ -90,11 +90,12 @@ impl ArchiveSearch {
     /// Continues the search that the backed-up store had not ended.
     pub(crate) fn inherit(&mut self, earlier: Self) {
         let mut since_ms = earlier.since_ms.max(self.since_ms.saturating_sub(SEARCH_MS));
+        let lowest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
+        // The host that was replaced first may have archived since the last pass, with its own seqs and clock.
+        self.next_seq = lowest(self.next_seq, earlier.next_seq);
         if !earlier.is_complete {
             since_ms = earlier.since_ms;
             self.days = self.days.union(earlier.days);
-            let lowest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
-            self.next_seq = lowest(self.next_seq, earlier.next_seq);
             self.list_from_seq = lowest(self.list_from_seq, earlier.list_from_seq);
         }
         self.since_ms = self.since_ms.min(since_ms);

@@ -13,6 +13,7 @@ mod cluster;
 mod control;
 mod links;
 mod logging;
+mod pinned;
 mod sources;
 
 use std::collections::BTreeMap;
