@@ -185,7 +185,6 @@ impl Recovery<'_> {
             fits = self.replay(&mut replay, found.partition, at.next()..end, &mut at).await?;
         }
         replay.warn_of_unroutable();
-
         if !self.is_draining {
             at.marks.watermark = Seq(at.next_seq.0.saturating_sub(1));
         }
@@ -194,8 +193,9 @@ impl Recovery<'_> {
         if at.next() >= found.extent.end {
             at.log.read_at_ms.get_or_insert(self.audit.clock.now_ms());
         }
+        // The steps above may have stored lower marks than those in `meta`.
         let is_unchanged = !(is_restored || is_continued)
-            && (at.marks, Some(at.next_seq)) == (meta.marks, marked_seq)
+            && (at.marks, Some(at.next_seq)) == (read_meta(self.store)?.marks, marked_seq)
             && self.store.get(Cf::Default, META_INTAKE_LOG)? == Some(at.log.encode());
         if !fits {
             self.leave_rest(&at, found.extent.end.max(end)).await?;

@@ -11,3 +11,11 @@ fn passes(sequence: &Sequence) {
 fn a_second_restore_finds_the_archived_hooks_of_a_first_host_whose_clock_is_behind() {
     passes(&Sequence::generate_with(3_668, Log::Kafka).only(&[5, 6, 39, 48, 51, 52, 60, 78]));
 }
+
+#[test]
+fn a_recovery_that_ends_at_its_initial_marks_stores_them() {
+    passes(
+        &Sequence::generate_with(3_876, Log::Bucket)
+            .only(&[2, 12, 13, 14, 15, 17, 18, 19, 20, 32, 34]),
+    );
+}
