@@ -39,7 +39,11 @@ pub async fn restore_order(targets: &[Target]) -> Vec<Target> {
 /// Returns the latest backup of a target, and its store id if that is known.
 async fn latest(target: &Target) -> Result<Option<(BackupId, Option<String>)>, BackupError> {
     let head = target.head(0).await?;
-    let Some(id) = head.latest() else { return Ok(None) };
+    let Some(mut id) = head.latest() else { return Ok(None) };
+    // A corrupt `LATEST` can contain a later id that names no backup.
+    if head.record.is_some() && head.unrecorded().is_some() {
+        id = target.current().await?.map_or(id, |current| current.latest);
+    }
     let store_id = match head.record {
         Some(record) => Some(record.store_id),
         None => target.manifest(id).await.ok().and_then(|it| it.manifest.store_id),

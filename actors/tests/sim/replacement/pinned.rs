@@ -19,3 +19,9 @@ fn a_recovery_that_ends_at_its_initial_marks_stores_them() {
             .only(&[2, 12, 13, 14, 15, 17, 18, 19, 20, 32, 34]),
     );
 }
+
+#[test]
+fn a_corrupt_pointer_does_not_make_the_secondary_look_newer() {
+    passes(&Sequence::generate_with(4_904, Log::Kafka));
+    passes(&Sequence::generate_with(2_656, Log::Bucket).only(&[0, 1, 3, 4, 17, 18, 19]));
+}
