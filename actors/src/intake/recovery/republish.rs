@@ -17,6 +17,11 @@ impl Recovery<'_> {
             let records = records(self.store, settings, &producer, page).await?;
             let count = records.len() as u64;
             if count > 0 && !self.request.dry_run {
+                if end == 0 {
+                    // A publish that fails can still land. The store must not take its records for another store's.
+                    at.log.add_writer(&at.writer, at.next_seq);
+                    self.write(self.finish(Ops::default(), at)).await?;
+                }
                 let partition = at.partition;
                 let position =
                     self.retry(|| self.intake.log.publish(partition, records.clone())).await?;
@@ -26,7 +31,6 @@ impl Recovery<'_> {
                     at.marks.offset = Some(position);
                 }
                 at.marks.watermark = last;
-                at.log.add_writer(&at.writer, last);
                 self.write(self.finish(Ops::default(), at)).await?;
             }
             self.progress.send_modify(|progress| progress.summary.republished += count);

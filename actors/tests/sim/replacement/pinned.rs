@@ -25,3 +25,8 @@ fn a_corrupt_pointer_does_not_make_the_secondary_look_newer() {
     passes(&Sequence::generate_with(4_904, Log::Kafka));
     passes(&Sequence::generate_with(2_656, Log::Bucket).only(&[0, 1, 3, 4, 17, 18, 19]));
 }
+
+#[test]
+fn a_store_knows_the_late_records_of_its_own_recovery() {
+    passes(&Sequence::generate_with(1_165, Log::Kafka));
+}
