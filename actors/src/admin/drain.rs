@@ -39,13 +39,14 @@ impl Admin {
     /// # Errors
     /// The store cannot be read.
     pub async fn remaining(&self) -> Result<Remaining, AdminError> {
+        // The pen is read first, because a running job moves its hooks to the queue.
+        let summaries = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX);
+        let page =
+            self.handles.store.scan(scan(Cf::Quarantine, summaries, MAX_QUARANTINED)).await?;
         let fields =
             [Field::Pending, Field::Scheduled, Field::Inflight, Field::Dead, Field::ArchivePending];
         let [pending, scheduled, inflight, dead, unarchived] = self.counters_together(fields)?;
         let deliveries = pending + scheduled + inflight;
-        let summaries = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX);
-        let page =
-            self.handles.store.scan(scan(Cf::Quarantine, summaries, MAX_QUARANTINED)).await?;
         Ok(Remaining { deliveries, dead, unarchived, quarantined: page.pairs.len() })
     }
 

@@ -130,11 +130,16 @@ impl Boot {
             millis(10).await;
         }
         admin.release_backlog(false).await.map_err(|error| error.to_string())?;
-        while admin.unfinished() != Ok(0) {
-            millis(100).await;
-        }
-        if self.settings.roles.storage {
-            let _ = admin.handles.archive.flush(&watch::Sender::default()).await;
+        // A stored replay job can commit a hook during the flush. The binary then exits 1, and the operator runs it again.
+        let mut flushed = None;
+        while flushed != Some(admin.handles.mark.get()) {
+            while admin.unfinished() != Ok(0) {
+                millis(100).await;
+            }
+            flushed = Some(admin.handles.mark.get());
+            if self.settings.roles.storage {
+                let _ = admin.handles.archive.flush(&watch::Sender::default()).await;
+            }
         }
         let left = admin.remaining().await.map_err(|error| error.to_string())?;
         stop(node).await;

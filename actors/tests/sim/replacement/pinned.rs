@@ -30,3 +30,8 @@ fn a_corrupt_pointer_does_not_make_the_secondary_look_newer() {
 fn a_store_knows_the_late_records_of_its_own_recovery() {
     passes(&Sequence::generate_with(1_165, Log::Kafka));
 }
+
+#[test]
+fn a_drain_is_repeated_if_a_job_releases_a_hook_during_its_flush() {
+    passes(&Sequence::generate_with(4_120, Log::Bucket).only(&[0, 1, 3, 4, 9, 12, 15, 16]));
+}
