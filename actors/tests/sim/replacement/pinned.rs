@@ -35,3 +35,8 @@ fn a_store_knows_the_late_records_of_its_own_recovery() {
 fn a_drain_is_repeated_if_a_job_releases_a_hook_during_its_flush() {
     passes(&Sequence::generate_with(4_120, Log::Bucket).only(&[0, 1, 3, 4, 9, 12, 15, 16]));
 }
+
+#[test]
+fn a_duplicate_of_a_logged_hook_is_lost_only_in_a_reported_gap() {
+    passes(&Sequence::generate_with(4_291, Log::Bucket).only(&[30, 32, 74, 75, 76, 77]));
+}

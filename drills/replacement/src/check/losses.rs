@@ -79,11 +79,13 @@ impl Check<'_> {
         if self.first_backup_with(hook).is_some() && !may_be_damaged {
             return Err("a backup contained it");
         }
-        if ack.is_local && self.was_protected(ack) && !may_be_damaged {
+        // A duplicate adds no copy to an original that was acked with its record.
+        let is_local = ack.is_local && (hook.is_local || hook.response != Response::Accepted);
+        if is_local && self.was_protected(ack) && !may_be_damaged {
             return Err("its node no longer showed `only_local_since_ms`");
         }
         // After the back-fill, a duplicate's ack relies on that backup.
-        let has_record = self.setup.is_dual && !(ack.is_local || hook.is_local && may_be_damaged);
+        let has_record = self.setup.is_dual && !(is_local || hook.is_local && may_be_damaged);
         // After a change of the topic, a new store may choose another partition than a predecessor that still runs.
         let is_logged = has_record && !ledger.has_topic_changed;
         let has_no_backup =
