@@ -167,6 +167,8 @@ pub struct Ledger {
     pub(crate) log_losses: Vec<Range<At>>,
     /// The hooks whose last record a late write has replaced.
     pub(crate) overwritten: BTreeMap<usize, At>,
+    /// The hooks of a failed upload that has replaced another store's segment.
+    pub(crate) misplaced: BTreeSet<usize>,
     pub(crate) has_topic_changed: bool,
     /// The reports of a gap in the log.
     pub(crate) gaps: Vec<At>,
@@ -285,6 +287,11 @@ impl Ledger {
     pub fn landed(&mut self, before: &[u8], after: &[u8]) {
         let gone = &numbers_in(before) - &numbers_in(after);
         self.overwritten.extend(gone.into_iter().map(|hook| (hook, self.now)));
+    }
+
+    /// Enters the bytes with which a late write has replaced a segment.
+    pub fn replaced_segment(&mut self, bytes: &[u8]) {
+        self.misplaced.extend(numbers_in(bytes));
     }
 
     /// Enters a delete of an object that has reached a bucket.

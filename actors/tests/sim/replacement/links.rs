@@ -158,6 +158,9 @@ impl Connection<SimBlob> {
                     let verb =
                         if old.is_some_and(|old| old != bytes) { "replaces" } else { "stores" };
                     ledger.enter().note(format!("a late write {verb} {key}"));
+                    if verb == "replaces" && key.ends_with(".seg") {
+                        ledger.enter().replaced_segment(&bytes);
+                    }
                     server.plant(&key, bytes);
                 }
             }

@@ -40,3 +40,11 @@ fn a_drain_is_repeated_if_a_job_releases_a_hook_during_its_flush() {
 fn a_duplicate_of_a_logged_hook_is_lost_only_in_a_reported_gap() {
     passes(&Sequence::generate_with(4_291, Log::Bucket).only(&[30, 32, 74, 75, 76, 77]));
 }
+
+#[test]
+fn a_failed_upload_over_the_segment_of_another_store_is_no_archived_copy() {
+    passes(
+        &Sequence::generate_with(3_575, Log::Kafka)
+            .only(&[0, 2, 8, 12, 14, 18, 19, 23, 31, 34, 37, 38, 39, 47, 49]),
+    );
+}

@@ -98,7 +98,8 @@ impl Check<'_> {
         // A store that began empty at the same time as another one, and lost the prefix to it, has no successor.
         let is_in_backups =
             ledger.backups.iter().any(|it| self.origin(it.store) == self.origin(hook.store));
-        if self.archived.contains(&number) && is_in_backups {
+        // No search reads a catalogued segment again. The loss of a hook that lands there must still be reported.
+        if self.archived.contains(&number) && is_in_backups && !ledger.misplaced.contains(&number) {
             return Err("the archive contains it");
         }
         if has_record {
