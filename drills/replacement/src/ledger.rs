@@ -180,6 +180,8 @@ pub struct Ledger {
     pub(crate) flips: Vec<Flip>,
     /// The reports of damaged hooks.
     pub(crate) damage_reports: Vec<At>,
+    /// The reports that a store has replaced a damaged hook by an intact copy.
+    pub(crate) repairs: Vec<(StoreId, At)>,
     /// The reports of a new store that an earlier one was not restored.
     pub(crate) predecessors: Vec<At>,
     /// The hooks of which a copy in the archive is damaged.

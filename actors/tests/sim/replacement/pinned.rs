@@ -48,3 +48,8 @@ fn a_failed_upload_over_the_segment_of_another_store_is_no_archived_copy() {
             .only(&[0, 2, 8, 12, 14, 18, 19, 23, 31, 34, 37, 38, 39, 47, 49]),
     );
 }
+
+#[test]
+fn a_repaired_store_may_purge_its_earlier_backups() {
+    passes(&Sequence::generate_with(3_898, Log::Kafka));
+}

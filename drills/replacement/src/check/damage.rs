@@ -43,7 +43,10 @@ impl Check<'_> {
             let delivered = ledger.deliveries.iter().find(|it| it.hook == number).map(|it| it.at);
             let ended =
                 ledger.flips.iter().find(|it| it.store == *store && it.at > *at).map(|it| it.at);
-            let until = delivered.into_iter().chain(ended).min().unwrap_or(At::NEVER);
+            let repaired =
+                ledger.repairs.iter().find(|it| it.0 == *store && it.1 > *at).map(|it| it.1);
+            let until =
+                delivered.into_iter().chain(ended).chain(repaired).min().unwrap_or(At::NEVER);
             if hook.kind.sinks().is_empty()
                 || self.may_be_erased(hook)
                 || !ledger.backup_damage.is_empty()

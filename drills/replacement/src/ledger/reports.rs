@@ -12,6 +12,7 @@ const GAP: &str = "intake_truncated: the intake log has a gap";
 const PREDECESSOR: [&str; 2] =
     ["although an earlier one has run", "after the loss or a rollback of its volume"];
 const DAMAGED: [&str; 2] = ["is damaged on the disk", "cannot archive an unreadable hook"];
+const REPAIRED: &str = "replaced a corrupt hook by its copy";
 
 impl Ledger {
     /// Enters a response to `ctl status`. Returns whether it shows no hook that is only on this host.
@@ -45,6 +46,9 @@ impl Ledger {
         if let Some((before, _)) = line.split_once(FELL_BACK) {
             let skipped = self.backups.iter().position(|backup| before.ends_with(&backup.id));
             self.fallbacks.extend(self.volumes[host].zip(skipped));
+        }
+        if line.contains(REPAIRED) {
+            self.repairs.extend(self.volumes[host].map(|store| (store, self.now)));
         }
         if line.contains(GAP) {
             self.gaps.push(self.now);
