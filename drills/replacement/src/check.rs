@@ -15,6 +15,9 @@ use crate::sequence::{Link, Setup};
 /// The most by which the ledger's time of an entry differs from the time on a host with a correct clock.
 const SLACK_MS: u64 = 250;
 
+/// The time in which a current node reads the records that other stores have written, in milliseconds.
+pub(crate) const CATCH_UP_MS: u64 = 2_500;
+
 /// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {

@@ -169,6 +169,8 @@ pub struct Ledger {
     pub(crate) overwritten: BTreeMap<usize, At>,
     /// The hooks of a failed upload that has replaced another store's segment.
     pub(crate) misplaced: BTreeSet<usize>,
+    /// The hooks of failed publishes to Kafka, with the moments at which their records landed.
+    pub(crate) late_records: Vec<(usize, At)>,
     pub(crate) has_topic_changed: bool,
     /// The reports of a gap in the log.
     pub(crate) gaps: Vec<At>,
@@ -294,6 +296,11 @@ impl Ledger {
     /// Enters the bytes with which a late write has replaced a segment.
     pub fn replaced_segment(&mut self, bytes: &[u8]) {
         self.misplaced.extend(numbers_in(bytes));
+    }
+
+    /// Enters the value of a record that lands after its publish has failed.
+    pub fn landed_record(&mut self, value: &[u8]) {
+        self.late_records.extend(numbers_in(value).into_iter().map(|hook| (hook, self.now)));
     }
 
     /// Enters a delete of an object that has reached a bucket.

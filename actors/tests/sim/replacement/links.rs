@@ -273,9 +273,12 @@ impl Blob for Connection<SimBlob> {
 impl IntakeLog for Connection<SimLog> {
     async fn publish(&self, partition: u32, records: Vec<LogRecord>) -> Result<u64, IntakeError> {
         self.exchange(None, async {
-            let late = records.clone();
-            self.admit(None, |server| async move { drop(server.publish(partition, late).await) })
-                .await?;
+            let (late, ledger) = (records.clone(), self.ledger.clone());
+            self.admit(None, |server| async move {
+                late.iter().for_each(|record| ledger.enter().landed_record(&record.value));
+                drop(server.publish(partition, late).await);
+            })
+            .await?;
             self.server.publish(partition, records).await
         })
         .await

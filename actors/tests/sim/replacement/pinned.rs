@@ -53,3 +53,8 @@ fn a_failed_upload_over_the_segment_of_another_store_is_no_archived_copy() {
 fn a_repaired_store_may_purge_its_earlier_backups() {
     passes(&Sequence::generate_with(3_898, Log::Kafka));
 }
+
+#[test]
+fn a_record_that_lands_after_the_recovery_follows_newer_hooks() {
+    passes(&Sequence::generate_with(845, Log::Kafka));
+}

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Check, Verdict};
+use super::{CATCH_UP_MS, Check, Verdict};
 use crate::cluster::Program;
-use crate::ledger::{At, Hook, Response, Run};
+use crate::ledger::{At, Delivery, Hook, Response, Run};
 use crate::load::Kind;
 
 impl Check<'_> {
@@ -31,8 +31,11 @@ impl Check<'_> {
             // A restore queues a hook again if it cannot read the index that shows that the hook is known.
             let unindexed = self.ledger.unindexed.get(&last.hook).filter(|at| **at < last.at);
             let damage = damage.or(unindexed.map(|_| "exempt_order_damaged_index"));
-            let exemption =
-                |newer: usize| damage.or(self.order_exemption(older.sent, &hooks[newer], last.at));
+            let exemption = |newer: usize| {
+                damage
+                    .or(self.order_exemption(older.sent, &hooks[newer], last.at))
+                    .or_else(|| self.found_late(last, &hooks[newer]))
+            };
             match newer.map(|newer| (exemption(newer.hook), newer.hook)).min() {
                 None => verdict.count("lanes_in_order", 1),
                 Some((Some(name), _)) => verdict.count(name, 1),
@@ -96,6 +99,19 @@ impl Check<'_> {
         let is_missing =
             !is_logged && runs().any(|run| !ledger.descends(run.store, hook.store, backed_up));
         is_missing.then_some("exempt_order_missing_hook")
+    }
+
+    /// Returns the documented reason for which the hook of `last` entered its lane behind `newer`.
+    fn found_late(&self, last: &Delivery, newer: &Hook) -> Option<&'static str> {
+        let (ledger, older) = (self.ledger, &self.ledger.hooks[last.hook]);
+        let began = ledger.run_of(newer)?.began;
+        let is_late = |(hook, at): &(usize, At)| {
+            *hook == last.hook
+                && (began..last.at).contains(at)
+                && at.ms + CATCH_UP_MS > newer.sent.ms
+        };
+        (older.store != newer.store && ledger.late_records.iter().any(is_late))
+            .then_some("exempt_order_late_record")
     }
 
     /// Whether, at the moment `at`, the operator had chosen another store after the one of this run.

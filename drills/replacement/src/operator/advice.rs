@@ -12,12 +12,10 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::Operator;
+use crate::check::CATCH_UP_MS;
 use crate::cluster::{Cluster, Ctl, Program, Signal, State, VolumeChange};
 use crate::filters::Sinks;
 use crate::sequence::{Host, Link, Step};
-
-/// The time in which a current node reads the records that other stores have written, in milliseconds.
-const CATCH_UP_MS: u64 = 2_500;
 
 /// The time after an outage in which a request may still hang, in milliseconds.
 const HANG_MS: u64 = 15_000;
