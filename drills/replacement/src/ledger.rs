@@ -171,6 +171,10 @@ pub struct Ledger {
     pub(crate) misplaced: BTreeSet<usize>,
     /// The hooks of failed publishes to Kafka, with the moments at which their records landed.
     pub(crate) late_records: Vec<(usize, At)>,
+    /// The ids of delivered hooks, if the receiver enters them.
+    pub(crate) ids: BTreeMap<usize, String>,
+    /// The ids of the hooks that a recovery has reported as collided, with the moments of the reports.
+    pub(crate) collisions: Vec<(String, At)>,
     pub(crate) has_topic_changed: bool,
     /// The reports of a gap in the log.
     pub(crate) gaps: Vec<At>,
@@ -301,6 +305,11 @@ impl Ledger {
     /// Enters the value of a record that lands after its publish has failed.
     pub fn landed_record(&mut self, value: &[u8]) {
         self.late_records.extend(numbers_in(value).into_iter().map(|hook| (hook, self.now)));
+    }
+
+    /// Enters the id that a node has given to the hook with this body.
+    pub fn identify(&mut self, body: &[u8], id: &str) {
+        self.ids.extend(numbers_in(body).pop_first().map(|hook| (hook, id.to_owned())));
     }
 
     /// Enters a delete of an object that has reached a bucket.

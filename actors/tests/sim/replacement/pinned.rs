@@ -58,3 +58,8 @@ fn a_repaired_store_may_purge_its_earlier_backups() {
 fn a_record_that_lands_after_the_recovery_follows_newer_hooks() {
     passes(&Sequence::generate_with(845, Log::Kafka));
 }
+
+#[test]
+fn a_collided_hook_follows_newer_hooks() {
+    passes(&Sequence::generate_with(4_793, Log::Bucket).only(&[4, 5, 9, 11, 12, 14, 17, 22]));
+}

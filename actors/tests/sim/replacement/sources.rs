@@ -112,6 +112,7 @@ impl Sink for Receiver {
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
+        self.ledger.enter().identify(&delivery.envelope.body, delivery.envelope.id.as_str());
         let is_replay = delivery.replay_id.is_some();
         if !self.ledger.enter().receive(&self.url, &delivery.envelope.body, is_replay) {
             return Outcome::Retry("the receiver is off".to_owned());

@@ -104,6 +104,11 @@ impl Check<'_> {
     /// Returns the documented reason for which the hook of `last` entered its lane behind `newer`.
     fn found_late(&self, last: &Delivery, newer: &Hook) -> Option<&'static str> {
         let (ledger, older) = (self.ledger, &self.ledger.hooks[last.hook]);
+        let mut collisions =
+            ledger.collisions.iter().filter(|it| (newer.sent..last.at).contains(&it.1));
+        if collisions.any(|(id, _)| ledger.ids.get(&last.hook) == Some(id)) {
+            return Some("exempt_order_collided");
+        }
         let began = ledger.run_of(newer)?.began;
         let is_late = |(hook, at): &(usize, At)| {
             *hook == last.hook

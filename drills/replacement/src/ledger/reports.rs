@@ -13,6 +13,7 @@ const PREDECESSOR: [&str; 2] =
     ["although an earlier one has run", "after the loss or a rollback of its volume"];
 const DAMAGED: [&str; 2] = ["is damaged on the disk", "cannot archive an unreadable hook"];
 const REPAIRED: &str = "replaced a corrupt hook by its copy";
+const COLLIDED: &str = "seq collision";
 
 impl Ledger {
     /// Enters a response to `ctl status`. Returns whether it shows no hook that is only on this host.
@@ -49,6 +50,9 @@ impl Ledger {
         }
         if line.contains(REPAIRED) {
             self.repairs.extend(self.volumes[host].map(|store| (store, self.now)));
+        }
+        if line.contains(COLLIDED) {
+            self.collisions.extend(field("id").map(|id| (id.to_owned(), self.now)));
         }
         if line.contains(GAP) {
             self.gaps.push(self.now);
