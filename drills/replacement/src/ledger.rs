@@ -50,6 +50,8 @@ pub(crate) struct Run {
     pub(crate) busy: At,
     /// The moments at which it was paused or told to stop.
     pub(crate) interrupted: Vec<At>,
+    /// If it has started without its log, the moment at which it queued the hooks that it lacked.
+    pub(crate) behind_until: At,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -390,6 +392,7 @@ impl Ledger {
             ended: At::NEVER,
             busy: self.now,
             interrupted: Vec::new(),
+            behind_until: At::default(),
         });
     }
 

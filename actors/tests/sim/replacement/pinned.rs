@@ -63,3 +63,12 @@ fn a_record_that_lands_after_the_recovery_follows_newer_hooks() {
 fn a_collided_hook_follows_newer_hooks() {
     passes(&Sequence::generate_with(4_793, Log::Bucket).only(&[4, 5, 9, 11, 12, 14, 17, 22]));
 }
+
+#[test]
+fn a_snapshot_that_starts_without_its_log_lacks_the_later_hooks_and_keys() {
+    passes(
+        &Sequence::generate_with(2_159, Log::Bucket)
+            .only(&[4, 28, 30, 31, 33, 35, 41, 42, 43, 45, 50, 52, 53, 55]),
+    );
+    passes(&Sequence::generate_with(4_885, Log::Kafka));
+}

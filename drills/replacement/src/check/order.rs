@@ -63,7 +63,9 @@ impl Check<'_> {
             let Some((original, first)) = first_of_key.insert(key, (number, retry)) else {
                 continue;
             };
-            if first.responded < retry.sent
+            if self.is_rolled_back_unread(first, retry) {
+                verdict.count("exempt_dedupe_rollback_without_log", 1);
+            } else if first.responded < retry.sent
                 && self.order_exemption(first.sent, first, retry.responded).is_none()
             {
                 verdict.violated(
@@ -109,6 +111,9 @@ impl Check<'_> {
         if collisions.any(|(id, _)| ledger.ids.get(&last.hook) == Some(id)) {
             return Some("exempt_order_collided");
         }
+        if self.is_rolled_back_unread(older, newer) {
+            return Some("exempt_order_rollback_without_log");
+        }
         let began = ledger.run_of(newer)?.began;
         let is_late = |(hook, at): &(usize, At)| {
             *hook == last.hook
@@ -117,6 +122,16 @@ impl Check<'_> {
         };
         (older.store != newer.store && ledger.late_records.iter().any(is_late))
             .then_some("exempt_order_late_record")
+    }
+
+    /// Whether a snapshot from before `older` has accepted `newer` before it could read the log.
+    fn is_rolled_back_unread(&self, older: &Hook, newer: &Hook) -> bool {
+        let ledger = self.ledger;
+        self.setup.accepts_without_log
+            && older.store != newer.store
+            && ledger.restores.iter().all(|it| it.store != newer.store)
+            && ledger.stores[newer.store].parent.is_some_and(|(_, at)| at < older.responded)
+            && ledger.run_of(newer).is_some_and(|run| newer.sent < run.behind_until)
     }
 
     /// Whether, at the moment `at`, the operator had chosen another store after the one of this run.

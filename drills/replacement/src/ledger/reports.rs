@@ -14,6 +14,8 @@ const PREDECESSOR: [&str; 2] =
 const DAMAGED: [&str; 2] = ["is damaged on the disk", "cannot archive an unreadable hook"];
 const REPAIRED: &str = "replaced a corrupt hook by its copy";
 const COLLIDED: &str = "seq collision";
+const WITHOUT_LOG: &str = "starting without the intake log";
+const CAUGHT_UP: &str = "queued hooks that another process";
 
 impl Ledger {
     /// Enters a response to `ctl status`. Returns whether it shows no hook that is only on this host.
@@ -53,6 +55,11 @@ impl Ledger {
         }
         if line.contains(COLLIDED) {
             self.collisions.extend(field("id").map(|id| (id.to_owned(), self.now)));
+        }
+        if line.contains(WITHOUT_LOG) {
+            self.update_run(host, |run, _| run.behind_until = At::NEVER);
+        } else if line.contains(CAUGHT_UP) {
+            self.update_run(host, |run, now| run.behind_until = run.behind_until.min(now));
         }
         if line.contains(GAP) {
             self.gaps.push(self.now);
