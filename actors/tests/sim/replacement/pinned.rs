@@ -72,3 +72,8 @@ fn a_snapshot_that_starts_without_its_log_lacks_the_later_hooks_and_keys() {
     );
     passes(&Sequence::generate_with(4_885, Log::Kafka));
 }
+
+#[test]
+fn a_local_hook_that_is_found_after_the_replay_follows_newer_hooks() {
+    passes(&Sequence::generate_with(3_650, Log::Kafka));
+}

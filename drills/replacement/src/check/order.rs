@@ -114,6 +114,14 @@ impl Check<'_> {
         if self.is_rolled_back_unread(older, newer) {
             return Some("exempt_order_rollback_without_log");
         }
+        // A local hook has no record, so only the archive can supply it.
+        let defers = |run: &Run| run.defers_archive && (older.sent..last.at).contains(&run.began);
+        if older.is_local
+            && self.first_backup_with(older).is_none()
+            && ledger.runs.iter().any(defers)
+        {
+            return Some("exempt_order_found_in_archive");
+        }
         let began = ledger.run_of(newer)?.began;
         let is_late = |(hook, at): &(usize, At)| {
             *hook == last.hook

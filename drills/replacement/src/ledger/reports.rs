@@ -16,6 +16,7 @@ const REPAIRED: &str = "replaced a corrupt hook by its copy";
 const COLLIDED: &str = "seq collision";
 const WITHOUT_LOG: &str = "starting without the intake log";
 const CAUGHT_UP: &str = "queued hooks that another process";
+const LOG_FIRST: &str = "the intake log is replayed first";
 
 impl Ledger {
     /// Enters a response to `ctl status`. Returns whether it shows no hook that is only on this host.
@@ -60,6 +61,9 @@ impl Ledger {
             self.update_run(host, |run, _| run.behind_until = At::NEVER);
         } else if line.contains(CAUGHT_UP) {
             self.update_run(host, |run, now| run.behind_until = run.behind_until.min(now));
+        }
+        if line.contains(LOG_FIRST) {
+            self.update_run(host, |run, _| run.defers_archive = true);
         }
         if line.contains(GAP) {
             self.gaps.push(self.now);
