@@ -169,6 +169,8 @@ pub struct Ledger {
     pub(crate) cuts: Vec<(Host, Link, At, At)>,
     /// The periods in which every record of the log was destroyed.
     pub(crate) log_losses: Vec<Range<At>>,
+    /// The hooks of the objects that the sequence has damaged or deleted in a log in a bucket.
+    pub(crate) destroyed_records: BTreeSet<usize>,
     /// The hooks whose last record a late write has replaced.
     pub(crate) overwritten: BTreeMap<usize, At>,
     /// The hooks of a failed upload that has replaced another store's segment.

@@ -77,3 +77,8 @@ fn a_snapshot_that_starts_without_its_log_lacks_the_later_hooks_and_keys() {
 fn a_local_hook_that_is_found_after_the_replay_follows_newer_hooks() {
     passes(&Sequence::generate_with(3_650, Log::Kafka));
 }
+
+#[test]
+fn a_hook_whose_record_followed_its_ack_is_lost_only_in_a_reported_gap() {
+    passes(&Sequence::generate_with(4_291, Log::Bucket));
+}

@@ -81,6 +81,9 @@ impl Check<'_> {
         }
         // A duplicate adds no copy to an original that was acked with its record.
         let is_local = ack.is_local && (hook.is_local || hook.response != Response::Accepted);
+        // A hook whose write completed after its ack is protected by that record, and needs no back-fill.
+        let is_local =
+            is_local && !(ledger.destroyed_records.contains(&number) && self.was_protected(ack));
         if is_local && self.was_protected(ack) && !may_be_damaged {
             return Err("its node no longer showed `only_local_since_ms`");
         }

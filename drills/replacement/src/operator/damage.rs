@@ -18,12 +18,14 @@ impl<C: Cluster> Operator<'_, C> {
         if damage == LogDamage::Flip {
             let newest = objects.into_iter().rev().nth(self.rng.below(3));
             let Some((key, mut bytes)) = newest else { return Ok(()) };
+            self.ledger.enter().destroyed_records.extend(numbers_in(&bytes));
             let at = self.rng.below(bytes.len());
             bytes[at] ^= 1 << self.rng.below(8);
             self.cluster.set_object(Link::Primary, &key, Some(bytes))?;
         } else {
             objects.truncate(objects.len().saturating_sub((damage == LogDamage::Expire).into()));
-            for (key, _) in objects {
+            for (key, bytes) in objects {
+                self.ledger.enter().destroyed_records.extend(numbers_in(&bytes));
                 self.cluster.set_object(Link::Primary, &key, None)?;
             }
         }
