@@ -56,7 +56,7 @@ fn a_repaired_store_may_purge_its_earlier_backups() {
 
 #[test]
 fn a_record_that_lands_after_the_recovery_follows_newer_hooks() {
-    passes(&Sequence::generate_with(845, Log::Kafka));
+    passes(&Sequence::generate_with(1_048, Log::Kafka));
 }
 
 #[test]
