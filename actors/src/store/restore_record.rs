@@ -58,6 +58,9 @@ pub(crate) struct ArchiveSearch {
     pub(crate) since_ms: u64,
     /// So is a hook with this seq or a higher one, whatever the clocks did. `None` if older stores have archived such seqs.
     pub(crate) next_seq: Option<u64>,
+    /// The `next_seq` of each complete search that this one continues, and the time at which that search would have ended.
+    #[serde(skip_serializing_if = "is_default")]
+    earlier_seqs: Vec<(u64, u64)>,
     /// The lowest seq that was unarchived in the backup. Every day is listed from here once; afterwards it is `None`.
     pub(crate) list_from_seq: Option<u64>,
     /// Each pass lists the days from its start on. Passes end with it, if the search is complete.
@@ -90,12 +93,17 @@ impl ArchiveSearch {
     /// Continues the search that the backed-up store had not ended.
     pub(crate) fn inherit(&mut self, earlier: Self) {
         let mut since_ms = earlier.since_ms.max(self.since_ms.saturating_sub(SEARCH_MS));
-        let lowest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
         // The host that was replaced first may have archived since the last pass, with its own seqs and clock.
-        self.next_seq = lowest(self.next_seq, earlier.next_seq);
-        if !earlier.is_complete {
+        self.earlier_seqs = earlier.earlier_seqs;
+        if earlier.is_complete {
+            self.earlier_seqs.extend(earlier.next_seq.map(|seq| (seq, earlier.days.to_ms)));
+            // The catalogue keeps every row that a search wants, so a bound must not outlive its search.
+            self.earlier_seqs.retain(|(_, to_ms)| *to_ms >= self.since_ms);
+        } else {
             since_ms = earlier.since_ms;
             self.days = self.days.union(earlier.days);
+            let lowest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
+            self.next_seq = lowest(self.next_seq, earlier.next_seq);
             self.list_from_seq = lowest(self.list_from_seq, earlier.list_from_seq);
         }
         self.since_ms = self.since_ms.min(since_ms);
@@ -119,7 +127,8 @@ impl ArchiveSearch {
 
     /// Whether the backup may lack this archived hook.
     pub(crate) fn wants(&self, id: HookId, seq: Seq) -> bool {
-        id.at_ms() >= self.since_ms || self.next_seq.is_some_and(|next| seq.0 >= next)
+        let mut bounds = self.earlier_seqs.iter().map(|(next, _)| *next).chain(self.next_seq);
+        id.at_ms() >= self.since_ms || bounds.any(|next| seq.0 >= next)
     }
 }
 
@@ -460,6 +469,20 @@ mod tests {
         let again =
             json!({"m:restore": record, "m:restore_log": log, "report": record.report(&log)});
         assert_eq!(again, golden);
+    }
+
+    #[test]
+    fn daily_restores_keep_each_seq_bound_for_seven_days() {
+        let after = |day: u64| {
+            let at_ms = day * 86_400_000;
+            ArchiveSearch::new(at_ms, at_ms, Some((Seq(day), Seq(day))))
+        };
+        let search = (2..=30).map(after).fold(after(1), |earlier, mut search| {
+            search.inherit(ArchiveSearch { is_complete: true, ..earlier });
+            search
+        });
+        assert_eq!([22, 23].map(|seq| search.wants(HookId::v7(0, 0), Seq(seq))), [false, true]);
+        assert_eq!(json!(search)["earlier_seqs"][0], json!([23, 2_592_000_000_u64]));
     }
 
     #[test]
