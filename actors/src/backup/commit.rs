@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use super::access::is_forbidden;
 use super::head::Head;
 use super::run::Uploader;
-use super::standing::{Identity, behind};
+use super::standing::{Identity, behind, read_lineage};
 use super::target::{backup_ids, manifest_key};
 use super::{Access, BackupError, Target, TargetName};
 use crate::model::backup::lineage::LineageRecord;
@@ -144,8 +144,15 @@ impl Uploader {
             return Err(target.unreachable(LATEST_KEY, BlobError::Deadline));
         }
         let destination = self.destinations.entry(target.name).or_default();
-        let head = target.head(destination.number).await?;
+        let mut head = target.head(destination.number).await?;
         destination.number = head.number;
+        // A fallback passes a corrupt `LATEST`. In a record or among the ancestors, its id would stand for real backups.
+        if let Some(id) = head.unrecorded().filter(|_| head.record.is_some())
+            && read_lineage(&self.args.source.store)?.fallback.is_some()
+            && target.is_stray(id).await?
+        {
+            head.pointer = None;
+        }
         Ok(head)
     }
 

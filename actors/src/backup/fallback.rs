@@ -23,7 +23,7 @@ use crate::store::StoreHandle;
 pub(crate) struct Current {
     pub(crate) latest: BackupId,
     /// The id in a corrupt `LATEST` that names no backup.
-    pub(crate) stray: Option<BackupId>,
+    stray: Option<BackupId>,
     /// The error is the reason why no earlier backup can be checked.
     pub(crate) summary: Result<Summary, &'static str>,
     ancestors: Ancestors,
@@ -93,6 +93,16 @@ impl Target {
         let ancestors = record.ancestors;
         let latest = record.backup.filter(|id| ancestors.contains(*id));
         Ok(latest.map(|latest| Current { latest, stray, summary, ancestors }))
+    }
+
+    /// Whether `LATEST` contains this id only because it is corrupt.
+    pub(super) async fn is_stray(&self, id: BackupId) -> Result<bool, BackupError> {
+        match self.manifest(id).await {
+            Err(BackupError::ManifestInvalid { .. }) => {
+                Ok(self.current().await?.is_some_and(|it| it.stray == Some(id)))
+            }
+            read => read.map(|_| false),
+        }
     }
 
     /// Returns the latest backup of `current`, and the sound ones that it descends from.

@@ -111,7 +111,7 @@ impl Restore<'_> {
         }
         let row = kv.get(Cf::Default, META_LINEAGE)?;
         let mut lineage = row.and_then(|row| Lineage::decode(&row)).unwrap_or_default();
-        lineage.ancestors.extend(current.stray.into_iter().chain([current.latest]));
+        lineage.ancestors.extend([current.latest]);
         lineage.fallback = Some(fallback);
         let mut batch = Batch::default();
         batch.put(Cf::Default, META_LINEAGE, &lineage.encode());

@@ -287,3 +287,30 @@ async fn hooks_that_were_accepted_without_the_log_prevent_a_fallback() {
     site.damage_after(during);
     site.refuses("accepted without the log").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_pointer_gives_no_claim_to_the_newer_backups_of_an_unreachable_target() {
+    let secondary = SimBlob::empty();
+    let site = Site { secondary: Some(secondary.clone()), ..Site::new() };
+    let (old, _, last) = site.run().await;
+    site.primary.fail(down(BlobVerb::List));
+    back_up(&old, "third-hook").await;
+    let newer = latest(&secondary).id;
+    assert!(newer > last);
+    old.node.stop(Duration::from_secs(60)).await;
+    site.primary.heal();
+    // A flipped bit in the time leaves the bits of the writer unchanged.
+    let stray = BackupId::after(None, 1 << 45, last.writer_bits().into());
+    site.primary.plant(LATEST, stray.to_string());
+    secondary.fail(down(BlobVerb::List));
+    let downloaded = site.download(true).await.unwrap();
+    assert_eq!(downloaded.1.backup, last);
+    let new = site.boot(restore(downloaded).await).await;
+    secondary.heal();
+    for _ in 0..12 {
+        new.accept("later-hook").await;
+        secs(3_600).await;
+    }
+    assert!(secondary.keys().contains(&manifest(newer)));
+    assert!((newer..stray).contains(&latest(&site.primary).id));
+}
