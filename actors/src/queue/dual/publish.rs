@@ -16,7 +16,7 @@ use super::handle::{Destination, LOG_WAIT};
 use super::logged::LoggedHook;
 use crate::model::envelope::EnvelopeError;
 use crate::model::ids::Seq;
-use crate::model::intake::LogRecord;
+use crate::model::intake::{LogIdentity, LogRecord};
 use crate::ports::{Appended, IntakeClass, IntakeError, IntakeEvent, IntakeHalf};
 
 /// The delay after a pass of the reconciler that had nothing to do.
@@ -24,6 +24,9 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A first attempt assumes a link that is this many times faster than the slowest.
 const FIRST_UPLOAD_SPEEDUP: u32 = 32;
+
+/// The first publish of a process creates two objects in a bucket, so it gets twice the time, up to this.
+const FIRST_PUBLISH_LIMIT: Duration = Duration::from_secs(8);
 
 /// The delay between two checks that the log is reachable.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,7 +111,10 @@ impl IntakeHandle {
         failures: u32,
     ) -> Result<(Destination, Appended), IntakeError> {
         let to = self.destination(records.len() as u64);
-        let (log, limit) = (&self.setup().log, self.settings().publish_timeout);
+        let (log, mut limit) = (&self.setup().log, self.settings().publish_timeout);
+        if to.confirmations == 0 && log.kind() == LogIdentity::BUCKET {
+            limit = limit.max(FIRST_PUBLISH_LIMIT.min(2 * limit));
+        }
         let upload = log.upload_time(records.iter().map(|record| record.value.len()).sum());
         let limit =
             limit + upload / (FIRST_UPLOAD_SPEEDUP >> failures.min(FIRST_UPLOAD_SPEEDUP.ilog2()));

@@ -69,8 +69,22 @@ async fn a_failing_trim_needs_attention_until_one_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_hook_after_a_start_gets_time_for_its_spacer() {
+    let (mut world, bucket) = moved().await;
+    world.accept("before").await;
+    secs(3).await;
+    world.stop().await;
+    connect(&mut world, &bucket);
+    world.boot().await;
+    // A create and its verification fit into the limit, and a third request does not.
+    bucket.slow(Duration::from_millis(800));
+    world.accept("first").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_large_hook_gets_more_time_until_its_upload_succeeds() {
     let (world, bucket) = moved().await;
+    world.accept("the first publish has its own limit").await;
     bucket.slow(Duration::from_millis(1_200));
     assert_eq!(world.send(&"x".repeat(300_000)).await, CommitAnswer::Unknown);
     world.settle().await;

@@ -83,7 +83,7 @@ pub(crate) struct Destination {
     pub(crate) epoch: u64,
     /// A lower bound of the partition's end after the call.
     min_end: u64,
-    confirmations: u64,
+    pub(crate) confirmations: u64,
 }
 
 /// The part of the partition that is not accounted for.
