@@ -206,6 +206,8 @@ health:
   sink_error_window_ms: 5000
   # The delivery target, in milliseconds, > 0. A delivery, the archive, an erase or a job that has waited longer needs attention.
   late_after_ms: 900000
+  # The number of refused, quarantined or dead hooks of one source or sink that is critical after that target, 1 to 1000000.
+  critical_from: 10
 
 batcher:
   # Parallel batchers, 1 to 64. One cannot keep two cores busy; many only contend for the single Writer.
@@ -1319,6 +1321,7 @@ intake:
       password: null
   # The time limit of one publish, 100 to 14999. After it, the publish is repeated in the background. With when_down reject,
   # the connections of its hooks are closed without a response. Default 2000, or 8000 with type bucket.
+  # The first publish to a bucket after a start gets twice the time, up to 8000.
   publish_timeout_ms: 2000
   # The age at which a hook with an unfinished half is reported as stuck, 1000 to 600000. Retries continue. Default 20000.
   reconcile_deadline_ms: 20000

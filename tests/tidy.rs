@@ -34,6 +34,8 @@ mod sizes;
 mod source;
 #[path = "tidy/tasks.rs"]
 mod tasks;
+#[path = "tidy/types.rs"]
+mod types;
 #[path = "tidy/words.rs"]
 mod words;
 
@@ -59,6 +61,7 @@ const RULES: &[Rule] = &[
     words::forbidden_words_and_options_are_absent,
     homes::singleton_rows_are_in_their_table,
     homes::sinks_are_matched_by_kind,
+    types::decisions_read_types,
     docs::links_resolve,
     docs::pointers_resolve,
     docs::the_index_lists_every_page,

@@ -46,9 +46,15 @@ pub use drain::Remaining;
 pub use dump::{Dump, DumpCursor};
 pub use erase::EraseError;
 pub use hooks::describe_hook;
+#[doc(hidden)]
+pub use quarantine::{QuarantineEntry, QuarantineList};
 pub use recount::recounted;
 pub use reload::SinkEffect;
+#[doc(hidden)]
+pub use replays::JobReply;
 pub use replays::ReplayRequestError;
+#[doc(hidden)]
+pub use sinks::SinkEntry;
 pub use sinks::{Backlog, SinkError, SinkReport, SinkStatus};
 pub use sources::{Deliveries, SourceError};
 pub use tenants::TenantCursor;

@@ -1,7 +1,8 @@
 //! The health of the node, measured by what happens to hooks.
 //!
 //! [`Health`] is one reading of every area. The attention list, the states of sources and sinks, and the gauges are
-//! functions of it. A *finding* is one problem of one source, sink or other subject; an *item* shows one or several findings.
+//! functions of it. A *finding* is one problem of one source, sink or other subject; an *item* shows the findings of one kind,
+//! and an *incident* those of one thing, such as a bucket.
 //!
 //! | Module | Findings |
 //! | --- | --- |
@@ -20,6 +21,7 @@ mod causes;
 mod copies;
 mod delays;
 mod findings;
+mod incidents;
 mod items;
 mod kinds;
 mod losses;
@@ -32,29 +34,36 @@ mod sinks;
 mod sources;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
+mod things;
 mod words;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 pub(crate) use self::copies::BackupHealth;
 use self::copies::{ArchiveHealth, IntakeHealth};
 pub use self::findings::{Findings, Severity};
+pub use self::incidents::Incident;
 pub use self::items::Item;
 pub use self::kinds::Kind;
 pub use self::ready::Probe;
 pub(crate) use self::ready::ReadyChecks;
+pub(crate) use self::refusals::of_debt;
 pub(crate) use self::sinks::SinkFacts;
 pub use self::sinks::{SinkReport, SinkStatus};
 pub use self::sources::{SourceHealth, SourceState};
+pub use self::words::quoted;
 use crate::catch_up::CatchUpStatus;
-use crate::dispatch::inspect::backlog::Backlog;
+use crate::dispatch::inspect::backlog::{Backlog, Backlogs};
+use crate::dispatch::inspect::quarantined::Quarantined;
 use crate::erase::Erasing;
 use crate::lifecycle::LifecycleStatus;
 pub use crate::monitor::HealthSettings;
 use crate::monitor::Memory;
 use crate::ports::DiskRoom;
 use crate::replay::JobView;
+use crate::sources::debts::{Debt, Debtor};
 use crate::sources::tally::{Burst, PathTally, Requests};
 use crate::store::gaps::Period;
 use crate::store::losses::{Dismissal, Key, Losses};
@@ -90,6 +99,8 @@ pub struct Health {
     pub(crate) key_failures: Vec<(String, String)>,
     pub(crate) has_source_store: bool,
     pub(crate) is_source_store_down: bool,
+    pub(crate) debts: BTreeMap<Debtor, std::sync::Arc<Debt>>,
+    pub(crate) collisions: BTreeMap<String, crate::sources::bodies::Collisions>,
     /// The paths and senders that have had a failure.
     pub(crate) paths: BTreeMap<String, PathTally>,
     pub(crate) senders: BTreeMap<IpAddr, Requests>,
@@ -103,7 +114,8 @@ pub struct Health {
     pub(crate) lacks_sinks: bool,
     /// The node's counter, which is known before the first count by sink.
     pub(crate) dead: Option<u64>,
-    pub(crate) quarantined: u64,
+    pub(crate) quarantined: BTreeMap<String, Quarantined>,
+    pub(crate) backlogs: Option<Arc<Backlogs>>,
     pub(crate) check_in_error: Option<String>,
 
     pub(crate) archive: Option<ArchiveHealth>,

@@ -7,20 +7,42 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::store::uptime::Uptime;
+
 /// The settings of the health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HealthSettings {
     /// The delivery target: the age at which unfinished work is late.
     pub late_after: Duration,
+    /// The number of a source's or a sink's owed hooks, older than the target, from which they are critical.
+    #[doc(hidden)]
+    pub critical_from: u64,
+    #[doc(hidden)]
+    pub places: Places,
     /// False for a simulation in which the monitor's writes would take the faults that are meant for others.
     pub(crate) is_monitored: bool,
 }
 
 impl Default for HealthSettings {
     fn default() -> Self {
-        Self { late_after: Duration::from_secs(900), is_monitored: true }
+        Self {
+            late_after: Duration::from_secs(900),
+            critical_from: 10,
+            places: Places::default(),
+            is_monitored: true,
+        }
     }
+}
+
+/// The names of the object stores, such as `the bucket s3://hooks`. `None` is the store's disk, or a log in a broker.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Places {
+    pub archive: Option<String>,
+    pub backups: Option<String>,
+    pub claims: Option<String>,
+    pub log: Option<String>,
 }
 
 /// The position of each unfinished piece of work, by a name, and the time since which it has been there.
@@ -39,6 +61,7 @@ pub(crate) struct Memory {
     /// The number of panics in the process, and the time at which it last grew.
     pub(crate) panics: (u64, Option<Instant>),
     pub(crate) unused_sockets: Vec<String>,
+    pub(crate) uptime: Option<Uptime>,
 }
 
 /// Cheap to clone; survives restarts.

@@ -4,6 +4,9 @@
 //! publishes a new [`SourceSet`] in the [`SourceTable`]. A lookup takes no lock and never waits, and the set that it
 //! returns is immutable.
 
+pub(crate) mod bodies;
+pub(crate) mod debts;
+pub(crate) mod reasons;
 mod recovered;
 mod table;
 pub(crate) mod tallies;

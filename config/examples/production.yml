@@ -33,6 +33,8 @@ history: {retention_days: 7, max_bytes: 2GiB}
 quarantine: {retention_days: 30, rate: 200, burst: 10000}
 # Retries a failing delivery for three days, which outlasts a weekend. It then becomes a dead letter.
 dispatch: {retry: {max_elapsed_ms: 3d}}
+# One hook that is still undelivered after 15 minutes is critical, and fails `ankusa ctl status --check`.
+health: {critical_from: 1}
 
 # With as_provider, a worker that verifies the provider's signature stays unchanged: verify.secret must be the secret that it
 # already has. A sink's own secret adds the node's signature, which a new worker can verify instead.

@@ -19,6 +19,7 @@ config:
   history: {retention_days: 7, max_bytes: 2GiB}
   quarantine: {retention_days: 30, rate: 200, burst: 10000}
   dispatch: {retry: {max_elapsed_ms: 3d}}
+  health: {critical_from: 1}
   wal: {type: dual}
   intake: {type: bucket, when_down: accept, max_record_bytes: 33MiB}
   backup:

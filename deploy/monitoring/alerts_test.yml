@@ -13,6 +13,44 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 17m
         exp_samples: [{labels: '{alertname="AnkusaCritical"}', value: 1}]
+  # Each incident pages once, and a scanner that fills the quarantine never does. After 20 minutes, each is repaired or
+  # dismissed, but the hooks that `log` refused are still owed.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_attention{job="ankusa", instance="secret", kind="source_accepting_none", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="secret", kind="quarantined_hooks", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_source_accepting_none{job="ankusa", instance="secret", source_id="a"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="sender", kind="quarantined_hooks", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="bucket", kind="hooks_only_local", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="bucket", kind="archive_failing", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="bucket", kind="backup_failing", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="log", kind="not_ready", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="log", kind="archive_failing", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="log", kind="source_rejecting", severity="critical"}', values: 1x60}
+      - {series: 'ankusa_intake_ready{job="ankusa", instance="log"}', values: 0x20 1x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="crashes", kind="node_unavailable", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="broker", kind="dead_letters", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="broker", sink="kafka"}', values: 0+1x20 20x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="busy", kind="source_rejecting", severity="critical"}', values: 1x20 0x39}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="busy", outcome="overload"}', values: 0+1x20 20x39}
+      - {series: 'ankusa_attention{job="ankusa", instance="scanned", kind="source_rejecting", severity="critical"}', values: 0x60}
+      - {series: 'ankusa_attention{job="ankusa", instance="scanned", kind="source_rejecting", severity="warning"}', values: 1x60}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="scanned", outcome="quarantine_full"}', values: 0+1x60}
+    promql_expr_test:
+      - expr: count by (instance, alertname) (ALERTS{severity="critical", alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{instance="secret", alertname="AnkusaSourceAcceptingNone"}', value: 1}
+          - {labels: '{instance="sender", alertname="AnkusaCritical"}', value: 1}
+          - {labels: '{instance="bucket", alertname="AnkusaCritical"}', value: 1}
+          - {labels: '{instance="log", alertname="AnkusaIntakeLogDown"}', value: 1}
+          - {labels: '{instance="crashes", alertname="AnkusaCritical"}', value: 1}
+          - {labels: '{instance="broker", alertname="AnkusaBrokerMisconfigured"}', value: 1}
+          - {labels: '{instance="busy", alertname="AnkusaHooksRefused"}', value: 1}
+      - expr: count by (instance, alertname) (ALERTS{severity="critical", alertstate="firing"})
+        eval_time: 23m
+        exp_samples:
+          - {labels: '{instance="log", alertname="AnkusaCritical"}', value: 1}
   # The other nodes page through a specific alert, or have dismissed their loss.
   - interval: 1m
     input_series:
@@ -35,7 +73,7 @@ tests:
           - exp_labels: {job: ankusa, instance: bad, kind: path_rejecting, severity: critical}
             exp_annotations:
               summary: "bad needs attention: path_rejecting"
-              remedy: "Run `ankusa ctl status`, which shows the item of this kind with its subject and its remedy. After you have dealt with a loss, run `ankusa ctl attention dismiss ID`."
+              remedy: "Run `ankusa ctl status`, which shows the cause and the next step. After you have dealt with a loss, run `ankusa ctl attention dismiss ID`."
               runbook: docs/reference/alerts.md#ankusacritical
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaCritical", alertstate="firing"}

@@ -5,7 +5,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ankusa_actors::backup::{Progress, Target, Verification, list_backups, verification_report};
+use ankusa_actors::backup::{
+    Progress, Target, TargetName, TargetReply, Verification, list_backups, verification_report,
+};
+use ankusa_actors::model::backup::lineage::Fallback;
 use ankusa_actors::model::backup::{BackupId, Manifest, random_token};
 use ankusa_actors::node::Restored;
 use ankusa_actors::ports::{Blob, Clock, Cpu, Engine, Entropy};
@@ -16,6 +19,7 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use super::ctl::reply::{self, Reply};
 use super::handover::Handover;
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_completion};
 use crate::config::sections::backup::on_store_disk;
@@ -76,7 +80,7 @@ pub(super) fn parse_id(text: &str) -> Result<BackupId, &'static str> {
 pub(super) fn run(BackupArgs { common, command }: &BackupArgs) -> ExitCode {
     match command {
         BackupCommand::List => with_session(common, Needs::Backups, async |session| {
-            Ok(show_list(&list_backups(&session.targets).await, common.json))
+            show_list(&list_backups(&session.targets).await, common.json)
         }),
         BackupCommand::Verify => with_session(common, Needs::Backups, async |session| {
             let mut verifications = Vec::new();
@@ -85,7 +89,7 @@ pub(super) fn run(BackupArgs { common, command }: &BackupArgs) -> ExitCode {
                 verifications.push(session.with_bar("verifying", verification).await);
             }
             session.warn(None).await;
-            Ok(show_verification(&verification_report(&verifications), common.json))
+            show_verification(&verification_report(&verifications), common.json)
         }),
         // A rehearsal must fail if a replacement would.
         BackupCommand::Rehearse { scratch } => with_session(common, Needs::All, async |session| {
@@ -99,7 +103,7 @@ pub(super) fn restore(args: &RestoreArgs) -> ExitCode {
         let store = session.config.instance_dir().join("store");
         let path = args.to.as_deref().unwrap_or(&store);
         let _handover = Handover::to_owner_of(&store).with_store(path);
-        let mut report = session.restore(path, args.backup, 0, &stop_signal()?).await?;
+        let (mut report, _) = session.restore(path, args.backup, 0, &stop_signal()?).await?;
         report["path"] = json!(path.to_string_lossy());
         Ok(show(&report, args.common.json))
     })
@@ -204,7 +208,7 @@ impl Session {
         wanted: Option<BackupId>,
         spare_bytes: u64,
         stopped: &watch::Receiver<bool>,
-    ) -> Result<Value, String> {
+    ) -> Result<(Value, Restored), String> {
         let failed =
             |error: RestoreError| format!("cannot restore into {}: {error}", path.display());
         let (directory, contents) =
@@ -239,22 +243,22 @@ impl Session {
                 .map(|target| target.no_backup().to_string())
                 .collect::<String>()
         };
-        let Restored { target, manifest, first_error, fallback } =
-            restored.ok_or_else(no_backup)?;
+        let restored = restored.ok_or_else(no_backup)?;
+        let Restored { target, manifest, first_error, fallback } = &restored;
         let mut report = json!({
             "target": target.as_str(),
             "id": manifest.id,
             "files": manifest.files.len(),
             "bytes": manifest.bytes(),
             "next_seq": manifest.next_seq,
-            "data_age_ms": age_ms(&manifest),
+            "data_age_ms": age_ms(manifest),
             "recovery_ms": started.elapsed().as_millis(),
         });
-        if let Some((fallback, error)) = fallback.zip(first_error) {
+        if let Some((fallback, error)) = fallback.zip(first_error.as_ref()) {
             report["corrupt_backup_id"] = json!(fallback.latest);
             report["corruption"] = json!(error.to_string());
         }
-        Ok(report)
+        Ok((report, restored))
     }
 
     async fn rehearse(&self, parent: Option<&Path>, json: bool) -> Result<ExitCode, String> {
@@ -266,18 +270,17 @@ impl Session {
             // A node may be running on the same disk.
             let (spare_bytes, stop, began) =
                 (self.config.store.resume_free_bytes, stop_signal()?, Instant::now());
-            let mut report = self.restore(&path, None, spare_bytes, &stop).await?;
+            let (mut report, restored) = self.restore(&path, None, spare_bytes, &stop).await?;
             let booted = rehearsal::boot(&self.config, &path, &stop).await;
-            if let Some(summary) =
-                booted.map_err(|why| format!("a replacement would not start: {why}"))?
-            {
+            let intake = booted.map_err(|why| format!("a replacement would not start: {why}"))?;
+            if let Some(summary) = intake {
                 report["intake"] = json!(summary);
             }
             report["recovery_ms"] = json!(began.elapsed().as_millis());
             let engine = RocksEngine::new(&path, rocks_options(&self.config));
             let recount =
                 recount_offline(&engine, false).await.map_err(|error| error.to_string())?;
-            Ok::<_, String>((report, recount))
+            Ok::<_, String>((report, restored, intake, recount))
         };
         let rehearsed = rehearsed.await;
         if let Err(error) = std::fs::remove_dir_all(&path)
@@ -285,22 +288,22 @@ impl Session {
         {
             print_error(format_args!("cannot remove {}: {error}", path.display()));
         }
-        let (mut report, recount) = rehearsed?;
+        let (mut report, Restored { target, first_error, fallback, .. }, intake, recount) =
+            rehearsed?;
         report["rows"] = json!(recount.counted.rows);
         report["wrong_counters"] = json!(recount.counted.wrong.len());
-        let warnings = self.warn(report["target"].as_str()).await;
+        let warnings = self.warn(Some(target.as_str())).await;
         if json {
             report["warnings"] = json!(warnings);
         }
         let printed = show(&report, json);
-        if report["intake"]["lost_positions"].as_u64() > Some(0) {
+        if intake.is_some_and(|summary| summary.lost_positions > 0) {
             return Err("intake_truncated: a replacement would lose the hooks in a gap of the intake log; run `ankusa ctl backup now`".to_owned());
         }
         // As in disk mode, a rehearsal passes with the secondary's copy of the latest backup.
-        let is_copy =
-            report["target"] == "secondary" && report["id"] == report["corrupt_backup_id"];
-        if let Some(error) = report["corruption"].as_str().filter(|_| !is_copy) {
-            let id = ctl::cell(&report["id"]);
+        if let Some((Fallback { restored: id, latest }, error)) = fallback.zip(first_error)
+            && !(target == TargetName::Secondary && id == latest)
+        {
             return Err(format!(
                 "{error}. A replacement would start from backup {id}; run `ankusa ctl backup verify`, and then `ankusa ctl backup now`"
             ));
@@ -337,28 +340,26 @@ pub(super) fn show(report: &Value, json: bool) -> ExitCode {
 }
 
 /// Prints the result of [`list_backups`]. A target that cannot be listed is a failure.
-pub(super) fn show_list(report: &Value, json: bool) -> ExitCode {
+pub(super) fn show_list(report: &Value, json: bool) -> Result<ExitCode, String> {
     let rows = || json!({"backups": report["backups"]});
     let printed = print(&if json { format!("{report}\n") } else { ctl::table("backups", &rows()) });
-    fail_on(report["errors"].as_array().into_iter().flatten(), printed)
+    Ok(fail_on(reply::read(&report["errors"])?, printed))
 }
 
 /// Prints the result of [`verification_report`]. A target without a valid backup is a failure.
-pub(super) fn show_verification(report: &Value, json: bool) -> ExitCode {
-    let targets = report["targets"].as_array().into_iter().flatten();
-    let (bad, good): (Vec<_>, Vec<_>) = targets.partition(|target| target.get("error").is_some());
+pub(super) fn show_verification(report: &Value, json: bool) -> Result<ExitCode, String> {
+    let targets: Vec<Reply<TargetReply>> = reply::read(&report["targets"])?;
+    let good: Vec<_> =
+        targets.iter().filter(|it| matches!(***it, TargetReply::Verified { .. })).collect();
     let table = || ctl::table("verified backups", &json!({"verified backups": good}));
     let printed = print(&if json { format!("{report}\n") } else { table() });
-    fail_on(bad, printed)
+    Ok(fail_on(targets, printed))
 }
 
-fn fail_on<'a>(errors: impl IntoIterator<Item = &'a Value>, otherwise: ExitCode) -> ExitCode {
-    errors.into_iter().fold(otherwise, |_, error| {
-        print_error(format_args!(
-            "{}: {}",
-            ctl::cell(&error["target"]),
-            ctl::cell(&error["message"])
-        ));
+fn fail_on(targets: Vec<Reply<TargetReply>>, otherwise: ExitCode) -> ExitCode {
+    targets.iter().fold(otherwise, |code, it| {
+        let TargetReply::Failed { target, message, .. } = &**it else { return code };
+        print_error(ctl::cell(&format!("{target}: {message}").into()));
         ExitCode::FAILURE
     })
 }

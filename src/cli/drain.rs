@@ -6,10 +6,8 @@ use std::process::ExitCode;
 use ankusa_actors::model::backup::BackupId;
 use clap::Args;
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
 
-use super::backup::{parse_id, restore_into, show};
+use super::backup::{parse_id, restore_into, show, stop_signal};
 use super::handover::Handover;
 use super::{ConfigFile, print_error};
 use crate::config::{Config, Needs};
@@ -90,14 +88,9 @@ async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Lef
         (true, None) if is_running() => return Err("the node is running; stop it first".to_owned()),
         (true, _) => {}
     }
-    let (stop, stopped) = watch::channel(false);
-    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
-        let (mut signal, stop) = (signal(kind).map_err(|error| error.to_string())?, stop.clone());
-        tokio::spawn(async move { stop.send_replace(signal.recv().await.is_some()) });
-    }
     // Beside the drain of a backup, the node must be able to start and take its own port.
     let may_listen = args.backup.is_none() || args.pull_port.is_some();
-    drain::run(config, store, args.all, may_listen, &stopped).await
+    drain::run(config, store, args.all, may_listen, &stop_signal()?).await
 }
 
 const UNREPLAYED: &str = "hooks in the intake log that did not fit the volume. Repeat the command in dual mode, or start the \
@@ -106,12 +99,15 @@ const UNREPLAYED: &str = "hooks in the intake log that did not fit the volume. R
 const NOT_DUAL: &str = "to replay the intake log, which has the hooks since its backup. Repeat the command with wal.type dual \
                         and the lost node's intake section. If the log is gone, or another store has replayed it, add --all --abandon";
 
-const REPLAY_FAILED: &str = "to replay the intake log, which has the hooks since its backup. Follow the error that is logged above, \
+const REPLAY_FAILED: &str = "to replay the intake log, which may have later hooks. Follow the error that is logged above, \
                              and repeat the command. If the log is gone, or another store has replayed it, add --all --abandon";
+
+const UNCOUNTED: &str = "rows that were not counted. Repeat the command. If the store is corrupt, a backup or `ankusa salvage` \
+                         may recover its hooks; to give them up, add --all --abandon";
 
 /// A quarantined hook that no secret verifies does not count: one forged request must not fail every drain.
 fn advice(
-    Left { rows, unreleased, is_complete, is_corrupt, in_log }: Left,
+    Left { rows, unreleased, is_complete, is_corrupt, is_counted, in_log }: Left,
     args: &DrainArgs,
 ) -> Option<&'static str> {
     let (dead, quarantined) = if args.all && is_corrupt {
@@ -140,6 +136,7 @@ fn advice(
         (rows.dead > 0 && !abandons, dead),
         (rows.unarchived > 0, "hooks to archive; run the command again with a working archive"),
         (unreleased > 0 && !abandons, quarantined),
+        (!is_counted && !abandons, UNCOUNTED),
     ];
     kinds.into_iter().find_map(|(is_left, advice)| is_left.then_some(advice))
 }

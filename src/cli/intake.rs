@@ -13,6 +13,7 @@ use ankusa_actors::model::intake::{IntakeMeta, LogIdentity, LogState};
 use ankusa_actors::model::phash2;
 use ankusa_actors::ports::{Blob, IntakeError, KvError, Moment};
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -52,6 +53,15 @@ pub(super) struct CheckArgs {
     json: bool,
 }
 
+#[derive(Serialize)]
+struct Report {
+    ok: bool,
+    facts: Value,
+    problems: Vec<String>,
+    warnings: Vec<String>,
+    create_command: Option<String>,
+}
+
 pub(super) fn run(IntakeCommand::Check(args): &IntakeCommand) -> ExitCode {
     let config = match args.config.load_for_log() {
         Ok(config) => config,
@@ -59,8 +69,9 @@ pub(super) fn run(IntakeCommand::Check(args): &IntakeCommand) -> ExitCode {
     };
     match run_to_completion(check(&config)).unwrap_or_else(|error| Err(error.to_string())) {
         Ok(report) => {
-            let printed = print(&if args.json { format!("{report}\n") } else { text(&report) });
-            if report["ok"] == true { printed } else { ExitCode::FAILURE }
+            let printed =
+                print(&if args.json { format!("{}\n", json!(report)) } else { text(&report) });
+            if report.ok { printed } else { ExitCode::FAILURE }
         }
         Err(why) => {
             print_error(why);
@@ -69,7 +80,7 @@ pub(super) fn run(IntakeCommand::Check(args): &IntakeCommand) -> ExitCode {
     }
 }
 
-async fn check(config: &Config) -> Result<Value, String> {
+async fn check(config: &Config) -> Result<Report, String> {
     let open = |_| stores::open(config, &host::world(Arc::new(Metrics::new(config))));
     let bucket = config.bucket_log().map(open).transpose()?.and_then(|opened| opened.intake);
     let intake = recovery::open_log(config, bucket.clone(), true)?;
@@ -104,13 +115,8 @@ async fn check(config: &Config) -> Result<Value, String> {
                 .to_owned(),
         );
     }
-    Ok(json!({
-        "ok": problems.is_empty(),
-        "facts": facts,
-        "problems": problems,
-        "warnings": warnings,
-        "create_command": bucket.is_none().then(|| create_command(config, settings)),
-    }))
+    let create_command = bucket.is_none().then(|| create_command(config, settings));
+    Ok(Report { ok: problems.is_empty(), facts, problems, warnings, create_command })
 }
 
 /// Tries every kind of request that the log uses on an object of its own, and reads the log's extent.
@@ -223,18 +229,17 @@ fn create_command(config: &Config, settings: &IntakeSettings) -> String {
     )
 }
 
-fn text(report: &Value) -> String {
-    let lines = |label: &str, key: &str| -> String {
-        let entries = report[key].as_array().into_iter().flatten();
-        entries.map(|entry| format!("{label}: {}\n", ctl::cell(entry))).collect()
+fn text(report: &Report) -> String {
+    let lines = |label: &str, entries: &[String]| -> String {
+        entries.iter().map(|entry| format!("{label}: {}\n", ctl::cell(&json!(entry)))).collect()
     };
-    let create = report["create_command"].as_str();
+    let create = report.create_command.as_ref();
     format!(
         "{}{}{}{}\n{}",
-        ctl::facts(&report["facts"]),
-        lines("problem", "problems"),
-        lines("warning", "warnings"),
-        if report["ok"] == true { "All checks passed." } else { "The check failed." },
+        ctl::facts(&report.facts),
+        lines("problem", &report.problems),
+        lines("warning", &report.warnings),
+        if report.ok { "All checks passed." } else { "The check failed." },
         create
             .map(|it| format!("\nThis command creates a suitable topic:\n  {it}\n"))
             .unwrap_or_default(),

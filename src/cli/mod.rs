@@ -20,6 +20,7 @@ mod demo;
 mod drain;
 mod env_file;
 mod examples;
+mod groups;
 mod handover;
 mod healthcheck;
 mod http;
@@ -133,9 +134,9 @@ enum Command {
     Ctl(Box<ctl::CtlArgs>),
 }
 
-/// Returns the argument parser, with an example in the help of each command.
+/// Returns the argument parser, with the commands in groups, and an example in the help of each.
 fn parser() -> clap::Command {
-    examples::attach(Cli::command(), "ankusa")
+    groups::attach(examples::attach(Cli::command(), "ankusa"))
 }
 
 pub(crate) fn run(commit: Option<&str>, args: impl Iterator<Item = String>) -> ExitCode {

@@ -6,6 +6,8 @@ use std::fmt::{Display, Write as _};
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
+use console::{Color, style};
+
 /// Returns whether a terminal would interpret `c`: a control character, or one that reorders the text around it.
 pub(super) fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -37,8 +39,21 @@ pub(super) fn shell_word(text: impl Display) -> String {
 
 /// Writes `text` to standard output. A closed pipe (`| head`) fails without a message.
 pub(super) fn print(text: &str) -> ExitCode {
+    write_out(&escaped(text))
+}
+
+/// Like [`print()`], and on a terminal colours the `labels` that begin a line, unless `NO_COLOR` is set.
+pub(super) fn print_coloured(text: &str, labels: &[(&str, Color)]) -> ExitCode {
+    let coloured = |line: &str| match labels.iter().find(|it| line.starts_with(it.0)) {
+        Some((label, colour)) => format!("{}{}", style(label).fg(*colour), &line[label.len()..]),
+        None => line.to_owned(),
+    };
+    write_out(&escaped(text).split_inclusive('\n').map(coloured).collect::<String>())
+}
+
+fn write_out(text: &str) -> ExitCode {
     let mut out = io::stdout().lock();
-    match out.write_all(escaped(text).as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }

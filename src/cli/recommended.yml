@@ -6,6 +6,8 @@ history: {retention_days: 7, max_bytes: 2GiB}
 quarantine: {retention_days: 30, rate: 200, burst: 10000}
 # Retries a failing delivery for three days, which outlasts a weekend. It then becomes a dead letter.
 dispatch: {retry: {max_elapsed_ms: 3d}}
+# One hook that is still undelivered after 15 minutes is critical, and fails `ankusa ctl status --check`.
+health: {critical_from: 1}
 ---
 # Acknowledges a hook once the object store has it too, so that it survives a lost host.
 wal: {type: dual}

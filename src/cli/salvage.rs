@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use ankusa_actors::admin::describe_hook;
+use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::ids::{HookId, Seq};
 use ankusa_actors::ports::Clock;
-use ankusa_actors::store::salvage_loss;
+use ankusa_actors::store::{salvage_history_gap, salvage_loss};
 use clap::Args;
 use serde_json::json;
 
@@ -48,9 +49,22 @@ pub(super) fn run(args: &SalvageArgs) -> ExitCode {
     };
     let _handover = Handover::to_owner_of(&store).with_store(&args.to).also_on_signal();
     let salvaged = StoreReader::open(&store).and_then(|reader| {
-        reader.salvage_recording(&args.to, options, args.keep_undecided, &|store, hooks, period| {
-            salvage_loss(store, hooks, period, HostClock.now_ms())
-        })
+        let now_ms = HostClock.now_ms();
+        let history = reader.lost_history(now_ms);
+        reader.salvage_recording(
+            &args.to,
+            options,
+            args.keep_undecided,
+            &move |store, hooks, period| {
+                let mut rows = if hooks > 0 {
+                    salvage_loss(store, hooks, period, now_ms)?
+                } else {
+                    Batch::default()
+                };
+                history.map_or(Ok(()), |period| salvage_history_gap(store, period, &mut rows))?;
+                Ok(rows)
+            },
+        )
     });
     let report = match salvaged {
         Ok(report) => report,

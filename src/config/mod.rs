@@ -29,6 +29,7 @@ use ankusa_actors::health::HealthSettings;
 use ankusa_actors::history::HistoryConfig;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::units::millis;
+use ankusa_actors::ports::BlobScope;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
 
@@ -99,6 +100,10 @@ pub struct Config {
     /// [`Self::retry_max_elapsed_ms`].
     #[serde(skip)]
     pub late_after_ms: Option<u64>,
+    /// `health.critical_from`, likewise.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub critical_from: Option<u64>,
     pub batcher: BatcherConfig,
     pub queue: QueueConfig,
     pub store: StoreConfig,
@@ -154,6 +159,7 @@ impl Config {
             json["dispatch"]["retry"]["max_elapsed_ms"] = max_elapsed_ms.into();
         }
         json["health"]["late_after_ms"] = millis(self.health_settings().late_after).into();
+        json["health"]["critical_from"] = self.health_settings().critical_from.into();
         json["intake"]["bucket"] = serde_json::json!(self.intake_bucket);
         json["intake"]["when_down"] =
             if self.accepts_without_log { "accept" } else { "reject" }.into();
@@ -166,6 +172,12 @@ impl Config {
     pub(crate) fn health_settings(&self) -> HealthSettings {
         let mut settings = HealthSettings::default();
         settings.late_after = self.late_after_ms.map_or(settings.late_after, Duration::from_millis);
+        settings.critical_from = self.critical_from.unwrap_or(settings.critical_from);
+        let (stores, places) = (self.object_stores(), &mut settings.places);
+        let place = |scope| stores.iter().find(|it| it.scope == scope)?.store.place();
+        [places.archive, places.backups, places.claims] =
+            [BlobScope::Segments, BlobScope::Backup, BlobScope::Claims].map(place);
+        places.log = self.bucket_log().and(places.backups.clone());
         settings
     }
 

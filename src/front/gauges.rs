@@ -1,7 +1,7 @@
 //! Samples the state of the node for the gauges.
 //!
-//! * **Owns:** the samples of the last hour of traffic. It publishes them with the metrics, so they survive its restart.
-//!   If a value cannot be read, its gauge keeps the previous value.
+//! * **Owns:** the samples of the last hour of traffic and, with history, the rows of the last week. It publishes both with
+//!   the metrics, so they survive its restart. If a value cannot be read, its gauge keeps the previous value.
 //! * **Talks to:** the store (counters, sizes); dispatch and the backlog counter, through a reading of the health.
 //! * **Supervised by:** `front`, one_for_one.
 
@@ -12,18 +12,28 @@ use std::time::Duration;
 use ankusa_actors::admin::Admin;
 use ankusa_actors::dispatch::TENANTS_SHOWN;
 use ankusa_actors::health::Probe;
+use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::TenantOrd;
 use ankusa_actors::model::keys::TenantKey;
+use ankusa_actors::model::keys::meta::rows_under;
 use ankusa_actors::model::units::millis;
-use ankusa_actors::ports::{Clock, Event, Events, wal_limit_bytes};
+use ankusa_actors::ports::{Clock, Event, Events, Lane, wal_limit_bytes};
+use ankusa_actors::store::scan;
 use ankusa_actors::supervision::{Crash, told_to_crash};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::telemetry::metrics::logs::PANICS;
+use crate::telemetry::metrics::week::Week;
 use crate::telemetry::metrics::{DispatchGauges, Metrics, QueueGauges, RoomGauges};
+
+/// The time limit of each read or write of the week, so that a disk that hangs delays neither a start nor a stop.
+const STORE_WAIT: Duration = Duration::from_secs(2);
+
+/// The week is also written while the disk is too full for hooks, to keep their refusals, but only with this much free space.
+const MIN_FREE_BYTES: u64 = 1 << 20;
 
 pub enum GaugesMsg {
     /// Take a sample, and schedule the next one after the interval.
@@ -65,7 +75,20 @@ impl Actor for Gauges {
         args: GaugesArgs,
     ) -> Result<GaugesState, ActorProcessingErr> {
         myself.cast(GaugesMsg::Sample)?;
-        Ok(GaugesState { args })
+        let state = GaugesState { args };
+        // This reads the next seq before the ingest port changes it.
+        state.keep_week().await;
+        Ok(state)
+    }
+
+    /// Ingest stops earlier and the store later, so this stores the last requests.
+    async fn post_stop(
+        &self,
+        _myself: ActorRef<GaugesMsg>,
+        state: &mut GaugesState,
+    ) -> Result<(), ActorProcessingErr> {
+        state.keep_week().await;
+        Ok(())
     }
 
     async fn handle(
@@ -76,6 +99,7 @@ impl Actor for Gauges {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             GaugesMsg::Sample => {
+                state.keep_week().await;
                 state.sample().await;
                 myself.send_after(state.args.interval, || GaugesMsg::Sample);
             }
@@ -161,6 +185,37 @@ impl GaugesState {
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
             metrics.gauges.set_disk(bytes(disk.f_bavail), bytes(disk.f_blocks));
         }
+    }
+
+    /// Updates and stores the counts of the week. The next call repeats a read or a write that fails.
+    async fn keep_week(&self) -> Option<()> {
+        let GaugesArgs { admin, metrics, clock, .. } = &self.args;
+        if !admin.keeps_history() {
+            return None;
+        }
+        let (store, traffic, now_ms) = (&admin.handles.store, &metrics.traffic, clock.now_ms());
+        let next_seq = timeout(STORE_WAIT, admin.off_runtime(Admin::next_seq)).await;
+        let next_seq = next_seq.ok().and_then(Result::ok).map(|seq| seq.0);
+        let published = traffic.week.borrow().clone();
+        let mut week = if let Some(week) = published {
+            week
+        } else {
+            let rows = store.scan(scan(Cf::Default, rows_under(&Week::prefix()), usize::MAX));
+            Week::load(&timeout(STORE_WAIT, rows).await.ok()?.ok()?.pairs, next_seq?, now_ms)
+        };
+        week.advance(traffic.totals(), next_seq, now_ms);
+        let mut batch = Batch::default();
+        for (key, row) in week.unsaved() {
+            batch.put(Cf::Default, &key, &row);
+        }
+        if !batch.is_empty()
+            && store.state().room.is_none_or(|room| room.free_bytes >= MIN_FREE_BYTES)
+            && let Ok(Ok(())) = timeout(STORE_WAIT, store.apply(batch, Lane::Background)).await
+        {
+            week.mark_saved();
+        }
+        traffic.week.send_replace(Some(week));
+        Some(())
     }
 
     async fn sample_health(&self) {

@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use ankusa_actors::admin::{Admin, Remaining, ReplayRequestError, SinkError};
 use ankusa_actors::backup::{BackupError, Target};
-use ankusa_actors::intake::recovery::RecoveryRequest;
+use ankusa_actors::health::RestoreHealth;
+use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest};
 use ankusa_actors::intake::{awaits_replay, replay_end};
 use ankusa_actors::model::failure::SALVAGE_ADVICE;
-use ankusa_actors::model::replay::SkipReason;
+use ankusa_actors::model::replay::{JobPatch, JobSpec, JobStatus, SkipReason};
 use ankusa_actors::node::{Handles, Mode, Node, NodeOptions, NodeSettings, Ports, recover};
 use ankusa_actors::ports::{Blob, Clock};
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::{Front, MakeFront};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -54,6 +55,8 @@ pub(crate) struct Left {
     /// The drain was not interrupted.
     pub(crate) is_complete: bool,
     pub(crate) is_corrupt: bool,
+    /// The counters in `rows` were compared with the stored rows.
+    pub(crate) is_counted: bool,
     pub(crate) in_log: Option<InLog>,
 }
 
@@ -66,9 +69,15 @@ pub(crate) enum InLog {
 }
 
 /// Returns `None` if the store is not known to lack records. `given` is the mode in the configuration.
-fn left_in_log(admin: &Admin, is_own: bool, given: WalType) -> Result<Option<InLog>, String> {
+fn left_in_log(
+    admin: &Admin,
+    is_own: bool,
+    is_unread: bool,
+    given: WalType,
+) -> Result<Option<InLog>, String> {
     let store = &admin.handles.store;
-    let is_awaited = is_own && awaits_replay(store).map_err(|error| error.to_string())?;
+    let is_awaited =
+        is_unread || (is_own && awaits_replay(store).map_err(|error| error.to_string())?);
     let is_cut = replay_end(store).map_err(|error| error.to_string())?.is_some();
     let unread = if given == WalType::Dual { InLog::ReplayFailed } else { InLog::NotDual };
     Ok(is_cut.then_some(InLog::NoSpace).or(is_awaited.then_some(unread)))
@@ -78,9 +87,23 @@ fn left_in_log(admin: &Admin, is_own: bool, given: WalType) -> Result<Option<InL
 #[derive(Clone, Copy)]
 struct Unreleased {
     /// They do not verify, or are not hooks to deliver.
-    rejected: usize,
+    rejected: u64,
     /// They may verify: their source is missing, for example.
-    undecided: usize,
+    undecided: u64,
+}
+
+impl Unreleased {
+    fn among(self, quarantined: usize) -> usize {
+        let left = (quarantined as u64).saturating_sub(self.rejected).max(self.undecided);
+        usize::try_from(left).map_or(quarantined, |left| left.min(quarantined))
+    }
+}
+
+/// The results that outlive an interruption. With the defaults, no hook counts as settled.
+#[derive(Default)]
+struct Found {
+    release: Option<Unreleased>,
+    is_counted: bool,
 }
 
 /// Delivers the backlog of the store in the directory `store`, until it is empty or `stop` is raised. Returns what is left.
@@ -113,9 +136,10 @@ pub(crate) async fn run(
     let sources = parts::sources(&config, &rules)?;
     // The log after a diverged backup belongs to the current store.
     let is_own = store == config.instance_dir().join("store");
+    let mut is_unread = false;
     if is_own {
         let node = (ports.clone(), settings.clone(), options.clone());
-        complete(store, node, (&with_log, objects.intake), &sources, stop).await?;
+        is_unread = complete(store, node, (&with_log, objects.intake), &sources, stop).await?;
     } else if given == WalType::Dual {
         info!(
             "--backup delivers no later hooks from the intake log; `ankusa restore` and `ankusa drain` do"
@@ -129,30 +153,28 @@ pub(crate) async fn run(
     let node = Node::start_with(ports, settings.clone(), options, sources, front).await;
     let mut node = node.map_err(|error| error.to_string())?;
     let admin = Admin::new(node.handles().clone(), settings, assembly::VERSION);
-    let (mut release, mut is_corrupt) = (None, false);
+    let (mut found, mut is_corrupt) = (Found::default(), false);
     let delivered = tokio::select! {
         biased;
         () = stopped(stop.clone()) => Ok(false),
         () = node.gave_up() => Err("the supervision tree failed".to_owned()),
         error = stopped_by_corruption(&admin, &mut is_corrupt) => Err(error),
-        delivered = deliver(&admin, is_all, is_listening, &mut release) => delivered.map(|()| true),
+        delivered = deliver(&admin, is_all, is_listening, &mut found) => delivered.map(|()| true),
     };
     log_expired(&admin).await;
     log_restore(&admin);
     let remaining = admin.remaining().await.map_err(|error| error.to_string());
-    let in_log = left_in_log(&admin, is_own, given);
+    let in_log = left_in_log(&admin, is_own, is_unread, given);
     let limit = node.stop_limit();
     node.stop(limit).await;
     let (is_complete, rows) = (delivered?, remaining?);
-    let unreleased = |it: Unreleased| {
-        rows.quarantined.saturating_sub(it.rejected).max(it.undecided.min(rows.quarantined))
-    };
     Ok(Left {
         rows,
         is_complete,
         in_log: in_log?,
         is_corrupt: is_corrupt || admin.handles.store.take_corruption().is_some(),
-        unreleased: release.map_or(rows.quarantined, unreleased),
+        is_counted: found.is_counted,
+        unreleased: found.release.map_or(rows.quarantined, |it| it.among(rows.quarantined)),
     })
 }
 
@@ -166,15 +188,15 @@ fn only_deliver(config: &mut Config) -> WalType {
     std::mem::replace(&mut config.wal.kind, WalType::Disk)
 }
 
-/// Completes a restore, and replays the intake log. A failed replay does not keep the stored hooks from their sinks: the
-/// store shows afterwards whether it lacks records.
+/// Completes a restore, and replays the intake log. A failed replay does not keep the stored hooks from their sinks.
+/// Returns whether the replay broke off. The store cannot show that, because a snapshot of a volume looks complete.
 async fn complete(
     store: &Path,
     (ports, settings, mut options): (Ports, NodeSettings, NodeOptions),
     (config, bucket): (&Config, Option<Arc<dyn Blob>>),
     sources: &SourceSetup,
     stop: &watch::Receiver<bool>,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let unread =
         |error: String| warn!(%error, "cannot replay the intake log; delivering the stored hooks");
     if let Ok(Some(log)) = open_log(config, bucket, true).map_err(unread) {
@@ -188,17 +210,27 @@ async fn complete(
         let (request, progress) = (RecoveryRequest::default(), watch::Sender::default());
         match recover(node, sources.clone(), &request, &progress, stopped(stop.clone())).await {
             Ok(summary) => info!("replayed the intake log: {summary}"),
-            Err(error) => unread(error.to_string()),
+            Err(error) => {
+                unread(error.to_string());
+                // The log of a replaced volume is often gone, or trimmed by its successor.
+                return Ok(!matches!(
+                    error,
+                    RecoveryError::Unverified(_)
+                        | RecoveryError::NodeMismatch(_)
+                        | RecoveryError::Truncated { .. }
+                        | RecoveryError::Recreated { .. }
+                ));
+            }
         }
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Logs the hooks that a restore has not found, because no node may ever show this store's report.
 fn log_restore(admin: &Admin) {
-    let report = admin.restore_report().unwrap_or_default();
-    let Some(advice) = report["advice"].as_str() else { return };
-    if report["resend"].is_object() || report["archive"] == "pending" {
+    let Ok(Some(report)) = RestoreHealth::read(&admin.handles.store) else { return };
+    let advice = report.advice;
+    if report.resend_until_ms.is_some() || report.is_archive_pending {
         warn!("the store's restore report: {advice}");
     } else {
         info!("the store's restore report: {advice}");
@@ -255,11 +287,12 @@ async fn deliver(
     admin: &Admin,
     is_all: bool,
     is_listening: bool,
-    release: &mut Option<Unreleased>,
+    found: &mut Found,
 ) -> Result<(), String> {
     while admin.handles.sources.table().now().is_loading {
         sleep(POLL).await;
     }
+    found.is_counted = recount(admin).await;
     admin.release_backlog(is_all).await.map_err(|error| {
         if matches!(error, SinkError::Paused) {
             "this store has paused sinks; --all resumes them".to_owned()
@@ -268,7 +301,7 @@ async fn deliver(
         }
     })?;
     if is_all {
-        *release = release_quarantine(admin).await.map_err(|error| error.to_string())?;
+        found.release = release_quarantine(admin).await.map_err(|error| error.to_string())?;
     }
     let (mut log_at, mut ended) = (Instant::now(), Ok(()));
     // After an error the store is reopened.
@@ -294,7 +327,15 @@ async fn deliver(
     {
         warn!(%error, "cannot archive the remaining hooks");
     }
+    // The drain may have removed the corrupt rows.
+    found.is_counted = found.is_counted || recount(admin).await;
     ended
+}
+
+/// Corrects the counters, because a missing or undecodable counter reads as zero. Returns whether they now match the rows.
+async fn recount(admin: &Admin) -> bool {
+    let counted = admin.handles.recount.recount(true).await;
+    counted.inspect_err(|error| warn!(%error, "cannot count the store's rows")).is_ok()
 }
 
 /// Returns once reads keep meeting corruption, and the drain no longer progresses.
@@ -331,34 +372,34 @@ async fn log_expired(admin: &Admin) {
 
 /// Queues the quarantined hooks that the present secrets verify. Returns `None` if the job has not examined them all.
 async fn release_quarantine(admin: &Admin) -> Result<Option<Unreleased>, ReplayRequestError> {
-    let request = json!({"kind": "quarantine"});
-    let id_of = |job: &Value| job["id"].as_str().unwrap_or_default().to_owned();
-    let (mut job, is_new) = admin.create_replay(&request).await?;
+    let (jobs, spec) = (
+        &admin.handles.replays,
+        JobSpec::parse(&json!({"kind": "quarantine"}), HostClock.now_ms(), 0)?,
+    );
+    let to = |state| JobPatch { state: Some(state), ..JobPatch::default() };
+    let mut created = jobs.create(spec.clone()).await?;
     // An earlier job has passed some hooks with the secrets of its time.
-    if !is_new {
-        let _ = admin.update_replay(&id_of(&job), &json!({"state": "cancelled"})).await;
-        job = admin.create_replay(&request).await?.0;
+    if !created.is_new {
+        let _ = jobs.update(created.job.id, to(JobStatus::Cancelled)).await;
+        created = jobs.create(spec).await?;
     }
-    let id = id_of(&job);
-    while job["state"] == "running" || job["state"] == "paused" {
-        if job["state"] == "paused" {
+    let mut job = created.job;
+    while job.state.is_live() {
+        if job.state == JobStatus::Paused {
             warn!("the deliveries of released hooks are failing; continuing. Ctrl-C stops");
             sleep(RESUME_AFTER).await;
-            admin.update_replay(&id, &json!({"state": "running"})).await?;
+            jobs.update(job.id, to(JobStatus::Running)).await?;
         }
         sleep(POLL).await;
-        job = admin.replay_job(&id)?;
+        job = jobs.get(job.id)?.job;
     }
-    let count = |value: &Value| value.as_u64().and_then(|it| usize::try_from(it).ok()).unwrap_or(0);
-    let skipped = |reason: SkipReason| count(&job["skipped_by"][reason.as_str()]);
-    let rejected = [SkipReason::Unverified, SkipReason::Handshake, SkipReason::TenantErased]
-        .map(skipped)
-        .iter()
-        .sum();
-    let undecided =
-        count(&job["skipped"]).saturating_sub(rejected + skipped(SkipReason::Duplicate));
+    let skipped = |reason| job.counts.skipped_for(reason);
+    let rejected = [SkipReason::Unverified, SkipReason::Handshake, SkipReason::TenantErased];
+    let rejected: u64 = rejected.into_iter().map(skipped).sum();
+    let undecided = job.counts.skipped.saturating_sub(rejected + skipped(SkipReason::Duplicate));
     if undecided > 0 {
-        warn!(skipped_by = %job["skipped_by"], "some quarantined hooks cannot be released");
+        warn!(skipped_by = %json!(job.counts.skipped_by), "some quarantined hooks cannot be released");
     }
-    Ok((job["state"] == "done").then_some(Unreleased { rejected, undecided }))
+    let has_examined_all = created.is_new && job.state == JobStatus::Done;
+    Ok(has_examined_all.then_some(Unreleased { rejected, undecided }))
 }

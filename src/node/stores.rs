@@ -62,18 +62,18 @@ pub(crate) fn if_unconditional<'a>(verdict: &Verdict, advice: &'a str) -> &'a st
 /// The dotted configuration key that is invalid, and the reason.
 pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     let named = config.object_stores();
-    let mut folders: BTreeMap<PathBuf, Arc<dyn Blob>> = BTreeMap::new();
+    let mut opener = Opener { config, folders: BTreeMap::new() };
     // A configured root for backups is never created, not even by the archive: it may be a volume that is not mounted.
     let backups = named.iter().filter(|of| of.scope == BlobScope::Backup && config.backup.enabled);
     // Nor does a node that only serves claims create theirs: a missing volume would make every claim a permanent 404.
     let served = named.iter().filter(|of| of.scope == BlobScope::Claims && !config.has_store());
     let roots = backups.chain(served).filter_map(|of| of.store.local_root(&config.local_root()));
     for root in roots.filter(|root| *root != config.local_root()) {
-        folders.insert(root.clone(), Arc::new(LocalFs::existing(&LocalFsSpec { root })));
+        opener.folders.insert(root.clone(), Arc::new(LocalFs::existing(&LocalFsSpec { root })));
     }
     let mut opened: Vec<(&NamedStore<'_>, Arc<dyn Blob>)> = Vec::new();
     for of in &named {
-        opened.push((of, open_one(config, of, world, &mut folders)?));
+        opened.push((of, opener.one(of, world)?));
     }
     log_credentials(config, &named);
     let in_scope = |scope: BlobScope| {
@@ -103,42 +103,61 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     if let Some((of, _)) =
         primary.filter(|_| config.accepts_without_log && config.intake_settings().is_some())
     {
-        backup.primary = open_without_breaker(config, of, world, &mut folders)?;
+        backup.primary = opener.without_breaker(of, world)?;
     }
-    let intake = intake.map(|(of, _)| open_for_log(config, of, world, &mut folders)).transpose()?;
+    let intake = intake.map(|(of, _)| opener.for_log(of, world)).transpose()?;
     Ok(Opened { stores, backup, claims, intake, distinct: distinct(config, &opened) })
 }
 
-/// Opens a store for the intake log. It has connections of its own, so that no upload delays an ack, and no circuit breaker,
-/// because the gate is one and closes sooner. Every create is one request, whose condition the boot tests.
-fn open_for_log(
-    config: &Config,
-    of: &NamedStore<'_>,
-    world: &World,
-    folders: &mut BTreeMap<PathBuf, Arc<dyn Blob>>,
-) -> Result<Arc<dyn Blob>, String> {
-    let mut store = of.store.clone();
-    if let Some(transport) = store.block.transport_mut() {
-        transport.pool_size = transport.pool_size.max(LOG_CONNECTIONS);
-        transport.multipart_threshold_bytes =
-            transport.multipart_part_bytes.max(LogObject::MAX_BYTES as u64);
-    }
-    let world = World { pools: Arc::default(), ..world.clone() };
-    open_without_breaker(config, &NamedStore { store: &store, ..of.clone() }, &world, folders)
+struct Opener<'a> {
+    config: &'a Config,
+    folders: BTreeMap<PathBuf, Arc<dyn Blob>>,
 }
 
-fn open_without_breaker(
-    config: &Config,
-    of: &NamedStore<'_>,
-    world: &World,
-    folders: &mut BTreeMap<PathBuf, Arc<dyn Blob>>,
-) -> Result<Arc<dyn Blob>, String> {
-    let mut store = of.store.clone();
-    if let Some(transport) = store.block.transport_mut() {
-        transport.breaker_failures = 0;
+impl Opener<'_> {
+    /// Opens a store for the intake log. It has connections of its own, so that no upload delays an ack, and no circuit breaker,
+    /// because the gate is one and closes sooner. Every create is one request, whose condition the boot tests.
+    fn for_log(&mut self, of: &NamedStore<'_>, world: &World) -> Result<Arc<dyn Blob>, String> {
+        let mut store = of.store.clone();
+        if let Some(transport) = store.block.transport_mut() {
+            transport.pool_size = transport.pool_size.max(LOG_CONNECTIONS);
+            transport.multipart_threshold_bytes =
+                transport.multipart_part_bytes.max(LogObject::MAX_BYTES as u64);
+        }
+        let world = World { pools: Arc::default(), ..world.clone() };
+        self.without_breaker(&NamedStore { store: &store, ..of.clone() }, &world)
     }
-    let world = World { breakers: Arc::default(), ..world.clone() };
-    open_one(config, &NamedStore { store: &store, ..of.clone() }, &world, folders)
+
+    fn without_breaker(
+        &mut self,
+        of: &NamedStore<'_>,
+        world: &World,
+    ) -> Result<Arc<dyn Blob>, String> {
+        let mut store = of.store.clone();
+        if let Some(transport) = store.block.transport_mut() {
+            transport.breaker_failures = 0;
+        }
+        let world = World { breakers: Arc::default(), ..world.clone() };
+        self.one(&NamedStore { store: &store, ..of.clone() }, &world)
+    }
+
+    /// Opens one store. Stores in the same directory share one instance, and thus its synchronization of writes.
+    fn one(&mut self, of: &NamedStore<'_>, world: &World) -> Result<Arc<dyn Blob>, String> {
+        let (config, folders) = (self.config, &mut self.folders);
+        let (otherwise, block) = (config.local_root(), of.store.block.as_str());
+        let open = || {
+            let opened = of.store.open(&otherwise, of.scope, world);
+            opened.map_err(|error| format!("{}.{block}.{error}", of.key))
+        };
+        let store = match of.store.local_root(&otherwise) {
+            None => super::rotating_store::wrap(open()?, config, of, world),
+            Some(root) => match folders.get(&root) {
+                Some(store) => Arc::clone(store),
+                None => Arc::clone(folders.entry(root).or_insert(open()?)),
+            },
+        };
+        Ok(Arc::new(Observed::new(of.scope, store, Arc::clone(&world.events))))
+    }
 }
 
 fn claim_store(config: &Config, of: &NamedStore<'_>, blob: &Arc<dyn Blob>) -> ClaimStore {
@@ -169,28 +188,6 @@ fn log_credentials(config: &Config, named: &[NamedStore<'_>]) {
     for warning in config.store_warnings(&environment) {
         tracing::warn!("{warning}");
     }
-}
-
-/// Opens one store. Stores in the same directory share one instance, and thus its synchronization of writes.
-fn open_one(
-    config: &Config,
-    of: &NamedStore<'_>,
-    world: &World,
-    folders: &mut BTreeMap<PathBuf, Arc<dyn Blob>>,
-) -> Result<Arc<dyn Blob>, String> {
-    let (otherwise, block) = (config.local_root(), of.store.block.as_str());
-    let open = || {
-        let opened = of.store.open(&otherwise, of.scope, world);
-        opened.map_err(|error| format!("{}.{block}.{error}", of.key))
-    };
-    let store = match of.store.local_root(&otherwise) {
-        None => super::rotating_store::wrap(open()?, config, of, world),
-        Some(root) => match folders.get(&root) {
-            Some(store) => Arc::clone(store),
-            None => Arc::clone(folders.entry(root).or_insert(open()?)),
-        },
-    };
-    Ok(Arc::new(Observed::new(of.scope, store, Arc::clone(&world.events))))
 }
 
 fn distinct(config: &Config, opened: &[(&NamedStore<'_>, Arc<dyn Blob>)]) -> Vec<Distinct> {

@@ -222,6 +222,14 @@ impl Engine for Upgrading {
         self.engine.shared_volume()
     }
 
+    async fn read_uptime(&self) -> Vec<u8> {
+        self.engine.read_uptime().await
+    }
+
+    async fn write_uptime(&self, record: Vec<u8>, needs_sync: bool) -> Result<(), KvError> {
+        self.engine.write_uptime(record, needs_sync).await
+    }
+
     async fn set_reserve(&self, bytes: u64) -> Result<(), KvError> {
         self.engine.set_reserve(bytes).await
     }

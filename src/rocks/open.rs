@@ -177,6 +177,7 @@ impl Engine for RocksEngine {
             let _ = closed.recv();
             if let Ok(facts) = facts {
                 guard::after_close(&path, facts);
+                let _ = probe::touch_uptime(&path);
             }
         });
         let _ = closing.await;
@@ -203,6 +204,16 @@ impl Engine for RocksEngine {
 
     fn shared_volume(&self) -> SharedVolume {
         self.shared_volume
+    }
+
+    async fn read_uptime(&self) -> Vec<u8> {
+        let path = self.path.clone();
+        blocking_io("uptime", move || probe::read_uptime(&path)).await.unwrap_or_default()
+    }
+
+    async fn write_uptime(&self, record: Vec<u8>, needs_sync: bool) -> Result<(), KvError> {
+        let path = self.path.clone();
+        blocking_io("uptime", move || probe::write_uptime(&path, &record, needs_sync)).await
     }
 
     async fn set_reserve(&self, bytes: u64) -> Result<(), KvError> {
@@ -243,6 +254,7 @@ fn open_blocking(
         return Err((FailureClass::Corruption, detail));
     }
     check_not_locked(path)?;
+    let sealed = path.join(guard::seal::NAME).metadata().and_then(|it| it.modified());
     let before =
         guard::before_open(path, || admit.map_or(Ok(()), |admit| read_only::check(path, admit)))?;
     let volume = room::measure(path, options.write_buffers.largest_bytes());
@@ -255,6 +267,9 @@ fn open_blocking(
     let opened = DB::open_cf_descriptors(&database, path, options.sized_families(sizing, frozen));
     let db = opened.map_err(guard::refused)?;
     let report = guard::after_open(path, &db, before)?;
+    if report.closed_cleanly {
+        let _ = sealed.and_then(|closed| probe::drop_stale_uptime(path, closed));
+    }
     // Recovery has just flushed the WAL to tables, and the first scan has no cursor to skip their tombstones. Any
     // corruption is left for reads to report.
     let _ = tombstones::compact(&db);

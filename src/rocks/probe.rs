@@ -1,16 +1,24 @@
-//! File operations that bypass RocksDB: a probe of whether the disk accepts writes, and durable directory creation.
+//! File operations that bypass RocksDB: a probe of whether the disk accepts writes, the uptime file, and durable directory creation.
 //!
 //! All of them use `std::fs`, so that the drills' recorder sees every call.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 /// A file name that RocksDB ignores. The file is in the database's own directory, which may be a mount point whose parent
 /// is on another disk.
 const PROBE: &str = "PROBE";
 const PROBE_TEMPORARY: &str = "PROBE.tmp";
+
+/// A file beside the database's directory, and the most bytes that are read from it.
+const UPTIME: &str = "uptime";
+const UPTIME_BYTES: u64 = 4_096;
+
+/// A copy of the data directory may shift the times of its files by this much.
+const COPY_TIME: Duration = Duration::from_secs(10);
 
 /// The mode of new directories, which hold hook bodies and secrets.
 const PRIVATE: u32 = 0o700;
@@ -33,6 +41,34 @@ fn write_and_rename(temporary: &Path, file: &Path, store: &Path) -> io::Result<(
     probe.sync_all()?;
     fs::rename(temporary, file)?;
     sync_directory(store)
+}
+
+pub(super) fn read_uptime(store: &Path) -> io::Result<Vec<u8>> {
+    let mut record = Vec::new();
+    File::open(store.with_file_name(UPTIME))?.take(UPTIME_BYTES).read_to_end(&mut record)?;
+    Ok(record)
+}
+
+/// Keeps the file's block, so that the write needs no free space.
+pub(super) fn write_uptime(store: &Path, record: &[u8], needs_sync: bool) -> io::Result<()> {
+    let path = store.with_file_name(UPTIME);
+    let mut file =
+        File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    file.write_all(record)?;
+    if needs_sync { file.sync_all() } else { Ok(()) }
+}
+
+/// Shows that this release has closed the store, even if no node was running on it.
+pub(super) fn touch_uptime(store: &Path) -> io::Result<()> {
+    File::open(store.with_file_name(UPTIME))?.set_modified(SystemTime::now())
+}
+
+/// Deletes the uptime file if the store was `closed` after its last change. An earlier release has then run without keeping
+/// the file, and that period would look like the downtime after a crash.
+pub(super) fn drop_stale_uptime(store: &Path, closed: SystemTime) -> io::Result<()> {
+    let path = store.with_file_name(UPTIME);
+    let age = closed.duration_since(fs::metadata(&path)?.modified()?).unwrap_or_default();
+    if age > COPY_TIME { fs::remove_file(path) } else { Ok(()) }
 }
 
 /// Creates `directory` and its missing parents with mode 0700, making each entry durable before anything is created inside

@@ -6,7 +6,7 @@ use ankusa_actors::model::forward::{self, ForwardPolicy};
 use ankusa_actors::model::secret_fields::REDACTED;
 use ankusa_actors::model::transform::{Transform, TransformSpec};
 use bytes::Bytes;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::trial::Trial;
@@ -18,16 +18,16 @@ const MAX_PREVIEWS: usize = 20;
 const MAX_PREVIEW_BYTES: usize = 64 << 10;
 
 /// The result of one sink's `transform`.
-#[derive(Default, Serialize)]
-struct Preview {
-    content_type: Option<String>,
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Preview {
+    pub(crate) content_type: Option<String>,
     /// Only the names, because the values can be secrets.
-    headers: Vec<String>,
+    pub(crate) headers: Vec<String>,
     /// With an error, the result that is not valid JSON.
-    body: Option<String>,
-    truncated: bool,
+    pub(crate) body: Option<String>,
+    pub(crate) truncated: bool,
     /// The reason that the template is invalid, or that the dead letter would have.
-    error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 /// Returns the sinks of `trial`. Each that has a `transform` in `source` gains the member `preview`. The template of a sink

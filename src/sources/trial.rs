@@ -4,7 +4,7 @@ use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::filter::Selector;
 use ankusa_actors::model::stored_headers::StoredHeaders;
 use ankusa_actors::model::verify::Verifier;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::SourceRules;
@@ -27,7 +27,7 @@ pub(crate) struct Trial {
     pub(crate) unmatched: Option<&'static str>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct SinkTrial {
     pub(crate) index: usize,
     pub(crate) name: Option<String>,

@@ -44,6 +44,7 @@ mod tests;
 pub(super) mod traces;
 mod traffic;
 mod wal;
+pub(crate) mod week;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -55,7 +56,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
-use ankusa_actors::ports::{Clock, DeliveryResult, Event, Events, HookEvent};
+use ankusa_actors::ports::{Clock, DeliveryResult, Event, Events, HookEvent, RefusedReason};
 
 use super::tail::Tail;
 use crate::config::schema::{KEYS, Kind};
@@ -339,11 +340,17 @@ impl Metrics {
         self.dispatch.delivered(sink, result, took);
         self.traffic.attempted(result);
     }
+
+    fn refused(&self, reason: RefusedReason) {
+        count(&self.ingest.refused, &reason);
+        self.traffic.refused(reason);
+    }
 }
 
 impl Events for Metrics {
     fn rejected(&self, rejection: &ankusa_actors::ports::Rejection<'_>) {
         self.ingest.rejected(rejection);
+        self.traffic.rejected(rejection);
     }
 
     fn hook(&self, event: &HookEvent<'_>) {
@@ -362,7 +369,7 @@ impl Events for Metrics {
                 ingest.answered(source_id, outcome, took);
                 self.traffic.answered(outcome, took);
             }
-            Event::IngestRefused { reason } => count(&ingest.refused, &reason),
+            Event::IngestRefused { reason } => self.refused(reason),
             Event::VerifyFailed { source_id, provider, scheme } => {
                 ingest.verify_failed(source_id, provider, scheme);
             }

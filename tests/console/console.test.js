@@ -183,7 +183,7 @@ test('a failing sink is retried, and the audit trail names the token', async (t)
   worker.failures['/b'] = [500, 'database is down'];
   const id = await node.send('billing');
   const { page, see, go, click } = await open(t, node, '', OPERATOR);
-  await page.getByRole('link', { name: /^Review: .* failing/ }).click();
+  await page.locator('.incident', { hasText: 'billing' }).getByRole('link', { name: /^Review: .* failing/ }).click();
   await page.locator('tr[aria-current]', { hasText: 'database is down' }).getByRole('link', { name: 'billing' }).click();
   await see(`${node.ingest}/webhooks/billing`);
   // A refresh keeps the focus.
@@ -262,7 +262,7 @@ test('a source that rejects its hooks needs attention, and filters show their co
   const { page, see, go } = await open(t, own, '');
   await see('The last reload failed');
   await page.getByRole('link', { name: 'Review: Source github is accepting no hooks' }).click();
-  await see('401 no match');
+  await see('the signature does not match the secret');
   assert.deepEqual(await page.locator('dt:text-is("Rejected") + dd').allTextContents(), ['3']);
   await go('Sources');
   for (const text of ['1 hook selected', '0 archived, 2 discarded', HOSTILE]) await see(text);

@@ -64,7 +64,7 @@ export async function startNode(config) {
     control: { allow_crash: true },
     ...own,
     node: { ...own.node, data_dir: `${directory}/data` },
-    http: { ip: '127.0.0.1', port: ingest },
+    http: { ...own.http, ip: '127.0.0.1', port: ingest },
     admin: { ...own.admin, ip: '127.0.0.1', port: admin, gauge_interval_ms: 500 },
   }));
   await configure(config);

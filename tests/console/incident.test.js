@@ -29,7 +29,7 @@ test('a failing sink leads to its hooks, a corrected template, a replay and an e
   await see(`Times in ${ZONE}`);
   await page.getByRole('img', { name: /^Delivery attempts/ }).hover();
   await page.locator('.outcomes h2 time').waitFor();
-  await page.getByRole('link', { name: 'Review: 1 sink is failing' }).click();
+  await page.getByRole('link', { name: /^Review: The .* failing/ }).click();
   const marked = page.locator('tbody tr:first-child[aria-current]');
   assert.match(await marked.textContent(), /^chatacme\.shopfailing0%of 3.*3transform: /);
   await marked.getByText('failing').click();
@@ -83,7 +83,7 @@ test('a failing sink leads to its hooks, a corrected template, a replay and an e
   // The free space of the machine that runs the test is no part of the incident.
   await page.route('**/v1/attention', async (route) => {
     const list = await node.api('/v1/attention');
-    await route.fulfill({ json: { ...list, items: list.items.filter(({ kind }) => kind !== 'disk_low') } });
+    await route.fulfill({ json: { ...list, incidents: list.incidents.filter(({ items }) => String(items) !== 'disk_low') } });
   });
   await go('Overview');
   await see('Nothing needs attention');
@@ -118,7 +118,7 @@ test("a source's page lists its rejected requests, and an event id finds a quara
   const node = await start({ github: { verify: { type: 'github', secret: 'a-secret' }, dedupe: 'github', on_verify_failure: 'quarantine', sinks: [sink('ci')] } });
   for (const id of ['first', HOSTILE]) await node.send('github', '{}', { 'x-github-delivery': id });
   const { page, see } = await open(t, node, 'sources/github');
-  assert.match(await page.locator('.rejections tbody tr').first().textContent(), /202missing signature127\.0\.0\.1quarantined$/);
+  assert.match(await page.locator('.rejections tbody tr').first().textContent(), /202the request has no signature or credential127\.0\.0\.1quarantined$/);
   await page.getByLabel('Find a hook').fill(HOSTILE);
   await page.keyboard.press('Enter');
   await see('0 of 1 quarantined hook selected');
@@ -126,14 +126,52 @@ test("a source's page lists its rejected requests, and an event id finds a quara
 });
 
 test('dead letters are replayed to another sink', async (t) => {
-  const node = await start({ shop: { sinks: [sink('old'), sink('new', { filter: { 'json.never': true } })] } });
+  const node = await start({ shop: { event_type: 'github', sinks: [sink('old'), sink('new', { filter: { 'json.never': true } })] } });
   worker.failures['/old'] = [422, 'moved'];
-  await node.send('shop', '{"n":1}');
+  await node.send('shop', '{"n":1}', { 'x-github-event': 'push' });
   await until(() => deadLetters(node));
   const { page, click } = await open(t, node, 'dead-letters?source_id=shop');
+  assert.equal(await page.locator('[data-label="Event type"]').textContent(), 'push');
   await page.getByLabel('Select all', { exact: true }).check();
   await click('Replay: selected');
   await page.getByLabel('Send to').selectOption('new');
   await page.getByRole('dialog').getByRole('button', { name: 'Replay' }).click();
   assert.deepEqual(await until(() => worker.bodies['/new']), ['{"n":1}']);
+});
+
+test('refused hooks are in the charts of a day and a week, and their source lists the client and the event ids', async (t) => {
+  const github = { verify: { type: 'github', secret: 'a-secret' }, dedupe: 'github', on_verify_failure: 'reject', sinks: [sink('ci')] };
+  const node = await startNode({ history: true, http: { trusted_proxies: ['127.0.0.1'] }, sources: { github, shop: { sinks: [sink('shop')] } } });
+  const headers = { 'x-hub-signature-256': `sha256=${'0'.repeat(64)}`, 'x-forwarded-for': '203.0.113.7' };
+  for (const id of ['evt-1', 'evt-2', 'evt-3']) await node.send('github', '{}', { ...headers, 'x-github-delivery': id });
+  await node.send('shop');
+  const { page, see, click } = await open(t, node, '');
+  await see('last 24 hours');
+  assert.equal(await page.locator('.totals').first().textContent(), '1accepted0quarantined3refused0to no source');
+  assert.match(await page.locator('.bar.series-2').getAttribute('d'), /^M2[23]\.1,/);
+  const { hours } = await node.api('/v1/traffic/hours');
+  await page.route('**/v1/traffic/hours', (route) => route.fulfill({ json: { hours: hours.with(0, { ...hours[0], acks: 40, partial: true }) } }));
+  await click('Week');
+  for (const text of ['last 7 days', '41accepted', 'The shaded hours may lack hooks']) await see(text);
+  await click('Hour');
+  await see('Ack rate');
+  await page.getByRole('link', { name: /^Review: .*github/ }).click();
+  await see('203.0.113.7 via 127.0.0.1');
+  await click('Copy all event ids');
+  await see('Copied');
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), 'evt-1\nevt-2\nevt-3');
+});
+
+test("an incident shows local times, keeps its command's, and dismisses all of its items", async (t) => {
+  const { page, see, confirm } = await open(t, await start({ shop: { sinks: [sink('shop')] } }), '');
+  const [at, dismissed] = ['2020-03-04T11:30:00Z', []];
+  const incident = { severity: 'critical', title: 'The disk is full', effects: [`Refused since ${at}.`, HOSTILE], next: `Run \`echo ${at}\``, view: null, items: ['a', 'b', 'c'], dismiss: ['a', 'b'] };
+  await page.route('**/v1/attention', (route) => route.fulfill({ json: { items: [], incidents: [incident] } }));
+  page.on('request', (request) => request.method() === 'POST' && dismissed.push(new URL(request.url()).searchParams.get('id')));
+  await see(`Refused since ${new Date(at).toLocaleString('sv', { timeZone: ZONE })}.`);
+  await see(HOSTILE);
+  assert.equal(await page.locator('.next code').textContent(), `echo ${at}`);
+  await confirm('Dismiss: The disk is full');
+  await see('Dismissed: The disk is full');
+  assert.deepEqual(dismissed, ['a', 'b']);
 });

@@ -10,3 +10,11 @@ test('a time keeps its meaning in the hour that occurs twice', async () => {
   assert.equal(toLocal('since', Date.parse(first)), '2026-10-25 02:30:00');
   assert.equal(toInstant('since', toLocal('since', Date.parse(second))), second);
 });
+
+test('the times of a sentence are converted, but not those of a key or an option', async () => {
+  process.env.TZ = 'Europe/Berlin';
+  const { inZone } = await import('./assets/zone.js');
+  assert.equal(inZone('From 2020-01-01T23:30:00.123Z to 2020-07-01T12:00:00-04:00.'), 'From 2020-01-02 00:30:00 to 2020-07-01 18:00:00.');
+  const kept = 'a/2020-01-01T23:30:00Z --from 2020-01-01T23:30:00Z 2020-13-01T23:30:00Z';
+  assert.equal(inZone(kept), kept);
+});

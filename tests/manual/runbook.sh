@@ -172,7 +172,7 @@ for policy in reject quarantine; do
   echo "rotated-for-$policy" >provider-secret
   ! send early || fail "a hook with another secret was accepted"
   ankusa send github >output || fail "the page says that \`ankusa send\` succeeds"
-  if [ "$policy" = reject ]; then run 'no_match +401 .*false'; else run 'no_match +202 .*true'; fi
+  if [ "$policy" = reject ]; then run '401 .*false +the signature does not match'; else run '202 .*true +the signature does not match'; fi
   cp provider-secret node-secret
   run
   pop

@@ -233,13 +233,14 @@ async fn a_hook_that_no_worker_will_take_is_listed_with_the_reason() {
     let broken = Worker::start(worker::Answer::status(500)).await;
     let config = json!({
         "sources": {
-            "gone": {"tenant": "acme", "sinks": [sink(&worker)]},
+            "gone": {"tenant": "acme", "event_type": "github", "sinks": [sink(&worker)]},
             "broken": {"sinks": [sink(&broken)]},
         },
         "dispatch": {"retry": {"max_attempts": 2, "base_ms": 1, "max_ms": 1}},
     });
     let node = TestNode::start(config).await;
-    let typed = request("POST", "/webhooks/gone", &[("content-type", "text/plain")], b"12345");
+    let headers = [("content-type", "text/plain"), ("x-github-event", "push")];
+    let typed = request("POST", "/webhooks/gone", &headers, b"12345");
     let gone = node.ask(&typed).await.unwrap().id();
     until("it is dead", async || (node.counter("dead").await == 1).then_some(())).await;
     let broken = node.post("/webhooks/broken", b"").await.id();
@@ -264,10 +265,10 @@ async fn a_hook_that_no_worker_will_take_is_listed_with_the_reason() {
         json!({"total": 2, "next_cursor": null, "entries": [
             {"id": broken, "source_id": "broken", "tenant_id": "default", "seq": 2, "received_at": null,
                 "dead_lettered_at": null, "size": 0, "content_type": null, "reason_class": "sink", "reason": null,
-                "sink": "http:0", "destination": null, "attempts": 2, "response": null},
+                "sink": "http:0", "destination": null, "attempts": 2, "response": null, "event_type": null},
             {"id": gone, "source_id": "gone", "tenant_id": "acme", "seq": 1, "received_at": null,
                 "dead_lettered_at": null, "size": 5, "content_type": "text/plain", "reason_class": "sink", "reason": null,
-                "sink": "http:0", "destination": null, "attempts": 1, "response": null},
+                "sink": "http:0", "destination": null, "attempts": 1, "response": null, "event_type": "push"},
         ]})
     );
     assert!(reasons[0].contains("500") && reasons[1].contains("410"), "{reasons:?}");
@@ -313,6 +314,7 @@ async fn a_hook_that_no_worker_will_take_is_listed_with_the_reason() {
     let listed = node.ctl(&["dlq", "list", "--source", "gone"]).await;
     assert_eq!(listed.code, Some(0));
     assert!(listed.out.starts_with("ID ") && listed.out.contains(&gone), "{}", listed.out);
+    assert!(listed.out.contains(" EVENT TYPE ") && listed.out.contains(" push "), "{}", listed.out);
     let end = "total: 2 (ignores all filters except --tenant)\nnext_cursor: -\n";
     assert!(listed.out.ends_with(end), "{}", listed.out);
     let filtered = node.ctl(&["dlq", "list", "--json", "--limit", "1"]).await.value();

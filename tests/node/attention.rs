@@ -80,7 +80,7 @@ async fn losses_and_refusals_page_across_a_restart_until_they_are_dismissed() {
     assert_eq!(critical(&node).await, ids);
     let checked = node.ctl(&["status", "--check"]).await;
     assert_eq!((checked.code, node.ctl(&["status"]).await.code), (Some(1), Some(0)));
-    for text in ["attention dismiss dead_letters:demo/http:0\n", " rejecting ", " impaired "] {
+    for text in ["attention dismiss dead_letters:demo/http:0`\n", " rejecting ", " impaired "] {
         assert!(checked.out.contains(text), "{}", checked.out);
     }
     assert_pages(&node, &["dead_letters", "path_rejecting"]).await;
@@ -249,7 +249,7 @@ async fn a_rejected_head_counts_for_its_path() {
         let head =
             format!("POST /webhooks/demo HTTP/1.1\r\nhost: a\r\n{header}content-length: 0\r\n\r\n");
         assert_eq!(node.ask(head.as_bytes()).await.unwrap().status, status);
-        let expected = ["1 request failed", "2 of the last 3", "The last 3"][failures - 1];
+        let expected = ["1 hook was refused", "2 hooks were", "3 hooks were"][failures - 1];
         until(expected, async || {
             node.ctl(&["attention"]).await.out.contains(expected).then_some(())
         })

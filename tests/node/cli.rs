@@ -44,6 +44,18 @@ async fn edge_node() -> TestNode {
 }
 
 #[tokio::test]
+async fn the_status_has_colour_on_a_terminal_unless_no_color_is_set() {
+    let node = edge_node().await;
+    for (variable, has_colour) in [("CLICOLOR=1", true), ("NO_COLOR=1", false)] {
+        let (program, file) = (env!("CARGO_BIN_EXE_ankusa"), node.config_file());
+        let line = format!("env -i TERM=xterm {variable} '{program}' ctl --config {file:?} status");
+        let mut script = tokio::process::Command::new("script");
+        let output = script.args(["-qec", &line, "/dev/null"]).output().await.unwrap();
+        assert_eq!((output.status.code(), output.stdout.contains(&0x1b)), (Some(0), has_colour));
+    }
+}
+
+#[tokio::test]
 async fn ctl_and_healthcheck_find_the_node_without_its_secrets_and_with_flags_anywhere() {
     let mut node = edge_node().await;
     let verify = json!({"type": "github", "secret": "${ONLY_THE_SERVICE_HAS_THIS}"});

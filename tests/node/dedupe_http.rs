@@ -203,3 +203,30 @@ async fn a_key_outlives_a_kill_and_its_delivered_hook() {
     assert_eq!(hooks, Vec::<Value>::new());
     assert_eq!(send(&node, "/webhooks/demo", "a", b"a").await.sorted(), duplicate_of(&first));
 }
+
+#[tokio::test]
+async fn a_key_that_different_events_share_is_listed_across_restarts_until_it_is_dismissed() {
+    let worker = taking().await;
+    let source = json!({"dedupe": {"header": "x-id"}, "sinks": [sink(&worker)]});
+    let config = json!({"health": {"critical_from": 1}, "sources": {"demo": source}});
+    let mut node = TestNode::start(config).await;
+    let listed = async |node: &TestNode| {
+        let list = node.ctl(&["--json", "attention"]).await.value();
+        let mut items = list["items"].as_array().unwrap().iter();
+        let item = items.find(|it| it["kind"] == "dedupe_collision")?;
+        assert_eq!(item["severity"], "warning");
+        item["hooks"].as_u64()
+    };
+    for (body, expected) in
+        [(r#"{"n":1}"#, None), (r#"{"n":1,"attempt":2}"#, None), (r#"{"n":2}"#, Some(1))]
+    {
+        assert_eq!(send(&node, "/webhooks/demo", "same", body.as_bytes()).await.status, 201);
+        assert_eq!(node.stop().await, Some(0));
+        node.boot().await;
+        assert_eq!(listed(&node).await, expected, "{body}");
+    }
+    assert_eq!(node.ctl(&["attention", "dismiss", "dedupe_collision:demo"]).await.code, Some(0));
+    assert_eq!(listed(&node).await, None);
+    send(&node, "/webhooks/demo", "same", br#"{"n":3}"#).await;
+    assert_eq!(listed(&node).await, Some(1));
+}

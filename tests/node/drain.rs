@@ -1,9 +1,16 @@
 //! The exit code and the advice of `ankusa drain`.
 
+use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::counters::Field;
+use ankusa_actors::model::ids::TenantOrd;
+use ankusa_actors::model::keys::CounterKey;
+use ankusa_actors::ports::{Engine, Lane};
+use ankusa_node::rocks::{RocksEngine, RocksOptions};
 use serde_json::{Value, json};
 
 use crate::common::http::request;
-use crate::common::node::{TestNode, Told, run, sink};
+use crate::common::node::{TestNode, Told, demo, run, sink};
 use crate::common::worker::{Answer, Worker};
 
 async fn drain(node: &TestNode, args: &[&str]) -> Told {
@@ -74,4 +81,31 @@ async fn a_corrupt_quarantined_hook_stops_no_other_release() {
     let left = drain(&node, &["--all"]).await;
     assert!(left.code == Some(1) && left.err.contains("may be corrupt"), "{left:?}");
     assert_eq!(worker.seen().len(), 4);
+}
+
+#[tokio::test]
+async fn missing_and_unreadable_counters_hide_no_hook() {
+    let worker = Worker::start(Answer::status(400)).await;
+    let mut node =
+        TestNode::start(json!({"node": {"roles": ["edge"]}, "sources": demo(&worker)})).await;
+    node.accepted(b"hook").await;
+    assert_eq!(node.stop().await, Some(0));
+    // The hook waits at the first drain, and is dead at the second.
+    for value in [None, Some(b"no number")] {
+        let engine = RocksEngine::new(node.path("data/default/store"), RocksOptions::default());
+        let (kv, mut batch) = (engine.open().await.unwrap(), Batch::default());
+        for tenant in [TenantOrd::NODE, TenantOrd(1)] {
+            for key in Field::ALL.map(|field| CounterKey { tenant, field }.encode()) {
+                match value {
+                    Some(value) => batch.put(Cf::Counters, &key, value),
+                    None => batch.delete(Cf::Counters, &key),
+                }
+            }
+        }
+        kv.apply(batch, Lane::Commit).await.unwrap();
+        kv.sync().await.unwrap();
+        engine.close(kv).await;
+        let left = drain(&node, &["--json"]).await;
+        assert!(left.code == Some(1) && left.value()["dead"] == 1, "{left:?}");
+    }
 }

@@ -183,7 +183,8 @@ async fn ctl_combines_the_results_of_several_nodes_and_reports_one_that_is_down(
 
     let text = ctl(&a, &all, &["status"]).await.out;
     let attention = text.split("== ").next().unwrap();
-    assert!(live.iter().all(|url| attention.contains(&format!("{url}: 1 dead letter"))), "{text}");
+    assert!(live.iter().all(|url| attention.contains(&format!("{url}: The worker at"))), "{text}");
+    assert_eq!(attention.matches("1 dead letter").count(), 2, "{text}");
     assert!(attention.contains(&format!("unchecked  {}", all[1])), "{text}");
 
     let list = ctl(&a, &all, &["dlq", "list"]).await;

@@ -237,7 +237,8 @@ async fn rejected_requests_are_listed_and_quarantined_hooks_found_by_event_id() 
     )
     .await;
     let listed = ctl(&node, "rejections shop").await["rejections"].clone();
-    let newest = json!({"reason": "no_match", "status": 202, "at": listed[0]["at"], "peer": "127.0.0.1", "quarantined": true});
+    let newest = json!({"reason": "no_match", "status": 202, "at": listed[0]["at"], "peer": "127.0.0.1",
+        "client": "127.0.0.1", "message": "the signature does not match the secret", "quarantined": true});
     assert_eq!((listed.as_array().unwrap().len(), &listed[0]), (20, &newest));
 
     for (options, found, more) in
@@ -247,6 +248,7 @@ async fn rejected_requests_are_listed_and_quarantined_hooks_found_by_event_id() 
         let entries = listed["entries"].as_array().unwrap();
         assert_eq!((entries.len(), listed["more"] == true), (found, more), "{listed}");
         assert!(entries.iter().all(|it| it["dedupe_key"] == "evt_3"), "{listed}");
+        assert!(entries.iter().all(|it| it["message"] != it["reason"]), "{listed}");
     }
     let bearer = [("authorization", "Bearer only-the-pen-0123456789")];
     let listed = node.admin_with("GET", "/v1/quarantine", &bearer).await;

@@ -181,8 +181,7 @@ async fn held_hooks_are_listed_and_purged_over_the_admin_port_and_by_ctl() {
     }
     let told = node.ctl(&["quarantine", "list"]).await;
     assert_eq!(told.code, Some(0));
-    let head =
-        ["ID", "SOURCE ID", "TENANT ID", "RECEIVED AT", "REASON", "SIZE", "DEDUPE KEY"].join(" ");
+    let head = "ID SOURCE ID TENANT ID RECEIVED AT REASON MESSAGE SIZE DEDUPE KEY";
     let first: Vec<&str> = told.out.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(first.join(" "), head);
     assert_eq!(told.out.lines().count(), 4);

@@ -104,6 +104,32 @@ async fn a_drain_does_not_pass_records_that_it_cannot_read() {
 }
 
 #[tokio::test]
+async fn the_drain_of_a_snapshot_fails_at_a_corrupt_object_and_the_advice_delivers_the_rest() {
+    let (mut node, worker) = lost().await;
+    node.configure(json!({"node": {"roles": ["edge"]}}));
+    node.boot().await;
+    node.stop().await;
+    let snapshot = files(&node.path("data/default/store"));
+    node.boot().await;
+    node.accepted(b"corrupted").await;
+    let mut objects = files(&node.path("bucket/a/intake")).into_keys();
+    let object = objects.rfind(|path| path.iter().any(|it| it == "records")).unwrap();
+    node.accepted(b"behind it").await;
+    lose(&mut node);
+    for (path, bytes) in snapshot {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+    fs::write(object, "corrupt").unwrap();
+    assert!(offline(&node, &["drain"], 1).await.err.contains("still has to replay the intake log"));
+    offline(&node, &["drain", "--all", "--abandon"], 0).await;
+    assert_eq!(delivered(&worker), 2);
+    offline(&node, &["recover", "--allow-gap"], 0).await;
+    offline(&node, &["drain"], 0).await;
+    assert_eq!(delivered(&worker), 3);
+}
+
+#[tokio::test]
 async fn a_restore_that_ran_in_disk_mode_drains_in_dual_mode_and_writes_to_no_backup_or_log() {
     let (mut node, worker) = lost().await;
     node.configure(json!({"wal": {"type": "disk"}}));

@@ -1,6 +1,9 @@
 //! Replay jobs and single redeliveries, through `ctl` and the admin API.
 
+use ankusa_actors::model::digest::hex;
+use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Value, json};
+use sha2::Sha256;
 
 use crate::common::http::request;
 use crate::common::node::{TestNode, demo, sink};
@@ -86,6 +89,32 @@ async fn a_quarantined_hook_is_released_only_by_force_while_it_fails_verificatio
     let job = node.ctl(&["--json", "quarantine", "release", "--id", held, "--force"]).await.value();
     assert_eq!(replayed(&worker, &job["id"], "x-ankusa-verification-flagged", 1).await, ["true"]);
     assert_eq!(node.admin("/v1/quarantine").await.value()["entries"], json!([]));
+}
+
+#[tokio::test]
+async fn a_hook_with_an_old_timestamp_is_released_only_with_the_error_of_the_clock() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let source = json!({
+        "verify": {"type": "stripe", "secret": "key"},
+        "on_verify_failure": "quarantine",
+        "sinks": [sink(&worker)],
+    });
+    let node = TestNode::start(json!({"sources": {"held": source}})).await;
+    let at = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - 3_600;
+    let mac = Hmac::<Sha256>::new_from_slice(b"key").unwrap().chain_update(format!("{at}.body"));
+    let signature = format!("t={at},v1={}", hex(&mac.finalize().into_bytes()));
+    let hook = crate::common::request(
+        "POST",
+        "/webhooks/held",
+        &[("stripe-signature", &signature)],
+        b"body",
+    );
+    assert_eq!(node.ask(&hook).await.unwrap().status, 202);
+    let skipped = node.ctl(&["--json", "quarantine", "release"]).await;
+    assert!(skipped.err.contains("--clock-error"), "{skipped:?}");
+    assert_eq!(skipped.value()["moved"], 0);
+    let job = node.ctl(&["--json", "quarantine", "release", "--clock-error", "1h"]).await.value();
+    assert_eq!((&job["moved"], &job["filter"]["clock_error_ms"]), (&json!(1), &json!(3_600_000)));
 }
 
 #[tokio::test]

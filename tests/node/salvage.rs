@@ -51,6 +51,7 @@ async fn one_flipped_byte_in_the_wal_loses_one_hook_and_the_others_are_delivered
     let worker = Worker::start(Answer::status(200)).await;
     let mut node = TestNode::start(json!({
         "node": {"roles": ["edge"]},
+        "history": true,
         "source_store": {"type": "persistent"},
         "sources": {"demo": {"dedupe": {"header": "x-id"}, "sinks": [sink(&worker)]}},
     }))
@@ -111,6 +112,11 @@ async fn one_flipped_byte_in_the_wal_loses_one_hook_and_the_others_are_delivered
         "{status}"
     );
     assert_eq!(node.admin(&format!("{SOURCES}/orders")).await.status, 200);
+    assert_eq!(node.admin("/v1/history").await.value()["missing"][0]["lost"], true);
+    for args in [&["search", &lost][..], &["search", "evt_lost"], &["export", "--since", "1h"]] {
+        let told = node.ctl(args).await;
+        assert!(told.code == Some(1) && told.err.contains("a salvage could not"), "{told:?}");
+    }
     assert_eq!(send(&node, 0).await["duplicate"], true);
     ids.push(send(&node, 4).await["id"].as_str().unwrap().to_owned());
     let (seq, resent) = node.dump().await.envelopes().pop_last().unwrap();

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::common::http::request;
 use crate::common::node::demo;
 use crate::common::worker::{Answer, Worker};
 use crate::common::{TestNode, until};
@@ -34,8 +35,10 @@ async fn sources_that_lose_hooks_need_attention_until_they_are_corrected() {
     assert_eq!(node.post("/webhooks/github", b"{}").await.status, 401);
     assert_eq!(kinds(&status(&node).await["attention"]), [""; 0]);
 
-    assert_eq!(node.post("/webhooks/github", b"{}").await.status, 401);
-    assert_eq!(node.post("/webhooks/github", &[b' '; 17]).await.status, 413);
+    for (body, status) in [(&b"{}"[..], 401), (b"{}", 401), (&[b' '; 17], 413)] {
+        let hook = request("POST", "/webhooks/github", &[("x-hub-signature-256", "wrong")], body);
+        assert_eq!(node.ask(&hook).await.unwrap().status, status);
+    }
     for _ in 0..50 {
         assert_eq!(node.post("/webhooks/shop", br#"{"type":"paid"}"#).await.status, 201);
     }
@@ -45,7 +48,7 @@ async fn sources_that_lose_hooks_need_attention_until_they_are_corrected() {
         (&shown["source_health"]["sources"][0], &shown["source_health"]["sources"][1]);
     assert_eq!(
         [&github["accepted"], &github["rejected"], &shop["accepted"], &shop["rejected"]],
-        [0, 3, 50, 0]
+        [0, 4, 50, 0]
     );
     assert_eq!(github["last_rejection"]["reason"], "payload_too_large");
     assert_eq!(shop["filters"]["unmatched_discarded"], 50);
@@ -55,7 +58,7 @@ async fn sources_that_lose_hooks_need_attention_until_they_are_corrected() {
         "{text}"
     );
     let text = node.ctl(&["sources", "list", "default"]).await.out;
-    assert!(text.contains("413 payload_too_large at "), "{text}");
+    assert!(text.contains("413 the body exceeds max_body_bytes at "), "{text}");
     let paging = r#"ankusa_source_accepting_none{instance="default"} 1"#;
     until(paging, async || node.ctl(&["metrics"]).await.out.contains(paging).then_some(())).await;
 
@@ -71,6 +74,10 @@ async fn sources_that_lose_hooks_need_attention_until_they_are_corrected() {
     node.configure(json!({"sources": {"github": {"enabled": false}, "shop": filtered("paid")}}));
     node.config_file();
     assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
+    assert_eq!(
+        node.ctl(&["attention", "dismiss", "source_accepting_none:github"]).await.code,
+        Some(0)
+    );
     assert_eq!(kinds(&status(&node).await["attention"]), [""; 0]);
     node.post("/webhooks/shop", br#"{"type":"paid"}"#).await;
     let sinks = node.ctl(&["--json", "sinks"]).await.value();
@@ -164,4 +171,86 @@ async fn only_other_filters_clear_the_warning_of_a_runtime_source() {
     assert_eq!(kinds(&status(&node).await["attention"]), ["source_matching_none"]);
     put("paid").await;
     assert_eq!(kinds(&status(&node).await["attention"]), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_plausible_hook_is_owed_until_it_comes_again_or_is_released_dismissed_or_erased() {
+    let verify = json!({"type": "github", "secret": "It's a Secret to Everybody"});
+    let mut node = TestNode::start(json!({
+        "http": {"trusted_proxies": ["127.0.0.1"]},
+        "admin": {"tokens": [{"name": "node", "token": &TOKEN[7..], "scopes": ["sinks:read"]}]},
+        "sources": {
+            "shop": {"tenant": "acme", "verify": verify, "sinks": [{"type": "log"}]},
+            "chat": {"verify": {"type": "discord", "public_key": format!("58{}", "66".repeat(31))}, "sinks": [{"type": "log"}]},
+        },
+    }))
+    .await;
+    let signed = (
+        "x-hub-signature-256",
+        "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17",
+    );
+    let (wrong, url, from) =
+        ((signed.0, "sha256=00"), "/webhooks/shop", |it| ("x-forwarded-for", it));
+    let send = async |node: &TestNode, method, path, id, headers: &[(&str, &str)]| {
+        let name = if str::ends_with(id, "scanner") { "user-agent" } else { "x-github-delivery" };
+        let headers = [headers, &[(name, id)]].concat();
+        node.ask(&request(method, path, &headers, b"Hello, World!")).await.unwrap().status
+    };
+    let owed = async |node: &TestNode| {
+        let list = node.ctl(&["--json", "rejections", "shop"]).await.value();
+        let ids =
+            list["owed"].as_array().unwrap().iter().map(|it| it["event_id"].as_str().unwrap());
+        let mut ids: Vec<_> = ids.collect();
+        ids.sort_unstable();
+        ids.join(" ")
+    };
+    for (method, path, id, headers, status) in [
+        ("POST", url, "local", &[signed][..], 201),
+        ("POST", url, "public", &[signed, from("192.0.2.1")], 201),
+        ("POST", url, "proxied-scanner", &[], 401),
+        ("POST", url, "scanner", &[from("198.51.100.1")], 401),
+        ("POST", "/shop", "lost-scanner", &[], 404),
+        ("POST", url, "test", &[wrong, ("x-ankusa-test", "1")], 401),
+        ("POST", "/hook", "path", &[signed], 404),
+        ("GET", url, "method", &[signed], 404),
+        ("POST", url, "secret", &[wrong], 401),
+        ("POST", url, "stripped", &[from("192.0.2.9")], 401),
+    ] {
+        assert_eq!(send(&node, method, path, id, headers).await, status, "{id}");
+    }
+    for body in [r#"{"type":0}"#, r#"{"type":1,"event":{}}"#] {
+        let hook =
+            request("POST", "/webhooks/chat", &[("x-signature-ed25519", "00")], body.as_bytes());
+        assert_eq!(node.ask(&hook).await.unwrap().status, 401);
+    }
+    assert_eq!(node.ctl(&["--json", "rejections", "chat"]).await.value()["owed"][0]["hooks"], 1);
+    let limited = node
+        .admin_with("GET", "/v1/source-health?source_id=shop", &[("authorization", TOKEN)])
+        .await
+        .value();
+    assert_eq!(limited["rejections"][0]["client"], "192.0.2.9");
+    assert!(limited["sources"][0]["owed"] == 4 && limited["owed"][0]["event_id"].is_null());
+
+    node.stop().await;
+    node.configure(json!({"sources": {"shop": {"on_verify_failure": "quarantine"}}}));
+    node.boot().await;
+    assert_eq!(owed(&node).await, "method path secret stripped");
+    assert!(node.ctl(&["rejections", "shop"]).await.out.starts_with("Refused hooks"));
+    assert_eq!(send(&node, "POST", url, "path", &[signed]).await, 201);
+    assert_eq!(node.ctl(&["attention", "dismiss", "source_rejecting:shop"]).await.code, Some(0));
+    assert_eq!(send(&node, "POST", url, "held", &[wrong]).await, 202);
+    assert_eq!(send(&node, "POST", "/hook", "held", &[wrong]).await, 404);
+    assert_eq!(owed(&node).await, "held method");
+    node.ctl(&["quarantine", "release", "--source", "shop", "--force", "--yes"]).await;
+    until("the release", async || (owed(&node).await == "method").then_some(())).await;
+
+    node.forget_source("shop");
+    node.config_file();
+    assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
+    assert_eq!(owed(&node).await, "method");
+    assert_eq!(node.ctl(&["tenants", "erase", "acme", "--yes"]).await.code, Some(0));
+    until("the erase", async || {
+        node.ctl(&["rejections", "shop"]).await.err.contains("source_not_found").then_some(())
+    })
+    .await;
 }

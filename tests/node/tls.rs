@@ -74,7 +74,7 @@ async fn hooks_arrive_over_both_protocols_and_plain_ones_do_not() {
     }
     until("both failures need attention", async || {
         let list = node.ctl(&["attention"]).await.out;
-        ["Latest: tls_handshake_failed", "Latest: certificate_rejected"]
+        ["the TLS handshake failed", "the client rejected the node's certificate"]
             .iter()
             .all(|it| list.contains(it))
             .then_some(())

@@ -27,3 +27,40 @@ async fn acks_and_backlog_are_kept_across_a_restart_of_the_sampler() {
     assert!(intervals.iter().all(|it| it["p99_ms"].is_null() == (it["acks"] == 0)), "{traffic}");
     assert_eq!(node.admin("/v1/traffic?since=1h").await.status, 400);
 }
+
+#[tokio::test]
+async fn the_hourly_counts_survive_a_restart_and_report_hooks_that_they_lack() {
+    let signed = |failure| {
+        let verify = json!({"type": "github", "secret": "s"});
+        json!({"verify": verify, "on_verify_failure": failure, "sinks": [{"type": "log"}]})
+    };
+    let open = json!({"sinks": [{"type": "log"}]});
+    let sources = json!({"shop": open, "strict": signed("reject"), "kept": signed("quarantine")});
+    let admin = json!({"gauge_interval_ms": 3_600_000});
+    let mut node =
+        TestNode::start(json!({"history": true, "admin": admin, "sources": sources})).await;
+    let totals = async |node: &TestNode| {
+        let week = node.admin("/v1/traffic/hours").await.value();
+        let hours = || week["hours"].as_array().unwrap().iter();
+        let sum = |name: &str| hours().map(|it| it[name].as_u64().unwrap()).sum::<u64>();
+        let is_partial = hours().any(|it| it["partial"] == true);
+        (["acks", "refused", "quarantined", "no_source"].map(sum), is_partial)
+    };
+    for source in ["shop", "shop", "shop", "strict", "strict", "kept", "typo"] {
+        node.post(&format!("/webhooks/{source}"), b"{}").await;
+    }
+    node.get("/webhooks/shop").await;
+    assert_eq!(totals(&node).await, ([3, 2, 1, 1], false));
+    assert_eq!(node.stop().await, Some(0));
+    node.boot().await;
+    assert_eq!(totals(&node).await, ([3, 2, 1, 1], false));
+
+    for (history, status) in [(false, 409), (true, 200)] {
+        node.kill();
+        node.configure(json!({"history": history}));
+        node.boot().await;
+        assert_eq!(node.post("/webhooks/shop", b"{}").await.status, 201);
+        assert_eq!(node.admin("/v1/traffic/hours").await.status, status);
+    }
+    assert_eq!(totals(&node).await, ([4, 2, 1, 1], true));
+}

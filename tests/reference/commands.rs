@@ -35,8 +35,8 @@ fn command(words: &[&str], of_parent: &[Entry]) -> String {
     let (help, example) = help.split_once("\nExample:\n").unwrap_or((help, ""));
     let (usage, sections) = help.split_once("\n\n").expect(&name);
     let entries = entries(&name, sections);
-    let children = entries.iter().filter(|entry| entry.section == "Commands");
-    let children: Vec<&str> = children.map(|entry| entry.name.as_str()).collect();
+    let is_command = |entry: &&Entry| entry.name.starts_with(char::is_alphabetic);
+    let children: Vec<&Entry> = entries.iter().filter(is_command).collect();
     let is_global = |entry: &&Entry| entry.section == "Global options";
     let row = |entry: &Entry| [format!("`{}`", entry.name), text(&entry.help)];
 
@@ -49,15 +49,20 @@ fn command(words: &[&str], of_parent: &[Entry]) -> String {
         page += &table(["Argument or option", "Description"], own.map(row));
         return format!("{page}\n```sh\n{}\n```\n", example.trim());
     }
-    let link = |child: &&str| format!("[`{child}`](#{}-{child})", words.join("-"));
-    page += &format!("\nCommands: {}.\n", children.iter().map(link).collect::<Vec<_>>().join(", "));
+    let link = |child: &&Entry| format!("[`{0}`](#{1}-{0})", child.name, words.join("-"));
+    for group in children.chunk_by(|a, b| a.section == b.section) {
+        let links: Vec<_> = group.iter().map(link).collect();
+        page += &format!("\n{}: {}.\n", group[0].section, links.join(", "));
+    }
     let introduced = entries.iter().filter(is_global).filter(|entry| !of_parent.contains(entry));
     page += &table(["Option of all these commands", "Description"], introduced.map(row));
-    page.extend(children.iter().map(|child| command(&[words, &[child]].concat(), &entries)));
+    page.extend(
+        children.iter().map(|it| command(&[words, &[it.name.as_str()]].concat(), &entries)),
+    );
     page
 }
 
-/// Parses the sections below the usage line, without the entries for the help itself.
+/// Parses the sections below the usage line, without the entries for the help and the version.
 fn entries(command: &str, sections: &str) -> Vec<Entry> {
     let mut entries = Vec::new();
     for (section, lines) in sections.split("\n\n").map(|it| it.split_once(":\n").expect(it)) {
@@ -69,6 +74,6 @@ fn entries(command: &str, sections: &str) -> Vec<Entry> {
             entries.push(Entry { section, name, help });
         }
     }
-    entries.retain(|entry| !["help", "-h, --help"].contains(&entry.name.as_str()));
+    entries.retain(|entry| !["help", "-h, --help", "-V, --version"].contains(&entry.name.as_str()));
     entries
 }

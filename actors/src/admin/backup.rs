@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Admin;
-use crate::backup::RunReport;
+use crate::backup::{RunReport, TargetReply};
 use crate::health::BackupHealth;
 use crate::model::units::millis;
 use crate::store::new_store::NewStore;
@@ -36,8 +36,13 @@ impl Admin {
         let backup = &self.handles.backup;
         let BackupHealth { status, is_fresh, is_current, advice, diverged, .. } =
             BackupHealth::read(backup);
-        let verified = status.verified.iter().map(|(target, (at, result))| {
-            let shown = json!({"ago_ms": millis(at.elapsed()), "id": result["id"], "error": result["message"]});
+        let verified = status.verified.iter().map(|(target, last)| {
+            let (id, error) = match TargetReply::of(last) {
+                Some(TargetReply::Verified { id, .. }) => (Some(id), None),
+                Some(TargetReply::Failed { message, .. }) => (None, Some(message)),
+                None => (None, None),
+            };
+            let shown = json!({"ago_ms": millis(last.0.elapsed()), "id": id, "error": error});
             (target.as_str().to_owned(), shown)
         });
         json!({

@@ -1,6 +1,7 @@
 //! The dead-letter queue. `GET /v1/dlq` lists it newest first, without bodies. `POST /v1/dlq/replay` redelivers dead
 //! letters. `DELETE /v1/dlq` deletes those whose hooks are archived.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use super::{Admin, AdminError};
 use crate::dispatch::dlq::{DeadCursor, DeadEntry, DeadFilter, DeadRow, dead_with_rows};
 use crate::dispatch::{EvictRule, ReplayStep, describe_sink};
 use crate::model::audit::Entry;
+use crate::model::envelope::Envelope;
 use crate::model::ids::HookId;
 use crate::model::reason::class_name;
 use crate::model::sink_binding::RowSink;
@@ -39,8 +41,11 @@ impl Admin {
         limit: usize,
     ) -> Result<Value, AdminError> {
         self.must_dispatch()?;
-        let (dead, rows) = dead_with_rows(&self.handles.store, filter, after, limit).await?;
-        let sources = self.handles.sources.table().now();
+        let (store, sources) = (&self.handles.store, self.handles.sources.table().now());
+        let set = Arc::clone(&sources);
+        let event_type =
+            move |hook: &Envelope| set.sources.get(&hook.source_id)?.selector().event_type(hook);
+        let (dead, rows) = dead_with_rows(store, filter, after, limit, event_type).await?;
         let entries = dead.entries.iter().zip(&rows).map(|(dead, row)| entry(dead, row, &sources));
         let entries: Vec<_> = entries.collect();
         let next = dead.next.map(|next| next.to_string());
@@ -182,7 +187,7 @@ impl Admin {
     }
 }
 
-fn entry(dead: &DeadEntry, (index, row): &DeadRow, sources: &SourceSet) -> Value {
+fn entry(dead: &DeadEntry, (index, row, event_type): &DeadRow, sources: &SourceSet) -> Value {
     let (index, row) = (*index, row.as_ref());
     let stored =
         row.map_or(RowSink { index, module: None, name: None }, |row| RowSink::of(index, row));
@@ -197,6 +202,7 @@ fn entry(dead: &DeadEntry, (index, row): &DeadRow, sources: &SourceSet) -> Value
         "dead_lettered_at": dead.dead_lettered_at_ms,
         "size": dead.size,
         "content_type": content_type,
+        "event_type": event_type,
         "sink": sink,
         "destination": destination,
         "attempts": row.map_or(0, |row| row.attempts),

@@ -38,9 +38,11 @@ impl Admin {
             }
             Ok(page)
         });
-        let mut page = page.await?;
+        let (mut page, coverage) = (page.await?, self.handles.coverage());
+        if let Some(oldest_ms) = page.oldest_at {
+            page.oldest_at = Some(coverage.history_start(oldest_ms).await?);
+        }
         if !page.hooks.iter().any(|hook| wanted.names(hook.id)) {
-            let coverage = self.handles.coverage();
             page.missing = coverage.gaps(Reach::History, wanted.times()).await?;
             for gap in page.missing.iter_mut().filter(|gap| gap.retained_since.is_some()) {
                 gap.hooks_remain = Some(if wanted.wants_unfinished() {

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
@@ -24,6 +25,33 @@ const MAX_SEARCHED: usize = 10_000;
 /// The bytes of hooks after which a request reads no further event id.
 const MAX_READ_BYTES: usize = 64 << 20;
 
+/// The response to `GET /v1/quarantine`.
+#[doc(hidden)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct QuarantineList {
+    pub entries: Vec<QuarantineEntry>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    more: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<u64>,
+}
+
+#[doc(hidden)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct QuarantineEntry {
+    pub id: Option<String>,
+    source_id: Option<String>,
+    tenant_id: Option<String>,
+    pub received_at: Option<u64>,
+    reason: String,
+    #[serde(default)]
+    message: String,
+    size: u64,
+    /// Absent for a caller that may not read hooks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dedupe_key: Option<Option<String>>,
+}
+
 impl Admin {
     /// Lists quarantined hooks, newest first, without their bodies. `more` is present if the limit has left some out.
     ///
@@ -42,6 +70,14 @@ impl Admin {
         filter: &HeldFilter,
         limit: usize,
     ) -> Result<Value, AdminError> {
+        Ok(json!(self.list_quarantine(filter, limit).await?))
+    }
+
+    async fn list_quarantine(
+        &self,
+        filter: &HeldFilter,
+        limit: usize,
+    ) -> Result<QuarantineList, AdminError> {
         self.must_be_edge()?;
         let mut range = range_of(filter);
         let mut entries = Vec::new();
@@ -64,11 +100,9 @@ impl Admin {
                 _ => break,
             }
         }
-        if entries.len() > limit {
-            entries.pop();
-            return Ok(json!({"entries": entries, "more": true}));
-        }
-        Ok(json!({"entries": entries}))
+        let more = entries.len() > limit;
+        entries.truncate(limit);
+        Ok(QuarantineList { entries, more, stopped_at: None })
     }
 
     /// Like [`Self::quarantine_matching`], with the event id that each hook would have if it were released now. `key`
@@ -82,16 +116,15 @@ impl Admin {
     ) -> Result<Value, AdminError> {
         let is_search = key.is_some();
         let rows = if is_search { MAX_SEARCHED + 1 } else { limit };
-        let mut listed = self.quarantine_matching(filter, rows).await?;
+        let listed = self.list_quarantine(filter, rows).await?;
         let sources = self.handles.sources.table().now();
         let query = HistoryQuery { key, ..HistoryQuery::default() };
         let read = self.handles.store.read_snapshot(move |store| {
             let (mut found, mut bytes, mut stopped_at) = (Vec::new(), 0, None);
-            let entries = listed["entries"].as_array_mut().map(std::mem::take).unwrap_or_default();
-            for (at, mut entry) in entries.into_iter().enumerate() {
+            for (at, mut entry) in listed.entries.into_iter().enumerate() {
                 let is_spent = at >= MAX_SEARCHED || bytes >= MAX_READ_BYTES;
                 if is_search && (is_spent || found.len() > limit) {
-                    stopped_at = Some(entry["received_at"].take()).filter(|_| found.len() <= limit);
+                    stopped_at = entry.received_at.filter(|_| found.len() <= limit);
                     break;
                 }
                 // A hook that cannot be read is still listed, so that it can be deleted.
@@ -100,18 +133,15 @@ impl Admin {
                 bytes += value.as_ref().map_or(0, Vec::len);
                 let hook = value.and_then(|value| with_event_id(value, &sources));
                 let event_id = hook.as_ref().and_then(|hook| hook.dedupe_key.as_deref());
-                entry["dedupe_key"] = json!(event_id.map(String::from_utf8_lossy));
+                entry.dedupe_key = Some(event_id.map(|id| String::from_utf8_lossy(id).into()));
                 if !is_search || hook.is_some_and(|it| query.admits(it.id, &Summary::of(&it, None)))
                 {
                     found.push(entry);
                 }
             }
-            let has_more = found.len() > limit || (!is_search && listed["more"] == true);
+            let more = found.len() > limit || (!is_search && listed.more);
             found.truncate(limit);
-            let more = has_more.then_some(json!(true));
-            let members =
-                [("entries", Some(json!(found))), ("more", more), ("stopped_at", stopped_at)];
-            Ok(members.into_iter().filter_map(|(name, it)| Some((name, it?))).collect::<Value>())
+            Ok(json!(QuarantineList { entries: found, more, stopped_at }))
         });
         Ok(read.await?)
     }
@@ -139,8 +169,9 @@ impl Admin {
             self.handles.audit.record(entry).await;
         }
         let mut purged = json!({"deleted": gone.entries, "bytes": gone.bytes});
-        let rest = async || self.quarantine_matching(filter, 0).await;
-        if purged["deleted"] == limit && !rest().await.is_ok_and(|it| it["more"].is_null()) {
+        if gone.entries == limit as u64
+            && !self.list_quarantine(filter, 0).await.is_ok_and(|rest| !rest.more)
+        {
             purged["more"] = json!(true);
         }
         Ok(purged)
@@ -187,8 +218,8 @@ impl Admin {
     }
 }
 
-fn body_key(entry: &Value) -> Option<Vec<u8>> {
-    let (received_at_ms, id) = (entry["received_at"].as_u64()?, entry["id"].as_str()?.as_bytes());
+fn body_key(entry: &QuarantineEntry) -> Option<Vec<u8>> {
+    let (received_at_ms, id) = (entry.received_at?, entry.id.as_ref()?.as_bytes());
     Some(QuarantineKey { part: QuarantinePart::Body, received_at_ms, id }.encode())
 }
 
@@ -212,27 +243,28 @@ fn selects(filter: &HeldFilter, key: &[u8], value: &[u8]) -> bool {
 }
 
 /// An undecodable entry is listed by its key, because it also uses space.
-fn entry(key: &[u8], value: &[u8]) -> Value {
+fn entry(key: &[u8], value: &[u8]) -> QuarantineEntry {
     match StoredSummary::decode(value) {
-        Ok(StoredSummary { id, source_id, tenant_id, received_at_ms, reason, size }) => json!({
-            "id": id,
-            "source_id": source_id,
-            "tenant_id": tenant_id.as_deref().unwrap_or(DEFAULT_TENANT),
-            "received_at": received_at_ms,
-            "reason": reason,
-            "size": size,
-        }),
+        Ok(summary) => QuarantineEntry {
+            id: Some(summary.id),
+            source_id: Some(summary.source_id),
+            tenant_id: summary.tenant_id.or_else(|| Some(DEFAULT_TENANT.to_owned())),
+            received_at: Some(summary.received_at_ms),
+            message: crate::sources::reasons::explain(&summary.reason).to_owned(),
+            reason: summary.reason,
+            size: summary.size,
+            dedupe_key: None,
+        },
         Err(error) => {
             let key = QuarantineKey::decode(key);
-            let id = key.map(|key| String::from_utf8_lossy(key.id).into_owned());
-            json!({
-                "id": id,
-                "source_id": null,
-                "tenant_id": null,
-                "received_at": key.map(|key| key.received_at_ms),
-                "reason": format!("unreadable: {error}"),
-                "size": value.len(),
-            })
+            QuarantineEntry {
+                id: key.map(|key| String::from_utf8_lossy(key.id).into_owned()),
+                received_at: key.map(|key| key.received_at_ms),
+                reason: format!("unreadable: {error}"),
+                message: "the entry is corrupt".to_owned(),
+                size: value.len() as u64,
+                ..QuarantineEntry::default()
+            }
         }
     }
 }

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
 use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::{SinkChoice, SinkRef};
-use crate::history::Reach;
+use crate::history::{Reach, Unreadable};
 use crate::model::audit::Entry;
 use crate::model::filter::HookFilter;
 use crate::model::ids::HookId;
 use crate::model::replay::{
-    InvalidField, JobCounts, JobKind, JobPatch, JobSpec, ReplayJob, SkipReason,
+    InvalidField, JobCounts, JobKind, JobPatch, JobSpec, JobStatus, SkipReason,
 };
 use crate::queue::{CommitAnswer, Refusal, ReplayEncoder};
 use crate::replay::{Created, Excluded, JobView, ReplayError, copy_of};
@@ -35,7 +36,7 @@ pub enum ReplayRequestError {
 /// The longest payload filter, in bytes of JSON. It is rewritten with every step of the job.
 const MAX_FILTER_BYTES: usize = 8_192;
 
-/// A valid request for a job, with its payload filter and its sink ids.
+/// A valid request for a job, with its payload filter or its clock error, and its sink ids.
 type Request = (JobSpec, Option<Value>, Option<Vec<String>>);
 
 type Response<T = Value> = Result<T, ReplayRequestError>;
@@ -56,11 +57,7 @@ impl Admin {
         }
         let Created { job, is_new } =
             self.handles.replays.create_filtered(spec, filter, sink_ids).await?;
-        let mut job = describe(JobView { job, waiting: None });
-        if !missing.is_empty() {
-            job["missing"] = json!(missing);
-        }
-        Ok((job, is_new))
+        Ok((json!(JobReply { missing, ..describe(JobView { job, waiting: None }) }), is_new))
     }
 
     /// Checks a request like [`Self::create_replay`], and creates nothing.
@@ -79,7 +76,7 @@ impl Admin {
         let config = lagging.map(|archive| archive.config());
         let delay_ms = config.map_or(0, |config| config.roll_ms.saturating_add(config.interval_ms));
         let mut request = request.clone();
-        let payload_filter = take_payload_filter(&mut request)?;
+        let option = take_payload_filter(&mut request)?.or(take_clock_error(&mut request)?);
         let sink_ids = self.resolve_sinks(&mut request)?;
         let mut spec = JobSpec::parse(&request, self.handles.ingest.clock.now_ms(), delay_ms)?;
         if sink_ids.is_some() {
@@ -94,7 +91,7 @@ impl Admin {
             JobKind::Quarantine => self.must_be_edge()?,
             JobKind::Archive => self.must_be_edge().and_then(|()| self.archive().map(drop))?,
         }
-        Ok((spec, payload_filter, sink_ids))
+        Ok((spec, option, sink_ids))
     }
 
     /// Returns the sorted ids of the sinks in the field `sinks`, unless it has only indexes. Leaves their indexes in the
@@ -147,7 +144,7 @@ impl Admin {
     /// See [`ReplayRequestError`].
     pub fn replays(&self) -> Response {
         self.must_dispatch()?;
-        let jobs: Vec<Value> = self.handles.replays.list()?.into_iter().map(describe).collect();
+        let jobs: Vec<_> = self.handles.replays.list()?.into_iter().map(describe).collect();
         Ok(json!({"replays": jobs}))
     }
 
@@ -155,7 +152,7 @@ impl Admin {
     /// See [`ReplayRequestError`].
     pub fn replay_job(&self, id: &str) -> Response {
         self.must_dispatch()?;
-        Ok(describe(self.handles.replays.get(job_id(id)?)?))
+        Ok(json!(describe(self.handles.replays.get(job_id(id)?)?)))
     }
 
     /// Pauses, resumes or cancels a job, or changes its pace.
@@ -166,7 +163,7 @@ impl Admin {
         self.must_dispatch()?;
         let patch = JobPatch::parse(request)?;
         let job = self.handles.replays.update(job_id(id)?, patch).await?;
-        Ok(describe(JobView { job, waiting: None }))
+        Ok(json!(describe(JobView { job, waiting: None })))
     }
 
     /// Durably queues a copy of an accepted hook for the current sinks of its source.
@@ -250,6 +247,16 @@ fn take_payload_filter(request: &mut Value) -> Result<Option<Value>, InvalidFiel
     Ok(Some(filter))
 }
 
+/// Removes and validates the field `clock_error_ms` of a quarantine job.
+fn take_clock_error(request: &mut Value) -> Result<Option<Value>, InvalidField> {
+    let (name, applies) = ("clock_error_ms", request["kind"] == JobKind::Quarantine.as_str());
+    match request.as_object_mut().filter(|_| applies).and_then(|it| it.shift_remove(name)) {
+        None | Some(Value::Null) => Ok(None),
+        Some(error_ms) if error_ms.is_u64() => Ok(Some(error_ms)),
+        Some(_) => Err(InvalidField::new(name, "must be a non-negative integer")),
+    }
+}
+
 fn job_id(text: &str) -> Result<HookId, ReplayError> {
     HookId::parse_typed(text).ok_or(ReplayError::NotFound)
 }
@@ -265,31 +272,46 @@ fn excluded(why: Excluded) -> ReplayRequestError {
     }
 }
 
-fn describe(JobView { job, waiting }: JobView) -> Value {
-    let ReplayJob { id, kind, rate, max_lag_ms, state, counts, error, .. } = &job;
-    let JobCounts { moved, scanned, total, skipped, skipped_by, delivered, dead } = counts;
+/// A job, as the admin API returns it. Times are Unix milliseconds.
+#[doc(hidden)]
+#[derive(Debug, Serialize, Deserialize)]
+pub struct JobReply {
+    pub id: String,
+    pub kind: JobKind,
+    pub state: JobStatus,
+    pub filter: Value,
+    rate: u64,
+    max_lag_ms: u64,
+    pub created_at: u64,
+    updated_at: u64,
+    finished_at: Option<u64>,
+    #[serde(flatten)]
+    pub counts: JobCounts,
+    pub waiting: Option<String>,
+    pub error: Option<String>,
+    /// The gaps of the archive. Only the response to the job's creation has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<Unreadable>,
+}
+
+fn describe(JobView { job, waiting }: JobView) -> JobReply {
     let waiting = waiting.map(|(wait, error)| match error {
         Some(error) => format!("{}: {error}", wait.as_str()),
         None => wait.as_str().to_owned(),
     });
-    json!({
-        "id": id.as_str(),
-        "kind": kind.as_str(),
-        "state": state.as_str(),
-        "filter": job.selection(),
-        "rate": rate,
-        "max_lag_ms": max_lag_ms,
-        "created_at": job.created_at_ms,
-        "updated_at": job.updated_at_ms,
-        "finished_at": job.finished_at_ms,
-        "moved": moved,
-        "scanned": scanned,
-        "total": total,
-        "skipped": skipped,
-        "skipped_by": skipped_by,
-        "delivered": delivered,
-        "dead": dead,
-        "waiting": waiting,
-        "error": error,
-    })
+    JobReply {
+        id: job.id.to_string(),
+        kind: job.kind,
+        state: job.state,
+        filter: job.selection(),
+        rate: job.rate,
+        max_lag_ms: job.max_lag_ms,
+        created_at: job.created_at_ms,
+        updated_at: job.updated_at_ms,
+        finished_at: job.finished_at_ms,
+        counts: job.counts,
+        waiting,
+        error: job.error,
+        missing: Vec::new(),
+    }
 }

@@ -1,11 +1,12 @@
 //! The health of the sinks, and the requests to retry, pause and resume their deliveries.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::info;
 
 use super::{Admin, AdminError};
 pub use crate::dispatch::inspect::backlog::Backlog;
-use crate::dispatch::{Pauses, RetryChunk, RetryStep, SinkRef, SinkSelection};
+use crate::dispatch::{Pauses, RecentSummary, RetryChunk, RetryStep, SinkRef, SinkSelection};
 use crate::health::{Probe, SinkFacts};
 pub use crate::health::{SinkReport, SinkStatus};
 use crate::sources::{Found, SourceSet};
@@ -26,6 +27,69 @@ pub enum SinkError {
     Paused,
     #[error(transparent)]
     Admin(#[from] AdminError),
+}
+
+/// An element of `GET /v1/sinks`. A count is `None` if it is unknown, or if an older node lacks it.
+#[doc(hidden)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SinkEntry {
+    pub source_id: String,
+    pub tenant_id: String,
+    pub sink: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    destination: Option<String>,
+    pub state: String,
+    pub paused_at: Option<u64>,
+    breaker: Option<String>,
+    reduced_concurrency: Option<usize>,
+    pub backlog: Option<u64>,
+    pub oldest_age_ms: Option<u64>,
+    pub consecutive_failures: Option<u64>,
+    pub recent: Option<RecentSummary>,
+    last_success_at: Option<u64>,
+    last_error_at: Option<u64>,
+    last_error: Option<String>,
+    pub last_response: Option<String>,
+    pub pull: Value,
+    selected: Option<u64>,
+    pub dead: Option<u64>,
+    attention: Vec<String>,
+}
+
+fn describe(sink: &SinkStatus, selected: Option<u64>, now_ms: u64) -> SinkEntry {
+    let health = sink.health.as_ref();
+    let failure = health.and_then(|health| health.last_failure.as_ref());
+    let oldest_ms = sink.backlog.and_then(|backlog| backlog.oldest_ms);
+    SinkEntry {
+        source_id: sink.source_id.clone(),
+        tenant_id: sink.tenant_id.clone(),
+        sink: sink.sink_id.clone(),
+        kind: sink.kind.to_owned(),
+        destination: sink.destination.clone(),
+        state: sink.state().to_owned(),
+        paused_at: sink.paused_at_ms,
+        breaker: health.map(|health| health.breaker.to_owned()),
+        reduced_concurrency: health.and_then(|health| health.reduced_concurrency),
+        backlog: sink.backlog.map(|backlog| backlog.rows),
+        oldest_age_ms: oldest_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
+        consecutive_failures: health.map(|health| health.consecutive_failures),
+        recent: health.and_then(|health| health.recent.describe()),
+        last_success_at: health.and_then(|health| health.last_success_ms),
+        last_error_at: failure.map(|failure| failure.at_ms),
+        last_error: failure.map(|failure| failure.error.clone()),
+        last_response: failure.and_then(|failure| failure.response.clone()),
+        pull: json!(sink.queue().map(|queue| json!({
+            "leases": queue.leases,
+            "waiting_requests": queue.waiting_requests,
+            "last_poll_at": queue.last_poll_ms,
+            "expired": queue.expired,
+        }))),
+        selected,
+        dead: sink.backlog.map(|backlog| backlog.dead),
+        attention: sink.attention.iter().map(|kind| kind.name().to_owned()).collect(),
+    }
 }
 
 /// The selected sinks; at least one.
@@ -88,7 +152,8 @@ impl Admin {
             source_id.is_none_or(|id| id == sink.source_id)
                 && tenant_id.is_none_or(|id| id == sink.tenant_id)
         });
-        let sinks: Vec<_> = sinks.map(|sink| health.describe_sink(sink)).collect();
+        let sinks: Vec<_> =
+            sinks.map(|sink| describe(sink, health.selected(sink), health.now_ms)).collect();
         Ok(json!({"sinks": sinks, "backlog_counted_at": report.counted_at_ms}))
     }
 

@@ -241,7 +241,7 @@ impl CompactorState {
         }
         self.args.handle.status.send_modify(|status| {
             status.failures = self.failures;
-            status.last_error = result.as_ref().err().map(ToString::to_string);
+            status.last_error = BlobError::latest_cause(status.last_error.take(), &result);
         });
         result
     }

@@ -53,7 +53,12 @@ impl Archive {
             // Retention deletes the objects before the row.
             let is_kept = |row: &SegmentRow| row.newest_ms() >= self.object_cutoff_ms();
             let Some(row) = self.row(slot).ok().flatten().filter(is_kept) else { continue };
-            if self.is_missing(&row).await? {
+            let is_missing = match unless_unreadable(self.bucket.format(&row.key).await)? {
+                // A rejected request does not show whether the segment exists.
+                Err(ArchiveError::Bucket { .. }) => known.contains(&slot),
+                read => read.is_err_and(|error| error.is_missing()),
+            };
+            if is_missing {
                 if !known.contains(&slot) {
                     error!(key = row.key, "the archive lacks a segment that this store wrote");
                 }

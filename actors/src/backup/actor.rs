@@ -20,7 +20,7 @@ use super::run::{Purpose, Uploader};
 use super::standing::read_lineage;
 use super::{BackupError, BackupHandle, BackupSettings, CheckpointSource, RunReport, TargetName};
 use crate::model::retry::{Next, RetryPolicy};
-use crate::ports::{BackupEvent, Clock, Entropy, Event, Events};
+use crate::ports::{BackupEvent, BlobError, Clock, Entropy, Event, Events};
 use crate::supervision::{Crash, Tasks, told_to_crash};
 
 const MAX_BACKOFF_MS: u64 = 60_000;
@@ -317,7 +317,7 @@ impl BackupState {
         self.args.handle.status.send_modify(|status| {
             status.is_running = false;
             status.failures = if result.is_ok() { 0 } else { status.failures.saturating_add(1) };
-            status.last_error = result.as_ref().err().map(ToString::to_string);
+            status.last_error = BlobError::latest_cause(status.last_error.take(), &result);
             status.last = result.as_ref().ok().copied().or(status.last);
         });
         self.args.events.emit(&Event::Backup(match &result {

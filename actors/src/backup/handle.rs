@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ractor::RpcReplyPort;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::actor::BackupMsg;
 use super::{
-    Access, BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, Verification,
+    Access, BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, TargetReply,
+    Verification,
 };
 use crate::model::backup::BackupId;
 use crate::model::backup::lineage::Lineage;
@@ -24,9 +25,6 @@ use crate::supervision::Slot;
 /// The advice for a store that is not current. It names no bucket or backup, because `/ready` is public.
 pub(crate) const NOT_CURRENT: &str = "Another copy of this store has taken over its backups. To continue with this store, run \
     `ankusa ctl backup take-over`. To continue with the other, stop this node and run `ankusa drain`";
-
-/// The member of a result in [`BackupStatus::verified`] that is present if the target could not be read.
-pub(crate) const OUTAGE: &str = "outage";
 
 /// A successful run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -408,11 +406,11 @@ impl BackupHandle {
 
     /// Records an outage after which the caller tries again. A backup that was found corrupt stays so.
     pub(super) fn record_outage(&self, verification: &Verification) {
-        let mut result = verification.to_json();
-        result[OUTAGE] = true.into();
+        let Err(error) = &verification.result else { return };
+        let result = json!(TargetReply::failed(verification.target, error, true));
         self.status.send_modify(|status| {
-            let last = status.verified.get(&verification.target);
-            if last.is_none_or(|(_, it)| it.get("error").is_none() || it.get(OUTAGE).is_some()) {
+            let last = status.verified.get(&verification.target).and_then(TargetReply::of);
+            if !matches!(last, Some(TargetReply::Failed { outage: false, .. })) {
                 status.verified.insert(verification.target, (Instant::now(), result));
             }
         });
@@ -422,7 +420,9 @@ impl BackupHandle {
         let (target, ok) = (verification.target.as_str(), verification.result.is_ok());
         self.events.emit(&Event::Backup(BackupEvent::Verified { target, ok }));
         self.status.send_modify(|status| {
-            status.verified.insert(verification.target, (Instant::now(), verification.to_json()));
+            status
+                .verified
+                .insert(verification.target, (Instant::now(), json!(verification.reply())));
         });
         match &verification.result {
             Ok(backup) => info!(target, id = %backup.id, "backup verified"),

@@ -51,8 +51,10 @@ pub use download::Progress;
 pub use error::BackupError;
 pub(crate) use fallback::{Current, erase_digest, fallback_to};
 pub(crate) use fork::{ForkKind, has_had_backup, open_forks, record_start};
+pub(crate) use handle::NOT_CURRENT;
 pub use handle::{BackupHandle, BackupStatus, RunReport};
-pub(crate) use handle::{NOT_CURRENT, OUTAGE};
+#[doc(hidden)]
+pub use report::TargetReply;
 pub use report::{Verification, list_backups, verification_report};
 pub(crate) use restored::descend_from;
 pub use restored::restore_order;

@@ -1,11 +1,12 @@
 //! Listings and verifications of every target as JSON, the same with and without a running node.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::retention::Mark;
 use super::{BackupError, ListedBackup, Progress, Target, TargetName};
-use crate::model::backup::Manifest;
+use crate::model::backup::{BackupId, Manifest};
 
 /// The result of reading one target back.
 #[derive(Clone, Debug)]
@@ -29,19 +30,55 @@ impl Verification {
         Self { target: target.name, result: verified.await }
     }
 
-    pub(super) fn to_json(&self) -> Value {
-        let target = self.target.as_str();
+    pub(super) fn reply(&self) -> TargetReply {
         match &self.result {
-            Ok(backup) => {
-                json!({"target": target, "id": backup.id, "files": backup.files.len(), "bytes": backup.bytes()})
-            }
-            Err(error) => target_error(self.target, error),
+            Ok(backup) => TargetReply::Verified {
+                target: self.target.as_str().to_owned(),
+                id: backup.id,
+                files: backup.files.len(),
+                bytes: backup.bytes(),
+            },
+            Err(error) => TargetReply::failed(self.target, error, false),
         }
     }
 }
 
+/// The result for one target, in a response and in [`BackupStatus::verified`](super::BackupStatus::verified).
+#[doc(hidden)]
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum TargetReply {
+    Failed {
+        error: String,
+        message: String,
+        target: String,
+        /// The target could not be read, and the verifier tries again.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        outage: bool,
+    },
+    Verified {
+        target: String,
+        id: BackupId,
+        files: usize,
+        bytes: u64,
+    },
+}
+
+impl TargetReply {
+    pub(super) fn failed(target: TargetName, error: &BackupError, outage: bool) -> Self {
+        let message = error.to_string();
+        let error = message.split(':').take(1).collect();
+        Self::Failed { error, message, target: target.as_str().to_owned(), outage }
+    }
+
+    /// Reads an entry of the status. Returns `None` for a verification that passed in an earlier process.
+    pub(crate) fn of<T>((_, result): &(T, Value)) -> Option<Self> {
+        Self::deserialize(result).ok()
+    }
+}
+
 pub fn verification_report(verifications: &[Verification]) -> Value {
-    json!({"targets": verifications.iter().map(Verification::to_json).collect::<Vec<_>>()})
+    json!({"targets": verifications.iter().map(Verification::reply).collect::<Vec<_>>()})
 }
 
 /// The `backups` of every target, and the `errors` of the targets that cannot be listed.
@@ -50,7 +87,7 @@ pub async fn list_backups(targets: &[Target]) -> Value {
     for target in targets {
         match list(target).await {
             Ok(listed) => backups.extend(listed),
-            Err(error) => errors.push(target_error(target.name, &error)),
+            Err(error) => errors.push(TargetReply::failed(target.name, &error, false)),
         }
     }
     json!({"backups": backups, "errors": errors})
@@ -65,10 +102,4 @@ async fn list(target: &Target) -> Result<Vec<Value>, BackupError> {
         row
     };
     Ok(listed.iter().map(row).collect())
-}
-
-fn target_error(target: TargetName, error: &BackupError) -> Value {
-    let mut value = error.to_json();
-    value["target"] = json!(target.as_str());
-    value
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -58,18 +58,27 @@ impl RecentAttempts {
     }
 
     /// Returns the member `recent` of a sink in `GET /v1/sinks`, or `None` before the first attempt.
-    pub(crate) fn describe(&self) -> Option<Value> {
+    pub(crate) fn describe(&self) -> Option<RecentSummary> {
         let mut times: Vec<u32> = self.0.iter().map(|(_, took_ms)| *took_ms).collect();
         times.sort_unstable();
         let percentile =
             |percent: usize| times.get((times.len() * percent).div_ceil(100).checked_sub(1)?);
-        Some(json!({
-            "attempts": times.len(),
-            "succeeded": self.0.iter().filter(|(has_succeeded, _)| *has_succeeded).count(),
-            "p50_ms": percentile(50)?,
-            "p95_ms": percentile(95)?,
-        }))
+        Some(RecentSummary {
+            attempts: times.len(),
+            succeeded: self.0.iter().filter(|(has_succeeded, _)| *has_succeeded).count(),
+            p50_ms: *percentile(50)?,
+            p95_ms: *percentile(95)?,
+        })
     }
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecentSummary {
+    pub attempts: usize,
+    pub succeeded: usize,
+    pub p50_ms: u32,
+    p95_ms: u32,
 }
 
 /// A failed attempt.
@@ -202,6 +211,8 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -210,6 +221,6 @@ mod tests {
         assert_eq!(recent.describe(), None);
         (1..=130).for_each(|number| recent.add(number <= 40, number));
         let expected = json!({"attempts": 100, "succeeded": 10, "p50_ms": 80, "p95_ms": 125});
-        assert_eq!(recent.describe(), Some(expected));
+        assert_eq!(json!(recent.describe()), expected);
     }
 }

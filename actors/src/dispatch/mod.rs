@@ -62,6 +62,8 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 pub use backpressure::Linger;
 pub use config::{DispatchConfig, RetryConfig, ShareConfig};
 pub use handle::{DispatchError, DispatchHandle, DispatchSnapshot, TenantsInflight};
+#[doc(hidden)]
+pub use health::RecentSummary;
 pub use health::{SinkFailure, SinkHealth};
 pub use inspect::deliveries::{DeliveryFilter, DeliveryStatus};
 pub use operator::dlq;

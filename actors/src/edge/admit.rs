@@ -9,12 +9,12 @@ use super::answer::{Answer, Outgoing};
 use super::config::Routing;
 use super::handshake;
 use super::ingest::Ingest;
+use super::plausible::Traits;
 use super::request_head::RequestHead;
 use crate::model::ids::{DEFAULT_TENANT, LIFECYCLE_SOURCE, is_name};
 use crate::model::source::OnVerifyFailure;
 use crate::model::verify::{Reason, Verifier};
 use crate::ports::{Event, IngestOutcome, RefusedReason};
-use crate::sources::tallies::is_crawler;
 use crate::sources::{Found, Source};
 use crate::spans;
 
@@ -25,6 +25,7 @@ pub struct Admitted {
     pub(super) tenant_id: Option<String>,
     pub(super) started: Instant,
     pub(super) remote: Option<IpAddr>,
+    pub(super) traits: Traits,
     max_body_bytes: usize,
 }
 
@@ -66,7 +67,7 @@ impl Ingest {
     /// # Errors
     /// The response to send without reading the body.
     pub fn begin(&self, head: &RequestHead) -> Result<Admitted, Outgoing> {
-        let admitted = self.locate(head)?;
+        let mut admitted = self.locate(head)?;
         let source = &*admitted.source;
         spans::describe(|span| {
             span.text("ankusa.source_id", &source.id);
@@ -75,10 +76,8 @@ impl Ingest {
         let handshake = handshake::of_head(source, head);
         if handshake.is_none() && !source.answers.conventions.accepts(&head.method) {
             let answer = Answer::not_found();
-            if is_crawler(&head.method) {
-                // It counts only if the path has accepted hooks with this method.
+            admitted.traits.owes_nothing |=
                 self.count_unrouted(head, RefusedReason::RouteMethod, &answer);
-            }
             self.rejected(&admitted, "method_not_allowed", Some(&head.method), &answer);
             return Err(answer.into());
         }
@@ -139,7 +138,17 @@ impl Ingest {
             // The request uses this version of the source until it ends.
             Ok((tenant_id, source)) => {
                 let max_body_bytes = self.max_body_bytes(&source);
-                Ok(Admitted { source, tenant_id, started, remote: head.remote, max_body_bytes })
+                let to = (Some(&*source), tenant_id.as_deref().unwrap_or(DEFAULT_TENANT));
+                let traits =
+                    self.traits(to, head, source.answers.conventions.accepts(&head.method));
+                Ok(Admitted {
+                    source,
+                    tenant_id,
+                    started,
+                    remote: head.remote,
+                    traits,
+                    max_body_bytes,
+                })
             }
             Err((RefusedReason::UnknownSource, _)) if head.declares_more_than(limit) => {
                 Err(self.refuse_unknown(head, source_id, BodyFailure::TooLarge.refusal(limit)))

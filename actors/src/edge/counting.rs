@@ -10,17 +10,28 @@ use tokio::time::timeout;
 use tracing::field::display;
 use tracing::warn;
 
+use super::admit::Admitted;
 use super::answer::Answer;
 use super::config::Routing;
 use super::ingest::Ingest;
+use super::plausible::{addressees, shown_path};
 use super::request_head::RequestHead;
 use crate::model::filter::Selection;
+use crate::model::forward::TEST_HOOK_HEADER;
 use crate::model::ids::DEFAULT_TENANT;
 use crate::model::proxy_protocol::ProxyHeader;
+use crate::model::verify::Reason;
 use crate::ports::{IngestOutcome, RefusedReason, Rejection};
+use crate::sources::Source;
+use crate::sources::debts::{Failed, Failure};
 use crate::sources::tallies::{is_crawler, network, without_slash};
-use crate::sources::tally::{Evidence, LastRejection, RecentRejection};
-use crate::sources::{Found, Source};
+use crate::sources::tally::{LastRejection, RecentRejection};
+
+/// The time within which a sender repeats a request that got a Basic challenge.
+const CHALLENGE_MS: u64 = 10_000;
+
+/// Further failures in a row are a routine change of a source's tally.
+const STORED_FAILURES: u64 = 20;
 
 /// The reason that a connection ended without a request.
 #[doc(hidden)]
@@ -62,6 +73,7 @@ impl Ingest {
             source.id.clone_into(&mut path.source_id);
             tenant.clone_into(&mut path.tenant);
             head.method.clone_into(&mut path.method);
+            path.is_retired = false;
             path.requests.accept(now_ms)
         });
         if let Some(remote) = head.remote {
@@ -112,87 +124,183 @@ impl Ingest {
     }
 
     /// Counts a request that got a 2xx. [`Self::count_rejection`] counts the others, some of which have no outcome.
-    pub(super) fn count_outcome(&self, source_id: &str, outcome: IngestOutcome) {
+    pub(super) fn count_outcome(
+        &self,
+        admitted: &Admitted,
+        outcome: IngestOutcome,
+        has_passed: bool,
+    ) {
+        let (Admitted { source, traits, .. }, tallies) = (admitted, self.sources.tallies());
         let is_new = matches!(outcome, IngestOutcome::Committed | IngestOutcome::Discarded);
         if is_new || outcome == IngestOutcome::Duplicate {
             let now_ms = self.clock.now_ms();
-            self.sources.tallies().sources.update(source_id, |tally| {
+            let is_verified =
+                has_passed && !traits.owes_nothing && source.verifier.scheme_name().is_some();
+            tallies.sources.update(&source.id, |tally| {
+                let since_ms = now_ms.saturating_sub(CHALLENGE_MS);
+                if tally.requests.last_rejection.as_ref().is_some_and(|it| it.at >= since_ms)
+                    && source.verifier.scheme_name() == Some("basic")
+                {
+                    tallies.debts().retract_challenge(&source.id, since_ms);
+                }
                 let totals = &mut tally.totals;
                 *(if is_new { &mut totals.accepted } else { &mut totals.duplicate }) += 1;
-                tally.requests.accept(now_ms)
+                tally.is_settled = tally.is_settled
+                    || tallies.debts().accept(
+                        &source.id,
+                        traits.tenant.as_str(),
+                        traits.event_id().filter(|_| has_passed),
+                    );
+                let is_news = is_verified && traits.network.is_some_and(|it| tally.add_network(it));
+                tally.requests.accept(now_ms) || is_news
             });
         }
     }
 
-    pub(super) fn count_rejection(&self, rejection: &Rejection<'_>) {
-        let Rejection { source_id, reason, detail, status, stored_as, remote } = *rejection;
-        let is_quarantined = stored_as == Some("quarantined");
-        if (stored_as.is_some() && !is_quarantined)
-            || (reason == "method_not_allowed" && detail.is_some_and(is_crawler))
+    pub(super) fn count_rejection(&self, admitted: &Admitted, rejection: &Rejection<'_>) {
+        let Admitted { source, traits, .. } = admitted;
+        let Rejection { source_id, reason, detail, status, stored_as, remote: peer } = *rejection;
+        let (quarantined, has_method) =
+            (stored_as == Some("quarantined"), reason != "method_not_allowed");
+        if (stored_as.is_some() && !quarantined) || (!has_method && detail.is_some_and(is_crawler))
         {
             return;
         }
-        let is_unverified = reason.starts_with("quarantine") || reason == "keys_unavailable";
-        let is_hook = matches!(status, None | Some(413 | 429 | 500..)) && !is_unverified;
-        let evidence = if is_hook { Evidence::Hook } else { Evidence::Doubtful };
-        let rejection = self.rejection(reason, status);
-        self.sources.tallies().sources.update(source_id, |tally| {
-            let (peer, quarantined) = (remote, is_quarantined);
-            tally.totals.reject(RecentRejection {
-                rejection: rejection.clone(),
-                peer,
-                quarantined,
-            });
-            tally.requests.fail(rejection, evidence);
-            true
+        let (last, tallies) = (self.rejection(reason, status), self.sources.tallies());
+        let mut ignores_challenges = false;
+        tallies.sources.update(source_id, |tally| {
+            // Concurrent challenges also fail in a row, but their passwords follow within seconds.
+            let previous_ms = tally.requests.last_ms();
+            let is_concurrent = last.at.abs_diff(previous_ms) < CHALLENGE_MS;
+            ignores_challenges =
+                tally.requests.failed_in_a_row >= if is_concurrent { STORED_FAILURES } else { 2 };
+            let (rejection, client) = (last.clone().into(), traits.client);
+            tally.totals.reject(RecentRejection { rejection, peer, client, quarantined });
+            tally.requests.fail(last.clone());
+            // The debt records a long series, and its writes are limited.
+            tally.requests.failed_in_a_row <= STORED_FAILURES
         });
+        // The sender repeats the request with its password, and only an event id would end that debt.
+        let is_challenge = source.verifier.scheme_name() == Some("basic")
+            && reason == Reason::MissingSignature.as_str()
+            && traits.event_id().is_none()
+            && !ignores_challenges;
+        let is_hook = traits.is_plausible
+            && !is_challenge
+            && !matches!(reason, "invalid_handshake" | "handshake_forbidden");
+        let failure = match (is_hook, quarantined) {
+            _ if traits.owes_nothing || reason == IngestOutcome::TenantErasing.as_str() => return,
+            (true, true) => Failure::Quarantined,
+            (true, false) => Failure::Refused,
+            (false, false) => Failure::Implausible,
+            (false, true) => return,
+        };
+        tallies.owe((source_id, ""), traits.failed(failure, reason, last.at));
     }
 
-    /// Counts a request that reached no source.
+    /// Counts a request that reached no source. Returns false if nothing connects it with a source.
     pub(super) fn count_unrouted(
         &self,
         head: &RequestHead,
         reason: RefusedReason,
         answer: &Answer,
-    ) {
-        // The purpose of the IP rules is to deny strangers.
-        let is_stranger = reason == RefusedReason::IpDenied;
-        let evidence = if is_stranger { Evidence::Doubtful } else { Evidence::Hook };
-        let rejection = self.rejection(reason.as_str(), answer.status());
-        let tallies = self.sources.tallies();
-        let is_known = tallies.refuse_path((&head.method, &head.path), rejection.clone(), evidence);
-        // A source that has never accepted a hook may lack its route.
-        if !is_known
-            && reason == RefusedReason::NoRoute
-            && !is_crawler(&head.method)
-            && let Some((_, id)) = self.resolve(&head.path)
-            && self.sources.look(|set| matches!(set.find(id), Found::Source(_)))
+    ) -> bool {
+        if head.header(TEST_HOOK_HEADER).is_some()
+            || self.count_on_path((head, true), reason.as_str(), answer.status())
         {
-            tallies.sources.update(id, |tally| {
-                let is_new = tally.requests.last_accepted_ms.is_none();
-                if is_new {
-                    tally.requests.fail(rejection, Evidence::Doubtful);
-                }
-                is_new
-            });
+            return true;
         }
+        let (tallies, set) = (self.sources.tallies(), self.sources.now());
+        let (url_tenant, id) = self.resolve(&head.path).unwrap_or_default();
+        let last = self.rejection(reason.as_str(), answer.status());
+        let traits = |it: &Source| {
+            let to = (Some(it), it.tenant_of(url_tenant).unwrap_or(&it.tenant));
+            self.traits(to, head, it.answers.conventions.accepts(&head.method))
+        };
+        // A source that has never accepted a hook may lack its route.
+        let unrouted = set
+            .sources
+            .get(id)
+            .filter(|it| reason == RefusedReason::NoRoute && !it.switches.is_off);
+        if let Some(traits) = unrouted.map(|it| traits(it)).filter(|it| it.is_plausible)
+            && tallies.sources.get(id).is_none_or(|it| it.requests.last_accepted_ms.is_none())
+        {
+            tallies.owe((id, ""), traits.failed(Failure::Refused, reason.as_str(), last.at));
+            tallies.sources.update(id, |tally| {
+                tally.requests.fail(last);
+                tally.requests.failed_in_a_row <= STORED_FAILURES
+            });
+            return true;
+        }
+        let sources = addressees(&set, head);
+        let [source, others @ ..] = &sources[..] else { return false };
+        let traits = traits(source);
+        // The body is unread, so a signature in it is no evidence.
+        let is_hook = source.verifier.has_credential(&head.with_body(&[])).is_some()
+            || self.resembles_hook(&source.id, &traits, &head.headers);
+        let failure = if is_hook { Failure::Refused } else { Failure::Implausible };
+        let request = traits.failed(failure, reason.as_str(), last.at);
+        let (id, request) = match others {
+            [] => (source.id.as_str(), request),
+            _ => ("", Failed { tenant: url_tenant.unwrap_or_default(), ..request }),
+        };
+        tallies.owe((id, &shown_path(without_slash(&head.path), id)), request);
+        sources.iter().for_each(|it| tallies.unsettle(&it.id));
+        true
+    }
+
+    /// Counts such a request if its path has accepted a hook. Returns false otherwise.
+    fn count_on_path(
+        &self,
+        (head, has_headers): (&RequestHead, bool),
+        reason: &'static str,
+        status: Option<u16>,
+    ) -> bool {
+        let (tallies, path, set) =
+            (self.sources.tallies(), without_slash(&head.path), self.sources.now());
+        let Some(known) = tallies.paths.get(path) else { return false };
+        let (id, has_method) = (&known.source_id, head.method == known.method);
+        let source = set.sources.get(id).map(|it| &**it);
+        if known.is_retired && source.is_none_or(|it| it.switches.is_off) {
+            return true;
+        }
+        let (traits, last) = (
+            self.traits((source, &known.tenant), head, has_method),
+            self.rejection(reason, status),
+        );
+        if traits.is_plausible || has_method && !has_headers {
+            tallies.owe((id, path), traits.failed(Failure::Refused, reason, last.at));
+            tallies.paths.update_known(path, |it| {
+                it.requests.fail(last);
+                true
+            });
+        } else if !is_crawler(&head.method) {
+            tallies.owe((id, path), traits.failed(Failure::Implausible, reason, last.at));
+        }
+        true
     }
 
     /// Awaits a response, and counts it as a failure if it is too late. A response that never comes has no other count.
     pub(super) async fn count_if_late<T>(
         &self,
-        source_id: &str,
+        Admitted { source, traits, .. }: &Admitted,
         mut response: Pin<&mut impl Future<Output = T>>,
     ) -> T {
         if let Ok(response) = timeout(ConnectionFailure::PATIENCE, response.as_mut()).await {
             return response;
         }
-        let rejection = self.rejection("response_timeout", None);
-        self.sources.tallies().sources.update(source_id, |tally| {
-            tally.requests.fail(rejection, Evidence::Hook);
+        let (reason, tallies) = ("response_timeout", self.sources.tallies());
+        tallies.sources.update(&source.id, |tally| {
+            tally.requests.fail(self.rejection(reason, None));
             true
         });
-        response.await
+        if !traits.is_owed() {
+            return response.await;
+        }
+        tallies.owe((&source.id, ""), traits.failed(Failure::Refused, reason, self.clock.now_ms()));
+        let response = response.await;
+        tallies.debts().retract(&source.id, traits.tenant.as_str(), traits.event_id());
+        response
     }
 
     /// `sink_ids` are the selected sinks.
@@ -247,7 +355,7 @@ impl Ingest {
             });
             total
         };
-        let (reason, evidence) = match failure {
+        let (reason, is_doubtful) = match failure {
             ConnectionFailure::ProxyHeader => {
                 count_port("missing");
                 return;
@@ -268,22 +376,26 @@ impl Ingest {
                 }
                 return;
             }
-            ConnectionFailure::Certificate => ("certificate_rejected", Evidence::Hook),
-            ConnectionFailure::Tls => ("tls_handshake_failed", Evidence::Doubtful),
-            ConnectionFailure::Http => ("invalid_request", Evidence::Doubtful),
-            ConnectionFailure::Starting => ("node_starting", Evidence::Hook),
+            ConnectionFailure::Certificate => ("certificate_rejected", false),
+            ConnectionFailure::Tls => ("tls_handshake_failed", true),
+            ConnectionFailure::Http => ("invalid_request", true),
+            ConnectionFailure::Starting => ("node_starting", false),
         };
-        let rejection =
-            self.rejection(reason, (failure == ConnectionFailure::Starting).then_some(503));
+        let status = (failure == ConnectionFailure::Starting).then_some(503);
         let mut words = opening.split(|byte| b" ?".contains(byte)).map(std::str::from_utf8);
-        if let (Some(Ok(method)), Some(Ok(path))) = (words.next(), words.next())
-            && tallies.refuse_path((method, path), rejection.clone(), Evidence::Hook)
-        {
-            return;
+        if let (Some(Ok(method)), Some(Ok(path))) = (words.next(), words.next()) {
+            let (method, path) = (method.to_owned(), path.to_owned());
+            let (query, headers, content_length, peer) = Default::default();
+            let head = RequestHead { method, path, query, headers, content_length, remote, peer };
+            if self.count_on_path((&head, false), reason, status) {
+                return;
+            }
         }
         if let Some(remote) = remote {
             tallies.senders.update_known(&network(remote), |sender| {
-                sender.fail(rejection, evidence);
+                let burst = if is_doubtful { &mut sender.doubtful } else { &mut sender.hooks };
+                burst.add(self.clock.now_ms());
+                sender.fail(self.rejection(reason, status));
                 true
             });
         }

@@ -32,6 +32,7 @@ use crate::model::verify::{Judge, Reason};
 use crate::ports::{Clock, DispatchEvent, Entropy, Event, Events, HookStep, IngestOutcome};
 use crate::queue::dual::IntakeHandle;
 use crate::queue::{BatcherHandle, Commit, CommitAnswer, NewHook, Refusal, SubmitOptions};
+use crate::sources::bodies::Body;
 use crate::sources::{Source, SourceTable};
 use crate::spans;
 use crate::store::StoreHandle;
@@ -122,10 +123,15 @@ impl Ingest {
         if failure.is_none() || source.on_verify_failure == OnVerifyFailure::AcceptFlag {
             self.count_genuine((source, tenant_id.as_deref()), &head, now_ms);
         }
+        // An unverified hook never gets a dedupe key: a forgery could otherwise suppress the real hook.
+        let key = self
+            .read_body(&mut admitted.traits, source, &request, failure)
+            .filter(|_| failure.is_none());
+        admitted.traits.is_direct = matches!(path, AckPath::Sinks(_)) && failure.is_none();
         let decided = {
-            let to = (&mut path, &admitted.source);
-            let decided = pin!(self.decide(to, tenant_id, head, body, now_ms, failure));
-            self.count_if_late(&source.id, decided).await.unwrap_or_else(|refused| refused)
+            let to = (&mut path, &admitted);
+            let decided = pin!(self.decide(to, tenant_id, head, (body, key), now_ms, failure));
+            self.count_if_late(&admitted, decided).await.unwrap_or_else(|refused| refused)
         };
         let durability = path.durability(decided.0);
         Outgoing { durability, ..self.conclude(&admitted, decided, failure) }
@@ -144,10 +150,10 @@ impl Ingest {
     /// Stores or rejects a hook. `failure` is the reason that it failed verification. `path` becomes the one that it took.
     async fn decide(
         &self,
-        (path, source): (&mut AckPath<'_>, &Arc<Source>),
+        (path, Admitted { source, traits, .. }): (&mut AckPath<'_>, &Admitted),
         tenant_id: Option<String>,
         head: RequestHead,
-        body: Bytes,
+        (body, dedupe_key): (Bytes, Option<Bytes>),
         now_ms: u64,
         failure: Option<Reason>,
     ) -> Result<Decided, Decided> {
@@ -162,9 +168,7 @@ impl Ingest {
                 (verification.encode().into(), Some(place))
             }
         };
-        // An unverified hook never gets a dedupe key: a forgery could otherwise suppress the real hook.
         let rule = source.dedupe.as_ref().filter(|_| failure.is_none());
-        let dedupe_key = rule.and_then(|rule| rule.key(&head.headers, &body));
         let id = HookId::v7(now_ms, self.entropy.bits());
         let lanes = source.lanes.lanes(&source.id, &head.headers, &body);
         let is_of_provider = is_of_provider(&head, failure);
@@ -188,7 +192,7 @@ impl Ingest {
         // The rarer paths are boxed, so that they do not enlarge the future of every hook, which is copied several times.
         match (failure, place, *path) {
             (Some(reason), Some(place), _) if is_for_the_pen => {
-                let held = Box::pin(self.hold(path, &envelope, reason, place));
+                let held = Box::pin(self.hold(path, &envelope, (reason, traits.is_owed()), place));
                 let decided = held.instrument(spans::commit("quarantine")).await;
                 if decided.0 == IngestOutcome::Quarantined {
                     self.trace(HookStep::Quarantined, source, id, failure);
@@ -238,6 +242,7 @@ impl Ingest {
         failure: Option<Reason>,
     ) -> Decided {
         let id = hook.envelope.id;
+        let body = hook.envelope.dedupe_key.as_ref().map(|_| Body::of(&hook.envelope.body));
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let batcher = self.batchers.get(turn % self.batchers.len().max(1));
         if batcher.is_some_and(|batcher| !batcher.archives()) {
@@ -270,10 +275,12 @@ impl Ingest {
         }
         match answer {
             CommitAnswer::Committed(_) => {
+                self.compare_body(source, id, id, body.as_ref());
                 place.into_iter().for_each(Promise::keep);
                 self.accepted((source, id), &selection, !selection.is_discarded(), failure)
             }
             CommitAnswer::Duplicate(original) => {
+                self.compare_body(source, id, original, body.as_ref());
                 self.trace(HookStep::Duplicate, source, original, None);
                 (IngestOutcome::Duplicate, Answer::duplicate(original))
             }

@@ -38,16 +38,13 @@ impl Ingest {
     }
 
     /// Returns the client's address. If a trusted proxy's header cannot be parsed, the peer is charged.
-    fn client(&self, head: &RequestHead) -> Option<IpAddr> {
+    pub(super) fn client(&self, head: &RequestHead) -> Option<IpAddr> {
+        let (remote, trusted) = (head.remote?, &self.config.trusted_proxies);
         let is_forwarded = |name: &Bytes| name.eq_ignore_ascii_case(b"x-forwarded-for");
-        let forwarded: Vec<&Bytes> = head
-            .headers
-            .iter()
-            .filter(|(name, _)| is_forwarded(name))
-            .map(|(_, value)| value)
-            .collect();
-        let remote = head.remote?;
-        Some(client_ip(remote, &forwarded, &self.config.trusted_proxies).unwrap_or(remote))
+        let mut forwarded = head.headers.iter().rev().filter(|(name, _)| is_forwarded(name));
+        let client = forwarded
+            .try_fold(remote.to_canonical(), |peer, (_, value)| client_ip(peer, &[value], trusted));
+        Some(client.unwrap_or(remote))
     }
 
     /// Handles a hook that failed verification: rejects it, or reserves a token in its source's bucket of quarantined and
@@ -87,7 +84,7 @@ impl Ingest {
         &self,
         path: &mut AckPath<'_>,
         envelope: &Envelope,
-        reason: Reason,
+        (reason, is_owed): (Reason, bool),
         place: Promise,
     ) -> Decided {
         let mut logged = None;
@@ -98,7 +95,8 @@ impl Ingest {
                 Err(refusal) => return self.refused(refusal),
             }
         }
-        let answer = match self.quarantine.submit(envelope, reason.as_str(), place) {
+        let judged = (reason.as_str(), Some(is_owed));
+        let answer = match self.quarantine.submit_judged(envelope, judged, place) {
             Ok((waiting, deadline)) => waiting.answer(deadline).await,
             Err(PenRefusal::Full) => {
                 return (IngestOutcome::QuarantineFull, Answer::quarantine_full());

@@ -3,6 +3,7 @@
 mod admit;
 mod answer;
 mod cells;
+mod collisions;
 mod config;
 mod counting;
 mod direct;
@@ -14,6 +15,7 @@ pub(crate) mod keys;
 mod limited;
 mod limits;
 mod pen;
+pub(crate) mod plausible;
 pub mod quarantine;
 pub mod rate_limiter;
 pub(crate) mod recheck;

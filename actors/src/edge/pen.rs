@@ -114,6 +114,12 @@ impl QuarantineHandle {
         room.is_counted.then_some(room.held)
     }
 
+    /// Returns a number that changes after the pen's hooks have; `None` if the pen is known to be empty.
+    pub(crate) fn version(&self) -> Option<u64> {
+        let room = self.shared.room();
+        (!room.is_counted || room.held.entries > 0).then_some(room.changes)
+    }
+
     /// Reserves a token in the bucket of `source_id`, for an unverified hook that will be quarantined or flagged.
     ///
     /// # Errors
@@ -143,6 +149,16 @@ impl QuarantineHandle {
         reason: &'static str,
         promise: Promise,
     ) -> Result<(Waiting, Instant), PenRefusal> {
+        self.submit_judged(envelope, (reason, None), promise)
+    }
+
+    /// Like [`Self::submit`], and records whether the hook is plausible.
+    pub(super) fn submit_judged(
+        &self,
+        envelope: &Envelope,
+        (reason, is_plausible): (&'static str, Option<bool>),
+        promise: Promise,
+    ) -> Result<(Waiting, Instant), PenRefusal> {
         let can_write = self.slot.is_running()
             && self.store.state().takes_hooks()
             && !self.shared.status.borrow().is_blocked;
@@ -151,7 +167,7 @@ impl QuarantineHandle {
         }
         let summary = Summary::of_hook(envelope, reason);
         let value = self.encode(envelope);
-        let (stored, bytes) = summary.encode(value.len());
+        let (stored, bytes) = summary.encode_judged(reason, is_plausible, value.len());
         let room = self.set_aside(bytes)?;
         let (reply, waiting) = reply();
         let key = summary.key();
@@ -323,17 +339,20 @@ impl QuarantineHandle {
     pub(super) fn set_size(&self, held: PenSize) {
         let mut room = self.shared.room();
         (room.held, room.is_counted) = (held, true);
+        room.changes += 1;
     }
 
     pub(super) fn add_to_size(&self, added: PenSize) {
         let mut room = self.shared.room();
         room.held.entries += added.entries;
+        room.changes += 1;
         room.held.bytes = room.held.bytes.saturating_add(added.bytes);
     }
 
     pub(super) fn take_from_size(&self, gone: PenSize) {
         let mut room = self.shared.room();
         room.held.entries = room.held.entries.saturating_sub(gone.entries);
+        room.changes += 1;
         room.held.bytes = room.held.bytes.saturating_sub(gone.bytes);
     }
 
@@ -393,6 +412,7 @@ struct Space {
     waiting: usize,
     /// Whether `held` is known.
     is_counted: bool,
+    changes: u64,
 }
 
 /// Published by the Quarantine actor. It survives the actor's restarts.
@@ -466,6 +486,7 @@ impl SpaceReservation {
     fn fill(self) {
         let mut room = self.shared.room();
         room.held.entries += 1;
+        room.changes += 1;
         room.held.bytes = room.held.bytes.saturating_add(self.bytes);
     }
 }

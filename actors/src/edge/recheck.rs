@@ -8,8 +8,34 @@ use super::request_head::RequestHead;
 use crate::model::envelope::{Envelope, VerificationTerm};
 use crate::model::ids::HookId;
 use crate::model::replay::SkipReason;
+use crate::model::units::DAY_MS;
 use crate::model::verify::{Content, EVIDENCE_HEADER, Judge, Reason, Request, Verifier};
 use crate::sources::Source;
+
+/// The period in which a request arrived by a correct clock: `margin_s` before and after `unix_s`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrival {
+    pub(super) unix_s: i64,
+    pub(super) margin_s: u64,
+}
+
+impl Arrival {
+    pub(super) const fn at(at_ms: u64) -> Self {
+        Self { unix_s: (at_ms / 1_000).cast_signed(), margin_s: 0 }
+    }
+
+    /// Allows for a clock that was wrong at `received_ms`. `error_ms` is the operator's estimate of its error.
+    ///
+    /// A timestamp after the receive time shows a slow clock, so it needs no other evidence, up to a day. An earlier one
+    /// looks like the replay of a captured request, so it needs `error_ms`. A step back of the clock proves nothing: the
+    /// step may be the fault.
+    pub(crate) fn of_held(received_ms: u64, now_ms: u64, error_ms: u64) -> Self {
+        let first_s = received_ms.saturating_sub(error_ms) / 1_000;
+        let last_ms = received_ms.saturating_add(error_ms.max(DAY_MS)).min(now_ms).max(received_ms);
+        let margin_s = (last_ms / 1_000 - first_s).div_ceil(2);
+        Self { unix_s: (first_s + margin_s).cast_signed(), margin_s }
+    }
+}
 
 /// Returns the headers that identify a hook's token, which is not stored. A handler behind `as_provider` depends on them in
 /// the pen, because a hook that is released by force gets no token, and in a rotation, to get the token that it expects.
@@ -51,16 +77,16 @@ fn released(source: &Source, mut held: Envelope) -> Envelope {
 pub(crate) fn verified_again(
     source: &Source,
     held: Envelope,
+    arrival: Arrival,
     remote: Option<Verdict>,
     max_body_bytes: usize,
 ) -> Result<Envelope, SkipReason> {
     let request = Request::of_stored(&held);
-    let now_unix_s = i64::try_from(held.received_at_ms / 1_000).unwrap_or(i64::MAX);
     let max_inflated_bytes = source.answers.conventions.max_body_bytes.unwrap_or(max_body_bytes);
-    let judge = Judge { now_unix_s, max_inflated_bytes };
+    let judge = Judge { now_unix_s: arrival.unix_s, max_inflated_bytes };
     let checked = match remote {
         None if had_token(&source.verifier, &held) => Ok(()),
-        None => source.verifier.check(&request, &judge),
+        None => source.verifier.check_around(&request, &judge, arrival.margin_s),
         Some(Ok(Content::Hook)) => Ok(()),
         Some(Ok(_)) => return Err(SkipReason::Handshake),
         Some(Err(reason)) => Err(reason),
@@ -81,4 +107,18 @@ pub(crate) fn flagged(source: &Source, held: Envelope) -> Envelope {
     let failure = stored.unwrap_or_else(|| source.verifier.verification(Err(Reason::NoMatch)));
     let verification = VerificationTerm { flagged: true, ..failure }.encode().into();
     Envelope { dedupe_key: None, verification: Some(verification), ..released(source, held) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_operator_can_move_an_arrival_before_its_receive_time() {
+        for now_ms in [0, 9_000_000, 9_001_000, 2 * DAY_MS] {
+            let arrivals =
+                [0, 900_000].map(|error_ms| Arrival::of_held(9_000_000, now_ms, error_ms));
+            assert_eq!(arrivals.map(|it| it.unix_s - it.margin_s.cast_signed()), [9_000, 8_100]);
+        }
+    }
 }

@@ -9,6 +9,7 @@ use super::admit::Admitted;
 use super::answer::{Answer, Outgoing};
 use super::ingest::Ingest;
 use super::keys::KeysHandle;
+use super::recheck::Arrival;
 use crate::model::handshake::Reply;
 use crate::model::verify::{Content, Reason, Request};
 use crate::ports::IngestOutcome;
@@ -30,12 +31,14 @@ impl Ingest {
             return Ok(None);
         }
         let no_key = |detail: &str| {
-            self.postpone(admitted, IngestOutcome::KeysUnavailable, "keys_unavailable", detail)
+            let mut admitted = admitted.clone();
+            self.read_body(&mut admitted.traits, source, request, None);
+            self.postpone(&admitted, IngestOutcome::KeysUnavailable, "keys_unavailable", detail)
         };
         let keys = keys.ok_or_else(|| no_key("keys are fetched only through Handles::receive"))?;
+        let arrival = Arrival::at(self.clock.now_ms());
         // Boxed, so that it does not enlarge the future of every other hook.
-        let verdict =
-            Box::pin(keys.verify(source, request, self.clock.now_ms(), Duration::ZERO)).await;
+        let verdict = Box::pin(keys.verify(source, request, arrival, Duration::ZERO)).await;
         match verdict.map_err(|error| no_key(&error.to_string()))? {
             Some(Ok(Content::Subscription { topic, url })) => {
                 Box::pin(keys.confirm(url)).await.map_err(|error| {

@@ -19,6 +19,7 @@ impl Ingest {
         failure: Option<Reason>,
     ) -> Outgoing {
         let source = &*admitted.source;
+        self.count_outcome(admitted, outcome, failure.is_none());
         self.answered(admitted, outcome);
         let stored_as = [
             (IngestOutcome::Committed, "flagged"),
@@ -38,7 +39,10 @@ impl Ingest {
         match failure.map(Reason::as_str) {
             None if is_accepted => {}
             Some(reason) if is_accepted => {
-                self.report(&Rejection { stored_as, ..rejection(admitted, reason, &answer) });
+                self.report(
+                    admitted,
+                    &Rejection { stored_as, ..rejection(admitted, reason, &answer) },
+                );
             }
             Some(reason) if outcome == IngestOutcome::Rejected => {
                 self.rejected(admitted, reason, None, &answer)
@@ -53,7 +57,6 @@ impl Ingest {
     pub(super) fn answered(&self, admitted: &Admitted, outcome: IngestOutcome) {
         let (source_id, took) = (&admitted.source.id, admitted.started.elapsed());
         spans::describe(|span| span.text("ankusa.outcome", outcome.as_str()));
-        self.count_outcome(source_id, outcome);
         self.events.emit(&Event::IngestAnswered { source_id, outcome, took });
     }
 
@@ -103,11 +106,11 @@ impl Ingest {
         answer: &Answer,
     ) {
         self.trace_rejected(&admitted.source.id, reason);
-        self.report(&Rejection { detail, ..rejection(admitted, reason, answer) });
+        self.report(admitted, &Rejection { detail, ..rejection(admitted, reason, answer) });
     }
 
-    fn report(&self, rejection: &Rejection<'_>) {
-        self.count_rejection(rejection);
+    fn report(&self, admitted: &Admitted, rejection: &Rejection<'_>) {
+        self.count_rejection(admitted, rejection);
         self.events.rejected(rejection);
     }
 

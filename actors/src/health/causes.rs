@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use super::findings::Severity::{Critical, Warning};
 use super::findings::{Finder, Subject};
+use super::kinds::{BUCKET, LOG};
 use super::ready::WRITES_FAILING;
+use super::things::Thing;
 use super::words::{about, count, singular_or, size};
 use super::{Health, Kind};
 use crate::catch_up::CatchUpActivity;
@@ -55,6 +57,14 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
             health.intake.iter().filter_map(|it| it.error.clone()).chain(ready.advice.clone()),
         );
         let finding = to.add(Kind::NotReady, Critical, Subject::Node);
+        let error = health.intake.as_ref().and_then(|it| it.error.as_ref());
+        let reason = ready.cause().map(|(_, why)| why.replace('_', " "));
+        finding.about(ready.thing());
+        if finding.thing == Thing::Disk {
+            finding.error(reason.as_ref()).next(health.disk_step());
+        } else if finding.thing == Thing::Log && error.is_some() {
+            finding.error(error).next(log_step(health));
+        }
         let is_stopping = ready.status() == "draining";
         finding
             .title(if is_stopping {
@@ -66,13 +76,16 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
     }
 }
 
+pub(super) const fn log_step(health: &Health) -> &'static str {
+    if health.settings.places.log.is_some() { BUCKET } else { LOG }
+}
+
 fn clock(health: &Health, to: &mut Finder<'_>) {
     let Some(known_ms) = health.clock_doubt_ms else { return };
     to.add(Kind::ClockAhead, Warning, Subject::Node)
         .title("The clock is far ahead of the store")
         .detail(format!(
-            "It shows {}, and the store's latest time is {}. Nothing expires by that difference, and erases wait. Correct \
-             the clock, or confirm it with `ankusa ctl attention dismiss clock_ahead`.",
+            "It shows {}, and the store's latest time is {}. Nothing expires by that difference, and erases wait.",
             format_instant(health.now_ms),
             format_instant(known_ms)
         ))
@@ -98,24 +111,22 @@ fn node(health: &Health, to: &mut Finder<'_>) {
     if let Some(age) = panicked_at.map(|at| at.elapsed()).filter(|age| *age < RECENT_RESTART) {
         to.add(Kind::ActorRestarted, Warning, Subject::Node)
             .title(format!("A task panicked {} ago", about(millis(age))))
-            .detail("The log has the cause, after \"a thread panicked\". If the panic repeats, restart the node and report the bug.");
+            .detail("The log has the cause, after \"a thread panicked\".");
     }
     if health.memory.has_reload_failed {
-        to.add(Kind::ReloadFailed, Warning, Subject::Node).title("The last reload failed").detail(
-            "The previous configuration is still active. The log and `ankusa ctl reload` show the error.",
-        );
+        to.add(Kind::ReloadFailed, Warning, Subject::Node)
+            .title("The last reload failed")
+            .detail("The previous configuration is still active.");
     }
     for address in &health.memory.unused_sockets {
         to.add(Kind::SocketUnused, Warning, Subject::Part(address))
             .title(format!("No listener serves the inherited socket {address}"))
-            .detail(
-                "Its clients get no response. Give the socket and a listener the same ip and port.",
-            )
+            .detail("Its clients get no response.")
             .dismissible(1, 0);
     }
     if let Some(error) = &health.check_in_error {
         let finding = to.add(Kind::CheckInFailing, Warning, Subject::Node);
-        finding.title("Large bodies cannot be written to the claim stores").detail(error);
+        finding.title("Large bodies cannot be written to the claim stores").error(Some(error));
     }
 }
 
@@ -143,12 +154,12 @@ fn store(health: &Health, to: &mut Finder<'_>) {
         let cause = cause.map_or("see `ankusa ctl scrub`", String::as_str);
         to.add(Kind::StoreCorrupt, Critical, Subject::Node)
             .title("The store has a corrupt file")
-            .detail(format!("Reads of its rows fail ({cause}). {remedy}"));
+            .detail(format!("Reads of its rows fail ({cause})."))
+            .next(remedy);
     }
     if health.intake.as_ref().is_some_and(|it| it.is_retention_at_risk) {
         to.add(Kind::IntakeRetention, Critical, Subject::Node)
-            .title("The intake log is deleting records that the last backup needs")
-            .detail("Repair the backups, or raise the retention of the log.");
+            .title("The intake log is deleting records that the last backup needs");
     }
     if health.intake.as_ref().is_some_and(|it| it.is_trim_failing) {
         to.add(Kind::IntakeTrimFailing, Warning, Subject::Node)
@@ -173,11 +184,12 @@ fn sources(health: &Health, to: &mut Finder<'_>) {
         let finding = to.add(Kind::KeysFailing, Warning, Subject::Source(id));
         finding.detail(format!("Hooks that need a new key get 503: {error}"));
     }
-    let waiting = health.orphans.iter().filter(|(_, backlog)| backlog.rows > 0);
+    let waiting = health.orphans.iter().filter(|(_, backlog)| backlog.owed() > 0);
     for id in waiting.map(|((id, _), _)| id).collect::<BTreeSet<_>>() {
         if let Some(advice) = source_missing(health, id) {
             to.add(Kind::SourceMisconfigured, Critical, Subject::Source(id))
-                .detail(format!("Deliveries are pending, but {advice}"));
+                .detail(format!("Deliveries are pending, but {advice}"))
+                .dismissible(1, 0);
         }
     }
     for source in health.sources.iter().filter(|source| !source.is_off) {
@@ -191,8 +203,7 @@ fn sources(health: &Health, to: &mut Finder<'_>) {
         {
             to.add(Kind::CatchUpOtherWebhook, Warning, subject)
                 .detail(format!(
-                    "Catch-up polls {polled}, but hooks come from {other}, whose missed hooks are never found. Correct \
-                     catch_up."
+                    "Catch-up polls {polled}, but hooks come from {other}, whose missed hooks are never found."
                 ))
                 .dismissible(*other, !*other);
         }
@@ -213,14 +224,21 @@ fn sources(health: &Health, to: &mut Finder<'_>) {
 fn sinks(health: &Health, to: &mut Finder<'_>) {
     for sink in health.sinks.sinks.iter().filter(|sink| !sink.is_disabled) {
         let subject = Subject::Sink(&sink.source_id, &sink.sink_id);
+        let backlog = sink.backlog.unwrap_or_default();
         if sink.paused_at_ms.is_some() {
-            to.add(Kind::SinksPaused, Warning, subject);
+            let finding = to.add(Kind::SinksPaused, Warning, subject);
+            health.waits(finding, backlog);
+            finding.extent = None;
         } else if sink.is_unpolled() {
-            to.add(Kind::SinksUnpolled, Warning, subject);
+            health.waits(to.add(Kind::SinksUnpolled, Warning, subject), backlog);
         } else if sink.is_failing() {
             let failure = sink.health.as_ref().and_then(|it| it.last_failure.as_ref());
             let error = failure.map(|it| it.error.chars().take(120).collect::<String>());
-            to.add(Kind::SinksFailing, Warning, subject).detail(error.unwrap_or_default());
+            let finding = to.add(Kind::SinksFailing, Warning, subject).error(error.as_ref());
+            health.waits(finding, backlog);
+            if backlog.rows == 0 && backlog.dead > 0 {
+                finding.next("Repair the worker.");
+            }
         }
     }
     for (id, sink) in health.lifecycle.iter().flat_map(|(status, _)| &status.sinks) {
@@ -256,27 +274,21 @@ fn only_local(health: &Health, to: &mut Finder<'_>) {
         None => return,
     };
     let cause = intake.error.as_ref().or(backup.and_then(|it| it.status.last_error.as_ref()));
-    let detail = match cause {
-        _ if backup.is_some_and(|it| it.is_superseded) => {
-            "The store that has replaced this one lacks them. Stop this node, and run `ankusa drain` before you delete its volume.".to_owned()
-        }
-        Some(cause) => format!(
-            "Keep the volume until the intake log and the backups work again; the node then copies the hooks itself. \
-             `ankusa intake check` tests the log. The last error: {cause}"
-        ),
-        None => "The node is waiting for the intake log or a backup. Keep the volume until then.".to_owned(),
-    };
     // The wall clock covers the time before a restart, once this process has failed too.
     let since_ms = cause.and(since_ms);
     let stored = Duration::from_millis(since_ms.map_or(0, |it| health.now_ms.saturating_sub(it)));
     let stored = backup.map_or(stored, |it| stored.min(it.status.age()));
-    to.add_escalating(
-        Kind::HooksOnlyLocal,
-        Subject::Node,
-        if stored < BUCKET_GRACE { BUCKET_GRACE } else { Duration::ZERO },
-    )
-    .title(title)
-    .detail(detail);
+    let grace = if stored < BUCKET_GRACE { BUCKET_GRACE } else { Duration::ZERO };
+    let finding = to.add_escalating(Kind::HooksOnlyLocal, Subject::Node, grace).title(title);
+    if backup.is_some_and(|it| it.is_superseded) {
+        let (thing, step) = Kind::StoreNotCurrent.advice();
+        finding.about(thing).next(step).detail("The store that has replaced this one lacks them.");
+    } else if intake.error.is_some() {
+        let step = format!("{} {}", log_step(health), finding.step());
+        finding.error(cause).next(step);
+    } else if cause.is_some() {
+        finding.about(Thing::Backups).error(cause);
+    }
 }
 
 fn copies(health: &Health, to: &mut Finder<'_>) {
@@ -284,7 +296,7 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
     {
         to.add_escalating(Kind::ArchiveFailing, Subject::Node, BUCKET_GRACE)
             .title("The archive is failing")
-            .detail(status.last_error.clone().unwrap_or_default());
+            .error(status.last_error.as_ref());
     }
     if let Some(restore) = health.restore.as_ref().filter(|it| it.is_archive_pending) {
         let finding = to.add(Kind::RestoreIncomplete, Warning, Subject::Node);
@@ -294,7 +306,7 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
     if backup.status.failures > 0 && !backup.is_superseded {
         to.add_escalating(Kind::BackupFailing, Subject::Node, BUCKET_GRACE)
             .title("Backups are failing")
-            .detail(backup.status.last_error.clone().unwrap_or_default());
+            .error(backup.status.last_error.as_ref());
     }
     if let diverged @ 1.. = backup.diverged {
         let subject = singular_or(diverged, "It", "They");
@@ -316,42 +328,31 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
         to.add(Kind::BackupKeyMissing, Critical, Subject::Node)
             .title(format!("No signing key verifies {}", count(backups, "earlier backup")))
             .detail(
-                "If backup.signing_key was replaced, list the old key second and restart. Copy the new key off this \
-                 host, because the old key cannot restore new backups.",
+                "Copy the new key off this host, because the old key cannot restore new backups.",
             )
             .dismissible(backups, newest.at_ms());
     }
     if !backup.denials.is_empty() {
         to.add(Kind::BackupAccessDenied, Warning, Subject::Node)
             .title("The bucket's policy weakens the backups")
-            .detail(format!(
-                "Grant the permissions that `ankusa blob-check` names: {}.",
-                backup.denials.join("; ")
-            ))
+            .detail(backup.denials.join("; "))
             .dismissible(backup.denials.len() as u64, 0);
     }
     if let Some(error) = &backup.rollback_check_error {
         let finding = to.add(Kind::RollbackCheckFailing, Warning, Subject::Node);
-        finding.title("The check for a rollback of the volume is failing").detail(error);
+        finding.title("The check for a rollback of the volume is failing").error(Some(error));
     }
     if backup.awaits_erase_markers {
         to.add(Kind::RestoreWaiting, Warning, Subject::Node)
             .title("The search of the archive is waiting for the erase markers")
             .detail(
-                "Hooks that this store lacks are not queued until the markers are read and applied. Check the access to \
-                 the backup's object store.",
+                "Hooks that this store lacks are not queued until the markers are read and applied.",
             );
     }
 }
 
-/// Hooks and jobs that wait for an operator.
+/// Jobs that wait for an operator.
 fn waiting(health: &Health, to: &mut Finder<'_>) {
-    if let hooks @ 1.. = health.quarantined {
-        let subject = singular_or(hooks, "Its signature", "Their signatures");
-        to.add(Kind::QuarantinedHooks, Warning, Subject::Node)
-            .title(count(hooks, "quarantined hook"))
-            .detail(format!("{subject} could not be verified."));
-    }
     for job in health.replays.iter().map(|it| &it.job).filter(|job| job.state == JobStatus::Paused)
     {
         let finding = to.add(Kind::ReplayPaused, Warning, Subject::Part(&job.id.to_string()));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::archive::CompactorStatus;
-use crate::backup::{BackupHandle, BackupStatus, OUTAGE};
+use crate::backup::{BackupHandle, BackupStatus, TargetReply};
 use crate::dispatch::rows::stored::read_hook;
 use crate::handles::Handles;
 use crate::model::backup::BackupId;
@@ -98,11 +98,12 @@ impl BackupHealth {
     pub(super) fn verification_errors(
         &self,
         is_outage: bool,
-    ) -> impl Iterator<Item = (&'static str, &str)> {
-        let verified = self.status.verified.iter();
-        let verified = verified.filter(move |(_, (_, it))| it.get(OUTAGE).is_some() == is_outage);
-        verified.filter_map(|(target, (_, result))| {
-            Some((target.as_str(), result["message"].as_str()?))
+    ) -> impl Iterator<Item = (&'static str, String)> {
+        self.status.verified.iter().filter_map(move |(target, it)| {
+            let TargetReply::Failed { message, outage, .. } = TargetReply::of(it)? else {
+                return None;
+            };
+            (outage == is_outage).then_some((target.as_str(), message))
         })
     }
 }
@@ -116,6 +117,7 @@ pub(crate) struct IntakeHealth {
     pub(super) only_local_since_ms: Option<u64>,
     /// New hooks bypass the log, for another reason than the first backup.
     pub(super) is_bypassed: bool,
+    pub(super) is_optional: bool,
     pub(super) stuck: usize,
     pub(super) read_lag: Duration,
     pub(super) error: Option<String>,
@@ -130,6 +132,7 @@ impl IntakeHealth {
             is_trim_failing: intake.is_trim_failing(),
             only_local_since_ms: intake.only_local_since_ms(),
             is_bypassed: intake.is_bypassed() && intake.hold() != Some(Hold::AwaitingBackup),
+            is_optional: intake.accepts_local(),
             stuck: status.pending.stuck,
             read_lag: intake.read_lag(),
             error: status.error.map(|error| error.to_string()),

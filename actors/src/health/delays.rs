@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::findings::Severity::{Critical, Warning};
-use super::findings::{Finder, GRACE, Subject};
+use super::findings::{Finder, Finding, GRACE, Severity, Subject};
 use super::words::{about, count};
 use super::{Health, Kind, SinkStatus};
 use crate::catch_up::CatchUpActivity;
@@ -27,14 +27,16 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
     unknown(health, to);
     health.sinks.sinks.iter().for_each(|sink| of_sink(health, sink, to));
     for ((source_id, sink_id), backlog) in &health.orphans {
-        late(health, Subject::Sink(source_id, sink_id), *backlog, false, to);
+        if let Some(finding) = late(health, Subject::Sink(source_id, sink_id), *backlog, false, to)
+        {
+            finding.next("Add the sink to the configuration again, and run `ankusa ctl reload`.");
+        }
     }
     if let Some(seq) = health.committing_after
         && to.unchanged_for(Kind::CommitsStuck, Subject::Node, seq) >= GRACE
     {
         to.add(Kind::CommitsStuck, Critical, Subject::Node)
-            .title("Hooks are waiting for a commit that does not finish")
-            .detail("Check the disk, and `ankusa ctl tree`.");
+            .title("Hooks are waiting for a commit that does not finish");
     }
     copies(health, to);
     catch_up(health, to);
@@ -46,7 +48,7 @@ fn unknown(health: &Health, to: &mut Finder<'_>) {
     if has_stopped {
         to.add(Kind::HealthUnknown, Critical, Subject::Part("monitor"))
             .title("The health monitor is not running")
-            .detail("Stuck work may be missing from this list. Check `ankusa ctl tree`.");
+            .detail("Stuck work may be missing from this list.");
     }
     if !health.unknown.is_empty() {
         to.add_escalating(Kind::HealthUnknown, Subject::Node, GRACE)
@@ -55,30 +57,34 @@ fn unknown(health: &Health, to: &mut Finder<'_>) {
     }
 }
 
-/// Returns whether the backlog is late. One that `may_wait` is only a warning.
-fn late(
+impl Health {
+    /// Makes a finding about a sink dismissible. It counts the waiting hooks until `sinks_late` does.
+    pub(super) fn waits(&self, finding: &mut Finding, backlog: Backlog) {
+        let is_late = backlog.waited_ms > millis(self.settings.late_after);
+        if let hooks @ 1.. = backlog.owed() {
+            finding.owes(if is_late { 0 } else { hooks }, 0).dismissible(hooks, 0);
+        }
+    }
+}
+
+/// A late backlog that `may_wait` is only a warning.
+fn late<'a>(
     health: &Health,
     subject: Subject<'_>,
     backlog: Backlog,
     may_wait: bool,
-    to: &mut Finder<'_>,
-) -> bool {
-    let late_after = health.settings.late_after;
-    let is_late = backlog.rows > 0 && backlog.waited_ms > millis(late_after);
-    if is_late {
+    to: &'a mut Finder<'_>,
+) -> Option<&'a mut Finding> {
+    let (late_after, hooks) = (health.settings.late_after, backlog.owed());
+    (hooks > 0 && backlog.waited_ms > millis(late_after)).then(|| {
         // After a stop of the node, a pause or a jump of the clock, the backlog gets a moment to drain.
-        let finding = if may_wait {
-            to.add(Kind::SinksLate, Warning, subject)
-        } else {
-            to.add_escalating(Kind::SinksLate, subject, GRACE.min(late_after))
-        };
-        finding.detail(format!(
-            "{} waiting, the oldest for {}",
-            backlog.rows,
-            about(backlog.waited_ms)
-        ));
-    }
-    is_late
+        let is_overdue =
+            !may_wait && to.unchanged_for(Kind::SinksLate, subject, 0) >= GRACE.min(late_after);
+        to.add(Kind::SinksLate, Severity::critical_if(is_overdue), subject)
+            .detail(format!("{hooks} waiting, the oldest for {}", about(backlog.waited_ms)))
+            .owes(hooks, if is_overdue { hooks } else { 0 })
+            .dismissible(hooks, 0)
+    })
 }
 
 fn of_sink(health: &Health, sink: &SinkStatus, to: &mut Finder<'_>) {
@@ -87,7 +93,7 @@ fn of_sink(health: &Health, sink: &SinkStatus, to: &mut Finder<'_>) {
     if health.lacks_sinks && !sink.is_disabled {
         to.add(Kind::SinksUnknown, Warning, subject);
     }
-    if late(health, subject, backlog, is_paused || sink.expires, to) {
+    if late(health, subject, backlog, is_paused || sink.expires, to).is_some() {
         return;
     }
     let last_success_ms = sink.health.as_ref().and_then(|it| it.last_success_ms);
@@ -96,7 +102,8 @@ fn of_sink(health: &Health, sink: &SinkStatus, to: &mut Finder<'_>) {
     let is_waiting = backlog.rows > sink.queue().map_or(0, |queue| queue.leases);
     let is_explained = is_paused || sink.is_failing() || sink.is_unpolled();
     if is_waiting && backlog.waited_ms >= STALLED_MS && !has_progress && !is_explained {
-        to.add(Kind::SinksStalled, Warning, subject).detail(format!("{} waiting", backlog.rows));
+        let finding = to.add(Kind::SinksStalled, Warning, subject);
+        health.waits(finding.detail(format!("{} waiting", backlog.owed())), backlog);
     }
 }
 

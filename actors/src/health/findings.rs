@@ -1,19 +1,22 @@
 //! Findings, and the context in which the rules add them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::things::Thing;
+use super::words::quoted;
 use super::{Health, Kind};
+use crate::model::units::millis;
 use crate::monitor::Timers;
 use crate::store::losses::{Extent, Key};
 
 /// A state that usually ends by itself is critical only after this time.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     Critical,
@@ -69,7 +72,15 @@ pub(crate) struct Finding {
     pub(super) title: String,
     pub(super) detail: String,
     pub(super) view: &'static str,
+    pub(super) thing: Thing,
+    pub(super) thing_name: String,
+    /// The error of the thing itself, and the time for which this process has seen it fail.
+    pub(super) error: Option<String>,
+    pub(super) failing_ms: u64,
+    next: Option<String>,
+    /// The owed hooks, and those of them that are older than the delivery target.
     pub(crate) hooks: u64,
+    overdue: u64,
     /// `None` if it cannot be dismissed, because it ends only when its cause does.
     pub(crate) extent: Option<Extent>,
 }
@@ -85,6 +96,38 @@ impl Finding {
         self
     }
 
+    /// Sets the error of the thing, which is also the detail.
+    pub(super) fn error(&mut self, error: Option<&String>) -> &mut Self {
+        self.error = Some(error.cloned().unwrap_or_default());
+        self.detail(error.cloned().unwrap_or_default())
+    }
+
+    pub(super) fn about(&mut self, thing: Thing) -> &mut Self {
+        self.thing = thing;
+        self
+    }
+
+    pub(super) fn next(&mut self, step: impl Into<String>) -> &mut Self {
+        self.next = Some(step.into());
+        self
+    }
+
+    pub(super) fn owes(&mut self, hooks: u64, overdue: u64) -> &mut Self {
+        (self.hooks, self.overdue) = (hooks, overdue);
+        self
+    }
+
+    pub(super) fn step(&self) -> String {
+        let usual = self.kind.advice().1.replace("{source}", &quoted(&self.key.source_id));
+        self.next.clone().unwrap_or_else(|| usual.replace("{name}", &quoted(&self.key.name)))
+    }
+
+    /// The source id, and the sink id if the subject is a sink.
+    fn debtor(&self) -> (String, String) {
+        let sink_id = if self.is_of_sink { &self.key.name } else { "" };
+        (self.key.source_id.clone(), sink_id.to_owned())
+    }
+
     pub(super) fn dismissible(&mut self, count: u64, last_ms: u64) -> &mut Self {
         self.extent = Some(Extent { count, last_ms });
         self
@@ -94,6 +137,8 @@ impl Finding {
     pub(crate) fn id(&self) -> String {
         let Key { source_id, kind, name } = &self.key;
         match (source_id.as_str(), name.as_str()) {
+            // The kind alone would also dismiss the hooks of every source.
+            ("", "") if self.kind == Kind::QuarantineExpired => format!("{kind}:/other"),
             ("", "") => kind.clone(),
             _ if self.is_of_sink => format!("{kind}:{source_id}/{name}"),
             (subject, "") | (_, subject) => format!("{kind}:{subject}"),
@@ -142,7 +187,13 @@ impl Finder<'_> {
             title: String::new(),
             detail: String::new(),
             view: kind.view(),
+            thing: kind.advice().0,
+            thing_name: String::new(),
+            error: None,
+            failing_ms: 0,
+            next: None,
             hooks: 0,
+            overdue: 0,
             extent: None,
         })
     }
@@ -188,7 +239,25 @@ impl Health {
             dismissals_used.insert(finding.key.clone());
             !finding.extent.is_some_and(|extent| dismissal.covers(extent, self.now_ms))
         });
+        let (mut open, mut overdue) = (std::mem::take(open), BTreeMap::<_, u64>::new());
+        for finding in &open {
+            let sum = overdue.entry(finding.debtor()).or_default();
+            *sum = sum.saturating_add(finding.overdue);
+        }
+        let sinks = self.sinks.sinks.iter().filter(|_| !open.is_empty());
+        let sinks: BTreeMap<_, _> = sinks.map(|it| ((&it.source_id, &it.sink_id), it)).collect();
+        for finding in &mut open {
+            let debtor = finding.debtor();
+            if finding.overdue > 0 && overdue[&debtor] >= self.settings.critical_from {
+                finding.severity = Severity::Critical;
+            }
+            let sink = sinks.get(&(&debtor.0, &debtor.1));
+            self.name_thing(finding, sink.and_then(|it| it.destination.as_deref()));
+            if finding.error.is_some() {
+                finding.failing_ms = millis(finder.time(finding.thing_name.clone(), 0));
+            }
+        }
         open.sort_by_key(|finding| (finding.kind, finding.severity));
-        finder.found
+        Findings { open, ..finder.found }
     }
 }

@@ -19,11 +19,16 @@ pub struct Item {
     pub title: String,
     pub detail: String,
     /// The console's view that has more.
-    view: Option<&'static str>,
+    pub(super) view: Option<&'static str>,
     source_id: Option<String>,
     /// The argument of a dismissal. It is the kind, if the item has several subjects.
     pub id: String,
     pub dismissible: bool,
+    /// The thing that its most serious finding depends on.
+    pub thing: String,
+    pub next: String,
+    /// The owed hooks.
+    pub hooks: u64,
 }
 
 impl Item {
@@ -41,6 +46,9 @@ impl Item {
             source_id: source_id.filter(|id| !id.is_empty()),
             id: only.map_or_else(|| first.kind.name().to_owned(), Finding::id),
             dismissible: findings.iter().all(|it| it.extent.is_some()),
+            thing: first.thing_name.clone(),
+            next: steps(findings),
+            hooks: hooks(findings),
         }
     }
 }
@@ -77,8 +85,7 @@ pub(super) fn group(findings: &[Finding], items: &mut Vec<Item>) {
             return;
         }
         Grouping::Hooks(noun, remedy) => {
-            let title =
-                count(findings.iter().map(|it| it.hooks).fold(0, u64::saturating_add), noun);
+            let title = count(hooks(findings), noun);
             let detail = format!("{remedy} {}", name_sinks(findings)).trim_end().to_owned();
             return items.push(Item::new(findings, title, detail));
         }
@@ -99,6 +106,26 @@ pub(super) fn group(findings: &[Finding], items: &mut Vec<Item>) {
         };
         items.push(Item { source_id: None, ..Item::new(others, title, String::new()) });
     }
+}
+
+fn hooks(findings: &[Finding]) -> u64 {
+    findings.iter().map(|it| it.hooks).fold(0, u64::saturating_add)
+}
+
+/// Joins the next steps of the first findings of each kind, without repetition. The repair of the thing comes first.
+pub(super) fn steps(findings: &[Finding]) -> String {
+    let kinds = findings.chunk_by(|a, b| a.kind == b.kind);
+    let mut named: Vec<_> = kinds.flat_map(|kind| kind.iter().take(NAMED)).collect();
+    named.sort_by_key(|it| it.error.is_none());
+    let mut steps = String::new();
+    for step in named.into_iter().map(Finding::step) {
+        for sentence in step.split_inclusive(". ").map(str::trim_end) {
+            if !steps.contains(sentence) {
+                steps.extend([sentence, " "]);
+            }
+        }
+    }
+    steps.trim_end().to_owned()
 }
 
 fn name_sinks(findings: &[Finding]) -> String {

@@ -1,5 +1,7 @@
 //! The kinds of item. Their names are a stable interface, and their order is the order within a severity.
 
+use super::things::Thing;
+
 /// The way in which the findings of one kind become items.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Grouping {
@@ -9,12 +11,12 @@ pub(super) enum Grouping {
     Sources(&'static str),
     /// One item per severity: "N sinks are …".
     Sinks(&'static str),
-    /// One item: "N …", with this noun and the remedy.
+    /// One item: "N …", with this noun and an explanation.
     Hooks(&'static str, &'static str),
 }
 
 macro_rules! kinds {
-    ($($variant:ident $name:literal, $scope:literal, $view:literal, $grouping:expr;)*) => {
+    ($($variant:ident $name:literal, $scope:literal, $view:literal, $grouping:expr, $thing:ident, $next:expr;)*) => {
         /// The kind of a finding.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[non_exhaustive]
@@ -39,6 +41,11 @@ macro_rules! kinds {
                 match self { $(Self::$variant => $view),* }
             }
 
+            /// The thing and the next step, unless a rule knows better. `{source}` and `{name}` stand for the subject.
+            pub(super) const fn advice(self) -> (Thing, &'static str) {
+                match self { $(Self::$variant => (Thing::$thing, $next)),* }
+            }
+
             pub(super) const fn grouping(self) -> Grouping {
                 use Grouping::{Hooks, Own, Sinks, Sources};
                 match self { $(Self::$variant => $grouping),* }
@@ -47,89 +54,124 @@ macro_rules! kinds {
     };
 }
 
-// The columns: name, scope, view, grouping.
+// The steps that several kinds share. An incident shows each once.
+pub(super) const BUCKET: &str = "Check the network and the credentials with `ankusa blob-check`.";
+pub(super) const LOG: &str = "Check the intake log with `ankusa intake check`.";
+pub(super) const SPACE: &str = "Free space on the volume, or enlarge it.";
+pub(super) const DISK: &str = "Check the disk and the kernel's log.";
+const TREE: &str = "Read the log and `ankusa ctl tree`. If this continues, restart the node.";
+const RETRY: &str = "Repair the worker, and run `ankusa ctl retry`.";
+const RESEND: &str = "Have the providers resend the hooks of that period.";
+const RELOAD: &str = "Correct the source, and run `ankusa ctl reload`.";
+const REJECTIONS: &str = "Repair the cause that `ankusa ctl rejections {source}` shows.";
+const FILTER: &str = "Compare the filters with a stored hook, and correct them.";
+const GITHUB: &str = "Check the token of catch_up, and this host's access to GitHub.";
+const CATCH_UP: &str = "Fix the cause, then run `ankusa ctl catch-up {source} --since 7d`.";
+const ARCHIVE: &str = "Replay the missing hooks from the archive.";
+
+// The columns: name, scope, view, grouping, thing, next step.
 kinds! {
-    StoreNotCurrent "store_not_current", "node", "backups", Own;
-    NotReady "not_ready", "node", "", Own;
-    ActorDown "actor_down", "node", "tree", Own;
-    ActorRestarted "actor_restarted", "node", "tree", Own;
-    HealthUnknown "health_unknown", "node", "", Own;
-    CommitsStuck "commits_stuck", "node", "", Own;
-    ReloadFailed "reload_failed", "node", "", Own;
-    SocketUnused "socket_unused", "node", "", Own;
-    ClockAhead "clock_ahead", "node", "", Own;
-    DiskLow "disk_low", "node", "", Own;
-    ProxyHeadersRejected "proxy_headers_rejected", "node", "", Own;
-    ConnectionsFailing "connections_failing", "node", "", Own;
-    StoreCorrupt "store_corrupt", "node", "", Own;
-    IntakeGap "intake_gap", "node", "", Own;
-    IntakeRetention "intake_retention", "node", "backups", Own;
-    HooksOnlyLocal "hooks_only_local", "node", "backups", Own;
-    IntakeTrimFailing "intake_trim_failing", "node", "backups", Own;
-    IntakeStuck "intake_stuck", "node", "", Own;
-    SourceUnreadable "source_unreadable", "sinks", "", Sources("unreadable");
-    SourceMisconfigured "source_misconfigured", "sinks", "", Sources("misconfigured");
-    SourceStoreDown "source_store_down", "node", "", Own;
-    KeysFailing "keys_failing", "sinks", "sources", Sources("failing to fetch public keys");
-    SnsUnsubscribed "sns_unsubscribed", "sinks", "sources", Sources("unsubscribed from an SNS topic");
-    PathRejecting "path_rejecting", "sinks", "", Own;
-    SourceAcceptingNone "source_accepting_none", "sinks", "sources", Sources("accepting no hooks");
-    SourceRejecting "source_rejecting", "sinks", "sources", Sources("rejecting hooks");
-    SourceSilent "source_silent", "sinks", "sources", Sources("silent");
-    SourceMatchingNone "source_matching_none", "sinks", "sources", Sources("delivering no hooks");
-    SourceUnfiltered "source_unfiltered", "sinks", "sources", Sources("unable to evaluate its filters");
-    SinksLate "sinks_late", "sinks", "sources", Sinks("late");
-    SinksStalled "sinks_stalled", "sinks", "sources", Sinks("making no progress");
-    SinksUnknown "sinks_unknown", "sinks", "sources", Sinks("in an unknown state");
-    SinksFailing "sinks_failing", "sinks", "sources", Sinks("failing");
-    SinksPaused "sinks_paused", "sinks", "sources", Sinks("paused");
-    SinksUnpolled "sinks_unpolled", "sinks", "sources", Sinks("waiting for a consumer");
-    SinksUnselected "sinks_unselected", "sinks", "sources", Sinks("not being selected");
-    SinksMisfiltered "sinks_misfiltered", "sinks", "sources", Sinks("filtered by a test that does not fit the hooks");
-    CheckInFailing "check_in_failing", "node", "", Own;
-    CatchUpDenied "catch_up_denied", "sinks", "sources", Sources("denied access to GitHub");
-    CatchUpFailing "catch_up_failing", "sinks", "sources", Sources("failing to catch up");
-    CatchUpLate "catch_up_late", "sinks", "sources", Sources("behind with catch-up");
-    CatchUpMissing "catch_up_missing", "sinks", "sources", Sources("not receiving hooks that GitHub sent");
-    CatchUpAbandoned "catch_up_abandoned", "sinks", "sources", Sources("missing hooks");
-    CatchUpGap "catch_up_gap", "sinks", "sources", Sources("possibly missing hooks");
-    CatchUpOtherWebhook "catch_up_other_webhook", "sinks", "sources", Sources("polling the wrong webhook");
-    LifecycleLate "lifecycle_late", "node", "", Own;
-    LifecycleDropped "lifecycle_dropped", "node", "", Own;
-    EraseLate "erase_late", "node", "", Own;
-    ArchiveLate "archive_late", "archive", "", Own;
-    ArchiveMissing "archive_missing", "archive", "", Own;
-    ArchiveFailing "archive_failing", "archive", "", Own;
-    BackupFailing "backup_failing", "backup", "backups", Own;
-    BackupStale "backup_stale", "backup", "backups", Own;
-    BackupsDiverged "backups_diverged", "backup", "backups", Own;
-    BackupCorrupt "backup_corrupt", "backup", "backups", Own;
-    BackupUnverified "backup_unverified", "backup", "backups", Own;
-    BackupKeyMissing "backup_key_missing", "backup", "backups", Own;
-    BackupAccessDenied "backup_access_denied", "backup", "backups", Own;
-    RestoreNeedsResend "restore_needs_resend", "backup", "backups", Own;
-    StoreReplaced "store_replaced", "backup", "", Own;
-    RestoreUnsure "restore_unsure", "backup", "backups", Own;
-    RestoreFellBack "restore_fell_back", "backup", "backups", Own;
-    RestoreIncomplete "restore_incomplete", "backup", "backups", Own;
-    RollbackCheckFailing "rollback_check_failing", "backup", "", Own;
-    RestoreWaiting "restore_waiting", "backup", "", Own;
+    StoreNotCurrent "store_not_current", "node", "backups", Own, Restore,
+        "Stop this node, and run `ankusa drain` before you delete its volume.";
+    NotReady "not_ready", "node", "", Own, Node, "Repair the check that fails in `ankusa ctl ready`.";
+    NodeUnavailable "node_unavailable", "node", "", Own, Node, RESEND;
+    ActorDown "actor_down", "node", "tree", Own, Node, TREE;
+    ActorRestarted "actor_restarted", "node", "tree", Own, Node, TREE;
+    HealthUnknown "health_unknown", "node", "", Own, Node, TREE;
+    CommitsStuck "commits_stuck", "node", "", Own, Disk, DISK;
+    ReloadFailed "reload_failed", "node", "", Own, Config, "Correct the error that `ankusa ctl reload` prints.";
+    SocketUnused "socket_unused", "node", "", Own, Port, "Give the socket and a listener the same ip and port.";
+    ClockAhead "clock_ahead", "node", "", Own, Own, "Correct the clock, or confirm it with `ankusa ctl attention dismiss clock_ahead`.";
+    DiskLow "disk_low", "node", "", Own, Disk, SPACE;
+    ProxyHeadersRejected "proxy_headers_rejected", "node", "", Own, Port,
+        "Make the proxy agree with http.proxy_protocol and http.trusted_proxies.";
+    ConnectionsFailing "connections_failing", "node", "", Own, Port, "Check the certificate, and that both sides agree on TLS.";
+    StoreCorrupt "store_corrupt", "node", "", Own, Own, "Salvage the store.";
+    IntakeGap "intake_gap", "node", "", Own, Restore, RESEND;
+    IntakeRetention "intake_retention", "node", "backups", Own, Backups, "Repair the backups, or raise the retention of the log.";
+    HooksOnlyLocal "hooks_only_local", "node", "backups", Own, Log, "Keep the volume until the node has copied the hooks.";
+    IntakeTrimFailing "intake_trim_failing", "node", "backups", Own, Log, BUCKET;
+    IntakeStuck "intake_stuck", "node", "", Own, Log, LOG;
+    SourceUnreadable "source_unreadable", "sinks", "", Sources("unreadable"), Source,
+        "Restore the key of its secrets, or replace the source.";
+    SourceMisconfigured "source_misconfigured", "sinks", "", Sources("misconfigured"), Source, RELOAD;
+    SourceStoreDown "source_store_down", "node", "", Own, Own, "Check Redis and source_store.url.";
+    KeysFailing "keys_failing", "sinks", "sources", Sources("failing to fetch public keys"), Secret,
+        "Check the URL of the keys, and this host's access to it.";
+    SnsUnsubscribed "sns_unsubscribed", "sinks", "sources", Sources("unsubscribed from an SNS topic"), Source,
+        "Subscribe the source's URL to the topic again.";
+    PathRejecting "path_rejecting", "sinks", "", Own, Config, "Check the provider's URL, the proxy, the routes and http.prefix.";
+    SourceAcceptingNone "source_accepting_none", "sinks", "sources", Sources("accepting no hooks"), Source, REJECTIONS;
+    SourceRejecting "source_rejecting", "sinks", "sources", Sources("rejecting hooks"), Source, REJECTIONS;
+    SourceSilent "source_silent", "sinks", "sources", Sources("silent"), Source,
+        "Check that the webhook is enabled at the provider, and its URL.";
+    DedupeCollision "dedupe_collision", "sinks", "sources", Sources("dropping different hooks as duplicates"), Source,
+        "Set the source's dedupe key to the provider's event id, run `ankusa ctl reload`, and have the provider resend the hooks. \
+         If the key already is the event id, these were retries and nothing is lost: dismiss this item.";
+    SourceMatchingNone "source_matching_none", "sinks", "sources", Sources("delivering no hooks"), Source, FILTER;
+    SourceUnfiltered "source_unfiltered", "sinks", "sources", Sources("unable to evaluate its filters"), Source, FILTER;
+    SinksLate "sinks_late", "sinks", "sources", Sinks("late"), Worker, RETRY;
+    SinksStalled "sinks_stalled", "sinks", "sources", Sinks("making no progress"), Worker, RETRY;
+    SinksUnknown "sinks_unknown", "sinks", "sources", Sinks("in an unknown state"), Node, TREE;
+    SinksFailing "sinks_failing", "sinks", "sources", Sinks("failing"), Worker, RETRY;
+    SinksPaused "sinks_paused", "sinks", "sources", Sinks("paused"), Worker,
+        "Run `ankusa ctl sinks resume --source {source} --sink {name}`.";
+    SinksUnpolled "sinks_unpolled", "sinks", "sources", Sinks("waiting for a consumer"), Worker,
+        "Start the consumer, and check its token.";
+    SinksUnselected "sinks_unselected", "sinks", "sources", Sinks("not being selected"), Source, FILTER;
+    SinksMisfiltered "sinks_misfiltered", "sinks", "sources", Sinks("filtered by a test that does not fit the hooks"), Source, FILTER;
+    CheckInFailing "check_in_failing", "node", "", Own, Claims, BUCKET;
+    CatchUpDenied "catch_up_denied", "sinks", "sources", Sources("denied access to GitHub"), Source, GITHUB;
+    CatchUpFailing "catch_up_failing", "sinks", "sources", Sources("failing to catch up"), Source, GITHUB;
+    CatchUpLate "catch_up_late", "sinks", "sources", Sources("behind with catch-up"), Source, GITHUB;
+    CatchUpMissing "catch_up_missing", "sinks", "sources", Sources("not receiving hooks that GitHub sent"), Source,
+        "Check the webhook's URL, DNS, the certificate and the load balancer.";
+    CatchUpAbandoned "catch_up_abandoned", "sinks", "sources", Sources("missing hooks"), Source, CATCH_UP;
+    CatchUpGap "catch_up_gap", "sinks", "sources", Sources("possibly missing hooks"), Source, CATCH_UP;
+    CatchUpOtherWebhook "catch_up_other_webhook", "sinks", "sources", Sources("polling the wrong webhook"), Source, RELOAD;
+    LifecycleLate "lifecycle_late", "node", "", Own, Own, "Repair the sinks of the lifecycle events.";
+    LifecycleDropped "lifecycle_dropped", "node", "", Own, Own, "Repair the sink. `ankusa ctl audit` lists the changes.";
+    EraseLate "erase_late", "node", "", Own, Own, "Repair the cause that the log shows. The erase then continues.";
+    ArchiveLate "archive_late", "archive", "", Own, Archive, BUCKET;
+    ArchiveMissing "archive_missing", "archive", "", Own, Own, "Restore the objects, and run `ankusa ctl archive reconcile`.";
+    ArchiveFailing "archive_failing", "archive", "", Own, Archive, BUCKET;
+    BackupFailing "backup_failing", "backup", "backups", Own, Backups, BUCKET;
+    BackupStale "backup_stale", "backup", "backups", Own, Backups, BUCKET;
+    BackupsDiverged "backups_diverged", "backup", "backups", Own, Restore,
+        "Drain and discard each diverged backup in `ankusa ctl backup list`.";
+    BackupCorrupt "backup_corrupt", "backup", "backups", Own, Own, "Run `ankusa ctl backup now`, and then `ankusa ctl backup verify`.";
+    BackupUnverified "backup_unverified", "backup", "backups", Own, Backups, BUCKET;
+    BackupKeyMissing "backup_key_missing", "backup", "backups", Own, Own,
+        "If backup.signing_key was replaced, list the old key second and restart.";
+    BackupAccessDenied "backup_access_denied", "backup", "backups", Own, Backups,
+        "Grant the permissions that `ankusa blob-check` names.";
+    RestoreNeedsResend "restore_needs_resend", "backup", "backups", Own, Restore, RESEND;
+    StoreReplaced "store_replaced", "backup", "", Own, Restore, RESEND;
+    RestoreUnsure "restore_unsure", "backup", "backups", Own, Restore, ARCHIVE;
+    RestoreFellBack "restore_fell_back", "backup", "backups", Own, Restore, "Repeat the administrative changes of that period.";
+    RestoreIncomplete "restore_incomplete", "backup", "backups", Own, Archive, BUCKET;
+    RollbackCheckFailing "rollback_check_failing", "backup", "", Own, Backups, BUCKET;
+    RestoreWaiting "restore_waiting", "backup", "", Own, Backups, BUCKET;
     DeadLetters "dead_letters", "queue", "dead-letters",
-        Hooks("dead letter", "A dead letter is not retried until you replay it.");
+        Hooks("dead letter", "The retries have ended:"), Worker,
+        "Once the worker accepts them, run `ankusa ctl dlq replay --source {source} --sink {name}`.";
     DeadLettersEvicted "dead_letters_evicted", "queue", "",
-        Hooks("evicted dead letter", "Only a replay from the archive can deliver an evicted hook.");
+        Hooks("evicted dead letter", "Only a replay from the archive can deliver an evicted hook."), Worker, ARCHIVE;
     HooksExpired "hooks_expired", "queue", "sources",
-        Hooks("expired message", "A message is deleted undelivered after expire_after_ms.");
+        Hooks("expired message", "A message is deleted undelivered after expire_after_ms."), Worker, ARCHIVE;
     HooksExpiredEarly "hooks_expired_early", "queue", "sources",
-        Hooks("deleted message", "Disk space was short, so queues with expire_after_ms lost their oldest messages.");
+        Hooks("deleted message", "Disk space was short, so queues with expire_after_ms lost their oldest messages."), Disk, ARCHIVE;
     HooksMissing "hooks_missing", "queue", "",
-        Hooks("missing hook", "The store had a delivery without its hook. Check it with `ankusa ctl scrub`.");
-    HooksMisfiltered "hooks_misfiltered", "queue", "sources", Own;
-    HooksDamaged "hooks_damaged", "queue", "", Own;
-    QuarantinedHooks "quarantined_hooks", "metrics", "quarantine", Own;
+        Hooks("missing hook", "The store had a delivery without its hook."), Own, "Check the store with `ankusa ctl scrub`.";
+    HooksMisfiltered "hooks_misfiltered", "queue", "sources", Own, Source, FILTER;
+    HooksDamaged "hooks_damaged", "queue", "", Own, Own,
+        "Get the hooks from a backup or the archive, or have the providers resend them.";
+    QuarantinedHooks "quarantined_hooks", "metrics", "quarantine", Own, Secret,
+        "Repair the cause, and run `ankusa ctl quarantine release --source {source}`.";
     QuarantineExpired "quarantine_expired", "metrics", "quarantine",
-        Hooks("expired quarantined hook", "A hook is deleted undelivered after quarantine.retention_days.");
-    ReplayPaused "replay_paused", "replays", "dead-letters", Own;
-    ReplayStuck "replay_stuck", "replays", "dead-letters", Own;
-    ReplayFailed "replay_failed", "replays", "dead-letters", Own;
+        Hooks("expired quarantined hook", "A hook is deleted undelivered after quarantine.retention_days."), Secret,
+        "If a provider sent them, have it resend them.";
+    ReplayPaused "replay_paused", "replays", "dead-letters", Own, Own, "Run `ankusa ctl replays resume {name}`, or cancel the job.";
+    ReplayStuck "replay_stuck", "replays", "dead-letters", Own, Own, "Repair what `ankusa ctl replays show {name}` waits for.";
+    ReplayFailed "replay_failed", "replays", "dead-letters", Own, Own, "Repair the cause, and start the job again.";
 }

@@ -3,16 +3,24 @@
 use super::causes::source_missing;
 use super::findings::Severity::{Critical, Warning};
 use super::findings::{Finder, Severity, Subject};
-use super::words::count;
-use super::{Health, Kind, SourceHealth};
-use crate::dispatch::inspect::backlog::Backlog;
+use super::refusals::remedy;
+use super::things::Thing;
+use super::words::{about, between, count, quoted};
+use super::{Health, Kind, ReadyChecks, SourceHealth};
+use crate::dispatch::inspect::quarantined::Quarantined;
 use crate::model::input::format_instant;
 use crate::model::replay::JobStatus;
+use crate::model::units::millis;
+use crate::sources::reasons::explain;
 use crate::sources::tally::SinkProblems;
 use crate::store::losses::{Key, Loss, Losses};
+use crate::store::uptime::{CRASH_LOOP, Outage};
 
 /// From this number on, the dead letters of one sink are an incident and not a few bad hooks.
 const MANY_DEAD: u64 = 10;
+
+/// Up to this number, collisions may be retries in which the provider has changed a field.
+const FEW_COLLISIONS: u64 = 3;
 
 /// The number of hooks in a row after which filters that have selected none, or decided none, need attention.
 const MANY_UNMATCHED: u64 = 50;
@@ -22,19 +30,22 @@ const MANY_UNSELECTED: u64 = 1_000;
 
 pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
     dead_letters(health, to);
+    quarantine(health, to);
+    unavailable(health, to);
     recorded(health, to);
     restores(health, to);
+    replacement(health, to);
+    health.collisions.iter().for_each(|(id, counts)| collisions(health, id, *counts, to));
     health.sources.iter().filter(|it| !it.is_off).for_each(|source| filters(source, to));
     if let Some(period) = health.archive_missing.last() {
         let until_ms = period.to_ms.unwrap_or(0);
         to.add(Kind::ArchiveMissing, Critical, Subject::Node)
             .title("The archive is not where this store wrote it")
-            .detail(format!(
-                "Archived hooks until {} cannot be read. If `storage` has changed, change it back, or copy the objects to \
-                 the new store. Then run `ankusa ctl archive reconcile`. `ankusa ctl archive verify` lists what is missing. \
-                 If the archive was pruned after the backup that this store was restored from, repeat that prune.",
-                format_instant(until_ms)
-            ))
+            .detail(format!("Archived hooks until {} cannot be read.", format_instant(until_ms)))
+            .next(
+                "If `storage` has changed, change it back, or copy the objects to the new store. Then run `ankusa ctl archive \
+                 reconcile` and `ankusa ctl archive verify`. After a restore, repeat any prune that the backup lacks.",
+            )
             .dismissible(health.archive_missing.len() as u64, until_ms);
     }
     if let Some((gaps, at_ms)) = health.intake.as_ref().and_then(|it| it.last_gap) {
@@ -54,6 +65,39 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
             .detail(job.error.clone().unwrap_or_default())
             .dismissible(1, 0);
     }
+}
+
+fn collisions(health: &Health, id: &str, counts: (u64, u64, u64), to: &mut Finder<'_>) {
+    let ((all, first_ms, last_ms), kind, subject) =
+        (counts, Kind::DedupeCollision, Subject::Source(id));
+    // The count begins again if a source is deleted and created.
+    let seen = health.dismissals.get(&subject.key(kind)).map(|it| it.seen);
+    let seen = seen.filter(|it| it.last_ms >= first_ms).unwrap_or_default();
+    let hooks = all.saturating_sub(seen.count).max(1);
+    let (lost, period) = (count(hooks, "hook"), between(first_ms.max(seen.last_ms), last_ms));
+    to.add(kind, Warning, subject)
+        .detail(format!("It dropped at least {lost} with a known key but another body, {period}."))
+        .dismissible(all, last_ms)
+        .owes(hooks, if hooks > FEW_COLLISIONS { hooks } else { 0 });
+}
+
+/// The record of a crash is lost with its volume. A node that requires its log may be restored at every rollout.
+fn replacement(health: &Health, to: &mut Finder<'_>) {
+    let Some(restore) = &health.restore else { return };
+    let is_routine = !health.intake.as_ref().is_some_and(|it| it.is_optional);
+    let least_ms = if is_routine { millis(health.settings.late_after) } else { 10_000 };
+    let (kind, subject) = (Kind::NodeUnavailable, Subject::Part("restore"));
+    let long: Vec<_> = restore.unconfirmed.iter().filter(|it| it.inner_ms() > least_ms).collect();
+    let Some(last) = long.last() else { return };
+    let seen_ms = health.dismissals.get(&subject.key(kind)).map(|it| it.seen.last_ms);
+    let new = long.iter().rev().take_while(|it| Some(it.to_ms) != seen_ms);
+    let periods = Vec::from_iter(new.map(|it| between(it.from_ms, it.to_ms))).join(", and ");
+    to.add(kind, Warning, subject)
+        .about(Thing::Restore)
+        .title("The node was replaced")
+        .detail(format!("It may lack the hooks {periods} that the old node did not log."))
+        .next("Unless you stopped the old node on purpose, have the providers resend those hooks.")
+        .dismissible(long.len() as u64, last.to_ms);
 }
 
 fn restores(health: &Health, to: &mut Finder<'_>) {
@@ -96,20 +140,14 @@ fn restores(health: &Health, to: &mut Finder<'_>) {
         );
         to.add(Kind::StoreReplaced, Critical, Subject::Node)
             .title("The volume was lost or rolled back, and no backup was restored")
-            .detail(format!(
-                "{evidence} If the earlier volume exists, run `ankusa drain` on it. Otherwise have the providers resend \
-                 their hooks {}, run `ankusa ctl archive reconcile`, and replay the archived hooks that may be \
+            .detail(format!("{evidence} Hooks {} may be lost.", between(period.from_ms, until_ms)))
+            .next(
+                "If the earlier volume exists, run `ankusa drain` on it. Otherwise have the providers resend \
+                 those hooks, run `ankusa ctl archive reconcile`, and replay the archived hooks that may be \
                  undelivered. If two nodes have this name, give each its own intake.node_id.",
-                between(period.from_ms, until_ms)
-            ))
+            )
             .dismissible(health.replaced.len() as u64, until_ms);
     }
-}
-
-/// A period whose start is 0 if it is unknown.
-fn between(from_ms: u64, to_ms: u64) -> String {
-    let (from, to) = (format_instant(from_ms), format_instant(to_ms));
-    if from_ms > 0 { format!("from {from} to {to}") } else { format!("before {to}") }
 }
 
 fn dead_letters(health: &Health, to: &mut Finder<'_>) {
@@ -117,40 +155,102 @@ fn dead_letters(health: &Health, to: &mut Finder<'_>) {
     if health.dead == Some(0) {
         return;
     }
+    // A broker does not judge the content of a hook, so its rejection is a configuration error.
+    let sinks = health.sinks.sinks.iter().map(|it| {
+        let is_broker = !matches!(it.kind, "http" | "pull" | "log");
+        (&it.source_id, &it.sink_id, it.backlog.unwrap_or_default(), is_broker, None)
+    });
+    let orphans = health
+        .orphans
+        .iter()
+        .map(|((id, sink_id), it)| (id, sink_id, *it, false, source_missing(health, id)));
     let mut counted = 0;
-    let mut add = |subject, backlog: Backlog, is_critical: bool, cause: &str| {
-        if backlog.dead > 0 {
-            let severity = Severity::critical_if(is_critical || backlog.dead >= MANY_DEAD);
-            let finding = to.add(Kind::DeadLetters, severity, subject);
-            finding
-                .detail(format!("{}{cause}", backlog.dead))
-                .dismissible(backlog.dead, backlog.last_dead_ms);
-            finding.hooks = backlog.dead;
-            counted += backlog.dead;
+    for (id, sink_id, backlog, is_broker, cause) in sinks.chain(orphans) {
+        counted += backlog.dead;
+        let hooks @ 1.. = backlog.dead - backlog.dead_dismissed else { continue };
+        let is_critical = is_broker || cause.is_some() || backlog.dead >= MANY_DEAD;
+        let finding = to.add(
+            Kind::DeadLetters,
+            Severity::critical_if(is_critical),
+            Subject::Sink(id, sink_id),
+        );
+        if cause.is_none() && health.orphans.contains_key(&(id.clone(), sink_id.clone())) {
+            let step = finding.step().replace("`.", " --to-sink NAME`, because that sink is gone.");
+            finding.next(step);
         }
-    };
-    for sink in &health.sinks.sinks {
-        // A broker does not judge the content of a hook, so its rejection is a configuration error.
-        let is_broker = !matches!(sink.kind, "http" | "pull" | "log");
-        add(
-            Subject::Sink(&sink.source_id, &sink.sink_id),
-            sink.backlog.unwrap_or_default(),
-            is_broker,
-            "",
-        );
-    }
-    for ((source_id, sink_id), backlog) in &health.orphans {
-        let cause = source_missing(health, source_id).map(|advice| format!("; {advice}"));
-        add(
-            Subject::Sink(source_id, sink_id),
-            *backlog,
-            cause.is_some(),
-            cause.as_deref().unwrap_or(""),
-        );
+        finding
+            .detail(cause.map_or(hooks.to_string(), |cause| format!("{hooks}; {cause}")))
+            .owes(hooks, backlog.dead_overdue)
+            .dismissible(backlog.dead, backlog.last_dead_ms);
     }
     if let Some(dead) = health.dead.filter(|_| counted == 0) {
-        to.add(Kind::DeadLetters, Severity::critical_if(dead >= MANY_DEAD), Subject::Node).hooks =
-            dead;
+        to.add(Kind::DeadLetters, Severity::critical_if(dead >= MANY_DEAD), Subject::Node)
+            .owes(dead, 0)
+            .next("Once the workers accept them, run `ankusa ctl dlq replay`.");
+    }
+}
+
+fn quarantine(health: &Health, to: &mut Finder<'_>) {
+    for (id, Quarantined { owed, overdue, implausible, commonest }) in &health.quarantined {
+        let reasons = [
+            (commonest.0, format!("failed because {}", explain(&commonest.1))),
+            (*implausible, "may come from a scanner or a test".to_owned()),
+        ];
+        let reasons = reasons.iter().filter(|it| it.0 > 0);
+        let reasons = reasons.map(|(hooks, why)| format!("{} {why}.", count(*hooks, "hook")));
+        let finding = to.add(Kind::QuarantinedHooks, Warning, Subject::Source(id));
+        finding
+            .title(format!("{} of {id}", count(owed + implausible, "quarantined hook")))
+            .detail(reasons.collect::<Vec<_>>().join(" "))
+            .owes(*owed, *overdue)
+            .dismissible(owed + implausible, 0);
+        finding.error = (*owed > 0).then(|| explain(&commonest.1).to_owned());
+        let command = |verb| format!("`ankusa ctl quarantine {verb} --source {}`", quoted(id));
+        if *owed == 0 {
+            finding.next(format!("Check with {} that no provider sent them.", command("list")));
+        } else if commonest.1 == "timestamp_out_of_tolerance" {
+            finding.next(format!(
+                "If the host's clock was wrong, correct it, and run {} with its error. Otherwise these may be replayed requests.",
+                command("release --clock-error 15m")
+            ));
+        } else {
+            let (repair, release) = (remedy(health, &commonest.1).1, command("release"));
+            let otherwise = match commonest.1.as_str() {
+                "missing_signature" => "check that they are genuine, and add --force",
+                _ => "have the provider resend them if it can, and dismiss this item",
+            };
+            finding.next(format!("{repair}Then run {release}. If hooks remain, {otherwise}."));
+        }
+    }
+}
+
+/// A load balancer refused the hooks of these periods, so the node cannot count them.
+fn unavailable(health: &Health, to: &mut Finder<'_>) {
+    let Some(uptime) = &health.memory.uptime else { return };
+    let Some(last) = uptime.periods.last() else { return };
+    let subject = Subject::Part("uptime");
+    let dismissal = health.dismissals.get(&subject.key(Kind::NodeUnavailable));
+    let is_new = |it: &&Outage| dismissal.is_none_or(|old| old.seen.last_ms != it.to_ms);
+    let periods: Vec<_> = uptime.periods.iter().rev().take_while(is_new).collect();
+    let named = periods.iter().take(3).map(|Outage { from_ms, to_ms, check, reason }| {
+        format!("{} ({check}: {})", between(*from_ms, *to_ms), reason.replace('_', " "))
+    });
+    let others = periods.get(3).zip(periods.last());
+    let others = others.map(|(to, from)| format!("at times {}", between(from.from_ms, to.to_ms)));
+    let named = named.chain(others).collect::<Vec<_>>().join(", and ");
+    let is_loop = uptime.crashes >= CRASH_LOOP;
+    let finding = to.add(Kind::NodeUnavailable, Severity::critical_if(is_loop), subject);
+    let length = about(
+        periods.iter().map(|it| it.to_ms.saturating_sub(it.from_ms)).fold(0, u64::saturating_add),
+    );
+    finding
+        .title(format!("The node was unavailable for {length}"))
+        .detail(format!("It may have missed the hooks {named}."))
+        .about(ReadyChecks::thing_of((&last.check, &last.reason)))
+        .dismissible(uptime.total, last.to_ms);
+    if is_loop {
+        finding.title(format!("The node has crashed {} times in a row", uptime.crashes));
+        finding.next("Find the cause in the logs of the node and of the kernel. Then have the providers resend those hooks.");
     }
 }
 
@@ -199,14 +299,10 @@ fn misfiltered(health: &Health, key: &Key, loss: Loss) -> String {
     let source = health.sources.iter().filter(|source| source.source_id == *source_id);
     let mut problems = source.flat_map(|source| &source.filter_problems);
     let advice = if !health.archive.as_ref().is_some_and(|archive| archive.is_enabled) {
-        format!(
-            "They arrived from {from} to {to}. This node has no archive, so get them from another sink or the provider."
-        )
+        "This node has no archive, so get them from another sink or the provider.".to_owned()
     } else if problems.any(|(sink_id, it)| sink_id == name && it.mismatched > 0) {
         // The period still grows.
-        format!(
-            "The first arrived at {from}. Correct the filter; this item then shows the command that replays them."
-        )
+        "Correct the filter; this item then shows the command that replays them.".to_owned()
     } else {
         format!(
             "With the filter corrected and the sink enabled, run `ankusa ctl replays start archive --source {source_id} \
@@ -229,46 +325,35 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
         };
         let seen = health.dismissals.get(&key).map_or(0, |dismissal| dismissal.seen.count);
         let hooks = loss.hooks.saturating_sub(seen).max(1);
-        let (first, last) = (format_instant(loss.first_ms), format_instant(loss.last_ms));
-        let (severity, detail) = if kind == Kind::CatchUpAbandoned {
-            let remedy = format!("Fix the cause, then run `ankusa ctl catch-up {id} --since 7d`.");
-            (Critical, format!("Catch-up abandoned {}. {remedy}", count(hooks, "hook")))
+        let period = between(loss.first_ms, loss.last_ms);
+        let place = if id.is_empty() { key.name.clone() } else { format!("{id} → {}", key.name) };
+        // Messages of a queue are meant to expire, and the quarantine's loss without a source is of implausible requests.
+        let is_owed =
+            matches!(kind, Kind::DeadLettersEvicted | Kind::QuarantineExpired) && !id.is_empty();
+        let finding = to.add(kind, Critical, subject).dismissible(loss.hooks, loss.last_ms);
+        finding.owes(hooks, if is_owed { hooks } else { 0 });
+        if kind == Kind::CatchUpAbandoned {
+            finding.detail(format!("Catch-up abandoned {}.", count(hooks, "hook")));
         } else if kind == Kind::CatchUpGap {
-            (Critical, format!("Catch-up could not check the deliveries from {first} to {last}."))
+            finding.detail(format!("Catch-up could not check the deliveries {period}."));
         } else if kind == Kind::HooksDamaged {
-            let remedy =
-                "Get them from a backup or the archive, or have the providers resend them.";
-            (
-                Critical,
-                format!(
-                    "The hooks were received {}. {remedy}",
-                    between(loss.first_ms, loss.last_ms)
-                ),
-            )
+            finding.title(format!("{} ({place})", count(hooks, "damaged hook")));
+            finding.detail(format!("The hooks were received {period}."));
         } else if kind == Kind::HooksMisfiltered {
-            (Warning, misfiltered(health, &key, loss))
+            let hooks = count(hooks, "hook");
+            finding.title(format!("A sink missed {hooks} that its filter did not fit ({place})"));
+            finding.detail(format!("They arrived {period}.")).next(misfiltered(health, &key, loss));
+            finding.severity = Warning;
         } else {
             let is_many = kind == Kind::DeadLettersEvicted && hooks >= MANY_DEAD;
-            (
-                Severity::critical_if(is_many || kind == Kind::HooksMissing),
-                format!("{hooks}, the last at {last}"),
-            )
-        };
-        let place = if id.is_empty() { key.name.clone() } else { format!("{id} → {}", key.name) };
-        to.add(kind, severity, subject)
-            .title(if kind == Kind::HooksDamaged {
-                format!("{} ({place})", count(hooks, "damaged hook"))
-            } else if kind == Kind::HooksMisfiltered {
-                format!(
-                    "A sink missed {} that its filter did not fit ({place})",
-                    count(hooks, "hook")
-                )
-            } else {
-                String::new()
-            })
-            .detail(detail)
-            .dismissible(loss.hooks, loss.last_ms)
-            .hooks = hooks;
+            finding.severity = Severity::critical_if(is_many || kind == Kind::HooksMissing);
+            finding.detail(format!("{hooks}, the last at {}", format_instant(loss.last_ms)));
+            if kind == Kind::QuarantineExpired && is_owed {
+                finding.next(format!(
+                    "Have the provider of {id} resend the hooks that expired {period}."
+                ));
+            }
+        }
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! A reading of the health never waits for this actor, and reports if it has stopped.
 //!
-//! * **Owns:** the rows of the tallies and of `expect_every_ms`, and the timers. It publishes the timers, so they survive its
-//!   restart.
+//! * **Owns:** the rows of the tallies and of `expect_every_ms`, the timers and the uptime record. It publishes the last two, so
+//!   they survive its restart.
 //! * **Talks to:** the store; dispatch and the backlog counter, through [`Health::read`].
 //! * **Supervised by:** `front`, one_for_one: it keeps measuring while the core is down.
 
@@ -14,19 +14,20 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::{Instant, timeout};
 
-use super::{Health, Probe, silence};
+use super::{Health, Probe, ReadyChecks, silence};
 use crate::handles::Handles;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::erase::{EraseKey, Erased};
 use crate::model::ids::Seq;
-use crate::model::keys::meta::{META_FITS, META_REQUESTS, rows_under};
-use crate::model::keys::{META_NEXT_SEQ, read_u64};
+use crate::model::keys::meta::{META_COLLISIONS, META_FITS, META_OWED, META_REQUESTS, rows_under};
+use crate::model::keys::{DedupeKey, Held, META_NEXT_SEQ, read_u64};
 use crate::model::units::{DAY_MS, millis};
-use crate::ports::{KvError, Lane, Moment};
+use crate::ports::{Engine, KvError, Lane, Moment};
 use crate::sources::tallies::RowChanges;
 use crate::store::losses::Key;
 use crate::store::scan;
+use crate::store::uptime::{Uptime, UptimeFile};
 use crate::supervision::{Crash, Tasks, told_to_crash};
 
 /// The longest time between two writes of the tallies. A crash loses at most their changes in this time.
@@ -71,6 +72,10 @@ pub(crate) struct MonitorState {
     /// The dismissals without a finding, and the time since which they have had none.
     unused: BTreeMap<Key, Instant>,
     tasks: Tasks,
+    uptime: UptimeFile,
+    /// The time for which the next tick is set, and the last durable seq at the previous one.
+    next_tick: Instant,
+    mark: u64,
 }
 
 pub(crate) struct Monitor;
@@ -78,13 +83,13 @@ pub(crate) struct Monitor;
 impl Actor for Monitor {
     type Msg = MonitorMsg;
     type State = MonitorState;
-    type Arguments = Handles;
+    type Arguments = (Handles, Arc<dyn Engine>);
 
     /// Loads the tallies before the ingest port starts to change them.
     async fn pre_start(
         &self,
         myself: ActorRef<MonitorMsg>,
-        handles: Handles,
+        (handles, engine): Self::Arguments,
     ) -> Result<MonitorState, ActorProcessingErr> {
         handles.monitor.memory.send_modify(|it| _ = it.checked.get_or_insert(Instant::now()));
         let (unwritten, unused) = Default::default();
@@ -99,8 +104,13 @@ impl Actor for Monitor {
             clock,
             unused,
             tasks,
+            uptime: UptimeFile::new(engine),
+            next_tick: now,
+            mark: 0,
         };
         state.load().await;
+        state.record_uptime(|_, _| {}).await;
+        state.next_tick = Instant::now();
         myself.cast(MonitorMsg::Tick)?;
         Ok(state)
     }
@@ -112,14 +122,30 @@ impl Actor for Monitor {
         state: &mut MonitorState,
     ) -> Result<(), ActorProcessingErr> {
         let MonitorMsg::Tick = message else { told_to_crash() };
+        let late = state.next_tick.elapsed();
+        let ready = timeout(STORE_WAIT, ReadyChecks::read(&state.handles, Probe::Skip)).await;
+        let is_ready = ready.as_ref().is_ok_and(|it| it.cause().is_none());
+        let keys_are_durable = state.commits_advance() && is_ready;
+        let observe = |uptime: &mut Uptime, now_ms| match ready {
+            Ok(it) if it.is_draining => uptime.stop(true),
+            Ok(it) => uptime.observe(it.cause().filter(|_| it.is_unavailable), now_ms),
+            Err(_elapsed) => uptime.observe(Some(("ready", "timeout")), now_ms),
+        };
+        state.record_uptime(|it, now_ms| observe(it.woken(late, now_ms), now_ms)).await;
         state.load().await;
         state.follow_clock().await;
         if Instant::now() >= state.next_check {
             state.maintain(false).await;
+            if keys_are_durable {
+                let own = state.handles.clone();
+                let pass = state.handles.store.read_live(move |store| settle_copies(&own, store));
+                let _ = timeout(STORE_WAIT, pass).await;
+            }
             state.check().await;
         }
         state.save(false).await;
         let tallies = state.handles.sources.table().tallies().clone();
+        state.next_tick = Instant::now() + TICK;
         state.tasks.spawn("tick", async move {
             let _ = timeout(TICK, tallies.save_now.notified()).await;
             let _ = myself.cast(MonitorMsg::Tick);
@@ -133,6 +159,8 @@ impl Actor for Monitor {
         _myself: ActorRef<MonitorMsg>,
         state: &mut MonitorState,
     ) -> Result<(), ActorProcessingErr> {
+        let is_requested = *state.handles.stopping.borrow();
+        state.record_uptime(|uptime, _| uptime.stop(is_requested)).await;
         state.follow_clock().await;
         state.maintain(true).await;
         state.save(true).await;
@@ -141,6 +169,25 @@ impl Actor for Monitor {
 }
 
 impl MonitorState {
+    /// Returns false if a commit may hang. Its dedupe keys are readable, but can still be rolled back.
+    fn commits_advance(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.mark, self.handles.mark.get().0);
+        self.mark != before || self.handles.ledger.open_groups() == 0
+    }
+
+    async fn record_uptime(&mut self, change: impl FnOnce(&mut Uptime, u64)) {
+        let Handles { monitor, ingest, .. } = &self.handles;
+        let (known, now_ms) = (monitor.memory.borrow().uptime.clone(), ingest.clock.now_ms());
+        let mut uptime = match known {
+            _ if !self.handles.has_store() => return,
+            Some(uptime) => uptime,
+            None => Uptime::start(&self.uptime.engine.read_uptime().await, now_ms),
+        };
+        change(&mut uptime, now_ms);
+        self.uptime.write(&uptime).await;
+        monitor.memory.send_modify(|it| it.uptime = Some(uptime));
+    }
+
     async fn load(&mut self) {
         let Handles { store, monitor, sources, ingest, .. } = &self.handles;
         if monitor.memory.borrow().has_loaded || !self.handles.has_store() {
@@ -156,9 +203,16 @@ impl MonitorState {
             if rows.is_empty() && has_hooks {
                 ingest.assume_paths();
             }
-            rows.extend(store.scan(scan(Cf::Default, rows_under(META_FITS), usize::MAX))?.pairs);
+            for prefix in [META_FITS, META_COLLISIONS] {
+                rows.extend(store.scan(scan(Cf::Default, rows_under(prefix), usize::MAX))?.pairs);
+            }
             let undecodable = rows.into_iter().filter(|(key, value)| !tallies.load(key, value));
-            Ok(undecodable.map(|(key, _)| (key, None)).collect::<RowChanges>())
+            let deletions: RowChanges = undecodable.map(|(key, _)| (key, None)).collect();
+            let rows = store.scan(scan(Cf::Default, rows_under(META_OWED), usize::MAX))?.pairs;
+            let all = crate::store::losses::Dismissal::read_all(store)?;
+            let dismissed = all.iter().filter_map(|(key, it)| super::of_debt(key, it.seen));
+            tallies.load_debts(&rows, &Vec::from_iter(dismissed), ingest.clock.now_ms());
+            Ok(deletions)
         });
         let error = match timeout(STORE_WAIT, load).await {
             Ok(Ok(mut deletions)) => {
@@ -189,7 +243,7 @@ impl MonitorState {
     }
 
     /// Drops old tallies, and writes the times of `expect_every_ms`. The next call repeats a write that fails.
-    async fn maintain(&self, is_final: bool) {
+    async fn maintain(&mut self, is_final: bool) {
         let (store, handles) = (&self.handles.store, self.handles.clone());
         let pass = async {
             let batch = store.read_live(move |store| {
@@ -218,7 +272,6 @@ impl MonitorState {
             if !has_room || !(is_final || now >= self.next_save_if_full) {
                 return;
             }
-            self.next_save_if_full = now + SAVE_EVERY_IF_FULL;
         }
         let (mut batch, tallies) =
             (Batch::default(), self.handles.sources.table().tallies().clone());
@@ -237,6 +290,9 @@ impl MonitorState {
                 None => batch.delete(Cf::Default, key),
             }
         }
+        if !batch.is_empty() && !state.takes_hooks() {
+            self.next_save_if_full = now + SAVE_EVERY_IF_FULL;
+        }
         // A node that refuses every hook has no other fsync.
         if !batch.is_empty()
             && let Ok(Ok(())) =
@@ -247,10 +303,13 @@ impl MonitorState {
     }
 
     async fn check(&mut self) {
-        let Health { findings, dismissals, unknown, .. } =
+        let Health { mut findings, dismissals, unknown, backlogs, .. } =
             Health::read(&self.handles, Probe::Skip).await;
         let now = Instant::now();
         self.next_check = now + CHECK_EVERY;
+        let sources = self.handles.sources.table().now();
+        let kept = backlogs.iter().flat_map(|it| it.kept(&sources));
+        findings.dismissals_used.extend(kept.map(|(_, group)| group.key.clone()));
         let unused = dismissals.into_keys().filter(|key| !findings.dismissals_used.contains(key));
         let since = |key: Key| (self.unused.get(&key).copied().unwrap_or(now), key);
         self.unused =
@@ -260,6 +319,22 @@ impl MonitorState {
         let timers = Arc::new(findings.timers);
         self.handles.monitor.memory.send_modify(|it| (it.checked, it.timers) = (Some(now), timers));
     }
+}
+
+/// Ends the debts of the hooks that the dedupe index has: the node has refused only a copy.
+fn settle_copies(handles: &Handles, store: &dyn Moment) -> Result<(), KvError> {
+    let tallies = handles.sources.table().tallies();
+    let debts = tallies.debts().all.clone();
+    for ((source_id, _), debt) in &debts {
+        for ((tenant, id), refused_ms) in debt.ids() {
+            let Some(key) = DedupeKey::new(tenant, source_id, id.as_bytes()) else { continue };
+            let held = Held::read(store.get(Cf::Index, &key.encode())?.as_deref());
+            if held.live_at(refused_ms).is_some() {
+                tallies.debts().settle(source_id, tenant, Some(id));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Drops the tallies of removed sources and erased tenants, and those that have had no request for a week.
@@ -274,6 +349,7 @@ fn forget(handles: &Handles, store: &dyn Moment) -> Result<(), KvError> {
             erased.raise(key.tenant(), key.erases_through(&value).unwrap_or(Erased::EVERYTHING));
         }
     }
+    tallies.debts().erase(&erased);
     tallies.paths.retain(|_, path| {
         let requests = &path.requests;
         let is_erased = erased.covers(&path.tenant, requests.last_accepted_ms.unwrap_or(0));

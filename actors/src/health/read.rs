@@ -132,8 +132,10 @@ impl Health {
         self.key_failures = handles.keys.failures();
         self.has_source_store = handles.sources.takes_changes;
         self.is_source_store_down = handles.sources.is_down();
+        self.debts = tallies.debts().all.clone();
         self.paths = tallies.paths.select(|path| path.requests.last_rejection.is_some());
         self.senders = tallies.senders.select(|sender| sender.last_rejection.is_some());
+        self.collisions = tallies.collisions.select(|_| true);
         self.port = tallies.port.select(|_| true);
         self.catch_up = handles.catch_up.status.borrow().to_vec();
     }
@@ -153,6 +155,11 @@ impl Health {
         let counted = self.known("backlogs of the sinks", handles.backlogs.check());
         self.lacks_sinks = responded.and(counted).is_none();
         self.orphans = facts.backlogs.as_ref().map(|it| it.orphans(set)).unwrap_or_default();
+        // The count can be older than the release that emptied the quarantine.
+        if let Some((counted, _)) = facts.backlogs.as_ref().zip(handles.quarantine.version()) {
+            self.quarantined = self.known("quarantine", counted.quarantined()).unwrap_or_default();
+        }
+        self.backlogs.clone_from(&facts.backlogs);
         self.sinks = facts.report(set, &pauses, self.now_ms);
     }
 
@@ -161,7 +168,6 @@ impl Health {
         (self.scrub, self.corruption) = (handles.scrub.snapshot(), handles.store.corruption());
         self.committing_after = (handles.ledger.open_groups() > 0).then(|| handles.mark.get().0);
         self.intake = handles.ledger.intake().map(IntakeHealth::read);
-        self.quarantined = handles.quarantine.size().map_or(0, |size| size.entries);
         self.check_in_error = handles.check_in.as_ref().and_then(|it| it.status().error);
         self.backup = handles.backup.settings().map(|_| BackupHealth::read(&handles.backup));
         self.erases = self.known("erases", handles.erases.all()).unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::things::Thing;
 use crate::backup::NOT_CURRENT;
 use crate::handles::Handles;
 use crate::model::failure::FailureClass;
@@ -96,6 +97,26 @@ impl ReadyChecks {
 
     pub(super) fn failures(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.checks.iter().filter_map(|(check, failure)| Some((*check, (*failure)?)))
+    }
+
+    /// The thing that keeps the node from accepting hooks.
+    pub(super) fn thing(&self) -> Thing {
+        self.cause().filter(|_| !self.is_draining).map_or(Thing::Node, Self::thing_of)
+    }
+
+    pub(super) fn cause(&self) -> Option<(&'static str, &'static str)> {
+        // A full disk also closes the store.
+        let disk = self.failures().find(|it| Self::thing_of(*it) == Thing::Disk);
+        disk.or_else(|| self.failures().find(|(_, why)| *why != BYPASSED))
+    }
+
+    pub(super) fn thing_of(failure: (&str, &str)) -> Thing {
+        match failure {
+            ("store" | "disk", why) if why != FailureClass::NotRunning.as_str() => Thing::Disk,
+            ("intake", _) => Thing::Log,
+            ("backup", "stale") => Thing::Backups,
+            _ => Thing::Node,
+        }
     }
 
     pub(crate) fn to_json(&self, instance: &str) -> Value {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{Findings, Health, Kind};
@@ -42,7 +41,7 @@ pub struct SinkStatus {
     /// It is a queue with `expire_after_ms`, whose messages are meant to wait.
     pub(super) expires: bool,
     /// The kinds of its findings.
-    pub(super) attention: Vec<Kind>,
+    pub(crate) attention: Vec<Kind>,
 }
 
 /// The state of all sinks. Times are Unix milliseconds.
@@ -57,10 +56,11 @@ pub struct SinkReport {
 }
 
 impl SinkStatus {
-    /// Whether the last attempt failed.
+    /// Whether the last attempt failed, unless only dismissed hooks are left.
     pub fn is_failing(&self) -> bool {
         // A consumer that has gone leaves failed leases behind, and is reported as missing instead.
         !self.lacks_consumer()
+            && !self.backlog.is_some_and(|backlog| backlog.is_dismissed())
             && self.health.as_ref().is_some_and(|health| health.consecutive_failures > 0)
     }
 
@@ -80,10 +80,10 @@ impl SinkStatus {
 
     /// Whether the sink [lacks a consumer](Self::lacks_consumer) and has a backlog.
     pub fn is_unpolled(&self) -> bool {
-        self.lacks_consumer() && self.backlog.is_some_and(|backlog| backlog.rows > 0)
+        self.lacks_consumer() && self.backlog.is_some_and(|backlog| backlog.owed() > 0)
     }
 
-    fn state(&self) -> &'static str {
+    pub(crate) fn state(&self) -> &'static str {
         let has = |kind| self.attention.contains(&kind);
         match &self.health {
             _ if self.is_disabled => "disabled",
@@ -98,40 +98,6 @@ impl SinkStatus {
             Some(_) => "idle",
             None => "unknown",
         }
-    }
-
-    fn to_json(&self, selected: Option<u64>, now_ms: u64) -> Value {
-        let health = self.health.as_ref();
-        let failure = health.and_then(|health| health.last_failure.as_ref());
-        let oldest_ms = self.backlog.and_then(|backlog| backlog.oldest_ms);
-        json!({
-            "source_id": self.source_id,
-            "tenant_id": self.tenant_id,
-            "sink": self.sink_id,
-            "type": self.kind,
-            "destination": self.destination,
-            "state": self.state(),
-            "paused_at": self.paused_at_ms,
-            "breaker": health.map(|health| health.breaker),
-            "reduced_concurrency": health.and_then(|health| health.reduced_concurrency),
-            "backlog": self.backlog.map(|backlog| backlog.rows),
-            "oldest_age_ms": oldest_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
-            "consecutive_failures": health.map(|health| health.consecutive_failures),
-            "recent": health.and_then(|health| health.recent.describe()),
-            "last_success_at": health.and_then(|health| health.last_success_ms),
-            "last_error_at": failure.map(|failure| failure.at_ms),
-            "last_error": failure.map(|failure| &failure.error),
-            "last_response": failure.and_then(|failure| failure.response.as_ref()),
-            "pull": self.queue().map(|queue| json!({
-                "leases": queue.leases,
-                "waiting_requests": queue.waiting_requests,
-                "last_poll_at": queue.last_poll_ms,
-                "expired": queue.expired,
-            })),
-            "selected": selected,
-            "dead": self.backlog.map(|backlog| backlog.dead),
-            "attention": self.attention.iter().map(|kind| kind.name()).collect::<Vec<_>>(),
-        })
     }
 }
 
@@ -200,10 +166,9 @@ pub(super) fn set_attention(sinks: &mut [SinkStatus], findings: &Findings) {
 }
 
 impl Health {
-    /// Returns an element of `GET /v1/sinks`.
-    pub(crate) fn describe_sink(&self, sink: &SinkStatus) -> Value {
+    /// The number of hooks that the sink's filter has selected.
+    pub(crate) fn selected(&self, sink: &SinkStatus) -> Option<u64> {
         let source = self.sources.binary_search_by(|it| it.source_id.cmp(&sink.source_id));
-        let selected = source.ok().and_then(|at| self.sources[at].selected(&sink.sink_id));
-        sink.to_json(selected, self.now_ms)
+        source.ok().and_then(|at| self.sources[at].selected(&sink.sink_id))
     }
 }

@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 
-use super::findings::Findings;
-use super::kinds::Kind;
+use super::{Findings, Health, Kind};
 use crate::dispatch::SinkRef;
 use crate::sources::Source;
-use crate::sources::tally::SinkProblems;
-use crate::sources::tally::{LastRejection, Selections, SourceTally};
+use crate::sources::debts::of_source;
+use crate::sources::tallies::DEBT_KINDS;
+use crate::sources::tally::{Explained, Selections, SinkProblems, SourceTally};
 
 /// The states of a source, most serious first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -55,7 +55,9 @@ pub struct SourceHealth {
     pub expect_every_ms: Option<u64>,
     /// The time at which it began to expect them.
     pub expected_since: Option<u64>,
-    last_rejection: Option<LastRejection>,
+    last_rejection: Option<Explained>,
+    /// The refused hooks that have not come again, also from before the start.
+    owed: u64,
     /// The requests that were rejected or quarantined since the last accepted one.
     failed_in_a_row: u64,
     recent: u32,
@@ -113,7 +115,6 @@ impl SourceHealth {
         Self {
             source_id: source.id.clone(),
             tenant_id: source.tenant.clone(),
-            state: SourceState::Idle,
             accepted: totals.accepted,
             duplicate: totals.duplicate,
             rejected: totals.rejected,
@@ -121,7 +122,7 @@ impl SourceHealth {
             last_accepted_at: requests.last_accepted_ms,
             expect_every_ms,
             expected_since: expect_every_ms.and(tally.expected_since_ms),
-            last_rejection: requests.last_rejection.clone(),
+            last_rejection: requests.last_rejection.clone().map(Explained::from),
             failed_in_a_row: requests.failed_in_a_row,
             recent: requests.recent,
             recent_failed: requests.recent_failed(),
@@ -131,7 +132,6 @@ impl SourceHealth {
                 undecided: totals.undecided,
             }),
             secrets,
-            attention: Vec::new(),
             is_off: source.switches.is_off,
             conflict: selector.conflict().map(str::to_owned),
             polled_webhook: source
@@ -143,6 +143,7 @@ impl SourceHealth {
             unselected: unselected.collect(),
             filter_problems: problems.collect(),
             tally,
+            ..Self::default()
         }
     }
 
@@ -155,6 +156,18 @@ impl SourceHealth {
     /// Returns the number of hooks that were selected for a sink, or `None` if the source has no filters.
     pub(crate) fn selected(&self, sink_id: &str) -> Option<u64> {
         self.filters.map(|_| self.tally.totals.selected.get(sink_id).copied().unwrap_or(0))
+    }
+}
+
+impl Health {
+    /// Returns the refused hooks of a source that have not come again, oldest first.
+    #[doc(hidden)]
+    pub fn owed(&self, source_id: &str, shows_ids: bool) -> Vec<serde_json::Value> {
+        let debts = self.debts.range(of_source(source_id));
+        let mut rows: Vec<_> = debts.flat_map(|((_, path), debt)| debt.list(path)).collect();
+        rows.sort_by_key(|row| row.first_at);
+        rows.iter_mut().filter(|_| !shows_ids).for_each(|row| row.event_id = None);
+        rows.iter().map(|row| serde_json::json!(row)).collect()
     }
 }
 
@@ -176,6 +189,7 @@ pub(super) fn set_states(sources: &mut [SourceHealth], findings: &Findings) {
         let state = state.into_iter().find(|(kind, _)| *kind == finding.kind);
         let source = &mut sources[at];
         source.state = source.state.min(state.map_or(SourceState::Impaired, |(_, state)| state));
+        source.owed += if DEBT_KINDS.contains(&finding.kind.name()) { finding.hooks } else { 0 };
         if source.attention.last() != Some(&finding.kind.name()) {
             source.attention.push(finding.kind.name());
         }

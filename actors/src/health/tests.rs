@@ -14,10 +14,8 @@ use crate::model::pull::PullPolicy;
 use crate::model::units::DAY_MS;
 use crate::ports::sim::SimSink;
 use crate::sources::Source;
-use crate::sources::tallies::Tallies;
-use crate::sources::tally::{
-    Evidence, LastRejection, PathTally, Requests, Selections, SourceTally,
-};
+use crate::sources::debts::{Debts, Failed, Failure};
+use crate::sources::tally::{LastRejection, PathTally, Requests, Selections, SourceTally};
 use crate::store::losses::{self, Dismissal};
 use crate::store::restore_record::Window;
 
@@ -32,20 +30,45 @@ fn list(change: impl FnOnce(&mut Health)) -> String {
     pairs.collect::<Vec<_>>().join(", ")
 }
 
-/// One request per letter, `step_ms` apart and ending `age_ms` ago: accepted, with a wrong signature, unavailable or limited.
+/// One request per letter, `step_ms` apart and ending `age_ms` ago: accepted (`a`), doubtful (`w`), or another failure.
 fn requests(letters: &str, step_ms: u64, age_ms: u64) -> Requests {
     let mut requests = Requests::default();
     for (left, letter) in (0..letters.len() as u64).rev().zip(letters.chars()) {
         let at = NOW_MS - age_ms - left * step_ms;
-        let rejection = |status| LastRejection { reason: "why".into(), status: Some(status), at };
-        match letter {
-            'a' => _ = requests.accept(at),
-            'w' => requests.fail(rejection(401), Evidence::Doubtful),
-            'u' => requests.fail(rejection(503), Evidence::Hook),
-            _ => requests.fail(rejection(429), Evidence::Hook),
+        if letter == 'a' {
+            requests.accept(at);
+        } else {
+            (if letter == 'w' { &mut requests.doubtful } else { &mut requests.hooks }).add(at);
+            requests.fail(LastRejection { reason: "why".into(), status: None, at });
         }
     }
     requests
+}
+
+/// Adds a source, and its requests to a path. The failures are also quarantined (`q`), denied (`d`), without a route (`n`), or
+/// have a digit as their event id.
+fn send(health: &mut Health, (id, path): (&str, &str), letters: &str, age_ms: u64) {
+    let mut debts = Debts::default();
+    for letter in letters.split_inclusive(|_| true) {
+        let (failure, reason) = match letter {
+            "w" => (Failure::Implausible, "why"),
+            "q" => (Failure::Quarantined, "why"),
+            "d" => (Failure::Refused, "ip_denied"),
+            "n" => (Failure::Refused, "no_route"),
+            _ => (Failure::Refused, "why"),
+        };
+        let (event_id, at_ms) = (Some(letter).filter(|it| *it <= "9"), NOW_MS - age_ms);
+        match letter {
+            "a" => _ = debts.accept(id, "", None),
+            _ => debts.add((id, path), Failed { failure, tenant: "", event_id, reason, at_ms }),
+        }
+    }
+    let requests = requests(letters, 1, age_ms);
+    health.debts.extend(debts.all);
+    health.sources.push(source(id, requests.clone()));
+    health.paths.extend(
+        (!path.is_empty()).then(|| (path.into(), PathTally { requests, ..PathTally::default() })),
+    );
 }
 
 fn source(id: &str, requests: Requests) -> SourceHealth {
@@ -57,36 +80,57 @@ fn source(id: &str, requests: Requests) -> SourceHealth {
 }
 
 #[test]
-fn a_source_is_judged_by_its_failed_requests_against_its_accepted_ones() {
+fn a_source_is_judged_by_its_owed_hooks() {
     let (none, some) = ("critical source_accepting_none", "warning source_rejecting");
-    for (letters, step_ms, at_once, a_day_later) in [
-        ("", 1, "", ""),
-        ("w", 1, "", ""),
-        ("aw", 1, "", ""),
-        ("ww", 1, some, some),
-        ("www", 1, none, none),
-        ("aaaaaaaaaaaaaaaaaaaawww", 1, some, none),
-        ("wwawwaww", 1, some, some),
-        ("wwwa", 1, some, ""),
-        ("aaaaauaaaaa", 1, some, ""),
-        (&"aaw".repeat(9), 1, "", ""),
-        (&"aaw".repeat(10), 1, some, ""),
-        (&"aau".repeat(3), 60_000, "critical source_rejecting", ""),
-        (&"aal".repeat(3), 60_000, some, ""),
+    for (letters, at_once, a_day_later) in [
+        ("ww", "", ""),
+        ("www", some, some),
+        ("wwwa", "", ""),
+        ("111", none, none),
+        ("auuu", some, none),
+        ("aua", some, some),
+        ("uuuuuuuuuua", some, some),
+        ("0123456788a", some, some),
+        ("0123456789a", some, "critical source_rejecting"),
+        // The quarantine no longer has them.
+        ("qqq", "", ""),
     ] {
-        let at =
-            |age_ms| list(|it| it.sources = vec![source("a", requests(letters, step_ms, age_ms))]);
+        let at = |age_ms| list(|it| send(it, ("a", ""), letters, age_ms));
         assert_eq!([at(0), at(DAY_MS)], [at_once, a_day_later], "{letters}");
     }
 }
 
 #[test]
+fn the_first_collisions_after_a_dismissal_are_a_warning() {
+    for (all, first_ms, count, expected) in
+        [(3, 1, 0, "warning"), (4, 1, 0, "critical"), (10, 1, 9, "warning"), (5, 2, 9, "critical")]
+    {
+        let found = list(|it| {
+            it.settings.critical_from = 1;
+            it.collisions.insert("a".into(), (all, first_ms, 2));
+            let dismissal = Dismissal { at_ms: 1, seen: losses::Extent { count, last_ms: 1 } };
+            it.dismissals.insert(losses::Key::new("a", "dedupe_collision", ""), dismissal);
+        });
+        assert_eq!(found, format!("{expected} dedupe_collision"));
+    }
+}
+
+#[test]
+fn the_step_for_old_timestamps_warns_of_replayed_requests() {
+    let mut health = Health::default();
+    let held = health.quarantined.entry("a".into()).or_default();
+    (held.owed, held.commonest) = (1, (1, "timestamp_out_of_tolerance".into()));
+    let step = health.evaluate().findings.open[0].step();
+    assert!(step.contains("--clock-error 15m --source a`") && step.contains("replayed"), "{step}");
+}
+
+#[test]
 fn a_clock_that_was_set_back_hides_neither_a_failing_nor_a_silent_source() {
-    let failing = source("a", requests("awww", 1, 0));
-    assert_eq!(
-        list(|it| (it.now_ms, it.sources) = (1, vec![failing])),
-        "critical source_accepting_none"
-    );
+    let found = list(|it| {
+        send(it, ("a", ""), "auuu", 0);
+        it.now_ms = 1;
+    });
+    assert_eq!(found, "critical source_accepting_none");
     for (since, last, is_silent) in [
         (90, None, false),
         (89, None, true),
@@ -111,12 +155,10 @@ fn a_path_that_has_stopped_is_critical_unless_its_source_was_disabled_or_deleted
         ("acme.gone", false, "warning"),
         ("acme.lost", false, "critical"),
     ] {
-        let requests = requests("auuu", 60_000, 0);
-        let path = PathTally { source_id: source_id.to_owned(), requests, ..PathTally::default() };
         let found = list(|it| {
+            send(it, (source_id, "/a"), "auuu", 0);
             it.sources = vec![source("a", Requests::default())];
             (it.sources[0].is_off, it.has_source_store) = (is_off, source_id != "acme.lost");
-            it.paths.insert("/webhooks/a".to_owned(), path);
         });
         assert_eq!(found, format!("{expected} path_rejecting"), "{source_id}");
     }
@@ -151,16 +193,9 @@ fn a_pending_delivery_of_a_source_that_the_configuration_lacks_is_critical() {
 
 #[test]
 fn a_path_that_accepts_hooks_again_reports_its_rejections_as_past() {
-    for (letters, age_ms, expected) in [
-        ("auuu", 120_000, "are rejected"),
-        ("auuua", 0, "are rejected"),
-        ("auuua", 120_000, "were rejected"),
-    ] {
-        let requests = requests(letters, 1, age_ms);
-        let path = PathTally { source_id: "a".to_owned(), requests, ..PathTally::default() };
+    for (letters, expected) in [("auuu", "are rejected"), ("auuua", "were rejected")] {
         let mut health = Health { now_ms: NOW_MS, ..Health::default() };
-        health.sources = vec![source("a", Requests::default())];
-        health.paths.insert("/webhooks/a".to_owned(), path);
+        send(&mut health, ("a", "/a"), letters, 0);
         let items = health.evaluate().findings.items(|_| true);
         assert!(items[0].title.contains(expected), "{}", items[0].title);
     }
@@ -239,27 +274,15 @@ fn failures_of_the_port_are_critical_once_no_hook_is_accepted_between_them() {
 
 #[test]
 fn a_few_denied_strangers_and_other_methods_on_a_known_path_are_not_critical() {
-    for (method, reason, failures, has_hooks_between, expected) in [
-        ("POST", "ip_denied", 9, false, "warning"),
-        ("POST", "ip_denied", 10, false, "critical"),
-        ("POST", "no_route", 9, false, "warning"),
-        ("PUT", "route_method", 10, true, "warning"),
-        ("POST", "no_route", 10, true, "critical"),
+    for (letter, failures, expected) in [
+        ("d", 9, "warning"),
+        ("d", 10, "critical"),
+        ("n", 9, "warning"),
+        ("n", 10, "critical"),
+        ("w", 10, "warning"),
     ] {
-        let tallies = Tallies::default();
-        for at in (0..failures).rev().map(|left| NOW_MS - left * 60_000) {
-            tallies.paths.update("/a", |path| {
-                (path.source_id, path.method) = ("a".to_owned(), "POST".to_owned());
-                has_hooks_between && path.requests.accept(at)
-            });
-            let rejection = LastRejection { reason: reason.into(), status: Some(404), at };
-            tallies.refuse_path((method, "/a"), rejection, Evidence::Hook);
-        }
-        let found = list(|it| {
-            it.sources = vec![source("a", Requests::default())];
-            it.paths = tallies.paths.select(|_| true);
-        });
-        assert_eq!(found, format!("{expected} path_rejecting"), "{reason} {failures}");
+        let found = list(|it| send(it, ("a", "/a"), &letter.repeat(failures), 0));
+        assert_eq!(found, format!("{expected} path_rejecting"), "{letter} {failures}");
     }
 }
 
@@ -300,6 +323,20 @@ fn the_window_of_a_restore_is_listed_at_any_age_until_it_is_dismissed() {
 }
 
 #[test]
+fn the_time_between_a_backup_and_its_restore_is_listed_unless_it_may_be_a_rollout() {
+    let warning = "warning node_unavailable";
+    for (is_optional, length_ms, expected) in
+        [(true, 60_000, warning), (false, 60_000, ""), (false, DAY_MS, warning)]
+    {
+        // A later, prompt restore does not end the item.
+        let windows = [length_ms, 0].map(|it| Window { from_ms: 0, to_ms: it + 120_000 });
+        let restore = RestoreHealth { unconfirmed: windows.into(), ..Default::default() };
+        let intake = super::IntakeHealth { is_optional, ..Default::default() };
+        assert_eq!(list(|it| (it.restore, it.intake) = (Some(restore), Some(intake))), expected);
+    }
+}
+
+#[test]
 fn a_superseded_store_has_one_item() {
     let checks = vec![("backup", Some("not_current"))];
     let ready = super::ReadyChecks { is_unavailable: true, checks, ..Default::default() };
@@ -311,7 +348,7 @@ fn many_failing_sources_and_sinks_make_a_short_list() {
     let mut health = Health { now_ms: NOW_MS, ..Health::default() };
     for at in 0..10_000 {
         let source_id = format!("s{at:04}");
-        health.sources.push(source(&source_id, requests("www", 1, 0)));
+        send(&mut health, (&source_id, ""), "uuu", 0);
         health.sinks.sinks.push(SinkStatus {
             source_id,
             sink_id: "w".to_owned(),
@@ -383,4 +420,20 @@ fn every_stored_loss_has_a_kind_and_every_kind_is_in_the_manual() {
     for name in names {
         assert!(page.contains(&format!("`{name}`")), "{name}");
     }
+}
+
+#[test]
+fn the_sinks_of_one_server_are_one_incident_and_the_incidents_are_bounded() {
+    let mut health = Health::default();
+    health.sinks.sinks.extend((0..24).map(|at| SinkStatus {
+        source_id: format!("source {at}"),
+        destination: Some(format!("host{}:80", at / 2)),
+        paused_at_ms: Some(0),
+        ..SinkStatus::default()
+    }));
+    let incidents = health.evaluate().findings.incidents(|_| true);
+    let [first, .., last] = &incidents[..] else { panic!("{incidents:?}") };
+    assert_eq!((first.thing.as_str(), first.items.len()), ("the worker at host0:80", 2));
+    assert!(first.next.contains("resume --source 'source 1'"), "{}", first.next);
+    assert_eq!((incidents.len(), last.title.as_str()), (10, "3 more incidents"));
 }

@@ -1,4 +1,6 @@
-//! Formats the numbers in the text of items.
+//! Formats the numbers, errors and arguments in the text of items.
+
+use crate::model::input::format_instant;
 
 pub(super) fn count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", singular_or(count, "", "s"))
@@ -24,6 +26,16 @@ pub(super) fn exactly(ms: u64) -> String {
     count(ms / unit_ms, unit)
 }
 
+/// Formats a period whose start is 0 if it is unknown.
+pub(super) fn between(from_ms: u64, to_ms: u64) -> String {
+    let (from, to) = (format_instant(from_ms), format_instant(to_ms));
+    match from_ms {
+        0 => format!("before {to}"),
+        _ if from_ms == to_ms => format!("at {to}"),
+        _ => format!("from {from} to {to}"),
+    }
+}
+
 /// Formats a size in whole MiB, or from 1 GiB on in tenths of a GiB. Both are rounded down.
 pub(super) fn size(bytes: u64) -> String {
     let mib = bytes >> 20;
@@ -32,6 +44,23 @@ pub(super) fn size(bytes: u64) -> String {
         (gib, 0) => format!("{gib} GiB"),
         (gib, tenths) => format!("{gib}.{tenths} GiB"),
     }
+}
+
+/// Returns the cause in an error of an object store, or `None` for any other error.
+pub(super) fn of_store(error: &str) -> Option<&str> {
+    let from = |name: &str| error.find(name).map(|at| &error[at..]);
+    let named = ["forbidden: ", "throttled: ", "misconfigured: "].into_iter().find_map(from);
+    let unnamed = ["transport: ", "clock_skew: ", "wrong_region: "];
+    named
+        .or(unnamed.into_iter().find_map(|name| Some(error.split_once(name)?.1)))
+        .or(from("breaker_open").and(Some("its latest requests have all failed")))
+        .or(from("deadline").and(Some("it does not respond in time")))
+}
+
+/// Quotes a word for a shell, if it needs that.
+pub fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "_-.:/".contains(it));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Coverage: the *gaps* of a search, which are the ranges of receive times whose hooks it cannot find.
 //!
 //! A gap can be wider than the hooks that it lacks, and is the same for every source. Its causes are the
-//! [stored periods](crate::store::gaps), the windows of restores, a catalogue that is being rebuilt, and a store that is not
-//! current.
+//! [stored periods](crate::store::gaps), the windows of restores, corruption, a catalogue that is being rebuilt, and a store
+//! that is not current.
 //!
 //! A gap is *expired* if it ends before the configured retention begins. The archive and the queue can still have
 //! the hooks of an expired gap of history.
@@ -16,21 +16,26 @@ use crate::backup::ForkKind;
 use crate::model::archive::SegmentRow;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::history::{FAMILY, HistoryKey};
+use crate::model::history::{FAMILY, HistoryKey, Part, Summary};
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::{
     ArchiveKey, DeliveryKey, META_ARCHIVE_RECONCILE, META_NEXT_SEQ, SegmentKey, read_u64,
 };
 use crate::ports::{KvError, Lane};
+use crate::store::damage::SALVAGE;
 use crate::store::gaps::{Cause, Period};
+use crate::store::losses::{DAMAGED, Losses};
 use crate::store::restore_record::{LogFacts, RestoreRecord};
-use crate::store::{StoreHandle, scan};
+use crate::store::{StoreHandle, after, scan};
 
 /// The end of the seqs of a period that lasts.
 const OPEN: u64 = u64::MAX;
 
 /// The most delivery rows that are read to prove that every hook of a period is still stored.
 const MAX_PROOF_ROWS: usize = 100_000;
+
+/// Rows of history that are read at a time.
+const PAGE_ROWS: usize = 64;
 
 /// The places in which a search finds hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,8 +139,7 @@ impl Coverage {
             Ok::<_, KvError>(self.store.scan(scan(cf, range, 1)).await?.pairs.pop())
         };
         let (seq, id) = if cause == Cause::HistoryOff {
-            let row = first(FAMILY, HistoryKey::all()).await?;
-            row.and_then(|(key, _)| HistoryKey::decode(&key)).map(|it| (it.seq, it.id)).unzip()
+            self.first_recorded().await?.map(|it| (it.seq, it.id)).unzip()
         } else {
             let from = SegmentKey(Seq::FIRST).encode().to_vec();
             let row = first(Cf::Archive, from..SegmentKey::all().end).await?;
@@ -151,13 +155,57 @@ impl Coverage {
         Ok(Period { from_ms: 0, to_ms: Some(to_ms), seqs: Some((Seq::FIRST.0, end)) })
     }
 
+    /// Returns the oldest hook that history recorded at its arrival. A replay or a late delivery can add older hooks.
+    async fn first_recorded(&self) -> Result<Option<HistoryKey>, KvError> {
+        let mut range = HistoryKey::all();
+        loop {
+            let page = self.store.scan(scan(FAMILY, range.clone(), PAGE_ROWS)).await?;
+            let first = page.pairs.iter().find_map(|(key, value)| {
+                let key = HistoryKey::decode(key).filter(|it| it.part == Part::Summary)?;
+                Summary::decode(value)?.replay_id.is_none().then_some(key)
+            });
+            match page.pairs.last() {
+                Some((last, _)) if first.is_none() && page.more => range.start = after(last),
+                _ => return Ok(first),
+            }
+        }
+    }
+
+    /// Returns the start of history: the first time from that of its oldest hook on which is in no gap.
+    pub(crate) async fn history_start(&self, oldest_ms: u64) -> Result<u64, KvError> {
+        let gaps = self.gaps(Reach::History, oldest_ms..=u64::MAX).await?;
+        Ok(gaps.iter().fold(oldest_ms, |start, gap| {
+            if gap.from <= start { start.max(gap.to.saturating_add(1)) } else { start }
+        }))
+    }
+
+    /// Returns the gaps of the hooks that corruption has destroyed. A dismissal of their item does not bring them back.
+    async fn damage(
+        &self,
+        reach: Reach,
+        times: &RangeInclusive<u64>,
+    ) -> Result<Vec<Unreadable>, KvError> {
+        let losses = self.store.read_live(|store| Losses::read_all(store)).await?.0;
+        let damaged =
+            losses.iter().filter(|(key, _)| key.kind == DAMAGED && key.source_id.is_empty());
+        let gaps = damaged.filter_map(|(key, loss)| {
+            let reason = match reach {
+                _ if key.name.starts_with(SALVAGE) => "a salvage could not recover every hook",
+                Reach::Archive | Reach::Payloads => "the archive lacks hooks that were corrupt",
+                Reach::History | Reach::Unfinished => return None,
+            };
+            lost(times, loss.first_ms, loss.last_ms, reason)
+        });
+        Ok(gaps.collect())
+    }
+
     /// Returns the gaps within `times`, oldest first.
     pub(crate) async fn gaps(
         &self,
         reach: Reach,
         times: RangeInclusive<u64>,
     ) -> Result<Vec<Unreadable>, KvError> {
-        let mut gaps = Vec::new();
+        let mut gaps = self.damage(reach, &times).await?;
         for (cause, reason) in self.causes(reach) {
             let periods = match cause.read(&self.store)? {
                 Some(periods) => periods,
@@ -171,7 +219,7 @@ impl Coverage {
                 if let Some(gap) = clip(&times, from_ms, to_ms.unwrap_or(self.now_ms), reason)
                     && !self.is_covered(reach, cause, seqs).await?
                 {
-                    gaps.push(gap);
+                    gaps.push(Unreadable { lost: cause == Cause::HistoryDamaged, ..gap });
                 }
             }
         }
@@ -189,11 +237,11 @@ impl Coverage {
             let is_archive = matches!(reach, Reach::Archive | Reach::Payloads);
             let from_ms = if is_new && !is_archive { 0 } else { it.from_ms };
             let reason = "the node's volume was lost or rolled back";
-            gaps.extend(clip(&times, from_ms, it.to_ms.unwrap_or(self.now_ms), reason));
+            gaps.extend(lost(&times, from_ms, it.to_ms.unwrap_or(self.now_ms), reason));
         }
         if self.is_superseded {
             let from_ms = ForkKind::Start.read(&self.store)?.and_then(|it| it.at_ms).unwrap_or(0);
-            gaps.extend(clip(
+            gaps.extend(lost(
                 &times,
                 from_ms,
                 self.now_ms,
@@ -202,7 +250,7 @@ impl Coverage {
         }
         for it in RestoreRecord::read(&self.store)?.resends(&LogFacts::read(&self.store)?) {
             let reason = "a restore may have lost hooks; see `restore` in `ankusa ctl status`";
-            gaps.extend(clip(&times, it.from_ms, it.to_ms, reason));
+            gaps.extend(lost(&times, it.from_ms, it.to_ms, reason));
         }
         let since_ms = match reach {
             Reach::History => self.history_since_ms,
@@ -237,7 +285,11 @@ impl Coverage {
         };
         match reach {
             Reach::History => {
-                vec![(Cause::HistoryOff, off), (Cause::HistoryDeleted, "their history was deleted")]
+                vec![
+                    (Cause::HistoryOff, off),
+                    (Cause::HistoryDeleted, "their history was deleted"),
+                    (Cause::HistoryDamaged, "a salvage could not recover their history"),
+                ]
             }
             Reach::Archive | Reach::Payloads => vec![
                 (Cause::ArchiveOff, off),
@@ -280,4 +332,8 @@ fn clip(times: &RangeInclusive<u64>, from_ms: u64, to_ms: u64, reason: &str) -> 
     // The clock can step back during a period.
     let (from, to) = (from_ms.min(to_ms).max(*times.start()), from_ms.max(to_ms).min(*times.end()));
     (from <= to).then(|| Unreadable::new(from, to, reason.to_owned()))
+}
+
+fn lost(times: &RangeInclusive<u64>, from_ms: u64, to_ms: u64, reason: &str) -> Option<Unreadable> {
+    clip(times, from_ms, to_ms, reason).map(|gap| Unreadable { lost: true, ..gap })
 }

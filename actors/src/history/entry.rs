@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Value, json};
 
 use super::HistoryQuery;
@@ -73,15 +73,23 @@ impl Outcome {
     }
 }
 
+/// An outcome of a later release is unknown.
+impl<'de> Deserialize<'de> for Outcome {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Ok(Self::parse(&String::deserialize(from)?).unwrap_or(Self::Unknown))
+    }
+}
+
 /// A hook, as the admin API returns it. Times are Unix milliseconds.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HistoryEntry {
-    #[serde(serialize_with = "as_text")]
+    #[serde(serialize_with = "as_text", deserialize_with = "from_text")]
     pub id: HookId,
     seq: Option<u64>,
     source_id: String,
-    tenant_id: String,
+    #[doc(hidden)]
+    pub tenant_id: String,
     received_at: u64,
     pub(crate) event_type: Option<String>,
     dedupe_key: Option<String>,
@@ -89,31 +97,37 @@ pub struct HistoryEntry {
     size: u64,
     verification: Option<Value>,
     pub outcome: Outcome,
-    deliveries: Vec<DeliveryEntry>,
+    #[doc(hidden)]
+    pub deliveries: Vec<DeliveryEntry>,
+}
+
+fn from_text<'de, D: Deserializer<'de>>(from: D) -> Result<HookId, D::Error> {
+    HookId::parse(&String::deserialize(from)?).ok_or_else(|| de::Error::custom("invalid hook id"))
 }
 
 fn as_text<S: Serializer>(id: &HookId, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(id.as_str())
 }
 
-#[derive(Debug, Serialize)]
-struct DeliveryEntry {
-    sink: String,
+#[derive(Debug, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct DeliveryEntry {
+    pub sink: String,
     /// The other sink that a replay has sent it to.
     #[serde(skip_serializing_if = "Option::is_none")]
-    replayed_to: Option<String>,
+    pub replayed_to: Option<String>,
     /// For a sink without a name, the ids of all sinks at the commit. Among other sinks its position can be another's.
     #[serde(skip)]
     among: String,
     seq: u64,
     replay_id: Option<String>,
-    outcome: Outcome,
-    ended_at: Option<u64>,
+    pub outcome: Outcome,
+    pub ended_at: Option<u64>,
     last_error: Option<String>,
     attempts: Vec<AttemptEntry>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct AttemptEntry {
     number: u32,
     at: u64,

@@ -13,6 +13,8 @@ pub(crate) mod sweeper;
 
 pub use config::HistoryConfig;
 pub(crate) use coverage::{Coverage, Reach};
+#[doc(hidden)]
+pub use entry::DeliveryEntry;
 pub use entry::{HistoryEntry, Outcome};
 pub(crate) use payloads::{Hit, PayloadScan};
 pub use payloads::{PayloadCursor, PayloadPage};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::entry::{HistoryEntry, Outcome};
 use crate::model::history::Summary;
@@ -136,12 +136,12 @@ pub struct HistoryPage {
     pub unreadable: Vec<Unreadable>,
     /// The ranges of the entire search whose hooks history may lack.
     pub missing: Vec<Unreadable>,
-    /// The receive time of the oldest hook in history, in Unix milliseconds.
+    /// The start of history, in Unix milliseconds: it has every later hook, except in the gaps. `None` if it is empty.
     pub oldest_at: Option<u64>,
 }
 
 /// A range of receive times that a search did not cover, in Unix milliseconds.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Unreadable {
     pub from: u64,
@@ -153,11 +153,16 @@ pub struct Unreadable {
     pub retained_since: Option<u64>,
     /// Only for such a gap of history: whether the node may still have the hooks themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) hooks_remain: Option<bool>,
+    #[doc(hidden)]
+    pub hooks_remain: Option<bool>,
+    /// Whether a fault caused this gap, and not a setting. It then counts even before the beginning of history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub lost: bool,
 }
 
 impl Unreadable {
     pub(crate) const fn new(from: u64, to: u64, reason: String) -> Self {
-        Self { from, to, reason, retained_since: None, hooks_remain: None }
+        Self { from, to, reason, retained_since: None, hooks_remain: None, lost: false }
     }
 }

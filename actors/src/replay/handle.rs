@@ -13,7 +13,7 @@ use super::ReplayerMsg;
 use crate::audit::AuditHandle;
 use crate::dispatch::DispatchError;
 use crate::model::ids::HookId;
-use crate::model::replay::{JobPatch, JobSpec, JobStatus, MAX_LIVE_JOBS, ReplayJob};
+use crate::model::replay::{JobKind, JobPatch, JobSpec, JobStatus, MAX_LIVE_JOBS, ReplayJob};
 use crate::ports::{KvError, ReplayWait};
 use crate::supervision::Slot;
 
@@ -83,16 +83,19 @@ fn restarting() -> ReplayError {
     ReplayError::Unavailable("the Replayer is starting or restarting".to_owned())
 }
 
+/// `option` is the payload filter of an archive job, or the clock error of a quarantine job.
 pub(super) fn new_job(
     id: HookId,
     spec: JobSpec,
-    payload_filter: Option<Value>,
+    option: Option<Value>,
     sink_ids: Option<Vec<String>>,
     now_ms: u64,
 ) -> ReplayJob {
     let mut job = ReplayJob::new(id, spec, now_ms);
-    if let Some(filter) = &payload_filter {
-        job.set_payload_filter(filter);
+    match (&option, job.kind) {
+        (Some(error), JobKind::Quarantine) => job.set_clock_error_ms(error.as_u64().unwrap_or(0)),
+        (Some(filter), _) => job.set_payload_filter(filter),
+        (None, _) => {}
     }
     if let Some(ids) = &sink_ids {
         job.set_sink_ids(ids);

@@ -57,7 +57,7 @@ pub enum ReplayerMsg {
     /// Collect the outcomes of deliveries, and advance the running jobs.
     Tick,
     Create(JobSpec, Option<AuditHandle>, RpcReplyPort<Result<Created, ReplayError>>),
-    /// Create a job with a payload filter, or with sink ids.
+    /// Create a job with a payload filter (for the quarantine, a clock error), or with sink ids.
     CreateFiltered(
         JobSpec,
         Option<Value>,

@@ -6,7 +6,8 @@ use tokio::time::Instant;
 use super::ReplayerArgs;
 use super::commit::{Blocked, Handled, MAX_STEP_BYTES, Step, commit, source_of};
 use crate::edge::keys::{NoKey, Verdict};
-use crate::edge::recheck::{flagged, verified_again};
+use crate::edge::plausible::event_id;
+use crate::edge::recheck::{Arrival, flagged, verified_again};
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::keys::{DedupeKey, Held, QuarantineKey, QuarantinePart, is_sentinel};
@@ -42,10 +43,13 @@ pub(super) async fn step(args: &ReplayerArgs, step: &mut Step) -> Result<(), Blo
     let selected = entries.iter().filter_map(|(_, held)| held.clone()).collect();
     let (force, max_body_bytes) = (step.job.filter.force, args.max_body_bytes);
     let (mut held, mut values, mut lacks_key) = (Vec::new(), Vec::new(), None);
-    for (key, value) in read(args, selected).await? {
+    let hooks = read(args, selected).await?;
+    for (key, value) in hooks.iter().cloned() {
         let is_retried = force && is_retried(args, &value).await.map_err(Blocked::by)?;
-        match if force { Ok(None) } else { verify_remotely(args, &value, step.started).await } {
-            Ok(remote) => values.push((value, remote, is_retried)),
+        let error_ms = step.job.clock_error_ms().unwrap_or(0);
+        let at = Arrival::of_held(key.received_at_ms, args.clock.now_ms(), error_ms);
+        match if force { Ok(None) } else { verify_remotely(args, &value, at, step.started).await } {
+            Ok(remote) => values.push((value, at, remote, is_retried)),
             // The step ends before this hook, so that each fetch advances the job.
             Err(blocked) => {
                 lacks_key = Some((key, Err(blocked)));
@@ -59,7 +63,7 @@ pub(super) async fn step(args: &ReplayerArgs, step: &mut Step) -> Result<(), Blo
         args,
         &step.job,
         values,
-        move |encoder, sources, (value, remote, is_retried): (Bytes, Option<Verdict>, bool)| {
+        move |encoder, sources, (value, at, remote, is_retried): (Bytes, _, _, bool)| {
             if is_retried {
                 return Err(SkipReason::Duplicate.into());
             }
@@ -68,7 +72,7 @@ pub(super) async fn step(args: &ReplayerArgs, step: &mut Step) -> Result<(), Blo
             let hook = if force {
                 flagged(source, hook)
             } else {
-                verified_again(source, hook, remote, max_body_bytes)?
+                verified_again(source, hook, at, remote, max_body_bytes)?
             };
             let selection = tallies.select(source, &hook);
             let released = encoder.release(&hook, source, &selection);
@@ -82,14 +86,10 @@ pub(super) async fn step(args: &ReplayerArgs, step: &mut Step) -> Result<(), Blo
     );
     let outcomes: Vec<(HeldKey, _)> = held.into_iter().zip(outcomes.await?).collect();
 
-    // A forced duplicate stays in the pen: its key is unverified, and the commit of the retry may still fail.
-    let is_accepted = |outcome: &Result<Handled, Blocked>| {
-        matches!(outcome, Ok(Handled::Moved { .. }))
-            || (!force && *outcome == Ok(Handled::Skipped(SkipReason::Duplicate)))
-    };
-    let accepted = outcomes.iter().filter(|(_, outcome)| is_accepted(outcome));
+    let accepted = outcomes.iter().filter(|(_, outcome)| is_accepted(outcome, force));
     let accepted: Vec<HeldKey> = accepted.map(|(held, _)| held.clone()).collect();
     if !accepted.is_empty() {
+        hooks.iter().filter(|it| accepted.contains(&it.0)).for_each(|it| _ = settle(args, &it.1));
         args.quarantine.remove(accepted).await.map_err(Blocked::by)?;
     }
     let mut outcomes = outcomes.into_iter().chain(lacks_key).peekable();
@@ -104,6 +104,19 @@ pub(super) async fn step(args: &ReplayerArgs, step: &mut Step) -> Result<(), Blo
         step.job.set_state(JobStatus::Done, args.clock.now_ms());
     }
     Ok(())
+}
+
+/// Ends the debt of a released hook, if the node has refused another copy of it.
+fn settle(args: &ReplayerArgs, value: &Bytes) -> Option<bool> {
+    let (sources, hook) = (args.sources.now(), Envelope::decode_shared(value).ok()?);
+    let id = event_id(Some(source_of(&sources, &hook).ok()?), &hook.headers, Some(&hook.body))?;
+    Some(args.sources.tallies().debts().settle(&hook.source_id, hook.tenant(), Some(id.as_str())))
+}
+
+/// A forced duplicate stays in the pen: its key is unverified, and the commit of the retry may still fail.
+fn is_accepted(outcome: &Result<Handled, Blocked>, force: bool) -> bool {
+    matches!(outcome, Ok(Handled::Moved { .. }))
+        || (!force && *outcome == Ok(Handled::Skipped(SkipReason::Duplicate)))
 }
 
 /// Whether the node has accepted the provider's retry of a hook that got 401. A forced hook takes no dedupe key, so its
@@ -127,13 +140,14 @@ async fn is_retried(args: &ReplayerArgs, value: &Bytes) -> Result<bool, KvError>
 async fn verify_remotely(
     args: &ReplayerArgs,
     value: &Bytes,
+    arrival: Arrival,
     started: Instant,
 ) -> Result<Option<Verdict>, Blocked> {
     let sources = args.sources.now();
     let Ok(hook) = Envelope::decode_shared(value) else { return Ok(None) };
     let Ok(source) = source_of(&sources, &hook) else { return Ok(None) };
     let request = Request::of_stored(&hook);
-    match args.keys.verify(source, &request, hook.received_at_ms, started.elapsed()).await {
+    match args.keys.verify(source, &request, arrival, started.elapsed()).await {
         Ok(verdict) => Ok(verdict),
         // A forged certificate URL must not block the job. The hook stays in the pen.
         Err(NoKey::NotFound(_)) => Ok(Some(Err(Reason::NoMatch))),

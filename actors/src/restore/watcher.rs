@@ -30,6 +30,7 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::digest::sha256_hex;
 use crate::model::ids::Seq;
+use crate::model::input::format_instant;
 use crate::model::keys::{META_ARCHIVE_RECONCILE, META_NEXT_SEQ, read_u64};
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, KvError, Lane};
@@ -299,7 +300,8 @@ impl WatcherState {
         if let Some(window) = record.window.as_mut().filter(|_| record.restored_at_ms.is_none()) {
             window.include(*record.restored_at_ms.insert(clock.now_ms()));
         }
-        let Some(report) = record.report(&LogFacts::read(&committer.store)?) else { return Ok(()) };
+        let log = LogFacts::read(&committer.store)?;
+        let Some(report) = record.report(&log) else { return Ok(()) };
         let digest = sha256_hex(report.to_string().as_bytes());
         if digest == record.audited {
             return Ok(());
@@ -307,17 +309,17 @@ impl WatcherState {
         record.audited = digest;
         let mut batch = Batch::default();
         record.write(&mut batch);
-        audit.commit(batch, [Entry::new(REPORT_ACTION, instance).detail(report.clone())]).await?;
-        let text = |name: &str| report[name].as_str();
+        audit.commit(batch, [Entry::new(REPORT_ACTION, instance).detail(report)]).await?;
         let message = format!(
             "restore report: {} hooks from the archive and {} from the intake log. {}",
-            report["hooks_from_archive"],
-            report["hooks_from_log"],
-            text("advice").unwrap_or_default()
+            record.hooks_from_archive,
+            log.hooks,
+            record.advice(&log)
         );
-        let (backup, backup_at) = (text("backup_id"), text("backup_at"));
-        let unread_segments = report["unread_segments"].as_u64();
-        if report["resend"].is_null() {
+        let (backup, backup_at) =
+            (record.backup_id.as_deref(), record.backup_at_ms.map(format_instant));
+        let unread_segments = record.search.as_ref().map_or(0, |search| search.unread);
+        if record.resend(&log).is_none() {
             info!(backup, backup_at, unread_segments, "{message}");
         } else {
             warn!(backup, backup_at, unread_segments, "{message}");

@@ -48,6 +48,7 @@ impl SourceTable {
     pub(crate) fn prune_tallies(&self) {
         let set = self.now();
         self.0.tallies.sources.retain(|id, _| !matches!(set.find(id), Found::Unknown));
+        self.0.tallies.bodies.retain(|id, _| !matches!(set.find(id), Found::Unknown));
         self.0.tallies.fits.retain(|id, _| !matches!(set.find(id), Found::Unknown));
     }
 
@@ -93,6 +94,9 @@ impl SourceTable {
         if source.is_none() {
             self.0.tallies.sources.remove(&name.source_id());
             self.0.tallies.fits.remove(&name.source_id());
+            self.0.tallies.bodies.remove(&name.source_id());
+            self.0.tallies.collisions.remove(&name.source_id());
+            self.0.tallies.debts().remove(&name.source_id());
         }
     }
 

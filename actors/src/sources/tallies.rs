@@ -17,11 +17,13 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Source;
-use super::tally::{Burst, Evidence, Fits, LastRejection, PathTally, Requests, SourceTally};
+use super::bodies::{Bodies, Collisions};
+use super::debts::{Debts, Failed};
+use super::tally::{Burst, Fits, PathTally, Requests, SourceTally};
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
-use crate::model::keys::meta::{META_FITS, META_REQUESTS};
-use crate::ports::lock;
+use crate::model::keys::meta::{META_COLLISIONS, META_FITS, META_REQUESTS};
+use crate::ports::{Pair, lock};
 
 /// Requests to different sources rarely wait for each other, or for a reader.
 const SHARDS: usize = 64;
@@ -32,6 +34,13 @@ const MAX_SENDERS: usize = 4_096;
 
 /// A change that only makes a time more recent is stored this rarely.
 const STORE_EVERY: Duration = Duration::from_secs(3_600);
+
+/// The kinds of the items that show debts.
+pub(crate) const DEBT_KINDS: [&str; 3] =
+    ["source_accepting_none", "source_rejecting", "path_rejecting"];
+
+/// The dismissal of such an item: its source id and path, and the count and the time of its extent.
+pub(crate) type Dismissed<'a> = ((&'a str, &'a str), (u64, u64));
 
 /// The rows to write, by key. `None` deletes one.
 pub(crate) type RowChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
@@ -202,12 +211,18 @@ pub(crate) struct Tables {
     pub(crate) sources: Table<String, SourceTally>,
     /// By source id. Locked before `sources`.
     pub(crate) fits: Table<String, Fits>,
+    /// By source id.
+    pub(crate) bodies: Table<String, Bodies>,
+    /// By source id. A rollback must keep these counts, because it keeps those of their dismissals.
+    pub(crate) collisions: Table<String, Collisions>,
     /// Without a trailing slash.
     pub(crate) paths: Table<String, PathTally>,
     /// By [`network`]. Their failures are the connections that ended before a request was read.
     pub(crate) senders: Table<IpAddr, Requests>,
     /// The connections with a PROXY protocol header that is `missing` or `unexpected`, and the long waits at the `limit`.
     pub(crate) port: Table<String, Burst>,
+    /// Locked last.
+    debts: Mutex<Debts>,
     /// Wakes the health monitor, so that it stores the changes immediately.
     pub(crate) save_now: Notify,
 }
@@ -217,9 +232,12 @@ impl Default for Tables {
         Self {
             sources: Table::new("source", usize::MAX),
             fits: Table { prefix: META_FITS, ..Table::new("v1", usize::MAX) },
+            bodies: Table { prefix: META_COLLISIONS, ..Table::new("bodies_v1", usize::MAX) },
+            collisions: Table { prefix: META_COLLISIONS, ..Table::new("count_v1", usize::MAX) },
             paths: Table::new("path", MAX_PATHS),
             senders: Table::new("sender", MAX_SENDERS),
             port: Table::new("port", usize::MAX),
+            debts: Mutex::default(),
             save_now: Notify::new(),
         }
     }
@@ -241,6 +259,14 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
     }
 }
 
+/// Whether a [`network`] may be a load balancer's, which also forwards the connections of scanners.
+pub(crate) fn is_private(network: IpAddr) -> bool {
+    match network {
+        IpAddr::V4(it) => it.is_private() || it.is_loopback() || it.to_bits() >> 22 == 0x191,
+        IpAddr::V6(it) => it.is_unique_local() || it.is_unspecified(),
+    }
+}
+
 pub(crate) fn without_slash(path: &str) -> &str {
     path.strip_suffix('/').unwrap_or(path)
 }
@@ -258,21 +284,75 @@ impl Tables {
         source.selector().select_with(hook, &fitted.unwrap_or_default())
     }
 
-    /// Counts a request that reached no source. Returns false if its path has accepted no hook.
-    pub(crate) fn refuse_path(
-        &self,
-        (method, path): (&str, &str),
-        rejection: LastRejection,
-        evidence: Evidence,
-    ) -> bool {
-        self.paths.update_known(without_slash(path), |tally| {
-            match method {
-                _ if method == tally.method => tally.requests.fail(rejection, evidence),
-                _ if is_crawler(method) => return false,
-                _ => tally.requests.fail(rejection, Evidence::Doubtful),
+    pub(crate) fn debts(&self) -> MutexGuard<'_, Debts> {
+        lock(&self.debts)
+    }
+
+    /// Whether a network has sent verified hooks to a source.
+    pub(crate) fn has_sent(&self, source_id: &str, network: Option<IpAddr>) -> bool {
+        let shard = self.sources.shard(source_id);
+        shard
+            .entries
+            .get(source_id)
+            .zip(network)
+            .is_some_and(|(it, network)| it.value.networks.contains(&network))
+    }
+
+    /// Adds a failed request to the debt of a source, or of a path of that source.
+    pub(crate) fn owe(&self, (source_id, path): (&str, &str), request: Failed<'_>) {
+        self.debts().add((source_id, path), request);
+        self.unsettle(source_id);
+    }
+
+    /// Makes the source's next accepted hook look at the debts.
+    pub(crate) fn unsettle(&self, source_id: &str) {
+        if let Some(entry) = self.sources.shard(source_id).entries.get_mut(source_id) {
+            entry.value.is_settled = false;
+        }
+    }
+
+    /// Applies a stored dismissal. One with the time of a path's last hook also retires that path.
+    pub(crate) fn dismiss(&self, ((source_id, path), (serial, last_ms)): Dismissed<'_>) {
+        self.paths.update_known(path, |it| {
+            it.is_retired |= serial > 0 && it.requests.last_accepted_ms == Some(last_ms);
+            it.is_retired
+        });
+        self.debts().dismiss((source_id.to_owned(), path.to_owned()), serial);
+    }
+
+    /// Adds the stored debts, after the other rows. A crash may have lost the effect of a dismissal on them.
+    pub(crate) fn load_debts(&self, rows: &[Pair], dismissals: &[Dismissed<'_>], now_ms: u64) {
+        {
+            let mut debts = self.debts();
+            if std::mem::replace(&mut debts.is_loaded, true) {
+                return;
             }
+            // The row of a later version stays as it is.
+            rows.iter().for_each(|(key, value)| _ = debts.load(key, value));
+        }
+        dismissals.iter().for_each(|it| self.dismiss(*it));
+        let is_old = |it: &Requests| it.hooks.failed > 0 || it.doubtful.failed > 0;
+        let adopt = |debtor: (&str, &str), tenant: &str, old: &mut Requests, is_retired: bool| {
+            let last_ms = old.last_rejection.as_ref().map_or(0, |it| it.at);
+            if !is_retired
+                && !dismissals.iter().any(|(of, seen)| *of == debtor && seen.1 >= last_ms)
+            {
+                self.debts().adopt((debtor.0.to_owned(), debtor.1.to_owned()), tenant, old, now_ms);
+            }
+            (old.hooks, old.doubtful) = Default::default();
             true
-        })
+        };
+        for path in self.paths.select(|it| is_old(&it.requests)).keys() {
+            self.paths.update_known(path, |it| {
+                adopt((&it.source_id, path), &it.tenant, &mut it.requests, it.is_retired)
+            });
+        }
+        for id in self.sources.select(|it| it.is_settled || is_old(&it.requests)).keys() {
+            self.sources.update_known(id, |it| {
+                it.is_settled = false;
+                is_old(&it.requests) && adopt((id, ""), "", &mut it.requests, false)
+            });
+        }
     }
 
     /// Returns the rows to write. Without `is_final`, it postpones the changes that do not affect the health.
@@ -280,14 +360,19 @@ impl Tables {
         let at_least = if is_final { Unsaved::Routine } else { Unsaved::News };
         self.sources.take_changes(at_least, into);
         self.fits.take_changes(at_least, into);
+        self.bodies.take_changes(at_least, into);
+        self.collisions.take_changes(at_least, into);
         self.paths.take_changes(at_least, into);
         self.senders.take_changes(at_least, into);
         self.port.take_changes(at_least, into);
+        into.extend(self.debts().take_changes(is_final));
     }
 
     /// Adds a stored row. Returns false if it cannot be decoded.
     pub(crate) fn load(&self, key: &[u8], value: &[u8]) -> bool {
         let loaded = self.sources.load(key, value).or_else(|| self.fits.load(key, value));
+        let loaded = loaded.or_else(|| self.bodies.load(key, value));
+        let loaded = loaded.or_else(|| self.collisions.load(key, value));
         let loaded = loaded.or_else(|| self.paths.load(key, value));
         let loaded = loaded.or_else(|| self.senders.load(key, value));
         loaded.or_else(|| self.port.load(key, value)).is_some()
@@ -316,7 +401,9 @@ mod tests {
         let golden: Map<String, Value> =
             serde_json::from_str(include_str!("../../../tests/golden/health.json")).unwrap();
         let rows = golden.iter().filter(|(key, _)| {
-            [META_REQUESTS, META_FITS].iter().any(|it| key.as_bytes().starts_with(it))
+            [META_REQUESTS, META_FITS, META_COLLISIONS]
+                .iter()
+                .any(|it| key.as_bytes().starts_with(it))
         });
         let rows =
             rows.map(|(key, value)| (key.clone().into_bytes(), value.to_string().into_bytes()));
@@ -324,11 +411,31 @@ mod tests {
         assert!(rows.iter().all(|(key, value)| tallies.load(key, value)));
         tallies.sources.update("github", |_| true);
         tallies.fits.update("slack", |_| true);
+        tallies.bodies.update("slack", |_| true);
+        tallies.collisions.update("slack", |_| true);
         tallies.paths.update("/webhooks/github", |_| true);
         tallies.senders.update(&IpAddr::from([192, 0, 2, 0]), |_| true);
         tallies.port.update("missing", |_| true);
         let expected = rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
         assert_eq!(changes(&tallies, false), expected);
+    }
+
+    #[test]
+    fn debts_keep_their_format_and_include_the_undismissed_failures_of_an_older_row() {
+        let golden: Map<String, Value> =
+            serde_json::from_str(include_str!("../../../tests/golden/health.json")).unwrap();
+        let row = |key: &str| (key.as_bytes().to_vec(), golden[key].to_string().into_bytes());
+        let (old, new) = (row("m:requests:source:github"), [row("m:owed:v1:shop\0/shop")]);
+        for (dismissed_ms, expected) in [(2, &[2, 6][..]), (3, &[6])] {
+            let tallies = Tallies::default();
+            assert!(tallies.load(&old.0, &old.1));
+            let dismissals = [(("github", ""), (0, dismissed_ms)), (("shop", "/shop"), (0, 0))];
+            tallies.load_debts(&new, &dismissals, 9);
+            let owed: Vec<_> = tallies.debts().all.values().map(|it| it.owed().count).collect();
+            assert_eq!(owed, expected);
+            assert_eq!(changes(&tallies, false)[&new[0].0].as_ref(), Some(&new[0].1));
+            assert_eq!(tallies.sources.get("github").unwrap().requests.hooks.failed, 0);
+        }
     }
 
     #[test]
@@ -344,8 +451,7 @@ mod tests {
     #[test]
     fn unknown_paths_are_not_kept_and_known_ones_only_up_to_the_limit() {
         let tallies = Tallies::default();
-        let rejection = LastRejection { reason: "unknown_source".into(), status: Some(404), at: 1 };
-        assert!(!tallies.refuse_path(("POST", "/.env"), rejection, Evidence::Hook));
+        assert!(!tallies.paths.update_known("/.env", |_| true));
         assert!(tallies.paths.select(|_| true).is_empty());
 
         let table = Table::<String, Burst>::new("path", 2 * SHARDS);

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::reasons::explain;
 use crate::model::filter::{FilterProblem, Selection, Selector};
 
 /// The number of latest requests that count as recent.
@@ -17,8 +18,8 @@ const RECENT: u32 = 20;
 /// A burst ends this long after its last failure.
 pub(crate) const BURST_MS: u64 = 3_600_000;
 
-/// A run ends this long after its last failure, and is sustained once it has lasted as long.
-const RUN_MS: u64 = 300_000;
+/// The number of networks that a source remembers.
+const NETWORKS: usize = 32;
 
 /// A count of hooks that filters did not select is stored at each multiple of this.
 const STORED_HOOKS: u64 = 50;
@@ -32,6 +33,20 @@ pub(crate) struct LastRejection {
     pub(crate) at: u64,
 }
 
+/// A rejection as the API returns it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Explained {
+    #[serde(flatten)]
+    rejection: LastRejection,
+    message: String,
+}
+
+impl From<LastRejection> for Explained {
+    fn from(rejection: LastRejection) -> Self {
+        Self { message: explain(&rejection.reason).to_owned(), rejection }
+    }
+}
+
 /// The number of a source's latest rejected or quarantined requests that are kept.
 const RECENT_REJECTIONS: usize = 20;
 
@@ -39,13 +54,15 @@ const RECENT_REJECTIONS: usize = 20;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct RecentRejection {
     #[serde(flatten)]
-    pub(crate) rejection: LastRejection,
+    pub(crate) rejection: Explained,
     /// The address of the connection's peer.
     pub(crate) peer: Option<IpAddr>,
+    /// The address behind the trusted proxies.
+    pub(crate) client: Option<IpAddr>,
     pub(crate) quarantined: bool,
 }
 
-/// Failures that follow each other within [`BURST_MS`].
+/// Failed connections that follow each other within [`BURST_MS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Burst {
@@ -54,17 +71,14 @@ pub(crate) struct Burst {
     pub(crate) accepted: u64,
     pub(crate) first_ms: u64,
     pub(crate) last_ms: u64,
-    /// The start of the latest failures that follow each other within [`RUN_MS`].
+    /// Only release 0.3.0 reads it.
     run_ms: u64,
 }
 
 impl Burst {
     pub(crate) fn add(&mut self, now_ms: u64) {
         if self.current(now_ms).is_none() {
-            *self = Self { first_ms: now_ms, ..Self::default() };
-        }
-        if now_ms.abs_diff(self.last_ms) > RUN_MS {
-            self.run_ms = now_ms;
+            *self = Self { first_ms: now_ms, run_ms: now_ms, ..Self::default() };
         }
         (self.failed, self.last_ms) = (self.failed.saturating_add(1), now_ms);
     }
@@ -72,19 +86,6 @@ impl Burst {
     pub(crate) fn current(self, now_ms: u64) -> Option<Self> {
         (self.failed > 0 && now_ms.abs_diff(self.last_ms) < BURST_MS).then_some(self)
     }
-
-    pub(crate) fn is_sustained(self, now_ms: u64) -> bool {
-        now_ms.abs_diff(self.last_ms) <= RUN_MS && self.last_ms.abs_diff(self.run_ms) >= RUN_MS
-    }
-}
-
-/// The confidence that a request which failed was a genuine hook.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Evidence {
-    /// A scanner would not get this response, so one is enough to report.
-    Hook,
-    /// Anyone can cause it, for example with a wrong signature.
-    Doubtful,
 }
 
 /// The accepted and the failed requests.
@@ -97,6 +98,7 @@ pub(crate) struct Requests {
     /// The number of recent requests, and one bit for each, the latest lowest. It is set if the request failed.
     pub(crate) recent: u32,
     recent_bits: u32,
+    /// A sender's rejections of the certificate, and its other failures. Only release 0.3.0 sets them for a source or a path.
     pub(crate) hooks: Burst,
     pub(crate) doubtful: Burst,
 }
@@ -111,11 +113,7 @@ impl Requests {
         had_failures
     }
 
-    pub(crate) fn fail(&mut self, rejection: LastRejection, evidence: Evidence) {
-        match evidence {
-            Evidence::Hook => self.hooks.add(rejection.at),
-            Evidence::Doubtful => self.doubtful.add(rejection.at),
-        }
+    pub(crate) fn fail(&mut self, rejection: LastRejection) {
         self.failed_in_a_row = self.failed_in_a_row.saturating_add(1);
         self.last_rejection = Some(rejection);
         self.push(true);
@@ -248,6 +246,24 @@ pub(crate) struct SourceTally {
     pub(crate) expected_since_ms: Option<u64>,
     #[serde(skip)]
     pub(crate) totals: Totals,
+    /// The public networks that have sent verified hooks, newest first.
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    pub(crate) networks: VecDeque<IpAddr>,
+    /// An accepted hook cannot change the [debts](super::debts), so it need not lock them.
+    #[serde(skip)]
+    pub(crate) is_settled: bool,
+}
+
+impl SourceTally {
+    /// Returns whether a restart must not lose the change.
+    pub(crate) fn add_network(&mut self, network: IpAddr) -> bool {
+        if self.networks.contains(&network) {
+            return false;
+        }
+        self.networks.truncate(NETWORKS - 1);
+        self.networks.push_front(network);
+        self.networks.len() < NETWORKS
+    }
 }
 
 /// The [paths](Selector::paths) of a source's filters. They have their own row, which a release without fits leaves intact.
@@ -293,4 +309,7 @@ pub(crate) struct PathTally {
     pub(crate) tenant: String,
     pub(crate) method: String,
     pub(crate) requests: Requests,
+    /// An operator has dismissed its failures while its source was gone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_retired: bool,
 }

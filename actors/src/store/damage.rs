@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use super::StoreHandle;
+use super::gaps::{Cause, Period};
 use super::losses::{DAMAGED, Key, Loss};
 use crate::model::backup::lineage::Lineage;
 use crate::model::batch::Batch;
@@ -19,6 +20,9 @@ use crate::ports::{Kv, KvError, Moment};
 
 /// The allowance for hooks that are committed in another order than they were received.
 const SKEW_MS: u64 = 60_000;
+
+/// The start of the name of a salvage's loss.
+pub(crate) const SALVAGE: &str = "salvage-";
 
 type Values = Vec<Option<Vec<u8>>>;
 
@@ -112,10 +116,27 @@ pub fn salvage_loss(
 ) -> Result<Batch, KvError> {
     let mut batch = Batch::default();
     let loss = Loss { hooks, first_ms: period_ms.start, last_ms: period_ms.end.min(now_ms) };
-    loss.put(&Key::new("", DAMAGED, &format!("salvage-{now_ms}")), &mut batch);
+    loss.put(&Key::new("", DAMAGED, &format!("{SALVAGE}{now_ms}")), &mut batch);
     let lineage = store.get(Cf::Default, META_LINEAGE)?.as_deref().and_then(Lineage::decode);
     if let Some(newest) = lineage.and_then(|lineage| lineage.ancestors.newest()) {
         batch.put(Cf::Default, META_SALVAGED, newest.to_string().as_bytes());
     }
     Ok(batch)
+}
+
+/// Adds the row that records a period whose history a salvage has lost. `store` is the new store.
+///
+/// # Errors
+/// The new store cannot be read.
+#[doc(hidden)]
+pub fn salvage_history_gap(
+    store: &dyn Kv,
+    (from_ms, to_ms): (u64, u64),
+    batch: &mut Batch,
+) -> Result<(), KvError> {
+    let stored = store.get(Cf::Default, &Cause::HistoryDamaged.key())?.unwrap_or_default();
+    let mut periods: Vec<Period> = serde_json::from_slice(&stored).unwrap_or_default();
+    periods.push(Period { from_ms, to_ms: Some(to_ms), seqs: None });
+    Cause::HistoryDamaged.write(periods, batch);
+    Ok(())
 }

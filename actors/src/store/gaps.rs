@@ -21,6 +21,8 @@ pub(crate) enum Cause {
     HistoryOff,
     /// Written by the history sweeper.
     HistoryDeleted,
+    /// Rows of history were corrupt. Written by a salvage.
+    HistoryDamaged,
     /// The node ran without the role `storage`. Written at a boot.
     ArchiveOff,
     /// Retention removed catalogue rows. Written by the catalogue keeper.
@@ -60,10 +62,11 @@ impl Period {
 }
 
 impl Cause {
-    fn key(self) -> Vec<u8> {
+    pub(super) fn key(self) -> Vec<u8> {
         let name = match self {
             Self::HistoryOff => "history_off",
             Self::HistoryDeleted => "history_deleted",
+            Self::HistoryDamaged => "history_damaged",
             Self::ArchiveOff => "archive_off",
             Self::ArchiveExpired => "archive_expired",
             Self::StoreReplaced => "store_replaced",
@@ -157,6 +160,7 @@ mod tests {
         for (cause, periods) in [
             (Cause::HistoryOff, vec![]),
             (Cause::HistoryDeleted, vec![Period { seqs: None, ..ended }]),
+            (Cause::HistoryDamaged, vec![Period { seqs: None, ..ended }]),
             (Cause::ArchiveOff, vec![ended, direct]),
             (Cause::ArchiveExpired, vec![ended]),
             (Cause::StoreReplaced, vec![ended]),

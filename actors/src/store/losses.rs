@@ -28,7 +28,7 @@ pub(crate) const UNVERIFIED: &str = "quarantine_expired";
 pub(crate) const ABANDONED: &str = "catch_up_abandoned";
 pub(crate) const UNLISTED: &str = "catch_up_gap";
 
-/// The kind under which dead letters are dismissed.
+/// The kind under which releases up to 0.3.0 dismissed dead letters.
 pub(crate) const DEAD: &str = "dead_letters";
 
 /// Identifies a loss or a dismissal. The source is first, so that an erase finds the rows of a tenant's sources.
@@ -177,14 +177,17 @@ impl Losses {
 }
 
 /// Returns `None` for a corrupt row.
-fn read<T: DeserializeOwned>(store: &StoreHandle, key: &[u8]) -> Result<Option<T>, KvError> {
+pub(super) fn read<T: DeserializeOwned>(
+    store: &StoreHandle,
+    key: &[u8],
+) -> Result<Option<T>, KvError> {
     match store.get(Cf::Default, key) {
         Err(error) if error.class == FailureClass::Corruption => Ok(None),
         stored => Ok(stored?.and_then(|value| serde_json::from_slice(&value).ok())),
     }
 }
 
-fn read_all<T: DeserializeOwned + Default>(
+pub(super) fn read_all<T: DeserializeOwned + Default>(
     store: &dyn Moment,
     prefix: &[u8],
 ) -> Result<BTreeMap<Key, T>, KvError> {

@@ -24,6 +24,7 @@ pub(crate) mod losses;
 pub(crate) mod new_store;
 mod not_open;
 mod offline;
+pub(crate) mod owed;
 mod paging;
 pub mod ready;
 mod recount;
@@ -38,6 +39,7 @@ mod row_writer;
 mod schedule;
 mod state;
 mod unarchived;
+pub(crate) mod uptime;
 
 use std::sync::Arc;
 
@@ -48,7 +50,7 @@ pub(crate) use budget::SpaceBudget;
 pub(crate) use changes::Changes;
 pub use config::StoreConfig;
 #[doc(hidden)]
-pub use damage::salvage_loss;
+pub use damage::{salvage_history_gap, salvage_loss};
 pub(crate) use format::check_families;
 pub use format::{check_current, format_of};
 pub use handle::{Lease, OpenNotes, StoreFailure, StoreHandle, StoreState};

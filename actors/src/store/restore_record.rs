@@ -31,6 +31,11 @@ pub(crate) struct Window {
 }
 
 impl Window {
+    /// The length without the margins for the clocks, in milliseconds.
+    pub(crate) const fn inner_ms(&self) -> u64 {
+        self.to_ms.saturating_sub(self.from_ms).saturating_sub(2 * MARGIN_MS)
+    }
+
     fn around(at_ms: u64, margin_ms: u64) -> Self {
         Self { from_ms: at_ms.saturating_sub(margin_ms), to_ms: at_ms.saturating_add(margin_ms) }
     }
@@ -278,7 +283,7 @@ impl RestoreRecord {
 
     /// The window for which providers must resend. Hooks from the archive do not narrow it: the archive has no quarantined
     /// hooks, and another host may have accepted hooks in the same period.
-    fn resend(&self, log: &LogFacts) -> Option<Window> {
+    pub(crate) fn resend(&self, log: &LogFacts) -> Option<Window> {
         let unbounded = log.is_gap_since_backup.then(Window::default);
         let since_backup = self.window.or(unbounded).filter(|_| !self.is_closed(log));
         since_backup.into_iter().chain(log.gap).reduce(Window::union)
@@ -293,7 +298,7 @@ impl RestoreRecord {
         self.search.as_ref().is_some_and(|search| !search.is_complete)
     }
 
-    fn advice(&self, log: &LogFacts) -> String {
+    pub(crate) fn advice(&self, log: &LogFacts) -> String {
         let mut advice = self.resend(log).map_or_else(
             || {
                 if log.is_replaying {
@@ -400,15 +405,17 @@ pub struct RestoreHealth {
     pub is_archive_pending: bool,
     /// That period, after those of earlier restores.
     pub(crate) windows: Vec<Window>,
-    pub(crate) advice: String,
+    pub advice: String,
     pub(crate) fallback_advice: Option<String>,
     pub(crate) unsure_deliveries: u64,
     pub(crate) restored_at_ms: u64,
+    /// The periods that the intake log has closed, oldest first.
+    pub(crate) unconfirmed: Vec<Window>,
 }
 
 impl RestoreHealth {
     /// Returns `None` if the store has no report.
-    pub(crate) fn read(store: &StoreHandle) -> Result<Option<Self>, KvError> {
+    pub fn read(store: &StoreHandle) -> Result<Option<Self>, KvError> {
         let (record, log) = (RestoreRecord::read(store)?, LogFacts::read(store)?);
         Ok(record.window.or(log.gap).map(|_| Self {
             resend_until_ms: record.resend(&log).map(|window| window.to_ms),
@@ -418,6 +425,7 @@ impl RestoreHealth {
             fallback_advice: record.fallback.map(fallback_advice),
             unsure_deliveries: record.unsure_deliveries + log.unsure_deliveries,
             restored_at_ms: record.restored_at_ms.unwrap_or(0),
+            unconfirmed: record.unconfirmed(&log),
         }))
     }
 }

@@ -56,8 +56,8 @@ impl Tree {
     }
 
     fn monitor(&self) -> Option<ChildSpec> {
-        let handles = self.handles.clone();
-        let make = move || (Monitor, handles.clone());
+        let args = (self.handles.clone(), Arc::clone(&self.ports.engine));
+        let make = move || (Monitor, args.clone());
         let is_monitored = self.options.health.is_monitored && !self.options.is_draining;
         is_monitored.then(|| ChildSpec::new("health", STOP_MONITOR, &Slot::default(), make))
     }

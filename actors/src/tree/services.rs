@@ -541,7 +541,10 @@ impl Tree {
         let args = BacklogCounterArgs {
             clock: Arc::clone(&self.ports.clock),
             store: self.handles.store.clone(),
-            handle: self.handles.backlogs.clone(),
+            handle: self
+                .handles
+                .backlogs
+                .measuring(&self.handles.quarantine, self.options.health.late_after),
         };
         let slot = self.handles.backlogs.slot().clone();
         ChildSpec::new("backlog_counter", Shutdown::Stop(STOP_BACKLOG_COUNTER), &slot, move || {

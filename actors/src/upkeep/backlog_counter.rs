@@ -1,4 +1,4 @@
-//! Counts the backlog of each sink on request, for the health.
+//! Counts the backlog of each sink and the quarantine of each source on request, for the health.
 //!
 //! A count reads every unfinished row. So that a large backlog costs a bounded share of a core, a slow count is reused
 //! for a multiple of its duration, and callers that cannot wait get the previous one. An unchanged store is not read again.
@@ -14,7 +14,9 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use crate::dispatch::inspect::backlog::Backlogs;
+use crate::dispatch::inspect::backlog::{Backlogs, Scope};
+use crate::edge::QuarantineHandle;
+use crate::model::units::millis;
 use crate::ports::Clock;
 use crate::store::{Changes, StoreHandle};
 use crate::supervision::{Crash, Slot, told_to_crash};
@@ -33,6 +35,9 @@ pub enum BacklogCounterMsg {
     Count(RpcReplyPort<()>),
     /// Panic, for a drill.
     Crash,
+    /// Count now, and then reply.
+    #[doc(hidden)]
+    Recount(RpcReplyPort<()>),
 }
 
 impl Crash for BacklogCounterMsg {
@@ -56,11 +61,23 @@ struct Published {
 pub struct BacklogHandle {
     slot: Slot<BacklogCounterMsg>,
     last: watch::Sender<Published>,
+    pen: Option<QuarantineHandle>,
+    late_after: Duration,
 }
 
 impl BacklogHandle {
     pub fn slot(&self) -> &Slot<BacklogCounterMsg> {
         &self.slot
+    }
+
+    /// Returns the handle for the actor's arguments.
+    pub(crate) fn measuring(&self, pen: &QuarantineHandle, late_after: Duration) -> Self {
+        Self { pen: Some(pen.clone()), late_after, ..self.clone() }
+    }
+
+    /// Replaces even a slow count, and waits up to `limit` for that.
+    pub(crate) async fn recount(&self, limit: Duration) {
+        let _ = timeout(limit, self.slot.call(BacklogCounterMsg::Recount)).await;
     }
 
     /// Requests a new count, and returns the latest one that has succeeded. Waits up to `limit`, unless counts are slow.
@@ -97,7 +114,7 @@ pub struct BacklogCounterState {
     args: BacklogCounterArgs,
     next_count: Instant,
     /// Read before the last count that succeeded.
-    counted: Option<Changes>,
+    counted: Option<(Changes, Scope)>,
 }
 
 pub struct BacklogCounter;
@@ -128,6 +145,10 @@ impl Actor for BacklogCounter {
                 }
                 let _ = reply.send(());
             }
+            BacklogCounterMsg::Recount(reply) => {
+                state.count().await;
+                let _ = reply.send(());
+            }
             BacklogCounterMsg::Crash => told_to_crash(),
         }
         Ok(())
@@ -138,7 +159,9 @@ impl BacklogCounterState {
     async fn count(&mut self) {
         let BacklogCounterArgs { clock, store, handle } = &self.args;
         let (began, now_ms, changes) = (Instant::now(), clock.now_ms(), store.changes());
-        if self.counted == Some(changes) {
+        let pen_version = handle.pen.as_ref().and_then(QuarantineHandle::version);
+        let scope = Scope { late_ms: millis(handle.late_after), pen_version };
+        if self.counted == Some((changes, scope)) {
             return handle.last.send_modify(|last| {
                 for counted in last.counted.iter_mut().map(Arc::make_mut) {
                     (counted.counted_at_ms, counted.counted_at) = (now_ms, began);
@@ -146,13 +169,13 @@ impl BacklogCounterState {
             });
         }
         let last = handle.last.borrow().counted.clone();
-        let count = store
-            .read_snapshot(move |store| Backlogs::count(store, (now_ms, began), last.as_deref()));
+        let count = store.read_snapshot(move |store| {
+            Backlogs::count(store, (now_ms, began), scope, last.as_deref())
+        });
         let (result, took) = (count.await, began.elapsed());
-        if took > SLOW {
-            self.next_count = Instant::now() + took * REUSE_FACTOR;
-        }
-        self.counted = result.is_ok().then_some(changes);
+        self.next_count = if took > SLOW { Instant::now() + took * REUSE_FACTOR } else { began };
+        let is_complete = result.as_ref().is_ok_and(|it| it.quarantined().is_ok());
+        self.counted = is_complete.then_some((changes, scope));
         handle.last.send_modify(|last| {
             last.reused_until = (took > SLOW).then_some(self.next_count);
             last.error = result.as_ref().err().map(ToString::to_string);

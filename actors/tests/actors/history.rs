@@ -9,6 +9,7 @@ use ankusa_actors::dispatch::{Purgeable, ReplayStep};
 use ankusa_actors::edge::{Answer, RequestHead};
 use ankusa_actors::history::{HistoryConfig, HistoryQuery, Outcome as Ended};
 use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::history::{End, Ending, FAMILY, HistoryKey};
@@ -222,6 +223,29 @@ async fn a_search_names_each_period_without_history() {
     query.since_ms = Some(ids[4].at_ms());
     assert!(admin.history(query, None, 1).await.unwrap().missing.is_empty());
     assert_eq!(in_gap(&admin, ids.try_into().unwrap()).await, [true, false, true, true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redelivered_hook_does_not_move_the_start_of_history() {
+    let mut rig = Rig::new();
+    let config = rig.bench.options.history.take();
+    let (node, _) = rig.start().await;
+    let (old, unrecorded) = (push(&node, "1").await, push(&node, "2").await);
+    assert!(node.stop(Duration::from_secs(60)).await);
+    rig.bench.options.history = config;
+    let (node, admin) = rig.start().await;
+    let recorded = push(&node, "3").await;
+    let fetched = node.handles().archive.fetch(old, LocalSearch::All).await;
+    let Ok(Fetched::Found(hook)) = fetched else { panic!("the hook is archived") };
+    admin.redeliver(&hook).await.unwrap();
+    secs(10).await;
+    for store in ["this release", "a release that recorded no gaps"] {
+        let start = admin.history(HistoryQuery::default(), None, 1).await.unwrap().oldest_at;
+        assert!(Some(unrecorded.at_ms()) < start && start <= Some(recorded.at_ms()), "{store}");
+        let mut batch = Batch::default();
+        batch.delete(Cf::Default, b"m:gap:history_off");
+        node.handles().store.apply(batch, Lane::Background).await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

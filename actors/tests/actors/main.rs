@@ -31,6 +31,7 @@ mod machine;
 mod memory_path;
 mod migrate;
 mod model_based;
+mod owed;
 mod pull;
 mod quarantine;
 mod queue_batcher;

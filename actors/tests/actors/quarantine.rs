@@ -394,7 +394,7 @@ async fn held_hooks_are_listed_newest_first_and_purged_oldest_first() {
     let entries = listed["entries"].as_array().unwrap();
     assert_eq!(entries.iter().map(at).collect::<Vec<_>>(), [4_000, 3_000]);
     let [newest, other] = &entries[..] else { panic!("two") };
-    let fields = ["id", "source_id", "tenant_id", "received_at", "reason", "size"];
+    let fields = ["id", "source_id", "tenant_id", "received_at", "reason", "message", "size"];
     assert_eq!(newest.as_object().unwrap().len(), fields.len());
     assert!(fields.iter().all(|field| newest.get(field).is_some()));
     assert_eq!((&newest["source_id"], &newest["tenant_id"]), (&json!("pen"), &json!("default")));

@@ -282,6 +282,18 @@ pub trait Engine: Send + Sync + 'static {
         SharedVolume::default()
     }
 
+    /// Returns the node's record of its uptime; empty if there is none, or if it cannot be read.
+    #[doc(hidden)]
+    async fn read_uptime(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    /// Overwrites that record in place, whether the database is open or closed. The default keeps none.
+    #[doc(hidden)]
+    async fn write_uptime(&self, _record: Vec<u8>, _needs_sync: bool) -> Result<(), KvError> {
+        Ok(())
+    }
+
     /// Creates the reserve file next to the database, with `bytes` allocated on disk; 0 deletes it. A reserve file of
     /// another size is replaced.
     ///

@@ -132,3 +132,11 @@ fn an_invalid_request_names_its_field() {
         assert_eq!(JobPatch::parse(&patch).unwrap_err().field, field);
     }
 }
+
+#[test]
+fn the_clock_error_is_stored_where_an_earlier_release_ignores_it() {
+    let mut job = ReplayJob::decode(&golden("new")).unwrap();
+    job.set_clock_error_ms(900_000);
+    assert!(job.encode().ends_with(b"\x77\x0eclock_error_ms\x62\x00\x0d\xbb\xa0"));
+    assert_eq!(ReplayJob::decode(&job.encode()).unwrap().clock_error_ms(), Some(900_000));
+}

@@ -19,6 +19,7 @@ archive: {retention_days: 30}
 history: {retention_days: 7, max_bytes: 2GiB}
 quarantine: {retention_days: 30, rate: 200, burst: 10000}
 dispatch: {retry: {max_elapsed_ms: 3d}}
+health: {critical_from: 1}
 wal: {type: dual}
 intake: {type: bucket, node_id: node-a, when_down: accept, max_record_bytes: 33MiB}
 backup: {enabled: true, signing_key: "${BACKUP_KEY}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}

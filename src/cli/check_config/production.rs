@@ -79,6 +79,11 @@ pub(super) fn run(config: &Config, text: &str, json: bool) -> ExitCode {
         durability(config, &mut findings);
         stores(config, &mut findings);
         queue(config, &mut findings);
+        findings.advice(
+            config.critical_from.is_none(),
+            "health.critical_from",
+            write_key("up to nine undelivered hooks are only a warning", "health", "critical_from"),
+        );
     }
     for (id, spec) in &config.sources {
         source(config, &child("sources", id), spec, &mut findings);

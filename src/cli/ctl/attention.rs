@@ -2,13 +2,21 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::health::{Incident, Severity, quoted};
 use clap::{Args, Subcommand};
+use console::{Color, Term, measure_text_width};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::super::print;
+use super::super::output::print_coloured;
 use super::call::{Call, with_query};
 use super::client::Client;
 use super::render::cell;
+
+/// The margin of an entry, which has its severity.
+const INDENT: &str = "             ";
+
+const HEALTHY: &str = "Nothing needs attention";
 
 #[derive(Debug, Args)]
 pub(super) struct AttentionArgs {
@@ -20,7 +28,7 @@ pub(super) struct AttentionArgs {
 enum AttentionVerb {
     /// Show the list. This is the default
     List,
-    /// Remove a loss or a rejection that you have seen from the list. It returns if it happens again
+    /// Remove an item that you have seen from the list. Deletes no hook. Any further hook raises the item again
     Dismiss {
         /// The id that the list shows, or a kind to dismiss every item of that kind
         id: String,
@@ -54,45 +62,109 @@ pub(super) fn elements(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
+/// The reply of `/v1/attention`.
+#[derive(Deserialize)]
+struct List {
+    items: Vec<Item>,
+    /// 0.3.0 and earlier have none.
+    incidents: Option<Vec<Incident>>,
+    unchecked: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Item {
+    severity: Severity,
+    title: String,
+    detail: String,
+    id: Option<String>,
+    #[serde(default)]
+    dismissible: bool,
+}
+
+impl From<Item> for Incident {
+    fn from(Item { severity, title, detail, id, dismissible }: Item) -> Self {
+        let (effects, dismiss) = (vec![detail], Vec::from_iter(id.filter(|_| dismissible)));
+        let (thing, next, view, items) = Default::default();
+        Self { severity, thing, title, effects, next, view, items, dismiss }
+    }
+}
+
+impl List {
+    fn read(list: &Value) -> Self {
+        Self::deserialize(list).unwrap_or_else(|why| Self::read(&unread(&why.to_string())))
+    }
+}
+
 /// Whether the list is complete, and has no critical item.
 pub(super) fn passes(list: &Value) -> bool {
-    let is_complete = list["unchecked"].as_array().is_some_and(Vec::is_empty);
-    is_complete && elements(&list["items"]).all(|item| item["severity"] != "critical")
+    let List { items, unchecked, .. } = List::read(list);
+    unchecked.is_empty() && items.iter().all(|item| item.severity != Severity::Critical)
 }
 
-/// Formats several lists as one, critical items first. Each list comes with the prefix of its lines.
+/// Prints a text that may have a list, with its severities in colour.
+pub(super) fn print(text: &str) -> ExitCode {
+    use Color::{Green, Red, Yellow};
+    print_coloured(
+        text,
+        &[("  critical ", Red), ("  warning ", Yellow), ("  unchecked ", Yellow), (HEALTHY, Green)],
+    )
+}
+
+/// Formats several lists as one, critical entries first. Each list comes with the prefix of its titles.
 pub(super) fn text<'a>(lists: impl IntoIterator<Item = (String, &'a Value)>) -> String {
-    let mut lines = Vec::new();
-    for (prefix, list) in lists {
-        for item in elements(&list["items"]) {
-            let [severity, title, detail, id] =
-                ["severity", "title", "detail", "id"].map(|it| cell(&item[it]));
-            let separator = if detail.is_empty() { "" } else { ". " };
-            let mut line = format!("  {severity:<9}  {prefix}{title}{separator}{detail}\n");
-            if item["dismissible"] == true {
-                line += &format!(
-                    "  {:<9}  To dismiss it: ankusa ctl attention dismiss {}\n",
-                    "",
-                    quoted(&id)
-                );
-            }
-            lines.push((u8::from(severity != "critical"), line));
-        }
-        let details: String = elements(&list["items"]).map(|item| cell(&item["detail"])).collect();
-        let unchecked = elements(&list["unchecked"]).map(cell).filter(|why| !details.contains(why));
-        lines.extend(unchecked.map(|why| (2, format!("  unchecked  {prefix}{why}\n"))));
-    }
-    if lines.is_empty() {
-        return "Nothing needs attention\n".to_owned();
-    }
-    lines.sort_by_key(|(rank, _)| *rank);
-    format!("Needs attention\n{}", lines.into_iter().map(|(_, line)| line).collect::<String>())
+    let width = Term::stdout().size_checked().map_or(usize::MAX, |(_, columns)| columns.into());
+    text_for(lists, width)
 }
 
-/// Quotes a word for a shell, if it needs that.
-fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "_-.:/".contains(it));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+fn text_for<'a>(lists: impl IntoIterator<Item = (String, &'a Value)>, width: usize) -> String {
+    let line = |label: &str, text: &str| {
+        let text = wrapped(&cell(&text.into()), width.saturating_sub(INDENT.len()));
+        format!("  {label:<9}  {text}\n")
+    };
+    let mut entries = Vec::new();
+    for (prefix, list) in lists {
+        let List { items, incidents, mut unchecked } = List::read(list);
+        unchecked.retain(|why| !items.iter().any(|item| item.detail.contains(why)));
+        for it in incidents.unwrap_or_else(|| items.into_iter().map(Incident::from).collect()) {
+            let rank = u8::from(it.severity != Severity::Critical);
+            let mut entry = line(it.severity.name(), &format!("{prefix}{}", it.title));
+            let next = (!it.next.is_empty()).then(|| format!("Next: {}", it.next));
+            let commands = it
+                .dismiss
+                .iter()
+                .map(|id| format!("`ankusa ctl attention dismiss {}`", quoted(id)));
+            let dismiss = commands.filter(|command| !it.next.contains(command));
+            let texts = it.effects.into_iter().filter(|it| !it.is_empty()).chain(next);
+            let texts = texts.chain(dismiss.map(|command| format!("To dismiss: {command}")));
+            entry.extend(texts.map(|text| line("", &text)));
+            entries.push((rank, entry));
+        }
+        let unchecked = unchecked.iter().map(|why| format!("{prefix}{why}"));
+        entries.extend(unchecked.map(|why| (2, line("unchecked", &why))));
+    }
+    if entries.is_empty() {
+        return format!("{HEALTHY}\n");
+    }
+    entries.sort_by_key(|(rank, _)| *rank);
+    format!("Needs attention\n{}", entries.into_iter().map(|(_, it)| it).collect::<String>())
+}
+
+/// Breaks a text between words, but not within a command, which people copy.
+fn wrapped(text: &str, width: usize) -> String {
+    let (mut lines, mut is_command) = (Vec::<String>::new(), false);
+    let words = text.split(|it| {
+        is_command ^= it == '`';
+        it == ' ' && !is_command
+    });
+    for word in words {
+        match lines.last_mut() {
+            Some(line) if measure_text_width(line) + measure_text_width(word) < width => {
+                line.extend([" ", word])
+            }
+            Some(_) | None => lines.push(word.to_owned()),
+        }
+    }
+    lines.join(&format!("\n{INDENT}"))
 }
 
 #[cfg(test)]
@@ -109,9 +181,17 @@ mod tests {
         let (mut a, b) =
             (list("warning", "", &["No scope"]), list("critical", "x\n\u{1b}[2J", &[]));
         a["items"][0]["dismissible"] = json!(true);
-        let expected = "Needs attention\n  critical   b: Title. x\\n\\u{1b}[2J\n  warning    a: Title\n             \
-                        To dismiss it: ankusa ctl attention dismiss 'a:/$b'\n  unchecked  a: No scope\n";
-        assert_eq!(text([("a: ".to_owned(), &a), ("b: ".to_owned(), &b)]), expected);
+        let expected = "Needs attention\n  critical   b: Title\n             x\\n\\u{1b}[2J\n  warning    a: Title\n             \
+                        To dismiss: `ankusa ctl attention dismiss 'a:/$b'`\n  unchecked  a: No scope\n";
+        let lists = [("a: ".to_owned(), &a), ("b: ".to_owned(), &b)];
+        assert_eq!(text_for(lists, usize::MAX), expected);
+    }
+
+    #[test]
+    fn a_terminal_gets_short_lines_with_intact_commands() {
+        let list = list("critical", "Repair it, and run `ankusa ctl retry`.", &[]);
+        let text = text_for([(String::new(), &list)], 40);
+        assert!(text.ends_with(&format!("and run\n{INDENT}`ankusa ctl retry`.\n")), "{text}");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use ankusa_actors::model::backup::BackupId;
 use ankusa_actors::model::input::duration_ms;
 use clap::Subcommand;
 use hyper::Method;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::backup::{bytes_bar, parse_id, show, show_list, show_verification};
@@ -14,6 +15,7 @@ use super::client::Client;
 use super::confirm::{Confirm, Plan, counted};
 use super::jobs::{last_line, object, request};
 use super::render;
+use super::reply::{self, Reply};
 use crate::config::sections::backup::MAX_KEEP_MS;
 
 #[derive(Debug, Subcommand)]
@@ -48,6 +50,13 @@ pub(super) enum BackupVerb {
     },
 }
 
+#[derive(Deserialize)]
+struct Listed {
+    id: BackupId,
+    #[serde(default)]
+    diverged: bool,
+}
+
 fn parse_keep(text: &str) -> Result<u64, String> {
     let keep_ms = Some(duration_ms(text)?).filter(|ms| (1..=MAX_KEEP_MS).contains(ms));
     keep_ms.ok_or_else(|| format!("{text:?} must be more than 0 and at most 1000d"))
@@ -70,12 +79,9 @@ async fn confirm(
                 return Ok(Some(ExitCode::FAILURE));
             };
             let listed = Value::Object(object(listed).await?);
-            let rows = listed["backups"].as_array().into_iter().flatten();
-            let mut diverged: Vec<_> = rows.filter(|row| row["diverged"] == true).collect();
-            diverged.retain(|row| ids.is_empty() || ids.iter().any(|id| row["id"] == json!(id)));
-            if let Some(id) =
-                ids.iter().find(|id| diverged.iter().all(|row| row["id"] != json!(id)))
-            {
+            let mut diverged: Vec<Reply<Listed>> = reply::read(&listed["backups"])?;
+            diverged.retain(|row| row.diverged && (ids.is_empty() || ids.contains(&row.id)));
+            if let Some(id) = ids.iter().find(|id| diverged.iter().all(|row| row.id != **id)) {
                 return Err(format!(
                     "{id} is not a diverged backup in a target that can be listed, so nothing was deleted; \
                      see `ankusa ctl backup list`"
@@ -146,7 +152,7 @@ pub(super) async fn run(
         | BackupVerb::Status
         | BackupVerb::TakeOver { .. }
         | BackupVerb::Discard { .. } => show(&report, json),
-        BackupVerb::List => show_list(&report, json),
-        BackupVerb::Verify => show_verification(&report, json),
+        BackupVerb::List => show_list(&report, json)?,
+        BackupVerb::Verify => show_verification(&report, json)?,
     })
 }

@@ -10,6 +10,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response, StatusCode};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use url::form_urlencoded::{Serializer, byte_serialize};
 
@@ -120,6 +121,11 @@ impl Call {
 
     /// Sends the request and returns the response object or an error message.
     pub(super) async fn object(&self, client: &Client) -> Result<Map<String, Value>, String> {
+        self.fetch(client).await
+    }
+
+    /// Like [`Self::object`]. A response that lacks a required field of `T` is an error.
+    pub(super) async fn fetch<T: DeserializeOwned>(&self, client: &Client) -> Result<T, String> {
         let (status, body) = self.read(self.send(client).await?).await?;
         if !status.is_success() {
             return Err(render::refusal(

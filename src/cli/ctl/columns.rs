@@ -11,7 +11,7 @@ const MAX_PADDING: usize = 1_000;
 const MIN_TEXT_WIDTH: usize = 20;
 
 /// The columns that a narrow terminal omits first, in this order.
-const OMITTED_FIRST: [&str; 18] = [
+const OMITTED_FIRST: [&str; 23] = [
     "CONTENT TYPE",
     "SEQ",
     "SIZE",
@@ -30,7 +30,15 @@ const OMITTED_FIRST: [&str; 18] = [
     "DEAD LETTERED AT",
     "BREAKER",
     "DEDUPE KEY",
+    "EVENT TYPE",
+    "P50",
+    "SUCCESS",
+    "DUPLICATE",
+    "LAST REJECTION",
 ];
+
+/// The counts of undelivered hooks, which are omitted last.
+const OMITTED_LAST: [&str; 4] = ["DEAD", "QUARANTINED", "REJECTED", "BACKLOG"];
 
 /// The same for a list of hooks with their outcomes, which keeps the time and the outcome.
 const OMITTED_FIRST_OF_SEARCH: [&str; 6] =
@@ -92,7 +100,13 @@ fn within(table: &[Vec<String>], limit: usize) -> String {
     {
         let position =
             |name: &&str| columns.iter().position(|it| it.index > 0 && it.heading == *name);
-        let omitted = order.iter().find_map(position).unwrap_or(columns.len() - 2);
+        let last = columns.len() - 1;
+        // In a table with such counts, the final text goes before the columns that identify a row.
+        let kept =
+            columns.iter().position(|it| OMITTED_LAST.contains(&it.heading)).unwrap_or(1).max(1);
+        let mut others = (kept..last).rev().chain([last]).chain((1..kept).rev());
+        let other = others.find(|at| !OMITTED_LAST.contains(&columns[*at].heading));
+        let omitted = order.iter().find_map(position).or(other).unwrap_or(last - 1);
         columns.remove(omitted);
     }
     let needed = columns.iter().map(|it| it.min_width).sum::<usize>() + gaps(columns.len());
@@ -127,6 +141,15 @@ mod tests {
         let text = aligned(&table(&[&[&long, "a"], &["y", "b"]]));
         let lengths: Vec<usize> = text.lines().map(str::len).collect();
         assert_eq!(lengths, [100_003, MAX_PADDING + 3]);
+    }
+
+    #[test]
+    fn the_counts_of_undelivered_hooks_stay() {
+        let (id, text) = ("i".repeat(20), "t".repeat(40));
+        let headings =
+            ["SOURCE ID", "SINK", "STATE", "OLDEST", "QUARANTINED", "DEAD", "LAST ERROR"];
+        let text = within(&table(&[&headings, &[&id, &id, "failing", "1m", "2", "3", &text]]), 80);
+        assert!(text.contains("STATE") && text.contains("QUARANTINED  DEAD"), "{text}");
     }
 
     #[test]

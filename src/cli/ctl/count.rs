@@ -1,11 +1,11 @@
 //! Counts the hooks that a replay or a purge would select, for `--dry-run`.
-//!
-//! A selection has the fields of a request for a replay job. For dead letters it can also have `tenant_id` and `reason`.
 
 use std::collections::HashSet;
 
+use ankusa_actors::admin::QuarantineList;
 use ankusa_actors::model::replay::JobKind;
 use hyper::StatusCode;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::http::read_body;
@@ -42,97 +42,127 @@ pub(super) async fn check(client: &Client, request: &Value) {
     print_error(format_args!("warning: cannot check the request: {why}"));
 }
 
-/// Returns `None` for lifecycle events, which the node does not list.
-pub(super) async fn matches(client: &Client, selection: &Value) -> Result<Option<u64>, String> {
-    match selection["kind"].as_str().and_then(JobKind::parse) {
-        Some(JobKind::Dlq) => dead_letters(client, selection).await.map(Some),
-        Some(JobKind::Quarantine) => quarantined(client, selection).await.map(Some),
-        Some(JobKind::Archive) => {
-            let names = [
-                ("source_id", "source_id"),
-                ("since", "from"),
-                ("until", "to"),
-                ("filter", "filter"),
+/// The fields of a request for a replay job, and those that only `ctl dlq` has.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Selection {
+    pub(super) kind: Option<JobKind>,
+    pub(super) source_id: Option<String>,
+    pub(super) id: Option<String>,
+    #[serde(alias = "from")]
+    pub(super) since: Option<u64>,
+    /// A time, or `now`. Like the job, that includes the hooks from before a step of the clock.
+    #[serde(alias = "to")]
+    pub(super) until: Value,
+    pub(super) filter: Option<String>,
+    pub(super) sinks: Vec<Value>,
+    pub(super) tenant_id: Option<String>,
+    pub(super) reason: Option<String>,
+    /// A sink that need not exist.
+    pub(super) gone_sink: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct DeadLetters {
+    total: i64,
+    entries: Vec<DeadLetter>,
+    next_cursor: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct DeadLetter {
+    id: Option<String>,
+    source_id: Option<String>,
+    sink: Option<String>,
+}
+
+fn text(ms: Option<u64>) -> Option<String> {
+    ms.map(|ms| ms.to_string())
+}
+
+impl Selection {
+    pub(super) fn of(request: &Value) -> Result<Self, String> {
+        Self::deserialize(request).map_err(|error| error.to_string())
+    }
+
+    /// Returns `None` for lifecycle events, which the node does not list.
+    pub(super) async fn count(&self, client: &Client) -> Result<Option<u64>, String> {
+        match self.kind {
+            Some(JobKind::Dlq) => self.dead_letters(client).await.map(Some),
+            Some(JobKind::Quarantine) => self.quarantined(client).await.map(Some),
+            Some(JobKind::Archive) => {
+                let query = [
+                    ("source_id", self.source_id.clone()),
+                    ("since", text(self.since)),
+                    ("until", text(self.until.as_u64())),
+                    ("filter", self.filter.clone()),
+                    ("archived_only", Some("true".to_owned())),
+                ];
+                let given = query.into_iter().filter_map(|(name, value)| Some((name, value?)));
+                export::count(client, given.collect()).await.map(Some)
+            }
+            Some(JobKind::Lifecycle) | None => Ok(None),
+        }
+    }
+
+    pub(super) async fn dead_letters(&self, client: &Client) -> Result<u64, String> {
+        let (since, until) = (text(self.since), text(self.until.as_u64()));
+        // The total in a listing takes only the tenant into account.
+        let narrowing = [&self.source_id, &self.id, &since, &until, &self.reason];
+        let uses_total = narrowing.iter().all(|it| it.is_none()) && self.sinks.is_empty();
+        let mut sinks =
+            if self.sinks.is_empty() { Vec::new() } else { known_sinks(client, None).await? };
+        sinks.retain(|sink| self.sinks.iter().any(|it| sink.matches(it)));
+        let is_selected = |dead: &&DeadLetter| {
+            let own = dead.source_id.as_ref().zip(dead.sink.as_ref());
+            let has_sink =
+                sinks.iter().any(|it| own == Some((&it.entry.source_id, &it.entry.sink)));
+            (self.sinks.is_empty() || has_sink || self.gone_sink == dead.sink)
+                && (self.id.is_none() || self.id == dead.id)
+        };
+        let (mut matched, mut cursor) = (0, None);
+        loop {
+            let query = [
+                ("source_id", self.source_id.clone()),
+                ("tenant_id", self.tenant_id.clone()),
+                ("since", since.clone()),
+                ("until", until.clone()),
+                ("reason", self.reason.clone()),
+                ("limit", Some(if uses_total { 1 } else { PAGE_ROWS }.to_string())),
+                ("cursor", cursor),
             ];
-            let given = names.map(|(name, field)| text(&selection[field]).map(|it| (name, it)));
-            // Like the job, include the hooks from before a step of the clock.
-            let given =
-                given.into_iter().flatten().filter(|(name, it)| *name != "until" || it != "now");
-            let parameters = given.chain([("archived_only", "true".to_owned())]).collect();
-            export::count(client, parameters).await.map(Some)
-        }
-        Some(JobKind::Lifecycle) | None => Ok(None),
-    }
-}
-
-fn text(value: &Value) -> Option<String> {
-    value.as_str().map(str::to_owned).or_else(|| value.as_u64().map(|number| number.to_string()))
-}
-
-fn has_selected_id(entry: &Value, selection: &Value) -> bool {
-    selection["id"].is_null() || selection["id"] == entry["id"]
-}
-
-pub(super) async fn dead_letters(client: &Client, selection: &Value) -> Result<u64, String> {
-    // The total in a listing takes only the tenant into account.
-    let narrowing = ["source_id", "id", "since", "until", "reason", "sinks"];
-    let uses_total = narrowing.iter().all(|name| selection[*name].is_null());
-    let mut sinks = None;
-    if let Some(typed) = selection["sinks"].as_array() {
-        let mut known = known_sinks(client, None).await?;
-        known.retain(|sink| typed.iter().any(|it| sink.matches(it)));
-        sinks = Some(known);
-    }
-    let is_selected = |entry: &&Value| {
-        let has_sink = sinks.as_ref().is_none_or(|sinks| {
-            sinks.iter().any(|sink| sink.source == entry["source_id"] && sink.id == entry["sink"])
-        });
-        (has_sink || selection["gone_sink"] == entry["sink"]) && has_selected_id(entry, selection)
-    };
-    let field = |name: &'static str| (name, text(&selection[name]));
-    let (mut matched, mut cursor) = (0, None);
-    loop {
-        let query = [
-            field("source_id"),
-            field("tenant_id"),
-            field("since"),
-            field("until"),
-            field("reason"),
-            ("limit", Some(if uses_total { 1 } else { PAGE_ROWS }.to_string())),
-            ("cursor", cursor),
-        ];
-        let page = Value::Object(Call::get(with_query("/v1/dlq", query)).object(client).await?);
-        if uses_total {
-            return Ok(page["total"].as_u64().unwrap_or(0));
-        }
-        let entries = page["entries"].as_array().into_iter().flatten();
-        matched += entries.filter(is_selected).count() as u64;
-        cursor = text(&page["next_cursor"]);
-        if cursor.is_none() {
-            return Ok(matched);
+            let page: DeadLetters = Call::get(with_query("/v1/dlq", query)).fetch(client).await?;
+            // A wrong counter can be negative.
+            if uses_total && let Ok(total) = u64::try_from(page.total) {
+                return Ok(total);
+            }
+            matched += page.entries.iter().filter(is_selected).count() as u64;
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                return Ok(matched);
+            }
         }
     }
-}
 
-/// The listing has no cursor, so each page ends at the time of the previous page's oldest hook.
-async fn quarantined(client: &Client, selection: &Value) -> Result<u64, String> {
-    let (mut ids, mut until) = (HashSet::new(), text(&selection["until"]));
-    loop {
-        let query = [
-            ("source_id", text(&selection["source_id"])),
-            ("since", text(&selection["since"])),
-            ("until", until.clone()),
-            ("limit", Some(PAGE_ROWS.to_string())),
-        ];
-        let call = Call::get(with_query("/v1/quarantine", query));
-        let page = Value::Object(call.object(client).await?);
-        let entries = page["entries"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let selected = entries.iter().filter(|entry| has_selected_id(entry, selection));
-        ids.extend(selected.filter_map(|entry| text(&entry["id"])));
-        let oldest = entries.last().and_then(|entry| text(&entry["received_at"]));
-        if entries.len() < PAGE_ROWS || oldest.is_none() || oldest == until {
-            return Ok(ids.len() as u64);
+    /// The listing has no cursor, so each page ends at the time of the previous page's oldest hook.
+    async fn quarantined(&self, client: &Client) -> Result<u64, String> {
+        let (mut ids, mut until) = (HashSet::new(), self.until.as_u64());
+        loop {
+            let query = [
+                ("source_id", self.source_id.clone()),
+                ("since", text(self.since)),
+                ("until", text(until)),
+                ("limit", Some(PAGE_ROWS.to_string())),
+            ];
+            let call = Call::get(with_query("/v1/quarantine", query));
+            let QuarantineList { entries, .. } = call.fetch(client).await?;
+            let selected = entries.iter().filter(|entry| self.id.is_none() || self.id == entry.id);
+            ids.extend(selected.filter_map(|entry| entry.id.clone()));
+            let oldest = entries.last().and_then(|entry| entry.received_at);
+            if entries.len() < PAGE_ROWS || oldest.is_none() || oldest == until {
+                return Ok(ids.len() as u64);
+            }
+            until = oldest;
         }
-        until = oldest;
     }
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
+use ankusa_actors::admin::SinkEntry;
 use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Map, Value, json};
@@ -12,8 +13,9 @@ use super::super::{print, print_error};
 use super::call::{Call, LONG_LIMIT, PageArgs, with_query};
 use super::client::Client;
 use super::jobs::{object, request, show};
-use super::named::{Named, sinks_of};
+use super::named::{KnownSink, Named, sinks_of};
 use super::render::{self, Shape};
+use super::reply;
 
 /// The fields in the tables. `--json` has all of them.
 const DELIVERY_COLUMNS: [&str; 8] =
@@ -163,9 +165,7 @@ fn take_cursor(response: &mut Map<String, Value>) -> Option<String> {
 
 /// Formats the rows under `key` as a table of these columns.
 fn table(key: &'static str, rows: &[Value], columns: &[&str]) -> String {
-    let row = |row: &Value| -> Value {
-        columns.iter().map(|name| ((*name).to_owned(), row[*name].clone())).collect()
-    };
+    let row = |row| render::pick(row, columns);
     render::answer(Shape::Rows(key), &json!({key: rows.iter().map(row).collect::<Vec<_>>()}))
 }
 
@@ -257,46 +257,42 @@ pub(super) async fn sinks(
 
 /// Returns the key that sorts the worst sink first.
 pub(super) fn severity(sink: &Value) -> impl Ord + use<> {
-    let state = TROUBLE.iter().position(|it| sink["state"] == *it).unwrap_or(TROUBLE.len());
-    let [dead, backlog] = ["dead", "backlog"].map(|name| sink[name].as_u64().unwrap_or(0));
-    let [attempts, succeeded] =
-        ["attempts", "succeeded"].map(|name| sink["recent"][name].as_u64().unwrap_or(0));
-    let failed_percent = (attempts.saturating_sub(succeeded) * 100).checked_div(attempts);
-    (state, Reverse(dead), Reverse(failed_percent.unwrap_or(0)), Reverse(backlog))
+    let sink: SinkEntry = reply::read(sink).unwrap_or_default();
+    let state = TROUBLE.iter().position(|it| sink.state == *it).unwrap_or(TROUBLE.len());
+    let failed_percent = sink
+        .recent
+        .map_or(0, |it| it.attempts.saturating_sub(it.succeeded) * 100 / it.attempts.max(1));
+    (state, Reverse((sink.dead.unwrap_or(0), failed_percent, sink.backlog.unwrap_or(0))))
 }
 
 /// Formats the sinks, the worst first, followed by the last response of each failing one.
 pub(super) fn sink_table(mut sinks: Vec<Value>) -> String {
     let mut responses = String::new();
-    sinks.sort_by_key(severity);
+    sinks.sort_by_cached_key(severity);
     for sink in &mut sinks {
-        let [succeeded, attempts, p50_ms] =
-            ["succeeded", "attempts", "p50_ms"].map(|name| sink["recent"][name].as_u64());
-        sink["success"] = json!(
-            succeeded.zip(attempts).map(|(some, all)| format!("{}%", 100 * some / all.max(1)))
-        );
-        sink["p50"] = json!(p50_ms.map(render::age));
-        sink["oldest"] = json!(sink["oldest_age_ms"].as_u64().map(render::age));
+        let entry: SinkEntry = reply::read(sink).unwrap_or_default();
+        let success =
+            entry.recent.map(|it| format!("{}%", 100 * it.succeeded / it.attempts.max(1)));
+        let p50 = entry.recent.map(|it| render::age(it.p50_ms.into()));
+        let oldest = entry.oldest_age_ms.map(render::age);
+        [sink["success"], sink["p50"], sink["oldest"]] = [success, p50, oldest].map(Value::from);
         for name in PULL_COLUMNS {
-            sink[name] = sink["pull"][name].clone();
+            sink[name] = entry.pull[name].clone();
         }
-        if sink["state"] == "failing" && !sink["last_response"].is_null() {
+        if entry.state == "failing" && entry.last_response.is_some() {
             let [source, id, response] =
                 ["source_id", "sink", "last_response"].map(|name| render::cell(&sink[name]));
             let node = sink["node"].as_str().map(|node| format!("{node}: ")).unwrap_or_default();
             responses += &format!("{node}last response to {source} {id}: {response}\n");
         }
     }
-    let node = sinks.iter().any(|sink| !sink["node"].is_null()).then_some("node");
-    let has_filters = sinks.iter().any(|sink| !sink["selected"].is_null());
+    let used = |name: &'static str| sinks.iter().any(|sink| !sink[name].is_null()).then_some(name);
     let mut columns: Vec<_> =
-        node.into_iter().chain(SINK_COLUMNS).chain(has_filters.then_some("selected")).collect();
+        used("node").into_iter().chain(SINK_COLUMNS).chain(used("selected")).collect();
     if sinks.iter().any(|sink| sink["type"] == "pull") {
         columns.extend(PULL_COLUMNS);
     }
-    columns.extend(
-        Some("reduced_concurrency").filter(|name| sinks.iter().any(|sink| !sink[name].is_null())),
-    );
+    columns.extend(used("reduced_concurrency"));
     table("sinks", &sinks, &columns) + &responses
 }
 
@@ -311,21 +307,17 @@ pub(super) async fn retry(
 
 /// Returns the sources with an active sink that may have waiting deliveries; the count of a backlog can lag. Also returns
 /// the paused deliveries and the dead letters of the other sources, which no request will count.
-fn waiting_sources(report: &Value, only: Option<&str>) -> (BTreeSet<Option<String>>, [u64; 2]) {
-    let all = report["sinks"].as_array().into_iter().flatten().zip(sinks_of(report));
-    let selected = all.filter(|(_, known)| only.is_none_or(|typed| known.matches(&json!(typed))));
-    let selected: Vec<&Value> = selected.map(|(sink, _)| sink).collect();
-    let sinks = || selected.iter().copied();
-    let source = |sink: &Value| sink["source_id"].as_str().map(str::to_owned);
+fn waiting_sources(all: &[KnownSink], only: Option<&str>) -> (BTreeSet<Option<String>>, [u64; 2]) {
+    let selected = all.iter().filter(|it| only.is_none_or(|typed| it.matches(&json!(typed))));
+    let sinks = || selected.clone().map(|it| &it.entry);
     let sources: BTreeSet<_> = sinks()
-        .filter(|sink| sink["state"] != "paused" && sink["state"] != "disabled")
-        .filter(|sink| sink["backlog"] != 0 || sink["consecutive_failures"] != 0)
-        .map(source)
+        .filter(|sink| sink.state != "paused" && sink.state != "disabled")
+        .filter(|sink| sink.backlog != Some(0) || sink.consecutive_failures != Some(0))
+        .map(|sink| Some(sink.source_id.clone()))
         .collect();
-    let others = || sinks().filter(|sink| !sources.contains(&source(sink)));
-    let paused = others().filter(|sink| !sink["paused_at"].is_null());
-    let paused = paused.filter_map(|sink| sink["backlog"].as_u64()).sum();
-    let dead = others().filter_map(|sink| sink["dead"].as_u64()).sum();
+    let others = || sinks().filter(|sink| !sources.contains(&Some(sink.source_id.clone())));
+    let paused = others().filter_map(|sink| sink.paused_at.and(sink.backlog)).sum();
+    let dead = others().filter_map(|sink| sink.dead).sum();
     (sources, [paused, dead])
 }
 
@@ -341,10 +333,8 @@ pub(super) async fn retry_totals(
     let (mut sources, [paused, dead]) = if args.source.is_some() || args.id.is_some() {
         (BTreeSet::from([args.source.clone()]), [0, 0])
     } else {
-        waiting_sources(
-            &Value::Object(Call::get("/v1/sinks").object(client).await?),
-            args.sink.as_deref(),
-        )
+        let sinks = sinks_of(&Call::get("/v1/sinks").fetch(client).await?)?;
+        waiting_sources(&sinks, args.sink.as_deref())
     };
     let initial = [("breakers_closed", 0), ("made_due", 0), ("paused", paused), ("dead", dead)];
     let mut totals = Map::from_iter(initial.map(|(name, count)| (name.to_owned(), json!(count))));
@@ -405,7 +395,7 @@ mod tests {
                 "consecutive_failures": 0})
         });
         let expected = (BTreeSet::from([Some("a".to_owned())]), [4, 11]);
-        let report = json!({"sinks": sinks});
+        let report = sinks_of(&json!({"sinks": sinks})).unwrap();
         assert_eq!(waiting_sources(&report, None), expected);
         assert_eq!(waiting_sources(&report, Some("http:1")), (BTreeSet::new(), [3, 0]));
     }

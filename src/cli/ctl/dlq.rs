@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use ankusa_actors::model::ids::HookId;
+use ankusa_actors::model::replay::JobKind;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use hyper::Method;
@@ -12,11 +13,12 @@ use super::super::{print, print_error};
 use super::call::{Call, LONG_LIMIT, PageArgs, in_path, with_query};
 use super::client::Client;
 use super::confirm::{Confirm, Plan, counted};
+use super::count::Selection;
 use super::named::Named;
 use super::render::{self, Shape};
 use super::replays::hook_id;
 use super::time::TimeArg;
-use super::{chunked, count, warn_of_no_effect, with_newline};
+use super::{chunked, warn_of_no_effect, with_newline};
 
 /// Dead letters deleted per request: the most that the node allows.
 const REQUEST_ROWS: u32 = 10_000;
@@ -107,34 +109,33 @@ impl ReplayArgs {
         self.filter().target("/v1/dlq/replay", None, cursor) + &id + &sink.unwrap_or_default() + &to
     }
 
-    pub(super) fn selection(&self) -> Value {
-        let mut selection = self.filter().selection();
-        selection["id"] = json!(self.id.map(|id| id.to_string()));
-        selection["sinks"] = json!(self.sink.as_ref().map(|sink| [sink]));
-        if self.to_sink.is_some() {
-            selection["gone_sink"] = json!(self.sink);
+    pub(super) fn selection(&self) -> Selection {
+        Selection {
+            id: self.id.map(|id| id.to_string()),
+            sinks: self.sink.iter().map(|sink| json!(sink)).collect(),
+            gone_sink: self.sink.clone().filter(|_| self.to_sink.is_some()),
+            ..self.filter().selection()
         }
-        selection
     }
 
     async fn plan(&self, client: &Client) -> Result<Plan, String> {
-        let matched = count::dead_letters(client, &self.selection()).await?;
+        let matched = self.selection().dead_letters(client).await?;
         let action = format!("replay {}", counted(matched, "dead letter"));
         Ok(Plan::new(action, json!({"matched": matched})))
     }
 }
 
 impl DlqFilterArgs {
-    fn selection(&self) -> Value {
-        let [since, until] = [self.since, self.until].map(|time| time.map(|time| time.0));
-        json!({
-            "kind": "dlq",
-            "source_id": self.source,
-            "tenant_id": self.tenant,
-            "since": since,
-            "until": until,
-            "reason": self.reason,
-        })
+    fn selection(&self) -> Selection {
+        Selection {
+            kind: Some(JobKind::Dlq),
+            source_id: self.source.clone(),
+            tenant_id: self.tenant.clone(),
+            since: self.since.map(|time| time.0),
+            until: json!(self.until.map(|time| time.0)),
+            reason: self.reason.clone(),
+            ..Selection::default()
+        }
     }
 
     pub(super) fn target(&self, path: &str, limit: Option<u32>, cursor: Option<String>) -> String {
@@ -180,7 +181,7 @@ pub(super) async fn run(client: &Client, verb: &DlqVerb, json: bool) -> Result<E
 
 /// Counts the dead letters that match. Only the purge itself checks which of them are archived.
 async fn plan(client: &Client, filter: &DlqFilterArgs) -> Result<Plan, String> {
-    let matched = count::dead_letters(client, &filter.selection()).await?;
+    let matched = filter.selection().dead_letters(client).await?;
     let letters = counted(matched, "dead letter");
     let action = format!("delete {letters}, except those whose hooks are not archived");
     Ok(Plan::new(action, json!({"matched": matched})))

@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::history::Unreadable;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::input::format_instant;
 use bytes::Bytes;
@@ -21,7 +22,8 @@ use super::super::output::Stdout;
 use super::super::print_error;
 use super::call::{Call, LONG_LIMIT};
 use super::client::Client;
-use super::gaps::Undecided;
+use super::gaps::{Undecided, WithoutHistory};
+use super::reply::Reply;
 use super::search::Selection;
 use super::{gaps, render};
 
@@ -38,29 +40,22 @@ pub(super) struct ExportArgs {
     pub(super) selection: Selection,
 }
 
+/// A page of an export or a search. A search of history, and an older node, lack the members that have defaults.
 #[derive(Deserialize)]
-struct Page<'a> {
-    #[serde(borrow)]
-    hooks: Vec<&'a RawValue>,
-    next_cursor: Option<String>,
-    unreadable: Vec<Range>,
-    undecided: u64,
+pub(super) struct Page<Hook> {
+    pub(super) hooks: Vec<Hook>,
+    pub(super) next_cursor: Option<String>,
+    pub(super) unreadable: Vec<Reply<Unreadable>>,
+    pub(super) oldest_at: Option<u64>,
     #[serde(default)]
-    warnings: Vec<String>,
-    /// An older node lacks this and the following members.
+    pub(super) undecided: u64,
     #[serde(default)]
-    without_history: Value,
+    pub(super) warnings: Vec<String>,
+    pub(super) without_history: Option<WithoutHistory>,
     #[serde(default)]
-    missing: Vec<Value>,
+    pub(super) missing: Vec<Reply<Unreadable>>,
     #[serde(default)]
-    discarding_sources: Value,
-}
-
-#[derive(Deserialize)]
-struct Range {
-    from: u64,
-    to: u64,
-    reason: String,
+    pub(super) discarding_sources: Value,
 }
 
 #[derive(Deserialize)]
@@ -176,17 +171,18 @@ impl Export {
                 let error = serde_json::from_slice(&body).unwrap_or_default();
                 return Err(render::search_refusal(status, &error).into());
             }
-            let page: Page<'_> = serde_json::from_slice(&body)
+            let page: Page<&RawValue> = serde_json::from_slice(&body)
                 .map_err(|error| format!("cannot read the node's response: {error}"))?;
             self.write(&page.hooks).map_err(Failure::Output)?;
-            self.undecided.add(page.undecided, &page.without_history);
+            self.undecided.add(page.undecided, page.without_history);
             for warning in page.warnings {
                 if self.warnings.insert(warning.clone()) {
                     print_error(format_args!("warning: {warning}"));
                 }
             }
-            for Range { from, to, reason } in page.unreadable {
-                let [from, to] = [from, to].map(format_instant);
+            for range in page.unreadable {
+                let ([from, to], reason) =
+                    ([range.from, range.to].map(format_instant), &range.reason);
                 print_error(format_args!(
                     "{prefix}the export is incomplete: cannot read the hooks from {from} to {to}: {reason}"
                 ));
@@ -195,8 +191,8 @@ impl Export {
             cursor = page.next_cursor;
             if cursor.is_none() {
                 // Each page has those of the entire export.
-                gaps::report(&page.missing, |_| prefix.to_owned());
-                self.is_complete &= page.missing.iter().all(gaps::is_expired);
+                gaps::report(page.missing.iter().map(|gap| (prefix.to_owned(), &**gap)));
+                self.is_complete &= page.missing.iter().all(|gap| gaps::is_expired(gap));
                 gaps::report_discarding(prefix, &page.discarding_sources);
                 return Ok(());
             }

@@ -61,7 +61,7 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
         call(list).await.show(json, Responses::dead_letters)
     } else if let Verb::Dlq(DlqVerb::Replay(args)) = verb {
         if args.dry_run {
-            return Ok(dry_run(nodes, &args.selection(), false, json).await);
+            return Ok(dry_run(nodes, &args.selection(), None, json).await);
         }
         let target = |cursor| args.target(cursor);
         let replay = async |node: &Client| {
@@ -85,7 +85,7 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
         }
         let request = Value::Object(args.request());
         if args.job.confirm.is_dry_run() {
-            return Ok(dry_run(nodes, &request, true, json).await);
+            return Ok(dry_run(nodes, &count::Selection::of(&request)?, Some(&request), json).await);
         }
         call(super::replays::create(request)).await.show(json, Responses::sections)
     } else {
@@ -96,12 +96,17 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
     })
 }
 
-async fn dry_run(nodes: &[Client], selection: &Value, is_job: bool, json: bool) -> ExitCode {
+async fn dry_run(
+    nodes: &[Client],
+    selection: &count::Selection,
+    job: Option<&Value>,
+    json: bool,
+) -> ExitCode {
     let plan = async |node: &Client| {
-        if is_job {
-            count::check(node, selection).await;
+        if let Some(request) = job {
+            count::check(node, request).await;
         }
-        let matched = count::matches(node, selection).await?;
+        let matched = selection.count(node).await?;
         let fields = [("matched", json!(matched)), ("dry_run", json!(true))];
         Ok(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<Object>())
     };
@@ -212,7 +217,7 @@ impl<'a> Responses<'a> {
     fn show(&self, json: bool, text: impl Fn(&Self) -> String) -> ExitCode {
         let printed = match (json, self.results().next()) {
             (true, _) => print(&self.to_json()),
-            (false, Some(_)) => print(&text(self)),
+            (false, Some(_)) => attention::print(&text(self)),
             (false, None) => ExitCode::FAILURE,
         };
         if self.report(|_| true) { ExitCode::FAILURE } else { printed }

@@ -1,39 +1,48 @@
 //! Reports the gaps of a search, an export or a replay: the ranges whose hooks the node no longer has, or never kept.
 
+use ankusa_actors::history::Unreadable;
 use ankusa_actors::model::input::format_instant;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::print_error;
 use super::confirm::counted;
-use super::render::{cell, field};
+use super::render::{cell, field, printable};
 
 /// Whether an element of `missing` ends before the configured retention begins.
-pub(super) fn is_expired(gap: &Value) -> bool {
-    gap["retained_since"].is_u64()
+pub(super) const fn is_expired(gap: &Unreadable) -> bool {
+    gap.retained_since.is_some()
 }
 
-/// Prints the elements of `missing`. `prefix` names the node of each.
-pub(super) fn report(gaps: &[Value], prefix: impl Fn(&Value) -> String) {
-    let mut lines: Vec<_> = gaps.iter().map(|gap| prefix(gap) + &describe(gap)).collect();
+/// Prints the elements of `missing`, each after the prefix that names its node.
+pub(super) fn report<'a>(gaps: impl Iterator<Item = (String, &'a Unreadable)>) {
+    let mut lines: Vec<_> = gaps.map(|(prefix, gap)| prefix + &describe(gap)).collect();
     lines.dedup();
     lines.into_iter().for_each(print_error);
 }
 
-fn describe(gap: &Value) -> String {
-    if let Some(since) = gap["retained_since"].as_u64().map(format_instant) {
-        let (data, advice) = match gap["hooks_remain"].as_bool() {
+fn describe(gap: &Unreadable) -> String {
+    let reason = printable(&gap.reason);
+    if let Some(since) = gap.retained_since.map(format_instant) {
+        let (data, advice) = match gap.hooks_remain {
             None => ("data", ""),
             Some(false) => ("history", ""),
             Some(true) => ("history", "; the node may still have them: see `ankusa ctl export`"),
         };
         return format!(
-            "note: the retained {data} begins at {since}; older hooks are left out: {}{advice}",
-            cell(&gap["reason"])
+            "note: the retained {data} begins at {since}; older hooks are left out: {reason}{advice}"
         );
     }
-    let [from, to] = ["from", "to"].map(|name| field(name, &gap[name]));
-    let from = if gap["from"] == 0 { String::new() } else { format!("from {from} ") };
-    format!("incomplete: hooks received {from}until {to} may be missing: {}", cell(&gap["reason"]))
+    let [from, to] = [gap.from, gap.to].map(|ms| field("at", &ms.into()));
+    let from = if gap.from == 0 { String::new() } else { format!("from {from} ") };
+    format!("incomplete: hooks received {from}until {to} may be missing: {reason}")
+}
+
+#[derive(Clone, Copy, Deserialize)]
+pub(super) struct WithoutHistory {
+    missing: u64,
+    expired: u64,
+    retained_since: Option<u64>,
 }
 
 /// The hooks that a scan left out because it could not test them.
@@ -49,12 +58,13 @@ pub(super) struct Undecided {
 
 impl Undecided {
     /// Adds two members of a page. An older node has no `without_history`, so any of its hooks may lack history.
-    pub(super) fn add(&mut self, undecided: u64, without_history: &Value) {
+    pub(super) fn add(&mut self, undecided: u64, without_history: Option<WithoutHistory>) {
         self.all += undecided;
-        self.missing += without_history["missing"].as_u64().unwrap_or(undecided);
-        if let Some(expired @ 1..) = without_history["expired"].as_u64() {
+        self.missing += without_history.map_or(undecided, |it| it.missing);
+        if let Some(WithoutHistory { expired: expired @ 1.., retained_since, .. }) = without_history
+        {
             self.expired += expired;
-            self.since_ms = self.since_ms.max(without_history["retained_since"].as_u64());
+            self.since_ms = self.since_ms.max(retained_since);
         }
     }
 
@@ -97,14 +107,15 @@ mod tests {
 
     #[test]
     fn the_note_for_an_expired_gap_has_its_reason() {
-        assert!(describe(&json!({"retained_since": 7, "reason": "why"})).ends_with(": why"));
+        let gap = json!({"from": 0, "to": 6, "retained_since": 7, "reason": "why"});
+        assert!(describe(&serde_json::from_value(gap).unwrap()).ends_with(": why"));
     }
 
     #[test]
     fn every_undecided_hook_of_an_older_node_may_lack_history() {
         let mut hooks = Undecided::default();
-        hooks.add(3, &json!({"missing": 0, "expired": 2, "retained_since": 7}));
-        hooks.add(4, &Value::Null);
+        hooks.add(3, Some(WithoutHistory { missing: 0, expired: 2, retained_since: Some(7) }));
+        hooks.add(4, None);
         assert_eq!((hooks.all, hooks.missing, hooks.expired, hooks.since_ms), (7, 4, 2, Some(7)));
     }
 }

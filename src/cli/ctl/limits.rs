@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::admin;
 use ankusa_actors::model::input::size_bytes;
 use clap::{Args, Subcommand};
 use hyper::Method;
@@ -107,11 +108,12 @@ impl QuarantineList {
         ];
         Call::get(with_query("/v1/quarantine", query)).shape(Shape::Rows("entries")).verdict(
             |listed| {
-                let at = listed["stopped_at"].as_u64()?;
+                let listed: admin::QuarantineList = super::reply::read(listed).ok()?;
+                let at = listed.stopped_at?;
                 super::print_error(format_args!(
                     "incomplete: older hooks were not searched; continue with --until {at}"
                 ));
-                listed["entries"][0].is_null().then_some(ExitCode::FAILURE)
+                listed.entries.is_empty().then_some(ExitCode::FAILURE)
             },
         )
     }
@@ -239,7 +241,7 @@ impl QuarantineFilter {
 
     async fn plan(&self, client: &Client) -> Result<Plan, String> {
         let found = Value::Object(self.purge(true).object(client).await?);
-        let hooks = found["deleted"].as_u64().unwrap_or(0);
+        let hooks: u64 = super::reply::read(&found["deleted"])?;
         let action = format!("permanently delete {}", counted(hooks, "quarantined hook"));
         Ok(Plan::new(action, json!({"matched": hooks, "bytes": found["bytes"]})))
     }

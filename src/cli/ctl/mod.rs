@@ -27,6 +27,7 @@ mod purge;
 mod remote;
 mod render;
 mod replays;
+pub(super) mod reply;
 mod resend;
 mod routes;
 mod search;

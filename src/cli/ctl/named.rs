@@ -5,15 +5,17 @@
 
 use std::time::Duration;
 
+use ankusa_actors::admin::SinkEntry;
 use ankusa_actors::model::ids::DEFAULT_TENANT;
 use ankusa_actors::model::input::format_instant;
 use ankusa_actors::model::units::DAY_MS;
 use futures_util::future::join_all;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::super::print_error;
 use super::call::{Call, of_tenant, with_query};
 use super::client::Client;
+use super::reply;
 use super::time::TimeArg;
 
 /// The timeout of a lookup. A list of sinks can wait two seconds for its backlogs.
@@ -88,15 +90,15 @@ impl Column {
 
 /// One of a node's sinks.
 pub(super) struct KnownSink {
-    pub(super) source: Value,
-    pub(super) id: Value,
-    /// Its type and position, and its index.
-    aliases: [Value; 2],
+    pub(super) entry: SinkEntry,
+    /// Its position in its source.
+    index: usize,
 }
 
 impl KnownSink {
     pub(super) fn matches(&self, typed: &Value) -> bool {
-        self.id == *typed || self.aliases.contains(typed)
+        let Self { entry, index } = self;
+        *typed == entry.sink || *typed == *index || *typed == format!("{}:{index}", entry.kind)
     }
 }
 
@@ -156,7 +158,7 @@ impl<'a> Named<'a> {
         if !self.sinks.is_empty()
             && let Ok(sinks) = known_sinks(node, self.source).await
         {
-            let ids: Vec<String> = sinks.iter().filter_map(|sink| owned(&sink.id)).collect();
+            let ids: Vec<String> = sinks.iter().map(|sink| sink.entry.sink.clone()).collect();
             // `*` is the sink of a dead letter that is for every sink.
             let is_known = |it: &&Value| *it == "*" || sinks.iter().any(|sink| sink.matches(it));
             for typed in self.sinks.iter().filter(|it| !is_known(it)) {
@@ -177,20 +179,17 @@ pub(super) async fn known_sinks(
     source: Option<&str>,
 ) -> Result<Vec<KnownSink>, String> {
     let query = [("source_id", source.map(str::to_owned))];
-    Ok(sinks_of(&look_up(node, with_query("/v1/sinks", query)).await?))
+    sinks_of(&look_up(node, with_query("/v1/sinks", query)).await?)
 }
 
 /// Returns the sinks of a response to `GET /v1/sinks`, in its order.
-pub(super) fn sinks_of(report: &Value) -> Vec<KnownSink> {
-    let (mut known, mut index) = (Vec::<KnownSink>::new(), 0_usize);
-    for sink in report["sinks"].as_array().into_iter().flatten() {
-        let source = sink["source_id"].clone();
-        index = if known.last().is_some_and(|last| last.source == source) { index + 1 } else { 0 };
-        let positional = format!("{}:{index}", sink["type"].as_str().unwrap_or_default());
-        let aliases = [json!(positional), json!(index)];
-        known.push(KnownSink { source, id: sink["sink"].clone(), aliases });
+pub(super) fn sinks_of(report: &Value) -> Result<Vec<KnownSink>, String> {
+    let mut known = Vec::<KnownSink>::new();
+    for entry in reply::read::<Vec<SinkEntry>>(&report["sinks"])? {
+        let previous = known.last().filter(|last| last.entry.source_id == entry.source_id);
+        known.push(KnownSink { index: previous.map_or(0, |last| last.index + 1), entry });
     }
-    known
+    Ok(known)
 }
 
 async fn look_up(node: &Client, target: String) -> Result<Value, String> {

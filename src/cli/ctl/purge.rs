@@ -11,7 +11,7 @@ use super::call::{Call, of_tenant, with_query};
 use super::chunked;
 use super::client::Client;
 use super::confirm::{Confirm, Plan};
-use super::named::{Named, known_sinks};
+use super::named::{Named, known_sinks, sinks_of};
 
 #[derive(Debug, Args)]
 pub(super) struct PurgeArgs {
@@ -43,9 +43,9 @@ impl PurgeArgs {
         let sinks = Call::get(with_query("/v1/sinks", [("source_id", self.source.clone())]));
         let unknown =
             |why| format!("cannot find the owner of the source ({why}); give the TENANT too");
-        let sinks = sinks.object(client).await.map_err(unknown)?;
-        let owner = sinks.get("sinks").and_then(|sinks| sinks[0]["tenant_id"].as_str());
-        owner.map(str::to_owned).ok_or_else(|| unknown("it has no sink".to_owned()))
+        let sinks = sinks_of(&sinks.fetch(client).await.map_err(unknown)?)?;
+        let owner = sinks.into_iter().next().map(|sink| sink.entry.tenant_id);
+        owner.ok_or_else(|| unknown("it has no sink".to_owned()))
     }
 
     /// Returns the number of selected deliveries in each state.
@@ -57,7 +57,7 @@ impl PurgeArgs {
         if let Some(typed) = &sink {
             let known = known_sinks(client, self.source.as_deref()).await.unwrap_or_default();
             let known = known.iter().find(|it| it.matches(&json!(typed)));
-            sink = known.and_then(|it| it.id.as_str().map(str::to_owned)).or(sink);
+            sink = known.map(|it| it.entry.sink.clone()).or(sink);
         }
         let (mut counts, mut cursor) = (Map::new(), None);
         loop {

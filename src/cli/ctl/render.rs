@@ -38,6 +38,11 @@ pub(super) fn answer(shape: Shape, value: &Value) -> String {
     }
 }
 
+/// Returns these fields of `row`, in this order. A missing field is null.
+pub(super) fn pick(row: &Value, names: &[&str]) -> Value {
+    names.iter().map(|name| (*name, row[name].clone())).collect()
+}
+
 /// Formats an error response: the error code, followed by the other fields.
 pub(super) fn refusal(status: StatusCode, value: &Value) -> String {
     let error = value.get("error").map_or_else(|| status.to_string(), cell);

@@ -4,9 +4,10 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::admin::JobReply;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::input::{duration_ms, format_instant};
-use ankusa_actors::model::replay::{JobKind, SkipReason};
+use ankusa_actors::model::replay::{JobCounts, JobKind, JobStatus, SkipReason};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use hyper::Method;
@@ -21,6 +22,7 @@ use super::jobs::show;
 use super::limits::hook_rate;
 use super::named::Named;
 use super::render::{self, Shape};
+use super::reply::{self, Reply};
 use super::resend::Resend;
 use super::search::Criteria;
 use super::time::TimeArg;
@@ -134,6 +136,9 @@ pub(super) struct JobArgs {
     /// Release quarantined hooks without verification, and deliver them as flagged. Requires --source or --id
     #[arg(long)]
     pub(super) force: bool,
+    /// Release quarantined hooks whose signed time is off by up to this much, such as 15m, because the host's clock was wrong. Signatures are still checked
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms, conflicts_with = "force")]
+    clock_error: Option<u64>,
     #[command(flatten)]
     pace: PaceArgs,
     #[command(flatten)]
@@ -218,11 +223,13 @@ impl StartArgs {
     }
 
     fn resend(&self) -> Result<Resend<'_>, &'static str> {
-        let JobArgs { source, id, since, until, force, pace, confirm } = &self.job;
+        let JobArgs { source, id, since, until, force, clock_error, pace, confirm } = &self.job;
         if self.kind != SEARCH {
             return Err(
                 "--type, --key, --outcome, --status, --text and --to-sink need the kind search: ankusa ctl replays start search",
             );
+        } else if clock_error.is_some() {
+            return Err("--clock-error needs the kind quarantine");
         } else if *force
             || pace.max_lag.is_some()
             || self.watch.watch
@@ -288,6 +295,7 @@ impl JobArgs {
             (since, json!(self.since.map(|time| time.0))),
             (until, end),
             ("force", json!(self.force.then_some(true))),
+            ("clock_error_ms", json!(self.clock_error)),
             ("rate", json!(self.pace.rate)),
             ("max_lag_ms", json!(self.pace.max_lag)),
         ])
@@ -311,7 +319,7 @@ async fn start(
     if confirm.is_dry_run() || (is_forced && confirm.needs_plan()) {
         let risk = if is_forced { ", which delivers hooks that failed verification" } else { "" };
         // The count needs a read scope, which the job does not.
-        let matched = count::matches(client, &request).await.unwrap_or_else(|why| {
+        let matched = count::Selection::of(&request)?.count(client).await.unwrap_or_else(|why| {
             print_error(format_args!("warning: cannot count the matches: {why}"));
             None
         });
@@ -353,16 +361,16 @@ pub(super) fn create(request: Value) -> Call {
 }
 
 fn warn_of_gaps(job: &Value) -> Option<ExitCode> {
-    gaps::report(job["missing"].as_array()?, |_| String::new());
+    gaps::report(reply::read::<JobReply>(job).ok()?.missing.iter().map(|gap| (String::new(), gap)));
     None
 }
 
 /// The node returns a live job with the same filter instead of a new one. No job extends past its creation.
 fn warn_of_existing(body: &[u8]) {
-    let job: Value = serde_json::from_slice(body).unwrap_or_default();
-    let ends = [&job["filter"]["to"], &job["filter"]["until"], &job["created_at"]];
-    let end = format_instant(ends.into_iter().filter_map(Value::as_u64).min().unwrap_or(0));
-    let [id, state] = ["id", "state"].map(|name| render::cell(&job[name]));
+    let Ok(job) = serde_json::from_slice::<JobReply>(body) else { return };
+    let ends = ["to", "until"].into_iter().filter_map(|name| job.filter[name].as_u64());
+    let end = format_instant(ends.fold(job.created_at, u64::min));
+    let (id, state) = (render::printable(&job.id), job.state.as_str());
     print_error(format_args!(
         "warning: no job was started, because the existing job {id} has the same filter. It is {state}, and its range \
          ends at {end}"
@@ -375,26 +383,25 @@ async fn list(client: &Client, json: bool) -> Result<ExitCode, String> {
         return call.show(client, json).await;
     }
     let all = Value::Object(call.object(client).await?);
-    let row = |job: &Value| COLUMNS.into_iter().map(|name| (name, job[name].clone())).collect();
+    let row = |job| render::pick(job, &COLUMNS);
     let rows: Vec<Value> = all["replays"].as_array().into_iter().flatten().map(row).collect();
     Ok(print(&render::answer(Shape::Rows("replays"), &json!({"replays": rows}))))
 }
 
 /// Sends `call`, which returns a job, and polls that job until it no longer runs. Draws a bar if standard error is a terminal.
 async fn follow(client: &Client, call: Call, json: bool) -> Result<ExitCode, String> {
-    let mut job = Value::Object(call.object(client).await?);
-    let id = render::cell(&job["id"]);
-    // Only the response to the job's creation has its gaps.
-    warn_of_gaps(&job);
-    let missing = job["missing"].as_array().cloned();
+    let mut job: Reply<JobReply> = call.fetch(client).await?;
+    let id = render::printable(&job.id);
+    warn_of_gaps(&job.json);
+    let (missing, is_covered) =
+        (job.json.get("missing").cloned(), job.missing.iter().all(gaps::is_expired));
     let style = ProgressStyle::with_template("[{bar:30}] {percent}% {msg} {elapsed}");
     let style = style.map_err(|error| error.to_string())?;
     let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
     let mut reported = None;
-    while job["state"] == "running" {
-        let [scanned, total, moved, skipped] =
-            ["scanned", "total", "moved", "skipped"].map(|name| job[name].as_u64().unwrap_or(0));
-        let waiting = job["waiting"].as_str().map(render::printable);
+    while job.state == JobStatus::Running {
+        let JobCounts { scanned, total, moved, skipped, .. } = job.counts;
+        let waiting = job.waiting.as_deref().map(render::printable);
         bar.set_length(total.max(1));
         bar.set_position(scanned);
         let why = waiting.as_ref().map(|why| format!(", waiting ({why})")).unwrap_or_default();
@@ -405,59 +412,62 @@ async fn follow(client: &Client, call: Call, json: bool) -> Result<ExitCode, Str
             reported = waiting;
         }
         tokio::time::sleep(POLL).await;
-        let polled = Call::get(format!("/v1/replays/{}", in_path(&id))).object(client).await;
-        job = Value::Object(polled.map_err(|why| {
+        let polled = Call::get(format!("/v1/replays/{}", in_path(&id))).fetch(client).await;
+        job = polled.map_err(|why| {
             format!("{why}; the job is not affected: ankusa ctl replays show {id} --watch")
-        })?);
+        })?;
     }
     drop(bar);
     explain(&job, &id);
     // Only a lifecycle job has all of its outcomes when it is done.
-    let dead = job["dead"].as_u64().filter(|_| job["kind"] == JobKind::Lifecycle.as_str());
+    let dead = Some(job.counts.dead).filter(|_| job.kind == JobKind::Lifecycle);
     let dead = dead.filter(|dead| *dead > 0).inspect(|dead| {
         print_error(format_args!(
             "failed deliveries: {dead}; `ankusa ctl status` shows the last error"
         ));
     });
-    let succeeded = job["state"] == "done" && job["error"].is_null() && dead.is_none();
-    let succeeded = succeeded && missing.iter().flatten().all(gaps::is_expired);
-    if let Some(missing) = missing {
-        job["missing"] = missing.into();
+    let succeeded =
+        job.state == JobStatus::Done && job.error.is_none() && dead.is_none() && is_covered;
+    let mut shown = job.json.as_object().cloned().unwrap_or_default();
+    shown.extend(missing.map(|gaps| ("missing".to_owned(), gaps)));
+    if let Some(label) = label_unfinished(&job.counts, &id).filter(|_| !json) {
+        shown.insert("delivered".to_owned(), label.into());
     }
-    if !json {
-        label_unfinished(&mut job, &id);
-    }
-    let printed = show(job.as_object().cloned().unwrap_or_default(), json);
+    let printed = show(shown, json);
     Ok(if succeeded { printed } else { ExitCode::FAILURE })
 }
 
 /// A job is done once its deliveries are queued, so its count of delivered hooks can still rise.
-fn label_unfinished(job: &mut Value, id: &str) {
-    let [moved, delivered, dead] =
-        ["moved", "delivered", "dead"].map(|name| job[name].as_u64().unwrap_or(0));
-    if delivered + dead < moved {
-        job["delivered"] = json!(format!(
-            "{delivered} so far; for the current count: ankusa ctl replays show {id}"
-        ));
-    }
+fn label_unfinished(
+    JobCounts { moved, delivered, dead, .. }: &JobCounts,
+    id: &str,
+) -> Option<String> {
+    (delivered + dead < *moved)
+        .then(|| format!("{delivered} so far; for the current count: ankusa ctl replays show {id}"))
 }
 
 /// Reports on standard error why a stopped job did not send everything.
-fn explain(job: &Value, id: &str) {
-    let noun = if job["kind"] == JobKind::Lifecycle.as_str() { "event" } else { "hook" };
+fn explain(job: &JobReply, id: &str) {
+    let noun = if job.kind == JobKind::Lifecycle { "event" } else { "hook" };
     for reason in SkipReason::ALL {
-        if let Some(hooks) = job["skipped_by"][reason.as_str()].as_u64() {
+        if let hooks @ 1.. = job.counts.skipped_for(reason) {
             print_error(format_args!("skipped {}: {}", counted(hooks, noun), reason.explanation()));
         }
     }
-    gaps::report_undecided(job["skipped_by"]["undecided"].as_u64().unwrap_or(0));
-    if job["state"] == "paused" {
+    if job.counts.skipped_for(SkipReason::Unverified) > 0 {
+        print_error(
+            "note: if the host's clock was wrong when they arrived, add its error, such as --clock-error 15m. Otherwise a \
+             hook with an old timestamp may be a replayed request",
+        );
+    }
+    gaps::report_undecided(job.counts.skipped_by.get("undecided").copied().unwrap_or(0));
+    if job.state == JobStatus::Paused {
         print_error(format_args!(
             "the job is paused; continue it with: ankusa ctl replays resume {id}"
         ));
-    } else if job["state"] == "done" && job["moved"] == 0 && job["skipped"] == 0 {
+    } else if job.state == JobStatus::Done && job.counts.moved == 0 && job.counts.skipped == 0 {
         print_error(format_args!("no {noun} matched the filter"));
-    } else if job["state"] == "done" && job["moved"] == 0 {
+    } else if job.state == JobStatus::Done && job.counts.moved == 0 {
         print_error(format_args!("warning: every {noun} was skipped, so nothing was sent"));
     }
 }
@@ -469,9 +479,11 @@ mod tests {
     #[test]
     fn a_count_of_deliveries_that_can_still_rise_is_labelled() {
         for (delivered, is_labelled) in [(0, true), (1, false)] {
-            let mut job = json!({"moved": 1, "delivered": delivered, "dead": 0});
-            label_unfinished(&mut job, "7");
-            assert_eq!(render::cell(&job["delivered"]).contains("so far"), is_labelled);
+            let counts = JobCounts { moved: 1, delivered, ..JobCounts::default() };
+            assert_eq!(
+                label_unfinished(&counts, "7").is_some_and(|it| it.contains("so far")),
+                is_labelled
+            );
         }
     }
 }

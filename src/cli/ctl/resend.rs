@@ -6,14 +6,16 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use ankusa_actors::history::{DeliveryEntry, HistoryEntry, Outcome};
+use serde::Deserialize;
+use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use super::super::print_error;
 use super::call::{Call, LONG_LIMIT, in_path, with_query};
 use super::client::Client;
 use super::confirm::{Confirm, Plan, counted};
-use super::render::cell;
+use super::export::Page;
 use super::{jobs, search, warn_of_no_effect};
 
 /// The most hooks of one command. It is no job, so it does not continue after an interruption.
@@ -30,17 +32,26 @@ pub(super) struct Resend<'a> {
     pub(super) confirm: &'a Confirm,
 }
 
-/// Returns a hook's deliveries to `sink` that have this outcome.
-fn deliveries<'a>(hook: &'a Value, sink: &str, outcome: &str) -> Vec<&'a Value> {
-    let all = hook["deliveries"].as_array().into_iter().flatten();
-    all.filter(|it| {
-        *it.get("replayed_to").unwrap_or(&it["sink"]) == sink && it["outcome"] == outcome
-    })
-    .collect()
+/// A response to `POST /v1/dlq/replay`.
+#[derive(Deserialize)]
+struct Step {
+    replayed: Replayed,
+    next_cursor: Option<String>,
 }
 
-fn is_queued(hook: &Value, sink: &str) -> bool {
-    ["pending", "retrying"].iter().any(|outcome| !deliveries(hook, sink, outcome).is_empty())
+#[derive(Deserialize)]
+struct Replayed {
+    moved: u64,
+}
+
+/// Returns a hook's deliveries to `sink` that have this outcome.
+fn deliveries<'a>(hook: &'a HistoryEntry, sink: &str, outcome: Outcome) -> Vec<&'a DeliveryEntry> {
+    let all = hook.deliveries.iter().filter(|it| it.outcome == outcome);
+    all.filter(|it| it.replayed_to.as_ref().unwrap_or(&it.sink) == sink).collect()
+}
+
+fn is_queued(hook: &HistoryEntry, sink: &str) -> bool {
+    [Outcome::Pending, Outcome::Retrying].iter().any(|it| !deliveries(hook, sink, *it).is_empty())
 }
 
 impl Resend<'_> {
@@ -52,7 +63,8 @@ impl Resend<'_> {
                 "more than {MAX_RESENT} hooks match, so nothing was sent; narrow the search, or start a dlq or archive job"
             ));
         }
-        let has = |hook: &&Value| !deliveries(hook, self.sink, "delivered").is_empty();
+        let has =
+            |hook: &&search::Hook| !deliveries(hook, self.sink, Outcome::Delivered).is_empty();
         let (matched, delivered) = (hooks.len() as u64, hooks.iter().filter(has).count());
         let waiting = hooks.iter().filter(|hook| is_queued(hook, self.sink)).count();
         let action = format!(
@@ -78,7 +90,7 @@ impl Resend<'_> {
         let step =
             self.rate.map_or(Duration::ZERO, |rate| Duration::from_micros(1_000_000 / rate.max(1)));
         for (done, hook) in hooks.iter().enumerate() {
-            let (id, next) = (cell(&hook["id"]), Instant::now() + step);
+            let (id, next) = (hook.id, Instant::now() + step);
             let result = match send(client, hook, self.sink).await {
                 Ok(result) => result,
                 Err(why) if OF_ONE_HOOK.iter().any(|code| why.starts_with(code)) => {
@@ -108,34 +120,35 @@ impl Resend<'_> {
 
 /// Sends nothing while a delivery to `sink` is unfinished. Otherwise replays the hook's newest dead letter for it, or else queues
 /// a copy. Returns the name of the total that counts it.
-async fn send(client: &Client, found: &Value, sink: &str) -> Result<&'static str, String> {
-    let (id, mut hook) = (cell(&found["id"]), found.clone());
-    if is_queued(&hook, sink) {
+async fn send(client: &Client, found: &HistoryEntry, sink: &str) -> Result<&'static str, String> {
+    let (id, mut hook) = (found.id.to_string(), found);
+    let page: Page<HistoryEntry>;
+    if is_queued(hook, sink) {
         // The delivery may have ended since the search.
         let call = Call::get(with_query(
             "/v1/history",
             [("key", Some(id.clone())), ("limit", Some("1".to_owned()))],
         ));
-        hook = Value::Object(call.object(client).await?)["hooks"][0].take();
-        if is_queued(&hook, sink) || deliveries(&hook, sink, "dead").is_empty() {
+        page = call.fetch(client).await?;
+        hook = page.hooks.first().unwrap_or(found);
+        if is_queued(hook, sink) || deliveries(hook, sink, Outcome::Dead).is_empty() {
             return Ok("still_queued");
         }
     }
-    let known = hook["deliveries"].as_array().filter(|all| !all.is_empty());
-    if sink.contains(':') && known.is_some_and(|all| all.iter().all(|it| it["sink"] != sink)) {
+    let known = &hook.deliveries;
+    if sink.contains(':') && !known.is_empty() && known.iter().all(|it| it.sink != sink) {
         return Err(format!(
             "not_redeliverable: the hook had no sink {sink}; write the sink's name"
         ));
     }
-    let dead = deliveries(&hook, sink, "dead");
+    let dead = deliveries(hook, sink, Outcome::Dead);
     if dead.is_empty() {
         let path = format!("/v1/hooks/{}/redeliver", in_path(&id));
         let call = Call::post(with_query(&path, [("sink", Some(sink.to_owned()))]));
         return call.timeout(LONG_LIMIT).object(client).await.map(|_| "queued");
     }
     // The time selects one dead letter, and spares the node a scan of the others.
-    let newest =
-        dead.iter().filter_map(|it| it["ended_at"].as_u64()).max().map(|at| at.to_string());
+    let newest = dead.iter().filter_map(|it| it.ended_at).max().map(|at| at.to_string());
     let target = |cursor| {
         let (since, until) = (newest.clone(), newest.clone());
         let (id, sink) = (Some(id.clone()), Some(sink.to_owned()));
@@ -146,9 +159,9 @@ async fn send(client: &Client, found: &Value, sink: &str) -> Result<&'static str
     let mut cursor = None;
     loop {
         let call = Call::post(target(cursor)).timeout(LONG_LIMIT);
-        let step = Value::Object(call.object(client).await?);
-        cursor = step["next_cursor"].as_str().map(str::to_owned);
-        if step["replayed"]["moved"] != 0 {
+        let step: Step = call.fetch(client).await?;
+        cursor = step.next_cursor;
+        if step.replayed.moved != 0 {
             return Ok("queued");
         } else if cursor.is_none() {
             return Err("not_redeliverable: its dead letter is gone or unreadable, or has no sink"

@@ -114,18 +114,11 @@ fn page(PageArgs { limit, cursor }: &PageArgs) -> String {
 
 /// Formats the routes as a table of their main fields.
 fn list(listed: &Value) -> String {
-    let count = |route: &Value, key: &str| route[key].as_array().map_or(0, Vec::len);
     let row = |route: &Value| {
-        let methods = route["methods"].as_array().into_iter().flatten();
-        let methods: Vec<&str> = methods.filter_map(Value::as_str).collect();
-        json!({
-            "id": route["id"],
-            "path": route["path"],
-            "methods": methods.join(","),
-            "enabled": route["enabled"],
-            "ip_rules": count(route, "ip_rules"),
-            "revision": route["revision"],
-        })
+        let columns = ["id", "path", "methods", "enabled", "ip_rules", "revision"];
+        let mut row = super::render::pick(route, &columns);
+        row["ip_rules"] = json!(route["ip_rules"].as_array().map_or(0, Vec::len));
+        row
     };
     let routes = listed.get("routes").and_then(Value::as_array).into_iter().flatten();
     let rows: Vec<Value> = routes.map(row).collect();

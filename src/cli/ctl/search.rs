@@ -3,28 +3,42 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use ankusa_actors::history::Outcome;
+use ankusa_actors::history::{HistoryEntry, Outcome, Unreadable};
 use ankusa_actors::model::ids::{DEFAULT_TENANT, HookId};
 use ankusa_actors::model::input::format_instant;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use futures_util::future::join_all;
+use serde::Serialize;
 use serde_json::{Value, json};
 use url::form_urlencoded::Serializer;
 
 use super::super::{print, print_error};
 use super::call::Call;
 use super::client::Client;
-use super::export::page;
+use super::export::{Page, page};
 use super::gaps;
 use super::named::{Column, Named};
-use super::render::{cell, field, printable, search_refusal};
+use super::render::{field, printable, search_refusal};
+use super::reply::Reply;
 use super::time::TimeArg;
 
 /// The most hooks that the node returns in one page.
 const PAGE_HOOKS: usize = 1_000;
 /// The most hooks that are listed for an ambiguous id.
 const CANDIDATES: usize = 10;
+
+/// The titles of the table's columns, and their fields.
+const COLUMNS: [(&str, &str); 8] = [
+    ("id", "id"),
+    ("received_at", "received_at"),
+    ("node", "node"),
+    ("tenant", "tenant_id"),
+    ("source", "source_id"),
+    ("type", "event_type"),
+    ("event_id", "dedupe_key"),
+    ("outcome", "outcome"),
+];
 
 const NOT_IN_HISTORY: &str = "Rejected, quarantined and discarded requests are not in history: see `ankusa ctl status` and \
                               `ankusa ctl quarantine list`.";
@@ -153,22 +167,32 @@ struct Search {
     extent: Extent,
 }
 
+pub(super) type Hook = Reply<HistoryEntry>;
+
+#[derive(Serialize)]
+struct Failure {
+    /// `None` if it was printed.
+    error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<String>,
+}
+
 /// The merged result of all nodes.
 #[derive(Default)]
 struct Matches {
     /// By id, which sorts by time.
-    hooks: BTreeMap<String, Value>,
+    hooks: BTreeMap<String, Hook>,
     /// Whether the search stopped before the oldest hook.
     more: bool,
-    unreadable: Vec<Value>,
+    unreadable: Vec<Reply<Unreadable>>,
     /// The gaps in the part of the range that the search has reached.
-    missing: Vec<Value>,
+    missing: Vec<Reply<Unreadable>>,
     undecided: gaps::Undecided,
     /// Those about the filter.
     warnings: BTreeSet<String>,
-    /// The `oldest_at` and the `discarding_sources` of each node that responded.
-    starts: Vec<Value>,
-    errors: Vec<Value>,
+    /// The prefix, the `oldest_at` and the `discarding_sources` of each node that responded.
+    starts: Vec<(String, Option<u64>, Value)>,
+    errors: Vec<Failure>,
 }
 
 impl Search {
@@ -183,14 +207,14 @@ impl Search {
         let results = join_all(nodes.iter().map(search)).await;
         let mut matches = Matches::default();
         for (node, (pages, result)) in nodes.iter().zip(results) {
-            matches.add(is_fleet.then(|| node.to_string()), pages, result.err());
+            matches.add(is_fleet.then(|| node.to_string()).as_deref(), pages, result.err());
         }
         while matches.hooks.len() > self.limit {
             matches.hooks.pop_first();
             matches.more = true;
         }
         if let Some(oldest) = matches.hooks.values().next().filter(|_| matches.more) {
-            matches.missing.retain(|gap| gap["to"].as_u64() >= oldest["received_at"].as_u64());
+            matches.missing.retain(|gap| gap.to >= oldest.id.at_ms());
         }
         matches
     }
@@ -200,7 +224,7 @@ impl Search {
         &self,
         node: &Client,
         json: bool,
-        pages: &mut Vec<Value>,
+        pages: &mut Vec<Page<Hook>>,
     ) -> Result<(), Option<String>> {
         // A frozen node accepts connections, and would delay the result by the long timeout.
         Call::get("/health").send(node).await?;
@@ -208,18 +232,17 @@ impl Search {
         loop {
             let target = self.target((self.limit - found).min(PAGE_HOOKS), cursor);
             let (status, body) = page(node, &target).await?;
-            let page = serde_json::from_slice::<Value>(&body);
             if !status.is_success() {
-                let error = page.unwrap_or_default();
+                let error: Value = serde_json::from_slice(&body).unwrap_or_default();
                 if json {
                     print(&format!("{error}\n"));
                 }
                 return Err((!json).then(|| search_refusal(status, &error)));
             }
-            let page = page.ok().filter(Value::is_object);
-            let page = page.ok_or_else(|| "cannot read the node's response".to_owned())?;
-            found += page["hooks"].as_array().map_or(0, Vec::len);
-            cursor = page["next_cursor"].as_str().map(str::to_owned);
+            let page: Page<Hook> = serde_json::from_slice(&body)
+                .map_err(|error| format!("cannot read the node's response: {error}"))?;
+            found += page.hooks.len();
+            cursor = page.next_cursor.clone();
             pages.push(page);
             let is_enough = match self.extent {
                 Extent::FirstPage => true,
@@ -240,39 +263,40 @@ impl Search {
     }
 }
 
-fn take_list(page: &mut Value, name: &str) -> Vec<Value> {
-    page[name].as_array_mut().map(std::mem::take).unwrap_or_default()
+fn tagged<T>(mut item: Reply<T>, node: Option<&str>) -> Reply<T> {
+    if let (Some(node), Some(fields)) = (node, item.json.as_object_mut()) {
+        fields.insert("node".to_owned(), json!(node));
+    }
+    item
 }
 
-/// Returns the start of a line about the node of `item`. It is empty if there is only one node.
-fn prefix(item: &Value) -> String {
-    item["node"].as_str().map(|node| format!("{node}: ")).unwrap_or_default()
+/// Returns the start of a line about a node. It is empty if there is only one node.
+fn prefix(node: Option<&str>) -> String {
+    node.map(|node| format!("{node}: ")).unwrap_or_default()
 }
 
 impl Matches {
-    fn add(&mut self, node: Option<String>, mut pages: Vec<Value>, error: Option<Option<String>>) {
-        let tagged = |mut item: Value| {
-            if let (Some(node), Some(fields)) = (&node, item.as_object_mut()) {
-                fields.insert("node".to_owned(), json!(node));
-            }
-            item
-        };
+    fn add(
+        &mut self,
+        node: Option<&str>,
+        mut pages: Vec<Page<Hook>>,
+        error: Option<Option<String>>,
+    ) {
         if let Some(last) = pages.last_mut() {
-            self.more |= !last["next_cursor"].is_null();
-            let start = ["oldest_at", "discarding_sources"].map(|name| (name, last[name].take()));
-            self.starts.push(tagged(start.into_iter().collect()));
-            self.missing.extend(take_list(last, "missing").into_iter().map(tagged));
+            self.more |= last.next_cursor.is_some();
+            self.starts.push((prefix(node), last.oldest_at, last.discarding_sources.take()));
+            self.missing.extend(last.missing.drain(..).map(|gap| tagged(gap, node)));
         }
-        self.errors.extend(error.map(|why| tagged(json!({"error": why}))));
-        for mut page in pages {
-            self.warnings.extend(take_list(&mut page, "warnings").iter().map(cell));
-            self.undecided.add(page["undecided"].as_u64().unwrap_or(0), &page["without_history"]);
-            self.unreadable.extend(take_list(&mut page, "unreadable").into_iter().map(tagged));
-            for hook in take_list(&mut page, "hooks") {
+        self.errors.extend(error.map(|error| Failure { error, node: node.map(str::to_owned) }));
+        for page in pages {
+            self.warnings.extend(page.warnings.iter().map(|text| printable(text)));
+            self.undecided.add(page.undecided, page.without_history);
+            self.unreadable.extend(page.unreadable.into_iter().map(|range| tagged(range, node)));
+            for hook in page.hooks {
                 // Nodes can share an archive, but only the one that accepted a hook has its outcome.
-                let id = cell(&hook["id"]);
-                if self.hooks.get(&id).is_none_or(|known| known["outcome"] == "unknown") {
-                    self.hooks.insert(id, tagged(hook));
+                let id = hook.id.to_string();
+                if self.hooks.get(&id).is_none_or(|known| known.outcome == Outcome::Unknown) {
+                    self.hooks.insert(id, tagged(hook, node));
                 }
             }
         }
@@ -285,8 +309,8 @@ impl Matches {
     /// Whether a gap may hide a match. Without --since, a search of history is for the hooks since its beginning.
     /// With `needs_all`, expired history is also a gap while the node may have its hooks.
     fn has_gap(&self, is_scan: bool, needs_all: bool) -> bool {
-        let mut gaps = self.missing.iter().filter(|gap| gap["from"] != 0 || is_scan);
-        gaps.any(|gap| !gaps::is_expired(gap) || (needs_all && gap["hooks_remain"] == true))
+        let mut gaps = self.missing.iter().filter(|gap| gap.from != 0 || gap.lost || is_scan);
+        gaps.any(|gap| !gaps::is_expired(gap) || (needs_all && gap.hooks_remain == Some(true)))
     }
 
     /// Prints the ranges and the nodes that could not be searched.
@@ -294,53 +318,41 @@ impl Matches {
         self.warnings.iter().for_each(|text| print_error(format_args!("warning: {text}")));
         self.undecided.report();
         for range in &self.unreadable {
-            let [from, to, why] = ["from", "to", "reason"].map(|name| field(name, &range[name]));
+            let [from, to, why] =
+                ["from", "to", "reason"].map(|name| field(name, &range.json[name]));
             print_error(format_args!(
                 "{}the result is incomplete: cannot read the hooks from {from} to {to}: {why}",
-                prefix(range)
+                prefix(range.json["node"].as_str())
             ));
         }
         for failure in &self.errors {
-            if let Some(why) = failure["error"].as_str() {
+            if let Some(why) = &failure.error {
                 // Connection errors start with the URL.
-                let prefix = prefix(failure);
+                let prefix = prefix(failure.node.as_deref());
                 print_error(format_args!("{prefix}{}", why.strip_prefix(&prefix).unwrap_or(why)));
             }
         }
     }
 
     fn report_gaps(&self) {
-        gaps::report(&self.missing, prefix);
-        for start in &self.starts {
-            gaps::report_discarding(&prefix(start), &start["discarding_sources"]);
+        gaps::report(self.missing.iter().map(|gap| (prefix(gap.json["node"].as_str()), &**gap)));
+        for (prefix, _, discarding) in &self.starts {
+            gaps::report_discarding(prefix, discarding);
         }
     }
 
     fn table(&self) -> String {
-        let has_tenants = self.hooks.values().any(|hook| hook["tenant_id"] != DEFAULT_TENANT);
-        let row = |hook: &Value| -> Value {
-            let deliveries = hook["deliveries"].as_array().into_iter().flatten();
-            let deliveries: Vec<_> = deliveries
-                .map(|it| {
-                    let to = it
-                        .get("replayed_to")
-                        .map(|to| format!("→{}", cell(to)))
-                        .unwrap_or_default();
-                    format!("{}{to}={}", cell(&it["sink"]), cell(&it["outcome"]))
-                })
-                .collect();
-            let columns = [
-                ("id", Some(hook["id"].clone())),
-                ("received_at", Some(hook["received_at"].clone())),
-                ("node", hook.get("node").cloned()),
-                ("tenant", has_tenants.then(|| hook["tenant_id"].clone())),
-                ("source", Some(hook["source_id"].clone())),
-                ("type", Some(hook["event_type"].clone())),
-                ("event_id", Some(hook["dedupe_key"].clone())),
-                ("outcome", Some(hook["outcome"].clone())),
-                ("deliveries", Some(json!(deliveries))),
-            ];
-            columns.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+        let has_tenants = self.hooks.values().any(|hook| hook.tenant_id != DEFAULT_TENANT);
+        let row = |hook: &Hook| -> Value {
+            let deliveries = hook.deliveries.iter().map(|it| {
+                let to = it.replayed_to.as_ref().map(|to| format!("→{to}")).unwrap_or_default();
+                format!("{}{to}={}", it.sink, it.outcome.as_str())
+            });
+            let columns =
+                COLUMNS.into_iter().filter(|(title, _)| has_tenants || *title != "tenant");
+            let cells =
+                columns.filter_map(|(title, name)| Some((title, hook.json.get(name)?.clone())));
+            cells.chain([("deliveries", deliveries.collect())]).collect()
         };
         let rows: Vec<_> = self.hooks.values().rev().map(row).collect();
         super::table("hooks", &json!({"hooks": rows}))
@@ -348,9 +360,9 @@ impl Matches {
 
     /// Explains what an empty result of a search of history does not rule out.
     fn coverage(&self) -> String {
-        let line = |start: &Value| match start["oldest_at"].as_u64() {
-            Some(at) => format!("{}History begins at {}.\n", prefix(start), format_instant(at)),
-            None => format!("{}History is empty.\n", prefix(start)),
+        let line = |(prefix, oldest_at, _): &(String, Option<u64>, Value)| match oldest_at {
+            Some(at) => format!("{prefix}History begins at {}.\n", format_instant(*at)),
+            None => format!("{prefix}History is empty.\n"),
         };
         self.starts.iter().map(line).collect::<String>() + NOT_IN_HISTORY
     }
@@ -359,7 +371,7 @@ impl Matches {
         json!({
             "hooks": self.hooks.values().rev().collect::<Vec<_>>(),
             "more": self.more,
-            "oldest_at": self.starts.iter().filter_map(|it| it["oldest_at"].as_u64()).min(),
+            "oldest_at": self.starts.iter().filter_map(|(_, oldest_at, _)| *oldest_at).max(),
             "unreadable": self.unreadable,
             "missing": self.missing,
             "undecided": self.undecided.all,
@@ -380,7 +392,7 @@ pub(super) async fn run(
     let limit = usize::try_from(args.limit).ok().filter(|_| !args.all).unwrap_or(usize::MAX);
     let matches = Search { parameters, limit, extent }.run(nodes, json).await;
     let is_complete = matches.is_complete();
-    let printed = print(&if matches.errors.iter().any(|failure| failure["error"].is_null()) {
+    let printed = print(&if matches.errors.iter().any(|failure| failure.error.is_none()) {
         String::new()
     } else if json {
         format!("{}\n", matches.to_json())
@@ -411,12 +423,12 @@ pub(super) async fn matching(
     node: &Client,
     parameters: Vec<(&'static str, String)>,
     limit: usize,
-) -> Result<(Vec<Value>, bool), String> {
+) -> Result<(Vec<Hook>, bool), String> {
     let is_scan = parameters.iter().any(|(name, _)| matches!(*name, "filter" | "text"));
     let search = Search { parameters, limit, extent: Extent::End };
     let matches = search.run(std::slice::from_ref(node), false).await;
     if let Some(failure) = matches.errors.first() {
-        return Err(cell(&failure["error"]));
+        return Err(printable(failure.error.as_deref().unwrap_or_default()));
     }
     matches.report();
     matches.report_gaps();
@@ -472,9 +484,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_time_before_history_is_a_gap_only_after_a_loss() {
+        for lost in [false, true] {
+            let gap = json!({"from": 0, "to": 6, "reason": "", "lost": lost});
+            let missing = vec![serde_json::from_value(gap).unwrap()];
+            assert_eq!(Matches { missing, ..Matches::default() }.has_gap(false, false), lost);
+        }
+    }
+
+    #[test]
     fn expired_history_is_a_gap_only_if_its_hooks_remain_and_are_needed() {
         for remain in [false, true] {
-            let missing = vec![json!({"from": 1, "retained_since": 7, "hooks_remain": remain})];
+            let gap = json!({"from": 1, "to": 6, "reason": "", "retained_since": 7, "hooks_remain": remain});
+            let missing = vec![serde_json::from_value(gap).unwrap()];
             let matches = Matches { missing, ..Matches::default() };
             assert_eq!([false, true].map(|it| matches.has_gap(false, it)), [false, remain]);
         }

@@ -121,11 +121,30 @@ pub(super) async fn rejections(
     json: bool,
 ) -> Result<ExitCode, String> {
     let call = Call::get(with_query("/v1/source-health", [("source_id", Some(source.to_owned()))]));
-    let rejections = call.object(client).await?.shift_remove("rejections");
-    let rejections =
-        rejections.ok_or("the node is too old to list rejected requests; upgrade it")?;
-    let listed = json!({"rejections": rejections});
-    Ok(print(&if json { format!("{listed}\n") } else { table("rejections", &listed) }))
+    let mut listed = call.object(client).await?;
+    listed.retain(|name, _| name == "rejections" || name == "owed");
+    if listed.is_empty() {
+        return Err("the node is too old to list rejected requests; upgrade it".to_owned());
+    }
+    if json {
+        return Ok(print(&format!("{}\n", json!(listed))));
+    }
+    let rows = |key, columns: &[&str]| -> Vec<Value> {
+        let rows = listed.get(key).and_then(Value::as_array).into_iter().flatten();
+        // An older node has no messages.
+        rows.map(|row| row.get("message").map_or(row.clone(), |_| render::pick(row, columns)))
+            .collect()
+    };
+    let rejections = rows("rejections", &["at", "status", "client", "quarantined", "message"]);
+    let mut text = table("rejections", &json!({"rejections": rejections}));
+    let owed =
+        rows("owed", &["event_id", "hooks", "first_at", "last_at", "tenant_id", "path", "message"]);
+    if !owed.is_empty() {
+        text = if rejections.is_empty() { String::new() } else { text + "\n" };
+        text += "Refused hooks for the provider to resend\n";
+        text += &table("owed", &json!({"owed": owed}));
+    }
+    Ok(print(&text))
 }
 
 async fn put(client: &Client, args: &PutArgs, json: bool) -> Result<ExitCode, String> {
@@ -276,15 +295,10 @@ fn list(listed: &Value) -> String {
         let sinks = entry.get("sinks").and_then(Value::as_array).into_iter().flatten();
         let sinks: Vec<&str> =
             sinks.filter_map(|sink| sink.get("type").and_then(Value::as_str)).collect();
-        json!({
-            "name": entry["name"],
-            "source_id": entry["source_id"],
-            "ingest_path": entry["ingest_path"],
-            "origin": entry["origin"],
-            "revision": entry["revision"],
-            "verify": entry["verify"]["type"],
-            "sinks": sinks.join(","),
-        })
+        let mut row =
+            render::pick(entry, &["name", "source_id", "ingest_path", "origin", "revision"]);
+        (row["verify"], row["sinks"]) = (entry["verify"]["type"].clone(), json!(sinks));
+        row
     };
     let rows: Vec<Value> = of("entries").map(row).collect();
     let mut text = table("entries", &json!({"entries": rows}));

@@ -6,7 +6,6 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 
 use super::super::http::read_body;
-use super::super::print;
 use super::attention::{self, elements};
 use super::call::Call;
 use super::client::Client;
@@ -77,7 +76,7 @@ pub(super) async fn run(
     } else {
         attention::text([(String::new(), list(&status))]) + "\n" + &args.details(&status)
     };
-    Ok(args.exit_code([&status], print(&text)))
+    Ok(args.exit_code([&status], attention::print(&text)))
 }
 
 /// Adds the attention list and the health of the sources and sinks. The status is still useful without them: the node may be
@@ -125,7 +124,7 @@ pub(super) fn source_health(health: &Value) -> String {
             format!(
                 "{} {} at {}",
                 cell(&last["status"]),
-                cell(&last["reason"]),
+                cell(last.get("message").unwrap_or(&last["reason"])),
                 field("at", &last["at"])
             )
         });
@@ -140,6 +139,7 @@ pub(super) fn source_health(health: &Value) -> String {
         return String::new();
     }
     let mut text = format!("\n{}", table("sources", &json!({"sources": rows})));
+    text += "These counts begin at the node's last start.\n";
     if total > shown {
         text += &format!("{shown} of {total} sources, those with problems first\n");
     }
@@ -158,4 +158,15 @@ pub(super) fn source_health(health: &Value) -> String {
         );
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_of_sources_states_when_its_counts_begin() {
+        let text = source_health(&json!({"sources": [{"source_id": "a", "quarantined": 0}]}));
+        assert!(text.ends_with("\nThese counts begin at the node's last start.\n"), "{text}");
+    }
 }

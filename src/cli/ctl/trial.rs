@@ -6,14 +6,18 @@ use std::process::ExitCode;
 
 use ankusa_actors::model::ids::{DEFAULT_TENANT, HookId};
 use clap::Args;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::{print, print_error};
 use super::call::{Call, LONG_LIMIT, in_path, of_tenant, with_query};
 use super::client::Client;
 use super::render::{cell, printable};
+use super::reply::Reply;
 use super::{search, sources};
 use crate::config::Part;
+use crate::sources::preview::Preview;
+use crate::sources::trial::SinkTrial;
 
 #[derive(Debug, Args)]
 pub(super) struct TryArgs {
@@ -21,6 +25,22 @@ pub(super) struct TryArgs {
     id: String,
     /// A YAML or JSON file with the keys of one source; `-` reads standard input. Default: the hook's source as it is now
     file: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+struct Trial {
+    sinks: Vec<TriedSink>,
+    unmatched: Option<String>,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct TriedSink {
+    #[serde(flatten)]
+    sink: SinkTrial,
+    #[serde(default)]
+    preview: Preview,
 }
 
 /// Exits 1 if a template is invalid or fails.
@@ -35,17 +55,13 @@ pub(super) async fn run(client: &Client, args: &TryArgs, json: bool) -> Result<E
         None => source_of(client, &hook).await?,
     };
     let call = Call::post(hook + "/try-filters").body(source).timeout(LONG_LIMIT);
-    let trial = Value::Object(call.object(client).await?);
-    let printed = print(&if json { format!("{trial}\n") } else { text(&trial) });
-    for warning in elements(&trial["warnings"]).filter(|_| !json) {
-        print_error(format_args!("warning: {}", cell(warning)));
+    let trial: Reply<Trial> = call.fetch(client).await?;
+    let printed = print(&if json { format!("{}\n", trial.json) } else { text(&trial) });
+    for warning in trial.warnings.iter().filter(|_| !json) {
+        print_error(format_args!("warning: {}", printable(warning)));
     }
-    let has_failed = elements(&trial["sinks"]).any(|sink| !sink["preview"]["error"].is_null());
+    let has_failed = trial.sinks.iter().any(|sink| sink.preview.error.is_some());
     Ok(if has_failed { ExitCode::FAILURE } else { printed })
-}
-
-fn elements(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 /// Returns the current settings of the source of the hook at `path`. Only the id of a runtime source contains its tenant.
@@ -69,34 +85,30 @@ async fn source_of(client: &Client, path: &str) -> Result<Value, String> {
     get(format!("{}/sources/{}", of_tenant(&tenant), in_path(name))).await
 }
 
-fn text(trial: &Value) -> String {
-    let [id, source, event_type] = ["id", "source_id", "event_type"].map(|it| cell(&trial[it]));
+fn text(trial: &Reply<Trial>) -> String {
+    let [id, source, event_type] =
+        ["id", "source_id", "event_type"].map(|it| cell(&trial.json[it]));
     let mut text = format!("{id}: source {source}, event type {event_type}\n");
-    for sink in elements(&trial["sinks"]) {
-        let name = cell(if sink["name"].is_null() { &sink["type"] } else { &sink["name"] });
-        let result = if sink["selected"] == true { "selected" } else { "not selected" };
-        let _ = writeln!(text, "  sinks[{}] ({name}): {result}", sink["index"]);
-        let preview = &sink["preview"];
+    for TriedSink { sink, preview } in &trial.sinks {
+        let SinkTrial { index, name, kind, selected, reason } = sink;
+        let name = printable(name.as_ref().unwrap_or(kind));
+        let result = if *selected { "selected" } else { "not selected" };
+        let _ = writeln!(text, "  sinks[{index}] ({name}): {result}");
         let facts = [
-            ("", &sink["reason"]),
-            ("error: ", &preview["error"]),
-            ("content type: ", &preview["content_type"]),
-            ("headers: ", &preview["headers"]),
+            ("", reason),
+            ("error: ", &preview.error),
+            ("content type: ", &preview.content_type),
+            ("headers: ", &Some(preview.headers.join(",")).filter(|names| !names.is_empty())),
         ];
-        for (label, value) in facts.into_iter().filter(|(_, it)| it.is_string() || !it[0].is_null())
-        {
-            let _ = writeln!(text, "    {label}{}", cell(value));
+        for (label, value) in facts {
+            text.extend(value.iter().map(|value| format!("    {label}{}\n", printable(value))));
         }
-        if let Some(body) = preview["body"].as_str() {
-            text += if preview["truncated"] == true {
-                "    start of the body:\n"
-            } else {
-                "    body:\n"
-            };
+        if let Some(body) = &preview.body {
+            text += if preview.truncated { "    start of the body:\n" } else { "    body:\n" };
             text.extend(body.lines().map(|line| format!("      {}\n", printable(line))));
         }
     }
-    if let Some(fate) = trial["unmatched"].as_str() {
+    if let Some(fate) = &trial.unmatched {
         let _ =
             writeln!(text, "  no durable sink is selected: the hook would be {}", printable(fate));
     }

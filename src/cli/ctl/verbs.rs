@@ -52,7 +52,7 @@ pub(super) enum Verb {
     Metrics,
     /// Show the acks, delivery attempts and backlog of the last hour
     Traffic,
-    /// List a source's latest rejected and quarantined requests, newest first
+    /// List a source's latest rejected and quarantined requests, newest first, and the refused hooks to resend
     Rejections {
         /// The source's id
         source: String,

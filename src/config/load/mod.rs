@@ -110,7 +110,8 @@ impl Config {
         let environment = environment.of_stores();
         ConfigErrors::none_of(stores::complete(&mut shaped, &environment))?;
         let max_elapsed_ms = dispatch::take_max_elapsed(&mut shaped);
-        let late_after_ms = health::take_late_after(&mut shaped);
+        let [late_after_ms, critical_from] =
+            ["late_after_ms", "critical_from"].map(|key| health::take(&mut shaped, key));
         let accepts_without_log =
             intake::take_when_down(&mut shaped).is_some_and(|it| it == "accept");
         let intake_bucket = intake::take_bucket(&mut shaped).unwrap_or_default();
@@ -128,6 +129,7 @@ impl Config {
         }
         config.http.max_body_bytes_is_set = limits_bodies;
         (config.retry_max_elapsed_ms, config.late_after_ms) = (max_elapsed_ms, late_after_ms);
+        config.critical_from = critical_from;
         (config.intake_bucket, config.accepts_without_log) = (intake_bucket, accepts_without_log);
         intake::add_bucket_defaults(&mut config, limits_publishes);
         // The default number of attempts would end the retries before their time limit.

@@ -24,11 +24,12 @@ impl Default for HealthConfig {
 pub(super) const KEYS: &[(&str, Kind)] = &[
     ("sink_error_window_ms", MS_OR_ZERO),
     ("late_after_ms", MS),
+    ("critical_from", Kind::Whole { min: 1, max: 1_000_000 }),
 ];
 
-/// Removes `health.late_after_ms` from a valid tree, and returns it. See [`crate::config::Config::late_after_ms`].
-pub(in crate::config) fn take_late_after(root: &mut Value) -> Option<u64> {
+/// Removes a key of `health` from a valid tree, and returns it. See [`crate::config::Config::late_after_ms`].
+pub(in crate::config) fn take(root: &mut Value, key: &str) -> Option<u64> {
     let Value::Dict(_, root) = root else { return None };
     let Value::Dict(_, health) = root.get_mut("health")? else { return None };
-    u64::try_from(health.remove("late_after_ms")?.to_u128()?).ok()
+    u64::try_from(health.remove(key)?.to_u128()?).ok()
 }

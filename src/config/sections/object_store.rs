@@ -173,6 +173,17 @@ impl ObjectStore {
         Some(report)
     }
 
+    /// Names the store in a sentence. `None` for the default directory, which is on the node's own disk.
+    pub(crate) fn place(&self) -> Option<String> {
+        Some(match &self.block {
+            Block::Local(local) => format!("the directory {}", local.root.as_ref()?.display()),
+            Block::S3(spec) => format!("the bucket s3://{}", spec.bucket),
+            Block::Gcs(spec) => format!("the bucket gs://{}", spec.bucket),
+            Block::Azure(spec) => format!("the container {}/{}", spec.account_name, spec.container),
+            Block::Oci(spec) => format!("the bucket {}/{}", spec.namespace, spec.bucket),
+        })
+    }
+
     /// Describes the store for display, without secrets.
     pub fn shown(&self, otherwise: &Path) -> String {
         let at = |endpoint: Option<&str>| {

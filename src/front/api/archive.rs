@@ -150,26 +150,12 @@ async fn hook(
 
 /// Describes a hook that is no longer stored. It has the fields of a stored one.
 fn from_history(entry: &Value) -> Value {
-    json!({
-        "seq": entry["seq"],
-        "id": entry["id"],
-        "source_id": entry["source_id"],
-        "tenant_id": entry["tenant_id"],
-        "received_at": entry["received_at"],
-        "method": null,
-        "path": null,
-        "content_type": null,
-        "size": entry["size"],
-        "query": null,
-        "dedupe_key": entry["dedupe_key"],
-        "headers": [],
-        "event_type": entry["event_type"],
-        "verification": entry["verification"],
-        "deliveries": [],
-        "location": "history",
-        "segment": null,
-        "history": entry,
-    })
+    let names = "seq id source_id tenant_id received_at method path content_type size query dedupe_key headers \
+                 event_type verification deliveries location segment";
+    let mut hook: Value = names.split(' ').map(|name| (name, entry[name].clone())).collect();
+    (hook["headers"], hook["deliveries"]) = (json!([]), json!([]));
+    (hook["location"], hook["history"]) = (json!("history"), entry.clone());
+    hook
 }
 
 /// A body is untrusted input, so it is never served under the content type that its sender chose.

@@ -29,10 +29,11 @@ async fn list(State(api): State<Api>, RawQuery(query): RawQuery, headers: Header
     let health = api.admin.check(Probe::Write).await;
     let mut missing: BTreeSet<_> = Kind::ALL.iter().map(|kind| kind.scope()).collect();
     missing.retain(|scope| api.admin.has_store() && api.authorizer.check(&headers, scope).is_err());
-    let items = health.findings.items(|kind| !missing.contains(kind.scope()));
+    let is_shown = |kind: Kind| !missing.contains(kind.scope());
+    let (items, incidents) = (health.findings.items(is_shown), health.findings.incidents(is_shown));
     let scopes = missing.iter().map(|scope| format!("Missing scope {scope}"));
     let unchecked: BTreeSet<_> = scopes.chain(health.unknown).collect();
-    Ok(Json(json!({"items": items, "unchecked": unchecked})))
+    Ok(Json(json!({"items": items, "incidents": incidents, "unchecked": unchecked})))
 }
 
 async fn dismiss(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {

@@ -35,7 +35,7 @@ pub(super) const PARAMETERS: &[&str] = &[
     "cursor",
 ];
 
-type Answer = Result<Json<Value>, Refusal>;
+pub(super) type Answer = Result<Json<Value>, Refusal>;
 
 pub(super) fn routes() -> Table<Api> {
     Table::new().row(GET, "/v1/history", search, "history:read", &[200, 400, 409, 503]).row(
@@ -107,7 +107,7 @@ async fn values(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     Ok(Json(api.admin.history_values().await.map_err(failed)?))
 }
 
-fn must_keep_history(api: &Api) -> Result<(), Refusal> {
+pub(super) fn must_keep_history(api: &Api) -> Result<(), Refusal> {
     if api.admin.keeps_history() {
         return Ok(());
     }

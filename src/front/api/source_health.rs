@@ -6,6 +6,7 @@ use ankusa_actors::model::ids::is_name;
 use ankusa_actors::sources::Found;
 use axum::Json;
 use axum::extract::{RawQuery, State};
+use axum::http::HeaderMap;
 use serde_json::{Value, json};
 
 use super::query::Fields;
@@ -22,27 +23,38 @@ pub(super) fn routes() -> Table<Api> {
 }
 
 /// Lists the most serious states first, so that the limit hides only healthier sources.
-async fn list(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Json<Value>, Refusal> {
+async fn list(
+    State(api): State<Api>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Result<Json<Value>, Refusal> {
     let fields = Fields::read(query.as_deref(), &["source_id", "tenant_id", "limit"])?;
     let id = fields.parsed("source_id", |text| (!text.is_empty()).then(|| text.to_owned()))?;
     let tenant = fields.parsed("tenant_id", |text| is_name(text).then(|| text.to_owned()))?;
     let limit = fields.limit(LIMIT, MAX_LIMIT)?;
     let set = api.admin.sources().map_err(SinkError::from)?;
-    if id.as_ref().is_some_and(|id| matches!(set.find(id), Found::Unknown)) {
+    let health = api.admin.check(Probe::Skip).await;
+    // An event id can come from the body.
+    let shows_ids = api.authorizer.check(&headers, "history:read").is_ok();
+    let owed = id.as_ref().map(|id| health.owed(id, shows_ids)).unwrap_or_default();
+    if owed.is_empty() && id.as_ref().is_some_and(|id| matches!(set.find(id), Found::Unknown)) {
         return Err(SinkError::SourceNotFound.into());
     }
-    let mut sources = api.admin.check(Probe::Skip).await.sources;
+    let mut sources = health.sources;
     sources.retain(|source| {
         id.as_ref().is_none_or(|id| *id == source.source_id)
             && tenant.as_ref().is_none_or(|tenant| *tenant == source.tenant_id)
     });
     let total = sources.len();
     let rejections = id.and(sources.first()).map(|source| source.rejections());
+    // The debt of a removed source remains.
+    let rejections = rejections.or((tenant.is_none() && !owed.is_empty()).then(|| json!([])));
     sources.sort_by_key(|health| health.state);
     sources.truncate(limit);
     let mut body = json!({"sources": sources, "total": total});
     if let Some(rejections) = rejections {
         body["rejections"] = rejections;
+        body["owed"] = owed.into();
     }
     Ok(Json(body))
 }

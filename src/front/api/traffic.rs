@@ -1,17 +1,32 @@
-//! The admin route for the last hour of traffic.
+//! The admin routes for the traffic of the last hour and the last week.
 
+use ankusa_actors::admin::AdminError;
 use axum::Json;
 use axum::extract::{RawQuery, State};
 use serde_json::json;
 
+use super::history::{Answer, must_keep_history};
 use super::query::Fields;
-use super::queue::Answer;
-use super::router::Api;
+use super::router::{Api, failed};
 use super::table::{GET, Table};
 use crate::front::gauges::backlog;
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().row(GET, "/v1/traffic", traffic, "metrics:read", &[200, 400])
+    Table::new().row(GET, "/v1/traffic", traffic, "metrics:read", &[200, 400]).row(
+        GET,
+        "/v1/traffic/hours",
+        hours,
+        "metrics:read",
+        &[200, 400, 409, 503],
+    )
+}
+
+async fn hours(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
+    Fields::read(query.as_deref(), &[])?;
+    must_keep_history(&api)?;
+    let unread = || failed(AdminError::StoreUnavailable("the counts cannot be read".into()));
+    let hours = api.metrics.traffic.hours(api.admin.handles.ingest.clock.now_ms());
+    Ok(Json(json!({"hours": hours.ok_or_else(unread)?})))
 }
 
 async fn traffic(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {

@@ -21,7 +21,7 @@ use crate::rocks::{RocksEngine, RocksOptions};
 /// The size at which a batch is written.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Returns the rows that record a loss in the new store, given the number of hooks and the period of their receipt.
+/// Returns the rows that record a loss in the new store, given the number of hooks, which may be 0, and the period of their receipt.
 pub(super) type RecordLoss = dyn Fn(&dyn Kv, u64, Range<u64>) -> Result<Batch, KvError>;
 
 pub(super) fn run(
@@ -47,7 +47,8 @@ pub(super) fn run(
     let omitted = if keep_undecided { 0 } else { report.undecided.count() };
     let lost =
         [report.lost.count(), report.possibly_lost.count(), report.quarantined_lost, omitted];
-    if let hooks @ 1.. = lost.into_iter().fold(0, u64::saturating_add) {
+    let hooks = lost.into_iter().fold(0, u64::saturating_add);
+    if hooks > 0 || !report.damage.is_empty() {
         writer.write()?;
         let rows = record_loss(&*kv, hooks, report.lost_period.clone());
         let written = rows.and_then(|rows| runtime.block_on(kv.apply(rows, Lane::Background)));

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::history::{FAMILY, HistoryKey};
 use ankusa_actors::model::ids::Seq;
 
 /// Lost changes of one column family.
@@ -61,6 +62,21 @@ impl Gaps {
         self.0.iter().filter(move |gap| gap.overlaps(keys))
     }
 
+    /// Returns the first and the last receive time of the hooks whose history a table may have lost. The WAL loses the
+    /// summary of a hook only together with that hook.
+    pub(super) fn in_history(&self, now_ms: u64) -> Option<(u64, u64)> {
+        let (all, time) =
+            (HistoryKey::all(), |key: &[u8]| Some(HistoryKey::decode(key)?.id.at_ms()));
+        let periods = self.of((FAMILY, &[])).filter_map(|gap| {
+            let Origin::Table { first_key, last_key } = &gap.origin else { return None };
+            let overlaps =
+                *first_key < all.end && last_key.as_ref().is_none_or(|it| *it >= all.start);
+            let to_ms = last_key.as_deref().and_then(time).unwrap_or(now_ms);
+            overlaps.then(|| (time(first_key).unwrap_or(0), to_ms))
+        });
+        periods.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+    }
+
     /// Whether any change to these keys may be lost.
     pub(super) fn touch(&self, keys: Keys<'_>) -> bool {
         self.of(keys).next().is_some()
@@ -79,5 +95,28 @@ impl Gaps {
     /// Whether the rows that the commit of `seq` wrote under these keys may be lost.
     pub(super) fn may_hide_commit(&self, keys: Keys<'_>, seq: Seq) -> bool {
         self.of(keys).any(|gap| gap.commits.contains(&seq.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ankusa_actors::model::history::Part;
+    use ankusa_actors::model::ids::HookId;
+
+    use super::*;
+
+    #[test]
+    fn a_corrupt_table_of_history_has_the_period_of_its_keys() {
+        let key = |at_ms| {
+            Vec::from(
+                &HistoryKey { id: HookId::v7(at_ms, 1), seq: Seq(1), part: Part::Summary }.encode()
+                    [..],
+            )
+        };
+        let lost = |cf, first, last| Gaps(vec![Gap::in_table(cf, first, last, 0..1)]).in_history(9);
+        assert_eq!(lost(FAMILY, key(3), Some(key(5))), Some((3, 5)));
+        assert_eq!(lost(FAMILY, Vec::new(), None), Some((0, 9)));
+        assert_eq!(lost(FAMILY, HistoryKey::all().end, None), None);
+        assert_eq!(lost(Cf::Hooks, Vec::new(), None), None);
     }
 }

@@ -133,6 +133,11 @@ impl StoreReader {
         self.salvage_recording(to, options, keep_undecided, &|_, _, _| Ok(Default::default()))
     }
 
+    /// See [`Gaps::in_history`].
+    pub(crate) fn lost_history(&self, now_ms: u64) -> Option<(u64, u64)> {
+        self.gaps.in_history(now_ms)
+    }
+
     /// Like [`Self::salvage`], and stores a loss before the new store becomes usable.
     pub(crate) fn salvage_recording(
         &self,

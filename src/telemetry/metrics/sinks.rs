@@ -58,7 +58,10 @@ impl SinkSeries {
         Self {
             attempts,
             sampled: Mutex::default(),
-            failing: to.gauges("ankusa_sink_failing", "1 if the sink's last attempt failed"),
+            failing: to.gauges(
+                "ankusa_sink_failing",
+                "1 if the sink's last attempt failed, unless its hooks are dismissed",
+            ),
             breaker_open: to.gauges(
                 "ankusa_sink_breaker_open",
                 "1 if the sink's circuit breaker is open or half-open",

@@ -1,19 +1,20 @@
 //! The last hour of acks, delivery attempts and backlog, for the console's charts. It is kept in memory and is not exported to Prometheus.
 //!
 //! A *sample* holds cumulative counts, and an *interval* is the difference between two samples. The `gauges` actor is the
-//! only writer of the samples.
+//! only writer of the samples, and of the [`Week`] that the same counters feed.
 
 use std::array;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use ankusa_actors::model::units::millis;
-use ankusa_actors::ports::{DeliveryResult, IngestOutcome};
+use ankusa_actors::ports::{DeliveryResult, IngestOutcome, RefusedReason, Rejection};
 use prometheus_client::metrics::counter::Counter;
 use serde::Serialize;
 use tokio::sync::watch;
 
 use super::BUCKETS_SECONDS;
+use super::week::{Counts, Hour, Week};
 
 const WINDOW: Duration = Duration::from_secs(3600);
 
@@ -29,6 +30,11 @@ pub(crate) struct Traffic {
     acks: [Counter; BUCKETS],
     delivered: Counter,
     failed: Counter,
+    quarantined: Counter,
+    refused: Counter,
+    no_source: Counter,
+    /// `None` without history, and until the stored rows have been read.
+    pub(crate) week: watch::Sender<Option<Week>>,
     /// Oldest first.
     samples: watch::Sender<VecDeque<Sample>>,
 }
@@ -64,6 +70,45 @@ impl Traffic {
             let seconds = took.as_secs_f64();
             self.acks[BUCKETS_SECONDS.partition_point(|bound| *bound < seconds)].inc();
         }
+    }
+
+    pub(super) fn rejected(&self, rejection: &Rejection<'_>) {
+        let Rejection { source_id, reason, status, detail, stored_as, .. } = *rejection;
+        let is_crawler =
+            reason == "method_not_allowed" && matches!(detail, Some("GET" | "HEAD" | "OPTIONS"));
+        let has_no_source = source_id.is_empty() && status == Some(404);
+        if stored_as == Some("quarantined") {
+            self.quarantined.inc();
+        } else if stored_as.is_none() && !is_crawler && !has_no_source {
+            self.refused.inc();
+        }
+    }
+
+    /// Counts the requests that reach no source separately, because scanners send most of them.
+    pub(super) fn refused(&self, reason: RefusedReason) {
+        use RefusedReason::{IpDenied, NoRoute, RouteMethod, UnknownSource};
+        if matches!(reason, UnknownSource | NoRoute | RouteMethod | IpDenied) {
+            self.no_source.inc();
+        }
+    }
+
+    /// Returns the counts since the start of the process.
+    pub(crate) fn totals(&self) -> Counts {
+        Counts {
+            acks: self.acks.iter().map(|count| count.get()).sum(),
+            quarantined: self.quarantined.get(),
+            refused: self.refused.get(),
+            no_source: self.no_source.get(),
+            delivered: self.delivered.get(),
+            failed: self.failed.get(),
+        }
+    }
+
+    /// Returns the hours of the last week, including the counts since the last sample.
+    pub(crate) fn hours(&self, now_ms: u64) -> Option<Vec<Hour>> {
+        let mut week = self.week.borrow().clone()?;
+        week.advance(self.totals(), None, now_ms);
+        Some(week.hours(now_ms))
     }
 
     pub(super) fn attempted(&self, result: DeliveryResult) {

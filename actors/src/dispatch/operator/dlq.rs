@@ -145,11 +145,11 @@ pub async fn dead(
     after: Option<DeadCursor>,
     limit: usize,
 ) -> Result<DeadLetters, KvError> {
-    Ok(dead_with_rows(store, filter, after, limit).await?.0)
+    Ok(dead_with_rows(store, filter, after, limit, |_| None).await?.0)
 }
 
-/// The sink index and the delivery row of a dead letter, if that row can be read.
-pub(crate) type DeadRow = (u16, Option<DeliveryRow>);
+/// The sink index of a dead letter, its delivery row if that can be read, and its hook's event type.
+pub(crate) type DeadRow = (u16, Option<DeliveryRow>, Option<String>);
 
 /// Like [`dead`], and also returns the row of each entry.
 pub(crate) async fn dead_with_rows(
@@ -157,9 +157,10 @@ pub(crate) async fn dead_with_rows(
     filter: &DeadFilter,
     after: Option<DeadCursor>,
     limit: usize,
+    event_type: impl Fn(&Envelope) -> Option<String> + Send + 'static,
 ) -> Result<(DeadLetters, Vec<DeadRow>), KvError> {
     let filter = filter.clone();
-    store.read_snapshot(move |store| list(store, &filter, after, limit)).await
+    store.read_snapshot(move |store| list(store, &filter, after, limit, &event_type)).await
 }
 
 fn list(
@@ -167,6 +168,7 @@ fn list(
     filter: &DeadFilter,
     after: Option<DeadCursor>,
     limit: usize,
+    event_type: &dyn Fn(&Envelope) -> Option<String>,
 ) -> Result<(DeadLetters, Vec<DeadRow>), KvError> {
     let Some(search) = Search::new(store, filter, Direction::Reverse)? else {
         return Ok(Default::default());
@@ -177,7 +179,7 @@ fn list(
     let (found, next) = search.page(after, limit)?;
     let mut entries = Vec::with_capacity(found.len());
     for chunk in found.chunks(CHUNK_ENTRIES) {
-        entries.extend(read(store, chunk)?);
+        entries.extend(read(store, chunk, event_type)?);
     }
     let (entries, rows) = entries.into_iter().unzip();
     Ok((DeadLetters { total: u64::try_from(total).unwrap_or(0), entries, next }, rows))
@@ -355,7 +357,11 @@ impl<'a> Search<'a> {
     }
 }
 
-fn read(store: &dyn Moment, found: &[Found]) -> Result<Vec<(DeadEntry, DeadRow)>, KvError> {
+fn read(
+    store: &dyn Moment,
+    found: &[Found],
+    event_type: &dyn Fn(&Envelope) -> Option<String>,
+) -> Result<Vec<(DeadEntry, DeadRow)>, KvError> {
     let rows: Vec<_> = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
     let hooks: Vec<_> = found.iter().map(|dead| HookKey(dead.key.seq).encode().to_vec()).collect();
     let (rows, hooks) =
@@ -370,7 +376,10 @@ fn read(store: &dyn Moment, found: &[Found]) -> Result<Vec<(DeadEntry, DeadRow)>
     for ((dead, row), hook) in found.iter().zip(rows?).zip(hooks?) {
         let name = dead.tenant.and_then(|tenant| names.get(&tenant)).cloned().flatten();
         let decoded = row.as_deref().and_then(|row| DeliveryRow::decode(row).ok());
-        entries.push((entry(dead, row, hook, name), (dead.key.sink, decoded)));
+        let stored_size = hook.as_ref().map_or(0, Vec::len);
+        let envelope = hook.and_then(|hook| Envelope::decode_shared(&Bytes::from(hook)).ok());
+        let more = (dead.key.sink, decoded, envelope.as_ref().and_then(event_type));
+        entries.push((entry(dead, row, (envelope, stored_size), name), more));
     }
     Ok(entries)
 }
@@ -378,11 +387,9 @@ fn read(store: &dyn Moment, found: &[Found]) -> Result<Vec<(DeadEntry, DeadRow)>
 fn entry(
     dead: &Found,
     row: Option<Vec<u8>>,
-    hook: Option<Vec<u8>>,
+    (envelope, stored_size): (Option<Envelope>, usize),
     tenant: Option<Vec<u8>>,
 ) -> DeadEntry {
-    let stored_size = hook.as_ref().map_or(0, Vec::len);
-    let envelope = hook.and_then(|hook| Envelope::decode_shared(&Bytes::from(hook)).ok());
     let tenant = tenant.map(|tenant| String::from_utf8_lossy(&tenant).into_owned());
     let size = envelope.as_ref().map_or(stored_size, |envelope| envelope.body.len());
     DeadEntry {

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::purge::{hook_size, tenant_id};
 use crate::audit::AuditHandle;
+use crate::dispatch::inspect::backlog::is_dismissed;
 use crate::dispatch::rows::sink_ref::describe_sink;
 use crate::dispatch::rows::stored::decode_row;
 use crate::model::audit::Entry;
@@ -121,9 +122,12 @@ fn record_loss(
     (key, source_id, row): (DeadKey, &str, &[u8]),
     losses: &mut Losses,
 ) -> Result<(), KvError> {
-    let sink_id = describe_sink(sources, source_id, RowSink::of(key.sink, &decode_row(row))).0;
+    let row = decode_row(row);
+    let sink_id = describe_sink(sources, source_id, RowSink::of(key.sink, &row)).0;
     let dismissal = Dismissal::read(store, &Key::new(source_id, DEAD, &sink_id))?;
-    if dismissal.is_none_or(|it| it.seen.last_ms < key.at_ms) {
+    if dismissal.is_none_or(|it| it.seen.last_ms < key.at_ms)
+        && !is_dismissed(store, key, source_id, &row)?
+    {
         losses.add(Key::new(source_id, EVICTED, &sink_id), Loss::at(key.at_ms));
     }
     Ok(())

@@ -110,7 +110,9 @@ impl OutcomeRules {
         };
         job.row = job.row.with_response(response.text.as_deref());
         let has_time_limit = job.target.policy.retries(self.retry).max_elapsed_ms.is_some();
-        let first_failure_ms = has_time_limit.then(|| self.first_failure_ms(&job.row, shown_ms));
+        // The health takes the age of a replayed row from this time.
+        let is_timed = has_time_limit || job.row.replay.is_some();
+        let first_failure_ms = is_timed.then(|| self.first_failure_ms(&job.row, shown_ms));
         job.row = job.row.with_first_failure_ms(first_failure_ms);
         let change = match next {
             Next::RetryIn(wait_ms) => {

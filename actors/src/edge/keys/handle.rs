@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::documents::{Proof, SourceKeys};
 use super::{FETCH_INTERVAL, KeysMsg};
+use crate::edge::recheck::Arrival;
 use crate::model::verify::{Content, Reason, Request, Signed};
 use crate::sources::Source;
 use crate::sources::tallies::Tallies;
@@ -81,7 +82,7 @@ impl KeysHandle {
             .collect()
     }
 
-    /// Verifies a request that arrived at the time `at_ms`, and fetches its key if necessary. Returns
+    /// Verifies a request as of its arrival, and fetches its key if necessary. Returns
     /// `None` if the source's keys are in its configuration.
     ///
     /// An unknown key is a failure only if a fetch that started at most `age` ago did not find it. A key of a key set can
@@ -90,11 +91,11 @@ impl KeysHandle {
         &self,
         source: &Source,
         request: &Request<'_, Bytes, Bytes>,
-        at_ms: u64,
+        arrival: Arrival,
         age: Duration,
     ) -> Result<Option<Verdict>, NoKey> {
         let Some(remote) = &source.answers.remote else { return Ok(None) };
-        let signed = match remote.read(request, i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX)) {
+        let signed = match remote.read_around(request, arrival.unix_s, arrival.margin_s) {
             Ok(signed) => signed,
             Err(reason) => return Ok(Some(Err(reason))),
         };

@@ -14,6 +14,7 @@ use crate::model::keys::QuarantinePart;
 use crate::model::quarantine::{HeldKey, size_of};
 use crate::ports::{KvError, Lane};
 use crate::store::losses::{Key, Loss, Losses, UNVERIFIED};
+use crate::store::owed::{HookSet, IMPLAUSIBLE, of_quarantined};
 
 /// The trail of a deletion, and its entry before the counts are known.
 pub type Recorded = (AuditHandle, Entry);
@@ -30,8 +31,17 @@ impl QuarantineState {
         let summaries = keys.iter().map(|key| key.of(QuarantinePart::Summary)).collect();
         let found = self.args.store.multi_get(Cf::Quarantine, summaries).await?;
         let (mut batch, mut gone, mut times) = (Batch::default(), PenSize::default(), Vec::new());
+        let mut losses = Losses::default();
         for (key, summary) in keys.iter().zip(&found) {
             let Some(summary) = summary else { continue };
+            if is_expiry {
+                let (group, mark) = of_quarantined(key, summary);
+                // Only the loss of a source is owed.
+                let source_id = if group.name == IMPLAUSIBLE { "" } else { &group.source_id };
+                if !HookSet::read(&self.args.store, &group)?.contains(mark) {
+                    losses.add(Key::new(source_id, UNVERIFIED, ""), Loss::at(key.received_at_ms));
+                }
+            }
             key.delete(&mut batch);
             times.push(key.received_at_ms);
             gone.entries += 1;
@@ -47,15 +57,7 @@ impl QuarantineState {
             "newest_received_at": times.iter().max(),
         });
         let (audit, entry) = recorded.unzip();
-        if is_expiry
-            && let Some((first_ms, last_ms)) =
-                times.iter().copied().min().zip(times.iter().copied().max())
-        {
-            let mut losses = Losses::default();
-            losses
-                .add(Key::new("", UNVERIFIED, ""), Loss { hooks: gone.entries, first_ms, last_ms });
-            losses.write(&self.args.store, &mut batch)?;
-        }
+        losses.write(&self.args.store, &mut batch)?;
         let entries = Vec::from_iter(entry.map(|entry| entry.detail(detail)));
         let written = self.writer.commit_or_sync(audit.as_ref(), batch, entries, Lane::Commit);
         if let Err(error) = written.await {

@@ -73,6 +73,11 @@ async fn a_moved_archive_is_listed_until_a_reconcile_adopts_its_copy() {
     secs(1).await;
     rig.reconcile(NodeFilter::Own).await;
     assert!(is_listed().await);
+    let forbidden = BlobFault::refuse(BlobVerb::GetRange, BlobError::Forbidden("policy".into()));
+    other.fail(forbidden.until_healed());
+    rig.reconcile(NodeFilter::Own).await;
+    assert!(is_listed().await, "a 403 does not show that the segment is back");
+    other.heal();
     rig.blob.objects().into_iter().for_each(|(key, bytes)| other.plant(&format!("a/{key}"), bytes));
     assert_eq!(rig.reconcile(NodeFilter::Own).await, [1, 0, 0, 0]);
     assert!(!is_listed().await);

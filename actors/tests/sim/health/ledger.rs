@@ -29,6 +29,8 @@ pub enum Mood {
     Slow,
     Fails,
     Rejects,
+    /// It fails only the hooks whose body starts with `odd`.
+    Picky,
     Hangs,
     /// A consumer polls, and returns every message without an attempt.
     Returns,
@@ -46,6 +48,8 @@ pub struct Entries {
     /// By body: the source of each accepted hook that no worker has, and the time from which it must be reported.
     pub undelivered: BTreeMap<String, (&'static str, Instant)>,
     delivered: Vec<String>,
+    /// The body and the result of each attempt.
+    pub results: Vec<(String, Outcome)>,
     /// The sources with a refusal that no item has shown yet.
     pub refused: BTreeMap<&'static str, Instant>,
     /// The last time at which an item showed a source's undelivered hooks.
@@ -104,6 +108,7 @@ impl Ledger {
     pub fn attempted(&self, delivery: &Delivery, outcome: Outcome) -> Outcome {
         let body = String::from_utf8(delivery.envelope.body.to_vec()).unwrap();
         let mut entries = self.lock();
+        entries.results.push((body.clone(), outcome.clone()));
         if outcome == Outcome::Ok {
             entries.undelivered.remove(&body);
             entries.delivered.push(body);
@@ -162,7 +167,10 @@ impl Ledger {
     /// Runs one attempt in the mood of the source's worker.
     pub async fn work(&self, source: &str, delivery: &Delivery) -> Outcome {
         let outcome = match self.mood(source) {
-            Mood::Accepts => Outcome::Ok,
+            Mood::Picky if delivery.envelope.body.starts_with(b"odd") => {
+                Outcome::Retry("odd".to_owned())
+            }
+            Mood::Accepts | Mood::Picky => Outcome::Ok,
             Mood::Slow => {
                 sleep(Duration::from_secs(25)).await;
                 Outcome::Ok

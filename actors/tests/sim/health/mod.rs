@@ -1,13 +1,16 @@
-//! The two properties of the health, on generated sequences.
+//! The properties of the health, on generated sequences.
 //!
 //! 1. Within five minutes of a refusal, a delay or a loss, an item names the source or sink. Only the answers to the three
 //!    questions count, and not the rules that explain them.
 //! 2. A run without faults has no critical item.
+//! 3. The items count each owed hook once, and are critical from `critical_from` overdue hooks. See [`owed`].
 //!
 //! `ANKUSA_SEEDS=0..2000` runs a range of seeds, and `ANKUSA_SEED=7` runs one and prints its journal.
 #![allow(clippy::print_stdout)]
 
+mod debts;
 mod ledger;
+mod owed;
 mod scenarios;
 mod world;
 
@@ -132,12 +135,7 @@ fn scanners_duplicates_quiet_sources_restarts_and_short_outages_are_never_critic
         for _ in 0..6 + chance.below(10) {
             let source = chance.pick(&SOURCES);
             match chance.below(8) {
-                0 | 1 => {
-                    for _ in 0..30 {
-                        world.scan("POST", &format!("/webhooks/{:x}", chance.next()));
-                        world.scan("GET", &format!("/webhooks/{source}"));
-                    }
-                }
+                0 | 1 => world.scan(source, chance).await,
                 2 => (0..5).for_each(|_| world.send(source, Some("repeated"))),
                 3 => restart(&mut world, chance).await,
                 4 | 5 => {
@@ -149,6 +147,10 @@ fn scanners_duplicates_quiet_sources_restarts_and_short_outages_are_never_critic
                 _ => world.send(source, None),
             }
             world.advance(chance.pick(&[1, 1, 15, 90])).await;
+            if chance.one_in(3) && world.ledger.lock().undelivered.is_empty() {
+                world.write_back().await;
+                world.idle(chance.pick(&[1_200, 8 * 3_600])).await;
+            }
         }
         world.advance(chance.pick(&[60, 60, 1_000])).await;
         world

@@ -27,13 +27,13 @@ async fn state(world: &World, source: &str) -> String {
 const NOTHING: [&str; 0] = [];
 
 #[tokio::test(start_paused = true)]
-async fn a_renamed_source_is_listed_across_restarts_until_its_path_works_or_is_dismissed() {
+async fn a_renamed_source_is_listed_across_restarts_until_its_hooks_are_dismissed() {
     let mut world = World::start(Setup::PLAIN).await;
     ["shop", "chat"].into_iter().for_each(|source| world.send(source, None));
     assert_eq!(after(&mut world, 5).await, NOTHING);
     world.restart(Some(SimDisk::cut_power), 0).await;
     world.advance(1).await;
-    for (source, is_dismissed) in [("shop", false), ("chat", true)] {
+    for (source, is_retired) in [("shop", false), ("chat", true)] {
         world.rename(Some(source));
         let id = format!("path_rejecting:/webhooks/{source}");
         world.send(source, None);
@@ -43,11 +43,12 @@ async fn a_renamed_source_is_listed_across_restarts_until_its_path_works_or_is_d
         assert_eq!(after(&mut world, 5).await, [format!("critical {id}")]);
         world.restart(Some(SimDisk::cut_power), 4_000).await;
         assert_eq!(after(&mut world, 1).await, [format!("critical {id}")]);
-        if is_dismissed {
-            world.admin().dismiss(&id).await.unwrap();
-        } else {
+        if !is_retired {
             world.rename(None);
+            world.send(source, None);
+            assert_eq!(after(&mut world, 5).await, [format!("warning {id}")]);
         }
+        world.admin().dismiss(&id).await.unwrap();
         world.send(source, None);
         assert_eq!(after(&mut world, 5).await, NOTHING);
     }
@@ -143,7 +144,6 @@ async fn a_queue_that_is_polled_without_progress_is_stalled_and_then_late() {
     assert_eq!(after(&mut world, 250).await, ["warning sinks_late:feed/q"]);
     assert_eq!(after(&mut world, 60).await, ["critical sinks_late:feed/q"]);
     assert_eq!(state(&world, "feed").await, "late");
-    assert_eq!(world.admin().dismiss("sinks_late").await, Err(DismissError::NotDismissible));
     world.pause("feed").await;
     assert_eq!(
         after(&mut world, 1).await,
@@ -167,6 +167,12 @@ async fn a_frozen_actor_is_found_by_the_work_that_it_leaves() {
         world.send("shop", None);
         let items = after(&mut world, 750).await;
         assert!(items.iter().any(|item| item == expected), "{child}: {items:?}");
+        if child == "backup" {
+            assert_eq!(
+                world.admin().dismiss("backup_stale").await,
+                Err(DismissError::NotDismissible)
+            );
+        }
         freeze(None);
     }
 }

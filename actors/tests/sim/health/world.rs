@@ -7,18 +7,23 @@ use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
 use ankusa_actors::backup::{BackupSettings, BackupSetup};
 use ankusa_actors::dispatch::{DispatchHandle, Report, SinkSelection, Verdict};
-use ankusa_actors::edge::RequestHead;
+use ankusa_actors::edge::{Answer, RequestHead};
 use ankusa_actors::health::{Item, Probe, Severity};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::delivery::{DeliveryRow, RowState};
 use ankusa_actors::model::keys::DeliveryKey;
 use ankusa_actors::model::pull::{PullPolicy, QueueName};
+use ankusa_actors::model::source::OnVerifyFailure;
+use ankusa_actors::model::verify::VerifySpec;
+use ankusa_actors::node::Handles;
 use ankusa_actors::ports::sim::{SimBlob, SimDisk, SimSink};
-use ankusa_actors::ports::{Outcome, Sink};
+use ankusa_actors::ports::{Lane, Outcome, Sink};
 use ankusa_actors::sources::Source;
 use ankusa_actors::supervision::freeze;
+use hmac::{Hmac, KeyInit, Mac};
 use serde_json::json;
+use sha2::Sha256;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -30,6 +35,9 @@ use crate::simulation::Chance;
 /// The last one has a pull queue.
 pub const SOURCES: [&str; 3] = ["shop", "chat", "feed"];
 
+/// The sources have the first secret. A misconfigured sender has the second.
+pub const SECRETS: [&str; 2] = ["right", "wrong"];
+
 /// The time between two readings of the list.
 const READ_EVERY_S: u64 = 45;
 
@@ -39,21 +47,36 @@ const PROVIDER_TIMEOUT: Duration = Duration::from_secs(11);
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     pub late_after_s: u64,
+    pub critical_from: u64,
+    /// The first source quarantines a hook with a wrong secret, and the second rejects it.
+    pub verifies: bool,
+    pub retries_forever: bool,
     pub has_copies: bool,
     pub expire_after_ms: Option<u64>,
     pub max_dead: Option<u64>,
 }
 
 impl Setup {
-    pub const PLAIN: Self =
-        Self { late_after_s: 900, has_copies: false, expire_after_ms: None, max_dead: None };
+    pub const PLAIN: Self = Self {
+        late_after_s: 900,
+        critical_from: 10,
+        verifies: false,
+        retries_forever: false,
+        has_copies: false,
+        expire_after_ms: None,
+        max_dead: None,
+    };
 
     pub fn draw(chance: &mut Chance) -> Self {
+        // A separate sequence, so that the default seeds still reach their rare cases.
+        let mut own = Chance(!chance.0);
         let (has_copies, expire_after_ms) = (chance.one_in(2), chance.pick(&[None, Some(100_000)]));
         Self {
             has_copies,
             expire_after_ms,
             max_dead: chance.pick(&[None, None, Some(1)]),
+            critical_from: own.pick(&[1, 10]),
+            verifies: !own.one_in(4),
             ..Self::PLAIN
         }
     }
@@ -73,17 +96,42 @@ pub struct World {
     was_clock_set_back: bool,
 }
 
-fn head(method: &str, path: &str, key: &str) -> RequestHead {
-    let (method, path, headers) =
-        (method.to_owned(), path.to_owned(), vec![("x-id".into(), key.to_owned().into())]);
+/// A request without credentials, from a scanner's network.
+fn stray(method: &str, path: &str) -> RequestHead {
     RequestHead {
-        method,
-        path,
+        method: method.to_owned(),
+        path: path.to_owned(),
         query: None,
-        headers,
+        headers: Vec::new(),
         content_length: None,
-        remote: None,
+        remote: Some([198, 51, 100, 7].into()),
         peer: None,
+    }
+}
+
+/// A request of the source's provider. The body is also the event id.
+pub fn hook(source: &str, body: &str, secret: &str) -> RequestHead {
+    let mut headers = vec![("x-id".into(), body.to_owned().into())];
+    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap().chain_update(body);
+    let signature = hex::encode(mac.finalize().into_bytes());
+    match source {
+        "shop" => {
+            headers.push(("x-hub-signature-256".into(), format!("sha256={signature}").into()))
+        }
+        "chat" => headers.push(("x-signature".into(), signature.into())),
+        _ => {}
+    }
+    RequestHead {
+        headers,
+        remote: Some([192, 0, 2, 1].into()),
+        ..stray("POST", &format!("/webhooks/{source}"))
+    }
+}
+
+pub async fn respond(handles: &Handles, head: RequestHead, body: &str) -> Answer {
+    match handles.ingest.begin(&head) {
+        Ok(admitted) => handles.receive(admitted, head, body.to_owned().into()).await.answer,
+        Err(outgoing) => outgoing.answer,
     }
 }
 
@@ -113,6 +161,11 @@ impl World {
         (bench.is_monitored, bench.stays_sound, bench.settings.roles.dispatch) =
             (true, false, true);
         bench.options.health.late_after = Duration::from_secs(setup.late_after_s);
+        bench.options.health.critical_from = setup.critical_from;
+        bench.settings.quarantine.burst = 10_000;
+        if setup.retries_forever {
+            bench.settings.dispatch.retry.max_attempts = 10_000;
+        }
         if setup.has_copies {
             (bench.settings.roles.storage, bench.options.dlq.max_rows) = (true, setup.max_dead);
             bench.options.archive =
@@ -134,12 +187,13 @@ impl World {
             sent: 0,
             was_clock_set_back: false,
         };
-        world.set_sources(None);
+        world.set_sources(&SECRETS[..1]);
         world.boot().await;
         world
     }
 
-    fn set_sources(&mut self, renamed: Option<&str>) {
+    fn set_sources(&mut self, secrets: &[&str]) {
+        let renamed = self.ledger.lock().renamed;
         let dedupe: DedupeSpec = serde_json::from_value(json!({"header": "x-id"})).unwrap();
         let policy = PullPolicy {
             visibility_timeout_ms: 60_000,
@@ -148,8 +202,19 @@ impl World {
         let source = |id: &'static str| {
             let worker: Arc<dyn Sink> = Arc::new(Worker(self.ledger.clone(), id));
             let sink = if id == SOURCES[2] { Arc::new(SimSink::pull("q", policy)) } else { worker };
-            let id = if renamed == Some(id) { "renamed" } else { id };
-            Source { dedupe: Some(dedupe.build().unwrap()), ..Source::new(id, vec![sink]) }
+            let mut source =
+                Source::new(if renamed == Some(id) { "renamed" } else { id }, vec![sink]);
+            if self.setup.verifies && id != SOURCES[2] {
+                let (provider, on_failure) = if id == SOURCES[0] {
+                    ("github", OnVerifyFailure::Quarantine)
+                } else {
+                    ("stream", OnVerifyFailure::Reject)
+                };
+                let spec: VerifySpec =
+                    serde_json::from_value(json!({"type": provider, "secret": secrets})).unwrap();
+                (source.verifier, source.on_verify_failure) = (spec.build().unwrap(), on_failure);
+            }
+            Source { dedupe: Some(dedupe.build().unwrap()), ..source }
         };
         self.bench.sources = Arc::new(SOURCES.map(source).into_iter().collect());
     }
@@ -188,19 +253,13 @@ impl World {
     /// Sends a hook. Those with the same `key` are duplicates.
     pub fn send(&mut self, source: &'static str, key: Option<&str>) {
         self.sent += 1;
-        let (body, handles, ledger) =
-            (format!("hook-{}", self.sent), self.admin().handles, self.ledger.clone());
-        let head = head("POST", &format!("/webhooks/{source}"), key.unwrap_or(&body));
+        let body = key.map_or(format!("hook-{}", self.sent), |key| format!("{key}-{source}"));
+        let (handles, ledger) = (self.admin().handles, self.ledger.clone());
+        let head = hook(source, &body, SECRETS[0]);
         let late_after = self.bench.options.health.late_after;
         self.clients.spawn(async move {
-            let response = async {
-                match handles.ingest.begin(&head) {
-                    Ok(admitted) => handles.receive(admitted, head, body.clone().into()).await,
-                    Err(outgoing) => outgoing,
-                }
-            };
             let is_removed = || ledger.lock().renamed == Some(source);
-            match timeout(PROVIDER_TIMEOUT, response).await.map(|it| it.answer) {
+            match timeout(PROVIDER_TIMEOUT, respond(&handles, head, &body)).await {
                 Ok(answer) if format!("{answer:?}").contains("duplicate") => {}
                 Ok(answer) if answer.status() == Some(201) => {
                     ledger.accepted(source, body, late_after)
@@ -213,14 +272,32 @@ impl World {
         });
     }
 
-    pub fn scan(&self, method: &str, path: &str) {
-        assert!(self.process.node().handles().ingest.begin(&head(method, path, "")).is_err());
+    /// Sends the requests of a scanner that knows the source's URL.
+    pub async fn scan(&self, source: &str, chance: &mut Chance) {
+        let (handles, path) = (self.admin().handles, format!("/webhooks/{source}"));
+        self.ledger.note(&format!("a scanner tries {source}"));
+        for _ in 0..chance.pick(&[3, 30]) {
+            let unknown = stray("POST", &format!("/webhooks/{:x}", chance.next()));
+            assert!(
+                [unknown, stray("GET", &path)].iter().all(|it| handles.ingest.begin(it).is_err())
+            );
+            if self.setup.verifies && source != SOURCES[2] {
+                assert_ne!(
+                    respond(&handles, stray("POST", &path), "probe").await.status(),
+                    Some(201)
+                );
+            }
+        }
     }
 
     pub fn rename(&mut self, source: Option<&'static str>) {
         self.ledger.lock().renamed = source;
         self.ledger.note(&format!("renamed: {source:?}"));
-        self.set_sources(source);
+        self.set_secrets(&SECRETS[..1]);
+    }
+
+    pub fn set_secrets(&mut self, secrets: &[&str]) {
+        self.set_sources(secrets);
         self.admin().reconfigure(&self.bench.sources, &self.bench.settings.rate_limits);
     }
 
@@ -263,7 +340,7 @@ impl World {
         self.ledger.lock().undelivered.retain(|body, _| waiting.iter().any(|(_, it)| it == body));
     }
 
-    /// Reads the list, checks both properties, and returns all items.
+    /// Reads the list, checks the first two properties, and returns all items.
     pub async fn read(&self) -> Vec<Item> {
         let health = self.admin().check(Probe::Skip).await;
         let (outcomes, all) = (health.outcomes().items(|_| true), health.findings.items(|_| true));
@@ -272,6 +349,18 @@ impl World {
             self.ledger.object(format!("a false alarm: {item:?}"));
         }
         all
+    }
+
+    /// Passes a time without requests. Only the clock covers most of it, because the ticks of an idle hour are costly.
+    pub async fn idle(&mut self, seconds: u64) {
+        self.step_clock((seconds - 5).cast_signed() * 1_000);
+        self.advance(5).await;
+    }
+
+    /// Syncs the outcomes of deliveries, as the kernel does in time, so that a power cut repeats no delivery.
+    pub async fn write_back(&self) {
+        let store = self.admin().handles.store;
+        store.apply_synced(Default::default(), Lane::Background).await.unwrap();
     }
 
     /// Advances the time, and reads the list meanwhile. A node that exits is restarted, as by a service manager.

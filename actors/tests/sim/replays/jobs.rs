@@ -129,6 +129,32 @@ async fn a_release_verifies_as_of_the_arrival_and_deduplicates() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_allows_for_a_wrong_clock_but_not_for_a_forgery_or_an_old_request() {
+    let mut world = World::new().await;
+    // A fast clock looks like a request that was captured that long ago.
+    for (body, secret, minutes) in [
+        ("slow", OLD, -10),
+        ("forged", "forged", -10),
+        ("fast", OLD, 10),
+        ("old", OLD, 60),
+        ("days", OLD, -3_000),
+    ] {
+        let signed = world.sending("a", secret, body);
+        world.bench.clock.step_ms(minutes * 60_000);
+        assert_eq!(super::status(&signed.await.unwrap()), 202);
+        world.bench.clock.step_ms(-minutes * 60_000);
+    }
+    world.bench.clock.step_ms(7_200_000);
+    world.restart().await;
+    for (error_ms, released) in [(None, "slow"), (Some(600_000), "fast")] {
+        let job = world.run(&json!({"kind": "quarantine", "clock_error_ms": error_ms})).await;
+        assert_eq!(world.replayed(PLAIN, id(&job)), [released]);
+    }
+    world.run(&json!({"kind": "quarantine", "clock_error_ms": u64::MAX})).await;
+    assert_eq!(world.pen(), ["forged"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_keeps_its_rate_and_its_position_through_a_pause_and_a_restart() {
     let mut world = World::new().await;
     let hooks = bodies("archived", 100);

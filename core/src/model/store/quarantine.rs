@@ -17,6 +17,9 @@ use super::keys::{QuarantineKey, QuarantinePart};
 /// The maximum length in bytes of a stored reason rendered as text.
 const MAX_REASON_BYTES: usize = 1_024;
 
+/// Without the key `plausible`, a hook is plausible unless it has this reason.
+const UNSIGNED: &str = "missing_signature";
+
 /// The summary of a quarantined hook, without its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
@@ -98,15 +101,31 @@ impl Summary {
     /// Like [`Self::encode`], with a reason that another process recorded.
     #[doc(hidden)]
     pub fn encode_with(&self, reason: &str, envelope_bytes: usize) -> (Vec<u8>, u64) {
-        let bare = self.write(reason, None).len().saturating_add(envelope_bytes);
-        let size = u64::try_from(bare).unwrap_or(u64::MAX);
-        (self.write(reason, Some(size)), size)
+        self.encode_judged(reason, None, envelope_bytes)
     }
 
-    fn write(&self, reason: &str, size: Option<u64>) -> Vec<u8> {
+    /// Like [`Self::encode_with`], and records whether the hook looked like a provider's, unless the reason implies that.
+    #[doc(hidden)]
+    pub fn encode_judged(
+        &self,
+        reason: &str,
+        is_plausible: Option<bool>,
+        envelope_bytes: usize,
+    ) -> (Vec<u8>, u64) {
+        let plausible = is_plausible.filter(|it| *it == (reason == UNSIGNED));
+        let bare = self.write(reason, plausible, None).len().saturating_add(envelope_bytes);
+        let size = u64::try_from(bare).unwrap_or(u64::MAX);
+        (self.write(reason, plausible, Some(size)), size)
+    }
+
+    fn write(&self, reason: &str, plausible: Option<bool>, size: Option<u64>) -> Vec<u8> {
         let mut out = Vec::with_capacity(192);
-        TermWriter::versioned(&mut out).map(5 + usize::from(size.is_some()), |map| {
+        let keys = 5 + usize::from(plausible.is_some()) + usize::from(size.is_some());
+        TermWriter::versioned(&mut out).map(keys, |map| {
             map.key("id").text(&self.id);
+            if let Some(plausible) = plausible {
+                map.key("plausible").bool(plausible);
+            }
             map.key("reason").atom(reason);
             map.key("received_at").uint(self.received_at_ms);
             if let Some(size) = size {
@@ -125,12 +144,19 @@ impl StoredSummary {
     /// # Errors
     /// The bytes are not a valid summary.
     pub fn decode(value: &[u8]) -> Result<Self, EtfError> {
-        let (mut id, mut source_id, mut tenant_id) = (None, None, None);
+        Self::decode_judged(value).map(|(summary, _)| summary)
+    }
+
+    /// Like [`Self::decode`], and returns whether the hook looked like a provider's.
+    #[doc(hidden)]
+    pub fn decode_judged(value: &[u8]) -> Result<(Self, bool), EtfError> {
+        let (mut id, mut source_id, mut tenant_id, mut plausible) = (None, None, None, None);
         let (mut received_at_ms, mut reason, mut size) = (None, None, None);
         let mut reader = Reader::versioned(value)?;
         reader.map(|key, value| {
             match key.as_atom() {
                 Some("id") => id = Some(value.text()?.to_owned()),
+                Some("plausible") => plausible = Some(value.bool()?),
                 Some("reason") => reason = Some(value.term()?.text(MAX_REASON_BYTES)),
                 Some("received_at") => received_at_ms = Some(value.uint()?),
                 Some("size") => size = Some(value.uint()?),
@@ -142,14 +168,16 @@ impl StoredSummary {
         })?;
         reader.end()?;
         let missing = EtfError::MissingKey;
-        Ok(Self {
+        let summary = Self {
             id: id.ok_or(missing("id"))?,
             source_id: source_id.ok_or(missing("source_id"))?,
             tenant_id,
             received_at_ms: received_at_ms.ok_or(missing("received_at"))?,
             reason: reason.ok_or(missing("reason"))?,
             size: size.ok_or(missing("size"))?,
-        })
+        };
+        let is_signed = summary.reason.strip_prefix(':') != Some(UNSIGNED);
+        Ok((summary, plausible.unwrap_or(is_signed)))
     }
 }
 
@@ -225,7 +253,7 @@ mod tests {
         for tenant_id in [None, Some("acme".to_owned())] {
             let summary = Summary { tenant_id: tenant_id.clone(), ..summary() };
             let (stored, size) = summary.encode(1_000);
-            assert_eq!(size, 1_000 + summary.write(summary.reason, None).len() as u64);
+            assert_eq!(size, 1_000 + summary.write(summary.reason, None, None).len() as u64);
             let expected = StoredSummary {
                 id: summary.id.clone(),
                 source_id: "github".to_owned(),
@@ -254,6 +282,21 @@ mod tests {
         });
         let read = StoredSummary::decode(&stored).unwrap();
         assert_eq!((read.reason.as_str(), read.size, read.tenant_id), ("[1, 2]", 9, None));
+    }
+
+    #[test]
+    fn plausibility_is_an_additional_key_unless_the_reason_implies_it() {
+        for (reason, implied, golden) in [
+            ("no_match", true, &b"\x77\x09plausible\x77\x05false"[..]),
+            (UNSIGNED, false, b"\x77\x09plausible\x77\x04true"),
+        ] {
+            let encode = |judged| summary().encode_judged(reason, judged, 9).0;
+            let [old, same, other] = [None, Some(implied), Some(!implied)].map(encode);
+            assert!(old == same && says_its_size(&other, 9));
+            assert!(other.windows(golden.len()).any(|it| it == golden));
+            let read = [old, other].map(|it| StoredSummary::decode_judged(&it).unwrap().1);
+            assert_eq!(read, [implied, !implied]);
+        }
     }
 
     #[test]

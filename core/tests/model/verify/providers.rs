@@ -202,6 +202,7 @@ fn dated_vectors_verify_in_their_window_and_undated_ones_at_any_time() {
         let late = Judge { now_unix_s: then + 6, ..sent.judge() };
         let expected = if sent.is_dated { Err(Reason::TimestampOutOfTolerance) } else { Ok(()) };
         assert_eq!(narrow.check(&sent.request(), &late), expected, "{}", sent.name);
+        assert_eq!(narrow.check_around(&sent.request(), &late, 1), Ok(()), "{}", sent.name);
     }
 }
 

@@ -71,7 +71,10 @@ fn read(
         body: body.as_bytes(),
         peer: None,
     };
-    remote.read(&request, now)
+    // A margin makes up for a wrong clock.
+    remote.read(&request, now).inspect(|_| {
+        assert!(remote.read_around(&request, now + 1_000_000, 1_000_000).is_ok());
+    })
 }
 
 fn check(read: Result<Signed, Reason>, document: &str) -> Outcome {

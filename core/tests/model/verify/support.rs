@@ -34,7 +34,11 @@ impl Verify for Verifier {
     ) -> Result<(), Reason> {
         let path = "/webhooks/source";
         let request = Request { method: "POST", path, query: None, headers, body, peer: None };
-        self.check(&request, &Judge { now_unix_s, max_inflated_bytes: MAX_INFLATED_BYTES })
+        let judge = Judge { now_unix_s, max_inflated_bytes: MAX_INFLATED_BYTES };
+        // In every scheme, a margin makes up for a wrong clock.
+        let wrong = Judge { now_unix_s: now_unix_s.saturating_add(1_000_000), ..judge };
+        self.check(&request, &judge)
+            .inspect(|()| assert_eq!(self.check_around(&request, &wrong, 1_000_000), Ok(())))
     }
 }
 
@@ -122,5 +126,35 @@ pub(crate) fn signed(name: &str, secret: &str, body: &[u8], ts: &str) -> Headers
             ])
         }
         other => panic!("no such preset: {other}"),
+    }
+}
+
+#[test]
+fn every_kind_of_verifier_recognizes_its_credential() {
+    let (of, only_with) = (|name| preset(name, "00112233"), [Some(false), Some(true)]);
+    for (verifier, header, expected) in [
+        (Verifier::None, "authorization", [None; 2]),
+        (of("mailgun"), "authorization", [None; 2]),
+        (of("microsoft_graph"), "authorization", [None; 2]),
+        (of("adyen"), "hmacsignature", [None, Some(true)]),
+        (of("stripe"), "stripe-signature", only_with),
+        (of("shopify"), "shopify-hmac-sha256", only_with),
+        (of("bearer"), "authorization", only_with),
+        (preset("basic", "a:b"), "authorization", only_with),
+        (verifier(json!({"type": "paypal"})), "paypal-transmission-sig", only_with),
+        (verifier(json!({"type": "aws_sns"})), "x-amz-sns-message-type", only_with),
+    ] {
+        let found = ["other", header].map(|name| {
+            let (headers, body) = (&[(name.into(), "wrong".into())], b"");
+            verifier.has_credential(&Request {
+                method: "POST",
+                path: "/",
+                query: None,
+                headers,
+                body,
+                peer: None,
+            })
+        });
+        assert_eq!(found, expected, "{header}");
     }
 }

@@ -2,6 +2,8 @@
 # docs/reference/alerts.md is generated from this file.
 #
 # Some counters appear at their first event, which increase() misses. Their rules add `unless ... offset` to catch it.
+# A counter includes scanners and ignores dismissals, so a rule about hooks adds `unless ... ankusa_attention ... == 0`.
+# That clause has no effect on a node without the gauge.
 groups:
   # Every item of a node's attention list fires one of these two, unless a specific alert for it is firing.
   - name: ankusa-attention
@@ -13,8 +15,11 @@ groups:
           and count_over_time((ankusa_attention{severity="critical"} > 0)[15m:1m]) > 5
           unless (ankusa_attention{kind=~"not_ready|health_unknown|source_accepting_none|source_rejecting"}
           and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"})
-          unless (ankusa_attention{kind=~"source_accepting_none|source_rejecting"}
+          unless (ankusa_attention{kind=~"source_accepting_none|source_rejecting|quarantined_hooks"}
           and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(HooksRefused|SourceAcceptingNone)"})
+          unless (ankusa_attention{kind=~"archive_failing|backup_(stale|failing)"}
+          and on (job, instance) (ankusa_attention{kind="hooks_only_local", severity="critical"} > 0
+          or ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown)"}))
           unless (ankusa_attention{kind=~"source_unreadable|path_rejecting"}
           and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourcesUnreadable)"})
           unless (ankusa_attention{kind=~"source_misconfigured"}
@@ -41,7 +46,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} needs attention: {{ $labels.kind }}"
-          remedy: "Run `ankusa ctl status`, which shows the item of this kind with its subject and its remedy. After you have dealt with a loss, run `ankusa ctl attention dismiss ID`."
+          remedy: "Run `ankusa ctl status`, which shows the cause and the next step. After you have dealt with a loss, run `ankusa ctl attention dismiss ID`."
           runbook: docs/reference/alerts.md#ankusacritical
       # One node behind a load balancer can be silent, so only AnkusaSourceSilent reports that kind. This rule waits
       # longer than the specific warnings that take 30 minutes.
@@ -50,6 +55,8 @@ groups:
           ankusa_attention{job="ankusa", severity="warning", kind!="source_silent"} > 0
           unless (ankusa_attention{kind=~"actor_restarted"}
           and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ActorsRestarting)"})
+          unless (ankusa_attention{kind=~"node_unavailable"}
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(Restarting|StoreUnavailable|IntakeLogDown)"})
           unless (ankusa_attention{kind=~"reload_failed"}
           and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ReloadFailed)"})
           unless (ankusa_attention{kind=~"disk_low"}
@@ -88,7 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needs attention: {{ $labels.kind }}"
-          remedy: "Run `ankusa ctl status`, which shows the item of this kind with its subject and its remedy. The item can wait for working hours."
+          remedy: "Run `ankusa ctl status`, which shows the cause and the next step. The item can wait for working hours."
           runbook: docs/reference/alerts.md#ankusawarning
   - name: ankusa-node
     rules:
@@ -171,9 +178,13 @@ groups:
           runbook: docs/reference/alerts.md#ankusacertificateexpiring
   - name: ankusa-ingest
     rules:
+      # A scanner can fill the quarantine and raise a warning, so that outcome needs a critical item.
       - alert: AnkusaHooksRefused
         expr: >-
           sum by (job, instance, outcome) (rate(ankusa_ingest_requests_total{job="ankusa", outcome!~"committed|discarded|duplicate|handshake|keys_unavailable|quarantined|rejected|unknown|.*rate_limited"}[5m])) > 0
+          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"source_accepting_none|source_rejecting|path_rejecting"}) == 0
+          unless on (job, instance, outcome) (ankusa_ingest_requests_total{outcome="quarantine_full"} and on (job, instance)
+          max by (job, instance) (ankusa_attention{kind=~"source_accepting_none|source_rejecting", severity="critical"}) == 0)
           unless on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"}
         for: 5m
         labels: {severity: critical}
@@ -189,7 +200,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} accepts no hooks of {{ $labels.source_id }}"
-          remedy: "Run `ankusa ctl rejections SOURCE` for the reason, because a provider that does not retry is losing hooks. The alert ends with the next accepted hook, so after the repair send a test event from the provider, or dismiss the item. If you do not use the source, set `enabled: false`. See docs/operate/runbook.md#a-source-rejects-everything."
+          remedy: "Run `ankusa ctl rejections SOURCE` for the reason, because a provider that does not retry is losing hooks. After the repair, follow the step that `ankusa ctl status` prints, which ends the alert. If you do not use the source, set `enabled: false`. See docs/operate/runbook.md#a-source-rejects-everything."
           runbook: docs/reference/alerts.md#ankusasourceacceptingnone
       # A hook counts on any node, including one that has left in the last week. A new node does not restart the wait.
       # A time more than an hour ahead is from a wrong clock, and is ignored. The last clause covers the subquery's step.
@@ -412,8 +423,9 @@ groups:
           runbook: docs/reference/alerts.md#ankusaqueueunpolled
       - alert: AnkusaDeadLetters
         expr: >-
-          increase(ankusa_dispatch_dead_lettered_total{job="ankusa"}[15m]) > 0
-          or (ankusa_dispatch_dead_lettered_total{job="ankusa"} > 0 unless ankusa_dispatch_dead_lettered_total{job="ankusa"} offset 15m)
+          (increase(ankusa_dispatch_dead_lettered_total{job="ankusa"}[15m]) > 0
+          or (ankusa_dispatch_dead_lettered_total{job="ankusa"} > 0 unless ankusa_dispatch_dead_lettered_total{job="ankusa"} offset 15m))
+          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"dead_letters.*"}) == 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} dead-lettered deliveries of {{ $labels.source_id }}"
@@ -428,10 +440,12 @@ groups:
           summary: "{{ $labels.instance }} rejects hooks because the dead-letter queue is full"
           remedy: "Run `ankusa ctl ready` on the node's host for the reason. Replay or purge dead letters, repair the archive, or raise the cap in `queue.dlq` and restart. See docs/operate/runbook.md#hooks-are-rejected."
           runbook: docs/reference/alerts.md#ankusadeadletterqueuefull
+      # In direct mode, the same error rejects the hook.
       - alert: AnkusaBrokerMisconfigured
         expr: >-
-          increase(ankusa_dispatch_config_errors_total{job="ankusa"}[15m]) > 0
-          or (ankusa_dispatch_config_errors_total{job="ankusa"} > 0 unless ankusa_dispatch_config_errors_total{job="ankusa"} offset 15m)
+          (increase(ankusa_dispatch_config_errors_total{job="ankusa"}[15m]) > 0
+          or (ankusa_dispatch_config_errors_total{job="ankusa"} > 0 unless ankusa_dispatch_config_errors_total{job="ankusa"} offset 15m))
+          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"dead_letters.*|source_(accepting_none|rejecting)|lifecycle_dropped"}) == 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has wrong credentials or a wrong destination for {{ $labels.sink }}"

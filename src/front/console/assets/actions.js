@@ -1,16 +1,16 @@
 // Buttons that change something: confirmation, and the report of the result.
 
 import { h } from './dom.js';
-import { explain } from './format.js';
+import { explain, prose } from './format.js';
 
 const TOAST_MS = 8000;
 /** Keys of the actions in progress. A refresh rebuilds a button, so the button cannot hold this state. */
 const running = new Set();
 
-/** Shows a result. A warning or an error stays until it is dismissed. @param {'good' | 'warn' | 'bad'} tone @param {string} title @param {string} [text] */
+/** Shows a result. A warning or an error stays until it is dismissed. @param {'good' | 'warn' | 'bad'} tone @param {string} title @param {Child} [text] */
 export function toast(tone, title, text) {
   const close = () => element.remove();
-  const element = h(`div.notice.${tone}`, {}, h('div', {}, h('strong', {}, title), text && h('p', {}, text)),
+  const element = h(`div.notice.${tone}`, {}, h('div', {}, h('strong', {}, prose(title)), text && h('p', {}, prose(text))),
     h('button', { onclick: close, 'aria-label': 'Dismiss' }, '×'));
   document.getElementById('toasts')?.append(element);
   if (tone === 'good') setTimeout(close, TOAST_MS);
@@ -22,7 +22,7 @@ export function toast(tone, title, text) {
  */
 export function confirm(verb, [title, effect], style) {
   const dialog = /** @type {HTMLDialogElement} */ (h('dialog', { 'aria-labelledby': 'question' },
-    h('h2', { id: 'question' }, title), h('div.effect', {}, effect),
+    h('h2', { id: 'question' }, prose(title)), h('div.effect', {}, effect),
     h('div.actions', {},
       h('button', { autofocus: true, onclick: () => dialog.close() }, 'Cancel'),
       h(`button.${style}`, { onclick: () => dialog.close('confirmed') }, verb))));

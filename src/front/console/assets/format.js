@@ -1,6 +1,8 @@
-// Formats numbers, sizes and errors for people.
+// Formats numbers, sizes, sentences and errors for people.
 
 import { ApiError } from './api.js';
+import { h } from './dom.js';
+import { inZone } from './zone.js';
 
 const NONE = '–';
 
@@ -25,6 +27,29 @@ export const duration = (ms) => scaled(ms, [[864e5, 'd'], [36e5, 'h'], [6e4, 'mi
 
 /** @param {string} code */
 export const words = (code) => code.replace(/^:/, '').replaceAll('_', ' ');
+
+/** The usual cause of each verification failure. @type {Record<string, string | undefined>} */
+export const CAUSES = {
+  'no match': "The signature matches none of the source's secrets. Check the secret, and that no proxy changes the body.",
+  'missing signature': 'The request lacks the signature or another signed header. Check verify.type, and that the provider has a secret.',
+  'malformed signature': 'The signature or its timestamp cannot be parsed. Check verify.type.',
+  'timestamp out of tolerance': "The signature is too old, or from the future. Check the host's clock.",
+  'bad secret': 'The source has no usable secret.',
+  'malformed body': 'The body cannot be decoded as its headers specify.',
+  'inflated body too large': 'The decompressed body exceeds max_body_bytes.',
+};
+
+/** Returns a live event's reason in words. That of an attempt already is. @param {TailEvent} event */
+export const reasonOf = ({ reason, sink }) => (reason && !sink ? CAUSES[words(reason)] ?? words(reason) : reason ?? null);
+
+/**
+ * Formats the node's sentences. Their times move to the console's zone, but a command in backticks stays as it is.
+ * @param {Child} text @returns {Child}
+ */
+export function prose(text) {
+  if (Array.isArray(text)) return text.map(prose);
+  return typeof text === 'string' ? text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? h('code', {}, part) : inZone(part))) : text;
+}
 
 /** Returns a title for an error, and what to do about it. @param {unknown} error @returns {[string, string]} */
 export function explain(error) {

@@ -3,7 +3,7 @@
 import { action } from './actions.js';
 import { change, get } from './api.js';
 import { h } from './dom.js';
-import { number, words } from './format.js';
+import { number, prose, words } from './format.js';
 import { badge, card, region, table, time } from './widgets.js';
 import { described } from './zone.js';
 
@@ -20,7 +20,7 @@ function progress(job) {
   const counts = [`${number(job.moved)} queued`, `${number(job.delivered)} delivered`, job.dead && `${number(job.dead)} dead again`, ...skips(job.skipped_by)];
   return [h('progress', { max: 1, value: job.state === 'done' ? 1 : job.scanned / Math.max(job.total, 1), 'aria-label': 'Progress' }),
     h('div', {}, counts.filter(Boolean).join(' · ')),
-    h('div.muted.wrap', {}, job.error ?? (job.waiting && `Waiting: ${words(job.waiting)}`))];
+    h('div.muted.wrap', {}, prose(job.error) ?? (job.waiting && `Waiting: ${words(job.waiting)}`))];
 }
 
 /** @param {Job} job @param {() => void} after */

@@ -97,7 +97,7 @@ export function resender({ signal }, selection, draw, after) {
       for (const hook of found.hooks) all.set(hook.id, hook);
       if (all.size > MAX_RESENT) throw new ApiError(400, { error: 'too_many_hooks', message: `More than ${number(MAX_RESENT)} match, so nothing was sent. Narrow the search, or use ankusa ctl replays start archive.` });
       cursor = found.next_cursor;
-      isPartial ||= found.unreadable.length > 0 || Boolean(found.undecided) || (!cursor && Boolean(found.missing?.some(({ from, retained_since, hooks_remain }) => (!retained_since || hooks_remain) && (from || selection.filter || selection.text))));
+      isPartial ||= found.unreadable.length > 0 || Boolean(found.undecided) || (!cursor && Boolean(found.missing?.some(({ from, lost, retained_since, hooks_remain }) => (!retained_since || hooks_remain) && (from || lost || selection.filter || selection.text))));
     } while (cursor && !isStopped());
     return [[...all.values()], isPartial];
   }

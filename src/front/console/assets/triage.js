@@ -2,7 +2,7 @@
 
 import { action } from './actions.js';
 import { h, patch } from './dom.js';
-import { count, number } from './format.js';
+import { count, number, prose } from './format.js';
 import { card, empty, hookLink, region, table } from './widgets.js';
 
 /** Rows that are loaded, and rows of a group that are shown before "Show all". */
@@ -97,7 +97,7 @@ export function triage(page, { noun, load, reason, columns, bulk, nothing }) {
       draw();
     };
     return h('section.card.group', {},
-      h('h2', {}, checkbox(rows, `Select all: ${title}`), h('span.wrap', {}, title), h('span.badge.plain', {}, number(rows.length))),
+      h('h2', {}, checkbox(rows, `Select all: ${title}`), h('span.wrap', {}, prose(title)), h('span.badge.plain', {}, number(rows.length))),
       table(isOpen ? rows : rows.slice(0, PREVIEW), [['Hook', (row) => h('span.pick', {}, checkbox([row], `Select ${row.id}`), hookLink(row.id))], ...columns]),
       rows.length > PREVIEW && h('button.more', { onclick, 'aria-expanded': String(isOpen) }, isOpen ? 'Show fewer' : `Show all ${number(rows.length)}`));
   }

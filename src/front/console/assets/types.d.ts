@@ -24,6 +24,8 @@ interface Interval {
   from: number; to: number; acks: number; p50_ms: number | null; p99_ms: number | null; delivered: number; failed: number;
   backlog: number | null;
 }
+type Counted = 'acks' | 'quarantined' | 'refused' | 'no_source' | 'delivered' | 'failed';
+interface Hour extends Record<Counted, number> { from: number; to: number; partial: boolean }
 interface Archive {
   enabled: boolean; pending: number; oldest_unarchived_age_ms: number | null; failures: number; last_error: string | null;
 }
@@ -70,7 +72,7 @@ interface HistoryEntry {
 }
 interface HistoryPage {
   hooks: HistoryEntry[]; undecided?: number; warnings?: string[]; next_cursor: string | null; unreadable: { from: number; to: number; reason: string }[];
-  missing?: { from: number; to: number; reason: string; retained_since?: number; hooks_remain?: boolean }[];
+  missing?: { from: number; to: number; reason: string; retained_since?: number; hooks_remain?: boolean; lost?: boolean }[];
   discarding_sources?: string[]; oldest_at: number | null; scanned_bytes?: number;
 }
 interface HistoryValues { sources?: string[]; tenants?: string[]; event_types?: string[]; sinks?: string[] }
@@ -81,9 +83,9 @@ interface Delivery {
 /** The fields that a dead letter and a quarantined hook share. They are null in an unreadable row. */
 interface Stuck { id: string | null; source_id: string | null; reason: string }
 interface DeadLetter extends Stuck {
-  sink: string; attempts: number; dead_lettered_at: number; reason_class: string; response: string | null;
+  sink: string; attempts: number; dead_lettered_at: number; reason_class: string; event_type: string | null; response: string | null;
 }
-interface Quarantined extends Stuck { tenant_id: string | null; received_at: number | null; size: number; dedupe_key?: string | null }
+interface Quarantined extends Stuck { tenant_id: string | null; received_at: number | null; size: number; message?: string; dedupe_key?: string | null }
 interface Job {
   id: string; kind: string; state: string; filter: Record<string, unknown>; created_at: number; moved: number;
   scanned: number; total: number; skipped_by: Record<string, number>; delivered: number; dead: number;
@@ -108,17 +110,19 @@ interface Trial {
   sinks: { index: number; name: string | null; type: string; selected: boolean; reason: string | null; preview?: Preview }[];
 }
 interface Preview { content_type: string | null; headers: string[]; body: string | null; truncated: boolean; error: string | null }
-interface Rejection { at: number; status: number | null; reason: string; peer: string | null; quarantined: boolean }
+interface Rejection { at: number; status: number | null; message: string; peer: string | null; client: string | null; quarantined: boolean }
+interface Owed { event_id: string | null; hooks: number; first_at: number; last_at: number; message: string; path: string | null }
 interface SourceHealth {
-  source_id: string; state: string; accepted: number; duplicate: number; rejected: number; quarantined: number;
-  last_accepted_at: number | null; last_rejection: { reason: string; status: number | null; at: number } | null;
+  source_id: string; state: string; accepted: number; duplicate: number; rejected: number; quarantined: number; owed: number;
+  last_accepted_at: number | null; last_rejection: { message: string; at: number } | null;
   expect_every_ms: number | null; secrets?: { last_used_at: number | null }[];
   filters: { unmatched_archived: number; unmatched_discarded: number; undecided: number } | null;
 }
 interface CatchUp {
   source_id: string; state: string; listed_at: number | null; missing: number; requested: number; abandoned: number; error: string | null;
 }
-interface Attention { severity: string; kind?: string; title: string; detail: string; view: string | null; source_id: string | null; id?: string; dismissible?: boolean }
+interface Attention { id: string; kind: string; view: string | null; source_id: string | null }
+interface Incident { severity: string; title: string; effects: string[]; next: string; view: string | null; items: string[]; dismiss: string[] }
 interface TreeChild {
   id: string; parent: string; strategy: string | null; state: string; for_ms: number; restarts: number;
   last_failure: string | null;

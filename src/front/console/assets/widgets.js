@@ -3,7 +3,7 @@
 import { toast } from './actions.js';
 import { ApiError, search, sleep } from './api.js';
 import { h, patch } from './dom.js';
-import { explain, words } from './format.js';
+import { explain, prose, words } from './format.js';
 import { clock, offset, toInstant, toLocal } from './zone.js';
 
 const TONES = {
@@ -33,9 +33,9 @@ async function copy(text) {
   if (!isCopied) throw new Error('The browser does not allow it.');
 }
 
-/** Shows `content` with a button that copies `text`. @param {string} text @param {Child} content */
-export const copyable = (text, content = h('span.mono', {}, text)) => h('span.copyable', {}, content,
-  h('button.copy', { type: 'button', 'aria-label': `Copy ${text}`, onclick: () => copy(text).then(() => toast('good', 'Copied', text), (error) => toast('bad', 'Not copied', error.message)) },
+/** Shows `content` with a button that copies `text`. @param {string} text @param {Child} content @param {string} name */
+export const copyable = (text, content = h('span.mono', {}, text), name = text) => h('span.copyable', {}, content,
+  h('button.copy', { type: 'button', 'aria-label': `Copy ${name}`, onclick: () => copy(text).then(() => toast('good', 'Copied', h('span', {}, name)), (error) => toast('bad', 'Not copied', error.message)) },
     h('svg', { viewBox: '0 0 20 20', 'aria-hidden': 'true' }, h('path', { d: 'M7 7h10v10H7zM13 4V3H3v10h1' }))));
 
 /** Links to a hook by the random end of its id. @param {string | null | undefined} id */
@@ -58,20 +58,20 @@ export const card = (title, ...content) => h('section.card', {}, title && h('h2'
 export const stat = (label, value, note) => card(label, h('p.figure', {}, value), h('p.muted', {}, note));
 
 /** @param {string} title @param {Child} advice */
-export const empty = (title, advice) => h('div.empty', {}, h('strong', {}, title), h('p.muted', {}, advice));
+export const empty = (title, advice) => h('div.empty', {}, h('strong', {}, title), h('p.muted', {}, prose(advice)));
 
 /** @param {string} tone @param {string} title @param {Child} text @param {Child} [link] */
-export const notice = (tone, title, text, link) => h(`div.notice.${tone}`, {}, h('div', {}, h('strong', {}, title), h('p', {}, text)), link);
+export const notice = (tone, title, text, link) => h(`div.notice.${tone}`, {}, h('div', {}, h('strong', {}, prose(title)), h('p', {}, prose(text))), link);
 
 /** Shows an error. A missing scope, role or hook is a state, not a failure. @param {unknown} error */
 export function problem(error) {
   const [title, advice] = explain(error);
   if (error instanceof ApiError && [403, 404, 409, 410].includes(error.status)) return card(null, empty(title, advice));
-  return h('div.notice.bad', { role: 'alert' }, h('div', {}, h('strong', {}, title), h('p', {}, advice)));
+  return h('div.notice.bad', { role: 'alert' }, h('div', {}, h('strong', {}, title), h('p', {}, prose(advice))));
 }
 
 /** An error, and the start of the worker's response. @param {string | null} error @param {string | null} response */
-export const failure = (error, response) => [error && h('div.wrap', {}, error), response && h('samp', { title: "The worker's response" }, response)];
+export const failure = (error, response) => [error && h('div.wrap', {}, prose(error)), response && h('samp', { title: "The worker's response" }, response)];
 
 /** @param {[string, Child][]} pairs */
 export const facts = (pairs) => h('dl', {}, pairs.map(([name, value]) => value !== null && [h('dt', {}, name), h('dd', {}, value)]));

@@ -7,6 +7,8 @@ export const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 const BOUNDS = ['since', 'until', 'from', 'to'];
 /** A date, a time of day, or both, without a zone. */
 const LOCAL = /^(\d{4}-\d\d-\d\d)?(?:(?:^|[ T])(\d\d?):(\d\d)(?::(\d\d))?)?$/;
+/** An RFC 3339 time that is not a part of a key, a URL or an option. */
+const RFC_3339 = /(?<![\w/=-]|--\w+ )\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d)(?![\w/])/g;
 
 const day = (/** @type {Date} */ date) => date.toLocaleDateString('sv');
 const timeOfDay = (/** @type {Date} */ date) => date.toLocaleTimeString('en-GB');
@@ -16,6 +18,9 @@ export const offset = () => new Intl.DateTimeFormat('en', { timeZoneName: 'short
 
 /** Formats the time of day, with the date unless it is today. @param {Date} date */
 export const clock = (date) => (day(date) === day(new Date()) ? timeOfDay(date) : `${day(date)} ${timeOfDay(date)}`);
+
+/** Converts the times within a text. @param {string} text */
+export const inZone = (text) => text.replace(RFC_3339, (at) => (Number.isNaN(Date.parse(at)) ? at : clock(new Date(at))));
 
 /**
  * Converts a local time in a field to Unix milliseconds. `until` means the end of its day, minute or second. The node

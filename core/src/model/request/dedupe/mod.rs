@@ -3,6 +3,7 @@
 //! A source configures the key's location and TTL. Keys are scoped to a tenant and source. Only a verified hook may have a
 //! key; the edge enforces that.
 
+mod content;
 mod json_path;
 
 use std::fmt;
@@ -194,7 +195,7 @@ impl DedupeSpec {
                 None => return invalid("json", PATH_EXPECTED, format!("{path:?}")),
             },
         };
-        Ok(DedupeRule { location, ttl_ms: self.ttl_seconds * 1_000 })
+        Ok(DedupeRule { location, ttl_ms: self.ttl_seconds * 1_000, is_event_id: false })
     }
 }
 
@@ -221,6 +222,8 @@ pub(super) enum KeyPosition<'a> {
 pub struct DedupeRule {
     location: KeyLocation,
     ttl_ms: u64,
+    /// See [`KeyLocation::is_event_id_of`].
+    is_event_id: bool,
 }
 
 impl DedupeRule {
@@ -234,6 +237,7 @@ impl DedupeRule {
         {
             self.location = KeyLocation::MailgunToken(path.clone());
         }
+        self.is_event_id = self.location.is_event_id_of(kind);
         self
     }
 
@@ -245,6 +249,12 @@ impl DedupeRule {
                 KeyPosition::Json(path.steps())
             }
         }
+    }
+
+    /// Whether the key is known before the body is read.
+    #[doc(hidden)]
+    pub fn is_in_header(&self) -> bool {
+        matches!(self.position(), KeyPosition::Header(_))
     }
 
     /// Returns the TTL of a key in milliseconds, measured from its hook's commit.

@@ -252,3 +252,37 @@ proptest! {
         prop_assert!(key.is_none_or(|key| (1..=MAX_KEY_BYTES).contains(&key.len())));
     }
 }
+
+#[test]
+fn a_retry_has_the_content_of_its_original_and_another_event_does_not() {
+    let by_id = rule(json!({"json": "id"}));
+    for (first, second, is_same) in [
+        (
+            r#"{"id":1,"a":2,"pending_webhooks":2}"#,
+            r#"{"a": 2, "id": 1, "pending_webhooks": 1}"#,
+            true,
+        ),
+        (r#"[{"id":1,"attemptNumber":0}]"#, r#"[{"id":1,"attemptNumber":1}]"#, true),
+        (r#"{"meta":{"sent_at":1}}"#, r#"{"meta":{"sent_at":2},"webhookTimestamp":3}"#, true),
+        ("id=1&a=2", "a=2&id=1&retry_count=1", true),
+        (r#"{"id":1,"data":{"n":1}}"#, r#"{"id":1,"data":{"n":2}}"#, false),
+        ("id=1&state=new", "id=1&state=paid", false),
+        (r#"{"payment_attempt":{"status":1}}"#, r#"{"payment_attempt":{"status":2}}"#, false),
+        (r#"{"retries":[{"status":1}]}"#, r#"{"retries":[{"status":2}]}"#, false),
+        ("attempt%5Bstatus%5D=1", "attempt%5Bstatus%5D=2", false),
+        ("meta%5Bts%5D=1", "meta%5Bts%5D=2", true),
+        ("one", "two", false),
+    ] {
+        assert_eq!(
+            by_id.content(first.as_bytes()) == by_id.content(second.as_bytes()),
+            is_same,
+            "{second}"
+        );
+    }
+    for (kind, path, is_compared) in
+        [("stripe", "id", false), ("stripe", "data.object.id", true), ("shopify", "id", true)]
+    {
+        let rule = rule(json!({"json": path})).verified_by(from_value(json!(kind)).unwrap());
+        assert_eq!(rule.content(b"{}").is_some(), is_compared, "{kind} {path}");
+    }
+}

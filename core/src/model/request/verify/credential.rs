@@ -165,12 +165,23 @@ impl BearerVerifier {
         &self,
         request: &Request<'_, N, V>,
         now_unix_s: i64,
+        margin_s: u64,
     ) -> Result<(), Reason> {
         if let Some(jwt) = &self.tokens.jwt {
-            return jwt.check(self.token(request)?, request.body, now_unix_s);
+            return jwt.check(self.token(request)?, request.body, now_unix_s, margin_s);
         }
         let is_listed = self.presented(request)?.any(|token| self.tokens.contains(&token));
         is_listed.then_some(()).ok_or(Reason::NoMatch)
+    }
+
+    /// Whether a request has a token, valid or not. A scanner's guess at a password is no bearer token.
+    pub(super) fn is_presented(&self, request: &Request<'_, Bytes, Bytes>) -> bool {
+        let scheme = || request.value("authorization")?.get(..BASIC.len());
+        match self.presented(request).err() {
+            None => true,
+            Some(Reason::MissingSignature) => false,
+            Some(_) => !scheme().is_some_and(|it| it.eq_ignore_ascii_case(BASIC)),
+        }
     }
 
     /// Returns each reading of the request's token. Only the first parameter counts, so that a request cannot try many.

@@ -239,9 +239,49 @@ impl Verifier {
                 microsoft_graph::check(&verifier.keys, request.body)
             }
             Self::Signature(verifier) => signature::check(verifier, request, judge),
-            Self::Bearer(verifier) => verifier.check(request, judge.now_unix_s),
+            Self::Bearer(verifier) => verifier.check(request, judge.now_unix_s, 0),
             Self::Mtls(verifier) => verifier.check(request.peer),
         }
+    }
+
+    /// Like [`Self::check`], for a hook that arrived up to `margin_s` seconds before or after the time of `judge`.
+    #[doc(hidden)]
+    pub fn check_around<N: AsRef<[u8]>, V: AsRef<[u8]>>(
+        &self,
+        request: &Request<'_, N, V>,
+        judge: &Judge,
+        margin_s: u64,
+    ) -> Result<(), Reason> {
+        match self {
+            Self::Signature(verifier) => {
+                let mut wider = verifier.clone();
+                wider.tolerance_seconds = wider.tolerance_seconds.saturating_add(margin_s);
+                Self::Signature(wider).check(request, judge)
+            }
+            Self::Bearer(verifier) => verifier.check(request, judge.now_unix_s, margin_s),
+            Self::None | Self::Mtls(_) => self.check(request, judge),
+        }
+    }
+
+    /// Whether the head of a request has the provider's signature or credential, valid or not. Returns `None` if a hook needs
+    /// none there, because nothing is verified or the proof is in the body.
+    #[doc(hidden)]
+    pub fn has_credential(&self, request: &Request<'_, Bytes, Bytes>) -> Option<bool> {
+        let verifier = match self {
+            Self::None => return None,
+            Self::Mtls(_) => return Some(request.peer.is_some()),
+            Self::Bearer(it) => return Some(it.is_presented(request)),
+            Self::Signature(verifier) => verifier,
+        };
+        let scheme = variants::Variants { scheme: &verifier.scheme };
+        let header = match scheme.scheme {
+            "mailgun" | "microsoft_graph" => return None,
+            "aws_sns" => "x-amz-sns-message-type",
+            "paypal" => "paypal-transmission-sig",
+            _ => &verifier.descriptor.signature_header,
+        };
+        Some(scheme.value(request, header).is_some())
+            .filter(|has| *has || !scheme.is(VerifyType::Adyen))
     }
 
     /// Returns the `scheme` label of metrics: the `verify.type`, or `custom` for a generic one; `None` if nothing is

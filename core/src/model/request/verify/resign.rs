@@ -140,7 +140,7 @@ impl Resigner {
         }
         let mut proofs = self.alternatives.iter().map(proof).collect::<Result<Vec<_>, _>>()?;
         // A hook without a match is from before the rotation, so the oldest secret is the closest.
-        let used = self.alternatives.iter().position(|it| verifies(it, hook));
+        let used = self.alternatives.iter().position(|it| verifies(it, hook, u64::MAX));
         let used = used.or_else(|| self.hints(hook.id).position(|it| hook.headers.contains(&it)));
         proofs.swap(0, used.unwrap_or(self.alternatives.len() - 1));
         Ok(proofs)
@@ -159,7 +159,7 @@ impl Resigner {
             Ok(())
         } else if !VerificationTerm::decode(stored).is_ok_and(is_ok) {
             Err("the hook was not verified")
-        } else if verifies(&self.verifier, hook) {
+        } else if verifies(&self.verifier, hook, 0) {
             Ok(())
         } else {
             Err("the hook was verified with other settings")
@@ -382,9 +382,9 @@ fn required_claims(remote: &RemoteKeysSpec) -> impl Iterator<Item = (&str, &[Str
     named.chain(remote.claims.iter().map(|(name, values)| (name.as_str(), values.as_slice())))
 }
 
-/// Checks a stored hook as of its arrival.
-fn verifies(verifier: &Verifier, hook: &Envelope) -> bool {
+/// Checks a stored hook as of its arrival, at which the clock may have been wrong by `margin_s`.
+fn verifies(verifier: &Verifier, hook: &Envelope, margin_s: u64) -> bool {
     let now_unix_s = i64::try_from(hook.received_at_ms / 1_000).unwrap_or(i64::MAX);
     let judge = Judge { now_unix_s, max_inflated_bytes: MAX_BODY_BYTES };
-    verifier.check(&Request::of_stored(hook), &judge).is_ok()
+    verifier.check_around(&Request::of_stored(hook), &judge, margin_s).is_ok()
 }

@@ -112,10 +112,19 @@ table! {
     /// Followed by `v1:` and the source id. JSON: the paths of its filters that have fitted, and those that have not.
     #[doc(hidden)]
     pub const META_FITS = b"m:fits:", "health", Housekeeping, Kept, DeletedByOwner;
+    /// Followed by `bodies_v1:` or `count_v1:`, and the source id. JSON: the digests of its bodies, or its collisions.
+    #[doc(hidden)]
+    pub const META_COLLISIONS = b"m:collisions:", "health", Housekeeping, Kept, DeletedByOwner;
+    /// Followed by `v1:`, the source id, a NUL and a path. JSON: the refused hooks that have not come again.
+    #[doc(hidden)]
+    pub const META_OWED = b"m:owed:", "health", Housekeeping, Kept, DeletedByOwner;
     /// Followed by the source id, the kind and the sink id, with a NUL between them. JSON: hooks that ended undelivered.
     pub const META_LOST = b"m:lost:", "health", Needed, Kept, Deleted;
     /// Followed by the same. JSON: the extent of a problem when an operator dismissed it.
     pub const META_DISMISSED = b"m:dismissed:", "health", Needed, Kept, Deleted;
+    /// Followed by `v1:` and a number below 168. JSON: the node's requests and delivery attempts in one hour.
+    #[doc(hidden)]
+    pub const META_TRAFFIC = b"m:traffic:", "gauges", Housekeeping, Kept, Kept;
 
     // Erases.
 

@@ -5,7 +5,7 @@ mod row;
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::ids::{HookId, Seq};
@@ -22,7 +22,8 @@ const SINK_IDS_ENTRY: &[u8] = &[0];
 const LAST_SEQ_ENTRY: &[u8] = &[1];
 
 /// The origin of the hooks that a job sends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum JobKind {
     /// Dead letters become pending again.
     Dlq,
@@ -61,7 +62,8 @@ impl JobKind {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum JobStatus {
     Running,
     Paused,
@@ -233,7 +235,7 @@ impl SkipReason {
 }
 
 /// The progress of a job.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCounts {
     /// Dead letters made pending, or hooks committed.
     pub moved: u64,
@@ -365,6 +367,9 @@ impl ReplayJob {
         }
         if let Some(ids) = self.sink_ids() {
             selection["sinks"] = json!(ids);
+        }
+        if let Some(error_ms) = self.clock_error_ms() {
+            selection["clock_error_ms"] = json!(error_ms);
         }
         selection
     }

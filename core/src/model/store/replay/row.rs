@@ -43,7 +43,26 @@ const SINK_IDS: &str = "sink_ids";
 const ENTRIES: [(&str, &[u8]); 3] =
     [(PAYLOAD, PAYLOAD_ENTRY), (SINK_IDS, SINK_IDS_ENTRY), (LAST_SEQ, LAST_SEQ_ENTRY)];
 
+/// The encoded atom `clock_error_ms`. It is outside of `filter`, because a release that ignores it only skips more hooks.
+const CLOCK_ERROR: &[u8] = b"\x77\x0eclock_error_ms";
+
 impl ReplayJob {
+    /// Lets a new quarantine job assume that the clock was wrong by up to this much, in either direction.
+    #[doc(hidden)]
+    pub fn set_clock_error_ms(&mut self, error_ms: u64) {
+        let mut value = Vec::new();
+        TermWriter::bare(&mut value).uint(error_ms);
+        self.unknown.push((CLOCK_ERROR.to_vec(), value));
+    }
+
+    #[doc(hidden)]
+    pub fn clock_error_ms(&self) -> Option<u64> {
+        let mut term = Vec::new();
+        TermWriter::versioned(&mut term);
+        term.extend(self.entry(CLOCK_ERROR)?);
+        Term::decode(&term).ok()?.as_u64()
+    }
+
     /// Adds the job's row to `batch`.
     pub fn put(&self, batch: &mut Batch) {
         batch.put(Cf::Default, &ReplayKey(self.id.as_str()).encode(), &self.encode());

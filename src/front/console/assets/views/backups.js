@@ -2,11 +2,11 @@
 
 import { get } from '../api.js';
 import { h } from '../dom.js';
-import { bytes, count, duration, number } from '../format.js';
-import { badge, card, empty, failure, heading, region, stat, table, time } from '../widgets.js';
+import { bytes, count, duration, number, prose } from '../format.js';
+import { badge, card, empty, failure, heading, notice, region, stat, table, time } from '../widgets.js';
 
 /** @param {string} title @param {string | null} text */
-const error = (title, text) => h('div.notice.bad', {}, h('div', {}, h('strong', {}, title), h('p', {}, text)));
+const error = (title, text) => notice('bad', title, text);
 
 /** @param {Backup} status */
 function summary({ last, age_ms, fresh, running, failures, last_error, targets, verified, advice, diverged }) {
@@ -27,8 +27,8 @@ function summary({ last, age_ms, fresh, running, failures, last_error, targets, 
 function restored({ backup_id, backup_at, restored_at, hooks_from_archive, hooks_from_log, archive, unread_segments, log, resend, earlier, advice }) {
   return [
     h(`div.notice.${resend || archive === 'pending' ? 'warn' : 'good'}`, {}, h('div', {},
-      h('strong', {}, backup_id ? `Restored at ${restored_at} from the backup of ${backup_at}` : 'Restore report'), h('p', {}, advice),
-      earlier.map(({ from, to }) => h('p', {}, `Window of an earlier restore: ${from} to ${to}`)))),
+      h('strong', {}, backup_id ? ['Restored at ', time(restored_at), ' from the backup of ', time(backup_at)] : 'Restore report'), h('p', {}, prose(advice)),
+      earlier.map(({ from, to }) => h('p', {}, 'Window of an earlier restore: ', time(from), ' to ', time(to))))),
     h('div.grid', {},
       stat('Hooks from the archive', number(hooks_from_archive), unread_segments ? count(unread_segments, 'unread segment') : `Archive: ${archive}`),
       stat('Hooks from the intake log', number(hooks_from_log), `Log: ${log}`)),

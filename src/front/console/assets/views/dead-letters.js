@@ -43,8 +43,8 @@ export function deadLetters(page) {
     load: () => /** @type {Promise<{rows: DeadLetter[], more: boolean}>} */ (list('v1/dlq', 'entries', filter, LOADED)),
     reason: (row) => row.reason,
     columns: [
-      ['Source', (row) => row.source_id], ['Sink', (row) => row.sink], ['Dead since', (row) => time(row.dead_lettered_at)],
-      ['Attempts', (row) => row.attempts], ['Response', (row) => failure(null, row.response)],
+      ['Source', (row) => row.source_id], ['Event type', (row) => row.event_type ?? '–'], ['Sink', (row) => row.sink],
+      ['Dead since', (row) => time(row.dead_lettered_at)], ['Attempts', (row) => row.attempts], ['Response', (row) => failure(null, row.response)],
     ],
     bulk: [{ label: 'Replay', style: 'primary', effect: target.element,
       // The time and the class distinguish this row from the hook's dead letters for other sinks.

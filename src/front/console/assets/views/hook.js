@@ -4,7 +4,7 @@ import { action } from '../actions.js';
 import { change, get, send, steps, tail } from '../api.js';
 import { body, decoded, download } from '../body.js';
 import { h } from '../dom.js';
-import { bytes, count, explain, words } from '../format.js';
+import { CAUSES, bytes, count, explain, words } from '../format.js';
 import { tryOn, verdicts } from '../source-trial.js';
 import { timeline } from '../timeline.js';
 import { card, copyable, empty, facts, heading, notice, region, route, time, tone } from '../widgets.js';
@@ -24,17 +24,6 @@ const OUTCOMES = {
   expired: ['Not delivered: expired', "A message was deleted from a pull sink's queue after its expire_after_ms."],
   filtered: ['Not sent: filtered', 'No sink selected this hook, or only one that is not durable, such as a log sink.'],
   unknown: ['Outcome unknown', 'The end of a delivery was not recorded.'],
-};
-
-/** The usual cause of each verification failure. @type {Record<string, string | undefined>} */
-const CAUSES = {
-  'no match': "The signature matches none of the source's secrets. Check the secret, and that no proxy changes the body.",
-  'missing signature': 'The request lacks the signature or another signed header. Check verify.type, and that the provider has a secret.',
-  'malformed signature': 'The signature or its timestamp cannot be parsed. Check verify.type.',
-  'timestamp out of tolerance': "The signature is too old, or from the future. Check the host's clock.",
-  'bad secret': 'The source has no usable secret.',
-  'malformed body': 'The body cannot be decoded as its headers specify.',
-  'inflated body too large': 'The decompressed body exceeds max_body_bytes.',
 };
 
 /** @type {Record<Hook['location'], string>} */

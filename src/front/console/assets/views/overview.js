@@ -2,17 +2,27 @@
 
 import { action } from '../actions.js';
 import { ApiError, change, get, send } from '../api.js';
-import { chart } from '../chart.js';
+import { bars, chart } from '../chart.js';
 import { h } from '../dom.js';
-import { bytes, count, duration, explain, number, words } from '../format.js';
-import { card, heading, region, route, stat } from '../widgets.js';
+import { bytes, count, duration, explain, number, prose, words } from '../format.js';
+import { card, heading, notice, region, route, stat } from '../widgets.js';
 import { needsAttention, sinkTable, worstFirst } from './sinks.js';
+import { sourceRoute } from './sources.js';
 
 const UNKNOWN = 'Not available';
 const WORST_SHOWN = 5;
 
-/** Returns the address that has more about an item. For sinks, that is their rows. @param {Attention} item */
-const review = ({ kind, view, source_id }) => (kind?.startsWith('sinks_') ? route('sinks', { review: kind }) : view && route(view, { source_id }));
+/** The periods of the charts, and their hours. @type {[string, number][]} */
+const PERIODS = [['Hour', 1], ['Day', 24], ['Week', 168]];
+
+/** Returns the address that has more about an incident. For sinks, that is their rows. @param {Incident} incident @param {Attention[]} all */
+function review({ view, items }, all) {
+  // An item with several subjects has its kind as its id.
+  const own = all.filter((item) => items.some((id) => (item.id === item.kind ? id.startsWith(item.id) : id === item.id)));
+  const { kind, source_id } = own.find((item) => item.kind === 'sinks_failing') ?? own.find((item) => item.view === view) ?? {};
+  if (kind?.startsWith('sinks_')) return route('sinks', { review: kind });
+  return source_id && (view ?? 'sources') === 'sources' ? sourceRoute(source_id) : view && route(view, { source_id });
+}
 
 /** @param {'acks' | 'delivered' | 'failed'} name @returns {(interval: Interval) => number} */
 const perSecond = (name) => (own) => (1000 * own[name]) / Math.max(1000, own.to - own.from);
@@ -24,39 +34,46 @@ function worstSinks(all, isDirect) {
     sinkTable(worst.slice(0, WORST_SHOWN), isDirect));
 }
 
-/** @param {Attention} item @param {() => void} after */
-const dismiss = ({ id, title }, after) => action({
-  label: 'Dismiss', target: title, after, run: () => change('POST', 'v1/attention/dismiss', { id }).then(() => `Dismissed: ${title}`),
-  question: [`Dismiss “${title}”?`, 'This repairs nothing. The item returns if it happens again, and the audit trail records the dismissal.'],
+/** @param {Incident} incident @param {() => void} after */
+const dismissal = ({ dismiss, title }, after) => dismiss.length > 0 && action({
+  label: 'Dismiss', target: title, after,
+  question: [`Dismiss “${title}”?`, 'This repairs nothing and deletes no hook. A failure that continues stays listed, and the entry returns if it happens again. The audit trail records the dismissal.'],
+  run: async () => {
+    // An item may have ended since the page showed it.
+    for (const id of dismiss) await change('POST', 'v1/attention/dismiss', { id }).catch((error) => error.status === 404 || Promise.reject(error));
+    return `Dismissed: ${title}`;
+  },
 });
 
 /**
- * Shows the node's list.
- * @param {Attention[]} items @param {string[]} reasons the reasons that some checks did not run @param {() => void} after
+ * Shows one entry for each incident.
+ * @param {{incidents: Incident[], items?: Attention[]}} list @param {string[]} reasons the reasons that some checks did not run @param {() => void} after
  */
-function attention(items, reasons, after) {
-  const unchecked = reasons.filter((reason) => !items.some(({ detail }) => detail.includes(reason)));
-  /** @param {string} tone @param {string} title @param {Child} detail @param {string | null} [href] @param {Child} [button] */
-  const notice = (tone, title, detail, href, button) => h(`li.notice.${tone}`, {}, h('div', {}, h('strong', {}, title), h('p', {}, detail)),
-    href && h('a', { href, 'aria-label': `Review: ${title}` }, 'Review →'), button);
-  return h('ul.attention', { 'aria-label': 'Needs attention' },
-    items.map((item) => notice(item.severity === 'critical' ? 'bad' : 'warn', item.title, item.detail,
-      review(item), item.dismissible ? dismiss(item, after) : null)),
-    unchecked.length > 0 && notice('plain', 'Some checks did not run', unchecked.join(' · ')),
-    items.length + unchecked.length === 0 && notice('good', 'Nothing needs attention', 'No hook is being rejected, is late or has ended undelivered.'));
+function attention({ incidents, items = [] }, reasons, after) {
+  const unchecked = reasons.filter((reason) => !incidents.some(({ effects }) => effects.join().includes(reason)));
+  const entry = (/** @type {Incident} */ own) => {
+    const [tone, href] = [own.severity === 'critical' ? 'bad' : 'warn', review(own, items)];
+    return h(`li.notice.incident.${tone}`, {},
+      h('div', {}, h('p', {}, h('span.badge', {}, own.severity), h('strong', {}, prose(own.title))), own.effects.map((effect) => h('p', {}, prose(effect))),
+        own.next && h('p.next', {}, h('b', {}, 'Next: '), prose(own.next))),
+      h('span.actions', {}, href && h('a', { href, 'aria-label': `Review: ${own.title}` }, 'Review →'), dismissal(own, after)));
+  };
+  return h('ul.attention', { 'aria-label': 'Needs attention' }, incidents.map(entry),
+    unchecked.length > 0 && h('li', {}, notice('plain', 'Some checks did not run', unchecked.join(' · '))),
+    incidents.length + unchecked.length === 0 && h('li', {}, notice('good', 'Nothing needs attention', 'No hook is being rejected, is late or has ended undelivered.')));
 }
 
 /**
- * Returns the item `not_ready` if it applies, for use when the node's list cannot be read.
+ * Returns an incident if the node is not ready, for use when the node's list cannot be read.
  * @param {{status: string, reasons?: Record<string, string>, startup?: {phase: string}, advice?: string}} ready
- * @returns {Attention[]}
+ * @returns {Incident[]}
  */
 function notReady({ status, reasons = {}, startup, advice }) {
   const isReady = status === 'ready';
   if (isReady && reasons.intake !== 'writes_failing') return [];
   const detail = [!isReady && status, startup?.phase, ...Object.entries(reasons).map(([check, why]) => `${check}: ${words(why)}`), advice];
   const title = status === 'draining' ? 'The node is stopping' : 'The node is not accepting hooks';
-  return [{ severity: 'critical', title, detail: detail.filter(Boolean).join('; '), view: null, source_id: null }];
+  return [{ severity: 'critical', title, effects: [detail.filter(Boolean).join('; ')], next: '', view: null, items: [], dismiss: [] }];
 }
 
 /** @param {string | null} metrics @param {Queue | null} queue */
@@ -82,8 +99,22 @@ function backupAge(backup) {
   return stat('Backup age', duration(backup.age_ms), `In ${backup.targets.join(' and ')}`);
 }
 
+/** @param {Interval[]} intervals */
+const rates = (intervals) => [
+  chart('Ack rate', intervals, number, [[perSecond('acks'), 'per second']]),
+  chart('Delivery attempts per second', intervals, number, [[perSecond('delivered'), 'succeeded'], [perSecond('failed'), 'failed']], 'outcomes')];
+
+/** @param {Hour[]} hours */
+const counts = (hours) => [
+  bars('Hooks', hours, [['acks', 'accepted'], ['quarantined', 'quarantined'], ['refused', 'refused'], ['no_source', 'to no source']]),
+  bars('Delivery attempts', hours, [['delivered', 'succeeded'], ['failed', 'failed']], 'outcomes')];
+
 /** @param {Page} page @param {boolean} isDirect */
 export function overview(page, isDirect) {
+  const choose = (/** @type {number} */ hours) => {
+    page.kept.period = hours;
+    view.refresh();
+  };
   const view = region(page, async () => {
     const unchecked = new Set();
     /** Returns null on an error. A 409 means that the node does not have the feature. @param {Promise<any>} request */
@@ -92,18 +123,21 @@ export function overview(page, isDirect) {
       return null;
     });
     // A node that does not respond to `ready` replaces the view with that error.
-    const [ready, queue, metrics, list, archive, backup, traffic, report] = await Promise.all([get('ready'), get('v1/queue').catch(() => null),
+    const [ready, queue, metrics, list, archive, backup, traffic, week, report] = await Promise.all([get('ready'), get('v1/queue').catch(() => null),
       read(send('GET', 'metrics').then((response) => response.text())),
-      ...['attention', 'archive', 'backup', 'traffic', 'sinks'].map((name) => read(get(`v1/${name}`)))]);
-    const intervals = traffic?.intervals ?? [];
+      ...['attention', 'archive', 'backup', 'traffic', 'traffic/hours', 'sinks'].map((name) => read(get(`v1/${name}`)))]);
+    const [intervals, period] = [traffic?.intervals ?? [], page.kept.period ?? 24];
+    /** @type {Hour[] | undefined} */
+    const hours = period > 1 ? week?.hours.slice(-period) : undefined;
     for (const reason of list?.unchecked ?? []) unchecked.add(reason);
     return [
-      attention(list?.items ?? notReady(ready), [...unchecked].sort(), view.refresh),
-      backup?.new_store && h('div.notice.plain', {}, h('div', {}, h('strong', {}, 'New store'), h('p', {}, backup.new_store.message))),
+      attention(list ?? { incidents: notReady(ready) }, [...unchecked].sort(), view.refresh),
+      backup?.new_store && notice('plain', 'New store', backup.new_store.message),
       worstSinks(report?.sinks ?? [], isDirect),
-      h('div.grid.wide.charts', {},
-        chart('Ack rate', intervals, number, [[perSecond('acks'), 'per second']]),
-        chart('Delivery attempts per second', intervals, number, [[perSecond('delivered'), 'succeeded'], [perSecond('failed'), 'failed']], 'outcomes'),
+      week && h('div.actions.periods', { role: 'group', 'aria-label': 'Period of the charts' },
+        hours?.some((own) => own.partial) && h('span.muted', {}, 'The shaded hours may lack hooks: they precede an upgrade, a crash or a restore, history was off, or the clock was wrong.'),
+        PERIODS.map(([name, own]) => h('button', { 'aria-pressed': String(own === period), onclick: () => choose(own) }, name))),
+      h('div.grid.wide.charts', {}, hours ? counts(hours) : rates(intervals),
         chart('Ack latency', intervals, duration, [[(own) => own.p50_ms, 'p50'], [(own) => own.p99_ms, 'p99']]),
         chart(isDirect ? 'In flight' : 'Backlog', intervals, number, [[(own) => own.backlog, isDirect ? 'hooks' : 'deliveries']])),
       h('div.grid', {}, disk(metrics, queue), isDirect ? stat('Archive lag', 'Off', 'Direct mode stores no hooks') : archiveLag(archive), backupAge(backup)),

@@ -45,7 +45,7 @@ export function quarantine(page, isDirect) {
         h('a', { href: route('quarantine', { ...filter, until: stopped_at }) }, 'Search older hooks →')));
       return { rows: entries, more: entries.length === LOADED };
     },
-    reason: (row) => words(row.reason),
+    reason: (row) => row.message ?? words(row.reason),
     columns: [['Source', (row) => row.source_id], ['Tenant', (row) => row.tenant_id], ['Received', (row) => time(row.received_at)], ['Size', (row) => bytes(row.size)],
       ['Event id', ({ dedupe_key: key }) => key && copyable(key, h('span.mono.clipped', { title: key }, key))]],
     bulk: [{ label: 'Delete', effect: 'This is permanent. Their providers received a 202 and will not send them again.', style: 'danger',

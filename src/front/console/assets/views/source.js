@@ -3,10 +3,10 @@
 import { toast } from '../actions.js';
 import { ApiError, get, send } from '../api.js';
 import { h, patch } from '../dom.js';
-import { explain, words } from '../format.js';
+import { count, explain } from '../format.js';
 import { editor, parseExact, pretty } from '../source-editor.js';
 import { trial } from '../source-trial.js';
-import { badge, card, go, heading, problem, region, route, table, time } from '../widgets.js';
+import { badge, card, copyable, go, heading, problem, region, route, table, time } from '../widgets.js';
 import { sourceCards, sourceRoute } from './sources.js';
 
 /** Fields of a response that are not settings. */
@@ -118,17 +118,29 @@ function once(loading) {
   return element;
 }
 
-/** The source's latest rejected requests. Its card reports an error. @param {Page} page */
+/** The refused hooks that have not come again. @param {Owed[]} owed */
+function toResend(owed) {
+  const ids = owed.flatMap((own) => own.event_id ?? []);
+  return card(['Hooks to resend', ids.length > 1 && h('span.actions.muted', {}, copyable(ids.join('\n'), 'All event ids', 'all event ids'))],
+    h('p.muted', {}, 'The node refused these hooks, and they have not come again. Resend them from the provider.'),
+    h('div.owed', { tabindex: 0 }, table(owed, [
+      ['Event id', (own) => (own.event_id ? copyable(own.event_id, h('span.mono.wrap', {}, own.event_id)) : `${count(own.hooks, 'hook')}, id not available`)],
+      ['Time', (own) => [time(own.first_at), own.last_at > own.first_at && [' to ', time(own.last_at)]]],
+      ['Reason', (own) => [own.message, own.path && h('div.mono.muted.wrap', {}, own.path)]],
+    ])));
+}
+
+/** The source's hooks to resend, and its latest rejected requests. Its card reports an error. @param {Page} page */
 const rejected = (page) => region(page, async () => {
-  /** @type {{rejections?: Rejection[]}} */
-  const { rejections = [] } = await get('v1/source-health', { source_id: page.id }).catch(() => ({}));
-  return rejections.length > 0 && card('Latest rejected requests', h('div.rejections', { tabindex: 0 }, table(rejections, [
+  /** @type {{rejections?: Rejection[], owed?: Owed[]}} */
+  const { rejections = [], owed = [] } = await get('v1/source-health', { source_id: page.id }).catch(() => ({}));
+  return [owed.length > 0 && toResend(owed), rejections.length > 0 && card('Latest rejected requests', h('div.rejections', { tabindex: 0 }, table(rejections, [
     ['Time', (own) => time(own.at)],
     ['Response', (own) => own.status ?? 'none'],
-    ['Reason', (own) => words(own.reason)],
-    ['Peer', (own) => own.peer],
+    ['Reason', (own) => own.message],
+    ['Client', (own) => [own.client, own.peer !== own.client && h('span.muted', {}, ` via ${own.peer}`)]],
     ['Result', (own) => (own.quarantined ? h('a.main', { href: route('quarantine', { source_id: page.id }) }, badge('quarantined')) : badge('rejected'))],
-  ])));
+  ])))];
 }, 2000).element;
 
 /** @param {Page} page @param {boolean} isDirect */

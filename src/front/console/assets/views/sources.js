@@ -13,16 +13,17 @@ const HEALTHY = ['ok', 'idle', 'disabled'];
 const FIELDS = [['source_id', 'Source', 'any'], ['tenant_id', 'Tenant', 'any']];
 
 /** The results of a source's requests since the node started. @param {SourceHealth} health */
-function results({ source_id, accepted, duplicate, rejected, quarantined, last_accepted_at, expect_every_ms, last_rejection: last, filters: counts, secrets = [] }) {
+function results({ source_id, accepted, duplicate, rejected, quarantined, owed, last_accepted_at, expect_every_ms, last_rejection: last, filters: counts, secrets = [] }) {
   /** @type {[string, Child][]} */
   const figures = [
     ['Accepted', number(accepted)], ['Duplicate', number(duplicate)], ['Rejected', rejected ? h('a', { href: sourceRoute(source_id) }, number(rejected)) : 0],
     ['Quarantined', quarantined ? h('a', { href: route('quarantine', { source_id }) }, number(quarantined)) : 0],
+    ['To resend', owed ? h('a', { href: sourceRoute(source_id) }, number(owed)) : null],
     ['Selected by no sink', counts && `${number(counts.unmatched_archived)} archived, ${number(counts.unmatched_discarded)} discarded`],
     ['Unparsable', counts?.undecided ? number(counts.undecided) : null],
     ['Last accepted', time(last_accepted_at)],
     ['Expected every', expect_every_ms ? duration(expect_every_ms) : null],
-    ['Last rejection', last ? [`${last.status ?? 'No response:'} ${words(last.reason)}, `, time(last.at)] : '–'],
+    ['Last rejection', last ? [time(last.at), `: ${last.message}`] : '–'],
   ];
   if (secrets.length > 1) secrets.forEach(({ last_used_at }, at) => figures.push([`Secret [${at}] last used`, time(last_used_at)]));
   return h('dl.results', {}, figures.map(([name, value]) => value !== null && h('div', {}, h('dt', {}, name), h('dd', {}, value))));

@@ -2,7 +2,7 @@
 
 import { sleep, tail } from '../api.js';
 import { h, patch } from '../dom.js';
-import { count } from '../format.js';
+import { count, reasonOf } from '../format.js';
 import { badge, card, empty, failure, filterOf, filters, heading, hookLink, problem, table, time } from '../widgets.js';
 
 const SHOWN = 200;
@@ -34,7 +34,7 @@ export function liveTail(page) {
       ['Source', (own) => own.source_id],
       ['Hook', (own) => hookLink(own.id)],
       ['Sink', (own) => own.sink && `${own.sink}, attempt ${own.attempt}`],
-      ['Detail', (own) => failure(own.events ? `${count(own.events, 'event')} skipped: the browser fell behind` : own.reason ?? null, null)],
+      ['Detail', (own) => failure(own.events ? `${count(own.events, 'event')} skipped: the browser fell behind` : reasonOf(own), null)],
     ])) : error === null && card(null, empty('Waiting for hooks', 'Events appear here as they happen. Earlier ones are not stored.')));
   }
   (async () => {

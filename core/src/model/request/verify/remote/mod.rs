@@ -87,7 +87,19 @@ impl RemoteVerifier {
         request: &Request<'_, N, V>,
         now_unix_s: i64,
     ) -> Result<Signed, Reason> {
-        let window = Window { now_unix_s, tolerance_seconds: self.tolerance_seconds };
+        self.read_around(request, now_unix_s, 0)
+    }
+
+    /// Like [`Self::read`], for a request that arrived up to `margin_s` seconds before or after that time.
+    #[doc(hidden)]
+    pub fn read_around<N: AsRef<[u8]>, V: AsRef<[u8]>>(
+        &self,
+        request: &Request<'_, N, V>,
+        now_unix_s: i64,
+        margin_s: u64,
+    ) -> Result<Signed, Reason> {
+        let tolerance_seconds = self.tolerance_seconds.saturating_add(margin_s);
+        let window = Window { now_unix_s, tolerance_seconds };
         let endpoint = self.endpoint.as_deref();
         match &self.scheme {
             Scheme::Jwt(jwt) => jwt.read(request, window),

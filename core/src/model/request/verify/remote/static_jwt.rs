@@ -57,8 +57,10 @@ impl StaticJwt {
         token: &[u8],
         body: &[u8],
         now_unix_s: i64,
+        margin_s: u64,
     ) -> Result<(), Reason> {
-        let window = Window { now_unix_s, tolerance_seconds: self.tolerance_seconds };
+        let tolerance_seconds = self.tolerance_seconds.saturating_add(margin_s);
+        let window = Window { now_unix_s, tolerance_seconds };
         let is_signed = match &self.keys {
             Keys::Secrets(secrets) => {
                 let (token, hash) = self.rules.read(token, body, window, hmac_algorithm)?;

@@ -1,0 +1,166 @@
+//! Finds *collisions*: hooks that were dropped as duplicates, although they are other events than their originals.
+//!
+//! A dedupe key has no digest of its hook, because that would slow every ack. Instead, each source keeps the digests of a
+//! sample of its hooks. The sample has every hook of a quiet source, and a wrong key of a busy one soon hits it.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::model::dedupe::DedupeRule;
+use crate::model::digest::sha256;
+use crate::model::ids::HookId;
+
+const MAX_SAMPLES: usize = 256;
+
+/// A source adds at most `BURST` samples in `BURST_MINUTES`.
+const BURST: usize = 64;
+const BURST_MINUTES: u32 = 15;
+
+/// A provider stops retrying after a 2xx, so this many changes of one hook are events, in whatever fields they differ.
+const MANY_CHANGES: u32 = 20;
+
+/// A larger body does not stay in memory during its commit, and is not parsed.
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+/// The number of a source's collisions, and the first and the last time. This is a stored format.
+pub(crate) type Collisions = (u64, u64, u64);
+
+/// The bytes that are compared.
+pub(crate) struct Body(Bytes);
+
+impl Body {
+    pub(crate) fn of(body: &Bytes) -> Self {
+        let is_large = body.len() > MAX_BODY_BYTES;
+        Self(if is_large { DedupeRule::abridge(body).into() } else { body.clone() })
+    }
+
+    fn content(&self, rule: &DedupeRule) -> Option<u32> {
+        rule.content(&self.0).as_deref().map(digest)
+    }
+}
+
+fn digest(bytes: &[u8]) -> u32 {
+    sha256(bytes).first_chunk().copied().map_or(0, u32::from_be_bytes)
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Sample {
+    /// The last 48 bits of the original's id, which are random.
+    hook: u64,
+    /// Since the Unix epoch.
+    minute: u32,
+    /// The digest of the latest body with this key.
+    bytes: u32,
+    /// The digest of the first body's [content](DedupeRule::content).
+    content: Option<u32>,
+    /// The duplicates with new bytes whose content did not show a collision.
+    changes: u32,
+}
+
+/// The samples of one source, newest first. This is a stored format, and so is the computation of its digests.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Bodies(VecDeque<Sample>);
+
+impl Bodies {
+    /// Adds the body of the hook `original` if it `is_new`, or else of a duplicate. Whichever comes first is the sample.
+    /// Returns the number of collisions that this shows, and the earliest time at which one may have arrived.
+    pub(crate) fn add(
+        &mut self,
+        (original, is_new): (HookId, bool),
+        (body, rule): (&Body, &DedupeRule),
+        now_ms: u64,
+    ) -> Option<(u64, u64)> {
+        let minute = u32::try_from(now_ms / 60_000).ok()?;
+        let is_busy =
+            self.0.get(BURST - 1).is_some_and(|it| it.minute.abs_diff(minute) < BURST_MINUTES);
+        if is_new && is_busy {
+            return None;
+        }
+        let hook = u64::from_str_radix(original.as_str().rsplit('-').next()?, 16).ok()?;
+        let Some(sample) = self.0.iter_mut().find(|it| it.hook == hook) else {
+            if !is_busy {
+                let (bytes, content) = (digest(&body.0), body.content(rule));
+                self.0.truncate(MAX_SAMPLES - 1);
+                self.0.push_front(Sample { hook, minute, bytes, content, changes: 0 });
+            }
+            return None;
+        };
+        let bytes = digest(&body.0);
+        if std::mem::replace(&mut sample.bytes, bytes) == bytes {
+            return None;
+        }
+        if sample.changes >= MANY_CHANGES
+            || sample.content.zip(body.content(rule)).is_some_and(|(a, b)| a != b)
+        {
+            return Some((1, now_ms));
+        }
+        sample.changes += 1;
+        (sample.changes == MANY_CHANGES).then(|| (MANY_CHANGES.into(), original.at_ms()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::dedupe::DedupeSpec;
+
+    fn add(bodies: &mut Bodies, (hook, is_new): (u64, bool), body: String, minute: u64) -> u64 {
+        let rule = serde_json::from_str::<DedupeSpec>(r#""github""#).unwrap().build().unwrap();
+        let (id, body) = (HookId::v7(0, hook.into()), Body::of(&body.into()));
+        bodies.add((id, is_new), (&body, &rule), minute * 60_000).map_or(0, |it| it.0)
+    }
+
+    #[test]
+    fn hooks_with_one_key_are_counted_unless_they_are_retries() {
+        let large = format!("{0}N{0}", " ".repeat(MAX_BODY_BYTES));
+        for (body, hooks, expected) in [
+            (r#"{"n":N}"#, 2, 1),
+            (r#"{"n":N}"#, 120, 119),
+            (r#"{"n":1}"#, 120, 0),
+            (r#"{"timestamp":N}"#, 20, 0),
+            (r#"{"timestamp":N}"#, 120, 119),
+            (&large, 3, 2),
+            (&large.replace('N', "1"), 3, 0),
+            (&large, 120, 119),
+        ] {
+            let mut bodies = Bodies::default();
+            let send =
+                |n: u64| add(&mut bodies, (7, n == 0), body.replace('N', &n.to_string()), n * 20);
+            assert_eq!((0..hooks).map(send).sum::<u64>(), expected, "{}", body.trim());
+        }
+    }
+
+    #[test]
+    fn a_burst_of_a_quiet_source_is_sampled_completely() {
+        let mut bodies = Bodies::default();
+        (0..30).for_each(|n| _ = add(&mut bodies, (n, true), "created".to_owned(), 0));
+        let paid = (16..30).map(|n| add(&mut bodies, (n, false), "paid".to_owned(), 1));
+        assert_eq!(paid.sum::<u64>(), 14);
+    }
+
+    #[test]
+    fn a_busy_source_is_sampled_within_a_bound() {
+        let mut bodies = Bodies::default();
+        let mut send = |n: u64| {
+            add(&mut bodies, (n, true), "created".to_owned(), n / 10)
+                + add(&mut bodies, (n, false), "paid".to_owned(), n / 10)
+        };
+        assert_eq!((0..1_500).map(&mut send).sum::<u64>(), 640);
+        assert_eq!(bodies.0.len(), MAX_SAMPLES);
+    }
+
+    #[test]
+    fn the_row_keeps_its_format() {
+        assert_eq!(DedupeRule::abridge(b"123456789"), "9 3421780262");
+        let golden = include_str!("../../../tests/golden/bodies.json").trim();
+        let mut bodies = Bodies::default();
+        add(&mut bodies, (7, true), r#"{"b":1,"attempt":1,"a":2}"#.to_owned(), 5);
+        assert_eq!(serde_json::to_string(&bodies).unwrap(), golden);
+        assert_eq!(
+            add(&mut serde_json::from_str(golden).unwrap(), (7, false), "{}".to_owned(), 6),
+            1
+        );
+    }
+}

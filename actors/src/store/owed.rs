@@ -1,0 +1,165 @@
+//! The dismissals of hooks that the store still has: waiting, dead or quarantined.
+//!
+//! Such hooks come and go, so neither a count nor a time identifies them. They are counted in *groups*, and a dismissal stores
+//! the set of each group's hooks. A hook that dies or is replayed joins another group, where it is owed again.
+
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+use serde::{Deserialize, Serialize};
+
+use super::StoreHandle;
+use super::losses::{self, Key};
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::keys::meta::META_DISMISSED;
+use crate::model::quarantine::{HeldKey, StoredSummary};
+use crate::ports::{KvError, Moment};
+
+/// The kinds of group, with the version of their rows. Releases without them ignore these rows.
+pub(crate) const WAITING: &str = "v1:waiting";
+pub(crate) const DEAD: &str = "v1:dead";
+pub(crate) const QUARANTINED: &str = "v1:quarantined";
+
+/// The group of the quarantined requests that are not owed, such as those of scanners and test hooks.
+pub(crate) const IMPLAUSIBLE: &str = "implausible";
+
+/// The most marks, and the most receive times, that are kept for a group.
+const LISTED: usize = 256;
+
+/// A hook that is further ahead of the clock has an unknown age, and counts as overdue.
+const AHEAD_MS: u64 = 60_000;
+
+/// Identifies a hook within its group. A later hook usually has a greater mark.
+pub(crate) type Mark = (u64, u64);
+
+/// The dismissed hooks of each group.
+pub(crate) type Dismissed = BTreeMap<Key, HookSet>;
+
+/// Returns the group and the mark of a quarantined hook. The group of a plausible hook is named after its reason.
+pub(crate) fn of_quarantined(key: &HeldKey, summary: &[u8]) -> (Key, Mark) {
+    let group = match StoredSummary::decode_judged(summary) {
+        Ok((it, false)) => Key::new(&it.source_id, QUARANTINED, IMPLAUSIBLE),
+        Ok((it, true)) => Key::new(&it.source_id, QUARANTINED, it.reason.trim_start_matches(':')),
+        Err(_corrupt) => Key::new("", QUARANTINED, "unreadable"),
+    };
+    (group, (key.received_at_ms, key.id.last_chunk().copied().map_or(0, u64::from_be_bytes)))
+}
+
+/// Up to [`LISTED`] hooks by their marks, or more by their number and range.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HookSet {
+    count: u64,
+    range: Option<(Mark, Mark)>,
+    marks: BTreeSet<Mark>,
+}
+
+impl HookSet {
+    fn insert(&mut self, mark: Mark) {
+        let (first, last) = self.range.unwrap_or((mark, mark));
+        (self.count, self.range) = (self.count + 1, Some((first.min(mark), last.max(mark))));
+        if self.count > LISTED as u64 { self.marks.clear() } else { _ = self.marks.insert(mark) }
+    }
+
+    pub(crate) fn contains(&self, mark: Mark) -> bool {
+        self.range.is_some_and(|(first, last)| (first..=last).contains(&mark))
+            && (self.marks.is_empty() || self.marks.contains(&mark))
+    }
+
+    /// Returns the dismissed hooks of a group. A corrupt row has none.
+    pub(crate) fn read(store: &StoreHandle, group: &Key) -> Result<Self, KvError> {
+        Ok(losses::read(store, &group.dismissal())?.unwrap_or_default())
+    }
+
+    pub(crate) fn read_all(store: &dyn Moment) -> Result<Dismissed, KvError> {
+        losses::read_all(store, META_DISMISSED)
+    }
+}
+
+/// The count of one group.
+#[derive(Clone, Debug)]
+pub(crate) struct Group {
+    pub(crate) key: Key,
+    all: HookSet,
+    dismissal: HookSet,
+    pub(crate) dismissed: u64,
+    /// The earliest receive times of the other hooks.
+    oldest: BinaryHeap<u64>,
+}
+
+impl Group {
+    pub(crate) fn new(key: Key, dismissed: &Dismissed) -> Self {
+        let dismissal = dismissed.get(&key).cloned().unwrap_or_default();
+        Self { key, all: HookSet::default(), dismissal, dismissed: 0, oldest: BinaryHeap::new() }
+    }
+
+    /// Counts a hook, and returns whether it is dismissed.
+    pub(crate) fn add(&mut self, mark: Mark, received_ms: Option<u64>) -> bool {
+        self.all.insert(mark);
+        let is_dismissed = self.dismissed < self.dismissal.count && self.dismissal.contains(mark);
+        self.dismissed += u64::from(is_dismissed);
+        self.oldest.extend(received_ms.filter(|_| !is_dismissed));
+        if self.oldest.len() > LISTED {
+            self.oldest.pop();
+        }
+        is_dismissed
+    }
+
+    pub(crate) const fn owed(&self) -> u64 {
+        self.all.count - self.dismissed
+    }
+
+    /// The owed hooks that are older than `late_ms`. From [`LISTED`] on, all of them count.
+    pub(crate) fn overdue(&self, now_ms: u64, late_ms: u64) -> u64 {
+        let recent = now_ms.saturating_sub(late_ms)..now_ms.saturating_add(AHEAD_MS);
+        match self.oldest.iter().filter(|at_ms| !recent.contains(at_ms)).count() {
+            LISTED => self.owed(),
+            overdue => overdue as u64,
+        }
+    }
+
+    pub(crate) fn dismiss(&self, batch: &mut Batch) {
+        // Integers always serialize.
+        let value = serde_json::to_vec(&self.all).unwrap_or_default();
+        batch.put(Cf::Default, &self.key.dismissal(), &value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn count(marks: impl IntoIterator<Item = u64>, dismissed: Option<&Group>) -> Group {
+        let dismissed = dismissed.iter().map(|it| (it.key.clone(), it.all.clone())).collect();
+        let mut group = Group::new(Key::new("a", DEAD, ""), &dismissed);
+        marks.into_iter().for_each(|at| _ = group.add((at, 1), Some(at * 100_000)));
+        group
+    }
+
+    #[test]
+    fn a_dismissal_covers_its_hooks_and_none_that_takes_their_place() {
+        let few = count([2, 4, 6], None);
+        let owed = [[2, 4, 6], [2, 3, 6], [1, 4, 7]].map(|now| count(now, Some(&few)).owed());
+        assert_eq!(owed, [0, 1, 2]);
+        let even = || (1..1_000).map(|at| 2 * at);
+        let many = count(even(), None);
+        assert_eq!((many.all.marks.len(), count(even().skip(9), Some(&many)).owed()), (0, 0));
+        for (gone, new) in [(0, 5), (1, 1), (1, 2_000)] {
+            assert_eq!(count(even().skip(gone).chain([new]), Some(&many)).owed(), 1);
+        }
+    }
+
+    #[test]
+    fn an_owed_hook_is_overdue_if_it_is_old_or_ahead_of_the_clock() {
+        let group = count([1, 2, 3, 4, 9], Some(&count([1], None)));
+        assert_eq!(group.overdue(400_000, 100_000), 2);
+        assert_eq!(count(0..918, None).overdue(100_000_000, 1), 918);
+    }
+
+    #[test]
+    fn the_set_keeps_its_format() {
+        let golden = include_str!("../../../tests/golden/dismissed_hooks.jsonl");
+        for (line, group) in golden.lines().zip([count([2, 4], None), count(0..300, None)]) {
+            assert_eq!(serde_json::from_str::<HookSet>(line).unwrap(), group.all);
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! The record of the periods in which the node was unready, frozen, or down after a crash.
+//!
+//! It is a file next to the database, with a fixed size. It can therefore be overwritten while the disk is full or the store is
+//! closed, its writes cause no backup, and a restored backup does not look like a crash.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+use crate::model::units::millis;
+use crate::ports::{Engine, KvError};
+
+const VERSION: u32 = 1;
+const FILE_BYTES: usize = 4_096;
+
+/// Above this number, the two oldest periods are merged.
+const MAX_PERIODS: usize = 16;
+
+/// Only a longer period is recorded.
+const SHORT_MS: u64 = 10_000;
+
+/// This many crashes are a loop, unless the node stops cleanly or runs for [`STABLE`] in between.
+pub(crate) const CRASH_LOOP: u64 = 3;
+const STABLE: Duration = Duration::from_secs(900);
+
+/// A tree that ends sooner has failed to start, for example because a port is in use.
+const STARTED: Duration = Duration::from_secs(2);
+
+const WRITE_WAIT: Duration = Duration::from_secs(1);
+
+/// A period in Unix milliseconds, and the check of `/ready` that failed first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outage {
+    pub(crate) from_ms: u64,
+    pub(crate) to_ms: u64,
+    pub(crate) check: String,
+    pub(crate) reason: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Life {
+    #[default]
+    Stopped,
+    Running,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Uptime {
+    v: u32,
+    life: Life,
+    alive_ms: u64,
+    /// The crashes in a row.
+    pub(crate) crashes: u64,
+    /// The number of periods that have ever ended, and the latest of them, oldest first.
+    pub(crate) total: u64,
+    pub(crate) periods: Vec<Outage>,
+    unready: Option<Outage>,
+    #[serde(skip)]
+    started: Option<Instant>,
+    #[serde(skip)]
+    unready_since: Option<Instant>,
+}
+
+impl Uptime {
+    /// Continues the record of the previous process. One that cannot be decoded counts as absent.
+    pub(crate) fn start(file: &[u8], now_ms: u64) -> Self {
+        let stored = serde_json::from_slice(file).ok().filter(|it: &Self| it.v == VERSION);
+        let mut uptime = stored.unwrap_or_default();
+        uptime.end_unready();
+        // The store's seal cannot show a crash, because a boot may have opened and closed the store already.
+        if uptime.life == Life::Running {
+            uptime.crashes = uptime.crashes.saturating_add(1);
+            let (from_ms, check, reason) =
+                (uptime.alive_ms.min(now_ms), "process".to_owned(), "crashed".to_owned());
+            if now_ms - from_ms > SHORT_MS || uptime.crashes >= CRASH_LOOP {
+                uptime.push(Outage { from_ms, to_ms: now_ms, check, reason });
+            }
+        } else {
+            uptime.crashes = 0;
+        }
+        let started = Some(Instant::now());
+        Self { v: VERSION, life: Life::Running, alive_ms: now_ms, started, ..uptime }
+    }
+
+    /// Records a reading of `/ready`. A period has a monotonic length, so a jump of the clock only moves it.
+    pub(crate) fn observe(&mut self, failure: Option<(&str, &str)>, now_ms: u64) {
+        (self.life, self.alive_ms) = (Life::Running, now_ms);
+        if self.has_run_for(STABLE) {
+            self.crashes = 0;
+        }
+        if let Some((outage, since)) = self.unready.as_mut().zip(self.unready_since) {
+            (outage.from_ms, outage.to_ms) =
+                (now_ms.saturating_sub(millis(since.elapsed())), now_ms);
+        }
+        let Some((check, reason)) = failure else { return self.end_unready() };
+        if self.unready.is_none() {
+            let (check, reason) = (check.to_owned(), reason.to_owned());
+            self.unready = Some(Outage { from_ms: now_ms, to_ms: now_ms, check, reason });
+            self.unready_since = Some(Instant::now());
+        }
+    }
+
+    /// Records that a timer has fired this `late`, which shows that the process did not run.
+    pub(crate) fn woken(&mut self, late: Duration, now_ms: u64) -> &mut Self {
+        if millis(late) > SHORT_MS && self.unready.is_none() {
+            let (from_ms, to_ms) = (now_ms.saturating_sub(millis(late)), now_ms);
+            self.push(Outage { from_ms, to_ms, check: "process".into(), reason: "frozen".into() });
+        }
+        self
+    }
+
+    pub(crate) fn stop(&mut self, is_requested: bool) {
+        let has_failed = !is_requested && self.has_run_for(STARTED);
+        self.life = if has_failed { Life::Running } else { Life::Stopped };
+    }
+
+    fn has_run_for(&self, time: Duration) -> bool {
+        self.started.is_some_and(|at| at.elapsed() >= time)
+    }
+
+    fn end_unready(&mut self) {
+        let is_long = |it: &Outage| it.to_ms.saturating_sub(it.from_ms) > SHORT_MS;
+        self.unready.take().filter(is_long).into_iter().for_each(|outage| self.push(outage));
+    }
+
+    fn push(&mut self, outage: Outage) {
+        self.total = self.total.saturating_add(1);
+        self.periods.push(outage);
+        if self.periods.len() > MAX_PERIODS {
+            let oldest = self.periods.remove(0);
+            self.periods[0].from_ms = self.periods[0].from_ms.min(oldest.from_ms);
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        // Strings and integers always serialize.
+        format!("{:<FILE_BYTES$}", serde_json::to_string(self).unwrap_or_default()).into_bytes()
+    }
+}
+
+/// Writes the record. A disk that hangs holds up one write, and not the caller.
+pub(crate) struct UptimeFile {
+    pub(crate) engine: Arc<dyn Engine>,
+    /// A write that changes only times needs no fsync.
+    synced: Option<(Life, u64)>,
+    writing: Option<futures_util::future::BoxFuture<'static, Result<(), KvError>>>,
+    has_failed: bool,
+}
+
+impl UptimeFile {
+    pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
+        Self { engine, synced: None, writing: None, has_failed: false }
+    }
+
+    pub(crate) async fn write(&mut self, uptime: &Uptime) {
+        let writing = self.writing.get_or_insert_with(|| {
+            let (engine, bytes) = (Arc::clone(&self.engine), uptime.encode());
+            let state = (uptime.life, uptime.total);
+            let needs_sync = self.synced.replace(state) != Some(state);
+            Box::pin(async move { engine.write_uptime(bytes, needs_sync).await })
+        });
+        let Ok(written) = timeout(WRITE_WAIT, writing).await else { return };
+        self.writing = None;
+        if let Err(error) = written {
+            self.synced = None;
+            if !std::mem::replace(&mut self.has_failed, true) {
+                warn!(%error, "cannot write the file uptime; a restart may forget the periods of unavailability");
+            }
+        }
+    }
+}
+
+#[cfg(all(test, feature = "sim"))]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const FULL: Option<(&str, &str)> = Some(("disk", "no_space"));
+
+    fn periods(uptime: &Uptime) -> Vec<(u64, u64)> {
+        uptime.periods.iter().map(|it| (it.from_ms, it.to_ms)).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unready_period_is_measured_without_the_wall_clock_and_keeps_its_format() {
+        let mut uptime = Uptime::start(&Uptime::start(b"", 1_000).encode(), 20_000);
+        uptime.observe(FULL, 20_000);
+        advance(Duration::from_secs(10)).await;
+        uptime.observe(None, 9_000_000);
+        uptime.observe(FULL, 9_000_000);
+        advance(Duration::from_secs(11)).await;
+        uptime.observe(FULL, 40_000);
+        let golden = include_bytes!("../../../tests/golden/uptime.json");
+        assert_eq!(uptime.encode().trim_ascii(), golden.trim_ascii());
+        let restarted = Uptime::start(golden, 99_000);
+        assert_eq!(periods(&restarted), [(1_000, 20_000), (29_000, 40_000), (40_000, 99_000)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_unrequested_end_is_a_crash() {
+        for (ran_s, stop, expected) in
+            [(9, None, 1), (9, Some(true), 0), (9, Some(false), 1), (0, Some(false), 0)]
+        {
+            let mut uptime = Uptime::start(b"{", 50_000);
+            advance(Duration::from_secs(ran_s)).await;
+            stop.into_iter().for_each(|is_requested| uptime.stop(is_requested));
+            assert_eq!(Uptime::start(&uptime.encode(), 61_000).total, expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crash_loop_fits_the_file_and_ends_with_a_stable_run() {
+        let crash = |last: Uptime, at_ms| Uptime::start(&last.encode(), at_ms);
+        let mut uptime = (0..=500).fold(Uptime::default(), crash);
+        assert_eq!((uptime.crashes, uptime.total, uptime.periods[0].from_ms), (500, 498, 2));
+        advance(STABLE).await;
+        uptime.observe(None, 501);
+        assert_eq!((uptime.crashes, uptime.encode().len()), (0, FILE_BYTES));
+    }
+}

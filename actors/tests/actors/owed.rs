@@ -1,0 +1,168 @@
+//! The requests that count as owed hooks, and the ends of their debts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::edge::{ConnectionFailure, RequestHead};
+use ankusa_actors::model::dedupe::DedupeSpec;
+use ankusa_actors::model::source::OnVerifyFailure::{self, Quarantine, Reject};
+use ankusa_actors::model::verify::VerifySpec;
+use ankusa_actors::node::Node;
+use ankusa_actors::ports::sim::SimOp;
+use ankusa_actors::sources::Source;
+use serde_json::{from_value, json};
+
+use crate::common::{Bench, HTTP, attention, open_source, secs};
+
+type Header = (&'static str, &'static str);
+
+const URL: &str = "/webhooks/a";
+const ID: Header = ("x-id", "1");
+const SIGNED: Header = (
+    "x-hub-signature-256",
+    "sha256=108727b7f0db79cedfaecd79a073bacb28f41566d3b794e7c2e616a8fdae7c2b",
+);
+
+/// A node with the sources `a` and `b`.
+struct Site(Node, Bench);
+
+impl Site {
+    async fn start(kind: &str, on_verify_failure: OnVerifyFailure) -> Self {
+        let verify: VerifySpec = from_value(json!({"type": kind, "secret": "a:b"})).unwrap();
+        let dedupe: DedupeSpec = from_value(json!({"header": ID.0})).unwrap();
+        let source = |id| {
+            let (verifier, dedupe) = (verify.build().unwrap(), Some(dedupe.build().unwrap()));
+            Source { verifier, dedupe, on_verify_failure, ..open_source(id, "default", &[HTTP]) }
+        };
+        let mut bench = Bench::default();
+        (bench.sources, bench.is_monitored) =
+            (Arc::new(["a", "b"].into_iter().map(source).collect()), true);
+        Self(bench.start().await, bench)
+    }
+
+    async fn post(&self, path: &str, headers: &[Header]) -> u16 {
+        let (method, path, remote) = ("POST".into(), path.into(), Some([192, 0, 2, 1].into()));
+        let headers = headers.iter().map(|it| (it.0.into(), it.1.into())).collect();
+        let (query, content_length, peer) = Default::default();
+        let head = RequestHead { method, path, query, headers, content_length, remote, peer };
+        let ingest = &self.0.handles().ingest;
+        let answer = match ingest.admit(&head) {
+            Ok(admitted) => ingest.accept(admitted, head, "{}".into()).await,
+            Err(answer) => answer,
+        };
+        answer.status().unwrap()
+    }
+
+    /// Returns the hooks and the step of the item with this id.
+    async fn item(&self, id: &str) -> Option<(u64, String)> {
+        let admin = Admin::new(self.0.handles().clone(), self.1.settings.clone(), "test");
+        attention(&admin).await.into_iter().find(|it| it.id == id).map(|it| (it.hooks, it.next))
+    }
+
+    async fn owed(&self, id: &str) -> u64 {
+        self.item(id).await.unwrap_or_default().0
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_same_requests_are_owed_whether_they_are_refused_or_quarantined() {
+    for (kind, accepted, headers, owed) in [
+        ("github", None, &[][..], 0),
+        ("github", Some(SIGNED), &[], 1),
+        ("github", None, &[ID], 1),
+        ("github", None, &[("X-GitHub-Delivery", "1")], 1),
+        ("github", None, &[("Stripe-Signature", "t=1")], 1),
+        ("github", None, &[(SIGNED.0, "sha256=00"), ("x-ankusa-test", "1")], 0),
+        ("slack", None, &[("x-slack-signature", "v0=00")], 1),
+        ("mailgun", None, &[], 0),
+        ("mailgun", None, &[SIGNED], 1),
+        ("bearer", None, &[("authorization", "Basic eDp5")], 0),
+        ("bearer", None, &[("authorization", "Token a:b")], 1),
+        ("basic", Some(("authorization", "Basic YTpi")), &[], 0),
+    ] {
+        for (policy, id) in [(Reject, "source_rejecting:a"), (Quarantine, "quarantined_hooks:a")] {
+            let site = Site::start(kind, policy).await;
+            if let Some(credential) = accepted {
+                assert_eq!(site.post(URL, &[credential]).await, 201);
+            }
+            site.post(URL, headers).await;
+            assert_eq!(site.owed(id).await, owed, "{id} {kind} {headers:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_fails_in_the_parser_is_judged_by_its_method_and_path() {
+    let site = Site::start("github", Reject).await;
+    site.post(URL, &[SIGNED]).await;
+    for line in ["POST /webhooks/a HTTP/1.1", "PUT /webhooks/a HTTP/1.1"] {
+        site.0.handles().ingest.count_connection(ConnectionFailure::Http, None, line.as_bytes());
+    }
+    let (hooks, step) = site.item("path_rejecting:/webhooks/a").await.unwrap();
+    assert!(hooks == 1 && step.contains("http.max_header_bytes"), "{hooks} {step}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resend_leaves_a_warning_for_a_path_that_fits_two_sources() {
+    let site = Site::start("github", Reject).await;
+    site.post("/hook", &[SIGNED, ID]).await;
+    site.post("/webhooks/b", &[SIGNED, ID]).await;
+    let (hooks, step) = site.item("path_rejecting:/hook").await.unwrap();
+    assert!(hooks == 1 && step.contains("attention dismiss"), "{hooks} {step}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_known_sender_that_ignores_the_basic_challenge_is_refused() {
+    let site = Site::start("basic", Reject).await;
+    site.post(URL, &[("authorization", "Basic YTpi")]).await;
+    for _ in 0..5 {
+        secs(20).await;
+        site.post(URL, &[]).await;
+    }
+    assert_eq!(site.owed("source_accepting_none:a").await, 3);
+    site.post(URL, &[("authorization", "Basic YTpi")]).await;
+    assert_eq!(site.owed("source_rejecting:a").await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flagged_hook_ends_no_debt() {
+    let site = Site::start("github", OnVerifyFailure::AcceptFlag).await;
+    site.post("/a", &[SIGNED, ID]).await;
+    assert_eq!(site.post(URL, &[ID]).await, 201);
+    assert_eq!(site.owed("path_rejecting:/a").await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_path_is_listed_if_it_names_a_source_whose_signature_is_in_the_body() {
+    let site = Site::start("mailgun", Reject).await;
+    for _ in 0..3 {
+        site.post("/a", &[]).await;
+    }
+    assert_eq!(site.item("path_rejecting:/a").await.unwrap().0, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_copy_is_owed_only_until_the_original_is_durable() {
+    let site = Site::start("github", Reject).await;
+    site.1.disk.slow(SimOp::Sync, Duration::from_secs(40));
+    let original = tokio::time::timeout(Duration::from_secs(1), site.post(URL, &[SIGNED, ID]));
+    assert!(original.await.is_err());
+    site.post("/a", &[SIGNED, ID]).await;
+    site.post("/a", &[SIGNED, (ID.0, "2")]).await;
+    secs(20).await;
+    assert_eq!(site.owed("path_rejecting:/a").await, 2);
+    site.1.disk.slow(SimOp::Sync, Duration::ZERO);
+    secs(90).await;
+    assert_eq!(site.owed("path_rejecting:/a").await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_process_was_unavailable() {
+    let site = Site::start("github", Reject).await;
+    for (frozen_s, is_listed) in [(9, false), (25, true)] {
+        tokio::time::advance(Duration::from_secs(frozen_s)).await;
+        secs(31).await;
+        assert_eq!(site.item("node_unavailable:uptime").await.is_some(), is_listed);
+    }
+}

@@ -1,0 +1,67 @@
+//! Reads the node's responses as the types that the node writes them from.
+
+use std::ops::Deref;
+
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+
+/// A part of a response. Decisions read `T`. Output uses `json`, which has exactly the fields of the node's release.
+#[derive(Serialize)]
+#[serde(transparent)]
+pub(in crate::cli) struct Reply<T> {
+    pub(super) json: Value,
+    #[serde(skip)]
+    typed: T,
+}
+
+impl<T> Deref for Reply<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.typed
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Reply<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(from)?;
+        Ok(Self { typed: T::deserialize(&json).map_err(Error::custom)?, json })
+    }
+}
+
+pub(in crate::cli) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, String> {
+    T::deserialize(json).map_err(|error| format!("cannot read the node's response: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use ankusa_actors::admin::{JobReply, SinkEntry};
+    use ankusa_actors::history::{HistoryEntry, Outcome};
+    use serde_json::json;
+
+    use super::*;
+    use crate::cli::ctl::export::Page;
+
+    #[test]
+    fn the_responses_of_other_releases_are_read_and_printed_unchanged() {
+        // These have only the fields of 0.2.0, and an outcome and a field that no release has.
+        let delivery = json!({"sink": "a", "seq": 1, "outcome": "later", "attempts": []});
+        let hook = json!({"id": "01900000-0000-7000-8000-000000000000", "source_id": "s", "tenant_id": "t", "received_at": 1,
+            "idempotency_key": "k", "size": 1, "outcome": "dead", "deliveries": [delivery], "later": 1});
+        let page = json!({"hooks": [hook], "unreadable": [{"from": 1, "to": 2, "reason": "r"}]});
+        let Page::<Reply<HistoryEntry>> { hooks, .. } = read(&page).unwrap();
+        assert_eq!((hooks[0].deliveries[0].outcome, json!(hooks[0])), (Outcome::Unknown, hook));
+        let sink: SinkEntry = read(&json!({"sink": "a", "state": "ok", "backlog": 2})).unwrap();
+        assert_eq!((sink.backlog, sink.dead), (Some(2), None));
+    }
+
+    #[test]
+    fn a_missing_count_is_an_error() {
+        let mut job = json!({"id": "7", "kind": "dlq", "state": "done", "filter": {}, "rate": 1, "max_lag_ms": 1,
+            "created_at": 1, "updated_at": 1, "moved": 1, "scanned": 1, "total": 1, "skipped_by": {}, "delivered": 0, "dead": 0});
+        assert!(read::<JobReply>(&job).unwrap_err().contains("`skipped`"));
+        job["skipped"] = json!(0);
+        assert!(read::<JobReply>(&job).is_ok());
+    }
+}
