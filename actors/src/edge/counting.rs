@@ -23,12 +23,9 @@ use crate::model::proxy_protocol::ProxyHeader;
 use crate::model::verify::Reason;
 use crate::ports::{IngestOutcome, RefusedReason, Rejection};
 use crate::sources::Source;
-use crate::sources::debts::{Failed, Failure};
+use crate::sources::debts::{CHALLENGE_MS, Failed, Failure};
 use crate::sources::tallies::{is_crawler, network, without_slash};
 use crate::sources::tally::{LastRejection, RecentRejection};
-
-/// The time within which a sender repeats a request that got a Basic challenge.
-const CHALLENGE_MS: u64 = 10_000;
 
 /// Further failures in a row are a routine change of a source's tally.
 const STORED_FAILURES: u64 = 20;
@@ -139,6 +136,7 @@ impl Ingest {
             tallies.sources.update(&source.id, |tally| {
                 let since_ms = now_ms.saturating_sub(CHALLENGE_MS);
                 if tally.requests.last_rejection.as_ref().is_some_and(|it| it.at >= since_ms)
+                    && is_verified
                     && source.verifier.scheme_name() == Some("basic")
                 {
                     tallies.debts().retract_challenge(&source.id, since_ms);

@@ -33,6 +33,9 @@ const OTHER_PATHS: &str = "/...";
 const RUN: u64 = 3;
 const MANY: u64 = 10;
 
+/// The time within which a sender repeats a request that got a Basic challenge.
+pub(crate) const CHALLENGE_MS: u64 = 10_000;
+
 /// One write ends with the row that exceeds this size. The other rows wait for their turn.
 const WRITE_BYTES: usize = 256 << 10;
 
@@ -106,6 +109,9 @@ pub(crate) struct Debt {
     run: Count,
     /// The failures since the source's last accepted hook, in the order of [`Failure`].
     pub(crate) series: [Count; 3],
+    /// The latest of them that lacked a credential, within [`CHALLENGE_MS`].
+    #[serde(skip)]
+    challenges: Count,
     #[serde(skip)]
     is_unsaved: bool,
 }
@@ -145,6 +151,12 @@ impl Debt {
     fn add_anonymous(&mut self, hook: &Count) {
         if self.anonymous.is_zero() || hook.last_ms.abs_diff(self.run.last_ms) > BURST_MS {
             self.run = Count::default();
+        }
+        if hook.reason == "missing_signature" {
+            if hook.last_ms.abs_diff(self.challenges.first_ms) > CHALLENGE_MS {
+                self.challenges = Count::default();
+            }
+            self.challenges.add(hook);
         }
         self.run.add(hook);
         self.anonymous.add(hook);
@@ -312,8 +324,9 @@ impl Debts {
 
     /// Removes one request that lacked its password, if there has been one since this time.
     pub(crate) fn retract_challenge(&mut self, source_id: &str, since_ms: u64) {
-        let last = self.all.get(&of_source(source_id).start).map(|it| &it.anonymous);
-        if last.is_some_and(|it| it.reason == "missing_signature" && it.last_ms >= since_ms) {
+        let last = self.all.get(&of_source(source_id).start).map(|it| &it.challenges);
+        if last.is_some_and(|it| !it.is_zero() && it.last_ms >= since_ms) {
+            self.change(of_source(source_id).start, |debt| debt.challenges.count -= 1);
             self.retract(source_id, "", None);
         }
     }

@@ -121,8 +121,11 @@ async fn a_known_sender_that_ignores_the_basic_challenge_is_refused() {
         site.post(URL, &[]).await;
     }
     assert_eq!(site.owed("source_accepting_none:a").await, 3);
-    site.post(URL, &[("authorization", "Basic YTpi")]).await;
-    assert_eq!(site.owed("source_rejecting:a").await, 2);
+    // Only the last challenge can have got its password.
+    for _ in 0..2 {
+        site.post(URL, &[("authorization", "Basic YTpi")]).await;
+        assert_eq!(site.owed("source_rejecting:a").await, 2);
+    }
 }
 
 #[tokio::test(start_paused = true)]
