@@ -32,9 +32,10 @@ put usr/share/ankusa/alerts.yml <deploy/monitoring/alerts.yml
 put usr/share/ankusa/dashboard.json <deploy/monitoring/dashboard.json
 scripts/copy-manual.sh "$root/usr/share/doc/ankusa"
 put usr/share/doc/ankusa/copyright <LICENSE
-put etc/ankusa/ankusa.yml <deploy/systemd/ankusa.yml
-put etc/ankusa/environment <deploy/systemd/environment
-chmod 0600 "$root/etc/ankusa/environment"
+# The files in /etc are the user's. As conffiles, they would stop an upgrade with a question whenever a sample changes.
+put usr/share/ankusa/ankusa.yml <deploy/systemd/ankusa.yml
+put usr/share/ankusa/environment <deploy/systemd/environment
+install -d "$root/etc/ankusa"
 
 name=ankusa-$version-$(uname -m)-linux
 tar --create --gzip --owner=0 --group=0 --sort=name --transform "s|^|$name/|" --directory "$root" \
@@ -50,7 +51,6 @@ control=${control/@ARCHITECTURE@/$architecture}
 control=${control/@MAINTAINER@/"${DEB_MAINTAINER:-Ankusa node maintainers}"}
 control=${control/@SIZE@/$(du -sk "$root" | cut -f1)}
 put DEBIAN/control <<<"${control/@LIBRARIES@/"$libraries"}"
-put DEBIAN/conffiles <deploy/debian/conffiles
 install deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN/"
 deb=$output/ankusa_${version}_$architecture.deb
 dpkg-deb --root-owner-group -Zgzip --build "$root" "$deb" >/dev/null
