@@ -10,7 +10,7 @@
 #   --servers also those headers, the servers that tests and drills start (NATS, RabbitMQ, Redis, HAProxy), and Java and Python for
 #             those of scripts/test-tools.sh. Debian enables a system service for each server; the tests do not use those services
 #   --test    also all that, Erlang (an independent codec for the stored terms), Node.js and Prometheus, for `make test`
-#   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go, Chromium and faketime, for `make test-clients`
+#   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go, Chromium, HAProxy and faketime, for `make test-clients`
 #   --check   also OpenSSL's headers, rustfmt, clippy, ShellCheck and Python, for `make check`
 #   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL, and Node.js with Restate
 #             (scripts/restate.sh, optional). The benchmark does not use Debian's system services either
@@ -116,6 +116,7 @@ look() {
     have go && have gofmt || required+=(golang-go)
     have javac || required+=(default-jdk-headless)
     have chromium || required+=(chromium)
+    PATH=$PATH:/usr/sbin have haproxy || required+=(haproxy)
     have faketime || required+=(faketime)
     have openssl || required+=(openssl)
   fi

@@ -12,6 +12,7 @@
 #   kafka      the Apache Kafka broker
 #   aws-sdk    the SQS client of the AWS SDK for Java
 #   github     GitHub's OpenAPI description
+#   caddy      the oldest Caddy that retries after a 503, which Debian lacks. It needs Go 1.21, and is not among the defaults
 #
 # Needs python3 with venv, npm and curl, which scripts/setup.sh installs. MAVEN_REPOSITORY selects a mirror of Maven Central.
 set -euo pipefail
@@ -21,6 +22,7 @@ cd "$(dirname "$0")/../tests/tools"
 workers=../../examples/workers
 worker=$workers/python/requirements.txt
 openapi=@octokit/openapi@24.0.0
+caddy=github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.3
 
 # Each function below installs its part in $root.
 
@@ -59,6 +61,11 @@ install_github() {
   rm "$archive"
 }
 
+# Without optimization, the build is shorter.
+install_caddy() {
+  GOBIN=$root GOTOOLCHAIN=auto CGO_ENABLED=0 go install -tags nobadger,nomysql,nopgx -gcflags 'all=-N -l -dwarf=false' -ldflags -s "$caddy"
+}
+
 # Installs the part $1 with the remaining arguments as the command, unless it is installed with the versions on standard input.
 provide() (
   root=$cache/$1 versions=$(sha256sum)
@@ -84,7 +91,8 @@ for part in "$@"; do
     kafka) provide kafka install_jars kafka-jars.txt <./kafka-jars.txt ;;
     aws-sdk) provide aws-sdk install_jars sqs-jars.txt <./sqs-jars.txt ;;
     github) provide github install_github <<<"$openapi" ;;
-    *) echo "test-tools: unknown part $part; valid parts are python, node, worker, providers, kafka, aws-sdk and github" >&2; exit 1 ;;
+    caddy) provide caddy install_caddy <<<"$caddy" ;;
+    *) echo "test-tools: unknown part $part; valid parts are python, node, worker, providers, kafka, aws-sdk, github and caddy" >&2; exit 1 ;;
   esac
 done
 echo "$cache"

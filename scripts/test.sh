@@ -109,10 +109,11 @@ tests() {
       echo 'tests/manual/runbook.sh: tests/manual/runbook.sh "$ankusa"'
       echo 'tests/deploy/configurations.sh: tests/deploy/configurations.sh "$ankusa"'
       echo 'tests/deploy/manual.sh: tests/deploy/manual.sh'
+      echo 'tests/deploy/upgrade.sh: tests/deploy/upgrade.sh'
       echo 'tests/deploy/commit.sh: tests/deploy/commit.sh'
       ;;
     clients)
-      for script in tests/{clients/run,console/run,manual/workers,oracles/run,clients/sqs,github/run,clients/auth,clients/handlers}.sh; do
+      for script in tests/{clients/run,console/run,manual/workers,manual/balancers,oracles/run,clients/sqs,github/run,clients/auth,clients/handlers}.sh; do
         printf '%s: %s "$ankusa"\n' "$script" "$script"
       done
       ;;
