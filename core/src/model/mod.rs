@@ -11,6 +11,8 @@ mod text;
 #[doc(hidden)]
 pub mod units;
 
+#[doc(hidden)]
+pub use objects::fleet;
 pub use objects::{archive, backup, claim, intake};
 pub use outgoing::{
     egress, forward, http_answer, idempotency, lifecycle, message, phash2, standard_webhooks,

@@ -10,6 +10,7 @@ mod egress;
 mod erase;
 mod etf;
 mod etf_differential;
+mod fleet;
 mod input;
 mod intake;
 mod keys_golden;

@@ -1,6 +1,8 @@
-//! The formats of data outside the store: archive segments, backups, claim packs and intake records.
+//! The formats of data outside the store: archive segments, backups, claim packs, intake records and statuses.
 
 pub mod archive;
 pub mod backup;
 pub mod claim;
+#[doc(hidden)]
+pub mod fleet;
 pub mod intake;

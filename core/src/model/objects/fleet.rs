@@ -1,0 +1,201 @@
+//! The status object, through which the nodes of a fleet see each other.
+//!
+//! The object is `{"version":1,"signature":"HEX","status":STATUS}`, in exactly that layout. The signature is the HMAC-SHA256 of
+//! the line `ankusa status 1` and the bytes of `STATUS`. A reader ignores the members of `STATUS` that it does not know.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::backup::SigningKeys;
+
+/// The key of a node's status, below its `storage.key_prefix`.
+pub const STATUS_KEY: &str = "nodes/status.json";
+
+pub const MAX_STATUS_BYTES: usize = 256 * 1024;
+
+const VERSION: &str = "1";
+const SIGNED_AS: &str = "ankusa status 1\n";
+
+/// The start and the end, in Unix milliseconds.
+pub type Period = (u64, u64);
+
+/// What a node tells its peers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    pub fleet: String,
+    pub node: String,
+    /// The node's `storage.key_prefix`. A copy of the object under another prefix is invalid.
+    pub prefix: String,
+    /// Starts at a random number. It grows with each write, unless the node's store is down or the node keeps crashing.
+    pub counter: u64,
+    /// The consecutive runs, with this one, that have not lasted for three writes.
+    pub short_runs: u32,
+    /// The time between two writes.
+    pub every_ms: u64,
+    pub written_ms: u64,
+    /// This is the last status of an orderly stop.
+    pub is_stopped: bool,
+    pub is_ready: bool,
+    /// The latest periods in which the node was ready, oldest first.
+    pub ready: Vec<Period>,
+    /// The time since which acknowledged hooks are only on the node's volume. `None`: it is protected up to `written_ms`.
+    pub only_local_since_ms: Option<u64>,
+    /// `None` if the store cannot be counted.
+    pub backlog: Option<Backlog>,
+    /// The node's own incidents, most serious first.
+    pub incidents: Vec<Incident>,
+    /// The latest state that the node knows of each rescue and retirement.
+    pub rescues: Vec<Rescue>,
+    /// The peers that the node must remember after a restart, even if their statuses are then unreadable.
+    pub peers: Vec<KnownPeer>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownPeer {
+    pub node: String,
+    pub prefix: String,
+    pub counter: u64,
+    /// It has stopped, and has no undelivered hook.
+    pub has_left: bool,
+}
+
+/// The contents of a store that would be lost with it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backlog {
+    pub deliveries: u64,
+    pub dead: u64,
+    pub quarantined: u64,
+    pub unarchived: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Incident {
+    pub is_critical: bool,
+    pub thing: String,
+    pub title: String,
+    /// The kinds of its items. A later release may have kinds that the reader does not know.
+    pub kinds: Vec<String>,
+}
+
+/// The state of the rescue of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rescue {
+    pub node: String,
+    pub counter: u64,
+    /// The node that made the last change, and the number of changes.
+    pub by: String,
+    pub revision: u64,
+    /// The length of the silence at that change.
+    pub silent_ms: u64,
+    pub is_running: bool,
+    /// The result of the last turn that did not fail.
+    pub outcome: Option<Outcome>,
+    /// The error of the last turn.
+    pub error: Option<String>,
+    /// An operator has retired the node.
+    pub is_retired: bool,
+    /// That of the node's status at the last change.
+    pub short_runs: u32,
+}
+
+impl Rescue {
+    /// A rescue ends with the next counter. A retirement also ends with a start that keeps the counter.
+    pub fn applies_to(&self, status: &Status) -> bool {
+        (&self.node, self.counter) == (&status.node, status.counter)
+            && !(self.is_retired && status.short_runs > self.short_runs)
+    }
+}
+
+/// The state of the copy of a node's store after a turn of its rescue. No delivery is in two of the counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    /// Identifies the backup and the end of the log that the copy contains.
+    pub position: String,
+    /// The deliveries that have succeeded from this copy, in all turns.
+    pub delivered: u64,
+    /// The deliveries that a later turn attempts again.
+    pub failing: u64,
+    /// The deliveries that wait because the rescuer has paused their sink.
+    pub held: u64,
+    /// The deliveries of the sinks that the silent node had paused.
+    pub paused: u64,
+    /// The messages of pull sinks.
+    pub to_pull: u64,
+    pub dead: u64,
+    pub quarantined: u64,
+    pub unarchived: u64,
+    /// A sentence about acknowledged hooks that the copy lacks.
+    pub gap: Option<String>,
+}
+
+impl Outcome {
+    /// Whether a further turn would deliver nothing.
+    pub const fn is_finished(&self) -> bool {
+        self.failing == 0 && self.held == 0
+    }
+
+    /// The deliveries and hooks that only an operator can release.
+    pub fn left(&self) -> u64 {
+        let counts = [self.paused, self.to_pull, self.dead, self.quarantined];
+        counts.into_iter().fold(0, u64::saturating_add)
+    }
+}
+
+/// The reason that an object is not the status of a peer. No variant quotes the object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StatusError {
+    #[error("the object is larger than {MAX_STATUS_BYTES} bytes")]
+    Oversize,
+    #[error("the object is damaged or unsigned")]
+    Damaged,
+    #[error("the object has a version that this release cannot read")]
+    Version,
+    #[error("no key in backup.signing_key has signed the object")]
+    Signature,
+    #[error("the object belongs to another intake.fleet")]
+    OtherFleet,
+    #[error("the object was written for another prefix")]
+    OtherPrefix,
+}
+
+impl Status {
+    /// Returns `None` without a key, or if the object would be too large.
+    pub fn encode(&self, keys: &SigningKeys) -> Option<Vec<u8>> {
+        let status = serde_json::to_string(self).ok()?;
+        let signature = keys.sign(&format!("{SIGNED_AS}{status}"))?;
+        let object =
+            format!(r#"{{"version":{VERSION},"signature":"{signature}","status":{status}}}"#);
+        (object.len() <= MAX_STATUS_BYTES).then(|| object.into_bytes())
+    }
+
+    /// # Errors
+    /// The object is not the signed status of a node of `fleet` under `prefix`.
+    pub fn decode(
+        object: &[u8],
+        keys: &SigningKeys,
+        fleet: &str,
+        prefix: &str,
+    ) -> Result<Self, StatusError> {
+        if object.len() > MAX_STATUS_BYTES {
+            return Err(StatusError::Oversize);
+        }
+        let text = str::from_utf8(object).ok().and_then(|it| it.strip_prefix(r#"{"version":"#));
+        let (version, rest) = text.and_then(|it| it.split_once(',')).ok_or(StatusError::Damaged)?;
+        if version != VERSION {
+            return Err(StatusError::Version);
+        }
+        let rest = rest.strip_prefix(r#""signature":""#).and_then(|it| it.strip_suffix('}'));
+        let parts = rest.and_then(|it| it.split_once(r#"","status":"#));
+        let (signature, text) = parts.ok_or(StatusError::Damaged)?;
+        let status: Self = serde_json::from_str(text).map_err(|_syntax| StatusError::Damaged)?;
+        // Before the signature, because another fleet usually has another key, which is no mistake.
+        if status.fleet != fleet {
+            Err(StatusError::OtherFleet)
+        } else if !keys.verifies(&format!("{SIGNED_AS}{text}"), signature) {
+            Err(StatusError::Signature)
+        } else if status.prefix != prefix {
+            Err(StatusError::OtherPrefix)
+        } else {
+            Ok(status)
+        }
+    }
+}
