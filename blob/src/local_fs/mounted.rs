@@ -4,9 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use ankusa_core::ports::BlobError;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
 
 /// # Errors
-/// `root` does not exist, or `/etc/fstab` lists a volume for it that is not mounted.
+/// `root` does not exist, is empty and read-only like a bare mount point, or `/etc/fstab` lists a volume for it that is not mounted.
 pub(super) fn check(root: &Path) -> Result<(), BlobError> {
     let shown = root.display();
     let root = fs::canonicalize(root).map_err(|error| {
@@ -14,6 +16,12 @@ pub(super) fn check(root: &Path) -> Result<(), BlobError> {
             "the directory {shown} is not accessible ({error}); mount its volume, or create it if the store is new"
         ))
     })?;
+    if let Some(error) = bare(&root) {
+        return Err(BlobError::Misconfigured(format!(
+            "the directory {shown} is empty and not writable ({error}); mount its volume, or let the node's user write to it \
+             (under systemd, also with ReadWritePaths=)"
+        )));
+    }
     let (Ok(fstab), Ok(mounts)) =
         (fs::read_to_string("/etc/fstab"), fs::read_to_string("/proc/self/mounts"))
     else {
@@ -23,6 +31,16 @@ pub(super) fn check(root: &Path) -> Result<(), BlobError> {
         let why = format!("the directory {shown} is on {}, which is not mounted", point.display());
         Err(BlobError::Misconfigured(why))
     })
+}
+
+/// Returns why `directory` is not writable, if it contains at most other such directories, which a check by root leaves
+/// behind. A writable one may have been prepared for a key prefix.
+fn bare(directory: &Path) -> Option<Errno> {
+    let error = accessat(CWD, directory, Access::WRITE_OK, AtFlags::EACCESS).err()?;
+    let is_bare =
+        |it: fs::DirEntry| it.file_type().is_ok_and(|it| it.is_dir()) && bare(&it.path()).is_some();
+    let is_empty = fs::read_dir(directory).ok()?.all(|entry| entry.is_ok_and(is_bare));
+    (is_empty && matches!(error, Errno::ACCESS | Errno::ROFS)).then_some(error)
 }
 
 /// Returns the mount point at or above `root` that `fstab` lists and `mounts` does not.

@@ -506,6 +506,30 @@ fn allow(path: &Path, mode: u32) {
 }
 
 #[test]
+fn a_bare_mount_point_is_not_an_empty_store() {
+    as_nobody(async {
+        let point = tempfile::tempdir_in("/tmp").unwrap();
+        let store = LocalFs::existing(&LocalFsSpec { root: point.path().to_owned() });
+        allow(point.path(), 0o555);
+        assert_eq!(word(store.get(&key("k"), None).await), "misconfigured");
+        allow(point.path(), 0o755);
+        let prefix = point.path().join("prefix");
+        fs::create_dir(&prefix).unwrap();
+        allow(point.path(), 0o555);
+        for (mode, expected) in [(0o777, "not_found"), (0o555, "misconfigured")] {
+            allow(&prefix, mode);
+            let store = LocalFs::existing(&LocalFsSpec { root: point.path().to_owned() });
+            assert_eq!(word(store.get(&key("k"), None).await), expected);
+        }
+        allow(point.path(), 0o755);
+        fs::write(point.path().join("other"), "").unwrap();
+        allow(point.path(), 0o555);
+        assert_eq!(word(store.get(&key("k"), None).await), "not_found");
+        allow(point.path(), 0o755);
+    });
+}
+
+#[test]
 fn what_may_not_be_read_or_written_is_forbidden() {
     as_nobody(async {
         let store = Store::new();
