@@ -579,6 +579,7 @@ sources:
       # https://api.github.com.
       api_url: https://api.github.com
       # The only node that polls: its intake.node_id, or without one its host name. Default: every node.
+      # With intake.peers, a peer stands in for it, and the default is the ready node with the lowest name.
       node_id: ankusa-0
     # Allows a shared source without verification under routing: tenant_path. Anyone who knows its URL can then add hooks
     # to any tenant.
@@ -1287,6 +1288,10 @@ intake:
   # a hook waits for the log for two seconds at most, and is then acknowledged once it is on the local disk. The node copies
   # such hooks when the log works again. Default reject.
   when_down: reject
+  # Whether the nodes that share the primary backup store watch each other, and deliver the hooks of a node that is lost.
+  # Peers have the same backup.signing_key and fleet, and a storage.key_prefix that differs only in its last part. Needs
+  # wal.type dual and the role dispatch. See docs/operate/several-nodes.md. Default false.
+  peers: false
   bucket:
     # The least time between two writes to the bucket, unless a batch is full. 0 to 5000, and at most half of
     # publish_timeout_ms. It bounds the cost of requests, and adds to the latency of a busy node. Default 100.
@@ -1294,7 +1299,7 @@ intake:
     # Objects are deleted once they are this old and no backup needs them, 1 to 2592000000. A copy of the store that was
     # stopped for longer reports a gap. Default 86400000 (one day).
     keep_ms: 86400000
-  # The name of the nodes that share a topic. It only sets the default of topic. Default default.
+  # The name of a group of nodes. It sets the default of topic, and only nodes of one group are peers. Default default.
   fleet: default
   # The topic, which must exist: `ankusa intake check` prints the command that creates it. Default null:
   # ankusa.intake.<fleet>.
@@ -1480,7 +1485,7 @@ claim_check:
 #   ANKUSA_CLAIM_CHECK_IP                   claim_check.ip
 #   ANKUSA_CLAIM_CHECK_TOKEN                claim_check.auth.token
 #   ANKUSA_ROUTES_ENABLED                   routes.enabled
-#   ANKUSA_SOURCE_store_URL                 source_store.url
+#   ANKUSA_SOURCE_STORE_URL                 source_store.url
 #   ANKUSA_WAL_TYPE                         wal.type
 #   ANKUSA_INTAKE_NODE_ID                   intake.node_id
 #   ANKUSA_KEK                              secrets.kek

@@ -31,12 +31,17 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Runs the program. `args` excludes the program name, as in `["start", "--config", "ankusa.yml"]`.
 pub fn run(args: impl Iterator<Item = String>) -> ExitCode {
-    run_built_from(None, args)
+    run_command(None, args)
 }
 
 /// Like [`run`], and reports `commit` with the version. The binary passes it in, so that a commit does not recompile this library.
 #[doc(hidden)]
 pub fn run_built_from(commit: Option<&str>, args: impl Iterator<Item = String>) -> ExitCode {
+    node::rescue::parent::IS_ANKUSA.get_or_init(|| ());
+    run_command(commit, args)
+}
+
+fn run_command(commit: Option<&str>, args: impl Iterator<Item = String>) -> ExitCode {
     let code = cli::run(commit, args);
     #[cfg(feature = "kafka")]
     kafka::wait_for_closing();

@@ -20,7 +20,7 @@ const STEPS: i32 = 5;
 const COMPACTION_THREADS: [&str; 2] = ["rocksdb:low", "rocksdb:bottom"];
 
 /// `None` is the calling thread. Only on Linux does each thread have its own nice value.
-fn lower(thread: Option<Pid>) {
+pub(crate) fn lower(thread: Option<Pid>) {
     if cfg!(target_os = "linux")
         && let Ok(nice) = getpriority_process(Some(getpid()))
     {

@@ -16,6 +16,7 @@ mod hooks;
 mod intake;
 mod lifecycle;
 mod payloads;
+mod peers;
 mod purge;
 mod quarantine;
 mod queue;
@@ -43,9 +44,13 @@ use crate::settings::NodeSettings;
 pub use attention::DismissError;
 pub use backup::describe_run;
 pub use drain::Remaining;
+#[doc(hidden)]
+pub use drain::Unreleased;
 pub use dump::{Dump, DumpCursor};
 pub use erase::EraseError;
 pub use hooks::describe_hook;
+#[doc(hidden)]
+pub use peers::{FleetReport, NodeReport, NodeState};
 #[doc(hidden)]
 pub use quarantine::{QuarantineEntry, QuarantineList};
 pub use recount::recounted;

@@ -21,6 +21,7 @@ use crate::edge::{
     RequestHead, RouteStoreHandle, SourceStoreHandle,
 };
 use crate::erase::EraseHandle;
+use crate::fleet::FleetHandle;
 use crate::history::Coverage;
 use crate::intake::IntakeHandle;
 use crate::lifecycle::LifecycleHandle;
@@ -78,6 +79,9 @@ pub struct Handles {
     history_days: Option<u32>,
     pub replays: ReplayHandle,
     pub(crate) catch_up: CatchUpHandle,
+    #[doc(hidden)]
+    pub fleet: FleetHandle,
+    pub(crate) fleet_id: Arc<str>,
     pub scrub: ScrubHandle,
     pub recount: RecountHandle,
     pub backlogs: BacklogHandle,
@@ -140,11 +144,9 @@ impl Handles {
         let quarantine =
             QuarantineHandle::new(&settings.quarantine, patience, settings.value_version, &store);
         let table = source_table(sources);
-        let check_in = options.claims.as_ref().map(|stores| check_in(stores, ports));
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
         let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
-        let (Ports { cpu, .. }, backup) = (ports, backup(ports, options, &audit));
-        let archive = archive(ports, options, &store);
+        let (cpu, archive) = (&ports.cpu, archive(ports, options, &store));
         let (mark, restore_watcher) = (SyncedMark::default(), Slot::default());
         Self {
             mode: options.mode.clone(),
@@ -152,9 +154,9 @@ impl Handles {
             board: Board::default(),
             steady: Arc::new(SteadyClock::over(Arc::clone(&ports.clock))),
             archive: ArchiveHandle::new(archive, &store, &mark, cpu, searcher(&restore_watcher)),
-            backup,
+            backup: backup(ports, options, &audit),
             restore_watcher,
-            check_in,
+            check_in: options.claims.as_ref().map(|stores| check_in(stores, ports)),
             claim_sweeper: SweeperHandle::default(),
             readiness: Readiness::new(store.clone(), Arc::clone(&ports.clock)),
             store,
@@ -173,6 +175,8 @@ impl Handles {
             dlq,
             replays: ReplayHandle::default(),
             catch_up: CatchUpHandle::default(),
+            fleet: FleetHandle::new(options.fleet.as_ref()),
+            fleet_id: options.fleet_id().unwrap_or_default().into(),
             batchers,
             limits,
             quarantine,

@@ -9,6 +9,7 @@
 //! | `refusals` | Are hooks refused? |
 //! | `delays` | Is work stuck? |
 //! | `losses` | Did a hook end undelivered? |
+//! | `peers` | The last two questions, for the silent nodes of a fleet |
 //! | `causes` | Known symptoms, which add a cause and a remedy |
 //!
 //! Invariants:
@@ -26,6 +27,7 @@ mod items;
 mod kinds;
 mod losses;
 pub(crate) mod monitor;
+mod peers;
 mod read;
 mod ready;
 mod refusals;
@@ -54,10 +56,12 @@ pub(crate) use self::sinks::SinkFacts;
 pub use self::sinks::{SinkReport, SinkStatus};
 pub use self::sources::{SourceHealth, SourceState};
 pub use self::words::quoted;
+pub(crate) use self::words::{about, count};
 use crate::catch_up::CatchUpStatus;
 use crate::dispatch::inspect::backlog::{Backlog, Backlogs};
 use crate::dispatch::inspect::quarantined::Quarantined;
 use crate::erase::Erasing;
+use crate::fleet::Fleet;
 use crate::lifecycle::LifecycleStatus;
 pub use crate::monitor::HealthSettings;
 use crate::monitor::Memory;
@@ -90,6 +94,7 @@ pub struct Health {
     /// The last synced seq, while a later hook waits for its fsync.
     pub(crate) committing_after: Option<u64>,
     pub(crate) intake: Option<IntakeHealth>,
+    pub fleet: Option<Arc<Fleet>>,
 
     /// In id order.
     pub sources: Vec<SourceHealth>,
@@ -145,12 +150,13 @@ pub struct Health {
 impl Health {
     /// Returns the answers to the three questions, without the rules that explain them.
     pub fn outcomes(&self) -> Findings {
-        self.find(&[refusals::find, delays::find, losses::find])
+        self.find(&[refusals::find, delays::find, losses::find, peers::find])
     }
 
     /// Computes the findings, and from them the states of the sources and sinks.
     fn evaluate(mut self) -> Self {
-        self.findings = self.find(&[refusals::find, delays::find, losses::find, causes::find]);
+        self.findings =
+            self.find(&[refusals::find, delays::find, losses::find, peers::find, causes::find]);
         sources::set_states(&mut self.sources, &self.findings);
         sinks::set_attention(&mut self.sinks.sinks, &self.findings);
         self

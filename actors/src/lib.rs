@@ -14,6 +14,8 @@ pub mod direct;
 pub mod dispatch;
 pub mod edge;
 pub mod erase;
+#[doc(hidden)]
+pub mod fleet;
 mod handles;
 #[doc(hidden)]
 pub mod health;
@@ -23,10 +25,13 @@ pub mod lifecycle;
 pub mod migrate;
 mod monitor;
 pub mod node;
+mod peers;
 #[doc(hidden)]
 pub mod presence;
 pub mod queue;
 pub mod replay;
+#[doc(hidden)]
+pub mod rescue;
 mod restore;
 mod settings;
 pub mod sources;

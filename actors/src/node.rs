@@ -28,6 +28,7 @@ pub use crate::restore::choice::{
 pub use crate::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
+pub(crate) use other_prefixes::has_own_backup;
 pub use recovery::recover;
 pub use rehearsal::rehearse_start;
 pub use released::prepare_store;

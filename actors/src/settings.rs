@@ -11,6 +11,7 @@ use crate::direct::DirectConfig;
 use crate::dispatch::DispatchConfig;
 use crate::edge::source_store::{SecretsSetup, SharedSetup};
 use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, RoutesSettings};
+use crate::fleet::FleetSetup;
 use crate::history::HistoryConfig;
 use crate::intake::IntakeSetup;
 use crate::lifecycle::LifecycleSink;
@@ -132,4 +133,20 @@ pub struct NodeOptions {
     /// The records with which the node keeps a second one from using its keys.
     #[doc(hidden)]
     pub presence: Vec<Presence>,
+    /// `intake.peers`. It needs `backup`, with a signing key.
+    #[doc(hidden)]
+    pub fleet: Option<FleetSetup>,
+}
+
+impl NodeOptions {
+    /// Identifies the fleet in reports and metrics. Most fleets have the default name, and a ready node of one fleet must not
+    /// silence the alerts of another, so the suffix depends on everything that peers share.
+    pub(crate) fn fleet_id(&self) -> Option<String> {
+        let (name, backups) = (&self.fleet.as_ref()?.fleet, &self.backup.as_ref()?.settings);
+        let parent =
+            backups.key_prefix.trim_end_matches('/').rsplit_once('/').unwrap_or_default().0;
+        let place = self.health.places.backups.as_deref().unwrap_or_default();
+        let hash = backups.signing_keys.sign(&format!("ankusa fleet id\n{place}\n{parent}"))?;
+        Some(format!("{name}-{hash:.6}"))
+    }
 }

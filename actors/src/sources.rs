@@ -5,6 +5,7 @@
 //! returns is immutable.
 
 pub(crate) mod bodies;
+pub(crate) mod cover;
 pub(crate) mod debts;
 pub(crate) mod reasons;
 mod recovered;

@@ -7,6 +7,7 @@ use ankusa_actors::ports::BlobScope;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, Command};
 
+use super::node_user::{self, Opens};
 use super::{env_file, print_error};
 use crate::config::{Config, ConfigErrors, DEFAULT_PATH, EXIT_CONFIG, Environment, Needs};
 
@@ -49,8 +50,14 @@ impl ConfigFile {
     }
 
     /// Like [`Self::load`], for an offline command. It works without the secrets that the command does not use. The
-    /// node may have overrides that this process lacks, so it prints the locations that the command will use.
+    /// node may have overrides that this process lacks, so it prints the locations that the command will use. Root
+    /// then creates files [as the node's user](node_user), so no thread may have been started.
     pub(super) fn load_for(&self, needs: Needs) -> Result<Config, ExitCode> {
+        self.load_to_write(needs, Opens::Nothing)
+    }
+
+    /// Like [`Self::load_for`], for a command that may write to a store.
+    pub(super) fn load_to_write(&self, needs: Needs, opens: Opens) -> Result<Config, ExitCode> {
         let loaded = Config::load_for(needs, self.path(), &Environment::of_the_process());
         let (config, warnings) = loaded.map_err(|errors| {
             let lacks_variable = errors.to_string().contains(UNSET);
@@ -69,6 +76,7 @@ impl ConfigFile {
             ));
         }
         print_locations(&config, needs);
+        node_user::switch_for(&config, needs, opens);
         Ok(config)
     }
 
@@ -116,8 +124,22 @@ pub(super) fn print_locations(config: &Config, needs: Needs) {
     }
 }
 
-fn invalid(errors: ConfigErrors) -> ExitCode {
-    print_error(errors);
+pub(super) fn invalid(errors: ConfigErrors) -> ExitCode {
+    let text = errors.to_string();
+    print_error(&text);
+    if text.starts_with(DEFAULT_PATH) && matches!(Path::new(DEFAULT_PATH).try_exists(), Ok(false)) {
+        print_error(format_args!(
+            "note: for a new node, run `ankusa init --config {DEFAULT_PATH}`, or copy the package's sample from \
+             /usr/share/ankusa/ankusa.yml. For an existing node, put its file there or name it with --config"
+        ));
+    }
+    let mut unset = text.lines().filter_map(|line| line.strip_suffix(UNSET)?.split_once(": ${"));
+    if let Some((_, name)) = unset.find(|(key, _)| *key == "intake.node_id") {
+        print_error(format_args!(
+            "note: each node needs its own name, such as {name}=node-a. The packaged service reads that line from \
+             /etc/ankusa/environment, and a command reads that file with --env-file"
+        ));
+    }
     ExitCode::from(EXIT_CONFIG)
 }
 

@@ -20,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::ctl::reply::{self, Reply};
-use super::handover::Handover;
+use super::node_user::Opens;
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_completion};
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, LogLevel, Needs};
@@ -79,30 +79,40 @@ pub(super) fn parse_id(text: &str) -> Result<BackupId, &'static str> {
 
 pub(super) fn run(BackupArgs { common, command }: &BackupArgs) -> ExitCode {
     match command {
-        BackupCommand::List => with_session(common, Needs::Backups, async |session| {
-            show_list(&list_backups(&session.targets).await, common.json)
-        }),
-        BackupCommand::Verify => with_session(common, Needs::Backups, async |session| {
-            let mut verifications = Vec::new();
-            for target in &session.targets {
-                let verification = Verification::of(target, &session.progress);
-                verifications.push(session.with_bar("verifying", verification).await);
-            }
-            session.warn(None).await;
-            show_verification(&verification_report(&verifications), common.json)
-        }),
+        BackupCommand::List => {
+            with_session(common, Needs::Backups, Opens::Nothing, async |session| {
+                show_list(&list_backups(&session.targets).await, common.json)
+            })
+        }
+        BackupCommand::Verify => {
+            with_session(common, Needs::Backups, Opens::Nothing, async |session| {
+                let mut verifications = Vec::new();
+                for target in &session.targets {
+                    let verification = Verification::of(target, &session.progress);
+                    verifications.push(session.with_bar("verifying", verification).await);
+                }
+                session.warn(None).await;
+                show_verification(&verification_report(&verifications), common.json)
+            })
+        }
         // A rehearsal must fail if a replacement would.
-        BackupCommand::Rehearse { scratch } => with_session(common, Needs::All, async |session| {
-            session.rehearse(scratch.as_deref(), common.json).await
-        }),
+        BackupCommand::Rehearse { scratch } => {
+            let name = format!("rehearsal-{}", random_token(HostEntropy.bits()));
+            let chosen = scratch.as_ref().map(|parent| parent.join(&name));
+            let opens = chosen.as_deref().map_or(Opens::Nothing, Opens::New);
+            with_session(common, Needs::All, opens, async |session| {
+                let parent = scratch.as_ref().unwrap_or(&session.config.node.data_dir);
+                session.rehearse(parent.join(&name), common.json).await
+            })
+        }
     }
 }
 
 pub(super) fn restore(args: &RestoreArgs) -> ExitCode {
-    with_session(&args.common, Needs::Backups, async |session| {
+    let opens = args.to.as_deref().map_or(Opens::Own, Opens::New);
+    with_session(&args.common, Needs::Backups, opens, async |session| {
         let store = session.config.instance_dir().join("store");
         let path = args.to.as_deref().unwrap_or(&store);
-        let _handover = Handover::to_owner_of(&store).with_store(path);
         let (mut report, _) = session.restore(path, args.backup, 0, &stop_signal()?).await?;
         report["path"] = json!(path.to_string_lossy());
         Ok(show(&report, args.common.json))
@@ -122,9 +132,10 @@ struct Session {
 fn with_session(
     common: &Common,
     needs: Needs,
+    opens: Opens,
     work: impl AsyncFnOnce(&Session) -> Result<ExitCode, String>,
 ) -> ExitCode {
-    let mut config = match common.config.load_for(needs) {
+    let mut config = match common.config.load_to_write(needs, opens) {
         Ok(config) => config,
         Err(code) => return code,
     };
@@ -139,7 +150,6 @@ fn with_session(
         config.log.level = LogLevel::Warning;
     }
     telemetry::logs::start(&config.log);
-    let _handover = Handover::of_object_stores(&config);
     let result =
         run_to_completion(async { work(&Session { is_enabled, ..Session::open(config)? }).await });
     result.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|why| {
@@ -261,11 +271,7 @@ impl Session {
         Ok((report, restored))
     }
 
-    async fn rehearse(&self, parent: Option<&Path>, json: bool) -> Result<ExitCode, String> {
-        let name = format!("rehearsal-{}", random_token(HostEntropy.bits()));
-        let path = parent.unwrap_or(&self.config.node.data_dir).join(name);
-        let _handover =
-            Handover::to_owner_of(&self.config.instance_dir().join("store")).with_store(&path);
+    async fn rehearse(&self, path: PathBuf, json: bool) -> Result<ExitCode, String> {
         let rehearsed = async {
             // A node may be running on the same disk.
             let (spare_bytes, stop, began) =

@@ -4,11 +4,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::ports::{Blob, BlobError, BlobKey, Cpu, MultipartConditions};
+use ankusa_actors::archive::sibling_prefixes;
+use ankusa_actors::model::fleet::STATUS_KEY;
+use ankusa_actors::ports::{Blob, BlobError, BlobKey, BlobListing, Cpu, MultipartConditions};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::handover::Handover;
 use super::{ConfigFile, print, print_error, run_to_completion};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
@@ -29,13 +30,19 @@ const OVERLAP_TIMEOUT: Duration = Duration::from_secs(30);
 const NOT_ATOMIC: &str = "WARNING: several overlapping creates of one key succeeded, so two running nodes with one key_prefix can \
                           overwrite each other's hooks; stop a node before its replacement starts, or upgrade the server";
 
+/// The parts of a peer's prefix that a node reads.
+const READ_OF_PEERS: [&str; 6] =
+    [STATUS_KEY, "backup/", "intake/", "lineage/", "erased/", "archive/"];
+
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
     let config = match file.load_for(Needs::ObjectStores) {
         Ok(config) => config,
         Err(code) => return code,
     };
     telemetry::logs::start(&config.log);
-    let _handover = Handover::of_object_stores(&config).also_on_signal();
+    for problem in super::check_config::file_access::of_backups(&config) {
+        print_error(format_args!("warning: {problem}"));
+    }
     match run_to_completion(check(&config)) {
         Ok(Ok(true)) => ExitCode::SUCCESS,
         Ok(Ok(false)) => ExitCode::FAILURE,
@@ -88,7 +95,48 @@ async fn check(config: &Config) -> Result<bool, String> {
             }
         }
     }
+    if config.has_peers && all_safe {
+        let found = read_peers(&opened.stores.backup, &config.storage.key_prefix).await;
+        all_safe = found.is_ok();
+        let result = match found {
+            Ok(peers) if peers.is_empty() => {
+                "none yet, so reading them is untested; repeat this check once another node runs"
+                    .to_owned()
+            }
+            Ok(peers) => format!("can read {}", peers.join(", ")),
+            Err(why) => {
+                format!("FAILED: cannot {why}; see docs/reference/credentials.md#permissions")
+            }
+        };
+        let _ = print(&format!("peers: {result}\n"));
+    }
     Ok(all_safe)
+}
+
+/// Returns the sibling prefixes that have a status, or the request that failed. It reads objects that exist, because the
+/// response for a missing object does not show the permission.
+async fn read_peers(store: &Arc<dyn Blob>, own: &str) -> Result<Vec<String>, String> {
+    let (siblings, mut peers) = (sibling_prefixes(store, own).await, Vec::new());
+    for sibling in siblings.map_err(|error| format!("list the parent of {own}: {error}"))? {
+        for part in READ_OF_PEERS {
+            let query =
+                BlobListing { prefix: format!("{sibling}{part}"), ..BlobListing::default() };
+            let page = store.list_page(&query, None).await;
+            let page = page.map_err(|error| format!("list {}: {error}", query.prefix))?;
+            let first = page.entries.into_iter().find(|entry| entry.bytes > 0);
+            match first.and_then(|entry| BlobKey::new(entry.key).ok()) {
+                None if part == STATUS_KEY => break,
+                None => {}
+                Some(key) => match store.get_range(&key, 0, 1, None).await {
+                    // The peer may have deleted the object since the listing.
+                    Ok(_) | Err(BlobError::NotFound) => {}
+                    Err(error) => return Err(format!("read {key}: {error}")),
+                },
+            }
+            peers.extend((part == STATUS_KEY).then(|| sibling.clone()));
+        }
+    }
+    Ok(peers)
 }
 
 /// Creates keys that start with `key` from several requests concurrently, and returns the result as text. A race can be missed,

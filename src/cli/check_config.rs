@@ -1,8 +1,9 @@
 //! `ankusa check-config`: prints every configuration error, or a one-line summary if there are none.
 
-mod file_access;
+pub(super) mod file_access;
 mod production;
 pub(super) mod sample;
+pub(super) mod sandbox;
 mod trial;
 
 use std::path::PathBuf;
@@ -59,7 +60,7 @@ pub(super) fn run(args: &CheckArgs) -> ExitCode {
                 return trial::run(&config, args);
             }
             if args.production {
-                return production::run(&config, &text, args.json);
+                return production::run(&config, args.config.path(), &text, args.json);
             }
             print(&format!("config OK: {}\n", summary(&config)))
         }

@@ -1,17 +1,19 @@
-//! `ankusa drain`: delivers the hooks of a store that is no longer current, or of a diverged backup.
+//! `ankusa drain`: delivers the hooks of a store that is no longer current, of a diverged backup, or of another node.
 
 use std::path::Path;
 use std::process::ExitCode;
 
 use ankusa_actors::model::backup::BackupId;
+use ankusa_actors::rescue::Report;
 use clap::Args;
 use serde_json::json;
 
 use super::backup::{parse_id, restore_into, show, stop_signal};
-use super::handover::Handover;
+use super::node_user::{self, Opens};
 use super::{ConfigFile, print_error};
 use crate::config::{Config, Needs};
 use crate::node::drain::{self, InLog, Left};
+use crate::node::rescue::{self, Directory};
 use crate::rocks::Contents;
 use crate::telemetry;
 
@@ -22,13 +24,19 @@ pub(super) struct DrainArgs {
     /// Deliver the backlog of this backup instead. It is restored into <data_dir>/drain-ID, so the node can keep running
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     backup: Option<BackupId>,
+    /// Deliver the backlog of the node with this intake.node_id instead, from its backup and its intake log. Changes nothing under its prefix, so any node can keep running
+    #[arg(long, value_name = "NAME", conflicts_with = "backup")]
+    node: Option<String>,
+    /// Run one turn of a rescue for the parent process
+    #[arg(long, hide = true, requires = "node")]
+    as_child: bool,
     /// Also resume paused sinks, replay the dead letters, and release the quarantined hooks that now verify
     #[arg(long)]
     all: bool,
     /// With --all: exit 0 although dead letters or quarantined hooks are left, which are lost with the volume, or the intake log is unread
     #[arg(long, requires = "all")]
     abandon: bool,
-    /// Serve the pull sinks at this port instead of pull.port. With --backup, they are served only with this option
+    /// Serve the pull sinks at this port instead of pull.port. With --backup or --node, they are served only with this option
     #[arg(long, value_name = "PORT")]
     pull_port: Option<u16>,
     /// Print JSON instead of a table
@@ -37,26 +45,30 @@ pub(super) struct DrainArgs {
 }
 
 pub(super) fn run(args: &DrainArgs) -> ExitCode {
-    let config = match args.config.load_for(Needs::Queue) {
+    if args.as_child {
+        return rescue::child::run(node_user::switch_for_node);
+    }
+    let opens =
+        if args.backup.is_some() || args.node.is_some() { Opens::Nothing } else { Opens::Own };
+    let mut config = match args.config.load_to_write(Needs::Queue, opens) {
         Ok(config) => config,
         Err(code) => return code,
     };
     telemetry::logs::start(&config.log);
     telemetry::logs::detach();
+    if let Some(port) = args.pull_port {
+        let Some(pull) = &mut config.pull else {
+            print_error("--pull-port requires the section pull");
+            return ExitCode::FAILURE;
+        };
+        pull.port = port;
+    }
+    if let Some(node) = &args.node {
+        return block_on(drain_node(&config, node, args)).unwrap_or(ExitCode::FAILURE);
+    }
     let own = config.instance_dir().join("store");
     let store = args.backup.map_or(own, |id| config.node.data_dir.join(format!("drain-{id}")));
-    let _handover = Handover::of_object_stores(&config).with_store(&store);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let drained = runtime.map_err(|error| error.to_string());
-    let drained = drained.and_then(|it| it.block_on(drain(config, &store, args)));
-    telemetry::logs::flush();
-    let left = match drained {
-        Ok(left) => left,
-        Err(why) => {
-            print_error(why);
-            return ExitCode::FAILURE;
-        }
-    };
+    let Some(left) = block_on(drain(config, &store, args)) else { return ExitCode::FAILURE };
     let printed = show(&json!(left.rows), args.json);
     if let Some(advice) = advice(left, args) {
         print_error(format_args!("{} still has {advice}", store.display()));
@@ -76,10 +88,66 @@ pub(super) fn run(args: &DrainArgs) -> ExitCode {
     printed
 }
 
-async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Left, String> {
-    if let Some(port) = args.pull_port {
-        config.pull.as_mut().ok_or("--pull-port requires the section pull")?.port = port;
+/// Prints an error after the log.
+fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Option<T> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let result = runtime.map_err(|error| error.to_string()).and_then(|it| it.block_on(work));
+    telemetry::logs::flush();
+    result.map_err(print_error).ok()
+}
+
+async fn drain_node(config: &Config, node: &str, args: &DrainArgs) -> Result<ExitCode, String> {
+    config
+        .intake_settings()
+        .ok_or("--node requires wal.type dual, because it reads that node's intake log")?;
+    let path = rescue::directory_of(&config.node.data_dir, node);
+    let (copy, reach) =
+        (Directory::lock(path.clone()).await?, (args.all, args.pull_port.is_some()));
+    let report = rescue::by_hand(config, node, &copy, reach, stop_signal()?).await;
+    let left = report.as_ref().map(|report| left_of_node(report, args)).unwrap_or_default();
+    if !copy.has_store() || (report.is_ok() && left.is_empty()) {
+        copy.remove().await?;
     }
+    telemetry::logs::flush();
+    let printed = show(&json!(report?.outcome), args.json);
+    if left.is_empty() {
+        return Ok(printed);
+    }
+    left.iter().for_each(|advice| print_error(format_args!("{node} still has {advice}")));
+    Err(format!("the next run continues with the copy in {}", path.display()))
+}
+
+/// Unarchived hooks do not count: they are delivered, and only that node writes to its archive.
+fn left_of_node(Report { outcome, unreleased }: &Report, args: &DrainArgs) -> Vec<String> {
+    let (dead, quarantined) = if args.all {
+        (
+            "dead letters, which failed again. Fix the worker and repeat the command, or add --abandon",
+            "quarantined hooks that were not released. Configure their sources and repeat the command, or add --abandon",
+        )
+    } else {
+        (DEAD, QUARANTINED)
+    };
+    let gap = "a gap. Run `ankusa drain` on its volume, or have the providers resend; --all --abandon accepts the gap.";
+    let gap = format!("{gap} {}", outcome.gap.as_deref().unwrap_or_default());
+    let kinds = [
+        (outcome.failing > 0, UNFINISHED),
+        (
+            outcome.held > 0,
+            "deliveries to sinks that this host's node has paused; resume them, and repeat the command",
+        ),
+        (outcome.paused > 0, "deliveries to paused sinks; run the command with --all to send them"),
+        (
+            outcome.to_pull > 0,
+            "messages of pull sinks; run the command with --pull-port, and poll that port",
+        ),
+        (outcome.dead > 0 && !args.abandon, dead),
+        (*unreleased > 0 && !args.abandon, quarantined),
+        (outcome.gap.is_some() && !args.abandon, &gap),
+    ];
+    kinds.into_iter().filter(|(is_left, _)| *is_left).map(|(_, it)| it.to_owned()).collect()
+}
+
+async fn drain(config: Config, store: &Path, args: &DrainArgs) -> Result<Left, String> {
     let contents = Contents::of(store).map_err(|it| format!("{}: {it}", store.display()))?;
     let is_running = || std::os::unix::net::UnixStream::connect(config.control_socket()).is_ok();
     match (matches!(contents, Contents::Database | Contents::Restored(_)), args.backup) {
@@ -92,6 +160,11 @@ async fn drain(mut config: Config, store: &Path, args: &DrainArgs) -> Result<Lef
     let may_listen = args.backup.is_none() || args.pull_port.is_some();
     drain::run(config, store, args.all, may_listen, &stop_signal()?).await
 }
+
+const UNFINISHED: &str = "unfinished deliveries; run the command again to continue";
+const DEAD: &str = "dead letters; run the command with --all to send them again";
+const QUARANTINED: &str =
+    "quarantined hooks; run the command with --all to release those that verify";
 
 const UNREPLAYED: &str = "hooks in the intake log that did not fit the volume. Repeat the command in dual mode, or start the \
                           node until it is ready. If another store has replaced this one, it replays them: add --all --abandon";
@@ -121,14 +194,11 @@ fn advice(
              configuration. If you do not need them, add --abandon; `ankusa inspect` lists them",
         )
     } else {
-        (
-            "dead letters; run the command with --all to send them again",
-            "quarantined hooks; run the command with --all to release those that verify",
-        )
+        (DEAD, QUARANTINED)
     };
     let abandons = args.abandon && is_complete;
     let kinds = [
-        (rows.deliveries > 0, "unfinished deliveries; run the command again to continue"),
+        (rows.deliveries > 0, UNFINISHED),
         // First, because the advice for the other kinds would abandon these hooks too.
         (in_log == Some(InLog::NoSpace) && !abandons, UNREPLAYED),
         (in_log == Some(InLog::NotDual) && !abandons, NOT_DUAL),

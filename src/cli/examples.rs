@@ -33,6 +33,8 @@ ankusa recover --dry-run
 ankusa ctl status --check
 ankusa ctl attention list
 ankusa ctl attention dismiss dead_letters
+ankusa ctl peers list
+ankusa ctl peers retire node-b
 ankusa ctl tree
 ankusa ctl ready
 ankusa ctl metrics

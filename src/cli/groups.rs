@@ -54,6 +54,7 @@ Everyday:
 
 Handle an incident:
   attention    List what needs attention, or dismiss an item
+  peers        List the nodes of the fleet, or retire a node
   rejections   List a source's rejected requests and the hooks to resend
   deliveries   List unfinished and dead deliveries, with their errors
   sinks        Show, pause or resume sinks

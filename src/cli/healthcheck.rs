@@ -9,10 +9,13 @@ use clap::Args;
 use hyper::{Method, StatusCode};
 use tokio::net::{TcpStream, UnixStream};
 
+use super::ctl::socket;
 use super::http::{RequestError, send_empty};
 use super::{ConfigFile, print_error, run_to_completion};
-use crate::config::urls::reachable;
-use crate::config::{Config, Role};
+use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
+use crate::node::origin::{self, Origin};
+
+const PORT_VARIABLES: [&str; 3] = ["PORT", "ANKUSA_HTTP_PORT", "ANKUSA_ADMIN_PORT"];
 
 /// Shorter than the three-second timeout of the container image's health check.
 const LIMIT: Duration = Duration::from_millis(2_500);
@@ -34,9 +37,12 @@ enum Listener {
 pub(super) fn run(args: &HealthcheckArgs) -> ExitCode {
     let listener = match &args.socket {
         Some(path) => Listener::Socket(path.clone()),
-        None => match args.config.locate() {
-            Ok(config) => listener(&config),
-            Err(code) => return code,
+        None => match listener(&args.config) {
+            Ok(listener) => listener,
+            Err(errors) => {
+                print_error(errors);
+                return ExitCode::from(EXIT_CONFIG);
+            }
         },
     };
     let status = match run_to_completion(ready(listener)) {
@@ -56,19 +62,17 @@ pub(super) fn run(args: &HealthcheckArgs) -> ExitCode {
     }
 }
 
-/// Selects the ingest port. Without the `edge` role it uses the admin port or, if that is disabled, the
-/// control socket. If the chosen port uses TLS, it also uses the control socket: whether this command trusts the
-/// certificate is unrelated to the node's health. The same applies to a port that may require the PROXY protocol.
-fn listener(config: &Config) -> Listener {
-    let port = |ip, port| Listener::Port(SocketAddr::new(reachable(ip), port));
-    let (http, admin) = (&config.http, &config.admin);
-    if config.has_role(Role::Edge) && http.tls.cert_file.is_none() && !http.proxy_protocol {
-        port(http.ip, http.port)
-    } else if !config.has_role(Role::Edge) && admin.enabled && admin.tls.cert_file.is_none() {
-        port(admin.ip, admin.port)
-    } else {
-        Listener::Socket(config.control_socket())
-    }
+/// Selects the listener that the node was started with, because an edit of the file applies only after a restart.
+fn listener(file: &ConfigFile) -> Result<Listener, ConfigErrors> {
+    let recorded = |node: Origin| (node.port, node.socket);
+    let (port, socket) = match Config::locate(file.path(), &Environment::of_the_process()) {
+        Ok(config) => origin::find(file.path())
+            // A variable can name another node's port.
+            .filter(|_| PORT_VARIABLES.iter().all(|name| std::env::var_os(name).is_none()))
+            .map_or_else(|| (origin::ready_port(&config), config.control_socket()), recorded),
+        Err(errors) => recorded(socket::despite(errors, file)?),
+    };
+    Ok(port.map_or(Listener::Socket(socket), Listener::Port))
 }
 
 async fn ready(listener: Listener) -> Result<StatusCode, RequestError> {

@@ -1,6 +1,7 @@
 //! `ankusa init`: writes a configuration with the recommended settings and fresh secrets, or prints a source for one.
 
 mod layout;
+mod peers;
 mod source;
 mod targets;
 
@@ -28,6 +29,11 @@ const TEMPLATE: &str = include_str!("init/node.yml");
 const SHORT_SOCKET: &str = "\
 # The default path, under data_dir, is too long for a Unix socket. Replace this with a short absolute path.
 control: {socket: ./ankusa.sock}
+";
+
+const HTTP: &str = "\
+# Providers post to /webhooks/ID, through an HTTPS proxy on this host. For a proxy elsewhere, use the ip 0.0.0.0.
+http: {ip: 127.0.0.1, port: 4000, trusted_proxies: [127.0.0.1]}
 ";
 
 const LOCAL_STORAGE: &str = "\
@@ -63,9 +69,13 @@ pub(super) struct InitArgs {
     /// Default: only an archive, in the data directory
     #[arg(long, value_name = "URL", value_parser = Store::parse)]
     store: Option<Store>,
+    /// Write one file for several nodes behind a load balancer, which deliver the hooks of a lost node. Each node reads its
+    /// name from the variable NODE, and uses PREFIX/NAME in the store
+    #[arg(long, requires = "store")]
+    peers: bool,
     /// Only print the provider's source, indented for the section `sources` of an existing file. Its secrets are files if
     /// that configuration has a directory for them, and otherwise variables
-    #[arg(long, requires = "provider", conflicts_with_all = ["store", "data_dir"])]
+    #[arg(long, requires = "provider", conflicts_with_all = ["store", "peers", "data_dir"])]
     print: bool,
     /// The file to create
     #[arg(long, env = "ANKUSA_CONFIG", hide_env_values = true, value_name = "FILE")]
@@ -155,7 +165,7 @@ fn write(args: &InitArgs, sources: &[Source]) -> io::Result<String> {
     let mut text = configuration(args, sources, &layout);
     let only = sources.first().filter(|_| sources.len() == 1);
     let variables: BTreeSet<String> = source::variables(&text).map(str::to_owned).collect();
-    for variable in variables {
+    for variable in variables.into_iter().filter(|name| name != peers::VARIABLE) {
         let value = source::fresh(&variable).map_err(|_| io::Error::other(NO_RANDOMNESS))?;
         text = with_file(&text, &variable, &layout.add_secret(&file_name(&variable, only), value));
     }
@@ -163,9 +173,11 @@ fn write(args: &InitArgs, sources: &[Source]) -> io::Result<String> {
     let mut warnings = Vec::new();
     layout.create(&text, || {
         if args.store.is_some() || !args.worker.is_empty() {
-            let config = Config::load(&args.config, &Environment::of_the_process());
+            let config = Config::load(&args.config, &peers::environment());
             let config = config.map_err(|errors| io::Error::other(errors.to_string()))?;
             as_provider::notes(&config).for_each(|note| print_error(format_args!("note: {note}")));
+            warnings.extend(super::check_config::sandbox::problem(&config, &args.config));
+            warnings.extend(super::check_config::file_access::of_backups(&config));
             warnings.extend(on_store_disk(&config).into_iter().filter(|_| args.store.is_some()));
         }
         Ok(())
@@ -177,6 +189,7 @@ fn write(args: &InitArgs, sources: &[Source]) -> io::Result<String> {
         ));
     }
     warnings.extend(layout.warnings().map(str::to_owned));
+    warnings.extend(args.store.as_ref().and_then(Store::endpoint_hint));
     for warning in warnings {
         print_error(format_args!("warning: {warning}"));
     }
@@ -187,6 +200,9 @@ fn write(args: &InitArgs, sources: &[Source]) -> io::Result<String> {
 fn configuration(args: &InitArgs, sources: &[Source], layout: &Layout) -> String {
     let (always, with_store) = recommended::documents();
     let storage = args.store.as_ref().map_or(LOCAL_STORAGE.to_owned(), |store| {
+        if args.peers {
+            return peers::storage(store, with_store);
+        }
         let node_id = store.node_id().map_or("node-a".to_owned(), |id| quoted(&id));
         let comment = "# Holds the archive, the backups and the intake log. Each node needs its own place and node_id.";
         format!("{comment}\n{}\n{}", store.section(), with_store.replace("node-a", &node_id))
@@ -202,6 +218,7 @@ fn configuration(args: &InitArgs, sources: &[Source], layout: &Layout) -> String
     let filled = TEMPLATE.split('@').map(|part| match part {
         "DATA_DIR" => quoted(&layout.data_dir.to_string_lossy()),
         "CONTROL" => if layout.has_room_for_socket() { "" } else { SHORT_SOCKET }.to_owned(),
+        "HTTP" => if args.peers { peers::HTTP } else { HTTP }.to_owned(),
         "SETTINGS" => format!("{storage}\n{always}"),
         "EGRESS" => egress.clone(),
         "SOURCES" => sources.iter().map(Source::text).collect(),
@@ -244,7 +261,7 @@ fn next_steps(args: &InitArgs, sources: &[Source], layout: &Layout) -> String {
             shell_word(layout.secrets_dir.display())
         );
     }
-    text += "\nNext:\n";
+    text += &if args.peers { peers::steps(args, layout) } else { "\nNext:\n".to_owned() };
     if args.store.is_some() {
         let _ = writeln!(text, "  ankusa check-config --production --config {path}");
         let _ =

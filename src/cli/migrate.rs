@@ -10,7 +10,7 @@ use ankusa_actors::ports::{Engine, OpenError};
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use super::handover::Handover;
+use super::node_user::Opens;
 use super::{ConfigFile, print, print_error, run_to_completion};
 use crate::config::{Config, Needs};
 use crate::node::stored_settings;
@@ -31,7 +31,7 @@ pub(super) struct MigrateArgs {
 }
 
 pub(super) fn run(args: &MigrateArgs) -> ExitCode {
-    let config = match args.config.load_for(Needs::Migration) {
+    let config = match args.config.load_to_write(Needs::Migration, Opens::Own) {
         Ok(config) => config,
         Err(code) => return code,
     };
@@ -83,7 +83,6 @@ fn upgrade(engine: &Upgrading, store: &Path, dry_run: bool) -> Result<Upgraded, 
         result => return result.map_err(describe),
     }
     let has_store = store.join("CURRENT").exists();
-    let _handover = Handover::to_owner_of(store).with_store(store).also_on_signal();
     let upgrade = async {
         let (kv, upgraded) = engine.upgrade().await?;
         // Otherwise the store is not sealed as cleanly closed, so that the next boot still recounts it.

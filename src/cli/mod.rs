@@ -21,7 +21,6 @@ mod drain;
 mod env_file;
 mod examples;
 mod groups;
-mod handover;
 mod healthcheck;
 mod http;
 mod init;
@@ -30,6 +29,7 @@ mod intake;
 mod listen;
 mod man;
 mod migrate;
+mod node_user;
 mod output;
 mod print_config;
 mod recommended;
@@ -123,7 +123,7 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Restore a backup into an empty directory. Never overwrites a database. A node on an empty volume does this itself
     Restore(backup::RestoreArgs),
-    /// Deliver the backlog of a stopped node's store, or of a backup, and exit. Accepts no hook and writes to no backup or log. Exits 0 if no hook is left
+    /// Deliver the backlog of a stopped node's store, of a backup or of another node, and exit. Accepts no hook and writes to no backup or log. Exits 0 if no hook is left
     Drain(drain::DrainArgs),
     /// Check the intake log of wal.type: dual
     #[command(subcommand)]
@@ -161,7 +161,7 @@ pub(crate) fn run(commit: Option<&str>, args: impl Iterator<Item = String>) -> E
         print_error(why);
         return ExitCode::from(EXIT_CONFIG);
     }
-    match cli.command {
+    let code = match cli.command {
         Command::Start(args) => start::run(&args, commit),
         Command::Init(args) => init::run(&args),
         Command::Send(args) => send::run(&args),
@@ -187,7 +187,9 @@ pub(crate) fn run(commit: Option<&str>, args: impl Iterator<Item = String>) -> E
         Command::Intake(command) => intake::run(&command),
         Command::Recover(args) => recover::run(&args),
         Command::Ctl(args) => ctl::run(&args),
-    }
+    };
+    node_user::finish();
+    code
 }
 
 fn completions(shell: Shell) -> ExitCode {

@@ -11,7 +11,7 @@ use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::store::{OfflineError, OfflineRecount, check_current, recount_offline};
 use clap::Args;
 
-use super::handover::Handover;
+use super::node_user::Opens;
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_completion};
 use crate::config::{Config, Needs};
 use crate::node;
@@ -34,7 +34,7 @@ pub(super) struct RecountArgs {
 }
 
 pub(super) fn run(args: &RecountArgs) -> ExitCode {
-    let config = match args.config.load_for(Needs::Store) {
+    let config = match args.config.load_to_write(Needs::Store, Opens::Own) {
         Ok(config) => config,
         Err(code) => return code,
     };
@@ -67,8 +67,6 @@ fn count(config: &Config, repair: bool) -> Result<OfflineRecount, String> {
     if !store.join("CURRENT").exists() {
         return Err(format!("there is no store at {}", store.display()));
     }
-    // Even an open that repairs nothing writes new files.
-    let _handover = Handover::to_owner_of(&store).with_store(&store).also_on_signal();
     let engine = RocksEngine::new(&store, node::rocks_options(config))
         .admitting(node::upgrade::admit(check_current));
     let counted =

@@ -16,7 +16,7 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::handover::Handover;
+use super::node_user::Opens;
 use super::{ConfigFile, print, print_error, run_to_completion};
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::HostEntropy;
@@ -56,7 +56,7 @@ fn parse_start(text: &str) -> Result<ReplayFrom, &'static str> {
 }
 
 pub(super) fn run(args: &RecoverArgs) -> ExitCode {
-    let mut config = match args.config.load_for(Needs::Queue) {
+    let mut config = match args.config.load_to_write(Needs::Queue, Opens::Own) {
         Ok(config) => config,
         Err(code) => return code,
     };
@@ -91,7 +91,6 @@ fn recover(config: &Config, args: &RecoverArgs) -> Result<RecoverySummary, Strin
     let scratch = format!("recovery-{}", random_token(HostEntropy.bits()));
     let scratch = (args.dry_run && is_missing).then(|| config.node.data_dir.join(scratch));
     let path = scratch.as_deref().unwrap_or(&store);
-    let _handover = Handover::of_object_stores(config).with_store(path);
     let actor = format!("uid:{}", rustix::process::getuid().as_raw());
     let request = RecoveryRequest {
         from: args.from,

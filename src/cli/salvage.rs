@@ -13,7 +13,7 @@ use ankusa_actors::store::{salvage_history_gap, salvage_loss};
 use clap::Args;
 use serde_json::json;
 
-use super::handover::Handover;
+use super::node_user::Opens;
 use super::output::Stdout;
 use super::{ConfigFile, print, print_error};
 use crate::config::Needs;
@@ -41,13 +41,15 @@ pub(super) struct SalvageArgs {
 
 pub(super) fn run(args: &SalvageArgs) -> ExitCode {
     let (store, options) = match &args.store {
-        Some(path) => (path.clone(), RocksOptions::default()),
-        None => match args.config.load_for(Needs::Store) {
+        Some(path) => {
+            super::node_user::switch(path, Some(&args.to), &[]);
+            (path.clone(), RocksOptions::default())
+        }
+        None => match args.config.load_to_write(Needs::Store, Opens::New(&args.to)) {
             Ok(config) => (config.instance_dir().join("store"), node::rocks_options(&config)),
             Err(code) => return code,
         },
     };
-    let _handover = Handover::to_owner_of(&store).with_store(&args.to).also_on_signal();
     let salvaged = StoreReader::open(&store).and_then(|reader| {
         let now_ms = HostClock.now_ms();
         let history = reader.lost_history(now_ms);

@@ -8,7 +8,7 @@ use ankusa_actors::store::{OfflineError, check_current};
 use clap::Subcommand;
 use serde_json::Value;
 
-use super::handover::Handover;
+use super::node_user::Opens;
 use super::{ConfigFile, print, print_error, run_to_completion};
 use crate::config::{Config, Needs, SourceStoreType};
 use crate::host::HostEntropy;
@@ -32,7 +32,7 @@ pub(super) enum SecretsCommand {
 }
 
 pub(super) fn run(SecretsCommand::Rewrap { config, dry_run, json }: &SecretsCommand) -> ExitCode {
-    let config = match config.load_for(Needs::Keys) {
+    let config = match config.load_to_write(Needs::Keys, Opens::Own) {
         Ok(config) => config,
         Err(code) => return code,
     };
@@ -59,8 +59,6 @@ fn rewrap(config: &Config, dry_run: bool) -> Result<Rewrapped, String> {
     let setup = run_to_completion(node::keys::load(&config.secrets));
     let keys = setup.map_err(|error| error.to_string())??.keys;
     let keys = keys.ok_or_else(|| RewrapError::NoKek.to_string())?;
-    // Even the open of a dry run writes new files.
-    let _handover = Handover::to_owner_of(&store).with_store(&store).also_on_signal();
     let engine = RocksEngine::new(&store, node::rocks_options(config))
         .admitting(node::upgrade::admit(check_current));
     let done = run_to_completion(rewrap_offline(&engine, &keys, &HostEntropy, dry_run));

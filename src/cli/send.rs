@@ -18,12 +18,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UnixStream};
 use url::{Position, Url, form_urlencoded};
 
+use super::arguments::invalid;
 use super::check_config::sample;
 use super::ctl::socket;
 use super::http::{read_body, send_request};
 use super::{ConfigFile, print, print_error, run_to_completion};
 use crate::config::urls::{self, reachable};
-use crate::config::{Config, Environment, HttpConfig, bounded};
+use crate::config::{Config, Environment, HttpConfig, Needs, bounded};
 use crate::sinks::ClientTls;
 use crate::sources::test_request::{Sample, TestRequest};
 
@@ -116,18 +117,18 @@ impl Signer {
     /// On failure, prints the error and returns the exit code.
     fn select(args: &SendArgs) -> Result<Self, ExitCode> {
         let file = &args.config;
+        let load = || Config::load_for(Needs::Sending, file.path(), &Environment::of_the_process());
         // A demo has no file. The shell may lack the variables of ./ankusa.yml, which may also be another node's.
-        let can_sign = || {
-            let config = Config::load(file.path(), &Environment::of_the_process());
-            config.is_ok_and(|config| config.sources.contains_key(&args.source))
-        };
+        let can_sign = || load().is_ok_and(|(config, _)| config.sources.contains_key(&args.source));
         let has_no_file = file.lacks_default() && (args.url.is_none() || !can_sign());
         let of_demo = || socket::path(file).ok().filter(|path| path.exists());
         match args.socket.clone().or_else(|| has_no_file.then(of_demo).flatten()) {
             Some(path) => Ok(Self::Node(path)),
-            None => file.load().map(|config| Self::File(Box::new(config))).inspect_err(|_| {
-                print_error("note: with --socket PATH, a running node signs the hook instead");
-            }),
+            None => {
+                load().map(|it| Self::File(Box::new(it.0))).map_err(invalid).inspect_err(|_| {
+                    print_error("note: with --socket PATH, a running node signs the hook instead");
+                })
+            }
         }
     }
 

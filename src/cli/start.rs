@@ -26,6 +26,7 @@ pub(super) fn run(args: &StartArgs, commit: Option<&str>) -> ExitCode {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
+    super::node_user::switch_for_node(&config);
     logs::detach();
     let traces = Tracing::start(&config);
     for warning in of_file.into_iter().chain(super::check_config::warnings(&config)) {

@@ -39,6 +39,8 @@ pub use error::{ConfigError, ConfigErrors};
 pub use json_schema::{config_schema, source_schema};
 pub(crate) use load::body::{Part, filter_of, json_object, stored_source, submitted_source};
 pub use load::environment::Environment;
+#[doc(hidden)]
+pub use load::file::Text;
 pub(crate) use load::file::{bounded, read, read_document};
 pub(crate) use load::interpolate::is_variable;
 pub(crate) use load::needs::Needs;
@@ -141,6 +143,10 @@ pub struct Config {
     #[serde(skip)]
     #[doc(hidden)]
     pub accepts_without_log: bool,
+    /// `intake.peers`, likewise.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub has_peers: bool,
     pub backup: BackupConfig,
     pub claim_check: ClaimCheckConfig,
     /// The sources, by id.
@@ -148,6 +154,10 @@ pub struct Config {
     /// Not a key: the credentials above that were read from files.
     #[serde(skip)]
     pub credential_files: CredentialFiles,
+    /// Not a key.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub text: Text,
 }
 
 impl Config {
@@ -163,6 +173,7 @@ impl Config {
         json["intake"]["bucket"] = serde_json::json!(self.intake_bucket);
         json["intake"]["when_down"] =
             if self.accepts_without_log { "accept" } else { "reject" }.into();
+        json["intake"]["peers"] = self.has_peers.into();
         if self.intake_bucket.is_selected {
             json["intake"]["type"] = "bucket".into();
         }

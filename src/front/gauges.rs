@@ -221,6 +221,7 @@ impl GaugesState {
     async fn sample_health(&self) {
         let GaugesArgs { admin, metrics, .. } = &self.args;
         let health = admin.check(Probe::Skip).await;
+        metrics.attention.fleet.set(admin.fleet(&health, |_| true).as_ref());
         metrics.attention.set(&health.findings);
         metrics.sample_sources(&admin.handles.sources.table().now().sources, &health.sources);
         metrics.sample_silence(&health.sources);

@@ -14,7 +14,7 @@ use ankusa_actors::intake::recovery::RecoveryProgress;
 use ankusa_actors::model::network::Network;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, EXPECT, HeaderValue, RETRY_AFTER};
 use hyper::{Method, Request, Response, StatusCode, Version};
 use serde_json::{Value, json};
@@ -131,9 +131,21 @@ pub(crate) async fn serve_ingest(
             "rejected requests with 503 during the start; have their providers resend them"
         );
     }
-    while let (Some(edge), Ok((remote, line))) = (&started, all.try_recv()) {
-        edge.connection_failed(ConnectionFailure::Starting, remote, &line);
+    while let (Some(edge), Ok(Rejected { remote, line, at, bytes })) = (&started, all.try_recv()) {
+        edge.connection_failed(
+            ConnectionFailure::Starting { ago: at.elapsed(), bytes },
+            remote,
+            &line,
+        );
     }
+}
+
+/// A hook that got 503 before the node could count it.
+struct Rejected {
+    remote: Option<IpAddr>,
+    line: Vec<u8>,
+    at: Instant,
+    bytes: Option<u64>,
 }
 
 struct Starting {
@@ -216,7 +228,7 @@ impl Serve for Arc<Starting> {
 struct Holding {
     starting: Arc<Starting>,
     edge: watch::Receiver<Option<Arc<Edge>>>,
-    rejected: mpsc::Sender<(Option<IpAddr>, Vec<u8>)>,
+    rejected: mpsc::Sender<Rejected>,
 }
 
 impl Serve for Holding {
@@ -249,8 +261,12 @@ impl Serve for Holding {
                         warn!("the node is still starting; rejecting hooks with 503");
                     }
                     let line = format!("{} {}", request.method(), request.uri().path());
-                    let _ = rejected
-                        .try_send((origin.remote, line.bytes().take(MAX_LINE_BYTES).collect()));
+                    let _ = rejected.try_send(Rejected {
+                        remote: origin.remote,
+                        line: line.bytes().take(MAX_LINE_BYTES).collect(),
+                        at: Instant::now(),
+                        bytes: request.body().size_hint().exact(),
+                    });
                 }
             }
             let started = edge.borrow().clone();

@@ -53,7 +53,7 @@ pub(super) async fn start(
     let rules = Arc::new(SourceRules::with_events(given, &clock, Arc::clone(&metrics) as _)?);
     let sources = sources(config, &rules)?;
     let certificates = Certificates::open(config, &metrics)?;
-    let (sockets, unless_started) = bind(config)?;
+    let (sockets, unless_started) = bind(config, file.as_deref())?;
     let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
     let store = config.instance_dir().join("store");
     let is_first_boot = !store.join("CURRENT").exists();
@@ -129,12 +129,14 @@ fn serve_early(
     Ok(early)
 }
 
-fn bind(config: &Config) -> Result<(Sockets, RemoveSocketOnDrop), BootError> {
+fn bind(config: &Config, file: Option<&Path>) -> Result<(Sockets, RemoveOnDrop), BootError> {
     create_instance_dir(&config.instance_dir())?;
     // Bind before anything is opened, so that a second node on this directory fails here and not in the database.
     let sockets = Sockets::bind(config)?;
-    // The socket file is now ours. Remove it if the boot fails, because nothing would serve it.
-    let unless_started = RemoveSocketOnDrop(sockets.control_path.clone());
+    // The socket file is now ours. Remove it and its record if the boot fails, because nothing would serve it.
+    let record = config.instance_dir().join(super::origin::NAME);
+    let unless_started = RemoveOnDrop(vec![sockets.control_path.clone(), record]);
+    super::origin::record(config, file);
     Ok((sockets, unless_started))
 }
 
@@ -166,6 +168,8 @@ async fn start_tree(
     sources: SourceSetup,
 ) -> Result<(Node, LiveConfig), BootError> {
     let (settings, live) = (parts.settings.clone(), parts.reloadable.live.clone());
+    let options =
+        NodeOptions { fleet: super::rescue::parent::setup(&live.active).await, ..options };
     let unused = parts.sockets.unused.clone();
     let front: MakeFront = Arc::new(move |handles| parts.children(handles));
     let node = Node::start_with(ports, settings.clone(), options, sources, front).await?;
@@ -232,19 +236,19 @@ fn warn_of_unarchived_hooks(config: &Config, node: &Node) {
     }
 }
 
-/// Removes the control socket file on drop, unless the boot has succeeded.
-struct RemoveSocketOnDrop(PathBuf);
+/// Removes these files on drop, unless the boot has succeeded.
+struct RemoveOnDrop(Vec<PathBuf>);
 
-impl RemoveSocketOnDrop {
+impl RemoveOnDrop {
     fn forget(mut self) {
         self.0.clear();
     }
 }
 
-impl Drop for RemoveSocketOnDrop {
+impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
-        if !self.0.as_os_str().is_empty() {
-            let _ = std::fs::remove_file(&self.0);
+        for path in &self.0 {
+            let _ = std::fs::remove_file(path);
         }
     }
 }

@@ -7,18 +7,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::{Admin, Remaining, ReplayRequestError, SinkError};
+use ankusa_actors::admin::{Admin, Remaining, SinkError, Unreleased};
 use ankusa_actors::backup::{BackupError, Target};
 use ankusa_actors::health::RestoreHealth;
 use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest};
 use ankusa_actors::intake::{awaits_replay, replay_end};
 use ankusa_actors::model::failure::SALVAGE_ADVICE;
-use ankusa_actors::model::replay::{JobPatch, JobSpec, JobStatus, SkipReason};
 use ankusa_actors::node::{Handles, Mode, Node, NodeOptions, NodeSettings, Ports, recover};
-use ankusa_actors::ports::{Blob, Clock};
+use ankusa_actors::ports::{Blob, Clock, Cpu};
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::{Front, MakeFront};
-use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -42,9 +40,6 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Longer than the wait of a delivery whose row is corrupt, so that each period reads it again.
 const CORRUPTION_POLL: Duration = Duration::from_secs(35);
-
-/// The wait before a release continues that has paused itself, because its deliveries fail.
-const RESUME_AFTER: Duration = Duration::from_secs(1);
 
 /// The contents of a store after a drain.
 #[derive(Clone, Copy)]
@@ -81,22 +76,6 @@ fn left_in_log(
     let is_cut = replay_end(store).map_err(|error| error.to_string())?.is_some();
     let unread = if given == WalType::Dual { InLog::ReplayFailed } else { InLog::NotDual };
     Ok(is_cut.then_some(InLog::NoSpace).or(is_awaited.then_some(unread)))
-}
-
-/// The hooks that a complete release has left in the quarantine pen.
-#[derive(Clone, Copy)]
-struct Unreleased {
-    /// They do not verify, or are not hooks to deliver.
-    rejected: u64,
-    /// They may verify: their source is missing, for example.
-    undecided: u64,
-}
-
-impl Unreleased {
-    fn among(self, quarantined: usize) -> usize {
-        let left = (quarantined as u64).saturating_sub(self.rejected).max(self.undecided);
-        usize::try_from(left).map_or(quarantined, |left| left.min(quarantined))
-    }
 }
 
 /// The results that outlive an interruption. With the defaults, no hook counts as settled.
@@ -149,7 +128,7 @@ pub(crate) async fn run(
     let socket = may_listen.then(|| sockets::pull(&config).inspect_err(|error| warn!("{error}")));
     let socket = socket.and_then(Result::ok).flatten();
     let is_listening = socket.is_some();
-    let front = front(&config, socket, &ports, &metrics)?;
+    let front = front(&config, socket, (ports.clock.clone(), ports.cpu.clone()), &metrics)?;
     let node = Node::start_with(ports, settings.clone(), options, sources, front).await;
     let mut node = node.map_err(|error| error.to_string())?;
     let admin = Admin::new(node.handles().clone(), settings, assembly::VERSION);
@@ -179,7 +158,7 @@ pub(crate) async fn run(
 }
 
 /// Turns off everything that a drain does not need. Returns the mode that was configured.
-fn only_deliver(config: &mut Config) -> WalType {
+pub(super) fn only_deliver(config: &mut Config) -> WalType {
     config.node.roles.retain(|role| *role == Role::Storage);
     // Without a listener, the edge role only runs the quarantine pen.
     config.node.roles.extend([Role::Edge, Role::Dispatch]);
@@ -238,14 +217,14 @@ fn log_restore(admin: &Admin) {
 }
 
 /// Serves the pull port, without which the deliveries of pull sinks would never finish.
-fn front(
+pub(super) fn front(
     config: &Config,
     socket: Option<Arc<TcpListener>>,
-    ports: &Ports,
+    (clock, cpu): (Arc<dyn Clock>, Arc<dyn Cpu>),
     metrics: &Arc<Metrics>,
 ) -> Result<MakeFront, String> {
     let tls = pull_tls(config, metrics)?;
-    let (settings, ports, metrics) = (parts::settings(config), ports.clone(), Arc::clone(metrics));
+    let (settings, metrics) = (parts::settings(config), Arc::clone(metrics));
     let listener = socket.zip(metrics.pull_port.listener.clone()).map(|(socket, series)| {
         let limits =
             http1_limits(&config.http, ConnectionLimits::of(config, open_file_limit()).pull);
@@ -258,8 +237,8 @@ fn front(
             terms,
             config: config.clone(),
             admin: Admin::new(handles.clone(), settings.clone(), assembly::VERSION),
-            clock: Arc::clone(&ports.clock),
-            cpu: Arc::clone(&ports.cpu),
+            clock: Arc::clone(&clock),
+            cpu: Arc::clone(&cpu),
             metrics: Arc::clone(&metrics),
         });
         Front { before: server.map(PullServer::child).into_iter().collect(), after: Vec::new() }
@@ -301,7 +280,7 @@ async fn deliver(
         }
     })?;
     if is_all {
-        found.release = release_quarantine(admin).await.map_err(|error| error.to_string())?;
+        found.release = admin.release_quarantine().await.map_err(|error| error.to_string())?;
     }
     let (mut log_at, mut ended) = (Instant::now(), Ok(()));
     // After an error the store is reopened.
@@ -368,38 +347,4 @@ async fn log_expired(admin: &Admin) {
     if expired > 0 {
         warn!(expired, "messages of pull sinks expired undelivered during the drain");
     }
-}
-
-/// Queues the quarantined hooks that the present secrets verify. Returns `None` if the job has not examined them all.
-async fn release_quarantine(admin: &Admin) -> Result<Option<Unreleased>, ReplayRequestError> {
-    let (jobs, spec) = (
-        &admin.handles.replays,
-        JobSpec::parse(&json!({"kind": "quarantine"}), HostClock.now_ms(), 0)?,
-    );
-    let to = |state| JobPatch { state: Some(state), ..JobPatch::default() };
-    let mut created = jobs.create(spec.clone()).await?;
-    // An earlier job has passed some hooks with the secrets of its time.
-    if !created.is_new {
-        let _ = jobs.update(created.job.id, to(JobStatus::Cancelled)).await;
-        created = jobs.create(spec).await?;
-    }
-    let mut job = created.job;
-    while job.state.is_live() {
-        if job.state == JobStatus::Paused {
-            warn!("the deliveries of released hooks are failing; continuing. Ctrl-C stops");
-            sleep(RESUME_AFTER).await;
-            jobs.update(job.id, to(JobStatus::Running)).await?;
-        }
-        sleep(POLL).await;
-        job = jobs.get(job.id)?.job;
-    }
-    let skipped = |reason| job.counts.skipped_for(reason);
-    let rejected = [SkipReason::Unverified, SkipReason::Handshake, SkipReason::TenantErased];
-    let rejected: u64 = rejected.into_iter().map(skipped).sum();
-    let undecided = job.counts.skipped.saturating_sub(rejected + skipped(SkipReason::Duplicate));
-    if undecided > 0 {
-        warn!(skipped_by = %json!(job.counts.skipped_by), "some quarantined hooks cannot be released");
-    }
-    let has_examined_all = created.is_new && job.state == JobStatus::Done;
-    Ok(has_examined_all.then_some(Unreleased { rejected, undecided }))
 }

@@ -49,6 +49,27 @@ pub(super) fn fitted(config: &Config) -> Config {
     fitted
 }
 
+/// Returns the configuration with the budgets of a process that runs next to a node, and configures the allocators.
+pub(super) fn small(config: &Config) -> Config {
+    allocators::conserve_memory();
+    let mut small = config.clone();
+    let Config { dispatch, queue, .. } = &mut small;
+    dispatch.max_inflight_bytes = dispatch.max_inflight_bytes.min(16 << 20);
+    (queue.rocksdb.block_cache_bytes, queue.rocksdb.write_buffer_bytes) = (8 << 20, 8 << 20);
+    queue.rocksdb.write_buffers = Default::default();
+    small
+}
+
+pub(super) fn limit_bytes() -> Option<u64> {
+    available(Path::new("/")).map(|it| it.bytes)
+}
+
+/// Returns the memory of a process that the kernel cannot reclaim, in bytes.
+pub(super) fn used_by(pid: u32) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    bytes_of(&status, "RssAnon:").unwrap_or(0)
+}
+
 /// Describes a limit under which even the reduced budgets do not fit.
 pub(crate) fn shortage(config: &Config) -> Option<String> {
     let Available { source, bytes } = available(Path::new("/"))?;
@@ -133,8 +154,8 @@ fn available(root: &Path) -> Option<Available> {
     let groups = std::fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let of_groups = groups.lines().filter_map(|line| cgroup_limits(root, line)).flatten();
     let machine = std::fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
-    let of_machine =
-        total(&machine).map(|bytes| Available { source: "this machine".into(), bytes });
+    let of_machine = bytes_of(&machine, "MemTotal:")
+        .map(|bytes| Available { source: "this machine".into(), bytes });
     of_groups.chain(of_machine).min_by_key(|bound| bound.bytes)
 }
 
@@ -159,9 +180,9 @@ fn cgroup_limits(root: &Path, line: &str) -> Option<Vec<Available>> {
     Some(group.ancestors().filter_map(limit).collect())
 }
 
-/// `MemTotal` of `/proc/meminfo`, in bytes.
-fn total(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+/// Reads a size from a file in the format of `/proc/meminfo`.
+fn bytes_of(text: &str, label: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }

@@ -62,7 +62,7 @@ impl Config {
         Ok(Self::checked(Needs::All, text, name, environment)?.0)
     }
 
-    fn checked(
+    pub(crate) fn checked(
         needs: Needs,
         text: &str,
         name: &str,

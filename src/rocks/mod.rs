@@ -37,6 +37,7 @@ pub use kv::RocksKv;
 pub use open::RocksEngine;
 pub use options::{Compaction, MEMTABLES_MAX_BYTES, RocksOptions, WriteBuffers};
 pub use probe::create_synced;
+pub(crate) use read_only::read_unlocked;
 pub use read_only::{Admit, read_only};
 pub use restore::{Contents, RESTORE_MARKER, RestoreDirectory, RestoreMarker};
 pub use salvage::{FileDamage, HookState, SalvageReport, SeqRanges, StoreReader, fuzz_store_files};

@@ -31,7 +31,12 @@ pub fn read_only<T>(path: &Path, read: impl FnOnce(&dyn Moment) -> T) -> Result<
         class,
         detail,
     })?;
-    Ok(read(&ReadOnly::at(path)))
+    Ok(read_unlocked(path, read))
+}
+
+/// Like [`read_only`], also while another process writes. A read can then fail, or miss the rows that are being flushed.
+pub(crate) fn read_unlocked<T>(path: &Path, read: impl FnOnce(&dyn Moment) -> T) -> T {
+    read(&ReadOnly::at(path))
 }
 
 /// Fails if `admit` rejects the store, or if it has a column family that this release does not know.

@@ -18,6 +18,7 @@ mod dispatch;
 mod dlq;
 mod erase;
 mod filters;
+mod fleet;
 mod gauges;
 mod history;
 mod ingest;

@@ -509,6 +509,41 @@ async fn blob_check_tries_every_store_once_without_a_node() {
 }
 
 #[tokio::test]
+async fn blob_check_reads_the_other_nodes_only_with_peers() {
+    let storage = json!({"type": "s3", "s3": seaweedfs().spec("peers").await});
+    let writer = TestNode::start(json!({"storage": storage})).await;
+    let source = file(&writer, "source", b"x");
+    for key in ["b/nodes/status.json", "b/backup/LATEST", "other/backup/LATEST"] {
+        let put = blob(&writer, &["put", key, &source, "--store", "segments"]).await;
+        assert_eq!(put.code, Some(0), "{put:?}");
+    }
+    for (has_peers, denied, code, last_line) in [
+        (true, "/peers/other/", 0, "peers: can read b/"),
+        (true, "/peers/b/backup/", 1, "cannot read b/backup/LATEST: forbidden"),
+        (true, "delimiter=", 1, "cannot list the parent of a/"),
+        (false, "/peers/b/", 0, " safe"),
+    ] {
+        let relay = Relay::before(seaweedfs().port, move |heard| {
+            if heard.target.contains(denied) {
+                Act::error(403, "AccessDenied")
+            } else {
+                Act::Forward
+            }
+        })
+        .await;
+        let node = TestNode::new(json!({
+            "storage": {"type": "s3", "key_prefix": "a/", "s3": spec(relay.port, "peers")},
+            "wal": {"type": "dual"},
+            "intake": {"type": "bucket", "node_id": "a", "peers": has_peers},
+            "backup": {"enabled": true, "signing_key": "k".repeat(32)},
+        }));
+        let said = blob_check(&node).await;
+        let is_reported = said.out.lines().last().is_some_and(|it| it.contains(last_line));
+        assert!(said.code == Some(code) && is_reported, "{denied}: {said:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_real_bucket_is_tried_at_a_start_and_serves_every_verb() {
     let worker = taking().await;
     let spec = seaweedfs().spec("blob-ctl").await;

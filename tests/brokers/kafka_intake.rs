@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use ankusa_drills_brokers::{Kafka, KafkaOptions, KafkaSecurity};
+use ankusa_drills_brokers::{Broker, Kafka, KafkaOptions, KafkaSecurity};
 use serde_json::{Value, json};
 
 use crate::common::load::{Load, Outcome};
@@ -243,4 +243,50 @@ async fn three_brokers_recover_twice_from_a_truncated_log_with_a_seq_collision()
         audit["entries"].as_array().unwrap().iter().map(|row| &row["detail"]).collect::<Vec<_>>(),
         [&detail]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_lets_a_peer_on_the_same_partition_deliver_a_lost_nodes_hooks_and_claims() {
+    let mut kafka = Kafka::start().await.unwrap();
+    let (down, up) =
+        (Worker::start(Answer::status(500)).await, Worker::start(Answer::status(200)).await);
+    kafka.create_intake_topic(TOPIC, 1).await.unwrap();
+    let (mut lost, mut peer) = (dual_node(&kafka, &down), dual_node(&kafka, &up));
+    let bucket = lost.path("bucket");
+    for (node, name) in [(&mut lost, "node-a"), (&mut peer, "node-b")] {
+        node.configure(json!({
+            "node": {"roles": ["edge", "dispatch", "storage"]},
+            "health": {"late_after_ms": 15_000},
+            "intake": {"node_id": name, "peers": true, "publish_timeout_ms": 14_000},
+            "storage": {"local": {"root": bucket}, "key_prefix": format!("{name}/")},
+            "backup": {"signing_key": "k".repeat(32)},
+            "sources": {"large": {"sinks": [kafka.sink()]}},
+        }));
+        node.boot().await;
+    }
+    lost.accepted(b"backed up").await;
+    back_up(&lost).await;
+    lost.accepted(b"logged").await;
+    // No backup has this pause, so only the lost node obeys it.
+    assert_eq!(lost.ctl(&["sinks", "pause", "--source", "large"]).await.code, Some(0));
+    let id = lost.post("/webhooks/large", &vec![7; 300_000]).await.id();
+    lose_host(&mut lost);
+    let end = kafka.bounds(TOPIC, 0).await.unwrap().end;
+
+    let message = until("the claim arrives", async || kafka.receive().await.unwrap().pop()).await;
+    let message: Value = serde_json::from_slice(&message.payload).unwrap();
+    assert!(message["id"] == id && message["claim"].is_string(), "{message}");
+    // The peer's own records do not make the finished rescue look out of date.
+    let mut own = 0;
+    until("the copy is removed", async || {
+        peer.accepted(b"own").await;
+        own += 1;
+        (!peer.path("data/default/rescue/drain-node-node-a").exists()).then_some(())
+    })
+    .await;
+    let mut rescued: Vec<_> = up.seen().into_iter().map(|seen| seen.body.to_vec()).collect();
+    rescued.retain(|body| body != b"own");
+    rescued.sort();
+    assert_eq!(rescued, [&b"backed up"[..], b"logged"]);
+    assert_eq!(kafka.bounds(TOPIC, 0).await.unwrap().end, end + own);
 }

@@ -1127,6 +1127,7 @@ fn the_reference_shows_every_key_with_its_default() {
     defaults["dispatch"]["retry"]["max_elapsed_ms"] = Value::Null;
     defaults["health"]["critical_from"] = json!(10);
     defaults["health"]["late_after_ms"] = json!(900_000);
+    defaults["intake"]["peers"] = json!(false);
     defaults["intake"]["when_down"] = json!("reject");
     defaults["intake"]["bucket"] = json!({"interval_ms": 100, "keep_ms": 86_400_000});
     defaults["pull"] = json!(parse("pull: {}").unwrap().pull);
@@ -1685,6 +1686,7 @@ fn a_shown_configuration_hides_what_is_secret_and_nothing_else() {
     let mut expected = serde_json::to_value(Config::default()).unwrap();
     expected["health"]["critical_from"] = json!(10);
     expected["health"]["late_after_ms"] = json!(900_000);
+    expected["intake"]["peers"] = json!(false);
     expected["intake"]["when_down"] = json!("reject");
     expected["intake"]["bucket"] = json!({"interval_ms": 100, "keep_ms": 86_400_000});
     expected["admin"]["tokens"] = json!([{"name": "ops", "token": "[REDACTED]", "scopes": ["*"]}]);

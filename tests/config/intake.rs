@@ -113,6 +113,34 @@ fn a_log_in_the_bucket_needs_no_other_key() {
 }
 
 #[test]
+fn an_unmet_requirement_of_peers_is_reported_once_at_its_key() {
+    let keys = [
+        ("intake", json!({"type": "bucket", "node_id": "a", "peers": "true", "fleet": "eu"})),
+        ("storage", json!({"key_prefix": "a/", "local": {"root": "/mnt/bucket"}})),
+        ("backup.signing_key", json!("k".repeat(32))),
+    ];
+    let config = dual(&keys).unwrap();
+    assert!(config.has_peers && !dual(&[]).unwrap().has_peers);
+    assert!(!config.warnings().concat().contains("intake.fleet"));
+    for (prefix, warns) in [("a/hooks/", true), ("eu/node-a/hooks/", true), ("data/a/", false)] {
+        let config = dual(&[&keys[..], &[("storage.key_prefix", json!(prefix))]].concat()).unwrap();
+        assert_eq!(config.warnings().concat().contains("put the name last"), warns, "{prefix}");
+    }
+    for (key, value, start) in [
+        ("wal.type", json!("disk"), "wal.type: must be dual with intake.peers"),
+        ("node.roles", json!(["edge", "storage"]), "node.roles: must include dispatch"),
+        ("intake.node_id", Value::Null, "intake.node_id: is required"),
+        ("backup.enabled", json!(false), "backup.enabled: must be true"),
+        ("backup", json!({"enabled": true}), "backup.signing_key: is required"),
+        ("storage.key_prefix", json!(""), "storage.key_prefix: is required"),
+        ("node.data_dir", json!("/mnt"), "storage: must be outside node.data_dir"),
+    ] {
+        let error = dual(&[&keys[..], &[(key, value)]].concat()).unwrap_err();
+        assert!(error.starts_with(start) && !error.contains('\n'), "{key}: {error}");
+    }
+}
+
+#[test]
 fn the_password_is_never_shown() {
     let sasl = |mechanism| json!({"mechanism": mechanism, "username": "u", "password": "hunter2"});
     let config = dual(&[("intake.kafka.sasl", sasl("scram_sha_512"))]).unwrap();

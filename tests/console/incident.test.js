@@ -175,3 +175,15 @@ test("an incident shows local times, keeps its command's, and dismisses all of i
   await see('Dismissed: The disk is full');
   assert.deepEqual(dismissed, ['a', 'b']);
 });
+
+test('the overview shows the incidents and the first nodes of a fleet as text, and that its view is partial', async (t) => {
+  const { page, see, click } = await open(t, await start({ shop: { sinks: [sink('shop')] } }), '');
+  const incident = { severity: 'critical', title: `n1: ${HOSTILE}`, effects: [], next: '', view: null, items: [], dismiss: [] };
+  const nodes = Array.from({ length: 50 }, (_, at) => ({ node: `${HOSTILE}${at}`, state: at ? 'ready' : 'unknown', backlog: null, incidents: [] }));
+  const fleet = { nodes, incidents: [incident], unchecked: ['n2 has no current status of n0'] };
+  await page.route('**/v1/attention', (route) => route.fulfill({ json: { items: [], incidents: [], fleet } }));
+  for (const text of [incident.title, fleet.unchecked[0], 'Nodes: 1 unknown, 49 ready']) await see(text);
+  assert.equal(await page.locator('[data-label=Node]').count(), 10);
+  await click('Show all 50');
+  await see(`${HOSTILE}49`);
+});

@@ -76,6 +76,34 @@ async fn ctl_and_healthcheck_find_the_node_without_its_secrets_and_with_flags_an
 }
 
 #[tokio::test]
+async fn a_typing_error_hides_no_running_node_and_selects_no_other() {
+    let mut node = edge_node().await;
+    let data = node.path("data").display().to_string();
+    let codes = async |node: &TestNode, name: &str, text: &str, data_dir: &str| {
+        let (file, mut codes) = (node.file(name, text), Vec::new());
+        for args in [&["healthcheck"][..], &["ctl", "status"]] {
+            let mut command = node.command();
+            command.args(args).arg("--config").arg(&file).current_dir("/");
+            command.envs((!data_dir.is_empty()).then_some(("ANKUSA_DATA_DIR", data_dir)));
+            codes.extend(run(command).await.code);
+        }
+        codes
+    };
+    for (text, data_dir) in [
+        (format!("node: {{data_dir: '{data}'}}\nhistroy: true"), ""),
+        (format!("node:\n  data_dri: {data} # the store\n sources: ["), ""),
+        ("{".to_owned(), data.as_str()),
+    ] {
+        assert_eq!(codes(&node, "ankusa.yml", &text, data_dir).await, [0, 0], "{text}");
+        assert_eq!(codes(&node, "other.yml", &text, data_dir).await, [78, 1], "{text}");
+    }
+    let moved = "http: {proxy_protocol: true}\ncontrol: {socket: /missing}";
+    assert_eq!(codes(&node, "ankusa.yml", moved, &data).await[0], 0);
+    node.kill();
+    assert_eq!(codes(&node, "ankusa.yml", "{", &data).await, [1, 1]);
+}
+
+#[tokio::test]
 async fn a_missing_configuration_file_never_selects_the_node_in_the_working_directory() {
     let node = edge_node().await;
     for (command, code) in [(&["ctl", "stop"][..], 1), (&["healthcheck"], 78), (&["recount"], 78)] {

@@ -45,6 +45,8 @@ mod older_stores;
 mod openapi;
 mod owed;
 mod payloads;
+mod peer_views;
+mod peers;
 mod provider_docs;
 mod providers;
 mod proxy_protocol;

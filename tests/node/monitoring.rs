@@ -11,7 +11,8 @@ use crate::common::{TestNode, until};
 
 /// Metrics that need a broker, TLS, a claim or a failure. They are looked up in `docs/reference/metrics.md`, which is
 /// generated from the code.
-const NOT_ON_THIS_NODE: [&str; 14] = [
+const NOT_ON_THIS_NODE: [&str; 15] = [
+    "ankusa_fleet_",
     "ankusa_key_fetches_",
     "ankusa_filter_",
     "ankusa_source_expect",
@@ -131,7 +132,7 @@ fn assert_names_exist(query: &str, shown: &[&str], known: &Labels) {
         let name = token.trim_end_matches(|c| !is_name_part(c));
         let is_keyword =
             ["and", "or", "unless", "offset", "bool", "sum", "max", "min"].contains(&name);
-        if ["by", "on", "without", "ignoring"].contains(&name) {
+        if ["by", "on", "without", "ignoring", "group_left"].contains(&name) {
             in_grouping = true;
         } else if name.starts_with(char::is_alphabetic) && !is_keyword && !token.ends_with('(') {
             if in_selector {
@@ -148,7 +149,8 @@ fn assert_names_exist(query: &str, shown: &[&str], known: &Labels) {
         in_grouping &= !token.ends_with(')');
     }
     assert!(!metrics.is_empty(), "{query}");
-    for name in grouped {
+    // Only some scrapers add these labels.
+    for name in grouped.into_iter().filter(|it| !["cluster", "namespace"].contains(it)) {
         assert!(metrics.iter().any(|labels| labels.contains(name)), "no label {name}: {query}");
     }
 }

@@ -69,12 +69,12 @@ fn error(answer: &Answer) -> (u16, &str) {
     (answer.status, answer.header("x-amzn-query-error").unwrap_or_default())
 }
 
-async fn receive(node: &TestNode) -> Value {
+pub(crate) async fn receive(node: &TestNode) -> Value {
     let members = json!({"WaitTimeSeconds": 20, "MessageSystemAttributeNames": ["All"]});
     ok(&call(node, RECEIVE, members).await)["Messages"][0].clone()
 }
 
-fn receipt(message: &Value) -> Value {
+pub(crate) fn receipt(message: &Value) -> Value {
     json!({"ReceiptHandle": message["ReceiptHandle"]})
 }
 

@@ -257,6 +257,67 @@ async fn notion_and_xero_can_be_set_up() {
     assert_eq!((answer.status, answer.text().as_str()), (401, ""));
 }
 
+#[tokio::test]
+async fn the_production_check_has_advice_for_a_file_of_several_nodes() {
+    let mut node = TestNode::new(json!({}));
+    let line = format!("init --provider github {WORKER} --store s3://hooks/eu --peers");
+    assert_eq!(ankusa(&node, &line).await.code, Some(0));
+    node.variables = [("NODE", "b".to_owned())].into_iter().collect();
+    let text = fs::read_to_string(node.path("ankusa.yml")).unwrap();
+    let alone = text.replace(", peers: true", "");
+    let keys = ["intake.peers", ".lame_duck_ms", ".dedupe"];
+    for (file, expected) in [
+        (text.clone(), ""),
+        (alone.replace("${NODE}", "a").replace("dedupe: github", ""), ""),
+        (alone, "intake.peers"),
+        (text.replace("lame_duck_ms: 5s", "lame_duck_ms: 0"), ".lame_duck_ms"),
+        (text.replace("dedupe: github", ""), ".dedupe"),
+    ] {
+        node.file("changed.yml", &file);
+        let checked = ankusa(&node, "check-config --production --config changed.yml").await;
+        let found: String = keys.into_iter().filter(|key| checked.out.contains(key)).collect();
+        assert_eq!((checked.code, found.as_str()), (Some(0), expected), "{checked:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_peer_needs_its_name_but_its_clients_do_not() {
+    let mut node = TestNode::new(json!({}));
+    assert_eq!(ankusa(&node, "init --peers").await.code, Some(2));
+    let written = ankusa(&node, "init --store bucket --peers").await;
+    assert!(written.out.contains("Do not run init again"), "{written:?}");
+    let text = fs::read_to_string(node.path("ankusa.yml")).unwrap();
+    let text = text.replace("0.0.0.0", "127.0.0.1").replace("lame_duck_ms: 5s", "lame_duck_ms: 0");
+    node.file("ankusa.yml", &text);
+    let unnamed = ankusa(&node, "check-config --config ankusa.yml").await;
+    assert!(unnamed.code == Some(78) && unnamed.err.contains("NODE=node-a"), "{unnamed:?}");
+
+    let ports = [("ANKUSA_HTTP_PORT", node.http_port), ("ANKUSA_ADMIN_PORT", node.admin_port)];
+    let variables = |more: &[(&'static str, &str)]| {
+        let more = more.iter().map(|(name, value)| (*name, (*value).to_owned()));
+        more.chain(ports.map(|(name, port)| (name, port.to_string()))).collect()
+    };
+    node.variables = variables(&[("NODE", "b")]);
+    start(&mut node).await;
+    node.variables = variables(&[]);
+    for line in ["send demo", "ctl backup now", "healthcheck"] {
+        let done = ankusa(&node, &format!("{line} --config ankusa.yml")).await;
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+    assert!(node.path("bucket/b/backup").is_dir());
+    let again = ankusa(&node, "init --store bucket --peers --config second.yml").await;
+    assert!(again.err.contains("already has backups"), "{again:?}");
+
+    assert_eq!(node.stop().await, Some(0));
+    node.variables = variables(&[
+        ("NODE", "b"),
+        ("ANKUSA_WAL_TYPE", "disk"),
+        ("ANKUSA_BACKUP_ENABLED", "false"),
+    ]);
+    let drained = ankusa(&node, "drain --config ankusa.yml").await;
+    assert!(drained.code != Some(78) && !drained.err.contains("intake.peers"), "{drained:?}");
+}
+
 /// Starts the file of `init` unchanged.
 async fn start(node: &mut TestNode) {
     let mut command = node.command();

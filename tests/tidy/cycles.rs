@@ -31,6 +31,7 @@ pub(crate) const ORDER: &[&str] = &[
     "archive",
     "survivors",
     "presence",
+    "fleet",
     "intake",
     "upkeep",
     "replay",
@@ -43,8 +44,10 @@ pub(crate) const ORDER: &[&str] = &[
     "handles",
     "health",
     "admin",
+    "peers",
     "tree",
     "node",
+    "rescue",
 ];
 
 /// The one permitted upward import: the type of a released public field.

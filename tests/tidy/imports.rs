@@ -11,7 +11,8 @@ const RULE: &str = "imports";
 const COMMON: [&str; 8] =
     ["canary", "model", "ports", "supervision", "sources", "spans", "steady", "sync"];
 /// The only places that know all processes.
-const ASSEMBLY: [&str; 6] = ["settings", "handles", "health", "admin", "tree", "node"];
+const ASSEMBLY: [&str; 8] =
+    ["settings", "handles", "health", "admin", "peers", "tree", "node", "rescue"];
 /// What touches the world: each knows nothing but its port.
 const ADAPTERS: [&str; 8] =
     ["rocks", "sinks", "intake", "redis_sources", "host", SHARED[0], SHARED[1], SHARED[2]];
@@ -237,7 +238,8 @@ pub(crate) fn drills_see_the_node_from_outside(sources: &[Source]) -> Vec<Failur
             continue;
         }
         for path in paths(source, "drills/src/") {
-            let run = path.segment(0) == "ankusa_node" && path.segment(1) == "run";
+            let run = path.segment(0) == "ankusa_node"
+                && matches!(path.segment(1), "run" | "run_built_from");
             let canary = path.segment(0) == "ankusa_core" && path.segment(1) == "canary";
             if PACKAGES.contains(&path.segment(0)) && !run && !canary {
                 failures.push(not_allowed(

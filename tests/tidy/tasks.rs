@@ -40,6 +40,8 @@ const LISTED: &[&str] = &[
     "src/front/api/jobs.rs",
     "src/front/api/payloads.rs",
     "src/rocks/open.rs",
+    // Only reads and parses lines, and then ends its process.
+    "src/node/rescue/child.rs",
     // A panic fails one connection or request.
     "src/front/http/connections.rs",
     "src/front/http/http2.rs",

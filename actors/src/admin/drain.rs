@@ -1,17 +1,45 @@
 //! The operations of `ankusa drain`.
 
-use serde::Serialize;
+use std::time::Duration;
 
-use super::{Admin, AdminError, SinkError};
+use serde::Serialize;
+use serde_json::json;
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::{Admin, AdminError, ReplayRequestError, SinkError};
 use crate::dispatch::{Pauses, ReplayStep, RetryStep, SinkSelection};
 use crate::model::cf::Cf;
 use crate::model::counters::Field;
 use crate::model::keys::{QuarantineKey, QuarantinePart};
+use crate::model::replay::{JobPatch, JobSpec, JobStatus, SkipReason};
 use crate::replay::repair_dead_letters;
 use crate::store::scan;
 
 /// The quarantined hooks that are counted.
 const MAX_QUARANTINED: usize = 100_000;
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// The wait before a release continues that has paused itself, because its deliveries fail.
+const RESUME_AFTER: Duration = Duration::from_secs(1);
+
+/// The hooks that a complete release has left in the quarantine pen.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct Unreleased {
+    /// They do not verify, or are not hooks to deliver.
+    rejected: u64,
+    /// They may verify: their source is missing, for example.
+    undecided: u64,
+}
+
+impl Unreleased {
+    pub fn among(self, quarantined: usize) -> usize {
+        let left = (quarantined as u64).saturating_sub(self.rejected).max(self.undecided);
+        usize::try_from(left).map_or(quarantined, |left| left.min(quarantined))
+    }
+}
 
 /// The contents of a store that would be lost with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -55,16 +83,23 @@ impl Admin {
     /// # Errors
     /// [`SinkError::Paused`] if a sink is paused without `is_all`, because its deliveries would never finish.
     pub async fn release_backlog(&self, is_all: bool) -> Result<(), SinkError> {
-        let (dispatch, set) = (&self.handles.dispatch, self.sources()?);
         let pauses = Pauses::read(&self.handles.store).await.map_err(AdminError::from)?;
-        let all_sinks =
-            |id: &String| SinkSelection { source_id: id.clone(), sink_id: String::new() };
         for source_id in pauses.sources() {
             if !is_all {
                 return Err(SinkError::Paused);
             }
             self.set_paused(all_sinks(source_id), false).await?;
         }
+        self.retry_backlog(is_all, |_| true).await
+    }
+
+    /// [`Self::release_backlog`] without its effect on pauses. Each source that `wants` selects costs a walk of all rows.
+    pub(crate) async fn retry_backlog(
+        &self,
+        is_all: bool,
+        wants: impl Fn(&str) -> bool,
+    ) -> Result<(), SinkError> {
+        let (dispatch, set) = (&self.handles.dispatch, self.sources()?);
         repair_dead_letters(&self.handles.store, self.handles.archive.archive().filter(|_| is_all))
             .await;
         let mut step = is_all.then(ReplayStep::default);
@@ -74,8 +109,11 @@ impl Admin {
         }
         for source in set.sources.iter() {
             let source_id = &source.id;
-            let mut step =
-                Some(RetryStep { sinks: all_sinks(source_id), hook: None, cursor: None });
+            let mut step = wants(source_id).then(|| RetryStep {
+                sinks: all_sinks(source_id),
+                hook: None,
+                cursor: None,
+            });
             while let Some(this) = step {
                 let next = dispatch.retry(this.clone()).await.map_err(AdminError::from)?.next;
                 step = next.map(|cursor| RetryStep { cursor: Some(cursor), ..this });
@@ -83,4 +121,44 @@ impl Admin {
         }
         Ok(())
     }
+
+    /// Queues the quarantined hooks that the present secrets verify. Returns `None` if the job has not examined them all.
+    #[doc(hidden)]
+    pub async fn release_quarantine(&self) -> Result<Option<Unreleased>, ReplayRequestError> {
+        let (jobs, spec) = (
+            &self.handles.replays,
+            JobSpec::parse(&json!({"kind": "quarantine"}), self.handles.ingest.clock.now_ms(), 0)?,
+        );
+        let to = |state| JobPatch { state: Some(state), ..JobPatch::default() };
+        let mut created = jobs.create(spec.clone()).await?;
+        // An earlier job has passed some hooks with the secrets of its time.
+        if !created.is_new {
+            let _ = jobs.update(created.job.id, to(JobStatus::Cancelled)).await;
+            created = jobs.create(spec).await?;
+        }
+        let mut job = created.job;
+        while job.state.is_live() {
+            if job.state == JobStatus::Paused {
+                warn!("the deliveries of released hooks are failing; continuing. Ctrl-C stops");
+                sleep(RESUME_AFTER).await;
+                jobs.update(job.id, to(JobStatus::Running)).await?;
+            }
+            sleep(POLL).await;
+            job = jobs.get(job.id)?.job;
+        }
+        let skipped = |reason| job.counts.skipped_for(reason);
+        let rejected = [SkipReason::Unverified, SkipReason::Handshake, SkipReason::TenantErased];
+        let rejected: u64 = rejected.into_iter().map(skipped).sum();
+        let undecided =
+            job.counts.skipped.saturating_sub(rejected + skipped(SkipReason::Duplicate));
+        if undecided > 0 {
+            warn!(skipped_by = %json!(job.counts.skipped_by), "some quarantined hooks cannot be released");
+        }
+        let has_examined_all = created.is_new && job.state == JobStatus::Done;
+        Ok(has_examined_all.then_some(Unreleased { rejected, undecided }))
+    }
+}
+
+fn all_sinks(source_id: &str) -> SinkSelection {
+    SinkSelection { source_id: source_id.to_owned(), sink_id: String::new() }
 }

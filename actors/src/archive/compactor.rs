@@ -46,6 +46,9 @@ use crate::supervision::{Crash, told_to_crash};
 /// The fsyncs of this period share one wake-up.
 const WAKE_DELAY: Duration = Duration::from_millis(100);
 
+/// The time limit of a segment during a stop.
+const LAST_FLUSH: Duration = Duration::from_secs(2);
+
 const MAX_BACKOFF_MS: u64 = 60_000;
 
 pub enum CompactorMsg {
@@ -91,6 +94,8 @@ pub struct CompactorArgs {
 }
 
 pub struct CompactorState {
+    /// A stop has abandoned a message halfway, so the other fields may not match the store.
+    is_interrupted: bool,
     args: CompactorArgs,
     rows: RowWriter,
     /// The store generation that `backlog` was read from; `None` forces a new read.
@@ -135,6 +140,7 @@ impl Actor for Compactor {
             unconfirmed: BTreeMap::new(),
             budget: 0,
             failures: 0,
+            is_interrupted: false,
             args,
         })
     }
@@ -147,9 +153,18 @@ impl Actor for Compactor {
     ) -> Result<(), ActorProcessingErr> {
         // A stop does not wait for the bucket: the next start repeats the upload.
         let mut stopping = state.args.stopping.clone();
+        if *stopping.borrow() {
+            // A node that has peers flushes during its stop.
+            if matches!(message, CompactorMsg::Flush { .. }) && !state.is_interrupted {
+                let flushed =
+                    tokio::time::timeout(LAST_FLUSH, state.receive(message, &myself)).await;
+                state.is_interrupted = flushed.is_err();
+            }
+            return Ok(());
+        }
         tokio::select! {
             biased;
-            Ok(_) = stopping.wait_for(|stopping| *stopping) => {}
+            Ok(_) = stopping.wait_for(|stopping| *stopping) => state.is_interrupted = true,
             () = state.receive(message, &myself) => {}
         }
         Ok(())

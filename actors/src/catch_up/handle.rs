@@ -46,7 +46,7 @@ pub enum CatchUpActivity {
     RateLimited,
     /// The source is disabled.
     Disabled,
-    /// `catch_up.node_id` names another node.
+    /// Another node polls.
     OtherNode,
 }
 

@@ -123,12 +123,15 @@ impl Listing {
             .map(|it| it.began_ms)
             .chain(progress.latest_ms)
             .chain(progress.position_ms);
-        let position_ms = starts.filter(|at| *at <= now_ms.saturating_add(OVERLAP_MS)).max();
-        let mut known_ms = failed.iter().filter_map(|it| it.known_ms).chain(position_ms).min();
+        let is_past = |at_ms: &u64| *at_ms <= now_ms.saturating_add(OVERLAP_MS);
+        let position_ms = starts.filter(is_past).max();
+        // A peer's time is no gap. It is still listed, because that peer's missing hooks may be lost with it.
+        let checked_ms = position_ms.max(progress.relieved_ms.filter(is_past));
+        let mut known_ms = failed.iter().filter_map(|it| it.known_ms).chain(checked_ms).min();
         let mut from_ms = position_ms.unwrap_or(oldest_ms);
         if let Some(window) = start.new_restores(progress.restore) {
             from_ms = from_ms.min(window.from_ms);
-            known_ms = Some(known_ms.map_or(from_ms, |known_ms| known_ms.min(from_ms)));
+            known_ms = Some(known_ms.map_or(from_ms, |known_ms| known_ms.min(window.from_ms)));
             (progress.doubted, progress.doubted_ms) = (Some(window), now_ms);
         }
         progress.restore = start.restores.last().copied();

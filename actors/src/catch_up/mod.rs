@@ -11,12 +11,14 @@
 //!    after its tenant was erased.
 //! 3. Sources with the same credentials have one request in flight, and start one per second.
 //! 4. Nothing is requested while the node is not ready, so an outage uses no tries.
+//! 5. The pages and the redeliveries of an account take turns, so neither starves the other.
 //!
 //! * **Owns:** the rows under `m:ran:catch_up:`, and the status that it publishes.
-//! * **Talks to:** GitHub, the store and the source table.
+//! * **Talks to:** GitHub, the store, the source table and the view of the fleet.
 //! * **Supervised by:** `services`, one_for_one.
 
 mod backoff;
+mod duty;
 mod handle;
 mod listing;
 mod poller;
@@ -36,6 +38,7 @@ use handle::Run;
 pub use handle::{CatchUpActivity, CatchUpSetup, CatchUpStatus, RunError, RunOptions};
 use poller::Poller;
 
+use crate::fleet::FleetHandle;
 use crate::model::catch_up::ApiError;
 use crate::ports::{Clock, KvError};
 use crate::sources::{Found, SourceSet, SourceTable};
@@ -68,6 +71,7 @@ pub(crate) struct CatchUpArgs {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) store: StoreHandle,
     pub(crate) sources: SourceTable,
+    pub(crate) fleet: FleetHandle,
     pub(crate) is_ready: IsReady,
     pub(crate) handle: CatchUpHandle,
 }
@@ -81,6 +85,9 @@ pub(crate) struct Pollers {
     pollers: BTreeMap<String, Poller>,
     /// The end of each account's rate limit.
     limited: BTreeMap<String, Instant>,
+    /// The accounts whose last request was for a page.
+    paged: BTreeSet<String>,
+    started: Instant,
 }
 
 pub(crate) struct CatchUp;
@@ -96,8 +103,16 @@ impl Actor for CatchUp {
         args: CatchUpArgs,
     ) -> Result<Pollers, ActorProcessingErr> {
         myself.cast(CatchUpMsg::Tick)?;
-        let (pollers, limited) = (BTreeMap::new(), BTreeMap::new());
-        Ok(Pollers { args, followed: Weak::new(), needs_sweep: true, pollers, limited })
+        let (pollers, limited, paged, followed) = Default::default();
+        Ok(Pollers {
+            args,
+            followed,
+            needs_sweep: true,
+            pollers,
+            limited,
+            paged,
+            started: Instant::now(),
+        })
     }
 
     async fn handle(
@@ -111,6 +126,7 @@ impl Actor for CatchUp {
                 // The store reports its own failures, and the next tick repeats the work.
                 let _ = state.follow_sources().await;
                 state.collect().await;
+                state.follow_fleet().await;
                 state.publish();
                 state.send().await;
                 myself.send_after(TICK, || CatchUpMsg::Tick);
@@ -150,11 +166,19 @@ impl Pollers {
         Ok(())
     }
 
+    async fn follow_fleet(&mut self) {
+        let Some(fleet) = self.args.fleet.now() else { return };
+        let evidence = fleet.evidence(self.args.clock.now_ms(), |it| self.started.elapsed() >= it);
+        for poller in self.pollers.values_mut() {
+            poller.follow_fleet(&fleet, &evidence, &self.args).await;
+        }
+    }
+
     async fn run(&mut self, source_id: &str, run: Run) {
         let followed = self.follow_sources().await;
         let is_unreadable = matches!(self.args.sources.now().find(source_id), Found::Unreadable);
         let error = match (self.pollers.get_mut(source_id), followed) {
-            (Some(poller), _) => return poller.enqueue(run),
+            (Some(poller), _) => return poller.enqueue(run, self.args.fleet.now().is_some()),
             (None, Err(error)) => RunError::Unavailable(error.to_string()),
             (None, Ok(())) if is_unreadable => {
                 RunError::Unavailable("the source cannot be read".to_owned())
@@ -178,7 +202,7 @@ impl Pollers {
         self.args.handle.status.send_replace(Arc::new(status));
     }
 
-    /// Starts one request for each account that may send one, for the source that has waited longest.
+    /// Starts one request for each account that may send one.
     async fn send(&mut self) {
         let in_flight = self.pollers.values().filter(|poller| poller.is_in_flight());
         let mut busy: BTreeSet<String> = in_flight.map(|poller| poller.account.clone()).collect();
@@ -186,20 +210,24 @@ impl Pollers {
         for poller in self.pollers.values_mut() {
             if self.limited.contains_key(&poller.account) {
                 poller.fail_runs(&RunError::GitHub(ApiError::RateLimited.to_string()));
-            } else if !busy.contains(&poller.account) && poller.has_request() {
-                waiting.push(poller);
+            } else if !busy.contains(&poller.account)
+                && let Some(turn) = poller.turn(self.paged.contains(&poller.account))
+            {
+                waiting.push((turn, poller));
             }
         }
         if waiting.is_empty() {
             return;
         }
         let is_ready = (self.args.is_ready)().await;
-        waiting.sort_by_key(|poller| poller.last_sent);
-        for poller in waiting {
+        waiting.sort_by_key(|(turn, _)| *turn);
+        for (turn, poller) in waiting {
             if !is_ready {
                 poller.note_outage();
             } else if busy.insert(poller.account.clone()) {
-                poller.send(&self.args);
+                poller.send(turn.is_page, &self.args);
+                self.paged.remove(&poller.account);
+                self.paged.extend(turn.is_page.then(|| poller.account.clone()));
             }
         }
     }

@@ -1,5 +1,7 @@
 //! The catch-up of one source: it chooses the next request, and applies the response.
 
+mod status;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +12,12 @@ use tracing::info;
 
 use super::CatchUpArgs;
 use super::backoff::Backoff;
-use super::handle::{CatchUpActivity, CatchUpStatus, Run, RunError};
+use super::duty::{Duty, Standby};
+use super::handle::{CatchUpActivity, Run, RunError};
 use super::listing::{Listing, MANY_MISSING, REPORT_MS, Start};
 use super::report::{describe, log_changes};
 use super::rows::{self, Rows};
+use crate::fleet::Fleet;
 use crate::model::archive::node_name;
 use crate::model::batch::Batch;
 use crate::model::catch_up::{ApiError, ApiRequest, ApiResponse, CatchUpSpec, DeliveryPage};
@@ -22,8 +26,9 @@ use crate::model::keys::{DedupeKey, Held};
 use crate::ports::{KvError, Lane};
 use crate::queue::erased_through;
 use crate::sources::Source;
+use crate::sources::cover::Evidence;
 use crate::store::losses::{ABANDONED, Key, Loss, Losses, UNLISTED};
-use crate::store::restore_record::{LogFacts, RestoreRecord};
+use crate::store::restore_record::{LogFacts, RestoreRecord, Window};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -38,6 +43,17 @@ const MAX_PAGE_FAILURES: [u32; 2] = [3, 100];
 /// The limit of listings in progress, and separately of those of runs with a period.
 const MAX_LISTINGS: usize = 3;
 
+/// A poller's next request. The least of an account is sent.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Turn {
+    /// It is of the same kind as the account's last request.
+    repeats: bool,
+    /// False for the pages that an operator or the source's redeliveries wait for.
+    may_wait: bool,
+    last_of_kind: Option<Instant>,
+    pub(super) is_page: bool,
+}
+
 pub(super) struct Poller {
     source_id: String,
     tenant: String,
@@ -45,13 +61,17 @@ pub(super) struct Poller {
     pub(super) account: String,
     /// The reason that this node does not poll.
     idle: Option<CatchUpActivity>,
+    duty: Duty,
+    standby: Standby,
+    /// No listing had covered the last restore when the rows were read.
+    was_restored: bool,
     rows: Rows,
     /// The listing of the last request for a page.
     listing: Option<Listing>,
     /// The other long listings, with their runs. They take turns.
     others: VecDeque<(Listing, Option<Run>)>,
-    /// Whether the last request was for a page.
-    has_paged: bool,
+    /// Whether the last page completed a listing. The next page then belongs to a long one.
+    has_just_ended: bool,
     /// The run that waits for a listing, and the run of the current one.
     queued: Option<Run>,
     running: Option<Run>,
@@ -65,7 +85,8 @@ pub(super) struct Poller {
     interval: Duration,
     /// The request in flight, with the guid of a redelivery. It is cancelled with the poller.
     flight: JoinSet<(Option<String>, Result<ApiResponse, String>)>,
-    pub(super) last_sent: Option<Instant>,
+    last_page: Option<Instant>,
+    last_redelivery: Option<Instant>,
     /// Reset by a complete listing, and by an accepted redelivery.
     lists: Backoff,
     redeliveries: Backoff,
@@ -84,6 +105,10 @@ fn idle(source: &Source, spec: &CatchUpSpec, args: &CatchUpArgs) -> Option<Catch
     is_other.then_some(CatchUpActivity::OtherNode)
 }
 
+fn restores(args: &CatchUpArgs) -> Result<Vec<Window>, KvError> {
+    Ok(RestoreRecord::read(&args.store)?.resends(&LogFacts::read(&args.store)?))
+}
+
 impl Poller {
     pub(super) async fn load(
         source: &Source,
@@ -92,22 +117,29 @@ impl Poller {
     ) -> Result<Self, KvError> {
         let rows = Rows::load(&args.store, &source.id, spec.webhook()).await?;
         let idle = idle(source, spec, args);
-        if let (Some(CatchUpActivity::OtherNode), Some(node_id)) = (idle, &spec.node_id) {
+        if let (Some(CatchUpActivity::OtherNode), Some(node_id)) = (idle, &spec.node_id)
+            && args.fleet.now().is_none()
+        {
             info!(
                 source = %source.id, %node_id, this_node = %args.setup.node,
                 "catch_up.node_id names another node, so this node does not poll GitHub"
             );
         }
+        // A listing reports a record that cannot be read.
+        let restore = restores(args).unwrap_or_default().pop();
         let mut poller = Self {
             source_id: source.id.clone(),
             tenant: source.tenant.clone(),
             spec: Arc::clone(spec),
             account: spec.account(),
             idle,
+            duty: Duty::On,
+            standby: Standby::new(),
+            was_restored: restore.is_some() && restore != rows.progress.restore,
             rows,
             listing: None,
             others: VecDeque::new(),
-            has_paged: false,
+            has_just_ended: false,
             queued: None,
             running: None,
             has_listed: false,
@@ -116,7 +148,8 @@ impl Poller {
             next_listing: Instant::now(),
             interval: MIN_INTERVAL,
             flight: JoinSet::new(),
-            last_sent: None,
+            last_page: None,
+            last_redelivery: None,
             lists: Backoff::default(),
             redeliveries: Backoff::default(),
             restarted_by: None,
@@ -154,8 +187,51 @@ impl Poller {
             && source.switches.is_off == (self.idle == Some(CatchUpActivity::Disabled))
     }
 
-    pub(super) fn enqueue(&mut self, run: Run) {
-        let conflict = match (self.idle, &self.spec.node_id) {
+    /// A node that is off duty keeps listing until it knows the outcome of its missing hooks.
+    pub(super) async fn follow_fleet(
+        &mut self,
+        fleet: &Fleet,
+        evidence: &Evidence<'_>,
+        args: &CatchUpArgs,
+    ) {
+        let is_enabled = self.idle != Some(CatchUpActivity::Disabled);
+        // Only a source of the API has a dot in its id, and the peers may lack it.
+        let any = (!self.source_id.contains('.')).then(String::new);
+        let named = self.spec.node_id.as_deref().map(node_name).or(any);
+        let named = named.filter(|it| is_enabled && *it != args.setup.node);
+        self.duty = Duty::of(named.as_deref(), fleet, evidence, &self.rows.progress);
+        if let Some(progress) = self.duty.record(&self.rows.progress, evidence) {
+            let mut batch = Batch::default();
+            rows::put(&mut batch, &self.source_id, "", &progress);
+            // The next write includes this one.
+            let _ = args.store.apply(batch, Lane::Background).await;
+            self.rows.progress = progress;
+        }
+        self.standby.follow(fleet);
+        let has_work = self.standby.is_due()
+            || !self.rows.missing.is_empty()
+            || self.listings().next().is_some()
+            || !self.rows.progress.unfinished.is_empty()
+            || self.was_restored && !self.has_listed;
+        let idle = match self.duty {
+            _ if !is_enabled => return,
+            _ if self.queued.is_some() || self.running.is_some() => None,
+            Duty::Undecided => Some(CatchUpActivity::Starting),
+            Duty::Off if !has_work => Some(CatchUpActivity::OtherNode),
+            Duty::On | Duty::Off => None,
+        };
+        if std::mem::replace(&mut self.idle, idle).is_some() && idle.is_none() {
+            if self.duty == Duty::On {
+                info!(source = %self.source_id, "this node now polls GitHub for its fleet");
+            }
+            (self.next_listing, self.interval) = (Instant::now(), MIN_INTERVAL);
+            (self.lists, self.redeliveries) = Default::default();
+        }
+    }
+
+    pub(super) fn enqueue(&mut self, run: Run, has_peers: bool) {
+        let idle = self.idle.filter(|it| !has_peers || *it == CatchUpActivity::Disabled);
+        let conflict = match (idle, &self.spec.node_id) {
             (Some(CatchUpActivity::OtherNode), Some(node)) => format!("run it on the node {node}"),
             (Some(_), _) => "the source is disabled".to_owned(),
             (None, _) if self.queued.as_ref().is_some_and(|it| !it.reply.is_closed()) => {
@@ -196,13 +272,15 @@ impl Poller {
         !self.flight.is_empty()
     }
 
-    /// Whether a short listing is in progress, or one is due. It precedes the redeliveries, so that they are in order.
+    /// Whether a short listing is in progress, or one is due.
     fn wants_newest(&self) -> bool {
         match &self.listing {
             Some(listing) if !listing.is_long() => true,
             _ => {
                 self.queued.is_some()
                     || (self.next_listing <= Instant::now()
+                        && !(self.has_just_ended
+                            && self.listings().any(|it| self.may_continue(it)))
                         && self.count_listings(false) < MAX_LISTINGS)
             }
         }
@@ -225,6 +303,7 @@ impl Poller {
     /// Makes the listing whose turn it is the current one, or leaves none if a new one begins.
     fn choose_listing(&mut self) {
         let wants_newest = self.wants_newest();
+        self.has_just_ended = false;
         if let Some(listing) = self.listing.take_if(|listing| listing.is_long()) {
             self.others.push_back((listing, self.running.take()));
         }
@@ -247,6 +326,8 @@ impl Poller {
         }
         let position_ms = self.rows.progress.listed_ms();
         let hooks = self.rows.missing.iter().filter(|(_, hook)| Some(hook.at_ms) > self.erased_ms);
+        let hooks = hooks
+            .filter(|(_, hook)| self.duty == Duty::On || self.standby.requests(hook, position_ms));
         let first =
             hooks.filter(|(_, hook)| hook.is_due(position_ms)).min_by_key(|&(guid, hook)| {
                 (self.failed.get(guid).copied(), hook.requested_ms, hook.at_ms, hook.delivery_id)
@@ -254,18 +335,25 @@ impl Poller {
         first.map(|(guid, hook)| (guid, hook.delivery_id))
     }
 
-    pub(super) fn has_request(&self) -> bool {
-        self.idle.is_none() && (self.wants_page() || self.due().is_some())
+    /// A short listing is completed before the redeliveries, so that they are in order.
+    pub(super) fn turn(&self, has_paged: bool) -> Option<Turn> {
+        let wants_page = self.wants_page();
+        let is_urgent = wants_page
+            && (self.queued.is_some() || self.listing.as_ref().is_some_and(|it| !it.is_long()));
+        let is_page = is_urgent || wants_page && !has_paged || self.due().is_none();
+        let last_of_kind = if is_page { self.last_page } else { self.last_redelivery };
+        let turn =
+            Turn { repeats: is_page == has_paged, may_wait: !is_urgent, last_of_kind, is_page };
+        (self.idle.is_none() && (wants_page || !is_page)).then_some(turn)
     }
 
-    pub(super) fn send(&mut self, args: &CatchUpArgs) {
+    pub(super) fn send(&mut self, is_page: bool, args: &CatchUpArgs) {
         // A run does not wait for a listing that is failing.
         self.listing.take_if(|listing| {
             listing.failures > 0 && !listing.is_stored() && self.queued.is_some()
         });
         // If the read fails, no hook is due, and the listing reports the failure.
         self.erased_ms = erased_through(&args.store, &self.tenant).unwrap_or(Some(u64::MAX));
-        let is_page = self.wants_page() && (self.wants_newest() || !self.has_paged);
         let (guid, request) = match self.due().filter(|_| !is_page) {
             Some((guid, delivery_id)) => {
                 (Some(guid.clone()), ApiRequest::Redeliver { delivery_id })
@@ -275,9 +363,9 @@ impl Poller {
                 (None, ApiRequest::List { cursor: self.cursor().cloned() })
             }
         };
-        self.has_paged = guid.is_none();
         let (api, spec) = (Arc::clone(&args.setup.api), Arc::clone(&self.spec));
-        self.last_sent = Some(Instant::now());
+        let last = if guid.is_some() { &mut self.last_redelivery } else { &mut self.last_page };
+        *last = Some(Instant::now());
         self.flight.spawn(async move {
             let timed_out = |_| Err(format!("no response from GitHub within {REQUEST_TIMEOUT:?}"));
             let sent = timeout(REQUEST_TIMEOUT, api.send(&spec, &request)).await;
@@ -320,7 +408,7 @@ impl Poller {
             }
         }
         self.failed.remove(&guid);
-        let (sent, (began, began_ms)) = self.last_sent.zip(self.began)?;
+        let (sent, (began, began_ms)) = self.last_redelivery.zip(self.began)?;
         let elapsed_ms = u64::try_from((sent - began).as_millis()).unwrap_or(0);
         let hook = self.rows.missing.get_mut(&guid)?;
         hook.add_try(began_ms.saturating_add(elapsed_ms));
@@ -381,8 +469,7 @@ impl Poller {
     }
 
     fn begin(&mut self, page: &DeliveryPage, args: &CatchUpArgs) -> Result<Listing, KvError> {
-        let (store, node_ms) = (&args.store, args.clock.now_ms());
-        let restores = RestoreRecord::read(store)?.resends(&LogFacts::read(store)?);
+        let (restores, node_ms) = (restores(args)?, args.clock.now_ms());
         let now_ms = page.now_ms.unwrap_or(node_ms);
         self.began = Some((Instant::now(), now_ms));
         let start = Start {
@@ -436,6 +523,7 @@ impl Poller {
         if !is_dry_run {
             self.save(next, args).await?;
             self.restarted_by.take_if(|_| self.rows.progress.unfinished.is_empty());
+            (self.has_just_ended, self.standby.listed) = (true, Instant::now());
             self.has_listed |= self.rows.progress.unfinished.is_empty();
             self.next_listing = Instant::now() + self.interval;
             self.interval = MAX_INTERVAL.min(self.interval * 2);
@@ -452,6 +540,7 @@ impl Poller {
         let mut batch = self.rows.changes(&self.source_id, &next);
         self.aged_out(&next).write(&args.store, &mut batch)?;
         args.store.apply_synced(batch, Lane::Background).await?;
+        self.standby.observe(&self.rows, &next, self.began.map_or(0, |(_, at_ms)| at_ms));
         log_changes(&self.source_id, &self.rows, &next);
         self.failed.retain(|guid, _| next.missing.contains_key(guid));
         if next.missing.is_empty() {
@@ -475,47 +564,5 @@ impl Poller {
             losses.add(Key::new(&self.source_id, UNLISTED, ""), gap.loss());
         }
         losses
-    }
-
-    pub(super) fn status(&self) -> CatchUpStatus {
-        let Rows { progress, missing } = &self.rows;
-        let error = self
-            .lists
-            .error
-            .as_ref()
-            .or(self.restarted_by.as_ref())
-            .or(self.redeliveries.error.as_ref());
-        let state = match error {
-            Some(ApiError::RateLimited) => CatchUpActivity::RateLimited,
-            Some(ApiError::Denied(_)) => CatchUpActivity::Denied,
-            Some(ApiError::Invalid(_) | ApiError::Failed(_)) => CatchUpActivity::Failing,
-            None if self.has_listed => CatchUpActivity::Ok,
-            None => CatchUpActivity::Starting,
-        };
-        let abandoned = missing.values().filter(|hook| hook.abandoned_ms.is_some()).count();
-        // A loss is reported even if this node no longer polls.
-        let losses = CatchUpStatus {
-            source_id: self.source_id.clone(),
-            state: self.idle.unwrap_or(state),
-            abandoned: abandoned as u64,
-            last_abandoned_ms: missing.values().filter_map(|it| it.abandoned_ms).max().unwrap_or(0),
-            gap_from_at: progress.gap.map(|gap| gap.from_ms),
-            gap_to_at: progress.gap.map(|gap| gap.to_ms),
-            ..CatchUpStatus::default()
-        };
-        if self.idle.is_some() {
-            return losses;
-        }
-        let position_ms = progress.listed_ms();
-        CatchUpStatus {
-            listed_at: progress.position_ms,
-            missing: (missing.len() - abandoned) as u64,
-            failed_again: missing.values().filter(|it| it.has_failed_again(position_ms)).count()
-                as u64,
-            last_missing_ms: missing.values().map(|hook| hook.at_ms).max().unwrap_or(0),
-            requested: self.requested,
-            error: error.map(ToString::to_string),
-            ..losses
-        }
     }
 }

@@ -48,9 +48,19 @@ pub(super) struct Progress {
     /// The start of the last listing that was completed meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) latest_ms: Option<u64>,
+    /// Only with peers, and by the node's clock: the last time at which this node had to poll, and at which a peer had to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) duty_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) relieved_ms: Option<u64>,
 }
 
 impl Progress {
+    /// The time up to which any node has checked the deliveries.
+    pub(super) fn checked_ms(&self) -> Option<u64> {
+        self.position_ms.max(self.relieved_ms)
+    }
+
     /// The time up to which the results of requests are known.
     pub(super) fn listed_ms(&self) -> u64 {
         self.latest_ms.or(self.position_ms).unwrap_or(0)
@@ -120,6 +130,11 @@ impl Missing {
     pub(super) fn has_failed_again(&self, position_ms: u64) -> bool {
         self.abandoned_ms.is_none()
             && (self.tries > 1 || (self.tries == 1 && self.has_waited(position_ms)))
+    }
+
+    /// Whether this node has begun to request the hook, or has lost it after a 2xx, which no peer can see.
+    pub(super) fn is_own(&self) -> bool {
+        self.requested_ms > 0 || (200..300).contains(&self.status)
     }
 
     pub(super) fn is_due(&self, position_ms: u64) -> bool {
@@ -261,7 +276,9 @@ mod tests {
             (key.clone().into_bytes(), value.to_string().into_bytes())
         };
         let pairs: Vec<_> = golden.iter().map(pair).collect();
-        for (source, pairs) in [("github", &pairs[..2]), ("listing", &pairs[2..])] {
+        for (source, pairs) in
+            [("github", &pairs[..2]), ("listing", &pairs[2..3]), ("peers", &pairs[3..])]
+        {
             let batch = Rows::default().changes(source, &Rows::decode(source, pairs).unwrap());
             let written = batch.changes().map(|change| {
                 let Change::Put { key, value, .. } = change else { panic!("not a put") };

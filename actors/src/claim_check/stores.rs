@@ -70,6 +70,16 @@ impl ClaimStores {
         Self(Arc::new(Shared { stores, settings, deletions: AtomicU64::new(0) }))
     }
 
+    /// Returns the same stores behind other adapters.
+    pub(crate) fn wrapped(
+        &self,
+        wrap: impl Fn(&Arc<dyn Blob>) -> Arc<dyn Blob>,
+        events: &Arc<dyn Events>,
+    ) -> Self {
+        let wrap = |(it, _): &(ClaimStore, _)| ClaimStore { blob: wrap(&it.blob), ..it.clone() };
+        Self::new(self.0.stores.iter().map(wrap).collect(), self.0.settings.clone(), events)
+    }
+
     pub fn settings(&self) -> &ClaimCheckSettings {
         &self.0.settings
     }

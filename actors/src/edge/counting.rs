@@ -20,6 +20,7 @@ use crate::model::filter::Selection;
 use crate::model::forward::TEST_HOOK_HEADER;
 use crate::model::ids::DEFAULT_TENANT;
 use crate::model::proxy_protocol::ProxyHeader;
+use crate::model::units::millis;
 use crate::model::verify::Reason;
 use crate::ports::{IngestOutcome, RefusedReason, Rejection};
 use crate::sources::Source;
@@ -44,8 +45,8 @@ pub enum ConnectionFailure {
     Tls,
     /// The bytes are not a valid request, or its head is too large.
     Http,
-    /// The request got 503, because the node was still starting.
-    Starting,
+    /// The request got 503, because the node was still starting. `bytes` is the declared length of its body.
+    Starting { ago: Duration, bytes: Option<u64> },
 }
 
 impl ConnectionFailure {
@@ -203,14 +204,14 @@ impl Ingest {
         reason: RefusedReason,
         answer: &Answer,
     ) -> bool {
+        let last = self.rejection(reason.as_str(), answer.status());
         if head.header(TEST_HOOK_HEADER).is_some()
-            || self.count_on_path((head, true), reason.as_str(), answer.status())
+            || self.count_on_path((head, true), reason.as_str(), last.clone())
         {
             return true;
         }
         let (tallies, set) = (self.sources.tallies(), self.sources.now());
         let (url_tenant, id) = self.resolve(&head.path).unwrap_or_default();
-        let last = self.rejection(reason.as_str(), answer.status());
         let traits = |it: &Source| {
             let to = (Some(it), it.tenant_of(url_tenant).unwrap_or(&it.tenant));
             self.traits(to, head, it.answers.conventions.accepts(&head.method))
@@ -252,7 +253,7 @@ impl Ingest {
         &self,
         (head, has_headers): (&RequestHead, bool),
         reason: &'static str,
-        status: Option<u16>,
+        last: LastRejection,
     ) -> bool {
         let (tallies, path, set) =
             (self.sources.tallies(), without_slash(&head.path), self.sources.now());
@@ -262,10 +263,7 @@ impl Ingest {
         if known.is_retired && source.is_none_or(|it| it.switches.is_off) {
             return true;
         }
-        let (traits, last) = (
-            self.traits((source, &known.tenant), head, has_method),
-            self.rejection(reason, status),
-        );
+        let traits = self.traits((source, &known.tenant), head, has_method);
         if traits.is_plausible || has_method && !has_headers {
             tallies.owe((id, path), traits.failed(Failure::Refused, reason, last.at));
             tallies.paths.update_known(path, |it| {
@@ -377,15 +375,19 @@ impl Ingest {
             ConnectionFailure::Certificate => ("certificate_rejected", false),
             ConnectionFailure::Tls => ("tls_handshake_failed", true),
             ConnectionFailure::Http => ("invalid_request", true),
-            ConnectionFailure::Starting => ("node_starting", false),
+            ConnectionFailure::Starting { .. } => ("node_starting", false),
         };
-        let status = (failure == ConnectionFailure::Starting).then_some(503);
+        let (mut last, mut content_length) = (self.rejection(reason, None), None);
+        if let ConnectionFailure::Starting { ago, bytes } = failure {
+            (last.status, content_length) = (Some(503), bytes);
+            last.at = last.at.saturating_sub(millis(ago));
+        }
         let mut words = opening.split(|byte| b" ?".contains(byte)).map(std::str::from_utf8);
         if let (Some(Ok(method)), Some(Ok(path))) = (words.next(), words.next()) {
             let (method, path) = (method.to_owned(), path.to_owned());
-            let (query, headers, content_length, peer) = Default::default();
+            let (query, headers, peer) = Default::default();
             let head = RequestHead { method, path, query, headers, content_length, remote, peer };
-            if self.count_on_path((&head, false), reason, status) {
+            if self.count_on_path((&head, false), reason, last.clone()) {
                 return;
             }
         }
@@ -393,7 +395,7 @@ impl Ingest {
             tallies.senders.update_known(&network(remote), |sender| {
                 let burst = if is_doubtful { &mut sender.doubtful } else { &mut sender.hooks };
                 burst.add(self.clock.now_ms());
-                sender.fail(self.rejection(reason, status));
+                sender.fail(last);
                 true
             });
         }

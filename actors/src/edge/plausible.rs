@@ -107,6 +107,7 @@ pub(super) struct Traits {
     pub(super) network: Option<IpAddr>,
     pub(super) tenant: Text<64>,
     event_id: Option<Text<MAX_KEY_BYTES>>,
+    bytes: Option<u64>,
 }
 
 impl Traits {
@@ -121,7 +122,8 @@ impl Traits {
     pub(super) fn failed(&self, failure: Failure, reason: &'static str, at_ms: u64) -> Failed<'_> {
         let is_of_sink = self.is_direct && reason == "store_unavailable";
         let reason = if is_of_sink { "not_published" } else { reason };
-        Failed { failure, tenant: self.tenant.as_str(), event_id: self.event_id(), reason, at_ms }
+        let (tenant, event_id) = (self.tenant.as_str(), self.event_id());
+        Failed { failure, tenant, event_id, reason, at_ms, bytes: self.bytes }
     }
 }
 
@@ -148,6 +150,7 @@ impl Ingest {
             network: client.filter(is_sender).map(network),
             tenant: Text::new(tenant.as_bytes()),
             event_id: event_id(source, &head.headers, None),
+            bytes: head.content_length,
         };
         if let Some(source) = source.filter(|_| has_method && !traits.is_plausible) {
             traits.is_plausible = self.resembles_hook(&source.id, &traits, &head.headers);
@@ -181,6 +184,7 @@ impl Ingest {
         {
             traits.is_plausible = self.resembles_hook(&source.id, traits, request.headers);
         }
+        traits.bytes.get_or_insert(request.body.len() as u64);
         traits.is_plausible |= failure.is_none();
         // Discord regularly sends its handshake with a wrong signature.
         traits.owes_nothing |= failure.is_some()

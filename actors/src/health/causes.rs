@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::findings::Severity::{Critical, Warning};
-use super::findings::{Finder, Subject};
+use super::findings::{Finder, Severity, Subject};
 use super::kinds::{BUCKET, LOG};
-use super::ready::WRITES_FAILING;
 use super::things::Thing;
 use super::words::{about, count, singular_or, size};
 use super::{Health, Kind};
@@ -29,6 +28,8 @@ const VERIFY_GRACE: Duration = Duration::from_secs(3_600);
 /// A shorter outage of the object store is only a warning.
 const BUCKET_GRACE: Duration = Duration::from_secs(300);
 
+const PEER_IS_READY: &str = "the load balancer must use that peer";
+
 pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
     for rule in [readiness, clock, node, store, sources, sinks, only_local, copies, waiting] {
         rule(health, to);
@@ -48,7 +49,7 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
         ready.failures().map(|(check, why)| format!("{check}: {}", why.replace('_', " ")));
     let mut parts: Vec<_> = failures.collect();
     let is_ready = ready.status() == "ready";
-    let is_rejecting = !is_ready || ready.failures().any(|(_, why)| why == WRITES_FAILING);
+    let is_rejecting = !is_ready || !ready.takes_hooks();
     if is_rejecting && !(is_superseded && parts.len() == 1) {
         if !is_ready {
             parts.insert(0, ready.status().to_owned());
@@ -56,7 +57,9 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
         parts.extend(
             health.intake.iter().filter_map(|it| it.error.clone()).chain(ready.advice.clone()),
         );
-        let finding = to.add(Kind::NotReady, Critical, Subject::Node);
+        let cover = present_cover(health);
+        parts.extend(cover.map(str::to_owned));
+        let finding = to.add(Kind::NotReady, Severity::critical_if(cover.is_none()), Subject::Node);
         let error = health.intake.as_ref().and_then(|it| it.error.as_ref());
         let reason = ready.cause().map(|(_, why)| why.replace('_', " "));
         finding.about(ready.thing());
@@ -69,11 +72,24 @@ fn readiness(health: &Health, to: &mut Finder<'_>) {
         finding
             .title(if is_stopping {
                 "The node is stopping"
+            } else if cover == Some(PEER_IS_READY) {
+                "The node is not accepting hooks, but a peer is ready"
             } else {
                 "The node is not accepting hooks"
             })
             .detail(parts.join("; "));
     }
+}
+
+/// Returns the reason that an unready node is not critical.
+fn present_cover(health: &Health) -> Option<&'static str> {
+    let (fleet, uptime) = (health.fleet.as_ref()?, health.memory.uptime.as_ref());
+    let evidence =
+        fleet.evidence(health.now_ms, |time| uptime.is_none_or(|it| it.has_run_for(time)));
+    if fleet.is_peer_ready() && evidence.is_recent() {
+        return Some(PEER_IS_READY);
+    }
+    evidence.is_starting.then_some("the node has just started, and is looking for a ready peer")
 }
 
 pub(super) const fn log_step(health: &Health) -> &'static str {

@@ -1,6 +1,6 @@
 //! Turns findings into the entries that people read: one for each thing, with its cause, its effects and the next step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,9 @@ pub struct Incident {
     /// The ids of its findings, and of those that can be dismissed.
     pub items: Vec<String>,
     pub dismiss: Vec<String>,
+    /// The kinds of all its findings, which decide who may see it on a peer.
+    #[serde(skip)]
+    pub all_kinds: BTreeSet<Kind>,
 }
 
 impl Findings {
@@ -99,5 +102,6 @@ fn incident(findings: &[Finding], cause: Option<String>) -> Incident {
         view: items.iter().find_map(|it| it.view).map(str::to_owned),
         items: findings.iter().take(LISTED).map(Finding::id).collect(),
         dismiss: dismissible.take(LISTED).map(Finding::id).collect(),
+        all_kinds: findings.iter().map(|it| it.kind).collect(),
     }
 }

@@ -67,6 +67,8 @@ const REJECTIONS: &str = "Repair the cause that `ankusa ctl rejections {source}`
 const FILTER: &str = "Compare the filters with a stored hook, and correct them.";
 const GITHUB: &str = "Check the token of catch_up, and this host's access to GitHub.";
 const CATCH_UP: &str = "Fix the cause, then run `ankusa ctl catch-up {source} --since 7d`.";
+const DRAIN_PEER: &str =
+    "Start the node, or run `ankusa drain --node {name}` with the service's variables.";
 const ARCHIVE: &str = "Replay the missing hooks from the archive.";
 
 // The columns: name, scope, view, grouping, thing, next step.
@@ -92,6 +94,9 @@ kinds! {
     HooksOnlyLocal "hooks_only_local", "node", "backups", Own, Log, "Keep the volume until the node has copied the hooks.";
     IntakeTrimFailing "intake_trim_failing", "node", "backups", Own, Log, BUCKET;
     IntakeStuck "intake_stuck", "node", "", Own, Log, LOG;
+    PeerHooksLeft "peer_hooks_left", "node", "", Own, Peer, DRAIN_PEER;
+    PeerSilent "peer_silent", "node", "", Own, Peer, DRAIN_PEER;
+    PeersUnknown "peers_unknown", "node", "", Own, Peer, BUCKET;
     SourceUnreadable "source_unreadable", "sinks", "", Sources("unreadable"), Source,
         "Restore the key of its secrets, or replace the source.";
     SourceMisconfigured "source_misconfigured", "sinks", "", Sources("misconfigured"), Source, RELOAD;

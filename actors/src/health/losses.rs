@@ -11,6 +11,7 @@ use crate::dispatch::inspect::quarantined::Quarantined;
 use crate::model::input::format_instant;
 use crate::model::replay::JobStatus;
 use crate::model::units::millis;
+use crate::sources::cover::ROUTINE_MS;
 use crate::sources::reasons::explain;
 use crate::sources::tally::SinkProblems;
 use crate::store::losses::{Key, Loss, Losses};
@@ -96,7 +97,7 @@ fn replacement(health: &Health, to: &mut Finder<'_>) {
         .about(Thing::Restore)
         .title("The node was replaced")
         .detail(format!("It may lack the hooks {periods} that the old node did not log."))
-        .next("Unless you stopped the old node on purpose, have the providers resend those hooks.")
+        .next("Unless you stopped the old node while its log worked, have the providers resend those hooks.")
         .dismissible(long.len() as u64, last.to_ms);
 }
 
@@ -231,14 +232,23 @@ fn unavailable(health: &Health, to: &mut Finder<'_>) {
     let subject = Subject::Part("uptime");
     let dismissal = health.dismissals.get(&subject.key(Kind::NodeUnavailable));
     let is_new = |it: &&Outage| dismissal.is_none_or(|old| old.seen.last_ms != it.to_ms);
-    let periods: Vec<_> = uptime.periods.iter().rev().take_while(is_new).collect();
-    let named = periods.iter().take(3).map(|Outage { from_ms, to_ms, check, reason }| {
+    let mut periods: Vec<_> = uptime.periods.iter().rev().take_while(is_new).collect();
+    // No peer covers a crash loop: the node neither delivers its backlog nor stays silent.
+    let is_loop = uptime.crashes >= CRASH_LOOP;
+    let is_covered = !is_loop && periods.iter().all(|it| it.is_covered());
+    let is_recent = |it: &Outage| health.now_ms.abs_diff(it.to_ms) <= ROUTINE_MS;
+    let had_periods = !periods.is_empty();
+    periods.retain(|it| is_loop || !it.is_covered() || is_covered && is_recent(it));
+    if had_periods && periods.is_empty() {
+        to.found.dismissals_used.insert(subject.key(Kind::NodeUnavailable));
+        return;
+    }
+    let named = periods.iter().take(3).map(|Outage { from_ms, to_ms, check, reason, .. }| {
         format!("{} ({check}: {})", between(*from_ms, *to_ms), reason.replace('_', " "))
     });
     let others = periods.get(3).zip(periods.last());
     let others = others.map(|(to, from)| format!("at times {}", between(from.from_ms, to.to_ms)));
     let named = named.chain(others).collect::<Vec<_>>().join(", and ");
-    let is_loop = uptime.crashes >= CRASH_LOOP;
     let finding = to.add(Kind::NodeUnavailable, Severity::critical_if(is_loop), subject);
     let length = about(
         periods.iter().map(|it| it.to_ms.saturating_sub(it.from_ms)).fold(0, u64::saturating_add),
@@ -251,6 +261,9 @@ fn unavailable(health: &Health, to: &mut Finder<'_>) {
     if is_loop {
         finding.title(format!("The node has crashed {} times in a row", uptime.crashes));
         finding.next("Find the cause in the logs of the node and of the kernel. Then have the providers resend those hooks.");
+    } else if is_covered {
+        finding.detail(format!("A peer was ready {named}."));
+        finding.next("Nothing, if the load balancer used that peer. This item ends by itself.");
     }
 }
 
@@ -336,6 +349,11 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
             finding.detail(format!("Catch-up abandoned {}.", count(hooks, "hook")));
         } else if kind == Kind::CatchUpGap {
             finding.detail(format!("Catch-up could not check the deliveries {period}."));
+        } else if kind == Kind::RestoreNeedsResend {
+            finding.title("Hooks may be only on the replaced volume").owes(0, 0);
+            finding.detail(format!(
+                "They were received {period}. `ankusa drain` on that volume delivers them."
+            ));
         } else if kind == Kind::HooksDamaged {
             finding.title(format!("{} ({place})", count(hooks, "damaged hook")));
             finding.detail(format!("The hooks were received {period}."));

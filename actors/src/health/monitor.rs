@@ -24,6 +24,7 @@ use crate::model::keys::meta::{META_COLLISIONS, META_FITS, META_OWED, META_REQUE
 use crate::model::keys::{DedupeKey, Held, META_NEXT_SEQ, read_u64};
 use crate::model::units::{DAY_MS, millis};
 use crate::ports::{Engine, KvError, Lane, Moment};
+use crate::sources::cover::Evidence;
 use crate::sources::tallies::RowChanges;
 use crate::store::losses::Key;
 use crate::store::scan;
@@ -184,6 +185,7 @@ impl MonitorState {
             None => Uptime::start(&self.uptime.engine.read_uptime().await, now_ms),
         };
         change(&mut uptime, now_ms);
+        check_cover(&self.handles, &mut uptime, now_ms);
         self.uptime.write(&uptime).await;
         monitor.memory.send_modify(|it| it.uptime = Some(uptime));
     }
@@ -319,6 +321,15 @@ impl MonitorState {
         let timers = Arc::new(findings.timers);
         self.handles.monitor.memory.send_modify(|it| (it.checked, it.timers) = (Some(now), timers));
     }
+}
+
+/// Decides which unready periods and refusals a peer has covered.
+fn check_cover(handles: &Handles, uptime: &mut Uptime, now_ms: u64) {
+    let fleet = handles.fleet.now();
+    let evidence = fleet.as_ref().map(|it| it.evidence(now_ms, |time| uptime.has_run_for(time)));
+    evidence.iter().for_each(|it| uptime.check_cover(it));
+    let evidence = evidence.unwrap_or(Evidence { now_ms, ..Evidence::default() });
+    handles.sources.table().tallies().debts().check_cover(fleet.is_some(), &evidence);
 }
 
 /// Ends the debts of the hooks that the dedupe index has: the node has refused only a copy.

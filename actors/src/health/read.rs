@@ -110,6 +110,7 @@ impl Health {
             settings: handles.monitor.settings.clone(),
             memory: handles.monitor.memory.borrow().clone(),
             tree: handles.board.report(),
+            fleet: handles.fleet.now(),
             ..Self::default()
         };
         let load_error = health.memory.load_error.clone();

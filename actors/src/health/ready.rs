@@ -95,6 +95,11 @@ impl ReadyChecks {
         }
     }
 
+    /// Whether a hook that reaches the node is accepted. A node that has announced its stop still serves requests.
+    pub(crate) fn takes_hooks(&self) -> bool {
+        !self.is_unavailable && self.failures().all(|(_, why)| why != WRITES_FAILING)
+    }
+
     pub(super) fn failures(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.checks.iter().filter_map(|(check, failure)| Some((*check, (*failure)?)))
     }

@@ -76,6 +76,11 @@ fn standing(health: &Health, (id, path): &Debtor, debt: &Debt, owed: &Count) -> 
 
     let [refused, quarantined, _] = &debt.series;
     let mut series = if owed.count > 0 { refused.clone() } else { Count::default() };
+    if owed.uncovered() == 0 {
+        // The series also counts dismissed hooks.
+        series.cover.proven = series.count;
+        series.cover.pending = 0;
+    }
     let left = health.quarantined.get(id).map_or(0, |it| it.owed);
     series.add(&Count { count: quarantined.count.min(left), ..quarantined.clone() });
 
@@ -85,8 +90,11 @@ fn standing(health: &Health, (id, path): &Debtor, debt: &Debt, owed: &Count) -> 
         owed.reason == "ip_denied" || owed.reason == "no_route" && accepted_ms.is_none();
     let least = if is_denied { MANY_DOUBTFUL } else { SERIES };
     let has_stopped = match known.filter(|_| owed.reason != "invalid_request") {
-        Some(path) => owed.count > 0 && path.failed_in_a_row >= least,
-        None => series.count >= least && !is_recent(accepted_ms, health) && !is_gone,
+        Some(path) => {
+            owed.uncovered() > 0
+                && path.failed_in_a_row.saturating_sub(refused.cover.count()) >= least
+        }
+        None => series.uncovered() >= least && !is_recent(accepted_ms, health) && !is_gone,
     };
     let retired_ms = known.filter(|_| has_stopped && is_gone).and_then(|it| it.last_accepted_ms);
     Standing { is_gone, is_intended, series, has_stopped, retired_ms }
@@ -126,6 +134,24 @@ fn refused(health: &Health, debtor @ (id, path): &Debtor, debt: &Debt, to: &mut 
         debt.has_all_ids() && !is_gone && !id.is_empty() && (owed.count > 0 || has_stopped);
     let step = format!("{repair}{}", after_repair(finding, ends_by_itself));
     finding.about(thing).next(step.trim_end());
+    explain_cover(&owed, finding);
+}
+
+fn explain_cover(owed: &Count, finding: &mut Finding) {
+    let hooks = count(owed.cover.count().min(owed.count), "hook");
+    finding.detail += &match owed.cover.pending {
+        _ if owed.count == 0 || owed.cover.is_zero() => return,
+        0 => format!(
+            " A peer was ready for {hooks}, but this node cannot see the load balancer's retries."
+        ),
+        _ => format!(" The node is checking that a peer was ready for {hooks}."),
+    };
+    if owed.uncovered() == 0 && finding.severity == Warning {
+        let resend = finding.step().replacen("Have the", "Otherwise have the", 1);
+        finding.next(format!(
+            "If the load balancer retries a 503 on another node, dismiss this item. {resend}"
+        ));
+    }
 }
 
 /// Returns the steps that end a finding. It `ends_by_itself` if a resend or the release of its hooks suffices.

@@ -60,7 +60,10 @@ fn send(health: &mut Health, (id, path): (&str, &str), letters: &str, age_ms: u6
         let (event_id, at_ms) = (Some(letter).filter(|it| *it <= "9"), NOW_MS - age_ms);
         match letter {
             "a" => _ = debts.accept(id, "", None),
-            _ => debts.add((id, path), Failed { failure, tenant: "", event_id, reason, at_ms }),
+            _ => debts.add(
+                (id, path),
+                Failed { failure, tenant: "", event_id, reason, at_ms, bytes: None },
+            ),
         }
     }
     let requests = requests(letters, 1, age_ms);

@@ -14,7 +14,8 @@ pub(crate) enum Thing {
     Backups,
     Claims,
     Restore,
-    /// These three belong to the finding's subject.
+    /// These four belong to the finding's subject.
+    Peer,
     Worker,
     Secret,
     Source,
@@ -55,6 +56,8 @@ impl Health {
             },
             Thing::Secret => &format!("the secret of {id}"),
             Thing::Source => &format!("the source {id}"),
+            Thing::Peer if finding.key.name.is_empty() => "the fleet",
+            Thing::Peer => &format!("the node {}", finding.key.name),
             Thing::Own => finding.kind.name(),
         };
         finding.thing_name = name.to_owned();

@@ -2,7 +2,7 @@
 
 use crate::model::input::format_instant;
 
-pub(super) fn count(count: u64, noun: &str) -> String {
+pub(crate) fn count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", singular_or(count, "", "s"))
 }
 
@@ -14,7 +14,7 @@ const UNITS: [(u64, &str); 4] =
     [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
 
 /// Formats a duration in the largest unit of which it has at least two, rounded down.
-pub(super) fn about(ms: u64) -> String {
+pub(crate) fn about(ms: u64) -> String {
     let (unit_ms, unit) = UNITS.into_iter().find(|it| ms >= 2 * it.0).unwrap_or(UNITS[3]);
     count(ms / unit_ms, unit)
 }

@@ -76,21 +76,33 @@ impl OtherPrefixes {
             Some(record) if record.node != self.node => return Some(Holder::OtherNode),
             Some(_) => {}
         }
-        let mut there = self.backups.clone();
-        prefix.clone_into(&mut there.settings.key_prefix);
-        let target = there.targets(&self.cpu).into_iter().next()?;
-        let manifest = match target.latest().await {
-            Ok(None) => return Some(Holder::None),
-            Ok(Some(id)) => target.trusted_manifest(id).await,
-            Err(error) => Err(error),
-        };
-        // Two runs of `ankusa init` can choose the same node id, but never the same signing key.
-        Some(match manifest {
-            Err(BackupError::ManifestInvalid {
-                why: ManifestError::BadSignature | ManifestError::Unsigned,
-                ..
-            }) => Holder::OtherNode,
-            Ok(_) | Err(_) => Holder::ThisNode,
+        Some(match has_own_backup(&self.backups, &self.cpu, prefix).await {
+            None => Holder::None,
+            Some(false) => Holder::OtherNode,
+            Some(true) => Holder::ThisNode,
         })
     }
+}
+
+/// Returns false if no key of `backups` has signed the latest backup under `prefix`, and `None` without a backup.
+pub(crate) async fn has_own_backup(
+    backups: &BackupSetup,
+    cpu: &Arc<dyn Cpu>,
+    prefix: &str,
+) -> Option<bool> {
+    let mut there = backups.clone();
+    prefix.clone_into(&mut there.settings.key_prefix);
+    let target = there.targets(cpu).into_iter().next()?;
+    let manifest = match target.latest().await {
+        Ok(id) => target.trusted_manifest(id?).await,
+        Err(error) => Err(error),
+    };
+    // Two runs of `ankusa init` can choose the same node id, but never the same signing key.
+    Some(!matches!(
+        manifest,
+        Err(BackupError::ManifestInvalid {
+            why: ManifestError::BadSignature | ManifestError::Unsigned,
+            ..
+        })
+    ))
 }

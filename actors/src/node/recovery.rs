@@ -63,7 +63,8 @@ pub async fn recover(
         recovered = async {
             // A store that has never read a log lacks none of its hooks.
             let store = &handles.store;
-            if is_draining && read_meta(store)?.node.is_none() && !awaits_replay(store)? {
+            let is_own = is_draining && !request.is_restored;
+            if is_own && read_meta(store)?.node.is_none() && !awaits_replay(store)? {
                 return Ok(RecoverySummary::default());
             }
             recovery.run(adopt_erases(store, &handles.backup)).await

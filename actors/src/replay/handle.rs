@@ -136,6 +136,11 @@ impl ReplayHandle {
         Ok(published.jobs.as_ref().ok_or_else(restarting)?.values().rev().cloned().collect())
     }
 
+    /// Whether a job is running.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.list().unwrap_or_default().iter().any(|it| it.job.state == JobStatus::Running)
+    }
+
     /// # Errors
     /// There is no such job, or the jobs have not been read yet.
     pub fn get(&self, id: HookId) -> Result<JobView, ReplayError> {

@@ -4,6 +4,7 @@
 //! Invariants:
 //!
 //! 1. Time ends no debt. Only a kept hook with the same event id, a dismissal, an erase or the deletion of a runtime source does.
+//!    The exception is a [covered](super::cover) refusal during a start.
 //! 2. Each failure has a higher serial number than all earlier failures and dismissals. A dismissal names a number, so it can
 //!    be applied again after a restart, and does not depend on the clock.
 //! 3. Anyone can send a plausible request. Beyond the limits below, a request only raises a count.
@@ -15,7 +16,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::reasons::explain;
+use super::cover::{Cover, Evidence, RETRIED_BYTES, ROUTINE_MS};
+use super::reasons::{explain, is_of_node};
 use super::tally::{BURST_MS, Requests};
 use crate::model::erase::Erased;
 use crate::model::keys::meta::META_OWED;
@@ -60,6 +62,8 @@ pub(crate) struct Failed<'a> {
     pub(crate) event_id: Option<&'a str>,
     pub(crate) reason: &'static str,
     pub(crate) at_ms: u64,
+    /// The length of the body, if it is known.
+    pub(crate) bytes: Option<u64>,
 }
 
 /// Some requests. The serial number and the reason are those of the latest.
@@ -70,6 +74,8 @@ pub(crate) struct Count {
     pub(crate) last_ms: u64,
     pub(crate) serial: u64,
     pub(crate) reason: Cow<'static, str>,
+    #[serde(default, skip_serializing_if = "Cover::is_zero")]
+    pub(crate) cover: Cover,
 }
 
 impl Count {
@@ -77,11 +83,31 @@ impl Count {
         self.count == 0
     }
 
+    pub(crate) const fn uncovered(&self) -> u64 {
+        self.count.saturating_sub(self.cover.count())
+    }
+
+    fn limit(&mut self, most: u64) {
+        self.cover.remove(self.count.saturating_sub(most));
+        self.count = self.count.min(most);
+    }
+
+    /// Returns the new count, if the evidence changes it.
+    fn checked(&self, evidence: &Evidence<'_>) -> Option<Self> {
+        let cover = self.cover.checked(evidence);
+        let is_routine = cover.proven >= self.count.max(1) && self.reason == "node_starting";
+        if is_routine && evidence.now_ms.abs_diff(self.last_ms) > ROUTINE_MS {
+            return Some(Self::default());
+        }
+        (cover != self.cover).then(|| Self { cover, ..self.clone() })
+    }
+
     pub(crate) fn add(&mut self, other: &Self) {
         if self.is_zero() {
             self.clone_from(other);
         } else if !other.is_zero() {
             self.count = self.count.saturating_add(other.count);
+            self.cover.add(&other.cover);
             self.first_ms = self.first_ms.min(other.first_ms);
             self.last_ms = self.last_ms.max(other.last_ms);
             if other.serial > self.serial {
@@ -136,16 +162,17 @@ impl Debt {
         sum
     }
 
-    /// Counts the hooks that are older than the target. Those without an id may have come again, so they count only while
+    /// Counts the uncovered hooks that are older than the target. Those without an id may have come again, so they count only while
     /// their refusals go on.
     pub(crate) fn overdue(&self, now_ms: u64, target_ms: u64) -> u64 {
         let is_old = |at_ms: u64| now_ms.abs_diff(at_ms) >= target_ms;
-        let is_lasting = self.run.count >= RUN && is_old(self.run.first_ms);
+        let is_lasting = self.run.uncovered() >= RUN && is_old(self.run.first_ms);
         let ongoing = Some(&self.anonymous)
-            .filter(|it| (is_lasting || it.count >= MANY) && !is_old(it.last_ms));
+            .filter(|_| self.run.is_zero() || self.run.uncovered() > 0)
+            .filter(|it| (is_lasting || it.uncovered() >= MANY) && !is_old(it.last_ms));
         let all = self.ids.values().chain([&self.unlisted]).chain(ongoing);
         let old = all.filter(|it| is_old(it.first_ms));
-        old.fold(0, |sum, it| sum.saturating_add(it.count))
+        old.fold(0, |sum, it| sum.saturating_add(it.uncovered()))
     }
 
     fn add_anonymous(&mut self, hook: &Count) {
@@ -212,6 +239,10 @@ pub(crate) struct Debts {
     serial: u64,
     /// Until the rows have been read, none is written.
     pub(super) is_loaded: bool,
+    /// The time of the last evidence. `None` without peers.
+    checked_ms: Option<u64>,
+    /// The time of the last refusal for a failure of the running node, until the actor `peers` takes it.
+    pub(crate) last_unavailable_ms: Option<u64>,
 }
 
 /// Returns the keys of a source's debts.
@@ -241,7 +272,7 @@ impl Debts {
     }
 
     pub(crate) fn add(&mut self, (source_id, path): (&str, &str), request: Failed<'_>) {
-        let Failed { failure, tenant, event_id, reason, at_ms } = request;
+        let Failed { failure, tenant, event_id, reason, at_ms, bytes } = request;
         let mut debtor = (source_id.to_owned(), path.to_owned());
         if !path.is_empty()
             && !self.all.contains_key(&debtor)
@@ -255,7 +286,22 @@ impl Debts {
         // A hook counts once, at the place of its last failure, which may be the quarantine.
         let first_ms = key.as_ref().and_then(|key| self.take(source_id, key)).unwrap_or(at_ms);
         let (serial, has_room) = (self.next_serial(at_ms), self.ids < MAX_IDS_OF_NODE);
-        let one = Count { count: 1, first_ms, last_ms: at_ms, serial, reason: reason.into() };
+        let mut cover = Cover::default();
+        if let Some(checked_ms) = self.checked_ms
+            && failure == Failure::Refused
+            && is_of_node(reason)
+        {
+            if reason != "node_starting" {
+                self.last_unavailable_ms = Some(at_ms);
+            }
+            if bytes.is_some_and(|it| it <= RETRIED_BYTES) {
+                cover = Cover::pending((at_ms, at_ms));
+                // A refusal during a start is counted late, and still gets the full wait.
+                cover.since_ms = at_ms.max(checked_ms);
+            }
+        }
+        let one =
+            Count { count: 1, first_ms, last_ms: at_ms, serial, reason: reason.into(), cover };
         self.change(debtor, |debt| {
             if debt.tenant != tenant {
                 debt.tenant = if debt.is_empty() { tenant.to_owned() } else { String::new() };
@@ -270,6 +316,23 @@ impl Debts {
                 None => debt.add_anonymous(&one),
             }
         });
+    }
+
+    /// Applies the evidence to the pending refusals.
+    pub(crate) fn check_cover(&mut self, has_peers: bool, evidence: &Evidence<'_>) {
+        self.checked_ms = has_peers.then_some(evidence.now_ms);
+        let found = self.all.iter().filter(|(_, debt)| {
+            let counts = debt.series.iter().chain([&debt.unlisted, &debt.anonymous, &debt.run]);
+            counts.chain(debt.ids.values()).any(|it| it.checked(evidence).is_some())
+        });
+        let check = |it: &mut Count| it.checked(evidence).into_iter().for_each(|new| *it = new);
+        for debtor in found.map(|(debtor, _)| debtor.clone()).collect::<Vec<_>>() {
+            self.change(debtor, |debt| {
+                debt.counts().for_each(check);
+                debt.ids.values_mut().chain([&mut debt.run]).for_each(check);
+                debt.ids.retain(|_, it| !it.is_zero());
+            });
+        }
     }
 
     /// Removes an id, and returns the time of its first refusal.
@@ -342,7 +405,7 @@ impl Debts {
             let refused = debt.series[Failure::Refused as usize].clone();
             debt.ids.retain(|_, it| it.serial > through);
             // At most this many requests are later.
-            debt.counts().for_each(|it| it.count = it.count.min(it.serial.saturating_sub(through)));
+            debt.counts().for_each(|it| it.limit(it.serial.saturating_sub(through)));
             // The source still accepts nothing, so its next refusal is critical.
             if !is_path {
                 debt.series[Failure::Refused as usize] = refused;
@@ -369,7 +432,7 @@ impl Debts {
             self.change(debtor, |debt| {
                 let tenant = debt.tenant.clone();
                 debt.ids.retain(|key, it| !covers(key, it));
-                debt.counts().filter(|it| covers(&tenant, it)).for_each(|it| it.count = 0);
+                debt.counts().filter(|it| covers(&tenant, it)).for_each(|it| it.limit(0));
             });
         }
     }
@@ -389,7 +452,8 @@ impl Debts {
         let bursts = [old.hooks, old.doubtful].into_iter().filter_map(|it| it.current(last.at));
         let first_ms = bursts.fold(last.at, |min, it| min.min(it.first_ms));
         let (serial, last_ms) = (self.next_serial(now_ms), last.at);
-        let of = |count| Count { count, first_ms, last_ms, serial, reason: last.reason.clone() };
+        let (reason, cover) = (&last.reason, Cover::default());
+        let of = |count| Count { count, first_ms, last_ms, serial, reason: reason.clone(), cover };
         let failure = match (is_quarantined, is_unsigned) {
             (true, _) => Failure::Quarantined,
             (false, true) => Failure::Implausible,
@@ -449,7 +513,14 @@ mod tests {
     use super::*;
 
     fn refused<'a>(tenant: &'a str, event_id: Option<&'a str>, at_ms: u64) -> Failed<'a> {
-        Failed { failure: Failure::Refused, tenant, event_id, reason: "overload", at_ms }
+        Failed {
+            failure: Failure::Refused,
+            tenant,
+            event_id,
+            reason: "overload",
+            at_ms,
+            bytes: None,
+        }
     }
 
     fn owed(debts: &Debts) -> u64 {
@@ -488,6 +559,24 @@ mod tests {
         assert_eq!(owed(&debts), 1);
         assert!(debts.accept("a", "u", Some("1")));
         assert!(debts.take_changes(false).iter().all(|(_, value)| value.is_none()));
+    }
+
+    #[test]
+    fn only_a_refusal_that_a_retry_can_repair_waits_for_cover() {
+        for (reason, bytes, expected) in [
+            ("overload", Some(RETRIED_BYTES), (1, Some(5))),
+            ("overload", Some(RETRIED_BYTES + 1), (0, Some(5))),
+            ("overload", None, (0, Some(5))),
+            ("node_starting", Some(2), (1, None)),
+            ("keys_unavailable", Some(2), (0, None)),
+        ] {
+            let (mut debts, evidence) = (loaded(), Evidence { now_ms: 99, ..Evidence::default() });
+            debts.check_cover(true, &evidence);
+            debts.add(("a", ""), Failed { reason, bytes, ..refused("t", None, 5) });
+            debts.check_cover(true, &evidence);
+            let pending = debts.all[&of_source("a").start].owed().cover.pending;
+            assert_eq!((pending, debts.last_unavailable_ms), expected, "{reason} {bytes:?}");
+        }
     }
 
     #[test]

@@ -1,5 +1,12 @@
 //! The reasons for rejecting or quarantining a request, in words for people.
 
+/// Whether the reason is a 503 or a closed connection, which a load balancer can retry on another node. A provider's
+/// keys are usually unavailable to all nodes.
+pub(crate) fn is_of_node(reason: &str) -> bool {
+    let of_store = ["store_unavailable", "intake_unavailable", "intake_pending", "unknown"];
+    of_store.contains(&reason) || matches!(reason, "overload" | "node_starting" | "dlq_full")
+}
+
 /// Returns a clause without a full stop. An unknown reason is returned as it is.
 pub(crate) fn explain(reason: &str) -> &str {
     // The quarantine stores a reason as a term, such as `:no_match`.

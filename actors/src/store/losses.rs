@@ -28,6 +28,9 @@ pub(crate) const UNVERIFIED: &str = "quarantine_expired";
 pub(crate) const ABANDONED: &str = "catch_up_abandoned";
 pub(crate) const UNLISTED: &str = "catch_up_gap";
 
+/// Counts replaced volumes that had hooks which no backup or log has.
+pub(crate) const ONLY_LOCAL: &str = "restore_needs_resend";
+
 /// The kind under which releases up to 0.3.0 dismissed dead letters.
 pub(crate) const DEAD: &str = "dead_letters";
 

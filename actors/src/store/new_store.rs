@@ -23,7 +23,7 @@ const SHOWN_FOR_MS: u64 = 7 * DAY_MS;
 #[serde(default)]
 pub(crate) struct NewStore {
     v: u32,
-    created_at_ms: u64,
+    pub(crate) created_at_ms: u64,
     /// The places that had no backup.
     searched: Vec<String>,
     /// The first few prefixes next to the node's that another node has used.

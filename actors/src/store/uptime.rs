@@ -12,6 +12,7 @@ use tracing::warn;
 
 use crate::model::units::millis;
 use crate::ports::{Engine, KvError};
+use crate::sources::cover::{Cover, Evidence};
 
 const VERSION: u32 = 1;
 const FILE_BYTES: usize = 4_096;
@@ -38,6 +39,19 @@ pub(crate) struct Outage {
     pub(crate) to_ms: u64,
     pub(crate) check: String,
     pub(crate) reason: String,
+    /// `None` on a node without peers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cover: Option<Cover>,
+}
+
+impl Outage {
+    fn new(from_ms: u64, to_ms: u64, (check, reason): (&str, &str)) -> Self {
+        Self { from_ms, to_ms, check: check.to_owned(), reason: reason.to_owned(), cover: None }
+    }
+
+    pub(crate) fn is_covered(&self) -> bool {
+        self.cover.is_some_and(|it| it.proven > 0)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,10 +88,9 @@ impl Uptime {
         // The store's seal cannot show a crash, because a boot may have opened and closed the store already.
         if uptime.life == Life::Running {
             uptime.crashes = uptime.crashes.saturating_add(1);
-            let (from_ms, check, reason) =
-                (uptime.alive_ms.min(now_ms), "process".to_owned(), "crashed".to_owned());
+            let from_ms = uptime.alive_ms.min(now_ms);
             if now_ms - from_ms > SHORT_MS || uptime.crashes >= CRASH_LOOP {
-                uptime.push(Outage { from_ms, to_ms: now_ms, check, reason });
+                uptime.push(Outage::new(from_ms, now_ms, ("process", "crashed")));
             }
         } else {
             uptime.crashes = 0;
@@ -96,10 +109,9 @@ impl Uptime {
             (outage.from_ms, outage.to_ms) =
                 (now_ms.saturating_sub(millis(since.elapsed())), now_ms);
         }
-        let Some((check, reason)) = failure else { return self.end_unready() };
+        let Some(failure) = failure else { return self.end_unready() };
         if self.unready.is_none() {
-            let (check, reason) = (check.to_owned(), reason.to_owned());
-            self.unready = Some(Outage { from_ms: now_ms, to_ms: now_ms, check, reason });
+            self.unready = Some(Outage::new(now_ms, now_ms, failure));
             self.unready_since = Some(Instant::now());
         }
     }
@@ -108,9 +120,15 @@ impl Uptime {
     pub(crate) fn woken(&mut self, late: Duration, now_ms: u64) -> &mut Self {
         if millis(late) > SHORT_MS && self.unready.is_none() {
             let (from_ms, to_ms) = (now_ms.saturating_sub(millis(late)), now_ms);
-            self.push(Outage { from_ms, to_ms, check: "process".into(), reason: "frozen".into() });
+            self.push(Outage::new(from_ms, to_ms, ("process", "frozen")));
         }
         self
+    }
+
+    pub(crate) fn check_cover(&mut self, evidence: &Evidence<'_>) {
+        for Outage { from_ms, to_ms, cover, .. } in &mut self.periods {
+            *cover = Some(cover.unwrap_or(Cover::pending((*from_ms, *to_ms))).checked(evidence));
+        }
     }
 
     pub(crate) fn stop(&mut self, is_requested: bool) {
@@ -118,7 +136,7 @@ impl Uptime {
         self.life = if has_failed { Life::Running } else { Life::Stopped };
     }
 
-    fn has_run_for(&self, time: Duration) -> bool {
+    pub(crate) fn has_run_for(&self, time: Duration) -> bool {
         self.started.is_some_and(|at| at.elapsed() >= time)
     }
 
@@ -132,7 +150,10 @@ impl Uptime {
         self.periods.push(outage);
         if self.periods.len() > MAX_PERIODS {
             let oldest = self.periods.remove(0);
-            self.periods[0].from_ms = self.periods[0].from_ms.min(oldest.from_ms);
+            let next = &mut self.periods[0];
+            if !oldest.is_covered() {
+                (next.from_ms, next.cover) = (next.from_ms.min(oldest.from_ms), None);
+            }
         }
     }
 
@@ -199,6 +220,18 @@ mod tests {
         assert_eq!(uptime.encode().trim_ascii(), golden.trim_ascii());
         let restarted = Uptime::start(golden, 99_000);
         assert_eq!(periods(&restarted), [(1_000, 20_000), (29_000, 40_000), (40_000, 99_000)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_verdicts_survive_restarts_and_hide_no_uncovered_period() {
+        let (mut uptime, first_ms) = (Uptime::default(), 1_700_000_000_000);
+        for now_ms in (first_ms..).step_by(20_000).take(2 * MAX_PERIODS) {
+            uptime = Uptime::start(&uptime.encode(), now_ms);
+            let ready = &[((now_ms - 20_000).max(first_ms + 1), now_ms + 1)];
+            uptime.check_cover(&Evidence { ready, now_ms, ..Evidence::default() });
+        }
+        let uncovered = uptime.periods.iter().filter(|it| !it.is_covered()).map(|it| it.from_ms);
+        assert_eq!((uncovered.collect(), uptime.encode().len()), (vec![first_ms], FILE_BYTES));
     }
 
     #[tokio::test(start_paused = true)]

@@ -25,6 +25,7 @@ impl Tree {
             clock: Arc::clone(&ports.clock),
             store: handles.store.clone(),
             sources: handles.sources.table().clone(),
+            fleet: handles.fleet.clone(),
             is_ready: is_ready(Admin::new(handles.clone(), settings.clone(), "")),
             handle: handles.catch_up.clone(),
         };

@@ -3,10 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::{Front, Tree};
+use crate::admin::Admin;
 use crate::direct::{Direct, DirectArgs};
 use crate::edge::keys::{KeyFetcher, KeysArgs};
 use crate::health::monitor::Monitor;
+use crate::peers::{Exchange, Peers, STOP_WAIT};
 use crate::queue::batcher::{Batcher, BatcherArgs};
 use crate::supervision::{
     Backoff, ChildSpec, Exhausted, Intensity, Shutdown, Slot, Strategy, SupervisorArgs,
@@ -28,7 +32,8 @@ impl Tree {
     /// Independent of `core`, so that the listeners can return 503 while it is down.
     pub(super) fn front(&self) -> SupervisorArgs {
         let Front { before, after } = (self.front)(&self.handles);
-        let before = self.monitor().into_iter().chain(before).chain(self.key_fetcher());
+        let before =
+            self.monitor().into_iter().chain(self.peers()).chain(before).chain(self.key_fetcher());
         let batchers = self.handles.batchers.iter().enumerate();
         let batchers = batchers.map(|(ix, _)| self.batcher(ix));
         self.supervisor(
@@ -60,6 +65,16 @@ impl Tree {
         let make = move || (Monitor, args.clone());
         let is_monitored = self.options.health.is_monitored && !self.options.is_draining;
         is_monitored.then(|| ChildSpec::new("health", STOP_MONITOR, &Slot::default(), make))
+    }
+
+    fn peers(&self) -> Option<ChildSpec> {
+        let setup = self.options.fleet.clone().filter(|_| !self.options.is_draining)?;
+        let admin = Admin::new(self.handles.clone(), self.settings.clone(), "");
+        let (backups, started) = (self.options.backup.clone()?, Instant::now());
+        let args = (Exchange { admin, backups, started }, setup);
+        let (stop, slot) =
+            (Shutdown::Stop(2 * STOP_WAIT + Duration::from_secs(1)), &self.handles.fleet.slot);
+        Some(ChildSpec::new("peers", stop, slot, move || (Peers, args.clone())))
     }
 
     fn key_fetcher(&self) -> Option<ChildSpec> {

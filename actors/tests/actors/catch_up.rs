@@ -19,7 +19,7 @@ use ankusa_actors::sources::{Source, Sources};
 use async_trait::async_trait;
 use serde_json::{Value, from_value, json};
 
-use crate::common::{Bench, EPOCH_MS, HTTP, open_source, secs};
+use crate::common::{Bench, EPOCH_MS, HTTP, open_source, secs, secs_with_peer};
 
 const HOUR_MS: u64 = 3_600_000;
 const PAGE: usize = 2;
@@ -117,7 +117,7 @@ impl GitHubApi for GitHub {
 
 fn source(id: &str, node_id: &str) -> Source {
     let mut source = open_source(id, "acme", &[HTTP]);
-    let spec = json!({"hook": "orgs/acme/hooks/1", "token": "t", "node_id": node_id});
+    let spec = json!({"hook": "orgs/acme/hooks/1", "token": "t", "node_id": Some(node_id).filter(|it| !it.is_empty())});
     source.answers.catch_up = Some(Arc::new(from_value(spec).unwrap()));
     source
 }
@@ -670,4 +670,89 @@ async fn only_the_named_node_polls_and_a_removed_source_leaves_no_row() {
     admin.reconfigure(&Sources::default(), &bench.settings.rate_limits);
     secs(5).await;
     assert_eq!((rows(), admin.catch_up_status().len()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_and_redeliveries_take_turns_when_a_listing_is_always_due() {
+    let (mut bench, github) = setup();
+    bench.sources = Arc::new((0..30).map(|it| source(&format!("s{it}"), "here")).collect());
+    github.log().outcome = None;
+    github.send_hooks(&[("x", 502), ("y", 502)]);
+    let _node = bench.start().await;
+    secs(100).await;
+    let log = github.log();
+    assert!(log.requests.len().abs_diff(2 * log.redelivered.len()) <= 1, "{:?}", log.redelivered);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_node_of_a_fleet_polls_unless_the_peers_may_lack_the_source() {
+    for (id, named, peer, polls) in [
+        ("src", "", "a", false),
+        ("src", "", "z", true),
+        ("acme.src", "", "a", true),
+        ("src", "here", "a", true),
+        ("src", "z", "z", false),
+        ("src", "gone", "a", false),
+        ("src", "gone", "z", true),
+    ] {
+        let (mut bench, github) = setup();
+        bench.sources = Arc::new([source(id, named)].into_iter().collect());
+        let node = bench.start().await;
+        secs_with_peer(70, (&bench, &node), peer, true).await;
+        github.send_hooks(&[("a", 502)]);
+        secs_with_peer(NEXT_LISTING_S, (&bench, &node), peer, true).await;
+        assert_eq!(github.redelivered() == "a", polls, "{id} {named} {peer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stand_in_finishes_its_hooks_and_reports_a_gap_only_if_no_node_has_polled() {
+    let (mut bench, github) = setup();
+    bench.sources = Arc::new([source("src", "peer")].into_iter().collect());
+    let node = bench.start().await;
+    let after = async |seconds, is_peer_ready| {
+        secs_with_peer(seconds, (&bench, &node), "peer", is_peer_ready).await;
+        let CatchUpStatus { state, missing, gap_to_at, .. } = status(&bench, &node);
+        (state == CatchUpActivity::Ok, missing, gap_to_at.is_some())
+    };
+    let skip_hours = |hours| {
+        github.skip_hours(hours);
+        bench.clock.step_ms(hours * 3_600_000);
+    };
+    github.log().outcome = None;
+    github.send_hooks(&[("before", 502)]);
+    skip_hours(30);
+    assert_eq!(after(70, true).await, (false, 0, false));
+    assert_eq!(after(10, false).await, (true, 1, false));
+    github.send_hooks(&[("of_peer", 502)]);
+    assert_eq!(after(60, true).await, (true, 2, false));
+    github.record("of_peer", 201, true);
+    github.log().outcome = Some(201);
+    assert_eq!(after(3 * NEXT_LISTING_S, true).await, (false, 0, false));
+    assert_eq!(github.redelivered(), "before before");
+    for has_peer_polled in [true, false] {
+        after(5, true).await;
+        skip_hours(100);
+        after(5, has_peer_polled).await;
+        assert_eq!(after(20, false).await, (true, 0, !has_peer_polled));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_off_duty_node_lists_rarely_and_requests_hooks_once_its_peer_recovers_none() {
+    let (mut bench, github) = setup();
+    bench.sources = Arc::new([source("src", "")].into_iter().collect());
+    let node = bench.start().await;
+    let after = async |seconds| {
+        secs_with_peer(seconds, (&bench, &node), "a", true).await;
+        github.redelivered()
+    };
+    after(700).await;
+    assert_eq!(github.log().requests.len(), 1);
+    github.send_hooks(&[("x", 502), ("y", 502), ("z", 502)]);
+    assert_eq!(after(700).await, "");
+    github.record("x", 201, true);
+    assert_eq!(after(300).await, "");
+    assert_eq!(after(2 * NEXT_LISTING_S).await, "y z");
+    assert_eq!(status(&bench, &node).state, CatchUpActivity::OtherNode);
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ankusa_actors::admin::Admin;
 use ankusa_actors::edge::{ConnectionFailure, RequestHead};
 use ankusa_actors::model::dedupe::DedupeSpec;
+use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::source::OnVerifyFailure::{self, Quarantine, Reject};
 use ankusa_actors::model::verify::VerifySpec;
 use ankusa_actors::node::Node;
@@ -13,7 +14,7 @@ use ankusa_actors::ports::sim::SimOp;
 use ankusa_actors::sources::Source;
 use serde_json::{from_value, json};
 
-use crate::common::{Bench, HTTP, attention, open_source, secs};
+use crate::common::{Bench, HTTP, attention, open_source, secs, secs_with_peer};
 
 type Header = (&'static str, &'static str);
 
@@ -44,20 +45,31 @@ impl Site {
     async fn post(&self, path: &str, headers: &[Header]) -> u16 {
         let (method, path, remote) = ("POST".into(), path.into(), Some([192, 0, 2, 1].into()));
         let headers = headers.iter().map(|it| (it.0.into(), it.1.into())).collect();
-        let (query, content_length, peer) = Default::default();
+        let (query, content_length, peer) = (None, Some(2), None);
         let head = RequestHead { method, path, query, headers, content_length, remote, peer };
         let ingest = &self.0.handles().ingest;
         let answer = match ingest.admit(&head) {
             Ok(admitted) => ingest.accept(admitted, head, "{}".into()).await,
             Err(answer) => answer,
         };
-        answer.status().unwrap()
+        answer.status().unwrap_or(0)
     }
 
     /// Returns the hooks and the step of the item with this id.
     async fn item(&self, id: &str) -> Option<(u64, String)> {
         let admin = Admin::new(self.0.handles().clone(), self.1.settings.clone(), "test");
         attention(&admin).await.into_iter().find(|it| it.id == id).map(|it| (it.hooks, it.next))
+    }
+
+    /// Waits with a peer, and returns the critical ones of the kinds that it can cover.
+    async fn pages_after(&self, seconds: u64, is_peer_ready: bool) -> String {
+        secs_with_peer(seconds, (&self.1, &self.0), "peer", is_peer_ready).await;
+        let admin = Admin::new(self.0.handles().clone(), self.1.settings.clone(), "test");
+        let items =
+            attention(&admin).await.into_iter().filter(|it| it.severity.name() == "critical");
+        let kinds =
+            items.map(|it| it.kind).filter(|it| *it == "not_ready" || it.starts_with("source"));
+        kinds.collect::<Vec<_>>().join(" ")
     }
 
     async fn owed(&self, id: &str) -> u64 {
@@ -167,5 +179,56 @@ async fn a_frozen_process_was_unavailable() {
         tokio::time::advance(Duration::from_secs(frozen_s)).await;
         secs(31).await;
         assert_eq!(site.item("node_unavailable:uptime").await.is_some(), is_listed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_pages_only_without_a_ready_peer_and_the_verdict_survives_a_restart() {
+    let none = "source_accepting_none";
+    for (is_ready, during, after) in
+        [(true, "", ""), (false, "not_ready source_accepting_none", none)]
+    {
+        let site = Site::start("github", Reject).await;
+        site.pages_after(3, is_ready).await;
+        site.1.disk.fail_writes(FailureClass::NoSpace);
+        for headers in [&[SIGNED, ID][..], &[SIGNED], &[SIGNED]] {
+            assert!(matches!(site.post(URL, headers).await, 0 | 503));
+        }
+        assert_eq!(site.pages_after(1, is_ready).await, "");
+        assert_eq!(site.pages_after(70, is_ready).await, during);
+        assert!(site.item("not_ready").await.is_some());
+        site.1.disk.heal();
+        site.pages_after(120, is_ready).await;
+        assert!(site.item("node_unavailable:uptime").await.is_some());
+        site.pages_after(900, is_ready).await;
+        assert_eq!(site.item("node_unavailable:uptime").await.is_none(), is_ready);
+
+        let Site(node, mut bench) = site;
+        node.stop(Duration::from_secs(30)).await;
+        bench.options.health.critical_from = 1;
+        let site = Site(bench.start().await, bench);
+        assert_eq!(site.pages_after(70, false).await, after);
+        assert_eq!(site.owed("source_rejecting:a").await, if is_ready { 3 } else { 0 });
+        for _ in 0..3 {
+            site.post(URL, &[(SIGNED.0, "sha256=00")]).await;
+        }
+        assert_eq!(site.pages_after(70, true).await, none);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_covered_refusal_during_a_start_needs_no_dismissal() {
+    for (is_ready, ago_s, left) in [(true, 0, 0), (false, 0, 1), (true, 60, 1)] {
+        let site = Site::start("github", Reject).await;
+        site.post(URL, &[SIGNED]).await;
+        site.pages_after(3, is_ready).await;
+        let line = b"POST /webhooks/a HTTP/1.1";
+        let failure =
+            ConnectionFailure::Starting { ago: Duration::from_secs(ago_s), bytes: Some(2) };
+        site.0.handles().ingest.count_connection(failure, None, line);
+        for expected in [1, left] {
+            site.pages_after(500, is_ready).await;
+            assert_eq!(site.owed("path_rejecting:/webhooks/a").await, expected);
+        }
     }
 }

@@ -11,7 +11,7 @@ use ankusa_actors::model::source::{OnVerifyFailure, SourceSpec};
 use ankusa_actors::model::units::DAY_MS;
 use ankusa_actors::model::verify::{Resigner, Verifier, VerifyType};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::print;
 use crate::cli::recommended::{AS_PROVIDER, ON_VERIFY_FAILURE, PERMANENT_STATUSES, entry, section};
@@ -72,13 +72,17 @@ fn write_key(consequence: &str, name: &str, key: &str) -> String {
 }
 
 /// Exits 1 if hooks could be lost. `text` is the file, as far as it can be read again.
-pub(super) fn run(config: &Config, text: &str, json: bool) -> ExitCode {
+pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitCode {
     let mut findings = Findings::default();
     host(config, &mut findings);
+    directories(config, file, &mut findings);
     if config.has_store() && config.wal.kind != WalType::None {
         durability(config, &mut findings);
         stores(config, &mut findings);
         queue(config, &mut findings);
+        if config.has_role(Role::Edge) && is_one_of_several(config, text) {
+            several_nodes(config, &mut findings);
+        }
         findings.advice(
             config.critical_from.is_none(),
             "health.critical_from",
@@ -144,6 +148,17 @@ fn host(config: &Config, findings: &mut Findings) {
     }
 }
 
+fn directories(config: &Config, file: &Path, findings: &mut Findings) {
+    if let Some(text) = super::sandbox::problem(config, file) {
+        // A node that has run may use another unit. If its writes fail, its status reports that.
+        let has_run = config.instance_dir().join("store/CURRENT").exists();
+        findings.add(true, if has_run { Level::Advice } else { Level::Loss }, "host", text);
+    }
+    for text in super::file_access::of_backups(config) {
+        findings.advice(true, "storage", text);
+    }
+}
+
 fn durability(config: &Config, findings: &mut Findings) {
     let backup = &config.backup;
     let text = write("a lost volume loses every undelivered hook", "backup");
@@ -201,6 +216,37 @@ fn durability(config: &Config, findings: &mut Findings) {
                 write_key(consequence, "backup", key),
             );
         }
+    }
+}
+
+/// Whether the configuration is evidently meant for more than one node. `text` is the file.
+fn is_one_of_several(config: &Config, text: &str) -> bool {
+    let file: Value = serde_saphyr::from_str(text).unwrap_or_default();
+    let names = [&file["intake"]["node_id"], &file["storage"]["key_prefix"]];
+    config.has_peers
+        || names.iter().any(|name| name.as_str().is_some_and(|it| it.contains("${")))
+        || config.source_store.kind == SourceStoreType::Redis
+        || config.sources.values().flat_map(|it| &it.catch_up).any(|it| it.node_id.is_some())
+}
+
+fn several_nodes(config: &Config, findings: &mut Findings) {
+    findings.advice(
+        !config.has_peers,
+        "intake.peers",
+        "with several nodes, no other node delivers the hooks of a lost or removed node; under intake, write peers: true",
+    );
+    findings.advice(
+        config.shutdown.lame_duck_ms == 0,
+        "shutdown.lame_duck_ms",
+        "a stopping node closes its port before a load balancer notices; under shutdown, write lame_duck_ms: 5s",
+    );
+    for (id, source) in config.sources.iter().filter(|(_, source)| source.enabled) {
+        findings.advice(
+            source.dedupe.is_none(),
+            &child(&child("sources", id), "dedupe"),
+            "a hook that a load balancer retries on another node can reach the worker twice, with different idempotency keys; \
+             name the event's id, or write dedupe: {json: \".\"} if no two events have the same body",
+        );
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::admin::FleetReport;
 use ankusa_actors::health::{Incident, Severity, quoted};
 use clap::{Args, Subcommand};
 use console::{Color, Term, measure_text_width};
@@ -69,6 +70,7 @@ struct List {
     /// 0.3.0 and earlier have none.
     incidents: Option<Vec<Incident>>,
     unchecked: Vec<String>,
+    fleet: Option<FleetReport>,
 }
 
 #[derive(Deserialize)]
@@ -84,8 +86,8 @@ struct Item {
 impl From<Item> for Incident {
     fn from(Item { severity, title, detail, id, dismissible }: Item) -> Self {
         let (effects, dismiss) = (vec![detail], Vec::from_iter(id.filter(|_| dismissible)));
-        let (thing, next, view, items) = Default::default();
-        Self { severity, thing, title, effects, next, view, items, dismiss }
+        let (thing, next, view, items, all_kinds) = Default::default();
+        Self { severity, thing, title, effects, next, view, items, dismiss, all_kinds }
     }
 }
 
@@ -95,10 +97,12 @@ impl List {
     }
 }
 
-/// Whether the list is complete, and has no critical item.
+/// Whether the list is complete, and has nothing critical. Peers count, so that the nodes can share one heartbeat.
 pub(super) fn passes(list: &Value) -> bool {
-    let List { items, unchecked, .. } = List::read(list);
-    unchecked.is_empty() && items.iter().all(|item| item.severity != Severity::Critical)
+    let List { items, unchecked, fleet, .. } = List::read(list);
+    let of_fleet = fleet.iter().flat_map(|it| &it.incidents).map(|it| it.severity);
+    let mut severities = items.iter().map(|it| it.severity).chain(of_fleet);
+    unchecked.is_empty() && severities.all(|it| it != Severity::Critical)
 }
 
 /// Prints a text that may have a list, with its severities in colour.
@@ -112,18 +116,39 @@ pub(super) fn print(text: &str) -> ExitCode {
 
 /// Formats several lists as one, critical entries first. Each list comes with the prefix of its titles.
 pub(super) fn text<'a>(lists: impl IntoIterator<Item = (String, &'a Value)>) -> String {
-    let width = Term::stdout().size_checked().map_or(usize::MAX, |(_, columns)| columns.into());
-    text_for(lists, width)
+    text_for(lists, width())
+}
+
+pub(super) fn width() -> usize {
+    Term::stdout().size_checked().map_or(usize::MAX, |(_, columns)| columns.into())
+}
+
+/// Formats a text with a label in its margin.
+pub(super) fn line(label: &str, text: &str, width: usize) -> String {
+    let text = wrapped(&cell(&text.into()), width.saturating_sub(INDENT.len()));
+    format!("  {label:<9}  {text}\n")
+}
+
+/// Returns the fleets of the nodes that sent these lists, each once.
+pub(super) fn fleets<'a>(lists: impl IntoIterator<Item = &'a Value>) -> Vec<FleetReport> {
+    FleetReport::merge(lists.into_iter().filter_map(|list| List::read(list).fleet))
 }
 
 fn text_for<'a>(lists: impl IntoIterator<Item = (String, &'a Value)>, width: usize) -> String {
-    let line = |label: &str, text: &str| {
-        let text = wrapped(&cell(&text.into()), width.saturating_sub(INDENT.len()));
-        format!("  {label:<9}  {text}\n")
-    };
+    let line = |label: &str, text: &str| line(label, text, width);
+    let mut lists: Vec<_> =
+        lists.into_iter().map(|(prefix, it)| (prefix, List::read(it))).collect();
+    for fleet in FleetReport::merge(lists.iter().filter_map(|it| it.1.fleet.clone())) {
+        let (incidents, unchecked) = (Some(fleet.incidents), Vec::from_iter(fleet.unchecked));
+        lists.push((String::new(), List { items: Vec::new(), incidents, unchecked, fleet: None }));
+    }
     let mut entries = Vec::new();
     for (prefix, list) in lists {
-        let List { items, incidents, mut unchecked } = List::read(list);
+        let List { items, mut incidents, mut unchecked, fleet } = list;
+        // The list of its fleet has the node's incidents.
+        if fleet.is_some_and(|it| it.nodes.iter().any(|node| node.is_self)) {
+            incidents = Some(Vec::new());
+        }
         unchecked.retain(|why| !items.iter().any(|item| item.detail.contains(why)));
         for it in incidents.unwrap_or_else(|| items.into_iter().map(Incident::from).collect()) {
             let rank = u8::from(it.severity != Severity::Critical);
@@ -170,6 +195,16 @@ fn wrapped(text: &str, width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_critical_incident_of_a_peer_fails_the_check() {
+        let with = |severity| {
+            let incident = json!({"severity": severity, "thing": "", "title": "", "effects": [], "next": "", "items": [], "dismiss": []});
+            let fleet = json!({"id": "", "nodes": [], "incidents": [incident], "unchecked": []});
+            passes(&json!({"items": [], "unchecked": [], "fleet": fleet}))
+        };
+        assert_eq!(["warning", "critical"].map(with), [true, false]);
+    }
 
     fn list(severity: &str, detail: &str, unchecked: &[&str]) -> Value {
         let item = json!({"severity": severity, "title": "Title", "detail": detail, "id": "a:/$b"});

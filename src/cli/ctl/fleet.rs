@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::admin::FleetReport;
 use futures_util::future::join_all;
 use hyper::Method;
 use serde_json::{Map, Value, json};
@@ -22,7 +23,7 @@ use super::render::{self, Shape};
 use super::replays::{self, ReplaysVerb};
 use super::status::{self, StatusArgs};
 use super::verbs::Verb;
-use super::{attention, chunked, count, jobs, search, usage};
+use super::{attention, chunked, count, jobs, peers, search, usage};
 
 /// The timeout of a hook lookup on one node, which may search the archive for two minutes.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(600);
@@ -228,7 +229,16 @@ impl<'a> Responses<'a> {
             Ok(result) => json!({"url": node.to_string(), "result": result}),
             Err(why) => json!({"url": node.to_string(), "error": why}),
         });
-        format!("{}\n", json!({"nodes": nodes.collect::<Vec<_>>()}))
+        let (mut all, fleets) = (json!({"nodes": nodes.collect::<Vec<_>>()}), self.fleets());
+        if !fleets.is_empty() {
+            all["fleets"] = json!(fleets);
+        }
+        format!("{all}\n")
+    }
+
+    /// Empty unless the responses are the statuses of nodes with peers.
+    fn fleets(&self) -> Vec<FleetReport> {
+        attention::fleets(self.results().map(|(_, it)| status::list(it)))
     }
 
     fn sections(&self) -> String {
@@ -247,7 +257,8 @@ impl<'a> Responses<'a> {
         let lists = self.results().map(|(node, it)| (format!("{node}: "), status::list(it)));
         let lists = lists.chain(unreachable.iter().map(|(prefix, it)| (prefix.clone(), it)));
         let sections = self.results().map(|(node, it)| heading(node) + &args.details(it));
-        attention::text(lists) + "\n" + &sections.collect::<Vec<_>>().join("\n")
+        let nodes = peers::summary(&self.fleets());
+        attention::text(lists) + "\n" + &nodes + &sections.collect::<Vec<_>>().join("\n")
     }
 
     /// Every node's rows under `key`, each with its node.

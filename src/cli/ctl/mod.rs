@@ -23,6 +23,7 @@ mod gaps;
 mod jobs;
 mod limits;
 mod named;
+mod peers;
 mod purge;
 mod remote;
 mod render;

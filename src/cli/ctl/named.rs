@@ -26,7 +26,7 @@ const TENANT_PAGES: usize = 100;
 
 const ACTIONS: &str = "archive.flush archive.prune archive.reconcile attention.dismiss backup.discard backup.request \
     backup.take_over blob.delete blob.put config.reload counters.repair deliveries.retry dlq.evict dlq.purge dlq.replay \
-    hook.redeliver instance.restore intake.gap intake.recover.allow_gap ip_rules.put node.crash node.stop quarantine.purge \
+    hook.redeliver instance.restore intake.gap intake.recover.allow_gap ip_rules.put node.crash node.stop peer.retire quarantine.purge \
     quarantine.retention queue.purge rate_limit.delete rate_limit.put replay.cancel replay.create replay.update route.create \
     route.delete route.update secrets.rewrap sinks.pause sinks.resume source.catch_up source.create source.delete \
     source.test_hook source.update store.reopen store.restore_report store.scrub tenant.delete tenant.erase";

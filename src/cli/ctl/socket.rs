@@ -5,15 +5,17 @@ use std::path::{Path, PathBuf};
 
 use tokio::net::UnixStream;
 
-use super::super::ConfigFile;
-use crate::config::{Config, Environment};
+use super::super::{ConfigFile, print_error};
+use crate::config::{Config, ConfigErrors, Environment};
+use crate::node::origin::{self, Origin};
 
 /// Returns the socket of the configured node. A file that the user named must exist, or a typo would select another node.
 /// Without the default file, the defaults and the environment apply, as they do for `ankusa demo`, unless `./ankusa.yml`
 /// names a socket that exists or they name none that does.
 pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, String> {
     let locate = |path: &Path| Config::locate_socket(path, &Environment::of_the_process());
-    let mut socket = locate(file.path());
+    let mut socket =
+        locate(file.path()).or_else(|errors| despite(errors, file).map(|node| node.socket));
     if file.lacks_default() && !socket.as_ref().is_ok_and(|path| path.exists()) {
         let of_defaults = locate(Path::new("/dev/null"));
         if !file.path().exists() || of_defaults.as_ref().is_ok_and(|path| path.exists()) {
@@ -23,6 +25,19 @@ pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, String> {
     socket.map_err(|errors| {
         format!("cannot determine the control socket's path; specify it with --socket\n{errors}")
     })
+}
+
+/// Returns the node that was started from a file that is now invalid, and prints the errors as a warning.
+pub(in crate::cli) fn despite(
+    errors: ConfigErrors,
+    file: &ConfigFile,
+) -> Result<Origin, ConfigErrors> {
+    let Some(node) = origin::find(file.path()) else { return Err(errors) };
+    let path = file.path().display();
+    print_error(format_args!(
+        "warning: cannot load {path}; using the node that was started from it\n{errors}"
+    ));
+    Ok(node)
 }
 
 pub(in crate::cli) async fn connect(path: &Path) -> Result<UnixStream, String> {

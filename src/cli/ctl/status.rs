@@ -11,7 +11,7 @@ use super::call::Call;
 use super::client::Client;
 use super::deliveries::sink_table;
 use super::render::{cell, field};
-use super::{facts, table};
+use super::{facts, peers, table};
 
 type Object = Map<String, Value>;
 
@@ -25,7 +25,7 @@ const SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
 pub(super) struct StatusArgs {
-    /// Exit 1 if an item is critical, or if a check could not run
+    /// Exit 1 if an item of the node or of a peer is critical, or if a check could not run
     #[arg(long)]
     check: bool,
     /// Also show the node's roles, store state, queue counters, backups and last restore
@@ -74,7 +74,8 @@ pub(super) async fn run(
     let text = if json {
         format!("{}\n", json!(status))
     } else {
-        attention::text([(String::new(), list(&status))]) + "\n" + &args.details(&status)
+        let nodes = peers::summary(&attention::fleets([list(&status)]));
+        attention::text([(String::new(), list(&status))]) + "\n" + &nodes + &args.details(&status)
     };
     Ok(args.exit_code([&status], attention::print(&text)))
 }

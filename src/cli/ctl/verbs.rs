@@ -22,6 +22,7 @@ use super::dlq::{self, DlqVerb};
 use super::export::{self, ExportArgs};
 use super::limits::{QuarantineVerb, RateLimitsVerb};
 use super::named::Named;
+use super::peers::{self, PeersArgs};
 use super::purge::{self, PurgeArgs};
 use super::render::Shape;
 use super::replays::{self, ReplaysVerb};
@@ -44,6 +45,8 @@ pub(super) enum Verb {
     Status(StatusArgs),
     /// Show what needs attention, or dismiss an item
     Attention(AttentionArgs),
+    /// List the nodes of the fleet, or retire a node. Requires intake.peers
+    Peers(PeersArgs),
     /// Show the supervision tree with states, restarts and last failures
     Tree,
     /// Show the readiness checks. Exits 0 if the node is ready
@@ -231,6 +234,7 @@ impl Verb {
             }
             Self::Status(args) => return status::run(client, args, json).await,
             Self::Attention(args) => return attention::run(client, args, json).await,
+            Self::Peers(args) => return peers::run(client, args, json).await,
             Self::Stop(args) => return stop::run(client, args, json).await,
             Self::RateLimits(verb) => return verb.run(client, json).await,
             Self::Quarantine(verb) => return verb.run(client, json).await,

@@ -29,6 +29,7 @@ pub(super) fn run(commit: Option<&str>) -> ExitCode {
             return ExitCode::from(EXIT_CONFIG);
         }
     };
+    super::node_user::switch_for_node(&config);
     telemetry::logs::start(&config.log);
     // Print this first: `node::start_with` returns only after the node has stopped.
     let _ = print(&instructions(

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::super::handover::Handover;
+use super::super::node_user;
 
 /// The data directory of the package and the image.
 const SYSTEM_DATA_DIR: &str = "/var/lib/ankusa";
@@ -79,7 +79,9 @@ impl Layout {
             "the data directory's path is too long for the control socket, so `ankusa ctl` works only in the \
              node's working directory; set control.socket to a short absolute path",
         );
-        let backed_up = self.store_dir.iter().any(|it| it.join("backup").exists()).then_some(
+        let of_peers = self.store_dir.iter().flat_map(fs::read_dir).flatten().flatten();
+        let mut prefixes = of_peers.map(|it| it.path()).chain(self.store_dir.clone());
+        let backed_up = prefixes.any(|it| it.join("backup").exists()).then_some(
             "the store already has backups, which the new backup-key cannot restore; to replace a host, use that host's \
              configuration and secrets instead",
         );
@@ -99,10 +101,10 @@ impl Layout {
         text: &str,
         check: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let handover = Handover::to_owner_of(&self.data_dir.join("default/store"));
         let missing = self.store_dir.as_deref().filter(|directory| !exists(directory));
         let new = [self.config.as_path(), &self.secrets_dir].into_iter().chain(missing);
-        let _handover = new.fold(handover, Handover::with_new);
+        let new: Vec<_> = new.map(Path::to_owned).collect();
+        node_user::switch(&self.data_dir.join("default/store"), None, &new);
         DirBuilder::new().mode(0o700).create(&self.secrets_dir)?;
         let created =
             self.create_secrets().and_then(|()| create_file(&self.config, text)).and_then(|()| {

@@ -4,9 +4,7 @@
 # The store. It must be on a persistent volume.
 node: {data_dir: @DATA_DIR@}
 @CONTROL@
-# Providers post to /webhooks/ID, through an HTTPS proxy on this host. For a proxy elsewhere, use the ip 0.0.0.0.
-http: {ip: 127.0.0.1, port: 4000, trusted_proxies: [127.0.0.1]}
-
+@HTTP@
 # Serves the console at /ui, /metrics and the admin API, on loopback.
 admin:
   port: 4002

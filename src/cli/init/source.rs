@@ -119,9 +119,9 @@ impl Source {
     }
 }
 
-/// Returns the names in each `"${NAME}"` of a text.
+/// Returns the names in each `"${NAME}` of a text.
 pub(super) fn variables(text: &str) -> impl Iterator<Item = &str> {
-    text.split("\"${").skip(1).filter_map(|rest| Some(rest.split_once("}\"")?.0))
+    text.split("\"${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0))
 }
 
 /// Returns a random value for a variable. The private key of a public one is discarded.

@@ -16,6 +16,16 @@ const STORE_FORMS: &str = "write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, https:/
 /// The keys that the query of a bucket's URL may set. None is a secret.
 const STORE_KEYS: [&str; 4] = ["auth", "endpoint", "path_style", "region"];
 
+/// The domains of object stores. A name in one of them is a server, although a bucket's name can have dots too.
+const SERVER_DOMAINS: [&str; 6] = [
+    ".amazonaws.com",
+    ".backblazeb2.com",
+    ".cloudflarestorage.com",
+    ".digitaloceanspaces.com",
+    ".googleapis.com",
+    ".wasabisys.com",
+];
+
 /// Names with these ends are private, also if they resolve only where the node runs.
 const PRIVATE_DOMAINS: [&str; 5] = [".home.arpa", ".internal", ".lan", ".local", ".svc"];
 
@@ -178,7 +188,35 @@ impl Store {
             keys.retain(|(known, _)| *known != key);
             keys.push((key, value));
         }
-        Ok(Self { kind, keys, prefix, directory: None })
+        let (store, name) = (Self { kind, keys, prefix, directory: None }, host.to_lowercase());
+        let is_server =
+            name.parse::<IpAddr>().is_ok() || SERVER_DOMAINS.iter().any(|end| name.ends_with(end));
+        store.endpoint_hint().filter(|_| is_server).map_or(Ok(store), Err)
+    }
+
+    /// Returns how to write the URL, if the bucket's name could be that of a host.
+    pub(super) fn endpoint_hint(&self) -> Option<String> {
+        let value = |name: &str| self.keys.iter().find(|(key, _)| key == name).map(|it| &it.1);
+        let name = value("bucket").filter(|it| it.contains('.') || *it == "localhost")?;
+        let host = name.to_lowercase();
+        let is_known = SERVER_DOMAINS.iter().any(|end| host.ends_with(end));
+        // A virtual host starts with the bucket's name.
+        let dot = [".s3.", ".s3-", ".storage.googleapis."].iter().find_map(|it| host.rfind(it));
+        let (bucket, server) = dot
+            .filter(|_| is_known)
+            .map_or(("BUCKET", name.as_str()), |at| (&host[..at], &host[at + 1..]));
+        let region = server
+            .strip_suffix(".amazonaws.com")
+            .and_then(|it| it.get("s3.".len()..)?.rsplit('.').next());
+        let region = region.map(|it| format!("&region={it}")).unwrap_or_default();
+        let url = match self.kind {
+            "s3" => format!("s3://{bucket}/PREFIX?endpoint=https://{server}{region}"),
+            "gcs" if host.ends_with(".googleapis.com") => format!("gs://{bucket}/PREFIX"),
+            _ => return None,
+        };
+        value("endpoint")
+            .is_none()
+            .then(|| format!("{name} is read as the bucket's name. For a server, write '{url}'"))
     }
 
     fn local(directory: PathBuf) -> Result<Self, String> {
@@ -190,6 +228,12 @@ impl Store {
     /// Returns the last part of the prefix, as far as it is a valid `intake.node_id`.
     pub(super) fn node_id(&self) -> Option<String> {
         self.prefix.last().map(|name| name.to_ascii_lowercase().chars().take(64).collect())
+    }
+
+    /// Appends a part to the prefix.
+    pub(super) fn below(mut self, part: &str) -> Self {
+        self.prefix.push(part.to_owned());
+        self
     }
 
     pub(super) fn section(&self) -> String {
@@ -220,6 +264,26 @@ mod tests {
         for url in ["worker:8080/hooks", "127.0.0.1", "https://a:b@worker", "https://w/?a=${B}"] {
             assert!(worker(url).is_err(), "{url}");
         }
+    }
+
+    #[test]
+    fn a_host_in_place_of_a_bucket_gets_the_form_with_an_endpoint() {
+        let hint = |rest: &str| Store::parse(&format!("s3://{rest}")).map(|it| it.endpoint_hint());
+        for host in ["s3.eu-west-1.amazonaws.com", "A.R2.CloudflareStorage.com", "192.0.2.1"] {
+            assert!(hint(host).unwrap_err().contains(&format!("?endpoint=https://{host}")));
+        }
+        for (url, meant) in [
+            (
+                "s3://a.b.s3.eu-west-1.amazonaws.com/p",
+                "'s3://a.b/PREFIX?endpoint=https://s3.eu-west-1.amazonaws.com&region=eu-west-1'",
+            ),
+            ("gs://storage.googleapis.com/hooks", "'gs://BUCKET/PREFIX'"),
+            ("gs://hooks.storage.googleapis.com", "'gs://hooks/PREFIX'"),
+        ] {
+            assert!(Store::parse(url).unwrap_err().ends_with(meant), "{url}");
+        }
+        assert!(hint("minio.example.com/hooks").unwrap().is_some());
+        assert_eq!([hint("hooks/a.b"), hint("a.b?endpoint=https://c")], [Ok(None), Ok(None)]);
     }
 
     #[test]

@@ -8,6 +8,23 @@ use ankusa_actors::model::input::decode_text;
 /// The maximum size of a configuration, source or route file, in bytes.
 const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 
+/// The text from which a configuration was parsed. It may contain secrets, and does not make two configurations differ.
+#[doc(hidden)]
+#[derive(Clone, Default, Eq)]
+pub struct Text(pub(crate) String);
+
+impl PartialEq for Text {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl std::fmt::Debug for Text {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Text")
+    }
+}
+
 /// Reads the YAML or JSON file at `path`. The error is a predicate whose subject is the file.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
     read_document(std::fs::File::open(path).map_err(|error| format!("cannot be read: {error}"))?)

@@ -27,7 +27,7 @@ use super::sections::health;
 use super::sections::{admin, claim_check, dispatch, intake, wal};
 use super::{
     ClientAuth, Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, Role,
-    SourceStoreType, key,
+    SourceStoreType, WalType, key,
 };
 use needs::Needs;
 use shape::{Origin, Shaper};
@@ -57,6 +57,8 @@ impl Config {
         let mut findings = Findings { errors: Vec::new(), warnings, unexpanded };
         overridden::warn(&file, environment, &mut findings);
         let mut config = Self::layered(file, environment, &mut findings)?;
+        // An offline command can work without the bucket, with `ANKUSA_WAL_TYPE=disk`.
+        config.has_peers &= needs == Needs::All || config.wal.kind == WalType::Dual;
         environment.warn_about_ignored(text, config.storage.store.block.as_str(), &mut findings);
         admin::add_environment_token(&mut config, text, environment, &mut findings)?;
         for (id, source) in &mut config.sources {
@@ -67,6 +69,7 @@ impl Config {
             shared_secrets::add_trimmed(LifecycleConfig::KEY, &mut source, &mut findings);
             lifecycle.sinks = source.sinks;
         }
+        config.text = file::Text(text.to_owned());
         config.credential_files = credential_files::select(&mut config, &references, environment);
         findings.warnings.extend(admin::scope_warnings(&config));
         Ok((config, findings.warnings))
@@ -112,8 +115,7 @@ impl Config {
         let max_elapsed_ms = dispatch::take_max_elapsed(&mut shaped);
         let [late_after_ms, critical_from] =
             ["late_after_ms", "critical_from"].map(|key| health::take(&mut shaped, key));
-        let accepts_without_log =
-            intake::take_when_down(&mut shaped).is_some_and(|it| it == "accept");
+        let [when_down, peers] = ["when_down", "peers"].map(|key| intake::take(&mut shaped, key));
         let intake_bucket = intake::take_bucket(&mut shaped).unwrap_or_default();
         let mut config = Self::deserialize(&shaped).map_err(|error| {
             // An unexpanded value that is invalid was omitted, and its key may be required.
@@ -129,8 +131,9 @@ impl Config {
         }
         config.http.max_body_bytes_is_set = limits_bodies;
         (config.retry_max_elapsed_ms, config.late_after_ms) = (max_elapsed_ms, late_after_ms);
-        config.critical_from = critical_from;
-        (config.intake_bucket, config.accepts_without_log) = (intake_bucket, accepts_without_log);
+        (config.critical_from, config.intake_bucket) = (critical_from, intake_bucket);
+        config.accepts_without_log = when_down.is_some_and(|it| it.as_str() == Some("accept"));
+        config.has_peers = peers.is_some_and(|it| it.to_bool() == Some(true));
         intake::add_bucket_defaults(&mut config, limits_publishes);
         // The default number of attempts would end the retries before their time limit.
         if max_elapsed_ms.is_some() && !limits_attempts {

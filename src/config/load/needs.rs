@@ -38,6 +38,8 @@ pub(crate) enum Needs {
     BucketLog,
     /// Everything that a node needs to move hooks without accepting any.
     Queue,
+    /// Everything that a client of the ingest port could need, which excludes the node's name.
+    Sending,
     All,
 }
 
@@ -53,6 +55,7 @@ impl Needs {
             Self::Intake => is_in(INTAKE),
             Self::BucketLog => is_in(INTAKE) || Self::Backups.covers(key),
             Self::Queue => !is_in(LISTENERS),
+            Self::Sending => !is_in(&["storage", "intake"]),
             Self::All => true,
         };
         // A mapping cannot be read without its type.

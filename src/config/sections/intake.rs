@@ -1,6 +1,6 @@
 //! Section `intake`: the node's id, and the intake log of `wal.type: dual`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ankusa_actors::intake::IntakeSettings;
@@ -144,6 +144,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("node_id", Kind::TextOrNull),
     ("type", Kind::Word(&["kafka", "bucket"])),
     ("when_down", Kind::Word(&["reject", "accept"])),
+    ("peers", Kind::Flag),
     ("bucket.interval_ms", Kind::Whole { min: 0, max: 5_000 }),
     ("bucket.keep_ms", over_zero(30 * MAX_MS)),
     ("fleet", Kind::Text),
@@ -270,6 +271,7 @@ impl Config {
         let roles = roles.map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
         let lines = [
             (self.wal.kind == WalType::Dual && self.intake_bucket.is_selected, "wal: {type: disk}"),
+            (self.has_peers && self.intake_bucket.is_selected, "intake: {peers: false}"),
             (is_shared && self.has_role(Role::Storage), &format!("node: {{roles: [{roles}]}}")),
             (is_shared && storage.probes(), "storage: {probe: false}"),
             (own.is_some_and(|own| own.probes()), "backup: {store: {probe: false}}"),
@@ -304,11 +306,11 @@ pub(in crate::config) fn rename_tls_flag(file: &mut Dict) {
     }
 }
 
-/// Removes `intake.when_down` from a valid tree, and returns it.
-pub(in crate::config) fn take_when_down(root: &mut Value) -> Option<String> {
+/// Removes a key of this section from a valid tree, and returns its value.
+pub(in crate::config) fn take(root: &mut Value, key: &str) -> Option<Value> {
     let Value::Dict(_, root) = root else { return None };
     let Value::Dict(_, intake) = root.get_mut("intake")? else { return None };
-    intake.remove("when_down")?.into_string()
+    intake.remove(key)
 }
 
 /// Removes `intake.bucket` and `intake.type: bucket` from a valid tree, and returns them.
@@ -369,11 +371,7 @@ fn check_bucket(config: &Config, errors: &mut Vec<ConfigError>) {
             interval_ms.to_string(),
         ));
     }
-    let store = config.backup.store.as_ref().unwrap_or(&config.storage.store);
-    if store
-        .local_root(&config.local_root())
-        .is_some_and(|root| root.starts_with(config.instance_dir()))
-    {
+    if has_backups_in(config, &config.instance_dir()) {
         let text = "bucket needs a backup store that outlives the node's volume; set storage or backup.store to a bucket, or to a directory on another volume";
         errors.push(ConfigError::at("intake.type", text));
     }
@@ -382,6 +380,29 @@ fn check_bucket(config: &Config, errors: &mut Vec<ConfigError>) {
         let got = intake.max_record_bytes.to_string();
         errors.push(ConfigError::must("intake.max_record_bytes", constraint, got));
     }
+}
+
+fn has_backups_in(config: &Config, directory: &Path) -> bool {
+    let store = config.backup.store.as_ref().unwrap_or(&config.storage.store);
+    store.local_root(&config.local_root()).is_some_and(|root| root.starts_with(directory))
+}
+
+/// Checks the requirements of `intake.peers`, except those that [`check`] has reported for dual mode.
+pub(super) fn check_peers(config: &Config, errors: &mut Vec<ConfigError>) {
+    let (backup, is_dual) = (&config.backup, config.wal.kind == WalType::Dual);
+    let store = if backup.store.is_some() { "backup.store" } else { "storage" };
+    #[rustfmt::skip]
+    let requirements = [
+        ("wal.type", is_dual, "must be dual with intake.peers: a peer reads a lost node's last hooks from the intake log"),
+        ("node.roles", config.has_role(Role::Dispatch), "must include dispatch with intake.peers: each node delivers the hooks of a lost peer"),
+        ("intake.node_id", is_dual || config.intake.node_id.is_some(), "is required with intake.peers: give each node its own name"),
+        ("backup.enabled", is_dual || backup.enabled, "must be true with intake.peers: a peer delivers from a lost node's latest backup"),
+        ("backup.signing_key", backup.signing_key.is_some(), "is required with intake.peers: nodes recognize each other by this key, so give all of them the same one"),
+        ("storage.key_prefix", !config.storage.key_prefix.is_empty(), "is required with intake.peers: nodes find each other under prefixes that differ only in their last part, such as node-a/ and node-b/"),
+        (store, !has_backups_in(config, &config.node.data_dir), "must be outside node.data_dir with intake.peers: use a bucket, or a directory that every node mounts"),
+    ];
+    let unmet = requirements.into_iter().filter(|(_, is_met, _)| config.has_peers && !is_met);
+    errors.extend(unmet.map(|(key, _, text)| ConfigError::at(key, text)));
 }
 
 pub(super) fn check_node_id(config: &Config, errors: &mut Vec<ConfigError>) {
@@ -394,13 +415,27 @@ pub(super) fn check_node_id(config: &Config, errors: &mut Vec<ConfigError>) {
     }
 }
 
+/// Returns a warning if the node's name is in the part of the prefix that peers must share. That can be a coincidence.
+fn unshared_parent(config: &Config) -> Option<String> {
+    let words = |text: &str| format!("/{}/", text.to_lowercase().replace(['-', '_', '.'], "/"));
+    let (parent, _) = config.storage.key_prefix.trim_end_matches('/').rsplit_once('/')?;
+    let name = config.intake.node_id.as_deref().filter(|_| config.has_peers)?;
+    words(parent).contains(&words(name)).then(|| {
+        format!("storage.key_prefix: has the node's name before its last part, so this node looks for peers only under {parent}/; put the name last, as in hooks/{name}/")
+    })
+}
+
 pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
+    warnings.lines.extend(unshared_parent(config));
     let intake = &config.intake;
     let is_unused = IntakeConfig { node_id: None, ..intake.clone() } != IntakeConfig::default()
         || config.accepts_without_log
         || config.intake_bucket != IntakeBucket::default();
     if config.bucket_log().is_some() {
-        let keys = ["intake.fleet", "intake.topic", "intake.kafka", "intake.verify_topic"];
+        if !config.has_peers {
+            warnings.unused(&["intake.fleet"], "intake.type is bucket");
+        }
+        let keys = ["intake.topic", "intake.kafka", "intake.verify_topic"];
         return warnings.unused(&keys, "intake.type is bucket");
     } else if config.wal.kind == WalType::Dual {
         warnings.unused(&["intake.bucket"], "intake.type is kafka");

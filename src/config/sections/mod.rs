@@ -136,6 +136,7 @@ pub(crate) fn check(config: &Config, adapters: &dyn Adapters) -> Result<(), Conf
     claim_check::check(config, adapters, &mut errors);
     pull::check(config, adapters, &mut errors);
     intake::check(config, adapters, &mut errors);
+    intake::check_peers(config, &mut errors);
     storage::check(config, &mut errors);
     archive::check(config, &mut errors);
     intake::check_node_id(config, &mut errors);

@@ -9,6 +9,7 @@ use ankusa_actors::ports::lock;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::Registrar;
+use super::fleet::FleetSeries;
 use super::series::Family;
 use crate::config::Config;
 
@@ -18,6 +19,7 @@ const OVERDUE: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct AttentionSeries {
     findings: Family<Gauge<u64, AtomicU64>>,
+    pub(crate) fleet: FleetSeries,
     sampled: Mutex<Option<Instant>>,
     max_age: Duration,
 }
@@ -28,6 +30,7 @@ impl AttentionSeries {
                     `health_unknown` is also critical if this series is a minute overdue";
         Self {
             findings: to.add("ankusa_attention", help, Family::new(Gauge::default)),
+            fleet: FleetSeries::new(to),
             sampled: Mutex::default(),
             max_age: Duration::from_millis(config.admin.gauge_interval_ms) + OVERDUE,
         }
@@ -51,6 +54,7 @@ impl AttentionSeries {
     pub(super) fn check_age(&self, now: Instant) {
         if lock(&self.sampled).is_some_and(|at| now.saturating_duration_since(at) > self.max_age) {
             self.set_one(Kind::HealthUnknown, Severity::Critical, 1);
+            self.fleet.set_overdue();
         }
     }
 }
@@ -61,7 +65,13 @@ fn an_overdue_sample_is_critical() {
     let metrics = super::Metrics::new(&Config::default());
     let unknown = r#"kind="health_unknown",severity="critical"} 1"#;
     metrics.attention.set(&Findings::default());
+    metrics.attention.fleet.set(Some(&super::fleet::example()));
     assert!(!metrics.encode().contains(unknown));
     metrics.attention.check_age(Instant::now() + 2 * metrics.attention.max_age);
     assert!(metrics.encode().contains(unknown));
+    let series = ["ankusa_fleet_peers_ready{", r#"thing="node a""#, r#"state="ready""#];
+    let exported = || series.map(|it| metrics.encode().contains(it));
+    assert_eq!(exported(), [true, true, false]);
+    metrics.attention.fleet.set(Some(&super::fleet::example()));
+    assert_eq!(exported(), [true, false, true]);
 }

@@ -281,6 +281,7 @@ fn every_series_comes_out_as_documented() {
     expected.last_accepted_at = Some(45_000);
     metrics.sample_silence(&[expected]);
     metrics.attention.set(&Findings::default());
+    metrics.attention.fleet.set(Some(&super::fleet::example()));
     metrics.backup.set_age(Duration::from_secs(39));
     metrics.backup.set_standing("primary", true, 2);
     // The values of the process differ from run to run.

@@ -1,7 +1,7 @@
-//! Offline commands that root runs on the data of a node with its own user.
+//! Commands that root runs on the data of a node with its own user.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::ankusa;
 use crate::common::TestNode;
+use crate::common::node::run;
 
 fn owned_by_root(path: &Path) -> Vec<PathBuf> {
     let found = fs::symlink_metadata(path).unwrap();
@@ -21,6 +22,15 @@ fn owned_by_root(path: &Path) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn new_files_go_to_the_user_of_the_node_and_other_files_keep_their_owner() {
+    offline_commands(&[]).await;
+}
+
+#[tokio::test]
+async fn root_hands_the_files_over_if_it_cannot_change_its_user() {
+    offline_commands(&["setpriv", "--bounding-set", "-setuid,-setgid"]).await;
+}
+
+async fn offline_commands(wrapper: &[&str]) {
     if !rustix::process::geteuid().is_root() {
         eprintln!("skipped: only root can change the owner of a file");
         return;
@@ -39,13 +49,21 @@ async fn new_files_go_to_the_user_of_the_node_and_other_files_keep_their_owner()
     assert!(chown.status().unwrap().success());
 
     let check = async |line: &str, written: &str| {
-        let args: Vec<&str> = line.split(' ').collect();
-        let result = ankusa(&node, &args, &[("ANKUSA_CONFIG", "ankusa.yml")]).await;
+        let mut command = Command::new("env");
+        command.args(wrapper).arg(node.command().get_program()).args(line.split(' '));
+        command.env("ANKUSA_CONFIG", "ankusa.yml").current_dir(node.path(""));
+        let result = run(command).await;
         assert_eq!(result.code, Some(0), "{line}: {result:?}");
         for directory in ["data", "backups", written] {
             assert_eq!(owned_by_root(&node.path(directory)), [] as [PathBuf; 0], "{line}");
         }
     };
+    let left = node.file("data/default/store/left-by-root", "");
+    assert_eq!(
+        ankusa(&node, &["backup", "list", "--config", "ankusa.yml"], &[]).await.code,
+        Some(0)
+    );
+    assert_eq!(owned_by_root(&node.path("data")), [left]);
     check("recount", "data").await;
     check("init --config new.yml --data-dir data", "new.secrets").await;
     assert_eq!(fs::metadata(node.path("new.yml")).unwrap().uid(), 65534);
@@ -60,4 +78,97 @@ async fn new_files_go_to_the_user_of_the_node_and_other_files_keep_their_owner()
     }
     check("restore --to .", "CURRENT").await;
     assert_eq!([foreign, node.path("")].map(|path| fs::metadata(path).unwrap().uid()), [0, 0]);
+}
+
+#[tokio::test]
+async fn a_node_that_root_starts_reads_the_files_of_root_and_leaves_none_even_if_it_is_killed() {
+    if !rustix::process::geteuid().is_root() {
+        eprintln!("skipped: only root can change the owner of a file");
+        return;
+    }
+    let mut node = TestNode::new(json!({"sources": {"demo": {"sinks": [{"type": "log"}]}}}));
+    node.configure(json!({
+        "storage": {"type": "local", "local": {"root": node.path("volume")}},
+        "wal": {"type": "dual"},
+        "intake": {"type": "bucket", "node_id": "a"},
+        "backup": {"enabled": true},
+    }));
+    let directories = ["data", "volume"].map(|name| node.path(name));
+    for directory in &directories {
+        fs::create_dir(directory).unwrap();
+        chown(directory, Some(65534), Some(65534)).unwrap();
+    }
+    fs::set_permissions(node.path(""), fs::Permissions::from_mode(0o700)).unwrap();
+    node.config_file();
+    let checked = ankusa(&node, &["intake", "check", "--config", "ankusa.yml"], &[]).await;
+    assert_eq!(checked.code, Some(0), "{checked:?}");
+    let serve = async |node: &mut TestNode| {
+        node.boot().await;
+        node.accepted(b"{}").await;
+        assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
+        assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(0));
+        node.kill();
+    };
+    serve(&mut node).await;
+    assert_eq!(directories.map(|it| owned_by_root(&it)).concat(), [] as [PathBuf; 0]);
+
+    // A node that has run as root still writes to root's directories, and its store stays root's.
+    let current = "data/default/store/CURRENT";
+    for (of_root, owner) in [("volume/backup", 65534), (current, 0)] {
+        chown(node.path(of_root), Some(0), Some(0)).unwrap();
+        serve(&mut node).await;
+        assert_eq!(fs::metadata(node.path(current)).unwrap().uid(), owner);
+    }
+}
+
+/// Returns a node whose new data directory belongs to `uid`, and that backs up to root's directory `volume`.
+fn in_directory_of(uid: u32) -> Option<TestNode> {
+    if !rustix::process::geteuid().is_root() {
+        eprintln!("skipped: only root can change the owner of a file");
+        return None;
+    }
+    let mut node = TestNode::new(json!({"backup": {"enabled": true}}));
+    node.configure(json!({"storage": {"type": "local", "local": {"root": node.path("volume")}}}));
+    for name in ["data", "volume"] {
+        fs::create_dir(node.path(name)).unwrap();
+        fs::set_permissions(node.path(name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    chown(node.path("data"), Some(uid), Some(uid)).unwrap();
+    node.config_file();
+    Some(node)
+}
+
+#[tokio::test]
+async fn a_new_store_goes_only_to_a_service_and_backups_survive_a_change_of_owner() {
+    for (uid, owner) in [(65534, 65534), (54321, 0)] {
+        let Some(mut node) = in_directory_of(uid) else { return };
+        chown(node.path("volume"), Some(uid), Some(uid)).unwrap();
+        node.boot().await;
+        assert_eq!(fs::metadata(node.path("data/default/store")).unwrap().uid(), owner);
+        assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(0));
+        // A temporary file may disappear meanwhile, which fails the command.
+        Command::new("chown").args(["-R", "0:0"]).arg(node.path("volume")).status().unwrap();
+        assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(0));
+    }
+}
+
+#[tokio::test]
+async fn blob_check_warns_about_a_bare_mount_point_and_leaves_it_empty() {
+    let Some(node) = in_directory_of(65534) else { return };
+    let told = ankusa(&node, &["blob-check", "--config", "ankusa.yml"], &[]).await;
+    assert!(told.code == Some(0) && told.err.contains("mount its volume"), "{told:?}");
+    assert_eq!(fs::read_dir(node.path("volume")).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_new_installation_says_how_to_get_a_configuration() {
+    let (node, path) = (TestNode::new(json!({})), ankusa_node::config::DEFAULT_PATH);
+    if Path::new("/etc/ankusa").exists() {
+        eprintln!("skipped: this host has an installation");
+        return;
+    }
+    for verb in ["start", "check-config", "blob-check"] {
+        let told = ankusa(&node, &[verb, "--config", path], &[]).await;
+        assert!(told.code == Some(78) && told.err.contains("ankusa init --config"), "{told:?}");
+    }
 }

@@ -181,7 +181,8 @@ impl Recovery<'_> {
         at: &mut Position,
     ) -> Result<(), RecoveryError> {
         // No node would show this gap, and its cause may be only a missing signing key.
-        if let (Cause::Damaged(cause), true) = (gap.cause, self.is_draining) {
+        let is_unseen = self.is_draining && self.request.allow_gap.is_none();
+        if let (Cause::Damaged(cause), true) = (gap.cause, is_unseen) {
             let detail = format!(
                 "{cause} at position {}. Restore the object, or its key in backup.signing_key. Unless another store has \
                  replaced this one, `ankusa recover --allow-gap` skips that part and keeps the later hooks",

@@ -26,7 +26,7 @@ pub struct RecoveryRequest {
     pub from: ReplayFrom,
     /// Counts, and writes neither to the store nor to the log.
     pub dry_run: bool,
-    /// The store was restored, but is not prepared yet and so has no pending incarnation. Only a dry run sees such a store.
+    /// The store was restored, but may have no pending incarnation: that of a dry run, or the copy of a peer's store.
     pub is_restored: bool,
     /// The operator who accepts the loss of the hooks in a gap.
     pub allow_gap: Option<Caller>,

@@ -267,3 +267,27 @@ pub async fn secs(seconds: u64) {
 pub async fn millis(ms: u64) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
+
+/// Waits, while the node `here` sees one peer. A ready peer started 30 seconds earlier, and the evidence is 20 seconds old.
+pub async fn secs_with_peer(
+    seconds: u64,
+    (bench, node): (&Bench, &Node),
+    peer: &str,
+    is_ready: bool,
+) {
+    use ankusa_actors::fleet::{Fleet, Member};
+    let member = |name: &str| -> Member {
+        let member = serde_json::json!({"node": name, "prefix": "", "is_self": name == "here", "state": "alive",
+            "is_ready": is_ready, "written_ms": 0, "silent_ms": 0, "incidents": []});
+        serde_json::from_value(member).unwrap()
+    };
+    for _ in 0..seconds {
+        let nodes = vec![member(peer.min("here")), member(peer.max("here"))];
+        let now_ms = ankusa_actors::ports::Clock::now_ms(&*bench.clock);
+        let covered = Vec::from_iter(is_ready.then_some((EPOCH_MS - 30_000, now_ms - 20_000)));
+        let fleet =
+            Fleet { nodes, covered, is_settled: true, every_ms: 10_000, ..Fleet::default() };
+        node.handles().fleet.simulate(fleet);
+        secs(1).await;
+    }
+}

@@ -123,6 +123,10 @@ interface CatchUp {
 }
 interface Attention { id: string; kind: string; view: string | null; source_id: string | null }
 interface Incident { severity: string; title: string; effects: string[]; next: string; view: string | null; items: string[]; dismiss: string[] }
+interface FleetNode {
+  node: string; is_self: boolean; state: string; status_at: number | null; incidents: Incident[]; note: string | null;
+  backlog: Record<'deliveries' | 'dead' | 'quarantined', number> | null;
+}
 interface TreeChild {
   id: string; parent: string; strategy: string | null; state: string; for_ms: number; restarts: number;
   last_failure: string | null;

@@ -196,6 +196,9 @@ table! {
     pub const META_RESTORE = b"m:restore", "restore", Needed, Written, Kept;
     /// JSON: the intake log's part of that report.
     pub const META_RESTORE_LOG = b"m:restore_log", "intake", Needed, Deleted, Kept;
+    /// JSON, only in the copy of a peer's store: its backup, its own pauses and its progress.
+    #[doc(hidden)]
+    pub const META_RESCUE = b"m:rescue", "rescue", Housekeeping, Deleted, Kept;
 
     // The intake log.
 

@@ -5,12 +5,13 @@ import { ApiError, change, get, send } from '../api.js';
 import { bars, chart } from '../chart.js';
 import { h } from '../dom.js';
 import { bytes, count, duration, explain, number, prose, words } from '../format.js';
-import { card, heading, notice, region, route, stat } from '../widgets.js';
+import { badge, card, heading, notice, region, route, stat, table, time } from '../widgets.js';
 import { needsAttention, sinkTable, worstFirst } from './sinks.js';
 import { sourceRoute } from './sources.js';
 
 const UNKNOWN = 'Not available';
 const WORST_SHOWN = 5;
+const NODES_SHOWN = 10;
 
 /** The periods of the charts, and their hours. @type {[string, number][]} */
 const PERIODS = [['Hour', 1], ['Day', 24], ['Week', 168]];
@@ -32,6 +33,27 @@ function worstSinks(all, isDirect) {
   const worst = worstFirst(all.filter(needsAttention));
   return worst.length > 0 && card(['Sinks with problems', h('a.actions', { href: route('sinks') }, worst.length > WORST_SHOWN ? `${worst.length - WORST_SHOWN} more →` : 'All sinks →')],
     sinkTable(worst.slice(0, WORST_SHOWN), isDirect));
+}
+
+/** Lists the nodes of the fleet, those with problems first. @param {FleetNode[]} all @param {Page} page @param {() => void} after */
+function nodes(all, { kept }, after) {
+  const states = [...new Set(all.map((own) => own.state))].map((state) => `${all.filter((own) => own.state === state).length} ${state}`);
+  const onclick = () => {
+    kept.allNodes = !kept.allNodes;
+    after();
+  };
+  const incident = (/** @type {Incident} */ { severity, title }) =>
+    h('div.wrap', {}, h(`span.badge.${severity === 'critical' ? 'bad' : 'warn'}`, {}, severity), ' ', prose(title));
+  return card([`Nodes: ${states.join(', ')}`, all.length > NODES_SHOWN && h('span.actions', {}, h('button', { onclick }, kept.allNodes ? 'Show fewer' : `Show all ${all.length}`))],
+    table(kept.allNodes ? all : all.slice(0, NODES_SHOWN), [
+      ['Node', (own) => [own.node, own.is_self && h('div.muted', {}, 'this node')]],
+      ['State', (own) => badge(own.state)],
+      ['Backlog', (own) => number(own.backlog?.deliveries)],
+      ['Dead', (own) => number(own.backlog?.dead)],
+      ['Quarantined', (own) => number(own.backlog?.quarantined)],
+      ['Last status', (own) => time(own.status_at)],
+      ['Incidents', ({ note, incidents }) => (note ? h('div.wrap', {}, note)
+        : [incidents.length ? incident(incidents[0]) : '–', incidents.length > 1 && h('div.muted', {}, `and ${incidents.length - 1} more`)])]]));
 }
 
 /** @param {Incident} incident @param {() => void} after */
@@ -129,10 +151,11 @@ export function overview(page, isDirect) {
     const [intervals, period] = [traffic?.intervals ?? [], page.kept.period ?? 24];
     /** @type {Hour[] | undefined} */
     const hours = period > 1 ? week?.hours.slice(-period) : undefined;
-    for (const reason of list?.unchecked ?? []) unchecked.add(reason);
+    for (const reason of [...list?.unchecked ?? [], ...list?.fleet?.unchecked ?? []]) unchecked.add(reason);
     return [
-      attention(list ?? { incidents: notReady(ready) }, [...unchecked].sort(), view.refresh),
+      attention({ items: list?.items, incidents: (list?.fleet ?? list)?.incidents ?? notReady(ready) }, [...unchecked].sort(), view.refresh),
       backup?.new_store && notice('plain', 'New store', backup.new_store.message),
+      list?.fleet && nodes(list.fleet.nodes, page, view.refresh),
       worstSinks(report?.sinks ?? [], isDirect),
       week && h('div.actions.periods', { role: 'group', 'aria-label': 'Period of the charts' },
         hours?.some((own) => own.partial) && h('span.muted', {}, 'The shaded hours may lack hooks: they precede an upgrade, a crash or a restore, history was off, or the clock was wrong.'),

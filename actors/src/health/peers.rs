@@ -1,0 +1,225 @@
+//! The findings about the other nodes of a fleet. A live peer reports its own incidents.
+
+use super::findings::{Finder, Severity, Subject};
+use super::things::Thing;
+use super::words::{about, count, quoted};
+use super::{Health, Kind};
+use crate::fleet::{Fleet, Member, Problem, State};
+use crate::model::fleet::Outcome;
+use crate::model::input::format_instant;
+use crate::model::units::millis;
+
+/// A silent peer may be cut off from the bucket and the workers, and still accept hooks. After this time, a person must check.
+const UNEXPLAINED_MS: u64 = 3_600_000;
+
+pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
+    let Some(fleet) = &health.fleet else { return };
+    for peer in fleet.peers().filter(|it| it.state == State::Silent) {
+        let is_late = peer.silent_ms >= millis(health.settings.late_after)
+            || was_critical(peer, Kind::SinksLate);
+        silent(health, peer, is_late, to);
+        left(peer, is_late, to);
+    }
+    // If the node's own requests fail, so do its reads.
+    let own = fleet.problems.iter().find(|it| it.subject.is_empty());
+    for problem in
+        fleet.problems.iter().filter(|it| own.is_none_or(|own| own == *it || !it.is_of_store))
+    {
+        unknown(health, fleet, problem, to);
+    }
+    let is_alone = fleet.peers().all(|it| it.state == State::Retired);
+    if is_alone && fleet.is_settled && own.is_none() {
+        let last_ms = fleet.peers().map(|it| it.written_ms).max().unwrap_or(0);
+        to.add(Kind::PeersUnknown, Severity::Warning, Subject::Node)
+            .title("No other node is running")
+            .detail("If this host fails, hooks are rejected and its backlog waits.")
+            .next("Start another node with the same file and secrets.")
+            .dismissible(1, last_ms);
+    }
+}
+
+fn was_critical(peer: &Member, kind: Kind) -> bool {
+    peer.incidents.iter().any(|it| it.is_critical && it.kinds.iter().any(|it| it == kind.name()))
+}
+
+fn silent(health: &Health, peer: &Member, is_late: bool, to: &mut Finder<'_>) {
+    let (rescue, name) = (peer.rescue.clone().unwrap_or_default(), quoted(&peer.node));
+    let (by, outcome) = (&rescue.by, rescue.outcome.as_ref());
+    let waiting = outcome.map(|it| it.failing.saturating_add(it.held));
+    let waiting = waiting.or(peer.backlog.map(|it| it.deliveries)).unwrap_or(0);
+    let is_done = rescue.error.is_none() && outcome.is_some_and(Outcome::is_finished);
+    let by_hand = Kind::PeerSilent.advice().1.replace("{name}", &name);
+    let (detail, next) = match (&rescue.error, outcome) {
+        (Some(error), _) => (format!("Node {by} cannot deliver its backlog: {error}"), by_hand),
+        (None, None) if rescue.is_running => {
+            (format!("Node {by} is delivering its backlog."), by_hand)
+        }
+        (None, None) => ("A peer will deliver its backlog, unless it returns.".to_owned(), by_hand),
+        (None, Some(it)) if it.failing > 0 => (
+            format!("Node {by} is retrying {} of its deliveries.", it.failing),
+            format!("Repair the worker. The log of node {by} has the errors."),
+        ),
+        (None, Some(it)) if it.held > 0 => (
+            format!("A pause on node {by} holds back {} of its deliveries.", it.held),
+            format!("Resume the sinks on node {by}."),
+        ),
+        // The hooks that are left have their own steps.
+        (None, Some(it))
+            if it.left() > 0 || it.gap.is_some() || peer.only_local_since_ms.is_some() =>
+        {
+            (
+                delivered(peer, it),
+                format!(
+                    "If the node does not return, finish with `ankusa ctl peers retire {name} --force`."
+                ),
+            )
+        }
+        (None, Some(it)) => (
+            delivered(peer, it),
+            format!(
+                "Start the node, or replace its host. If it is gone for good, or no longer has intake.peers, run `ankusa ctl peers retire {name}`."
+            ),
+        ),
+    };
+    // One failed check of a finished rescue leaves no known hook waiting.
+    let subject = Subject::Part(&peer.node);
+    let is_check = !is_done && outcome.is_some_and(Outcome::is_finished);
+    let finding = if is_check {
+        to.add_escalating(Kind::PeerSilent, subject, health.settings.late_after)
+    } else if is_done {
+        let may_accept =
+            !peer.is_stopped && health.intake.as_ref().is_some_and(|it| it.is_optional);
+        let is_unexplained = may_accept && is_late && peer.silent_ms >= UNEXPLAINED_MS;
+        to.add(Kind::PeerSilent, Severity::critical_if(is_unexplained), subject)
+            .dismissible(1, peer.written_ms)
+    } else {
+        to.add(Kind::PeerSilent, Severity::critical_if(is_late), subject)
+    };
+    finding.title(format!("Node {} has been silent for {}", peer.node, about(peer.silent_ms)));
+    finding.detail(detail).next(next).owes(waiting, 0);
+}
+
+/// A peer cannot know of hooks that the node accepted while it was cut off from the bucket.
+fn delivered(peer: &Member, outcome: &Outcome) -> String {
+    let until = format_instant(peer.only_local_since_ms.unwrap_or(peer.written_ms));
+    let unarchived = match outcome.unarchived {
+        0 => String::new(),
+        hooks => {
+            format!(" The archive may lack {} until the node runs again.", count(hooks, "hook"))
+        }
+    };
+    format!(
+        "A peer has made the waiting deliveries in its backup and log. If it ran without its log after {until}, those hooks \
+         are only on its volume.{unarchived}"
+    )
+}
+
+fn left(peer: &Member, is_late: bool, to: &mut Finder<'_>) {
+    let Some(outcome) = peer.rescue.as_ref().and_then(|it| it.outcome.as_ref()) else { return };
+    let counts = [
+        (outcome.dead, "dead letter"),
+        (outcome.quarantined, "quarantined hook"),
+        (outcome.paused, "paused hook"),
+        (outcome.to_pull, "pull message"),
+    ];
+    let counts: Vec<_> = counts.iter().filter(|it| it.0 > 0).map(|it| count(it.0, it.1)).collect();
+    let (mut details, mut steps, name) = (Vec::new(), Vec::new(), quoted(&peer.node));
+    if !counts.is_empty() {
+        let port = if outcome.to_pull > 0 { " --pull-port 4006" } else { "" };
+        details.push(format!("Its backup and log have {}.", counts.join(", ")));
+        steps.push(format!(
+            "Run `ankusa drain --node {name} --all{port}` with the service's variables."
+        ));
+    }
+    let local = peer.only_local_since_ms.map(format_instant);
+    let local = local.map(|since| format!("The hooks since {since} are only on its volume."));
+    let lacking: Vec<_> = local.into_iter().chain(outcome.gap.clone()).collect();
+    if !lacking.is_empty() {
+        steps.push(
+            "Start the node on its volume, or have the providers resend those hooks.".to_owned(),
+        );
+    } else if counts.is_empty() {
+        return;
+    }
+    // Anyone can put a request into the quarantine, so that counts only if it paged the node itself.
+    let is_owed = outcome.left() > outcome.quarantined
+        || !lacking.is_empty()
+        || was_critical(peer, Kind::QuarantinedHooks);
+    let extent = outcome.left().saturating_add(lacking.len() as u64);
+    details.extend(lacking);
+    to.add(
+        Kind::PeerHooksLeft,
+        Severity::critical_if(is_late && is_owed),
+        Subject::Part(&peer.node),
+    )
+    .title(format!("Node {} has hooks that no peer delivers", peer.node))
+    .detail(details.join(" "))
+    .next(steps.join(" "))
+    .owes(outcome.left(), 0)
+    .dismissible(extent, peer.written_ms);
+}
+
+fn unknown(health: &Health, fleet: &Fleet, problem: &Problem, to: &mut Finder<'_>) {
+    let Problem { subject, step, error, is_of_store } = problem;
+    let (kind, part) = (Kind::PeersUnknown, Subject::Part(subject));
+    // Another program may own a prefix that never had a valid status.
+    let is_known = fleet.peers().any(|it| it.node == *subject);
+    let finding = if subject.is_empty() || is_known {
+        to.add_escalating(kind, part, health.settings.late_after)
+    } else if *is_of_store && fleet.peers().all(|it| it.state != State::Alive) {
+        to.add_escalating(kind, part, health.settings.late_after).dismissible(1, 0)
+    } else {
+        to.add(kind, Severity::Warning, part).dismissible(1, 0)
+    };
+    finding.title(format!("Cannot {step}, so a lost node may go unnoticed"));
+    if *is_of_store {
+        finding.about(Thing::Backups).error(Some(error));
+    } else {
+        let name = subject.trim_end_matches('/').rsplit('/').next().map(quoted).unwrap_or_default();
+        let retire =
+            format!(" Once it is gone and empty, run `ankusa ctl peers retire {name} --force`.");
+        let retire = if is_known { retire.as_str() } else { "" };
+        finding.detail(format!("No rescue starts, because {error}.")).next(format!(
+            "Give all nodes the same file and secrets. If that node is gone with a backlog, run `ankusa drain --node {name}`.{retire}"
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::health::copies::IntakeHealth;
+    use crate::model::fleet::Rescue;
+
+    #[test]
+    fn a_silent_peer_pages_only_for_late_hooks_or_after_an_unexplained_hour() {
+        let done = Outcome::default;
+        let cases = [
+            (14, None, ""),
+            (15, None, "peer_silent"),
+            (15, Some(Outcome { failing: 1, ..done() }), "peer_silent"),
+            (15, Some(Outcome { dead: 1, ..done() }), "peer_hooks_left"),
+            (15, Some(Outcome { gap: Some(String::new()), ..done() }), "peer_hooks_left"),
+            (59, Some(Outcome { quarantined: 1, ..done() }), ""),
+            (60, Some(done()), "peer_silent"),
+        ];
+        for (minutes, outcome, expected) in cases {
+            let peer = json!({"node": "a", "prefix": "a/", "is_self": false, "state": "silent", "is_ready": false, "written_ms": 0,
+                "silent_ms": minutes * 60_000, "incidents": [], "rescue": Rescue { outcome, ..Rescue::default() }});
+            let fleet = Fleet { nodes: vec![from_value(peer).unwrap()], ..Fleet::default() };
+            let intake = Some(IntakeHealth { is_optional: true, ..IntakeHealth::default() });
+            let health = Health { fleet: Some(Arc::new(fleet)), intake, ..Health::default() };
+            let found = health.find(&[find]).open;
+            let critical = found.iter().filter(|it| it.severity == Severity::Critical);
+            assert_eq!(
+                critical.map(|it| it.kind.name()).collect::<String>(),
+                expected,
+                "{found:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The requests of a round: the write of this node's status, the listing, and the reads.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::{OptionFuture, join_all};
+use tokio::time::{Instant, timeout};
+use tracing::error;
+
+use crate::admin::Admin;
+use crate::archive::sibling_prefixes;
+use crate::backup::BackupSetup;
+use crate::fleet::{ReadError, Round, read_status};
+use crate::health::{Health, Kind, Probe, Severity};
+use crate::intake::{awaits_replay, replay_end};
+use crate::model::batch::Batch;
+use crate::model::fleet::{Backlog, Incident, STATUS_KEY, Status};
+use crate::ports::{BlobError, BlobKey, KvError, Lane};
+use crate::store::losses::{Key, Loss, Losses, ONLY_LOCAL};
+use crate::store::new_store::NewStore;
+use crate::store::restore_record::RestoreRecord;
+
+/// The time limit of each request, and of counting the store.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A run is short until it has lasted this many rounds. This many short runs are a crash loop, which keeps its counter.
+const SHORT_ROUNDS: u64 = 3;
+const LOOP_RUNS: u32 = 3;
+
+/// The limit on each text in a status.
+const MAX_TEXT_BYTES: usize = 500;
+
+pub(super) fn shortened(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
+    text
+}
+
+#[derive(Clone)]
+pub(crate) struct Exchange {
+    pub(crate) admin: Admin,
+    pub(crate) backups: BackupSetup,
+    pub(crate) started: Instant,
+}
+
+impl Exchange {
+    /// Does not write until the node's previous status `is_loaded`, because that may be the only record of a rescue.
+    pub(super) async fn round(
+        &self,
+        mut own: Status,
+        is_loaded: bool,
+        (lists, prefixes): (bool, BTreeSet<String>),
+    ) -> Round {
+        let fleet = &own.fleet.clone();
+        let write = async {
+            self.describe(&mut own).await;
+            if !is_loaded && let Err(error) = self.load(&mut own).await {
+                return (false, Err(error));
+            }
+            (true, self.write(&own).await)
+        };
+        let read = async |prefix: String| {
+            let status = self.read(fleet, &prefix).await;
+            (prefix, status)
+        };
+        let reads = join_all(prefixes.into_iter().map(read));
+        let listed = OptionFuture::from(lists.then(|| self.list()));
+        let ((is_loaded, written), listed, reads) = tokio::join!(biased; write, listed, reads);
+        Round { own, is_loaded, written, listed, reads }
+    }
+
+    /// Adds what outlives a restart from the node's previous status.
+    pub(super) async fn load(&self, own: &mut Status) -> Result<(), BlobError> {
+        match self.read(&own.fleet, &own.prefix).await {
+            Ok(previous) => {
+                if let Err(error) = self.record_local_acks(&previous).await {
+                    error!(%error, "cannot record that the replaced volume had hooks that no backup has");
+                }
+                if own.short_runs > 0 && !previous.is_stopped {
+                    own.short_runs = previous.short_runs.saturating_add(1);
+                }
+                if own.short_runs >= LOOP_RUNS {
+                    own.counter = previous.counter;
+                }
+                own.peers.extend(previous.peers);
+                own.rescues.extend(previous.rescues);
+                own.ready.splice(..0, previous.ready);
+            }
+            Err(ReadError::Missing | ReadError::Invalid(_)) => {}
+            Err(ReadError::Store(error)) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Records a loss if hooks were only on the previous volume, and this store is new or comes from an earlier backup.
+    async fn record_local_acks(&self, previous: &Status) -> Result<(), KvError> {
+        let Some(first_ms) = previous.only_local_since_ms else { return Ok(()) };
+        let (handles, written_ms) = (&self.admin.handles, previous.written_ms);
+        let restore = RestoreRecord::read(&handles.store)?;
+        let is_replaced = restore.window.is_some()
+            && restore.restored_at_ms.is_none_or(|ms| ms > written_ms)
+            && restore.backup_at_ms.is_none_or(|ms| ms < written_ms);
+        let is_new =
+            NewStore::read(&handles.store)?.is_some_and(|it| it.created_at_ms > written_ms);
+        if !is_replaced && !is_new {
+            return Ok(());
+        }
+        let (mut losses, mut batch) = (Losses::default(), Batch::default());
+        let loss = Loss { first_ms, ..Loss::at(handles.ingest.clock.now_ms()) };
+        losses.add(Key::new("", ONLY_LOCAL, "volume"), loss);
+        losses.write(&handles.store, &mut batch)?;
+        handles.store.apply_synced(batch, Lane::Background).await
+    }
+
+    pub(super) async fn write(&self, own: &Status) -> Result<(), BlobError> {
+        let refused = |why: &str| BlobError::Misconfigured(why.to_owned());
+        if self.admin.handles.backup.is_superseded() {
+            return Err(refused("the status belongs to the store that has replaced this one"));
+        }
+        let key = BlobKey::new(format!("{}{STATUS_KEY}", own.prefix));
+        let key = key.map_err(|error| refused(&error.to_string()))?;
+        let (mut own, keys) = (own.clone(), &self.backups.settings.signing_keys);
+        let object = loop {
+            match own.encode(keys) {
+                Some(object) => break object,
+                // A forgotten rescue is only repeated.
+                None if !own.rescues.is_empty() => own.rescues.truncate(own.rescues.len() * 9 / 10),
+                None => return Err(refused("intake.peers requires backup.signing_key")),
+            }
+        };
+        let put = self.backups.primary.put(&key, object.into(), Some(Instant::now() + TIMEOUT));
+        timeout(TIMEOUT, put).await.unwrap_or(Err(BlobError::Deadline))
+    }
+
+    async fn read(&self, fleet: &str, prefix: &str) -> Result<Status, ReadError> {
+        let BackupSetup { primary, settings, .. } = &self.backups;
+        let deadline = Some(Instant::now() + TIMEOUT);
+        let read = read_status(primary, &settings.signing_keys, fleet, prefix, deadline);
+        timeout(TIMEOUT, read).await.unwrap_or(Err(ReadError::Store(BlobError::Deadline)))
+    }
+
+    async fn list(&self) -> Result<Vec<String>, BlobError> {
+        let own = &self.backups.settings.key_prefix;
+        let listed = timeout(TIMEOUT, sibling_prefixes(&self.backups.primary, own)).await;
+        let mut prefixes = listed.unwrap_or(Err(BlobError::Deadline))?;
+        // A node at the parent would not see this one.
+        prefixes.retain(|prefix| !own.starts_with(prefix));
+        Ok(prefixes)
+    }
+
+    /// Sets the backlog, and advances the counter. A node that cannot deliver lets itself become silent.
+    pub(super) async fn count(&self, own: &mut Status) {
+        let handles = &self.admin.handles;
+        let remaining = timeout(TIMEOUT, self.admin.remaining()).await.ok().and_then(Result::ok);
+        let remaining = remaining.filter(|_| handles.store.state().failing.is_none());
+        if own.is_stopped
+            || self.started.elapsed() >= Duration::from_millis(SHORT_ROUNDS * own.every_ms)
+        {
+            own.short_runs = 0;
+        }
+        own.counter =
+            own.counter.wrapping_add((remaining.is_some() && own.short_runs < LOOP_RUNS).into());
+        own.backlog = remaining.map(|it| Backlog {
+            deliveries: it.deliveries.unsigned_abs(),
+            dead: it.dead.unsigned_abs(),
+            quarantined: it.quarantined as u64,
+            unarchived: it.unarchived.unsigned_abs(),
+        });
+        own.only_local_since_ms = handles.ledger.intake().and_then(|it| it.only_local_since_ms());
+        own.written_ms = handles.ingest.clock.now_ms();
+    }
+
+    /// Whether the intake log may have hooks that the store lacks, or a replay job is unfinished.
+    pub(super) fn has_uncounted_work(&self) -> bool {
+        let store = &self.admin.handles.store;
+        !matches!((awaits_replay(store), replay_end(store)), (Ok(false), Ok(None)))
+            || self.admin.handles.replays.is_busy()
+    }
+
+    async fn describe(&self, own: &mut Status) {
+        let findings = Health::read(&self.admin.handles, Probe::Skip).await.findings;
+        let counter = own.counter;
+        self.count(own).await;
+        if findings.count(Kind::CommitsStuck, Severity::Critical) > 0 {
+            (own.counter, own.backlog) = (counter, None);
+        }
+        // Every node finds these by itself.
+        let is_own = |kind| ![Kind::PeerSilent, Kind::PeerHooksLeft].contains(&kind);
+        let incidents = findings.incidents(is_own).into_iter().map(|it| {
+            let kinds: BTreeSet<_> = it.kinds().map(str::to_owned).collect();
+            Incident {
+                is_critical: it.severity == Severity::Critical,
+                thing: shortened(it.thing),
+                title: shortened(it.title),
+                kinds: kinds.into_iter().collect(),
+            }
+        });
+        own.incidents = incidents.collect();
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds the prefix of a node by its name.
+
+use std::sync::Arc;
+
+use futures_util::stream::{self, StreamExt};
+
+use super::text;
+use crate::archive::sibling_prefixes;
+use crate::backup::BackupSetup;
+use crate::fleet::{ReadError, read_status};
+use crate::model::fleet::StatusError;
+use crate::node::has_own_backup;
+use crate::ports::{BlobKey, Cpu};
+use crate::presence::{self, BACKUP_RECORD};
+
+const CONCURRENT_READS: usize = 16;
+
+#[derive(Clone, Debug)]
+pub struct Peer {
+    pub node: String,
+    pub prefix: String,
+    /// As in its status, if it has a valid one.
+    pub only_local_since_ms: Option<u64>,
+}
+
+/// Searches the prefix of `backups`, and then its siblings.
+///
+/// # Errors
+/// No prefix, or more than one, belongs to `node`.
+pub async fn find(
+    backups: &BackupSetup,
+    cpu: &Arc<dyn Cpu>,
+    fleet: &str,
+    node: &str,
+) -> Result<Peer, String> {
+    let (own, read) = (&backups.settings.key_prefix, |prefix| holder(backups, cpu, fleet, prefix));
+    let at_home = read(own.clone()).await;
+    if let Ok(Some(peer)) = &at_home
+        && peer.node == node
+    {
+        return Ok(peer.clone());
+    }
+    let siblings = sibling_prefixes(&backups.primary, own).await;
+    let siblings = siblings.map_err(|error| format!("cannot list the nodes' prefixes: {error}"))?;
+    let mut all: Vec<_> =
+        stream::iter(siblings).map(read).buffered(CONCURRENT_READS).collect().await;
+    all.push(at_home);
+    let (found, others): (Vec<_>, Vec<_>) =
+        all.iter().flatten().flatten().partition(|peer| peer.node == node);
+    match (found.as_slice(), all.iter().find_map(|it| it.as_ref().err())) {
+        ([peer], _) => Ok((*peer).clone()),
+        ([], Some(error)) => Err(format!("cannot search every prefix for {node}: {error}")),
+        ([], None) => Err(format!(
+            "no prefix next to {own:?} has a node {node} with this intake.fleet and backup.signing_key; the nodes are {:?}",
+            others.iter().map(|it| &it.node).collect::<Vec<_>>()
+        )),
+        (several, _) => Err(format!(
+            "{node} has used the prefixes {:?}; select one with ANKUSA_STORAGE_KEY_PREFIX",
+            several.iter().map(|it| &it.prefix).collect::<Vec<_>>()
+        )),
+    }
+}
+
+async fn holder(
+    backups: &BackupSetup,
+    cpu: &Arc<dyn Cpu>,
+    fleet: &str,
+    prefix: String,
+) -> Result<Option<Peer>, String> {
+    let (store, keys) = (&backups.primary, &backups.settings.signing_keys);
+    match read_status(store, keys, fleet, &prefix, None).await {
+        Ok(it) => {
+            let only_local_since_ms = it.only_local_since_ms;
+            return Ok(Some(Peer { node: it.node, prefix, only_local_since_ms }));
+        }
+        Err(ReadError::Invalid(StatusError::OtherFleet)) => return Ok(None),
+        Err(ReadError::Store(error)) => return Err(text(error)),
+        Err(ReadError::Missing | ReadError::Invalid(_)) => {}
+    }
+    // The record is unsigned. The restore and the replay check the signatures and the name again.
+    let Ok(key) = BlobKey::new(format!("{prefix}{BACKUP_RECORD}")) else { return Ok(None) };
+    let Some(record) = presence::read(store, &key, None).await.map_err(text)? else {
+        return Ok(None);
+    };
+    let is_foreign = has_own_backup(backups, cpu, &prefix).await == Some(false);
+    Ok((!is_foreign).then_some(Peer { node: record.node, prefix, only_local_since_ms: None }))
+}

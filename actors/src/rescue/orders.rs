@@ -1,0 +1,151 @@
+//! The pauses and erases of the rescuer, which apply to a copy too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::text;
+use crate::admin::Admin;
+use crate::dispatch::{Pauses, SinkRef, SinkSelection};
+use crate::erase::{EraserMsg, adoption_in};
+use crate::handles::Handles;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::erase::{EraseKey, EraseProgress, Erased, Stage};
+use crate::model::pause::{Pause, PauseKey};
+use crate::ports::{KvError, Moment};
+use crate::queue::erased_through;
+use crate::store::{StoreHandle, scan};
+
+const POLL: Duration = Duration::from_millis(200);
+
+/// The time of an erase whose row is corrupt: the end of the year 9999.
+const LATEST_MS: u64 = 253_402_300_799_999;
+
+/// Sink ids by source id.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Paused(BTreeMap<String, BTreeSet<String>>);
+
+impl Paused {
+    pub(super) fn read(store: &dyn Moment) -> Result<Self, KvError> {
+        let mut paused = Self::default();
+        for (key, value) in store.scan(scan(Cf::Default, PauseKey::all(), usize::MAX))?.pairs {
+            if let Some(PauseKey { source_id, sink_id }) = PauseKey::decode(&key)
+                && !Pause::decode(&value).unwrap_or_default().is_resuming
+            {
+                paused.0.entry(source_id.to_owned()).or_default().insert(sink_id.to_owned());
+            }
+        }
+        Ok(paused)
+    }
+
+    pub(super) fn has(&self, sink: SinkRef<'_>) -> bool {
+        self.0.get(&sink.source.id).is_some_and(|ids| ids.iter().any(|id| sink.matches(id)))
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Orders {
+    pub(super) paused: Paused,
+    /// The receive time up to which each tenant is erased. For an erase in progress, that is its start.
+    erased: BTreeMap<String, u64>,
+}
+
+impl Orders {
+    /// # Errors
+    /// The store cannot be read.
+    pub fn read(store: &dyn Moment) -> Result<Self, KvError> {
+        let mut erased = BTreeMap::<String, u64>::new();
+        for (key, value) in store.scan(scan(Cf::Default, EraseKey::all(), usize::MAX))?.pairs {
+            let Some(key) = EraseKey::decode(&key) else { continue };
+            let at_ms = match key {
+                EraseKey::Progress(_) => {
+                    EraseProgress::decode(&value).ok().map(|it| it.started_at_ms)
+                }
+                EraseKey::Tombstone(_) => key.erases_through(&value),
+            };
+            let known = erased.entry(key.tenant().to_owned()).or_default();
+            *known = at_ms.unwrap_or(LATEST_MS).clamp(*known, LATEST_MS);
+        }
+        Ok(Self { paused: Paused::read(store)?, erased })
+    }
+
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn of(rescuer: &StoreHandle) -> Result<Self, String> {
+        let read = rescuer.read_live(Self::read).await;
+        read.map_err(|error| format!("cannot read this node's pauses and erases: {error}"))
+    }
+
+    /// Sends each change, until the store cannot be read. Returns that error, which must end the turn.
+    pub async fn follow(rescuer: &StoreHandle, to: &watch::Sender<Self>) -> String {
+        loop {
+            sleep(POLL).await;
+            match Self::of(rescuer).await {
+                Ok(orders) => orders.send(to),
+                Err(error) => return error,
+            }
+        }
+    }
+
+    /// Notifies the receivers only of a change.
+    pub fn send(self, to: &watch::Sender<Self>) {
+        to.send_if_modified(|last| std::mem::replace(last, self) != *last);
+    }
+
+    /// The erases that the copy has not adopted.
+    pub(super) fn missing(&self, copy: &StoreHandle) -> Result<Erased, KvError> {
+        let mut missing = Erased::default();
+        for (tenant, at_ms) in &self.erased {
+            if erased_through(copy, tenant)? < Some(*at_ms) {
+                missing.raise(tenant, *at_ms);
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Returns the rows for a copy whose actors do not run. Only [`Self::apply`] ends a pause.
+    pub(super) fn rows(&self, copy: &StoreHandle, at_ms: u64) -> Result<Batch, KvError> {
+        let mut batch = adoption_in(|key| copy.get(Cf::Default, key), &self.missing(copy)?)?;
+        for (source_id, sink_ids) in &self.paused.0 {
+            for sink_id in sink_ids {
+                let pause = Pause { is_resuming: false, at_ms };
+                batch.put(Cf::Default, &PauseKey { source_id, sink_id }.encode(), &pause.encode());
+            }
+        }
+        Ok(batch)
+    }
+
+    /// Begins the erases in a running copy, and pauses exactly the sinks that the rescuer or the peer has paused.
+    pub(super) async fn apply(&self, copy: &Admin, of_peer: &Paused) -> Result<(), String> {
+        let Handles { store, erases, dispatch, .. } = &copy.handles;
+        let missing = self.missing(store).map_err(text)?;
+        if !missing.is_empty() {
+            erases.slot().cast(EraserMsg::Markers(missing));
+        }
+        let (set, stored) =
+            (copy.sources().map_err(text)?, Pauses::read(store).await.map_err(text)?);
+        let mut changes = Vec::new();
+        for sink in set.sources.iter().flat_map(|source| SinkRef::all(source)) {
+            let is_paused = self.paused.has(sink) || of_peer.has(sink);
+            if is_paused != stored.paused_at(sink).is_some() {
+                let source_id = sink.source.id.clone();
+                changes.push((SinkSelection { source_id, sink_id: sink.id() }, is_paused));
+            }
+        }
+        for (sinks, is_paused) in changes {
+            dispatch.set_paused(sinks, is_paused).await.map_err(text)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the copy may still have hooks of an erased tenant.
+    pub(super) fn is_erasing(&self, copy: &Handles) -> Result<bool, KvError> {
+        let deleting = Stage::Queue..=Stage::Quarantine;
+        Ok(!self.missing(&copy.store)?.is_empty()
+            || copy.erases.all()?.values().any(|it| deleting.contains(&it.progress.stage)))
+    }
+}

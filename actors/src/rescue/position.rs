@@ -1,0 +1,94 @@
+//! The extent of a peer's data that a copy contains.
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use crate::backup::Target;
+use crate::intake::IntakeSetup;
+use crate::model::intake::IntakeMeta;
+use crate::node::NodeOptions;
+use crate::ports::{Cpu, IntakeClass, IntakeError, LogRead};
+use crate::survivors::BOOT_PATIENCE;
+
+const PAGE_RECORDS: usize = 500;
+
+/// Names the latest backup of the targets that respond.
+pub(super) async fn latest_backup(targets: &[Target]) -> Result<String, String> {
+    let (mut latest, mut otherwise) = (None, Ok("none".to_owned()));
+    for read in join_all(targets.iter().map(|it| timeout(BOOT_PATIENCE, it.latest()))).await {
+        match read {
+            Ok(Ok(id)) => latest = latest.max(id),
+            // The restore can fall back.
+            Ok(Err(error)) if error.is_damage() => otherwise = Ok("corrupt".to_owned()),
+            Ok(Err(error)) => otherwise = Err(error.to_string()),
+            Err(_) => otherwise = Err("the backup store did not respond in time".to_owned()),
+        }
+    }
+    latest.map_or(otherwise, |id| Ok(id.to_string()))
+}
+
+pub(super) struct Position {
+    backup: String,
+    partition: u32,
+    /// The first position of the log that was not read.
+    next: u64,
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}", self.backup, self.partition, self.next)
+    }
+}
+
+impl Position {
+    pub(super) fn new(backup: &str, meta: &IntakeMeta) -> Self {
+        let partition = meta.partition.unwrap_or(0);
+        Self { backup: backup.to_owned(), partition, next: meta.marks.next() }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.splitn(3, '/');
+        let (backup, partition) = (parts.next()?.to_owned(), parts.next()?.parse().ok()?);
+        Some(Self { backup, partition, next: parts.next()?.parse().ok()? })
+    }
+
+    /// Returns `None` if the peer has written since. Otherwise moves past the records of the nodes that share its partition.
+    pub(super) async fn if_current(
+        self,
+        backup: &str,
+        IntakeSetup { log, settings }: &IntakeSetup,
+    ) -> Result<Option<Self>, IntakeError> {
+        if self.backup != backup || self.partition >= log.partitions().await? {
+            return Ok(None);
+        }
+        let extent = log.positions(self.partition).await?;
+        if !(extent.earliest..=extent.end).contains(&self.next) {
+            return Ok(None);
+        }
+        let mut next = self.next;
+        while next < extent.end {
+            let LogRead::Page(page) = log.read_on(self.partition, next, PAGE_RECORDS).await? else {
+                return Ok(None);
+            };
+            if page.records.iter().any(|(_, record)| record.is_of(&settings.node_id)) {
+                return Ok(None);
+            } else if page.next <= next {
+                return Err(IntakeError::new(IntakeClass::Unavailable, "a read returned nothing"));
+            }
+            next = page.next;
+        }
+        Ok(Some(Self { next, ..self }))
+    }
+}
+
+/// Returns the size of the peer's latest backup, or 0 if the primary does not show it. The restore reports the cause.
+pub async fn backup_bytes(options: &NodeOptions, cpu: &Arc<dyn Cpu>) -> u64 {
+    let read = async {
+        let target = options.backup.as_ref()?.targets(cpu).into_iter().next()?;
+        Some(target.trusted_manifest(target.latest().await.ok()??).await.ok()?.bytes())
+    };
+    timeout(BOOT_PATIENCE, read).await.ok().flatten().unwrap_or(0)
+}

@@ -1,0 +1,59 @@
+//! `ankusa init --peers`: the parts of the file and of the instructions that differ for several nodes.
+
+use super::InitArgs;
+use super::layout::{Layout, quoted};
+use super::targets::Store;
+use crate::config::Environment;
+
+/// Holds the node's name. It has no default, because a replacement must choose the name of the node that it replaces.
+pub(super) const VARIABLE: &str = "NODE";
+
+pub(super) const HTTP: &str = "\
+# Providers post to /webhooks/ID, through a load balancer that serves HTTPS. Add its addresses to trusted_proxies.
+http: {ip: 0.0.0.0, port: 4000, trusted_proxies: [127.0.0.1]}
+# A stopping node accepts hooks until the load balancer has noticed the stop.
+shutdown: {lame_duck_ms: 5s}
+";
+
+const STORAGE_COMMENT: &str = "\
+# Holds the archive, the backups and the intake log. Every node has this file and the same secrets, and its own name in
+# the variable NODE. With intake.peers, the nodes find each other here, and deliver the hooks of a node that is lost.";
+
+/// Returns the variables with which the new file is checked.
+pub(super) fn environment() -> Environment {
+    let others = std::env::vars_os().filter(|(name, _)| name != VARIABLE);
+    others.chain([(VARIABLE.into(), "node-a".into())]).collect()
+}
+
+/// Returns the section `storage`, and the recommended `settings` that depend on it.
+pub(super) fn storage(store: &Store, settings: &str) -> String {
+    let name = format!("${{{VARIABLE}}}");
+    let settings = settings.replace("node-a", &format!("{}, peers: true", quoted(&name)));
+    format!("{STORAGE_COMMENT}\n{}\n{settings}", store.clone().below(&name).section())
+}
+
+/// Returns the instructions up to the commands that each host runs.
+pub(super) fn steps(args: &InitArgs, layout: &Layout) -> String {
+    let is_directory = args.store.as_ref().is_some_and(|store| store.directory.is_some());
+    let has_github = args.provider.iter().any(|name| name == "github");
+    #[rustfmt::skip]
+    let steps = [
+        (true, "Set up a load balancer that retries (docs/operate/proxy.md), and add its addresses to http.trusted_proxies."),
+        (has_github, "Add catch_up to the source github (docs/integrate/catch-up.md). The nodes choose which of them polls GitHub."),
+        (true, "Copy the file and its secrets to the same paths on every host, with their owner. Do not run init again:"),
+        (true, "  it generates other secrets, and nodes with different secrets are not peers."),
+        (is_directory, "Mount the store's directory on every host."),
+    ];
+    let steps: Vec<_> = steps.iter().filter(|step| step.0).map(|step| step.1).collect();
+    let service = if layout.is_of_service() {
+        format!(
+            "  echo {VARIABLE}=${VARIABLE} >>/etc/ankusa/environment    # for the service, and for --env-file\n"
+        )
+    } else {
+        String::new()
+    };
+    format!(
+        "\nNext:\n  {}\n\nThen, on each host:\n  export {VARIABLE}=node-a    # node-b on the second host\n{service}",
+        steps.join("\n  ")
+    )
+}

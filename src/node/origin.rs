@@ -1,0 +1,98 @@
+//! Lets commands find a running node whose configuration file has been edited, and may no longer be valid.
+//!
+//! Each start records its file and its listeners in the instance directory. A command only guesses the data directory from
+//! the file's text. The record confirms the guess, so a typing error never selects the node of another file.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use crate::config::urls::reachable;
+use crate::config::{self, Config, Environment, Role};
+
+/// Each start replaces the record, and a record that cannot be parsed is ignored.
+pub(super) const NAME: &str = "origin.v1.json";
+
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Origin {
+    file: PathBuf,
+    pub(crate) socket: PathBuf,
+    /// See [`ready_port`].
+    pub(crate) port: Option<SocketAddr>,
+}
+
+/// Returns the port for a health check: the ingest port or, without the `edge` role, the admin port. `None` selects the
+/// control socket. It replaces a port with TLS, because whether a command trusts the certificate is unrelated to the node's
+/// health, and a port that may require the PROXY protocol.
+pub(crate) fn ready_port(config: &Config) -> Option<SocketAddr> {
+    let (http, admin) = (&config.http, &config.admin);
+    let (is_plain, ip, port) = if config.has_role(Role::Edge) {
+        (http.tls.cert_file.is_none() && !http.proxy_protocol, http.ip, http.port)
+    } else {
+        (admin.enabled && admin.tls.cert_file.is_none(), admin.ip, admin.port)
+    };
+    is_plain.then(|| SocketAddr::new(reachable(ip), port))
+}
+
+/// Writes the record. The control socket must already be bound.
+pub(super) fn record(config: &Config, file: Option<&Path>) {
+    let Some(file) = file.and_then(identity) else { return };
+    let path = config.instance_dir().join(NAME);
+    let write = || -> io::Result<()> {
+        let socket = std::path::absolute(config.control_socket())?;
+        let bytes = serde_json::to_vec(&Origin { file, socket, port: ready_port(config) })?;
+        // The old record may be another user's.
+        let _ = fs::remove_file(&path);
+        File::create_new(&path)?.write_all(&bytes)
+    };
+    if let Err(error) = write() {
+        warn!(%error, path = %path.display(), "cannot record the listeners; while the configuration is invalid, commands need --socket");
+    }
+}
+
+/// Returns the record of the node that runs from `file`, unless several nodes use that file.
+pub(crate) fn find(file: &Path) -> Option<Origin> {
+    let wanted = identity(file)?;
+    let mut records = instance_dirs(file).into_iter().filter_map(|directory| {
+        let path = directory.join(NAME);
+        let origin: Origin = serde_json::from_str(&config::read(&path).ok()?).ok()?;
+        (origin.file == wanted).then_some((path, origin))
+    });
+    let (path, origin) = records.next().filter(|_| records.next().is_none())?;
+    // A newer socket is that of a later process, which wrote no record.
+    let modified = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
+    (modified(&origin.socket)? <= modified(&path)?).then_some(origin)
+}
+
+/// Resolves only the directory: an update may point the file's own symbolic link elsewhere, as in Kubernetes.
+fn identity(file: &Path) -> Option<PathBuf> {
+    let file = std::path::absolute(file).ok()?;
+    Some(file.parent()?.canonicalize().ok()?.join(file.file_name()?))
+}
+
+fn instance_dirs(file: &Path) -> BTreeSet<PathBuf> {
+    // A pipe cannot be read twice.
+    if file.exists() && !file.is_file() {
+        return BTreeSet::new();
+    }
+    if let Ok(config) = Config::locate(file, &Environment::of_the_process()) {
+        return [config.instance_dir()].into();
+    }
+    let text = config::read(file).unwrap_or_default();
+    let data_dirs = match std::env::var_os("ANKUSA_DATA_DIR").filter(|it| !it.is_empty()) {
+        Some(directory) => vec![directory.into()],
+        None => {
+            // Either half of `data_dir` may be misspelled.
+            let lines = text.lines().filter(|line| line.contains("data") || line.contains("_dir"));
+            let words = lines.flat_map(|line| line.split([':', ',', '{', '}', '"', '\'', '#']));
+            words.map(|word| word.trim().into()).chain([Config::default().node.data_dir]).collect()
+        }
+    };
+    let entries = data_dirs.iter().flat_map(fs::read_dir::<&PathBuf>).flatten().flatten();
+    entries.flat_map(|entry| entry.path().canonicalize()).collect()
+}

@@ -1,0 +1,99 @@
+//! The process in which a node runs one turn. Both ends are the same binary, so the protocol has no version.
+//!
+//! | Stream | Lines of JSON |
+//! | --- | --- |
+//! | Standard input | A [`Request`], and then each change of the [`Orders`]. Its end kills the child |
+//! | Standard output | An empty line after progress, and then the result |
+//! | Standard error | The log |
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use ankusa_actors::model::fleet::Outcome;
+use ankusa_actors::rescue::Orders;
+use rustix::process::{Signal, getpid, kill_process};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::{Directory, Task, directory_of, text, turn};
+use crate::config::{Config, Environment, LogFormat, Needs};
+use crate::telemetry::logs;
+
+const WORKER_THREADS: usize = 2;
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Request {
+    /// The text of the node's active configuration. The file may have been edited since.
+    pub(super) config: String,
+    pub(super) task: Task,
+    pub(super) orders: Orders,
+}
+
+/// The parent of the copies that a node's children keep.
+pub(super) fn copies(config: &Config) -> PathBuf {
+    config.instance_dir().join("rescue")
+}
+
+/// `switch_user` repeats the parent's change of its file system user, which a new program does not inherit.
+pub(crate) fn run(switch_user: fn(&Config)) -> ExitCode {
+    // Every later thread inherits the priority.
+    crate::priority::lower(None);
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    let result = serde_json::to_string(&serve(switch_user)).unwrap_or_default();
+    writeln!(io::stdout(), "{result}").map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn receive<T: DeserializeOwned>() -> Option<T> {
+    serde_json::from_str(&io::stdin().lines().next()?.ok()?).ok()
+}
+
+fn serve(switch_user: fn(&Config)) -> Result<Outcome, String> {
+    let Request { config, task, orders } = receive().ok_or("only a node can start this command")?;
+    let (changes, orders) = watch::channel(orders);
+    let follow = move || {
+        while let Some(orders) = receive() {
+            changes.send_replace(orders);
+        }
+        // The parent has died. An ordinary exit would destroy data that RocksDB's threads are using.
+        let _ = kill_process(getpid(), Signal::KILL);
+    };
+    std::thread::Builder::new().name("ankusa-orders".to_owned()).spawn(follow).map_err(text)?;
+    let loaded = Config::checked(Needs::Queue, &config, "", &Environment::of_the_process());
+    let (mut config, _) = loaded.map_err(text)?;
+    switch_user(&config);
+    config.log.format = LogFormat::Json;
+    logs::start(&config.log);
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(WORKER_THREADS).enable_all().build().map_err(text)?;
+    let result = runtime.block_on(async {
+        let directory = Directory::lock(directory_of(&copies(&config), &task.node)).await?;
+        let ((progress, progressed), (_never, stop)) = (watch::channel(()), watch::channel(false));
+        let turn = turn(&config, task, &directory, (orders, progress), stop);
+        let report = tokio::select! {
+            biased;
+            report = turn => report,
+            never = report_progress(progressed) => match never {},
+        };
+        if !directory.has_store() {
+            directory.remove().await?;
+        }
+        report.map(|report| report.outcome)
+    });
+    // The store is closed. A name lookup may still block a thread.
+    runtime.shutdown_background();
+    result
+}
+
+async fn report_progress(mut progressed: watch::Receiver<()>) -> std::convert::Infallible {
+    loop {
+        if progressed.changed().await.is_ok() {
+            let _ = writeln!(io::stdout());
+        }
+        sleep(REPORT_EVERY).await;
+    }
+}
