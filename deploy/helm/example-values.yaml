@@ -1,5 +1,6 @@
 # Three nodes with the settings of `ankusa init` that share one bucket, and deliver to a worker in the cluster, such as example-worker.yaml.
 replicaCount: 3
+peers: true
 existingSecret: ankusa-secrets    # ANKUSA_ADMIN_TOKEN, ANKUSA_METRICS_TOKEN, GITHUB_WEBHOOK_SECRET, SINK_SECRET, BACKUP_KEY
 ingress:
   enabled: true

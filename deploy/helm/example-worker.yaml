@@ -12,9 +12,16 @@ spec:
     spec:
       # Otherwise the Service below sets WORKER_PORT to a URL.
       enableServiceLinks: false
+      # Both security contexts meet the Pod Security Standard `restricted`. The image has a numeric user.
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: worker
           image: YOUR_REGISTRY/ankusa-worker
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           env:
             - name: SINK_SECRET
               valueFrom:

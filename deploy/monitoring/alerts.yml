@@ -4,8 +4,13 @@
 # Some counters appear at their first event, which increase() misses. Their rules add `unless ... offset` to catch it.
 # A counter includes scanners and ignores dismissals, so a rule about hooks adds `unless ... ankusa_attention ... == 0`.
 # That clause has no effect on a node without the gauge.
+#
+# Pods in two namespaces or clusters can have one name, so the rules match those labels too. A missing label has no effect.
+#
+# Only a node with intake.peers has `ankusa_fleet_peers_ready`. Such a node never pages for itself, because its peers may
+# have the same incident. Either AnkusaFleetCritical pages, or the part of a rule after `or label_replace` does, for the fleet.
 groups:
-  # Every item of a node's attention list fires one of these two, unless a specific alert for it is firing.
+  # Every item of a node's attention list fires one of these, unless a specific alert for it is firing.
   - name: ankusa-attention
     rules:
       # The specific alerts wait at most 5 minutes, so they fire first. Counting minutes also catches an item that flaps.
@@ -14,34 +19,35 @@ groups:
           ankusa_attention{job="ankusa", severity="critical"} > 0
           and count_over_time((ankusa_attention{severity="critical"} > 0)[15m:1m]) > 5
           unless (ankusa_attention{kind=~"not_ready|health_unknown|source_accepting_none|source_rejecting"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"})
           unless (ankusa_attention{kind=~"source_accepting_none|source_rejecting|quarantined_hooks"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(HooksRefused|SourceAcceptingNone)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(HooksRefused|SourceAcceptingNone)"})
           unless (ankusa_attention{kind=~"archive_failing|backup_(stale|failing)"}
-          and on (job, instance) (ankusa_attention{kind="hooks_only_local", severity="critical"} > 0
+          and on (job, cluster, namespace, instance) (ankusa_attention{kind="hooks_only_local", severity="critical"} > 0
           or ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown)"}))
           unless (ankusa_attention{kind=~"source_unreadable|path_rejecting"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourcesUnreadable)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourcesUnreadable)"})
           unless (ankusa_attention{kind=~"source_misconfigured"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourcesMisconfigured)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourcesMisconfigured)"})
           unless (ankusa_attention{kind=~"sinks_late"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DeliveriesLate)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DeliveriesLate)"})
           unless (ankusa_attention{kind=~"dead_letters"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BrokerMisconfigured|DeadLetterQueueFull)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BrokerMisconfigured|DeadLetterQueueFull)"})
           unless (ankusa_attention{kind=~"catch_up_(abandoned|gap)"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(CatchUpLostHooks)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(CatchUpLostHooks)"})
           unless (ankusa_attention{kind=~"store_corrupt"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreCorrupt)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreCorrupt)"})
           unless (ankusa_attention{kind=~"intake_gap|restore_needs_resend"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeGap)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeGap)"})
           unless (ankusa_attention{kind=~"intake_retention"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeRetention)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeRetention)"})
           unless (ankusa_attention{kind=~"not_ready|store_not_current"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreNotCurrent)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreNotCurrent)"})
           unless (ankusa_attention{kind=~"backup_(stale|failing)"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupStale)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupStale)"})
           unless (ankusa_attention{kind=~"backup_corrupt"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupCorrupt)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupCorrupt)"})
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -54,54 +60,87 @@ groups:
         expr: >-
           ankusa_attention{job="ankusa", severity="warning", kind!="source_silent"} > 0
           unless (ankusa_attention{kind=~"actor_restarted"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ActorsRestarting)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ActorsRestarting)"})
           unless (ankusa_attention{kind=~"node_unavailable"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(Restarting|StoreUnavailable|IntakeLogDown)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(Restarting|StoreUnavailable|IntakeLogDown)"})
           unless (ankusa_attention{kind=~"reload_failed"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ReloadFailed)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ReloadFailed)"})
           unless (ankusa_attention{kind=~"disk_low"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DiskFilling)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DiskFilling)"})
           unless (ankusa_attention{kind=~"proxy_headers_rejected"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ProxyHeadersRejected)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ProxyHeadersRejected)"})
           unless (ankusa_attention{kind=~"source_rejecting|quarantined_hooks"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(VerificationFailing)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(VerificationFailing)"})
           unless (ankusa_attention{kind=~"source_matching_none"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourceDiscardingAll)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourceDiscardingAll)"})
           unless (ankusa_attention{kind=~"keys_failing"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(KeyFetchFailing)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(KeyFetchFailing)"})
           unless (ankusa_attention{kind=~"catch_up_(failing|late)"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(CatchUpFailing)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(CatchUpFailing)"})
           unless (ankusa_attention{kind=~"sinks_failing"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SinkFailing)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SinkFailing)"})
           unless (ankusa_attention{kind=~"sinks_paused"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SinkPaused)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SinkPaused)"})
           unless (ankusa_attention{kind=~"sinks_unpolled"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(QueueUnpolled)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(QueueUnpolled)"})
           unless (ankusa_attention{kind=~"dead_letters"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DeadLetters)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DeadLetters)"})
           unless (ankusa_attention{kind=~"check_in_failing"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ClaimCheckInFailing)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ClaimCheckInFailing)"})
           unless (ankusa_attention{kind=~"lifecycle_(late|dropped)"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(LifecycleBehind|LifecycleDropped)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(LifecycleBehind|LifecycleDropped)"})
           unless (ankusa_attention{kind=~"intake_stuck"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeStuck|IntakeReadLag)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeStuck|IntakeReadLag)"})
           unless (ankusa_attention{kind=~"archive_(late|failing)"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ArchiveBehind)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ArchiveBehind)"})
           unless (ankusa_attention{kind=~"backups_diverged"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupsDiverged)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupsDiverged)"})
           unless (ankusa_attention{kind=~"restore_incomplete"}
-          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(RestoreIncomplete)"})
+          and on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(RestoreIncomplete)"})
         for: 35m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needs attention: {{ $labels.kind }}"
           remedy: "Run `ankusa ctl status`, which shows the cause and the next step. The item can wait for working hours."
           runbook: docs/reference/alerts.md#ankusawarning
+      # Every node exports the incidents of all nodes, so the alert keeps only the namespace of the scraped node, for routing.
+      - alert: AnkusaFleetCritical
+        expr: >-
+          max by (job, namespace, fleet, thing, id) (ankusa_fleet_critical{job="ankusa"})
+          and count_over_time((max by (job, namespace, fleet, thing, id) (ankusa_fleet_critical))[15m:1m]) > 5
+          unless on (job, namespace, fleet, id) (ankusa_fleet_critical{kind=~"not_ready|health_unknown|source_accepting_none|source_rejecting|archive_failing|backup_(stale|failing)"}
+          and on (job, namespace, fleet) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"})
+          unless on (job, namespace, fleet, id) (ankusa_fleet_critical{kind=~"source_accepting_none|source_rejecting"}
+          and on (job, namespace, fleet) ALERTS{alertstate="firing", alertname=~"Ankusa(HooksRefused)"})
+          unless on (job, namespace, fleet, id) (ankusa_fleet_critical{kind=~"dead_letters"}
+          and on (job, namespace, fleet) ALERTS{alertstate="firing", alertname=~"Ankusa(BrokerMisconfigured|DeadLetterQueueFull)"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The fleet {{ $labels.fleet }} needs attention: {{ $labels.thing }}"
+          remedy: "Run `ankusa ctl status` on any node, which shows the cause and the affected nodes. For a silent node, see docs/operate/runbook.md#the-host-is-lost."
+          runbook: docs/reference/alerts.md#ankusafleetcritical
   - name: ankusa-node
     rules:
+      # A node that is down has no series, so the rule compares when it last had a fleet with when it was last up.
+      # Steps of a minute are too costly for seven days. Because the longer steps can miss a change, a node's own alert
+      # lasts until the node is up, and a fleet counts unless the node was seen without it later.
+      # A new signing key changes the fleet label, so a ready node of an earlier fleet counts for an hour.
       - alert: AnkusaDown
         expr: >-
-          up{job="ankusa"} == 0
+          up{job="ankusa"} == 0 unless on (job, cluster, namespace, instance) (
+          (max_over_time(timestamp(ankusa_fleet_peers_ready >= 0)[1h:1m]) or max_over_time(timestamp(ankusa_fleet_peers_ready >= 0)[7d:15m]))
+          >= on (job, cluster, namespace, instance) group_left () max by (job, cluster, namespace, instance)
+          (max_over_time(timestamp(up{job="ankusa"} == 1)[1h:1m]) or max_over_time(timestamp(up{job="ankusa"} == 1)[7d:15m]))
+          unless on (job, cluster, namespace, instance) ALERTS{alertname="AnkusaDown"})
+          or label_replace(max by (job, namespace, fleet) (
+          last_over_time(ankusa_fleet_peers_ready[7d]) and on (job, cluster, namespace, instance) up{job="ankusa"} == 0
+          unless (max_over_time(timestamp(ankusa_fleet_peers_ready >= 0)[1h:1m]) or max_over_time(timestamp(ankusa_fleet_peers_ready >= 0)[7d:15m]))
+          < on (job, cluster, namespace, instance) group_left () max by (job, cluster, namespace, instance)
+          (max_over_time(timestamp(up{job="ankusa"} == 1)[1h:1m]) or max_over_time(timestamp(up{job="ankusa"} == 1)[7d:15m]))
+          unless on (job, cluster, namespace, instance) ALERTS{alertname="AnkusaDown"}
+          unless on (job, fleet) ankusa_fleet_node{state="ready"}
+          unless on (job, cluster, namespace, instance) (last_over_time(ankusa_fleet_peers_ready[1h]) and on (job, fleet) ankusa_fleet_node{state="ready"})), "instance", "fleet $1", "fleet", "(.*)")
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -181,11 +220,19 @@ groups:
       # A scanner can fill the quarantine and raise a warning, so that outcome needs a critical item.
       - alert: AnkusaHooksRefused
         expr: >-
-          sum by (job, instance, outcome) (rate(ankusa_ingest_requests_total{job="ankusa", outcome!~"committed|discarded|duplicate|handshake|keys_unavailable|quarantined|rejected|unknown|.*rate_limited"}[5m])) > 0
-          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"source_accepting_none|source_rejecting|path_rejecting"}) == 0
-          unless on (job, instance, outcome) (ankusa_ingest_requests_total{outcome="quarantine_full"} and on (job, instance)
-          max by (job, instance) (ankusa_attention{kind=~"source_accepting_none|source_rejecting", severity="critical"}) == 0)
-          unless on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"}
+          sum by (job, cluster, namespace, instance, outcome) (rate(ankusa_ingest_requests_total{job="ankusa", outcome!~"committed|discarded|duplicate|handshake|keys_unavailable|quarantined|rejected|unknown|.*rate_limited"}[5m])) > 0
+          unless on (job, cluster, namespace, instance) max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"source_accepting_none|source_rejecting|path_rejecting"}) == 0
+          unless on (job, cluster, namespace, instance, outcome) (ankusa_ingest_requests_total{outcome="quarantine_full"} and on (job, cluster, namespace, instance)
+          max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"source_accepting_none|source_rejecting", severity="critical"}) == 0)
+          unless on (job, cluster, namespace, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"}
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
+          or label_replace(max by (job, namespace, fleet, outcome) (
+          sum by (job, cluster, namespace, instance, outcome) (rate(ankusa_ingest_requests_total{job="ankusa", outcome!~"committed|discarded|duplicate|handshake|keys_unavailable|quarantine_full|quarantined|rejected|unknown|.*rate_limited"}[5m]))
+          * on (job, cluster, namespace, instance) group_left (fleet) (ankusa_fleet_peers_ready == bool 0) > 0
+          unless on (job, cluster, namespace, instance) max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"source_accepting_none|source_rejecting|path_rejecting"}) == 0
+          unless on (job, cluster, namespace, instance) (ankusa_fleet_peers_ready and on (job, fleet) ankusa_fleet_node{state="ready"}
+          and on (job, cluster, namespace, instance) ankusa_attention{kind="not_ready"} > 0))
+          unless on (job, namespace, fleet) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"}, "instance", "fleet $1", "fleet", "(.*)")
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -195,7 +242,8 @@ groups:
       - alert: AnkusaSourceAcceptingNone
         expr: >-
           ankusa_source_accepting_none{job="ankusa"} > 0
-          unless on (job, instance) ALERTS{alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull|HooksRefused)"}
+          unless on (job, cluster, namespace, instance) ALERTS{alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull|HooksRefused)"}
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -222,6 +270,7 @@ groups:
       - alert: AnkusaSourcesUnreadable
         expr: >-
           ankusa_sources_unreadable{job="ankusa"} > 0
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -231,6 +280,7 @@ groups:
       - alert: AnkusaSourcesMisconfigured
         expr: >-
           ankusa_sources_misconfigured{job="ankusa"} > 0
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -239,10 +289,10 @@ groups:
           runbook: docs/reference/alerts.md#ankusasourcesmisconfigured
       - alert: AnkusaSourceDiscardingAll
         expr: >-
-          sum by (job, instance, source_id) (
+          sum by (job, cluster, namespace, instance, source_id) (
           increase(ankusa_filter_unmatched_total{job="ankusa", action="discarded"}[1d]) > 0
           or (max_over_time(ankusa_filter_unmatched_total{job="ankusa", action="discarded"}[1d]) unless ankusa_filter_unmatched_total{job="ankusa"} offset 1d))
-          unless sum by (job, instance, source_id) (
+          unless sum by (job, cluster, namespace, instance, source_id) (
           increase(ankusa_filter_selected_total{job="ankusa"}[1d]) > 0
           or (max_over_time(ankusa_filter_selected_total{job="ankusa"}[1d]) unless ankusa_filter_selected_total{job="ankusa"} offset 1d))
         for: 1h
@@ -263,7 +313,8 @@ groups:
       - alert: AnkusaCatchUpLostHooks
         expr: >-
           ankusa_catch_up_abandoned{job="ankusa"} + ankusa_catch_up_gap{job="ankusa"} > 0
-          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"catch_up_(abandoned|gap)"}) == 0
+          unless on (job, cluster, namespace, instance) max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"catch_up_(abandoned|gap)"}) == 0
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} could not recover hooks of {{ $labels.source_id }} from GitHub"
@@ -280,8 +331,8 @@ groups:
           runbook: docs/reference/alerts.md#ankusacatchupnotpolled
       - alert: AnkusaVerificationFailing
         expr: >-
-          sum by (job, instance, source_id) (rate(ankusa_verify_failures_total{job="ankusa"}[10m]))
-          / sum by (job, instance, source_id) (rate(ankusa_ingest_requests_total{job="ankusa"}[10m])) > 0.5
+          sum by (job, cluster, namespace, instance, source_id) (rate(ankusa_verify_failures_total{job="ankusa"}[10m]))
+          / sum by (job, cluster, namespace, instance, source_id) (rate(ankusa_ingest_requests_total{job="ankusa"}[10m])) > 0.5
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -290,7 +341,7 @@ groups:
           runbook: docs/reference/alerts.md#ankusaverificationfailing
       - alert: AnkusaKeyFetchFailing
         expr: >-
-          sum by (job, instance, source_id) (rate(ankusa_key_fetches_total{job="ankusa", result="failed"}[5m])) > 0
+          sum by (job, cluster, namespace, instance, source_id) (rate(ankusa_key_fetches_total{job="ankusa", result="failed"}[5m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -299,7 +350,7 @@ groups:
           runbook: docs/reference/alerts.md#ankusakeyfetchfailing
       - alert: AnkusaAcksSlow
         expr: >-
-          histogram_quantile(0.99, sum by (job, instance, le) (rate(ankusa_ingest_duration_seconds_bucket{job="ankusa"}[5m]))) > 1
+          histogram_quantile(0.99, sum by (job, cluster, namespace, instance, le) (rate(ankusa_ingest_duration_seconds_bucket{job="ankusa"}[5m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -310,7 +361,9 @@ groups:
     rules:
       - alert: AnkusaStoreUnavailable
         expr: >-
-          ankusa_store_accepting{job="ankusa"} == 0 or ankusa_store_unavailable_seconds{job="ankusa"} > 0
+          (ankusa_store_accepting{job="ankusa"} == 0 or ankusa_store_unavailable_seconds{job="ankusa"} > 0) unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
+          or label_replace(max by (job, namespace, fleet) (ankusa_fleet_peers_ready unless on (job, fleet) ankusa_fleet_node{state="ready"}
+          and on (job, cluster, namespace, instance) (ankusa_store_accepting{job="ankusa"} == 0 or ankusa_store_unavailable_seconds{job="ankusa"} > 0)), "instance", "fleet $1", "fleet", "(.*)")
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -330,6 +383,7 @@ groups:
       - alert: AnkusaStoreCorrupt
         expr: >-
           increase(ankusa_store_scrub_findings_total{job="ankusa"}[1d]) > 0
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found a corrupt store file"
@@ -337,7 +391,9 @@ groups:
           runbook: docs/reference/alerts.md#ankusastorecorrupt
       - alert: AnkusaIntakeLogDown
         expr: >-
-          ankusa_intake_ready{job="ankusa"} == 0
+          ankusa_intake_ready{job="ankusa"} == 0 unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
+          or label_replace(max by (job, namespace, fleet) (ankusa_fleet_peers_ready unless on (job, fleet) ankusa_fleet_node{state="ready"}
+          and on (job, cluster, namespace, instance) ankusa_intake_ready{job="ankusa"} == 0), "instance", "fleet $1", "fleet", "(.*)")
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -357,7 +413,8 @@ groups:
         expr: >-
           time() - ankusa_intake_last_gap_timestamp_seconds{job="ankusa"} < 3600
           and ankusa_intake_last_gap_timestamp_seconds{job="ankusa"} > 0
-          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"intake_gap"}) == 0
+          unless on (job, cluster, namespace, instance) max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"intake_gap"}) == 0
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found a gap in the intake log"
@@ -366,6 +423,7 @@ groups:
       - alert: AnkusaIntakeRetention
         expr: >-
           ankusa_intake_retention_at_risk{job="ankusa"} == 1
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -386,8 +444,8 @@ groups:
       # The target is health.late_after_ms. The second line is for nodes of 0.2.0 and earlier.
       - alert: AnkusaDeliveriesLate
         expr: >-
-          max by (job, instance) (ankusa_attention{job="ankusa", kind="sinks_late", severity="critical"}) > 0
-          or (ankusa_queue_oldest_undelivered_age_seconds{job="ankusa"} > 900 unless on (job, instance) ankusa_attention)
+          max by (job, cluster, namespace, instance) (ankusa_attention{job="ankusa", kind="sinks_late", severity="critical"}) > 0 unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
+          or (ankusa_queue_oldest_undelivered_age_seconds{job="ankusa"} > 900 unless on (job, cluster, namespace, instance) ankusa_attention)
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -425,7 +483,7 @@ groups:
         expr: >-
           (increase(ankusa_dispatch_dead_lettered_total{job="ankusa"}[15m]) > 0
           or (ankusa_dispatch_dead_lettered_total{job="ankusa"} > 0 unless ankusa_dispatch_dead_lettered_total{job="ankusa"} offset 15m))
-          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"dead_letters.*"}) == 0
+          unless on (job, cluster, namespace, instance) max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"dead_letters.*"}) == 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} dead-lettered deliveries of {{ $labels.source_id }}"
@@ -433,7 +491,9 @@ groups:
           runbook: docs/reference/alerts.md#ankusadeadletters
       - alert: AnkusaDeadLetterQueueFull
         expr: >-
-          ankusa_dlq_full{job="ankusa"} == 1
+          ankusa_dlq_full{job="ankusa"} == 1 unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
+          or label_replace(max by (job, namespace, fleet) (ankusa_fleet_peers_ready unless on (job, fleet) ankusa_fleet_node{state="ready"}
+          and on (job, cluster, namespace, instance) ankusa_dlq_full{job="ankusa"} == 1), "instance", "fleet $1", "fleet", "(.*)")
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -445,7 +505,13 @@ groups:
         expr: >-
           (increase(ankusa_dispatch_config_errors_total{job="ankusa"}[15m]) > 0
           or (ankusa_dispatch_config_errors_total{job="ankusa"} > 0 unless ankusa_dispatch_config_errors_total{job="ankusa"} offset 15m))
-          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"dead_letters.*|source_(accepting_none|rejecting)|lifecycle_dropped"}) == 0
+          unless on (job, cluster, namespace, instance) max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"dead_letters.*|source_(accepting_none|rejecting)|lifecycle_dropped"}) == 0
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
+          or label_replace(max by (job, namespace, fleet, sink) (
+          (increase(ankusa_dispatch_config_errors_total{job="ankusa"}[15m]) > 0
+          or (ankusa_dispatch_config_errors_total{job="ankusa"} > 0 unless ankusa_dispatch_config_errors_total{job="ankusa"} offset 15m))
+          * on (job, cluster, namespace, instance) group_left (fleet) (ankusa_fleet_peers_ready >= bool 0)
+          unless on (job, cluster, namespace, instance) max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"dead_letters.*|source_(accepting_none|rejecting)|lifecycle_dropped"}) == 0), "instance", "fleet $1", "fleet", "(.*)")
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has wrong credentials or a wrong destination for {{ $labels.sink }}"
@@ -471,7 +537,7 @@ groups:
           runbook: docs/reference/alerts.md#ankusaclaimcheckinfailing
       - alert: AnkusaClaimReadsFailing
         expr: >-
-          sum by (job, instance) (rate(ankusa_claim_gateway_requests_total{job="ankusa", status=~"50[23]"}[5m])) > 0
+          sum by (job, cluster, namespace, instance) (rate(ankusa_claim_gateway_requests_total{job="ankusa", status=~"50[23]"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -489,7 +555,7 @@ groups:
           runbook: docs/reference/alerts.md#ankusalifecyclebehind
       - alert: AnkusaLifecycleDropped
         expr: >-
-          sum by (job, instance) (
+          sum by (job, cluster, namespace, instance) (
           increase(ankusa_lifecycle_dropped_total{job="ankusa"}[15m]) > 0
           or (ankusa_lifecycle_dropped_total{job="ankusa"} > 0 unless ankusa_lifecycle_dropped_total{job="ankusa"} offset 15m))
         labels: {severity: warning}
@@ -502,7 +568,7 @@ groups:
       - alert: AnkusaRestoreNeedsResend
         expr: >-
           ankusa_restore_resend_until_timestamp_seconds{job="ankusa"} > 0 and time() - ankusa_restore_resend_until_timestamp_seconds{job="ankusa"} < 86400
-          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"restore_needs_resend"}) == 0
+          unless on (job, cluster, namespace, instance) max by (job, cluster, namespace, instance) (ankusa_attention{kind=~"restore_needs_resend"}) == 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} may have lost acknowledged hooks in a restore"
@@ -519,7 +585,7 @@ groups:
           runbook: docs/reference/alerts.md#ankusarestoreincomplete
       - alert: AnkusaArchiveBehind
         expr: >-
-          ankusa_archive_oldest_unarchived_age_seconds{job="ankusa"} > on (job, instance) ankusa_limit{job="ankusa", name="storage.roll_ms"} / 1000 + 900
+          ankusa_archive_oldest_unarchived_age_seconds{job="ankusa"} > on (job, cluster, namespace, instance) ankusa_limit{job="ankusa", name="storage.roll_ms"} / 1000 + 900
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -528,7 +594,8 @@ groups:
           runbook: docs/reference/alerts.md#ankusaarchivebehind
       - alert: AnkusaBackupStale
         expr: >-
-          ankusa_backup_age_seconds{job="ankusa"} > on (job, instance) 3 * ankusa_limit{job="ankusa", name="backup.interval_ms"} / 1000 + 300
+          ankusa_backup_age_seconds{job="ankusa"} > on (job, cluster, namespace, instance) 3 * ankusa_limit{job="ankusa", name="backup.interval_ms"} / 1000 + 300
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -538,6 +605,7 @@ groups:
       - alert: AnkusaStoreNotCurrent
         expr: >-
           ankusa_backup_current{job="ankusa"} == 0
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} takes no {{ $labels.target }} backup, because its store is not the current one"
@@ -554,6 +622,7 @@ groups:
       - alert: AnkusaBackupCorrupt
         expr: >-
           increase(ankusa_backup_verify_failed_total{job="ankusa"}[1h]) > 0
+          unless on (job, cluster, namespace, instance) ankusa_fleet_peers_ready
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} failed to verify its {{ $labels.target }} backup"

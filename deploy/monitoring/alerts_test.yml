@@ -118,7 +118,7 @@ tests:
       - {series: 'ankusa_instance_child_restarts_total{job="ankusa", instance="good", child="dispatch"}', values: 5x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaActorsRestarting", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 17m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaActorsRestarting", alertstate="firing", job="ankusa", instance="bad", severity="warning", child="dispatch"}', value: 1}
   - interval: 1m
@@ -129,7 +129,7 @@ tests:
       - {series: 'process_max_fds{job="ankusa", instance="good"}', values: 1000x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaFileDescriptorsLow", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 7m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaFileDescriptorsLow", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
@@ -143,15 +143,15 @@ tests:
       - {series: 'ankusa_log_lines_dropped_total{job="ankusa", instance="good"}', values: 5x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaConnectionLimit", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 27m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaConnectionLimit", alertstate="firing", job="ankusa", instance="bad", listener="ingest", severity="warning"}', value: 1}
       - expr: ALERTS{alertname="AnkusaProxyHeadersRejected", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 27m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaProxyHeadersRejected", alertstate="firing", job="ankusa", instance="bad", kind="proxy_protocol", severity="warning"}', value: 1}
       - expr: ALERTS{alertname="AnkusaLogLinesDropped", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 27m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaLogLinesDropped", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
@@ -160,7 +160,7 @@ tests:
       - {series: 'ankusa_config_last_reload_successful{job="ankusa", instance="good"}', values: 1x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaReloadFailed", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 7m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaReloadFailed", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
@@ -183,7 +183,7 @@ tests:
       - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="good", outcome="discarded"}', values: 0+1x60}
     alert_rule_test:
       - alertname: AnkusaHooksRefused
-        eval_time: 40m
+        eval_time: 12m
         exp_alerts:
           - exp_labels: {job: ankusa, instance: bad, severity: critical, outcome: overload}
             exp_annotations:
@@ -192,7 +192,7 @@ tests:
               runbook: docs/reference/alerts.md#ankusahooksrefused
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaHooksRefused", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 12m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaHooksRefused", alertstate="firing", job="ankusa", instance="bad", severity="critical", outcome="overload"}', value: 1}
   - interval: 1m
@@ -292,7 +292,7 @@ tests:
       - {series: 'ankusa_catch_up_gap{job="ankusa", instance="good", source_id="github"}', values: 0x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaCatchUpLostHooks", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 2m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaCatchUpLostHooks", alertstate="firing", job="ankusa", instance="bad", severity="critical", source_id="github"}', value: 1}
           - {labels: 'ALERTS{alertname="AnkusaCatchUpLostHooks", alertstate="firing", job="ankusa", instance="bad", severity="critical", source_id="app"}', value: 1}
@@ -304,7 +304,7 @@ tests:
       - {series: 'ankusa_catch_up_polling{job="ankusa", instance="b", source_id="good"}', values: 1x60}
     alert_rule_test:
       - alertname: AnkusaCatchUpNotPolled
-        eval_time: 40m
+        eval_time: 32m
         exp_alerts:
           - exp_labels: {severity: warning, source_id: bad}
             exp_annotations:
@@ -313,7 +313,7 @@ tests:
               runbook: docs/reference/alerts.md#ankusacatchupnotpolled
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaCatchUpNotPolled", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 32m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaCatchUpNotPolled", alertstate="firing", severity="warning", source_id="bad"}', value: 1}
   - interval: 1m
@@ -324,7 +324,7 @@ tests:
       - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="good", source_id="github"}', values: 0+10x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaVerificationFailing", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 27m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaVerificationFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="github"}', value: 1}
   - interval: 1m
@@ -347,7 +347,7 @@ tests:
       - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="good", le="+Inf"}', values: 0+100x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaAcksSlow", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 17m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaAcksSlow", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
@@ -358,7 +358,7 @@ tests:
       - {series: 'ankusa_store_unavailable_seconds{job="ankusa", instance="good"}', values: 0x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaStoreUnavailable", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 3m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaStoreUnavailable", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
@@ -391,7 +391,7 @@ tests:
       - {series: 'ankusa_intake_ready{job="ankusa", instance="good"}', values: 1x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaIntakeLogDown", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 3m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaIntakeLogDown", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
@@ -400,7 +400,7 @@ tests:
       - {series: 'ankusa_intake_reconcile_stuck{job="ankusa", instance="good"}', values: 0x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaIntakeStuck", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 7m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaIntakeStuck", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
@@ -418,7 +418,7 @@ tests:
       - {series: 'ankusa_intake_retention_at_risk{job="ankusa", instance="good"}', values: 0x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaIntakeRetention", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 4m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaIntakeRetention", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
@@ -427,7 +427,7 @@ tests:
       - {series: 'ankusa_intake_read_lag_seconds{job="ankusa", instance="good"}', values: 0x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaIntakeReadLag", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 3m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaIntakeReadLag", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
@@ -447,7 +447,7 @@ tests:
       - {series: 'ankusa_sink_backlog{job="ankusa", instance="good", source_id="github", sink_id="http:0"}', values: 0x60}
     alert_rule_test:
       - alertname: AnkusaSinkFailing
-        eval_time: 40m
+        eval_time: 12m
         exp_alerts:
           - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github, sink_id: "http:0"}
             exp_annotations:
@@ -456,7 +456,7 @@ tests:
               runbook: docs/reference/alerts.md#ankusasinkfailing
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaSinkFailing", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 12m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaSinkFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning", source_id="github", sink_id="http:0"}', value: 1}
   - interval: 1m
@@ -492,7 +492,7 @@ tests:
       - {series: 'ankusa_dlq_full{job="ankusa", instance="good"}', values: 0x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaDeadLetterQueueFull", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 3m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaDeadLetterQueueFull", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
@@ -501,7 +501,7 @@ tests:
       - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="good", sink="kafka"}', values: 7x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaBrokerMisconfigured", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 17m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaBrokerMisconfigured", alertstate="firing", job="ankusa", instance="bad", severity="critical", sink="kafka"}', value: 1}
   - interval: 1m
@@ -510,7 +510,7 @@ tests:
       - {series: 'ankusa_sink_batch_refused_total{job="ankusa", instance="good", sink="sqs"}', values: 7x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaBrokerSaturated", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 17m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaBrokerSaturated", alertstate="firing", job="ankusa", instance="bad", severity="warning", sink="sqs"}', value: 1}
   - interval: 1m
@@ -521,7 +521,7 @@ tests:
       - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="good", result="ok"}', values: 0+1x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaClaimCheckInFailing", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 12m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaClaimCheckInFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning", result="error"}', value: 1}
   - interval: 1m
@@ -532,7 +532,7 @@ tests:
       - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="good", status="404"}', values: 0+1x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaClaimReadsFailing", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 12m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaClaimReadsFailing", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
@@ -563,7 +563,7 @@ tests:
       - {series: 'ankusa_limit{job="ankusa", instance="good", name="storage.roll_ms"}', values: 3600000x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaArchiveBehind", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 7m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaArchiveBehind", alertstate="firing", job="ankusa", instance="bad", severity="warning"}', value: 1}
   - interval: 1m
@@ -589,7 +589,7 @@ tests:
       - {series: 'ankusa_limit{job="ankusa", instance="good", name="backup.interval_ms"}', values: 3600000x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaBackupStale", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 7m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaBackupStale", alertstate="firing", job="ankusa", instance="bad", severity="critical"}', value: 1}
   - interval: 1m
@@ -598,7 +598,7 @@ tests:
       - {series: 'ankusa_backup_current{job="ankusa", instance="good", target="primary"}', values: 1x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaStoreNotCurrent", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 2m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaStoreNotCurrent", alertstate="firing", job="ankusa", instance="bad", severity="critical", target="primary"}', value: 1}
   - interval: 1m
@@ -607,7 +607,7 @@ tests:
       - {series: 'ankusa_backup_diverged{job="ankusa", instance="good", target="primary"}', values: 0x60}
     promql_expr_test:
       - expr: ALERTS{alertname="AnkusaBackupsDiverged", alertstate="firing"}
-        eval_time: 40m
+        eval_time: 2m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaBackupsDiverged", alertstate="firing", job="ankusa", instance="bad", severity="warning", target="primary"}', value: 1}
   - interval: 1m
@@ -619,3 +619,256 @@ tests:
         eval_time: 40m
         exp_samples:
           - {labels: 'ALERTS{alertname="AnkusaBackupCorrupt", alertstate="firing", job="ankusa", instance="bad", severity="critical", target="primary"}', value: 1}
+  # The tests of fleets compare every page since the start.
+  # One scraped node pages for each incident of its peers.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="disk of b", id="1", kind="commits_stuck"}', values: 1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="node c", id="2", kind="peer_silent"}', values: 1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 4m
+        exp_samples: []
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 7m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaFleetCritical", alertstate="firing", job="ankusa", severity="critical", fleet="f", thing="disk of b", id="1"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaFleetCritical", alertstate="firing", job="ankusa", severity="critical", fleet="f", thing="node c", id="2"}', value: 1}
+  # Both survivors report a lost node.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ankusa", instance="c"}', values: 1x2 0x27}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="c", fleet="f"}', values: 2x2 stale}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="a", fleet="f", node="a", state="ready"}', values: 1x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="a", kind="peer_silent", severity="critical"}', values: 1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="node c", id="1", kind="peer_silent"}', values: 1x30}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="b", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="b", fleet="f", node="b", state="ready"}', values: 1x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="b", kind="peer_silent", severity="critical"}', values: 1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="b", fleet="f", thing="node c", id="1", kind="peer_silent"}', values: 1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaFleetCritical", alertstate="firing", job="ankusa", severity="critical", fleet="f", thing="node c", id="1"}', value: 1}
+  # A worker fails for one node and then for both, and the first node restarts.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="b", fleet="f"}', values: 1x20 stale}
+      - {series: 'ankusa_attention{job="ankusa", instance="b", kind="sinks_late", severity="critical"}', values: 1x20 stale}
+      - {series: 'ankusa_attention{job="ankusa", instance="a", kind="sinks_late", severity="critical"}', values: 0x10 1x19}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="worker", id="1", kind="sinks_late"}', values: 1x10 2x19}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="worker", id="1", kind="dead_letters"}', values: _x15 1x15}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="b", fleet="f", thing="worker", id="1", kind="sinks_late"}', values: 1x10 2x9 stale}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaFleetCritical", alertstate="firing", job="ankusa", severity="critical", fleet="f", thing="worker", id="1"}', value: 1}
+  # A peer repeats a node's own incident.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="b", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="a", kind="store_corrupt", severity="critical"}', values: 1x30}
+      - {series: 'ankusa_store_scrub_findings_total{job="ankusa", instance="a"}', values: 0 1x29}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="store_corrupt", id="1", kind="store_corrupt"}', values: 1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="b", fleet="f", thing="store_corrupt", id="1", kind="store_corrupt"}', values: 1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaFleetCritical", alertstate="firing", job="ankusa", severity="critical", fleet="f", thing="store_corrupt", id="1"}', value: 1}
+  # The bucket fails for both nodes, which accept hooks on their disks.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 0x30}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="a", fleet="f", node="a", state="ready"}', values: 1x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="a", kind="hooks_only_local", severity="critical"}', values: 1x30}
+      - {series: 'ankusa_backup_age_seconds{job="ankusa", instance="a"}', values: 0+60x30}
+      - {series: 'ankusa_limit{job="ankusa", instance="a", name="backup.interval_ms"}', values: 60000x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="bucket", id="1", kind="hooks_only_local"}', values: 1x30}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="b", fleet="f"}', values: 0x30}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="b", fleet="f", node="b", state="ready"}', values: 1x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="b", kind="hooks_only_local", severity="critical"}', values: 1x30}
+      - {series: 'ankusa_backup_age_seconds{job="ankusa", instance="b"}', values: 0+60x30}
+      - {series: 'ankusa_limit{job="ankusa", instance="b", name="backup.interval_ms"}', values: 60000x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="b", fleet="f", thing="bucket", id="1", kind="hooks_only_local"}', values: 1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaFleetCritical", alertstate="firing", job="ankusa", severity="critical", fleet="f", thing="bucket", id="1"}', value: 1}
+  # The bucket fails for both nodes, which reject hooks.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 0x30}
+      - {series: 'ankusa_intake_ready{job="ankusa", instance="a"}', values: 0x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="a", kind="not_ready", severity="critical"}', values: 1x30}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="a", outcome="intake_unavailable"}', values: 0+1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="bucket", id="1", kind="not_ready"}', values: 1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="bucket", id="1", kind="archive_late"}', values: 1x30}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="b", fleet="f"}', values: 0x30}
+      - {series: 'ankusa_intake_ready{job="ankusa", instance="b"}', values: 0x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="b", kind="not_ready", severity="critical"}', values: 1x30}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="b", outcome="intake_unavailable"}', values: 0+1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="b", fleet="f", thing="bucket", id="1", kind="not_ready"}', values: 1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="b", fleet="f", thing="bucket", id="1", kind="archive_late"}', values: 1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaIntakeLogDown", alertstate="firing", job="ankusa", severity="critical", fleet="f", instance="fleet f"}', value: 1}
+  # Nodes that are down or unready page only after their last ready peer has gone. Another fleet does not count.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ankusa", instance="a"}', values: 1x15 0x14}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 0x15 stale}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="a", fleet="f", node="a", state="ready"}', values: 1x15 stale}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="z", fleet="other", node="z", state="ready"}', values: 1x30}
+      - {series: 'up{job="ankusa", instance="down"}', values: 1 0x29}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="down", fleet="f"}', values: 1 stale}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="b", fleet="f"}', values: 1x15 0x14}
+      - {series: 'ankusa_store_accepting{job="ankusa", instance="b"}', values: 0x30}
+      - {series: 'ankusa_intake_ready{job="ankusa", instance="b"}', values: 0x30}
+      - {series: 'ankusa_dlq_full{job="ankusa", instance="b"}', values: 1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 15m
+        exp_samples: []
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDown", alertstate="firing", job="ankusa", severity="critical", fleet="f", instance="fleet f"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaStoreUnavailable", alertstate="firing", job="ankusa", severity="critical", fleet="f", instance="fleet f"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaIntakeLogDown", alertstate="firing", job="ankusa", severity="critical", fleet="f", instance="fleet f"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaDeadLetterQueueFull", alertstate="firing", job="ankusa", severity="critical", fleet="f", instance="fleet f"}', value: 1}
+  # A node that responds with 503 pages only without a ready peer.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 1x15 0x14}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="a", fleet="f", node="a", state="ready"}', values: 1x30}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="a", outcome="overload"}', values: 0+1x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="a", kind="source_rejecting", severity="warning"}', values: 1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="source", id="1", kind="source_rejecting"}', values: _x16 1x14}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 15m
+        exp_samples: []
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaHooksRefused", alertstate="firing", job="ankusa", severity="critical", fleet="f", instance="fleet f", outcome="overload"}', value: 1}
+  # A node that is cut off from the bucket does not see its ready peer, but Prometheus does.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 0x30}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="b", fleet="f", node="b", state="ready"}', values: 1x30}
+      - {series: 'ankusa_intake_ready{job="ankusa", instance="a"}', values: 0x30}
+      - {series: 'ankusa_attention{job="ankusa", instance="a", kind="not_ready", severity="critical"}', values: 1x30}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="a", outcome="intake_unavailable"}', values: 0+1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 10m
+        exp_samples: []
+  # A broker rejects the credentials of both nodes.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="a", sink="kafka"}', values: 0+1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", fleet="f", thing="worker", id="1", kind="dead_letters"}', values: 1x30}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="b", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="b", sink="kafka"}', values: 0+1x30}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="b", fleet="f", thing="worker", id="1", kind="dead_letters"}', values: 1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaBrokerMisconfigured", alertstate="firing", job="ankusa", severity="critical", fleet="f", instance="fleet f", sink="kafka"}', value: 1}
+  # Fleets in another namespace and another cluster have a pod with the name of a single node.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ankusa", instance="a", namespace="p"}', values: 1x15 0x14}
+      - {series: 'ankusa_store_accepting{job="ankusa", instance="a", namespace="p"}', values: 0x15 stale}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", namespace="s", fleet="f"}', values: 1x30}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", namespace="p", cluster="c", fleet="g"}', values: 1x30}
+      - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="a", namespace="s", sink="kafka"}', values: 0+1x30}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDown", alertstate="firing", job="ankusa", severity="critical", instance="a", namespace="p"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaStoreUnavailable", alertstate="firing", job="ankusa", severity="critical", instance="a", namespace="p"}', value: 1}
+          - {labels: 'ALERTS{alertname="AnkusaBrokerMisconfigured", alertstate="firing", job="ankusa", severity="critical", fleet="f", instance="fleet f", sink="kafka", namespace="s"}', value: 1}
+  # A node that has left its fleet pages only for itself, with and without a ready node in that fleet.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ankusa", instance="a"}', values: 1x10 0x19}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", fleet="f"}', values: 1x2 stale}
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="b", fleet="f", node="b", state="ready"}', values: 1x20 stale}
+    promql_expr_test:
+      - expr: last_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="AnkusaDown", alertstate="firing", job="ankusa", severity="critical", instance="a"}', value: 1}
+  # The fleet f stays ready. `moved` and `brief` fail in other fleets, which page an hour after the move. `left` fails just
+  # after it has left, and keeps paging. `young` fails just after its start, and pages only when its fleet is forgotten.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_fleet_node{job="ankusa", instance="b", fleet="f", node="b", state="ready"}', values: 1x80}
+      - {series: 'up{job="ankusa", instance="member"}', values: 1x4 0x75}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="member", fleet="f"}', values: 1x4 stale}
+      - {series: 'up{job="ankusa", instance="moved"}', values: 1x16 0x63}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="moved", fleet="f"}', values: 1 stale}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="moved", fleet="g"}', values: _ 0x15 stale}
+      - {series: 'up{job="ankusa", instance="brief"}', values: 1x4 0x75}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="brief", fleet="f"}', values: 1 stale}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="brief", fleet="h"}', values: _ 0x3 stale}
+      - {series: 'up{job="ankusa", instance="left"}', values: 1x4 0x75}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="left", fleet="f"}', values: 1 stale}
+      - {series: 'up{job="ankusa", instance="young"}', values: _ 1x3 0x75}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="young", fleet="f"}', values: _ 1x3 stale}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="AnkusaDown", alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{instance="left"}', value: 1}
+      - expr: count by (instance) (ALERTS{alertname="AnkusaDown", alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{instance="left"}', value: 1}
+      - expr: count by (instance) (ALERTS{alertname="AnkusaDown", alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{instance="left"}', value: 1}
+          - {labels: '{instance="young"}', value: 1}
+          - {labels: '{instance="fleet g"}', value: 1}
+          - {labels: '{instance="fleet h"}', value: 1}
+  # Every page for a fleet has a namespace, and does not replace a page in another namespace.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ankusa", instance="down", namespace="n"}', values: 1 0x9}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="down", namespace="n", fleet="f"}', values: 0 stale}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="a", namespace="n", fleet="f"}', values: 0x10}
+      - {series: 'ankusa_store_accepting{job="ankusa", instance="a", namespace="n"}', values: 0x10}
+      - {series: 'ankusa_intake_ready{job="ankusa", instance="a", namespace="n"}', values: 0x10}
+      - {series: 'ankusa_dlq_full{job="ankusa", instance="a", namespace="n"}', values: 1x10}
+      - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="a", namespace="n", sink="kafka"}', values: 0+1x10}
+      - {series: 'ankusa_fleet_peers_ready{job="ankusa", instance="b", namespace="m", fleet="f"}', values: 0x10}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="b", namespace="m", outcome="overload"}', values: 0+1x10}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="a", namespace="n", fleet="f", thing="bucket", id="1", kind="not_ready"}', values: 1x10}
+      - {series: 'ankusa_fleet_critical{job="ankusa", instance="b", namespace="m", fleet="f", thing="bucket", id="1", kind="not_ready"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{fleet="f", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="AnkusaDown", namespace="n"}', value: 1}
+          - {labels: '{alertname="AnkusaStoreUnavailable", namespace="n"}', value: 1}
+          - {labels: '{alertname="AnkusaIntakeLogDown", namespace="n"}', value: 1}
+          - {labels: '{alertname="AnkusaDeadLetterQueueFull", namespace="n"}', value: 1}
+          - {labels: '{alertname="AnkusaBrokerMisconfigured", namespace="n"}', value: 1}
+          - {labels: '{alertname="AnkusaHooksRefused", namespace="m"}', value: 1}
+          - {labels: '{alertname="AnkusaFleetCritical", namespace="m"}', value: 1}

@@ -112,7 +112,7 @@ labelled=$(pod --set-json 'podLabels={"team": "a", "app.kubernetes.io/name": "ot
 [[ $(pod --set 'topologySpreadConstraints[0].labelSelector.matchLabels.a=b') == *'{"matchLabels":{"a":"b"}}'* ]] ||
   fail "the selector of a topology spread constraint is changed"
 # `helm upgrade --reuse-values` renders without the values that were added since the installation.
-without=(--set={prometheusRule,podLabels,podSecurityContext,securityContext,platformAssignsUser,topologySpreadConstraints,priorityClassName}"=null")
+without=(--set={peers,prometheusRule,podLabels,podSecurityContext,securityContext,platformAssignsUser,topologySpreadConstraints,priorityClassName}"=null")
 [ "$(render --set existingSecret=a "${without[@]}")" = "$(render --set existingSecret=a)" ] ||
   fail "the values of an earlier chart render differently"
 
@@ -176,6 +176,22 @@ printed=$(notes --values "$example")
 for fixed in config.storage.key_prefix secrets.ANKUSA_STORAGE_KEY_PREFIX; do
   [[ $(notes --set "replicaCount=2,config.backup.enabled=true,$fixed=prod/") == *'the same key prefix'* ]] ||
     fail "a fixed $fixed causes no warning"
+done
+
+[[ $(configuration --values "$example") == *'"peers":true'* ]] || fail "the example's pods are not peers"
+[[ $(configuration "${backups[@]}" --set peers=true,config.wal.type=dual,config.intake.type=bucket,config.backup.signing_key="$(<"$work/BACKUP_KEY")") == \
+  *'"key_prefix":"ankusa-1/"'* ]] || fail "a single peer has no prefix"
+[[ $(pod --values "$example" --set affinity.nodeAffinity.a=b) == *'a: b podAntiAffinity'*kubernetes.io/hostname* ]] || fail "peers share a host"
+[[ $(pod --values "$example" --set affinity.podAntiAffinity.a=b) != *kubernetes.io/hostname* ]] || fail "the user's podAntiAffinity is changed"
+[[ $(render --values "$example") == *'http_503 non_idempotent'* ]] || fail "the Ingress of peers retries no POST"
+[[ ! $(render --set "$ingress,replicaCount=2") =~ peers|podAntiAffinity|next-upstream ]] || fail "peers are not optional"
+[[ $(notes --set replicaCount=2) == *'Set peers'* && $printed != *'Set peers'* ]] || fail "the notes do not advise peers"
+! render --set peers=true >/dev/null 2>&1 || fail "peers were accepted without an intake log"
+[[ $(render --values "$example") == *'load-balance: ewma'* ]] || fail "the Ingress of peers can retry on the same pod"
+[ "$(render --values "$example" --set peers=false,config.intake.peers=true)" = "$(render --values "$example")" ] ||
+  fail "config.intake.peers differs from peers"
+for wrong in storage=null backup.enabled=false "storage.key_prefix=\${POD_NAME}/hooks/"; do
+  [[ $(render --values "$example" --set "config.$wrong" 2>&1) == *'): peers '* ]] || fail "peers were accepted with $wrong"
 done
 
 ephemeral=(--set 'persistence.ephemeral=true,config.intake.type=bucket,config.backup.enabled=true')

@@ -1,5 +1,8 @@
 # Each replica is an independent node with a volume of its own. See docs/operate/several-nodes.md.
 replicaCount: 1
+# The pods deliver the hooks of a pod that is lost or removed. Needs config.wal.type dual, and signed backups in a bucket. Sets
+# config.intake.peers, prefers one pod per host unless affinity has a podAntiAffinity, and turns on the retries of `ingress`.
+peers: false
 
 # A release's image, or one that you built from the Dockerfile. See docs/start/install.md.
 image:
@@ -32,6 +35,7 @@ existingSecret: ""
 env: []
 
 persistence:
+  # To raise it in an installed release, see docs/reference/process.md#grow-the-volumes.
   size: 10Gi
   # Default: the cluster's default class. It must honour fsync.
   storageClass: ""
@@ -55,6 +59,7 @@ ingress:
   tlsSecret: ""
   # Providers do not retry a 413, and ingress-nginx allows only 1 MiB by default. So the chart adds
   # nginx.ingress.kubernetes.io/proxy-body-size: 25m unless it is set here. Raise another controller's limit too.
+  # With `peers`, the chart likewise makes ingress-nginx retry a POST on another pod: see docs/reference/process.md#the-helm-chart.
   annotations: {}
 
 serviceAccount:

@@ -56,12 +56,37 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- toYaml $ports -}}
 {{- end -}}
 
+{{/* "true" if the pods are peers, or nothing. config.intake.peers overrides `peers`. */}}
+{{- define "ankusa.peers" -}}
+{{- if eq (toString (dig "peers" .Values.peers (.Values.config.intake | default dict))) "true" }}true{{ end -}}
+{{- end -}}
+
+{{/* Rejects values with which peers could not work. */}}
+{{- define "ankusa.checkPeers" -}}
+{{- $backup := .Values.config.backup | default dict -}}
+{{- $variables := include "ankusa.variables" . | splitList " " -}}
+{{- $hasBackups := or $backup.enabled (has "ANKUSA_BACKUP_ENABLED" $variables) -}}
+{{- if or (has (toString (default "disk" (.Values.config.wal).type)) (list "disk" "none")) (not $hasBackups) (not $backup.signing_key) -}}
+{{- fail "peers needs the intake log and signed backups: set config.wal.type to dual, config.backup.enabled and config.backup.signing_key" -}}
+{{- end -}}
+{{- if not (or (omit (.Values.config.storage | default dict) "key_prefix") $backup.store (has "ANKUSA_STORAGE_TYPE" $variables)) -}}
+{{- fail "peers needs a bucket that the pods share: set config.storage" -}}
+{{- end -}}
+{{- if regexMatch "POD_NAME.*/[^/]" (toString (.Values.config.storage).key_prefix) -}}
+{{- fail "peers find each other only if ${POD_NAME} is in the last part of config.storage.key_prefix, as in hooks/${POD_NAME}/" -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The user's configuration over the per-pod defaults, and under the keys that the manifests depend on. */}}
 {{- define "ankusa.config" -}}
 {{- $config := dict "intake" (dict "node_id" "${POD_NAME}") -}}
+{{- if include "ankusa.peers" . -}}
+{{- include "ankusa.checkPeers" . -}}
+{{- $_ := set $config.intake "peers" true -}}
+{{- end -}}
 {{- /* A single pod without a `storage` section must still find its backups: at the empty prefix, unless it has had its own. */ -}}
 {{- $installed := (include "ankusa.installedConfig" . | fromYaml).storage | default dict -}}
-{{- $hasPrefix := or (gt (int .Values.replicaCount) 1) (eq (toString $installed.key_prefix) "${POD_NAME}/") -}}
+{{- $hasPrefix := or (not (empty (include "ankusa.peers" .))) (gt (int .Values.replicaCount) 1) (eq (toString $installed.key_prefix) "${POD_NAME}/") -}}
 {{- $shared := ternary (include "ankusa.sharedBackups" .) "" $hasPrefix -}}
 {{- if or .Values.config.storage $shared -}}
 {{- $_ := set $config "storage" (dict "key_prefix" "${POD_NAME}/") -}}

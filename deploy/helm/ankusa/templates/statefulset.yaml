@@ -91,7 +91,14 @@ spec:
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
-      affinity: {{- toYaml .Values.affinity | nindent 8 }}
+      {{- $affinity := .Values.affinity }}
+      {{- if and (include "ankusa.peers" .) (not (hasKey ($affinity | default dict) "podAntiAffinity")) }}
+      {{- /* Only a preference, so that a cluster with fewer hosts than pods still runs every pod. */}}
+      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "ankusa.selector" . | fromYaml)) }}
+      {{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) }}
+      {{- $affinity = merge (dict "podAntiAffinity" $apart) ($affinity | default dict) }}
+      {{- end }}
+      affinity: {{- toYaml $affinity | nindent 8 }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints:
         {{- range . }}
