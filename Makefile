@@ -135,7 +135,7 @@ interleavings: ## run the shared-memory code under thousands of thread schedules
 
 # Exit code 2 means that this machine cannot inject the fault; the drill prints the reason.
 drills-long: servers ## run every crash drill at its default length, and 1000 more simulation seeds (SEED=)
-	@$(with_rocksdb) ANKUSA_SEEDS=$(long_seeds) cargo test --test sim -- seeds:: replacement:: health::
+	@$(with_rocksdb) ANKUSA_SEEDS=$(long_seeds) cargo test --test sim -- seeds:: replacement:: health:: fleet::
 	@$(with_rocksdb) $(build_debug)
 	@drills="$(target)/debug/ankusa-drills"; \
 	names=$$("$$drills" list | sed -n 's/^run \([^:]*\):.*/\1/p'); \

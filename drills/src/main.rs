@@ -126,10 +126,14 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args();
+    // To rescue a peer, a node executes its own binary under this name.
+    if arguments.next().as_deref() == Some("ankusa") {
+        return ankusa_node::run_built_from(None, arguments);
+    }
     match arguments.next().as_deref() {
         // The node parses its own arguments.
-        Some(node::COMMAND) => return ankusa_node::run(arguments),
+        Some(node::COMMAND) => return ankusa_node::run_built_from(None, arguments),
         Some(queue::part::COMMAND) => return queue::part::run(&arguments.collect::<Vec<_>>()),
         Some(floor::COMMAND) => return floor::run(&arguments.collect::<Vec<_>>()),
         Some(_) | None => {}

@@ -294,6 +294,7 @@ pub const DRILLS: &[Drill] = &[
     },
     catch_up::DRILL,
     sent_hooks::DRILL,
+    sent_hooks::peers::DRILL,
     broker_faults::DRILL,
     lose_host::DRILL,
     fleet::DRILL,

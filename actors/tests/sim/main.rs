@@ -11,6 +11,7 @@ mod audit;
 mod breaker;
 mod determinism;
 mod erase;
+mod fleet;
 mod health;
 mod intake;
 mod lifecycle;

@@ -16,7 +16,7 @@ use ankusa_actors::ports::sim::{SimDisk, SimEngine};
 use ankusa_actors::ports::{Engine, KvError, RestoreDir, RestoreFile};
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::{Front, MakeFront};
-use ankusa_drills_replacement::{Host, Program, SharedLedger};
+use ankusa_drills_replacement::Program;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -64,8 +64,8 @@ pub struct Boot {
     pub stop: watch::Receiver<bool>,
     /// Set once the node serves.
     pub admin: Arc<OnceLock<Admin>>,
-    pub host: Host,
-    pub ledger: SharedLedger,
+    /// Starts the clients of a node or a drain.
+    pub on_start: Box<dyn Fn(Admin) + Send + Sync>,
 }
 
 impl Boot {
@@ -110,7 +110,7 @@ impl Boot {
         let started = Node::start_with(ports, settings, options, self.sources.clone(), front).await;
         let node = started.map_err(|error| error.to_string())?;
         let admin = Admin::new(node.handles().clone(), self.settings.clone(), "sim");
-        tokio::spawn(super::sources::consume(admin.clone(), self.host, self.ledger.clone()));
+        (self.on_start)(admin.clone());
         Ok((node, admin))
     }
 
@@ -186,7 +186,7 @@ impl Boot {
     }
 
     /// Returns false if a stop interrupted it.
-    async fn restore(&self) -> Result<bool, String> {
+    pub async fn restore(&self) -> Result<bool, String> {
         if matches!(self.volume.contents(), Contents::Empty) {
             self.download(None).await?;
         }

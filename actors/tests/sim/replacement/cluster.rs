@@ -35,7 +35,7 @@ const NODE: &str = "node-a";
 const PREFIX: &str = "node-a/";
 
 /// The default of `intake.publish_timeout_ms` with a log in a bucket.
-const BUCKET_TIMEOUT: Duration = Duration::from_secs(8);
+pub const BUCKET_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The lengths of a turn while several processes run, in milliseconds. A single process always gets the longest.
 const SLICES_MS: [u64; 5] = [3, 10, 40, 100, 100];
@@ -81,21 +81,21 @@ pub struct SimCluster {
     ledger: SharedLedger,
 }
 
-struct NoEvents;
+pub struct NoEvents;
 
 impl Events for NoEvents {
     fn emit(&self, _: &Event<'_>) {}
 }
 
-fn runtime() -> Runtime {
+pub fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
 }
 
-fn connect<T>(
+pub fn connect<T>(
     server: &Arc<T>,
     host: Host,
     link: Link,
-    setup: Setup,
+    tests_condition_early: bool,
     ledger: &SharedLedger,
 ) -> Arc<Connection<T>> {
     Arc::new(Connection {
@@ -104,7 +104,7 @@ fn connect<T>(
         link,
         outage: None.into(),
         late: Vec::new().into(),
-        tests_condition_early: setup.tests_condition_early,
+        tests_condition_early,
         ledger: ledger.clone(),
         creates: (5 * host as u64).into(),
         delayed: None.into(),
@@ -117,15 +117,16 @@ impl SimCluster {
         let (clock, buckets) = (Arc::clone(&now_ms), [SimBlob::empty(), SimBlob::empty()]);
         let ledger = SharedLedger::new(move || clock.load(Ordering::Relaxed));
         log.change_topic(|topic| topic.partitions = setup.partitions);
+        let early = setup.tests_condition_early;
         let host = |host| SimHost {
             volume: Arc::default(),
             snapshot: None,
             clock_offset_ms: 0,
             is_full: false,
             buckets: [0, 1]
-                .map(|index| connect(&buckets[index], host, Link::ALL[index], setup, &ledger)),
-            log: connect(&log, host, Link::Log, setup, &ledger),
-            bucket_log: connect(&buckets[0], host, Link::Log, setup, &ledger),
+                .map(|index| connect(&buckets[index], host, Link::ALL[index], early, &ledger)),
+            log: connect(&log, host, Link::Log, early, &ledger),
+            bucket_log: connect(&buckets[0], host, Link::Log, early, &ledger),
             process: None,
             error: None,
         };
@@ -281,7 +282,7 @@ impl Cluster for SimCluster {
             entropy: self.entropy.clone(),
             events: Arc::new(NoEvents),
         };
-        let (stop, admin) = (watch::Sender::new(false), Arc::default());
+        let (stop, admin, ledger) = (watch::Sender::new(false), Arc::default(), self.ledger());
         let boot = Boot {
             options: self.options(host, &ports, SigningKeys::new(config.signing_keys())),
             ports,
@@ -290,8 +291,9 @@ impl Cluster for SimCluster {
             volume: Arc::clone(&host.volume),
             stop: stop.subscribe(),
             admin: Arc::clone(&admin),
-            host: index,
-            ledger: self.ledger(),
+            on_start: Box::new(move |admin| {
+                tokio::spawn(sources::consume(admin, index, ledger.clone()));
+            }),
         };
         let main = runtime.spawn(boot.run(program));
         drop(entered);

@@ -7,12 +7,12 @@
 //! * `ANKUSA_SEEDS=0..5000` runs a range of seeds, and continues after a failure. `ANKUSA_NO_SHRINK=1` only lists them.
 #![allow(clippy::print_stdout)]
 
-mod boot;
-mod clock;
-mod cluster;
+pub mod boot;
+pub mod clock;
+pub mod cluster;
 mod control;
-mod links;
-mod logging;
+pub mod links;
+pub mod logging;
 mod pinned;
 mod sources;
 

@@ -1,6 +1,6 @@
 //! A node on the file that `ankusa init` writes.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -25,12 +25,11 @@ impl NodeSetup {
         arguments: &[&str],
         environment: &[(&str, &str)],
     ) -> Result<Self, CannotInject> {
-        let [http_port, admin_port] = ports::free()?;
-        let mut setup = Self {
+        let setup = Self {
             data_dir: directory.join("data"),
             config: directory.join("ankusa.yml"),
             log: directory.join("node.log"),
-            http_port,
+            http_port: 0,
             environment: environment.iter().map(|(name, it)| (name.into(), it.into())).collect(),
             wrapper: Vec::new(),
             socket: None,
@@ -41,15 +40,39 @@ impl NodeSetup {
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr)).or_cannot("run init");
         }
+        setup.listening()
+    }
+
+    /// Sets up another host in `directory`, with a copy of the file of `init --peers` and the same secrets.
+    pub(crate) fn peer(&self, name: &str, directory: &Path) -> Result<Self, CannotInject> {
+        let (data_dir, config) = (directory.join("data"), directory.join("ankusa.yml"));
+        fs::copy(&self.config, &config).or_cannot("copy the configuration")?;
+        let own = [("NODE".into(), name.into()), ("ANKUSA_DATA_DIR".into(), (&data_dir).into())];
+        let log = self.log.with_file_name(format!("{name}.log"));
+        Self { data_dir, config, log, ..self.clone() }.with_environment(own).listening()
+    }
+
+    fn listening(mut self) -> Result<Self, CannotInject> {
+        let [http_port, admin_port] = ports::free()?;
+        self.http_port = http_port;
         let socket = TcpSocket::new_v4().and_then(|socket| {
             socket.set_reuseaddr(true)?;
             socket.bind((Ipv4Addr::LOCALHOST, http_port).into())?;
             socket.listen(BACKLOG)?.into_std()
         });
-        setup.socket = Some(Arc::new(socket.or_cannot("bind the ingest port")?.into()));
+        self.socket = Some(Arc::new(socket.or_cannot("bind the ingest port")?.into()));
         let ports = [("ANKUSA_HTTP_PORT", http_port), ("ANKUSA_ADMIN_PORT", admin_port)];
         let ports = ports.map(|(name, port)| (name.into(), port.to_string().into()));
-        Ok(setup.with_environment(ports).through(["sh", "-c", INHERIT]))
+        Ok(self.with_environment(ports).through(["sh", "-c", INHERIT]))
+    }
+
+    /// Replaces each occurrence of a text that the file of `init` must contain.
+    pub(crate) fn replace(&self, old: &str, new: &str) -> Result<(), CannotInject> {
+        let text = fs::read_to_string(&self.config).or_cannot("read the configuration")?;
+        if !text.contains(old) {
+            return Err(CannotInject(format!("the file of init lacks `{old}`")));
+        }
+        fs::write(&self.config, text.replace(old, new)).or_cannot("change the configuration")
     }
 
     /// Adds a line to the file of `init`.

@@ -5,6 +5,7 @@
 //! replacement must have every acked hook. Latency and memory are reported, and do not affect the verdict.
 
 mod cases;
+pub(crate) mod peers;
 mod provider;
 
 use std::collections::BTreeSet;
@@ -27,7 +28,7 @@ use crate::harness::node::{Node, NodeSetup};
 use crate::harness::scratch::Scratch;
 use crate::harness::seaweedfs::{ACCESS_KEY_ID, BUCKET, REGION, SECRET_ACCESS_KEY, SeaweedFs};
 use crate::harness::stage::on_a_runtime;
-use crate::harness::timings::{End, millis};
+use crate::harness::timings::millis;
 use crate::harness::usage::memory_bytes;
 
 pub(crate) const DRILL: Drill = Drill {
@@ -46,6 +47,9 @@ const OUTAGE: Duration = Duration::from_secs(15);
 
 /// The shortest time for which hooks are sent before a fault, and after it.
 const MARGIN: Duration = Duration::from_secs(2);
+
+/// The time between two hooks.
+const SPACING: Duration = Duration::from_millis(200);
 
 /// The number of memory samples during a fault.
 const SAMPLES: u32 = 10;
@@ -68,6 +72,12 @@ const ANONYMOUS: &str = "RssAnon:";
 
 const ITEM: &str = "hooks_only_local";
 
+const CREDENTIALS: [(&str, &str); 3] = [
+    ("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID),
+    ("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY),
+    ("AWS_EC2_METADATA_DISABLED", "true"),
+];
+
 fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let (scratch, began) = (Scratch::in_memory()?, Instant::now());
@@ -86,11 +96,7 @@ fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
                     outcome.report.count("repeats", repeats);
                 }
             }
-            report.acked += outcome.report.acked;
-            report.refused += outcome.report.refused;
-            report.unknown += outcome.report.unknown;
-            report.count(case.name, json!(outcome.report.counts));
-            report.take(outcome.report);
+            outcome.add_to(&mut report, case.name);
         }
         drop(s3);
         report.elapsed_ms = began.elapsed().as_millis();
@@ -102,6 +108,16 @@ fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
 struct Outcome {
     report: Report,
     was_only_slow: bool,
+}
+
+impl Outcome {
+    fn add_to(self, total: &mut Report, case: &'static str) {
+        total.acked += self.report.acked;
+        total.refused += self.report.refused;
+        total.unknown += self.report.unknown;
+        total.count(case, json!(self.report.counts));
+        total.take(self.report);
+    }
 }
 
 /// One run of a case.
@@ -132,12 +148,7 @@ impl Trial {
         let store =
             format!("s3://{BUCKET}/{name}/{name}?region={REGION}&endpoint=http://{endpoint}");
         let arguments = ["--provider", "github", "--worker", &handler.url(), "--store", &store];
-        let credentials = [
-            ("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID),
-            ("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY),
-            ("AWS_EC2_METADATA_DISABLED", "true"),
-        ];
-        let setup = NodeSetup::init(&directory, &arguments, &credentials).await?;
+        let setup = NodeSetup::init(&directory, &arguments, &CREDENTIALS).await?;
         if let Some(line) = case.added_line {
             setup.append(line)?;
         }
@@ -160,7 +171,7 @@ impl Trial {
         let secret = secret.or_cannot("read the provider's secret")?;
         // A new node bypasses its log until its first backup. The fault must hit a node that uses the log.
         self.await_log(&node).await?;
-        let mut provider = Provider::start(self.setup.http_port(), secret.trim());
+        let mut provider = Provider::start(self.setup.http_port(), secret.trim(), SPACING);
         sleep(MARGIN).await;
         self.await_protection(&node, "before the fault").await?;
 
@@ -281,11 +292,7 @@ impl Trial {
     fn count_missing(&mut self, provider: &Provider) -> bool {
         let (sent, mut missing, mut at_the_kill) = (provider.sent(), Vec::new(), 0);
         for hook in &sent {
-            match hook.end {
-                End::Acked => self.report.acked += 1,
-                End::Refused => self.report.refused += 1,
-                End::Closed | End::LeftWaiting => self.report.unknown += 1,
-            }
+            hook.count_in(&mut self.report);
             if self.handler.times(hook.number) > 0 {
                 continue;
             }

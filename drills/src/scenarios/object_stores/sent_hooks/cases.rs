@@ -95,6 +95,17 @@ fn flaky(mut rng: Rng) -> Vec<Rule> {
     rules
 }
 
+/// Returns the number of requests after which [`Trouble::Flaky`] has both throttled one and delayed one.
+pub(super) fn requests_for_both_faults(seed: u64) -> u64 {
+    let rules = flaky(Rng::new(seed));
+    let first = |is_delay: bool| {
+        let mut rules = rules.iter().zip(1..);
+        let found = rules.find(|(rule, _)| matches!(rule.fault, Fault::Late(_)) == is_delay);
+        found.map_or(0, |(rule, affected)| rule.when.after + affected)
+    };
+    first(true).max(first(false))
+}
+
 fn error(status: u16, code: &str) -> Fault {
     let body = format!("<Error><Code>{code}</Code></Error>").into_bytes();
     Fault::Answer { status, headers: Vec::new(), body }

@@ -5,22 +5,23 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hyper::{Method, StatusCode};
+use hyper::{HeaderMap, Method, StatusCode};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::harness::drill::CannotInject;
+use crate::harness::drill::{CannotInject, Report};
 use crate::harness::http::{Answer, Connection, NoAnswer};
 use crate::harness::load::hmac_sha256;
 use crate::harness::timings::{End, Timings};
 use crate::harness::worker::Worker;
 
-/// The time between two hooks. The provider does not wait for responses.
-const SPACING: Duration = Duration::from_millis(200);
-
 const BODY_BYTES: usize = 16 << 10;
+
+/// The hooks from this number upward form a large backlog, and have smaller bodies.
+pub(super) const FIRST_OF_BULK: u64 = 1 << 32;
+const BULK_BODY_BYTES: usize = 1 << 10;
 
 /// Far longer than a real provider's timeout, so that a busy machine does not change the verdict.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -28,7 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Returns a hook's body: its number, padded with spaces.
 pub(super) fn body(number: u64) -> String {
     let digits = number.to_string();
-    " ".repeat(BODY_BYTES - digits.len()) + &digits
+    let bytes = if number < FIRST_OF_BULK { BODY_BYTES } else { BULK_BODY_BYTES };
+    " ".repeat(bytes - digits.len()) + &digits
 }
 
 /// A request that has ended.
@@ -36,6 +38,9 @@ pub(super) fn body(number: u64) -> String {
 pub(super) struct Sent {
     pub(super) number: u64,
     pub(super) end: End,
+    pub(super) status: Option<StatusCode>,
+    /// The ack promises that the hook is in the intake log too.
+    pub(super) is_logged: bool,
     /// The body of the response, or the reason that there was none.
     pub(super) response: String,
     began: Instant,
@@ -43,6 +48,14 @@ pub(super) struct Sent {
 }
 
 impl Sent {
+    pub(super) fn count_in(&self, report: &mut Report) {
+        match self.end {
+            End::Acked => report.acked += 1,
+            End::Refused => report.refused += 1,
+            End::Closed | End::LeftWaiting => report.unknown += 1,
+        }
+    }
+
     /// Returns whether the node rejected the hook because its start or a local commit took too long.
     pub(super) fn met_a_slow_node(&self) -> bool {
         ["the node is starting", "overload"].iter().any(|text| self.response.contains(text))
@@ -57,34 +70,35 @@ impl Sent {
 pub(super) struct Provider {
     pub(super) timings: Arc<Timings>,
     sent: watch::Receiver<Vec<Sent>>,
+    secret: watch::Sender<String>,
     pacing: JoinSet<()>,
 }
 
 impl Provider {
-    pub(super) fn start(port: u16, secret: &str) -> Self {
+    /// Sends a hook every `spacing`, without waiting for responses.
+    pub(super) fn start(port: u16, secret: &str, spacing: Duration) -> Self {
         let (record, sent) = watch::channel(Vec::new());
-        let mut provider = Self { timings: Arc::default(), sent, pacing: JoinSet::new() };
-        let shared = (record, Arc::clone(&provider.timings), secret.to_owned());
+        let (secret, current) = watch::channel(secret.to_owned());
+        let mut provider = Self { timings: Arc::default(), sent, secret, pacing: JoinSet::new() };
+        let shared = (record, Arc::clone(&provider.timings));
         provider.pacing.spawn(async move {
-            let mut ticks = interval(SPACING);
+            let mut ticks = interval(spacing);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             for number in 0.. {
                 ticks.tick().await;
-                let ((record, timings, secret), began) = (shared.clone(), Instant::now());
+                let ((record, timings), secret) = (shared.clone(), current.borrow().clone());
                 tokio::spawn(async move {
-                    let answer = post(port, &secret, number).await;
-                    let (end, ended) = (End::of(&answer), Instant::now());
-                    timings.add(ended - began, end);
-                    let response = match answer {
-                        Ok(answer) => String::from_utf8_lossy(&answer.body).into_owned(),
-                        Err(error) => error.to_string(),
-                    };
-                    record
-                        .send_modify(|all| all.push(Sent { number, end, response, began, ended }));
+                    let hook = send(port, &secret, number).await;
+                    timings.add(hook.ended - hook.began, hook.end);
+                    record.send_modify(|all| all.push(hook));
                 });
             }
         });
         provider
+    }
+
+    pub(super) fn sign_with(&self, secret: &str) {
+        self.secret.send_replace(secret.to_owned());
     }
 
     /// Stops sending, and waits for the requests in flight.
@@ -107,7 +121,25 @@ impl Provider {
     }
 }
 
-async fn post(port: u16, secret: &str, number: u64) -> Result<Answer, NoAnswer> {
+async fn send(port: u16, secret: &str, number: u64) -> Sent {
+    let began = Instant::now();
+    let answer = async { post(&mut Connection::to_port(port).await?, secret, number).await }.await;
+    let durability = answer.as_ref().ok().and_then(|(_, headers)| headers.get("ankusa-durability"));
+    let is_logged = durability.is_some_and(|value| value == "fsync+log");
+    let answer = answer.map(|(answer, _)| answer);
+    let (end, ended) = (End::of(&answer), Instant::now());
+    let (status, response) = match answer {
+        Ok(answer) => (Some(answer.status), String::from_utf8_lossy(&answer.body).into_owned()),
+        Err(error) => (None, error.to_string()),
+    };
+    Sent { number, end, status, is_logged, response, began, ended }
+}
+
+pub(super) async fn post(
+    connection: &mut Connection,
+    secret: &str,
+    number: u64,
+) -> Result<(Answer, HeaderMap), NoAnswer> {
     let (body, guid) = (body(number), format!("guid-{number}"));
     let signature = format!("sha256={}", hmac_sha256(secret, body.as_bytes()));
     let headers = [
@@ -115,28 +147,41 @@ async fn post(port: u16, secret: &str, number: u64) -> Result<Answer, NoAnswer> 
         ("x-github-delivery", &guid),
         ("x-hub-signature-256", &signature),
     ];
-    let mut connection = Connection::to_port(port).await?;
-    connection.send(Method::POST, "/webhooks/github", &headers, body.into(), PATIENCE).await
+    connection.exchange(Method::POST, "/webhooks/github", &headers, body.into(), PATIENCE).await
 }
 
 pub(super) struct Handler {
     worker: Worker,
     /// The number of intact arrivals of each hook.
     arrivals: watch::Receiver<BTreeMap<u64, u64>>,
+    failing: watch::Sender<Range<u64>>,
 }
 
 impl Handler {
     pub(super) async fn start() -> Result<Self, CannotInject> {
         let (record, arrivals) = watch::channel(BTreeMap::new());
+        let (failing, numbers) = watch::channel(0..0);
         let worker = Worker::scripted(move |_, bytes| {
             let text = String::from_utf8_lossy(bytes);
             let number = text.rsplit(' ').next().and_then(|digits| digits.parse().ok());
             if let Some(number) = number.filter(|number| body(*number) == text) {
+                if numbers.borrow().contains(&number) {
+                    return StatusCode::INTERNAL_SERVER_ERROR;
+                }
                 record.send_modify(|all| *all.entry(number).or_default() += 1);
             }
             StatusCode::OK
         });
-        Ok(Self { worker: worker.await?, arrivals })
+        Ok(Self { worker: worker.await?, arrivals, failing })
+    }
+
+    /// Responds with 500 to exactly these hooks. Such an attempt is not an arrival.
+    pub(super) fn fail(&self, numbers: Range<u64>) {
+        self.failing.send_replace(numbers);
+    }
+
+    pub(super) fn heal(&self) {
+        self.fail(0..0);
     }
 
     pub(super) fn url(&self) -> String {

@@ -1,0 +1,122 @@
+//! Fixed sequences. The ledger's rules apply to them too.
+
+use std::collections::BTreeMap;
+
+use ankusa_drills_replacement::{Log, Outage};
+
+use super::ledger::{Fate, TARGET_MS};
+use super::steps::Act::{Cut, Erase, Lose, Pause, Resume, Return, Send, Stop};
+use super::steps::Step::{AwaitRescue, Bucket, On, Wait, WorkerDown, WorkerUp};
+use super::steps::{NODES, Setup, Step};
+use super::world::World;
+
+fn apply(world: &mut World, steps: &[Step]) {
+    steps.iter().for_each(|step| world.apply(*step));
+    assert_eq!(world.ledger().findings, BTreeMap::new(), "{}", world.journal.enter().journal());
+}
+
+#[test]
+fn a_healthy_fleet_has_no_item_even_in_a_rolling_restart() {
+    let mut world = World::start(Setup::INIT);
+    for node in 0..NODES {
+        apply(&mut world, &[On(node, Send(4, Fate::Succeeds)), Wait(TARGET_MS / 9)]);
+        apply(&mut world, &[On(node, Stop), Wait(TARGET_MS / 30), On(node, Return)]);
+    }
+    apply(&mut world, &[Wait(TARGET_MS / 2)]);
+    let items = world.items.lock().unwrap();
+    assert!(items.is_empty() && world.turns.is_empty(), "{items:?}");
+    assert!(world.ledger().hooks.iter().all(|it| it.delivered_by.len() == 1));
+}
+
+#[test]
+fn a_long_outage_of_the_bucket_accuses_nobody() {
+    let mut world = World::start(Setup::INIT);
+    for outage in [Outage::Errors, Outage::Hangs, Outage::DeniesWrites] {
+        apply(&mut world, &[Wait(TARGET_MS / 30), Bucket(Some(outage)), Wait(TARGET_MS * 2 / 5)]);
+        apply(&mut world, &[Bucket(None), Wait(TARGET_MS / 9)]);
+    }
+    assert!(world.items.lock().unwrap().iter().any(|it| it.kind == "peers_unknown"));
+}
+
+#[test]
+fn the_same_steps_have_the_same_result() {
+    let result = || {
+        let mut world = World::start(Setup::INIT);
+        apply(&mut world, &[WorkerDown, On(1, Send(4, Fate::Succeeds)), Wait(500), On(1, Lose)]);
+        apply(&mut world, &[AwaitRescue, Wait(2_000), WorkerUp, Wait(5_000)]);
+        format!("{:?}", (world.journal.enter().journal(), &world.ledger().hooks, world.requests))
+    };
+    assert_eq!(result(), result());
+}
+
+#[test]
+fn a_node_among_fifty_sends_few_more_requests_and_one_peer_rescues_it() {
+    let [two, fifty] = [2, 50].map(|nodes| {
+        let (mut world, lost) = (World::start(Setup { nodes, ..Setup::INIT }), nodes / 2);
+        apply(&mut world, &[WorkerDown, On(lost, Send(4, Fate::Succeeds)), Wait(TARGET_MS / 10)]);
+        world.requests = Default::default();
+        // With the default target, this is a minute.
+        world.pass(TARGET_MS / 15);
+        let requests = [world.requests.all, world.requests.of_peers].map(|it| it * 100 / nodes);
+        apply(&mut world, &[On(lost, Lose), WorkerUp]);
+        let lost_ms = world.now_ms();
+        let is_rescued = |it: &World| it.ledger().hooks.iter().all(|it| it.delivered_by == [0]);
+        assert!(world.pass_until(TARGET_MS, is_rescued));
+        let took_ms = world.now_ms() - lost_ms;
+        println!("{nodes} nodes: {requests:?} requests per 100 nodes; rescued after {took_ms} ms");
+        // The next node in the line would have begun by now.
+        apply(&mut world, &[Wait((TARGET_MS * 5 / 6).saturating_sub(took_ms))]);
+        assert!(is_rescued(&world) && world.turns.iter().all(|it| *it == 0), "{:?}", world.turns);
+        requests
+    });
+    assert!(fifty[0] <= 3 * two[0] && fifty[1] <= 3 * two[1]);
+}
+
+#[test]
+fn a_rescuer_obeys_its_erase_and_its_pause_and_delivers_after_a_resume() {
+    let mut world = World::start(Setup { nodes: 2, ..Setup::INIT });
+    let deliveries =
+        |it: &World| Vec::from_iter(it.ledger().hooks.iter().map(|it| it.delivered_by.len()));
+    apply(&mut world, &[Wait(500), WorkerDown, On(1, Send(4, Fate::Succeeds)), Wait(500)]);
+    apply(&mut world, &[On(1, Lose), AwaitRescue, Wait(500), On(0, Erase("acme"))]);
+    apply(&mut world, &[On(0, Pause("shop")), Wait(1_500), WorkerUp, Wait(TARGET_MS / 5)]);
+    assert_eq!(deliveries(&world), [0, 0, 0, 1]);
+    apply(&mut world, &[On(0, Resume), Wait(TARGET_MS / 5)]);
+    assert_eq!(deliveries(&world), [0, 0, 1, 1]);
+}
+
+#[test]
+fn a_retirement_strands_no_hook_that_was_logged_since_the_last_turn() {
+    let mut world = World::start(Setup { nodes: 2, log: Log::Kafka, ..Setup::INIT });
+    apply(&mut world, &[Wait(500), On(1, Cut(Outage::Errors)), AwaitRescue, Wait(3_000)]);
+    apply(&mut world, &[WorkerDown, On(1, Send(1, Fate::Succeeds)), Wait(500), On(1, Lose)]);
+    assert!(world.retire(0, 1, false));
+    apply(&mut world, &[WorkerUp, Wait(TARGET_MS * 3 / 4)]);
+    assert_eq!(world.ledger().hooks[0].delivered_by, [0]);
+    assert_eq!(world.turns, [0, 0], "one turn follows the retirement");
+}
+
+#[test]
+fn rare_hooks_of_a_node_that_is_cut_off_do_not_repeat_the_earlier_ones_each_time() {
+    let mut world = World::start(Setup { nodes: 2, log: Log::Kafka, ..Setup::INIT });
+    apply(&mut world, &[Wait(TARGET_MS / 9), On(1, Cut(Outage::Errors))]);
+    for _ in 0..4 {
+        apply(&mut world, &[On(1, Send(1, Fate::Succeeds)), Wait(TARGET_MS * 4 / 5)]);
+    }
+    let deliveries: Vec<_> = world.ledger().hooks.iter().map(|it| it.delivered_by.len()).collect();
+    assert_eq!(deliveries, [3, 2, 2, 2]);
+}
+
+#[test]
+fn a_node_that_stops_with_an_unarchived_backlog_retires_after_its_rescue() {
+    let mut world = World::start(Setup::INIT);
+    apply(
+        &mut world,
+        &[Wait(TARGET_MS / 9), WorkerDown, On(1, Send(4, Fate::Succeeds)), Wait(200), On(1, Stop)],
+    );
+    apply(&mut world, &[Wait(TARGET_MS / 9), WorkerUp, Wait(TARGET_MS / 2)]);
+    world.items.lock().unwrap().clear();
+    apply(&mut world, &[Wait(TARGET_MS / 9)]);
+    let items = world.items.lock().unwrap();
+    assert!(items.is_empty() && !world.turns.is_empty(), "{items:?}");
+}
