@@ -176,10 +176,9 @@ impl Drill {
     ) -> Result<(), CannotInject> {
         let before = self.target.objects().await?;
         let result = backup::attempt(node).await?;
-        let log = setup.log();
         if !result.as_ref().is_err_and(|last| last["error"] == code) {
             self.violated(code, &format!("the backup returned {result:?}"));
-        } else if !log.lines().any(|line| line.contains(code) && line.contains("backup failed")) {
+        } else if !logs_failure(setup, code).await {
             self.violated(code, "the refusal was not logged");
         }
         if self.target.objects().await? != before {
@@ -187,6 +186,17 @@ impl Drill {
         }
         Ok(())
     }
+}
+
+/// Waits for the line, because the node writes its log in the background.
+async fn logs_failure(setup: &NodeSetup, code: &str) -> bool {
+    for _ in 0..200 {
+        if setup.log().lines().any(|line| line.contains(code) && line.contains("backup failed")) {
+            return true;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    false
 }
 
 /// Returns the names in a directory, which need not exist.
