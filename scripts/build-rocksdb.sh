@@ -34,9 +34,11 @@ flags=(-std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstd
   -DNDEBUG=1 -DLZ4=1 -DZSTD=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX
   -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT
   -DROCKSDB_RANGESYNC_PRESENT)
+# Every WAL record is checksummed, so CRC32C uses the processor's instructions, but only those that it finds at run time.
+crc32c=
 case $(uname -m) in
-  # CRC32C in hardware: every WAL record and block is checksummed. Any x86-64 machine since 2010 has these.
-  x86_64) flags+=(-msse2 -msse4.1 -msse4.2 -mpclmul) ;;
+  x86_64) crc32c=scripts/rocksdb-crc32c.cc ;;
+  # Only util/crc32c_arm64.cc uses these extensions, and it asks the kernel for each.
   aarch64) flags+=(-march=armv8-a+crc+aes+crypto) ;;
 esac
 
@@ -72,15 +74,17 @@ build() {
   mkdir -p "$work" "$out" && rm -f "$work"/*.cc || return 1
   while read -r file; do
     [ "$file" = util/build_version.cc ] && continue   # the crate ships its own
+    [ "$file" = util/crc32c.cc ] && [ -n "$crc32c" ] && continue
     printf '#include "%s/rocksdb/%s"\n' "$sys_dir" "$file" >>"$work/unity$((n % chunks)).cc"
     n=$((n + 1))
   done <"$sys_dir/rocksdb_lib_sources.txt"
-  cp "$sys_dir/build_version.cc" "$work/"
+  cp "$sys_dir/build_version.cc" ${crc32c:+"$crc32c"} "$work/"
+  local sources=("$work"/*.cc)
   export -f compile say
   # Bash cannot export arrays; the flags hold no spaces.
-  export cxx sys_dir lz4_dir zstd_dir out joined_flags="${flags[*]}" files=$((chunks + 1))
+  export cxx sys_dir lz4_dir zstd_dir out joined_flags="${flags[*]}" files=${#sources[@]}
   # shellcheck disable=SC2016 # the inner shell is to expand it
-  printf '%s\0' "$work"/*.cc | xargs -0 -n 1 -P "$(parallel_compilers)" bash -c '
+  printf '%s\0' "${sources[@]}" | xargs -0 -n 1 -P "$(parallel_compilers)" bash -c '
     read -r -a flags <<<"$joined_flags"
     [ ! -f "$out/$(basename "$1" .cc).o" ] || exit 0
     compile "$1" && mv "${1%.cc}.o" "$out/" || exit 255   # 255 tells xargs to start no more
@@ -122,7 +126,7 @@ install_prebuilt() {
 select_directories() {
   local key profiled=${mode#dev}
   key=$( { basename "$sys_dir"; printf '%s\n' "${flags[@]}" "$chunks" ${profiled:+"$sys_dir" "$cache"}; "$cxx" --version | head -n 1; } |
-    sha256sum | cut -c1-16)
+    cat - ${crc32c:+"$crc32c"} | sha256sum | cut -c1-16)
   work=$cache/rocksdb-$key/work
   out=$cache/rocksdb-$key${profiled:+/$profiled}
 }
