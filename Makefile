@@ -41,10 +41,11 @@ canary_seeds = $$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 300))
 
 # The installed binary is stripped, so debug information would only cost time.
 build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked -p ankusa-node --features brokers
+build_quick = cargo build --profile quick --locked -p ankusa-node --features brokers
 # With one code generation unit, which packages keep, the largest crate is compiled on one core.
 on_every_core = --config profile.release.package.ankusa-node.codegen-units=16
 
-.PHONY: help run install package test test-quick test-clients test-drills docs servers check fmt tidy lint features shellcheck python-lint drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
+.PHONY: help run install package test test-quick test-clients test-drills test-hosts docs servers check fmt tidy lint features shellcheck python-lint drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
 # These share the build of scripts/test.sh.
 docs drills drills-long three-brokers canaries smoke: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/rustc-for-tests.sh
@@ -85,6 +86,11 @@ test-clients: ## test with third-party clients, Chromium and the example workers
 test-drills: ## test the code of the drills and benchmarks
 	@scripts/test.sh drills
 
+test-hosts: ## run the manual's commands under systemd, Docker and Kubernetes (ONLY=)
+	@scripts/setup.sh --hosts
+	@$(with_rocksdb) $(build_quick)
+	tests/hosts/run.sh "$(target)/quick/ankusa" $(ONLY)
+
 # The selection and the features are those of scripts/test.sh, so that both share one build.
 docs: ## regenerate the reference pages of commands, keys, metrics, routes and alerts
 	@scripts/setup.sh --brokers
@@ -113,13 +119,13 @@ features:
 
 shellcheck:
 	@scripts/setup.sh --check
-	shellcheck .ci/run scripts/*.sh tests/*/*.sh deploy/debian/{postinst,prerm,postrm}
+	shellcheck .ci/run scripts/*.sh tests/*/*.sh tests/hosts/parts/*.sh deploy/debian/{postinst,prerm,postrm}
 
 python-lint:
 	@scripts/setup.sh --check
-	tools=$$(scripts/test-tools.sh python)/python && "$$tools/bin/ruff" check --quiet --no-cache scripts && \
-		"$$tools/bin/ruff" format --quiet --no-cache --diff --line-length 120 scripts && \
-		"$$tools/bin/mypy" --strict --no-error-summary --cache-dir "$$tools/mypy/scripts" scripts
+	tools=$$(scripts/test-tools.sh python)/python && "$$tools/bin/ruff" check --quiet --no-cache scripts tests/hosts && \
+		"$$tools/bin/ruff" format --quiet --no-cache --diff --line-length 120 scripts tests/hosts && \
+		"$$tools/bin/mypy" --strict --no-error-summary --cache-dir "$$tools/mypy/scripts" scripts tests/hosts
 
 lint:
 	@scripts/setup.sh --check
@@ -127,7 +133,7 @@ lint:
 	@# The default features: no broker, and nothing that only the tests enable.
 	@$(with_dev_rocksdb) cargo clippy -p ankusa-node -- -D warnings
 
-deep: interleavings drills-long three-brokers smoke fuzz-smoke semver canaries ## run everything too slow for CI: interleavings, long drills, a Kafka cluster, dedupe bench, fuzzing, semver, canaries (hours)
+deep: interleavings drills-long three-brokers smoke fuzz-smoke semver canaries test-hosts ## run everything too slow for CI: interleavings, long drills, a Kafka cluster, dedupe bench, fuzzing, semver, canaries, hosts (hours)
 
 interleavings: ## run the shared-memory code under thousands of thread schedules
 	@scripts/setup.sh --brokers

@@ -2,7 +2,7 @@
 # Installs the packages needed to build the node on a Debian or Ubuntu machine that has only rustup. Prints nothing if
 # none is missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
 #
-#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--clients] [--check] [--peers]
+#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--clients] [--check] [--peers] [--hosts]
 #
 #   --demo    also curl and openssl, for the demo's example requests (optional)
 #   --brokers also OpenSSL's headers, for the Cargo feature `kafka`
@@ -14,6 +14,7 @@
 #   --check   also OpenSSL's headers, rustfmt, clippy, ShellCheck and Python, for `make check`
 #   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL, and Node.js with Restate
 #             (scripts/restate.sh, optional). The benchmark does not use Debian's system services either
+#   --hosts   also those of --package, QEMU, debootstrap, Buildah, SSH and Python, for `make test-hosts`
 #
 # Tools are detected directly (the compiler runs, libclang has its headers) instead of through the package manager, so
 # tools that were installed another way are accepted.
@@ -24,7 +25,7 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_clients=0 for_checks=0 for_peers=0
+for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_clients=0 for_checks=0 for_peers=0 for_hosts=0
 for option in "$@"; do
   case $option in
     --demo) for_demo=1 ;;
@@ -35,7 +36,8 @@ for option in "$@"; do
     --clients) for_brokers=1 for_clients=1 ;;
     --check) for_brokers=1 for_checks=1 ;;
     --peers) for_brokers=1 for_peers=1 ;;
-    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test, --clients, --check and --peers" ;;
+    --hosts) for_brokers=1 for_package=1 for_hosts=1 ;;
+    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test, --clients, --check, --peers and --hosts" ;;
   esac
 done
 
@@ -101,7 +103,7 @@ look() {
     done
     have java || required+=(default-jre-headless)
   fi
-  if [ "$for_servers$for_clients" != 00 ]; then
+  if [ "$for_servers$for_clients$for_hosts" != 000 ]; then
     have curl || required+=(curl ca-certificates)
     have jq || required+=(jq)
   fi
@@ -119,6 +121,13 @@ look() {
     PATH=$PATH:/usr/sbin have haproxy || required+=(haproxy)
     have faketime || required+=(faketime)
     have openssl || required+=(openssl)
+  fi
+  if [ "$for_hosts" = 1 ]; then
+    # PROGRAM:PACKAGE, or one name for both.
+    for tool in qemu-system-x86_64:qemu-system-x86 qemu-x86_64:qemu-user qemu-img:qemu-utils mke2fs:e2fsprogs \
+      ssh:openssh-client buildah debootstrap git openssl python3; do
+      PATH=$PATH:/usr/sbin have "${tool%:*}" || required+=("${tool#*:}")
+    done
   fi
   [ "$for_tests" = 0 ] || { have prometheus && have promtool; } || required+=(prometheus)
   [ "$for_demo" = 0 ] || have curl || wanted+=(curl)
