@@ -113,6 +113,7 @@ tidy:
 	@mkdir -p "$(target)"
 	rustc --edition 2024 --test tests/tidy.rs -o "$(target)/tidy"
 	@CARGO_MANIFEST_DIR=. "$(target)/tidy" --quiet
+	@tests/hosts/blocks.sh
 
 features:
 	@scripts/check-features.sh

@@ -37,7 +37,7 @@ new_host
 install_package "$package"
 guest 'tar -xzf /world/ankusa-node-a.tar.gz -C /etc'
 serve
-follow operate/lost-host 'ankusa ctl backup now'
+follow operate/lost-host 'ankusa ctl status --verbose'
 audit
 
 step 'a power cut loses no hook that only the local disk has'
