@@ -33,7 +33,8 @@ chroot root systemctl --quiet mask apt-daily.timer apt-daily-upgrade.timer e2scr
 chroot root systemctl --quiet enable systemd-networkd.service
 
 ssh-keygen -q -t ed25519 -N '' -f key
-install -D -m 0600 key.pub root/root/.ssh/authorized_keys
+install -D -m 0600 key.pub root/etc/ssh/authorized_keys
+echo "AuthorizedKeysFile /etc/ssh/authorized_keys" >root/etc/ssh/sshd_config.d/keys.conf
 printf '%s\n' '/dev/vda / ext4 defaults 0 1' '/dev/vdb /world ext4 defaults 0 2' >root/etc/fstab
 # No gateway and no name server.
 printf '%s\n' '[Match]' Name=eth0 '[Network]' Address=10.0.2.15/24 LinkLocalAddressing=no IPv6AcceptRA=no \

@@ -38,7 +38,7 @@ guest 'echo "sources: [" >>ankusa/ankusa.yml
   docker exec ankusa ankusa ctl reload'
 
 step 'the node stops cleanly, and Docker restarts a killed node'
-node_url=http://127.0.0.1:4000 node_directory=/root/ankusa start_backlog
+node_url=http://127.0.0.1:4000 node_directory='$HOME/ankusa' start_backlog
 guest 'docker stop ankusa; [ "$(docker wait ankusa)" = 0 ]; docker start ankusa; world more'
 guest 'kill -KILL "$(docker inspect --format {{.State.Pid}} ankusa)"; world more'
 audit
