@@ -37,7 +37,8 @@ flags=(-std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstd
 # Every WAL record is checksummed, so CRC32C uses the processor's instructions, but only those that it finds at run time.
 crc32c=
 case $(uname -m) in
-  x86_64) crc32c=scripts/rocksdb-crc32c.cc ;;
+  # Some distributions' compilers default to newer processors.
+  x86_64) flags+=(-march=x86-64) crc32c=scripts/rocksdb-crc32c.cc ;;
   # Only util/crc32c_arm64.cc uses these extensions, and it asks the kernel for each.
   aarch64) flags+=(-march=armv8-a+crc+aes+crypto) ;;
 esac

@@ -1,6 +1,7 @@
 // Replaces RocksDB's util/crc32c.cc on x86-64. That file selects its instructions at compile time, so it is either slow
 // or dies on a processor that lacks them, as the default processors of hypervisors do. Here it is compiled three times,
 // and the processor selects. The headers come first, so that their inline functions use no newer instructions.
+// RocksDB's LOG describes the first copy, and so always says that fast CRC32 is not supported.
 #include <immintrin.h>
 
 #include "util/crc32c.h"

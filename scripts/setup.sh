@@ -195,6 +195,12 @@ if [ "$for_checks" = 1 ] && ! { cargo fmt --version && cargo clippy --version; }
   rustup --quiet component add rustfmt clippy || die "rustup could not add rustfmt and clippy"
 fi
 
+if [ "$for_hosts" = 1 ]; then
+  have micromamba || have kube-apiserver || die "Debian has no Kubernetes API server: install micromamba, which downloads one"
+  { getconf GNU_LIBC_VERSION; echo 'glibc 2.36'; } | sort --version-sort --check=quiet ||
+    die "the guest runs Debian 12, and cannot run a binary that links this machine's newer glibc"
+fi
+
 if [ "$for_peers" = 1 ]; then
   scripts/restate.sh || say "Restate could not be installed (see above); the benchmark will skip it"
 fi

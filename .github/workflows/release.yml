@@ -25,6 +25,10 @@ jobs:
           grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
           grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" deploy/helm/ankusa/Chart.yaml
       - run: ANKUSA_COMMIT=${GITHUB_SHA::8} make package
+      - name: Run the binary on old processors
+        run: |
+          apt-get update && apt-get install --yes --no-install-recommends qemu-user jq python3
+          tests/hosts/run.sh target/pgo/ankusa-release/ankusa processors
       - uses: actions/upload-artifact@v4
         with: {name: package, path: target/package, if-no-files-found: error}
 

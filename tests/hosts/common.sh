@@ -18,14 +18,14 @@ kill_jobs() {
 
 finish() {
   kill_jobs
-  if [ "$1" = 0 ]; then rm -rf "$work"; else echo "hosts: FAILED; the logs are in $work" >&2; fi
+  if [ "$1" = 0 ]; then rm -rf "$work"; else rmdir "$work" 2>/dev/null || echo "hosts: FAILED; the logs are in $work" >&2; fi
 }
 trap 'finish $?' EXIT
 
 # Repeats a command until it succeeds.
 await() {
-  local output
-  for _ in {1..300}; do
+  local output deadline=$((SECONDS + 900))
+  while [ $SECONDS -lt $deadline ]; do
     ! output=$("$@" 2>&1) || return 0
     sleep 1
   done

@@ -3,8 +3,11 @@
 # shellcheck shell=bash disable=SC2016 # the guest expands its commands
 . tests/hosts/common.sh
 
-as_root tests/hosts/build-guest.sh "$cache/guest"
-as_root cat "$cache/guest/key" | install -m 0600 /dev/stdin "$work/key"
+mkdir -p "$cache/guest"
+sha256sum <tests/hosts/build-guest.sh | cmp --silent "$cache/guest/built" || as_root tests/hosts/build-guest.sh "$cache/guest"
+[ -O "$cache/guest/key" ] || as_root chown "$UID" "$cache/guest/key"
+# The default of Proxmox.
+processor=qemu64,+aes,+popcnt,+sse4.1,+sse4.2,+ssse3
 port=$(scripts/free_ports.py 1 $$)
 world=http://10.0.2.15:8080 node_url=https://hooks.localhost node_directory=/etc/ankusa
 mke2fs -q -t ext4 "$work/world.img" 1G >/dev/null
@@ -16,7 +19,7 @@ save_journal_and_finish() {
 trap 'save_journal_and_finish $?' EXIT
 
 connect() {
-  timeout --foreground 1h ssh -F none -i "$work/key" -p "$port" -o BatchMode=yes -o IdentitiesOnly=yes -o LogLevel=error \
+  timeout --foreground 1h ssh -F none -i "$cache/guest/key" -p "$port" -o BatchMode=yes -o IdentitiesOnly=yes -o LogLevel=error \
     -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o ConnectTimeout=30 \
     -o ControlMaster=auto -o ControlPath="$work/ssh" -o ControlPersist=yes root@127.0.0.1 "$@"
 }
@@ -39,9 +42,8 @@ follow() {
 }
 
 # With -icount, the guest's clock follows its instructions, so that load on this machine expires none of the node's deadlines.
-# The processor is the default of Proxmox.
 power_on() {
-  qemu-system-x86_64 -accel tcg -icount shift=0,sleep=on -cpu qemu64,+aes,+popcnt,+sse4.1,+sse4.2,+ssse3 -m 3072 \
+  qemu-system-x86_64 -accel tcg -icount shift=0,sleep=on -cpu "$processor" -m 3072 \
     -nodefaults -display none -serial "file:$work/console" -kernel "$cache/guest/kernel" -initrd "$cache/guest/initrd" \
     -append 'root=/dev/vda rw console=ttyS0 net.ifnames=0 mitigations=off no_timer_check cryptomgr.notests' \
     -drive "file=$work/host.qcow2,if=virtio" -drive "file=$work/world.img,format=raw,if=virtio" -device virtio-rng-pci \
@@ -96,3 +98,10 @@ start_backlog() {
 audit() { guest 'systemctl stop "sender*"; rm -f /world/*-down; world audit'; }
 
 none_rejected() { guest '[ ! -e /world/rejected ] || fail "hooks were rejected: $(</world/rejected)"'; }
+
+# A restore from the bucket would hide a lost data directory from the audit. $1 comes before the command.
+was_restored() {
+  guest "${1:-} ankusa ctl status --verbose" >"$work/status"
+  grep --quiet 'restore\.backup_id' "$work/status"
+}
+kept_its_store() { ! was_restored "${1:-}" || fail "the node lost its data directory"; }

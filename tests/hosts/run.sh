@@ -5,7 +5,7 @@
 #
 #   processors   one store on emulated processors of three generations
 #   production   the production page in a guest, through a restart, a crash, a lost host and a power cut
-#   upgrade      the upgrade from the package of the last release, which is built once. RELEASED_DEB names a ready one
+#   upgrade      an upgrade and a rollback. The last release's package is built once, unless RELEASED_DEB names it
 #   image        the Dockerfile's runtime stage under Docker, in a guest
 #   chart        the chart on a Kubernetes API server with its controllers. No pod runs
 #

@@ -26,7 +26,8 @@ guest 'systemctl --quiet enable --now docker; docker load' <"$work/image.tar"
 follow operate/containers 'mkdir ankusa'
 listener=$(manual operate/containers 'http: {')
 guest "sed -i '/^http:/c $listener' ankusa/ankusa.yml"
-follow operate/containers 'docker run --detach' 'export AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret'
+run_container() { follow operate/containers 'docker run --detach' 'export AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret'; }
+run_container
 guest 'is_healthy() { [ "$(docker inspect --format {{.State.Health.Status}} ankusa)" = healthy ]; }; await is_healthy'
 
 step 'a typing error fails the reload, but not the health check'
@@ -41,4 +42,10 @@ step 'the node stops cleanly, and Docker restarts a killed node'
 node_url=http://127.0.0.1:4000 node_directory='$HOME/ankusa' start_backlog
 guest 'docker stop ankusa; [ "$(docker wait ankusa)" = 0 ]; docker start ankusa; world more'
 guest 'kill -KILL "$(docker inspect --format {{.State.Pid}} ankusa)"; world more'
+
+step 'a new container has the store of the old one'
+guest 'docker rm --force ankusa'
+run_container
+guest 'world more'
 audit
+kept_its_store 'docker exec ankusa'

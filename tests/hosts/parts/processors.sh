@@ -1,6 +1,9 @@
 #!/usr/bin/env bash
 # RocksDB has a CRC32C for each of these processors. Each node is killed, so the next one verifies the checksums of its WAL.
 . tests/hosts/common.sh
+! ldd "$binary" | grep librocksdb || fail "the binary must contain the RocksDB of releases"
+# The user's variables could name a real bucket.
+unset "${!ANKUSA_@}"
 read -r ingest admin < <(scripts/free_ports.py 2 $$)
 export ANKUSA_CONFIG=$work/ankusa.yml ANKUSA_DATA_DIR=$work/data ANKUSA_ADMIN_PORT=$admin
 echo "http: {ip: 127.0.0.1, port: $ingest}" | cat config/ankusa.yml - >"$ANKUSA_CONFIG"
@@ -16,7 +19,7 @@ for processor in qemu64 Nehalem Westmere; do
   step "$processor"
   start "$processor" edge
   for bytes in 1 1000 50000; do
-    head --bytes "$bytes" /dev/urandom | curl -fsS --data-binary @- "http://127.0.0.1:$ingest/webhooks/demo" |
+    head --bytes "$bytes" /dev/urandom | curl -q --noproxy '*' -fsS --data-binary @- "http://127.0.0.1:$ingest/webhooks/demo" |
       jq --exit-status --raw-output .id >>"$work/ids"
   done
   kill_jobs

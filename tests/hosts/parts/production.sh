@@ -30,6 +30,7 @@ audit
 step 'the service starts after root has drained its store'
 guest 'systemctl stop ankusa; ankusa drain --env-file /etc/ankusa/environment'
 follow operate/production 'systemctl enable'
+kept_its_store
 
 step 'a new host delivers the backlog of a lost host'
 start_backlog
@@ -38,6 +39,8 @@ install_package "$package"
 guest 'tar -xzf /world/ankusa-node-a.tar.gz -C /etc'
 serve
 follow operate/lost-host 'ankusa ctl status --verbose'
+was_restored || fail "the status has no restore report"
+follow operate/production /etc/cron.d
 audit
 
 step 'a power cut loses no hook that only the local disk has'

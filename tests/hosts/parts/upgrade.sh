@@ -8,7 +8,7 @@ git archive --prefix released/ "$release" | tar --extract --directory "$work"
 
 if [ -z "${RELEASED_DEB:-}" ] && [ ! -f "$released" ]; then
   step "build the package of $release once"
-  # The release's own script would compile RocksDB again, for newer processors than the guest's.
+  # The release's own script would compile RocksDB again.
   rocksdb=$(scripts/build-rocksdb.sh)
   eval "$rocksdb"
   env --chdir "$work/released" cargo build --quiet --locked --profile quick -p ankusa-node --target-dir target
@@ -18,6 +18,8 @@ fi
 package=$(scripts/package.sh "$binary" "$work" | grep '\.deb$')
 
 step 'set up the last release'
+# The published package of 0.3.0 needs this instruction.
+processor+=,+pclmulqdq
 new_host
 install_package "$released"
 docs=$work/released/docs configure
@@ -25,7 +27,7 @@ docs=$work/released/docs serve
 guest 'cat >ankusa_new.deb' <"$package"
 guest 'install /dev/stdin ankusa' < <(tar --extract --to-stdout --file "$work"/*.tar.gz --wildcards '*/bin/ankusa')
 
-step 'the upgrade asks no question, changes no file of the user, and rejects no hook'
+step 'the upgrade changes no file of the user, and rejects no hook'
 guest 'cp --archive /etc/ankusa before'
 start_backlog
 follow operate/upgrading './ankusa check-config --env-file'
@@ -36,3 +38,11 @@ guest 'is_new() { cmp ankusa "/proc/$(systemctl show --value --property MainPID 
 audit
 none_rejected
 follow operate/upgrading 'ankusa healthcheck'
+
+step 'the last release delivers the backlog of this one'
+start_backlog
+guest 'systemctl stop ankusa; apt-get install --yes --allow-downgrades /tmp/ankusa.deb; systemctl start ankusa; world more
+  ! cmp --silent ankusa /usr/bin/ankusa || fail "the package was not replaced"'
+audit
+follow operate/upgrading 'ankusa healthcheck'
+kept_its_store
