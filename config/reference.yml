@@ -1197,6 +1197,7 @@ storage:
     multipart_part_bytes: 8388608
     # Connections per pool, 1 to 10000. The endpoint gets up to pool_size times pool_count connections. This key and the
     # next five must be the same for every object store at one endpoint, because they share its connections.
+    # Searches and replays of the archive have a separate pool of twice that size.
     pool_size: 32
     # The multiplier of pool_size, 1 to 100.
     pool_count: 1

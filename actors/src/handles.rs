@@ -287,7 +287,7 @@ fn archive(ports: &Ports, options: &NodeOptions, store: &StoreHandle) -> Option<
         (None, None) => Protection::None,
     };
     let archive = Archive::new(options.archive.as_ref()?, store, &ports.cpu, &ports.clock);
-    Some(archive.protected_by(protection))
+    Some(archive.protected_by(protection).reading_ahead_from(options.read_ahead.as_ref()))
 }
 
 fn searcher(watcher: &Slot<WatcherMsg>) -> Searcher {

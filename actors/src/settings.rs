@@ -92,6 +92,9 @@ pub struct NodeOptions {
     pub serves_claims: bool,
     /// Without it, the role `storage` records archive obligations but writes no segments.
     pub archive: Option<ArchiveSetup>,
+    /// `archive` again, with separate connections. With it, a search or a replay downloads more segments concurrently.
+    #[doc(hidden)]
+    pub read_ahead: Option<ArchiveSetup>,
     pub audit: AuditConfig,
     /// Without it, backups are disabled.
     pub backup: Option<BackupSetup>,

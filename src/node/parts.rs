@@ -50,7 +50,7 @@ pub(crate) fn options(
     secrets: SecretsSetup,
     rules: &Arc<SourceRules>,
 ) -> Result<NodeOptions, String> {
-    let blob = Arc::clone(&objects.stores.segments);
+    let archive_in = |blob| ArchiveSetup { blob, config: config.archive_config() };
     Ok(NodeOptions {
         mode: match config.direct() {
             Some(direct) => Mode::Direct(direct),
@@ -59,7 +59,8 @@ pub(crate) fn options(
         },
         serves_claims: config.has_role(Role::ClaimCheck),
         lifecycle: config.lifecycle.as_ref().map(|it| lifecycle_sinks(it, rules)).transpose()?,
-        archive: Some(ArchiveSetup { blob, config: config.archive_config() }),
+        archive: Some(archive_in(Arc::clone(&objects.stores.segments))),
+        read_ahead: objects.read_ahead.clone().map(archive_in),
         audit: config.audit.clone(),
         catch_up: Some(CatchUpSetup::new(Arc::clone(rules) as _, config.archive_config().node)),
         history: config.history,

@@ -26,6 +26,8 @@ pub(crate) struct Opened {
     pub(crate) claims: ClaimStores,
     /// The primary backup store again, if the intake log is in it.
     pub(crate) intake: Option<Arc<dyn Blob>>,
+    /// The store of the segments again, if it is remote.
+    pub(crate) read_ahead: Option<Arc<dyn Blob>>,
     pub(crate) distinct: Vec<Distinct>,
 }
 
@@ -106,7 +108,9 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
         backup.primary = opener.without_breaker(of, world)?;
     }
     let intake = intake.map(|(of, _)| opener.for_log(of, world)).transpose()?;
-    Ok(Opened { stores, backup, claims, intake, distinct: distinct(config, &opened) })
+    let segments = named.iter().find(|of| of.scope == BlobScope::Segments);
+    let read_ahead = segments.and_then(|of| opener.for_read_ahead(of, world)).transpose()?;
+    Ok(Opened { stores, backup, claims, intake, read_ahead, distinct: distinct(config, &opened) })
 }
 
 struct Opener<'a> {
@@ -126,6 +130,20 @@ impl Opener<'_> {
         }
         let world = World { pools: Arc::default(), ..world.clone() };
         self.without_breaker(&NamedStore { store: &store, ..of.clone() }, &world)
+    }
+
+    /// Opens a remote store for the downloads of searches and replays, so that they neither use the connections nor open the
+    /// circuit breaker that claims, backups and the Compactor need.
+    fn for_read_ahead(
+        &mut self,
+        of: &NamedStore<'_>,
+        world: &World,
+    ) -> Option<Result<Arc<dyn Blob>, String>> {
+        let mut store = of.store.clone();
+        let transport = store.block.transport_mut()?;
+        transport.pool_size = transport.pool_size.saturating_mul(2);
+        let world = World { pools: Arc::default(), ..world.clone() };
+        Some(self.without_breaker(&NamedStore { store: &store, ..of.clone() }, &world))
     }
 
     fn without_breaker(

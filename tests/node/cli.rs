@@ -3,6 +3,7 @@
 mod as_root;
 mod destructive;
 mod offline;
+mod progress;
 mod remote;
 mod selection;
 

@@ -28,6 +28,7 @@ const LISTED: &[&str] = &[
     // Maintenance continues. The end of another thread fails a write, which reopens the store.
     "src/rocks/threads.rs",
     // The owner waits for the result, and a panic is an error there.
+    "actors/src/archive/read_ahead.rs",
     "actors/src/backup/actor.rs",
     "actors/src/catch_up/poller.rs",
     "actors/src/erase/state.rs",

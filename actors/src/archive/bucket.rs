@@ -26,7 +26,7 @@ pub(crate) struct Listed {
 
 #[derive(Clone)]
 pub(super) struct Bucket {
-    blob: Arc<dyn Blob>,
+    pub(super) blob: Arc<dyn Blob>,
     pub(super) cpu: Arc<dyn Cpu>,
     pub(super) layout: Layout,
 }

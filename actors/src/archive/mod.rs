@@ -30,6 +30,7 @@ mod lineage;
 mod matcher;
 mod missing;
 mod nearby;
+mod read_ahead;
 mod reconcile;
 mod replaced;
 mod retention;
@@ -49,6 +50,7 @@ pub use fetch::{Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalS
 pub(crate) use handle::Searcher;
 pub use handle::{ArchiveHandle, CompactorStatus, FlushReport};
 pub(crate) use matcher::{Matcher, as_shown};
+pub(crate) use read_ahead::ReadAhead;
 pub use reconcile::{NodeFilter, ReconcileReport};
 pub(crate) use replaced::Protection;
 #[doc(hidden)]
@@ -59,13 +61,15 @@ pub(crate) use unseen::{ArchivedHook, KnownHooks, Wanted};
 pub use verify::{BadObject, VerifyReport};
 
 use self::bucket::Bucket;
-use crate::ports::{Clock, Cpu};
+use crate::ports::{Blob, Clock, Cpu};
 use crate::store::StoreHandle;
 
 /// The two tiers of one node, and the settings that apply to them. Cheap to clone.
 #[derive(Clone)]
 pub struct Archive {
     bucket: Bucket,
+    /// The same object store, with connections for [`ReadAhead`] alone.
+    read_ahead: Option<Arc<dyn Blob>>,
     store: StoreHandle,
     config: Arc<ArchiveConfig>,
     clock: Arc<dyn Clock>,
@@ -81,6 +85,7 @@ impl Archive {
     ) -> Self {
         Self {
             bucket: Bucket::new(setup, Arc::clone(cpu)),
+            read_ahead: None,
             store: store.clone(),
             config: Arc::new(setup.config.clone()),
             clock: Arc::clone(clock),
@@ -90,6 +95,10 @@ impl Archive {
 
     pub(crate) fn protected_by(self, protection: Protection) -> Self {
         Self { protection, ..self }
+    }
+
+    pub(crate) fn reading_ahead_from(self, setup: Option<&ArchiveSetup>) -> Self {
+        Self { read_ahead: setup.map(|setup| Arc::clone(&setup.blob)), ..self }
     }
 
     pub fn config(&self) -> &ArchiveConfig {

@@ -1,11 +1,15 @@
-//! Reads the catalogued segments that hold the hooks of a replay job, one at a time and in slot order.
+//! Reads the catalogued segments that hold the hooks of a replay job, in slot order.
+
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::bucket::Salvaged;
 use super::catalogue::{END, SHARED_SLOTS};
 use super::error::unless_corrupt;
 use super::nearby::{Nearby, Table};
+use super::read_ahead::{MAX_WINDOW, ReadAhead};
 use super::{Archive, ArchiveError, blocking};
 use crate::model::archive::{FormatError, Frame, Index, Segment, SegmentRow, decode_hook};
 use crate::model::cf::Cf;
@@ -17,8 +21,13 @@ use crate::store::scan;
 /// The most that the time in a hook's id can differ from its receive time, in milliseconds.
 pub(super) const ID_SLACK_MS: u64 = 1_000;
 
+/// A batch of segments ends at this number, size or age.
+const BATCH_SEGMENTS: usize = 64;
+const BATCH_BYTES: u64 = 2 << 20;
+const BATCH_TIME: Duration = Duration::from_millis(50);
+
 /// Catalogue rows read at a time.
-const PAGE_ROWS: usize = 64;
+const PAGE_ROWS: usize = BATCH_SEGMENTS + MAX_WINDOW;
 
 /// A segment that overlaps the job's range.
 pub(crate) struct SelectedSegment {
@@ -45,32 +54,40 @@ impl Archive {
         Ok(hooks)
     }
 
-    /// Reads the first overlapping segment that starts at or after `start`; `None` if there is none. A failed read that
-    /// a retry may repair counts as a defect of the segment only if `is_last_attempt`.
+    /// Reads a batch of the overlapping segments that start at or after `start`; none if there is none. A failed read that
+    /// a retry may repair counts as a defect only for the first segment, and only if `is_last_attempt`.
     ///
     /// # Errors
     /// The catalogue or the object store cannot be read now.
     pub(crate) async fn next_selected(
         &self,
+        reader: &mut ReadAhead,
         start: Seq,
         job: &ReplayJob,
         is_last_attempt: bool,
-    ) -> Result<Option<SelectedSegment>, ArchiveError> {
-        let mut from = Some(start.max(Seq::FIRST));
-        while let Some(start) = from {
-            let (rows, next) = self.overlapping(start, job).await?;
-            from = next;
-            let Some((first_seq, row)) = rows.into_iter().next() else { continue };
+    ) -> Result<Vec<SelectedSegment>, ArchiveError> {
+        let (mut rows, mut from) = (Vec::new(), Some(start.max(Seq::FIRST)));
+        while let Some(start) = from.filter(|_| rows.is_empty()) {
+            (rows, from) = self.overlapping(start, job).await?;
+        }
+        let (mut batch, mut bytes, began) = (Vec::new(), 0_u64, Instant::now());
+        for (at, (slot, row)) in rows.iter().enumerate().take(BATCH_SEGMENTS) {
+            bytes = bytes.saturating_add(row.as_ref().map_or(0, |row| row.bytes));
+            if at > 0 && (bytes > BATCH_BYTES || began.elapsed() > BATCH_TIME) {
+                break;
+            }
+            reader.advance(rows.iter().skip(at).flat_map(|it| &it.1).map(|it| (&it.key, it.bytes)));
             let (count, frames) = match row {
-                Ok(row) => match self.select(first_seq, &row, job).await {
+                Ok(row) => match self.select(reader, *slot, row, job).await {
+                    Err(_) if at > 0 => break,
                     Err(error) if error.is_transient() && !is_last_attempt => return Err(error),
                     frames => (row.count, self.isolate(frames).await?),
                 },
-                Err(error) => (1, Err(error)),
+                Err(error) => (1, Err(error.clone())),
             };
-            return Ok(Some(SelectedSegment { first_seq, count, frames }));
+            batch.push(SelectedSegment { first_seq: *slot, count, frames });
         }
-        Ok(None)
+        Ok(batch)
     }
 
     /// Returns the overlapping and the corrupt rows of one page, and the start of the next page.
@@ -96,22 +113,13 @@ impl Archive {
         Ok((rows, next))
     }
 
-    /// Reads a segment, and checks it against its row.
-    pub(super) async fn frames(&self, row: &SegmentRow) -> Result<Vec<Frame>, ArchiveError> {
-        let Segment { sha256, frames, format: _ } = self.bucket.segment(&row.key).await?;
-        // Detects another valid segment under this key, and a format 0 segment that ends early between two frames.
-        if row.sha256.is_some() && row.sha256 != sha256 {
-            return Err(ArchiveError::corrupt(&row.key, FormatError::ShaMismatch));
-        }
-        if (frames.len() as u64) < row.count {
-            return Err(ArchiveError::corrupt(&row.key, FormatError::Truncated));
-        }
-        Ok(frames)
-    }
-
-    /// Like [`Self::frames`], but also reads a corrupt segment whose index is intact. Its corrupt frames are empty.
-    async fn intact_frames(&self, row: &SegmentRow) -> Result<Vec<Frame>, ArchiveError> {
-        let defect = match self.frames(row).await {
+    /// Reads a segment, also a corrupt one whose index is intact. Its corrupt frames are empty.
+    async fn intact_frames(
+        &self,
+        reader: &mut ReadAhead,
+        row: &SegmentRow,
+    ) -> Result<Vec<Frame>, ArchiveError> {
+        let defect = match reader.segment(&row.key).await.and_then(|it| frames_of(it, row)) {
             Err(defect @ ArchiveError::Corrupt { reason, .. })
                 if reason != FormatError::UnsupportedFormat =>
             {
@@ -154,11 +162,12 @@ impl Archive {
 
     async fn select(
         &self,
+        reader: &mut ReadAhead,
         slot: Seq,
         row: &SegmentRow,
         job: &ReplayJob,
     ) -> Result<Vec<(Frame, bool)>, ArchiveError> {
-        let (frames, filter) = (self.intact_frames(row).await?, job.filter.clone());
+        let (frames, filter) = (self.intact_frames(reader, row).await?, job.filter.clone());
         let [early_ms, late_ms] =
             [row.first_seq, row.last_seq].map(|seq| latest_ms(job, slot, row, seq));
         // Frames are in seq order, and only the index has their seqs.
@@ -181,6 +190,18 @@ impl Archive {
         };
         blocking(&*self.bucket.cpu, move || frames.into_iter().map(with_verdict).collect()).await
     }
+}
+
+/// Checks a segment against its row.
+pub(super) fn frames_of(segment: Segment, row: &SegmentRow) -> Result<Vec<Frame>, ArchiveError> {
+    // Detects another valid segment under this key, and a format 0 segment that ends early between two frames.
+    if row.sha256.is_some() && row.sha256 != segment.sha256 {
+        return Err(ArchiveError::corrupt(&row.key, FormatError::ShaMismatch));
+    }
+    if (segment.frames.len() as u64) < row.count {
+        return Err(ArchiveError::corrupt(&row.key, FormatError::Truncated));
+    }
+    Ok(segment.frames)
 }
 
 /// Returns the latest receive time with which the job selects the hook `seq` of a segment; `None` if it is past the job's end.

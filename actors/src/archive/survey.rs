@@ -5,8 +5,9 @@ use std::hash::{DefaultHasher, Hasher};
 use std::ops::{Range, RangeInclusive};
 
 use super::catalogue::{END, SHARED_SLOTS};
-use super::{Archive, ArchiveError};
-use crate::model::archive::{FormatError, Frame, SegmentRow};
+use super::selection::frames_of;
+use super::{Archive, ArchiveError, ReadAhead};
+use crate::model::archive::{FormatError, Frame, Segment, SegmentRow, decode_hook};
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::{SegmentKey, is_sentinel};
@@ -31,7 +32,7 @@ pub(crate) struct Surveyed {
     pub(crate) first_seq: Seq,
     pub(crate) bytes: u64,
     pub(crate) index_bytes: u64,
-    key: String,
+    pub(crate) key: String,
 }
 
 /// The catalogue at one moment.
@@ -122,22 +123,36 @@ impl Archive {
     }
 
     /// Returns the verified frames of a segment; none if retention has removed it since the survey.
-    pub(crate) async fn surveyed_frames(&self, it: &Surveyed) -> Result<Vec<Frame>, ArchiveError> {
+    pub(crate) async fn surveyed_frames(
+        &self,
+        reader: &mut ReadAhead,
+        it: &Surveyed,
+    ) -> Result<Vec<Frame>, ArchiveError> {
         match self.find_row(it.first_seq, &it.key).await? {
-            Some((_, row)) => self.frames(&row).await,
+            Some((_, row)) => frames_of(reader.segment(&row.key).await?, &row),
             None => Ok(Vec::new()),
         }
     }
 
-    /// Returns the ids that a segment's index lists with a seq below `end`; none if retention has removed it.
+    /// Returns the ids that a segment has with a seq below `end`; none if retention has removed it.
     pub(crate) async fn surveyed_ids(
         &self,
+        reader: &mut ReadAhead,
         it: &Surveyed,
         end: Seq,
     ) -> Result<BTreeSet<HookId>, ArchiveError> {
         let Some((_, row)) = self.find_row(it.first_seq, &it.key).await? else {
             return Ok(BTreeSet::new());
         };
+        // The segments of two nodes overlap throughout, and a request for each index would undo the read-ahead.
+        if row.last_seq < end
+            && let Some(segment) = reader.decoded(&row.key, Segment::decode).await
+            && let Ok(frames) = frames_of(segment, &row)
+        {
+            let id = |frame: &Frame| decode_hook(&frame.payload).map(|hook| hook.id);
+            let ids = move || frames.iter().flat_map(id).collect();
+            return super::blocking(&*self.bucket.cpu, ids).await;
+        }
         let index = self.bucket.index(&row.idx_key).await?;
         if index.id_range() != Some((&row.min_id, &row.max_id)) {
             return Err(ArchiveError::corrupt(&row.idx_key, FormatError::IndexMismatch));

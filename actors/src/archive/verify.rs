@@ -7,10 +7,13 @@ use tokio::sync::watch;
 
 use super::bucket::Listed;
 use super::fetch::Deferred;
-use super::{Archive, ArchiveError};
+use super::{Archive, ArchiveError, ReadAhead};
 use crate::model::archive::{
     Day, DayManifest, Directory, FormatError, Index, Segment, SegmentName,
 };
+
+/// An index exceeds the size of its segment by less than this.
+const INDEX_SLACK_BYTES: u64 = 1_024;
 
 /// An object that failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -36,6 +39,7 @@ pub struct VerifyReport {
 
 struct Verifier<'a> {
     archive: &'a Archive,
+    reader: ReadAhead,
     report: &'a watch::Sender<VerifyReport>,
     /// The keys of the catalogued segments that have been checked.
     checked: BTreeSet<String>,
@@ -54,7 +58,8 @@ impl Archive {
         report: &watch::Sender<VerifyReport>,
     ) -> Result<(), ArchiveError> {
         let (checked, transient) = (BTreeSet::new(), Deferred::default());
-        let mut verifier = Verifier { archive: self, report, checked, transient };
+        let reader = ReadAhead::new(self);
+        let mut verifier = Verifier { archive: self, reader, report, checked, transient };
         let days = match day {
             Some(day) => vec![day],
             None => self.bucket.days().await?,
@@ -115,7 +120,11 @@ impl Verifier<'_> {
         }
 
         let (mut expected, mut all_intact) = (DayManifest::empty(directory), true);
-        for Listed { name, bytes } in &segments {
+        for (at, Listed { name, bytes }) in segments.iter().enumerate() {
+            self.reader.advance(segments.iter().skip(at).flat_map(|it| {
+                let max_bytes = it.bytes.unwrap_or(0).saturating_add(INDEX_SLACK_BYTES);
+                [it.name.key(), it.name.index_key()].map(|key| (key, max_bytes))
+            }));
             let index = self.segment(name).await?;
             all_intact &= index.is_some();
             if name.last.0 <= counted_through {
@@ -149,8 +158,10 @@ impl Verifier<'_> {
         let (bucket, key) = (&self.archive.bucket, name.key());
         let row = self.archive.find_row(name.first, &key).await?.map(|(_, row)| row);
         self.checked.extend(row.as_ref().map(|row| row.key.clone()));
-        let segment = self.check(bucket.segment(&key).await).await?;
-        let index = self.check(bucket.index(&name.index_key()).await).await?;
+        let segment = self.reader.segment(&key).await;
+        let segment = self.check(segment).await?;
+        let index = self.reader.index(&name.index_key()).await;
+        let index = self.check(index).await?;
         self.report.send_modify(|report| report.segments += 1);
         let Some((segment, index)) = segment.zip(index) else { return Ok(None) };
 

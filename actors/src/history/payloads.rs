@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 pub(crate) use self::criteria::Hit;
@@ -30,7 +31,9 @@ use self::criteria::{Criteria, Examined};
 pub use self::cursor::PayloadCursor;
 use self::cursor::Position;
 use super::{HistoryEntry, HistoryQuery, Unreadable};
-use crate::archive::{Archive, ArchiveError, ArchiveHandle, Matcher, Rank, Survey, Surveyed};
+use crate::archive::{
+    Archive, ArchiveError, ArchiveHandle, Matcher, Rank, ReadAhead, Survey, Surveyed,
+};
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
@@ -106,6 +109,8 @@ pub(crate) struct PayloadScan {
     /// The time range, for a defect that cannot be located in it.
     times: RangeInclusive<u64>,
     survey: Survey,
+    /// `None` without an archive.
+    reader: Option<ReadAhead>,
     cursor: PayloadCursor,
     /// The hits of the last read, each with the position after it, and then the position after that read.
     queue: VecDeque<(Position, Option<Hit>)>,
@@ -159,6 +164,7 @@ impl PayloadScan {
             times,
             cursor: PayloadCursor { other_rows: survey.other_rows, ..cursor },
             survey,
+            reader: handle.archive().map(ReadAhead::new),
             queue: VecDeque::new(),
             indexes: BTreeMap::new(),
             outage: None,
@@ -301,11 +307,19 @@ impl PayloadScan {
         let segments = &self.survey.segments;
         let rest = segments.partition_point(|it| at.is_none_or(|(rank, _)| it.rank <= rank));
         let below = |it: &Surveyed| at.filter(|(rank, _)| it.rank == *rank).map(|(_, id)| id);
-        let next = segments.iter().take(rest).rfind(|it| {
+        let remaining = segments.iter().take(rest).rev().filter(|it| {
             below(it).is_none_or(|below| below > it.min_id)
                 && (it.own_through.is_none() || it.first_seq < met_at)
         });
+        let next = remaining.clone().next();
         let (segment, below) = next.map(|it| (it.clone(), below(it))).ok_or(Halt::End)?;
+        self.afford(segment.bytes.saturating_add(segment.index_bytes))?;
+        if let Some(reader) = self.reader.as_mut().filter(|_| self.outage.is_none()) {
+            reader.advance(remaining.scan(self.page.scanned_bytes, |bytes, it| {
+                *bytes = bytes.saturating_add(it.bytes);
+                (*bytes <= MAX_BYTES).then_some((&it.key, it.bytes))
+            }));
+        }
         let newest_ms = below.unwrap_or(segment.rank.0).at_ms();
         let times = segment.min_id.at_ms()..=newest_ms;
         match self.hits_in(&segment, met_at).await? {
@@ -332,7 +346,6 @@ impl PayloadScan {
     }
 
     async fn hits_in(&mut self, segment: &Surveyed, met_at: Seq) -> Read<Examined<()>> {
-        self.afford(segment.bytes.saturating_add(segment.index_bytes))?;
         let mut wanted = None;
         if segment.own_through.is_some_and(|last| last >= met_at) {
             match self.ids_in(segment).await? {
@@ -340,8 +353,11 @@ impl PayloadScan {
                 Err(reason) => return Ok(Err(reason)),
             }
         }
-        let archive = self.archive()?;
-        let frames = match self.read(segment.bytes, archive.surveyed_frames(segment)).await? {
+        let frames = self.read(segment.bytes, |archive, reader| {
+            let segment = segment.clone();
+            Box::pin(async move { archive.surveyed_frames(reader, &segment).await })
+        });
+        let frames = match frames.await? {
             Ok(frames) => frames,
             Err(reason) => return Ok(Err(reason)),
         };
@@ -351,32 +367,35 @@ impl PayloadScan {
         Ok(Ok((hits, undecodable)))
     }
 
-    /// Returns the ids that the scan finds in a segment, according to its index.
+    /// Returns the ids that the scan finds in a segment.
     async fn ids_in(&mut self, segment: &Surveyed) -> Read<Arc<BTreeSet<HookId>>> {
         if let Some(ids) = self.indexes.get(&segment.rank) {
             return Ok(ids.clone());
         }
         let end = segment.own_through.and(self.cursor.met_at).unwrap_or(Seq(u64::MAX));
-        let archive = self.archive()?;
-        let ids = self.read(segment.index_bytes, archive.surveyed_ids(segment, end)).await?;
+        let ids = self.read(segment.index_bytes, |archive, reader| {
+            let segment = segment.clone();
+            Box::pin(async move { archive.surveyed_ids(reader, &segment, end).await })
+        });
+        let ids = ids.await?;
         Ok(self.indexes.entry(segment.rank).or_insert(ids.map(Arc::new)).clone())
-    }
-
-    fn archive(&self) -> Result<Archive, Halt> {
-        self.handle.archive().cloned().ok_or(Halt::End)
     }
 
     /// Reads one object of this size.
     async fn read<T>(
         &mut self,
         bytes: u64,
-        object: impl Future<Output = Result<T, ArchiveError>>,
+        object: impl for<'a> FnOnce(
+            &'a Archive,
+            &'a mut ReadAhead,
+        ) -> BoxFuture<'a, Result<T, ArchiveError>>,
     ) -> Read<T> {
         if let Some(outage) = &self.outage {
             return Ok(Err(outage.clone()));
         }
         self.afford(bytes)?;
-        let archive = self.archive()?;
+        let (archive, reader) = self.handle.archive().zip(self.reader.as_mut()).ok_or(Halt::End)?;
+        let object = object(archive, reader);
         let read = timeout(OBJECT_TIMEOUT, async { archive.isolate(object.await).await }).await;
         match read.unwrap_or(Err(ArchiveError::Interrupted("the object store timed out"))) {
             Ok(read) => {

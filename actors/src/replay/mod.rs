@@ -12,7 +12,7 @@
 //!
 //! To add a kind, add a [`JobKind`](crate::model::replay::JobKind), a module for its step, and its arms in `kinds`.
 //!
-//! * **Owns:** the job rows (`j:`), and one segment in memory for each running archive job.
+//! * **Owns:** the job rows (`j:`), and the next segments of each running archive job.
 //! * **Talks to:** the store, Dispatch, the Writer, the Quarantine, the archive and the lifecycle Publisher.
 //! * **Supervised by:** `services`, one_for_one. Running jobs continue from their stored cursors.
 

@@ -1,17 +1,16 @@
-//! The step of an archive job: commits copies of the selected hooks of one segment.
+//! The step of an archive job: commits copies of the selected hooks of the next segments.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::error;
 
 use super::ReplayerArgs;
-use super::commit::{Blocked, Excluded, MAX_STEP_BYTES, Step, commit, source_of};
-use crate::archive::{Archive, ArchiveError, ArchiveHandle, Matcher, SelectedSegment};
+use super::commit::{Blocked, Excluded, Handled, MAX_STEP_BYTES, Step, commit, source_of};
+use crate::archive::{Archive, ArchiveError, Matcher, ReadAhead, SelectedSegment};
 use crate::dispatch::{SinkChoice, SinkRef};
 use crate::model::archive::{Frame, decode_hook};
 use crate::model::envelope::Envelope;
@@ -25,19 +24,24 @@ use crate::store::StoreHandle;
 /// The consecutive failed reads, one per second, after which a segment is skipped if the object store works otherwise.
 const MAX_FAILED_READS: u32 = 600;
 
-/// The job's total, if this is its first read, and the next segment.
-type Read = (Option<u64>, Option<SelectedSegment>);
+/// The job's total, if this is its first read, and the next segments.
+type Read = (Option<u64>, VecDeque<Pending>);
 
-/// The offsets of the frames for which the job's payload filter is undecided. They are not selected.
-type Undecided = BTreeSet<u64>;
+/// A segment that the job has read and not finished. Retention keeps it for the job, and [`send`] applies the erases.
+struct Pending {
+    segment: SelectedSegment,
+    /// The offsets of the frames for which the job's payload filter is undecided. They are not selected.
+    undecided: BTreeSet<u64>,
+    is_begun: bool,
+}
 
-/// The segment at a job's cursor, or the read of it. Dropping it cancels the read.
+/// The segments from a job's cursor on, or the read of them. Dropping it cancels the read.
 #[derive(Default)]
 pub(super) struct SegmentReader {
-    reading: JoinSet<Result<(Read, Undecided), ArchiveError>>,
-    /// Its first seq, and its frames, each with whether the job selects it.
-    segment: Option<(Seq, Vec<(Frame, bool)>)>,
-    undecided: Undecided,
+    reading: JoinSet<(ReadAhead, Result<Read, ArchiveError>)>,
+    /// Continues to download between two reads.
+    reader: Option<ReadAhead>,
+    segments: VecDeque<Pending>,
     failed_reads: u32,
 }
 
@@ -65,44 +69,90 @@ impl SegmentReader {
         step: &mut Step,
     ) -> Result<(), Blocked> {
         if let Some(read) = self.reading.try_join_next() {
-            let read = read.map_err(Blocked::by)?;
+            let (reader, read) = read.map_err(Blocked::by)?;
+            self.reader = Some(reader);
             self.failed_reads = if read.is_ok() { 0 } else { self.failed_reads.saturating_add(1) };
-            let (read, undecided) = read.map_err(Blocked::by)?;
-            self.undecided = undecided;
-            self.adopt(args, read, step);
+            let (total, segments) = read.map_err(Blocked::by)?;
+            step.job.counts.total = total.unwrap_or(step.job.counts.total);
+            if segments.is_empty() {
+                step.job.set_state(JobStatus::Done, args.clock.now_ms());
+            }
+            self.segments = segments;
         }
-        if let Some((first_seq, frames)) = &self.segment
-            && send(args, *first_seq, frames, &self.undecided, step).await?
+        let mut outcomes = send(args, &step.job, self.next_payloads(step)).await?.into_iter();
+        while let Some(pending) = self.segments.front_mut()
+            && pending.advance(&mut outcomes, step)?
         {
-            self.segment = None;
+            self.segments.pop_front();
         }
-        if self.segment.is_none() && self.reading.is_empty() && step.job.state.is_live() {
-            let compactor = args.has_compactor.then(|| args.archive.clone());
+        if self.segments.is_empty() && self.reading.is_empty() && step.job.state.is_live() {
             // Not every later attempt, or the first failure after a long outage would skip a segment.
             let is_last_attempt = self.failed_reads % MAX_FAILED_READS == MAX_FAILED_READS - 1;
-            let read = read(archive.clone(), compactor, step.job.clone(), is_last_attempt);
-            let (payload_filter, args) = (step.job.payload_filter(), args.clone());
+            let mut reader = self.reader.take().unwrap_or_else(|| ReadAhead::new(archive));
+            let (args, archive, job) = (args.clone(), archive.clone(), step.job.clone());
             self.reading.spawn(async move {
-                let read = read.await?;
-                let Some(filter) = payload_filter else { return Ok((read, Undecided::new())) };
-                let (sources, store) = (args.sources.now(), args.store.clone());
-                let narrowed =
-                    args.cpu.run_bulk(move || narrow(read, &filter, &sources, &store)).await;
-                narrowed
-                    .unwrap_or(Err("a background task failed"))
-                    .map_err(ArchiveError::Interrupted)
+                let read = read(&args, &archive, &mut reader, &job, is_last_attempt).await;
+                (reader, read)
             });
         }
         Ok(())
     }
 
-    fn adopt(&mut self, args: &ReplayerArgs, (total, segment): Read, step: &mut Step) {
-        let job = &mut step.job;
-        job.counts.total = total.unwrap_or(job.counts.total);
-        let Some(SelectedSegment { first_seq, count, frames }) = segment else {
-            return job.set_state(JobStatus::Done, args.clock.now_ms());
+    /// Returns the selected hooks for one step.
+    fn next_payloads(&self, step: &Step) -> Vec<Bytes> {
+        let (mut payloads, mut bytes) = (Vec::new(), 0);
+        let rest = self.segments.iter().flat_map(|pending| pending.rest(&step.job));
+        for (frame, _) in rest.filter(|(_, is_selected)| *is_selected).take(step.limit) {
+            if bytes >= MAX_STEP_BYTES {
+                break;
+            }
+            bytes += frame.length();
+            payloads.push(frame.payload.clone());
+        }
+        payloads
+    }
+}
+
+impl Pending {
+    /// The frames from the job's cursor on, each with whether the job selects it.
+    fn rest(&self, job: &ReplayJob) -> &[(Frame, bool)] {
+        let at = self.segment.first_seq;
+        let offset = match job.cursor {
+            JobCursor::Segment { first_seq, offset: Some(offset) } if first_seq == at => offset,
+            JobCursor::Segment { .. } | JobCursor::Start | JobCursor::After(_) => 0,
         };
-        match frames {
+        let frames = self.segment.frames.as_deref().unwrap_or_default();
+        let start = frames.partition_point(|(frame, _)| frame.offset < offset);
+        frames.get(start..).unwrap_or_default()
+    }
+
+    /// Advances the cursor up to the first selected frame that was not committed. Returns whether the segment is finished.
+    fn advance(
+        &mut self,
+        outcomes: &mut impl Iterator<Item = Result<Handled, Blocked>>,
+        step: &mut Step,
+    ) -> Result<bool, Blocked> {
+        if !std::mem::replace(&mut self.is_begun, true) {
+            self.report_defects(&mut step.job);
+        }
+        let first_seq = self.segment.first_seq;
+        for (frame, is_selected) in self.rest(&step.job) {
+            step.job.cursor = JobCursor::Segment { first_seq, offset: Some(frame.offset) };
+            if *is_selected {
+                let Some(outcome) = outcomes.next() else { return Ok(false) };
+                step.count(outcome?);
+            } else if self.undecided.contains(&frame.offset) {
+                step.job.counts.skip_undecided();
+            }
+            step.job.counts.scanned += 1;
+        }
+        step.job.cursor = JobCursor::Segment { first_seq, offset: None };
+        Ok(true)
+    }
+
+    fn report_defects(&self, job: &mut ReplayJob) {
+        let SelectedSegment { first_seq, count, .. } = self.segment;
+        match &self.segment.frames {
             Ok(frames) => {
                 if let hooks @ 1.. =
                     frames.iter().filter(|(frame, _)| frame.payload.is_empty()).count()
@@ -110,7 +160,6 @@ impl SegmentReader {
                     error!(replay = %job.id, hooks, seq = first_seq.0, "replay skips the corrupt hooks of a segment");
                     job.error = Some("skipped the corrupt hooks of a segment; `ankusa ctl archive verify` names it".to_owned());
                 }
-                self.segment = Some((first_seq, frames));
             }
             Err(defect) => {
                 let is_corrupt = !matches!(defect, ArchiveError::Bucket { .. });
@@ -123,45 +172,53 @@ impl SegmentReader {
                 job.counts.scanned = job.counts.scanned.saturating_add(count);
                 job.counts.skip(reason, count);
                 job.error = Some(format!("skipped {what}: {defect}"));
-                job.cursor = JobCursor::Segment { first_seq, offset: None };
             }
         }
     }
 }
 
-/// Reads the segment at `cursor`. The first read also archives the backlog, which may hold hooks of the job's range.
+/// Reads the segments at the job's cursor. The first read also archives the backlog, which may hold hooks of the job's range.
 async fn read(
-    archive: Archive,
-    compactor: Option<ArchiveHandle>,
-    job: ReplayJob,
+    args: &ReplayerArgs,
+    archive: &Archive,
+    reader: &mut ReadAhead,
+    job: &ReplayJob,
     is_last_attempt: bool,
 ) -> Result<Read, ArchiveError> {
-    if let JobCursor::Segment { first_seq, offset } = job.cursor {
-        let start = first_seq.plus(offset.is_none().into());
-        return Ok((None, archive.next_selected(start, &job, is_last_attempt).await?));
-    }
-    if let Some(compactor) = compactor
-        && let Err(error) = compactor.flush(&watch::Sender::default()).await
-        // An object store that only fails writes does not block the replay of an older range.
-        && (job.last_seq().is_some() || compactor.status().oldest_unarchived_ms <= job.filter.to)
-    {
-        return Err(error);
-    }
-    let total = archive.count_selected(&job).await?;
-    Ok((Some(total), archive.next_selected(Seq::FIRST, &job, is_last_attempt).await?))
+    let (total, start) = if let JobCursor::Segment { first_seq, offset } = job.cursor {
+        (None, first_seq.plus(offset.is_none().into()))
+    } else {
+        if args.has_compactor
+            && let Err(error) = args.archive.flush(&watch::Sender::default()).await
+            // An object store that only fails writes does not block the replay of an older range.
+            && (job.last_seq().is_some() || args.archive.status().oldest_unarchived_ms <= job.filter.to)
+        {
+            return Err(error);
+        }
+        (Some(archive.count_selected(job).await?), Seq::FIRST)
+    };
+    let segments = archive.next_selected(reader, start, job, is_last_attempt).await?;
+    let pending = |segment| Pending { segment, undecided: BTreeSet::new(), is_begun: false };
+    let mut segments: VecDeque<_> = segments.into_iter().map(pending).collect();
+    let Some(filter) = job.payload_filter() else { return Ok((total, segments)) };
+    let (sources, store) = (args.sources.now(), args.store.clone());
+    let narrowed = args.cpu.run_bulk(move || {
+        let filter = HookFilter::parse(&filter).map_err(|_| "the stored filter is invalid")?;
+        let matcher = Matcher::new(filter, Arc::clone(&sources));
+        segments.iter_mut().try_for_each(|it| narrow(it, &matcher, &sources, &store))?;
+        Ok((total, segments))
+    });
+    narrowed.await.unwrap_or(Err("a background task failed")).map_err(ArchiveError::Interrupted)
 }
 
 /// Deselects the frames for which the payload filter does not hold.
 fn narrow(
-    mut read: Read,
-    filter: &Value,
-    sources: &Arc<SourceSet>,
+    Pending { segment, undecided, .. }: &mut Pending,
+    matcher: &Matcher,
+    sources: &SourceSet,
     store: &StoreHandle,
-) -> Result<(Read, Undecided), &'static str> {
-    let filter = HookFilter::parse(filter).map_err(|_| "the stored filter is invalid")?;
-    let (matcher, mut undecided) = (Matcher::new(filter, Arc::clone(sources)), Undecided::new());
-    let frames = read.1.as_mut().and_then(|segment| segment.frames.as_mut().ok());
-    for (frame, is_selected) in frames.into_iter().flatten().filter(|(_, it)| *it) {
+) -> Result<(), &'static str> {
+    for (frame, is_selected) in segment.frames.iter_mut().flatten().filter(|(_, it)| *it) {
         let Ok(hook) = decode_hook(&frame.payload) else { continue };
         let (holds, _) = matcher.test(&hook);
         // The hook of an erased tenant stays selected, so that `send` skips it for that reason.
@@ -174,34 +231,17 @@ fn narrow(
             undecided.insert(frame.offset);
         }
     }
-    Ok((read, undecided))
+    Ok(())
 }
 
-/// Commits the next selected frames, and advances the cursor up to the first that failed. Returns whether the segment is
-/// finished.
+/// Commits a copy of each hook, and returns the outcomes in order.
 async fn send(
     args: &ReplayerArgs,
-    first_seq: Seq,
-    frames: &[(Frame, bool)],
-    undecided: &Undecided,
-    step: &mut Step,
-) -> Result<bool, Blocked> {
-    let offset = match step.job.cursor {
-        JobCursor::Segment { first_seq: at, offset: Some(offset) } if at == first_seq => offset,
-        JobCursor::Segment { .. } | JobCursor::Start | JobCursor::After(_) => 0,
-    };
-    let start = frames.partition_point(|(frame, _)| frame.offset < offset);
-    let rest = frames.get(start..).unwrap_or_default();
-    let (mut payloads, mut bytes) = (Vec::new(), 0);
-    for (frame, _) in rest.iter().filter(|(_, is_selected)| *is_selected).take(step.limit) {
-        if bytes >= MAX_STEP_BYTES {
-            break;
-        }
-        bytes += frame.length();
-        payloads.push(frame.payload.clone());
-    }
-    let (sinks, store) = (SinkChoice::of(&step.job), args.store.clone());
-    let outcomes = commit(args, &step.job, payloads, move |encoder, sources, payload: Bytes| {
+    job: &ReplayJob,
+    payloads: Vec<Bytes>,
+) -> Result<Vec<Result<Handled, Blocked>>, Blocked> {
+    let (sinks, store) = (SinkChoice::of(job), args.store.clone());
+    let outcomes = commit(args, job, payloads, move |encoder, sources, payload: Bytes| {
         let reason =
             if payload.is_empty() { SkipReason::CorruptSegment } else { SkipReason::Unreadable };
         let hook = decode_hook(&payload).map_err(|_| reason)?;
@@ -211,17 +251,5 @@ async fn send(
         }
         Ok((hook.id, copy_of(encoder, sources, (&hook, payload), sinks.as_ref())?))
     });
-    let mut outcomes = outcomes.await?.into_iter();
-    for (frame, is_selected) in rest {
-        step.job.cursor = JobCursor::Segment { first_seq, offset: Some(frame.offset) };
-        if *is_selected {
-            let Some(outcome) = outcomes.next() else { return Ok(false) };
-            step.count(outcome?);
-        } else if undecided.contains(&frame.offset) {
-            step.job.counts.skip_undecided();
-        }
-        step.job.counts.scanned += 1;
-    }
-    step.job.cursor = JobCursor::Segment { first_seq, offset: None };
-    Ok(true)
+    outcomes.await
 }

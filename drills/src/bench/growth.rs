@@ -143,21 +143,20 @@ fn cpu_ms(node: &Node) -> Result<f64, CannotInject> {
     Ok(node.cpu()?.as_secs_f64() * 1e3)
 }
 
-async fn control(node: &Node) -> Result<Connection, CannotInject> {
+pub(super) async fn control(node: &Node) -> Result<Connection, CannotInject> {
     let socket = node.store().with_file_name("control.sock");
     Connection::to_socket(&socket).await.or_cannot("connect to the control socket")
 }
 
 /// Sends a request that must succeed, and returns the JSON of its response.
-async fn send(
+pub(super) async fn send(
     link: &mut Connection,
     method: Method,
     path: &str,
-    body: &'static str,
+    body: impl Into<Bytes>,
 ) -> Result<Value, CannotInject> {
     let what = format!("{method} {path}");
-    let answer =
-        link.send(method, path, &[], Bytes::from(body), PATIENCE).await.or_cannot(&what)?;
+    let answer = link.send(method, path, &[], body.into(), PATIENCE).await.or_cannot(&what)?;
     let json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     if !answer.status.is_success() {
         return Err(CannotInject(format!("cannot {what}: it returned {} {json}", answer.status)));

@@ -167,7 +167,11 @@ impl Node {
             .or_cannot(format_args!("parse {path}"))
     }
 
-    async fn send_control(&self, method: Method, path: &str) -> Result<Bytes, CannotInject> {
+    pub(super) async fn send_control(
+        &self,
+        method: Method,
+        path: &str,
+    ) -> Result<Bytes, CannotInject> {
         let (socket, what) = (self.store.with_file_name("control.sock"), format!("request {path}"));
         let mut connection = Connection::to_socket(&socket).await.or_cannot(&what)?;
         let answer = connection.send(method, path, &[], Bytes::new(), DELIVERED_WITHIN).await;

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use ankusa_actors::history::Unreadable;
+use ankusa_actors::history::{PayloadCursor, Unreadable};
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::input::format_instant;
 use bytes::Bytes;
 use clap::Args;
 use hyper::{Method, StatusCode};
+use indicatif::{ProgressBar, ProgressFinish};
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -33,6 +34,10 @@ const PAGE_HOOKS: &str = "50000";
 /// The wait before a request is repeated while the node runs other scans, and the number of attempts.
 const BUSY_WAIT: Duration = Duration::from_millis(250);
 const BUSY_ATTEMPTS: u32 = 2_400;
+
+/// The duration of a scan from which it shows its progress, and the time between two updates.
+const PROGRESS_AFTER: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
@@ -63,11 +68,44 @@ struct Identified<'a> {
     id: &'a str,
 }
 
+/// The state of a scan before one of its pages.
+pub(super) struct Progress<'a> {
+    /// `None` hides the progress.
+    pub(super) began: Option<Instant>,
+    pub(super) found: usize,
+    pub(super) cursor: Option<&'a str>,
+}
+
+impl Progress<'_> {
+    /// Draws a line during `request` if standard error is a terminal, and clears it before the caller prints anything.
+    async fn during<T>(&self, request: impl Future<Output = T>) -> T {
+        let reached = self.cursor.and_then(|it| it.parse::<PayloadCursor>().ok()?.reached_ms());
+        let reached = reached.map(|ms| format!(", back to {}", format_instant(ms)));
+        let state = format!("{} found{}", self.found, reached.unwrap_or_default());
+        let (mut request, mut line) = (std::pin::pin!(request), None);
+        loop {
+            if let Ok(response) = tokio::time::timeout(PROGRESS_INTERVAL, &mut request).await {
+                return response;
+            }
+            if let Some(age) = self.began.map(|at| at.elapsed()).filter(|it| *it > PROGRESS_AFTER) {
+                let new = || ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+                let line = line.get_or_insert_with(new);
+                line.set_message(format!("searching for {} s: {state}", age.as_secs()));
+                line.tick();
+            }
+        }
+    }
+}
+
 /// Requests one page and returns its status and body. Waits for up to ten minutes while the node runs other scans.
-pub(super) async fn page(node: &Client, target: &str) -> Result<(StatusCode, Bytes), String> {
+pub(super) async fn page(
+    node: &Client,
+    target: &str,
+    progress: Progress<'_>,
+) -> Result<(StatusCode, Bytes), String> {
     let mut attempts = 0;
     loop {
-        let response = node.send_empty(Method::GET, target, LONG_LIMIT).await?;
+        let response = progress.during(node.send_empty(Method::GET, target, LONG_LIMIT)).await?;
         let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
         let is_busy = status == StatusCode::SERVICE_UNAVAILABLE
             && serde_json::from_slice::<Value>(&body)
@@ -164,9 +202,10 @@ impl Export {
     async fn node(&mut self, node: &Client, prefix: &str) -> Result<(), Failure> {
         // A frozen node accepts connections, and would delay the others by the long timeout.
         Call::get("/health").send(node).await?;
-        let mut cursor = None;
+        let (mut cursor, began) = (None::<String>, Some(Instant::now()));
         loop {
-            let (status, body) = page(node, &self.target(cursor)).await?;
+            let progress = Progress { began, found: self.written.len(), cursor: cursor.as_deref() };
+            let (status, body) = page(node, &self.target(progress.cursor), progress).await?;
             if !status.is_success() {
                 let error = serde_json::from_slice(&body).unwrap_or_default();
                 return Err(render::search_refusal(status, &error).into());
@@ -199,7 +238,7 @@ impl Export {
         }
     }
 
-    fn target(&self, cursor: Option<String>) -> String {
+    fn target(&self, cursor: Option<&str>) -> String {
         let mut query = Serializer::new(String::new());
         query.extend_pairs(&self.parameters).append_pair("limit", PAGE_HOOKS);
         query.extend_pairs(cursor.map(|cursor| ("cursor", cursor)));

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::time::Instant;
 
 use ankusa_actors::history::{HistoryEntry, Outcome, Unreadable};
 use ankusa_actors::model::ids::{DEFAULT_TENANT, HookId};
@@ -16,7 +17,7 @@ use url::form_urlencoded::Serializer;
 use super::super::{print, print_error};
 use super::call::Call;
 use super::client::Client;
-use super::export::{Page, page};
+use super::export::{Page, Progress, page};
 use super::gaps;
 use super::named::{Column, Named};
 use super::render::{field, printable, search_refusal};
@@ -198,10 +199,10 @@ struct Matches {
 impl Search {
     /// `json` prints the error response of a single node.
     async fn run(&self, nodes: &[Client], json: bool) -> Matches {
-        let is_fleet = nodes.len() > 1;
+        let (is_fleet, began) = (nodes.len() > 1, (!json).then(Instant::now));
         let search = async |node: &Client| {
             let mut pages = Vec::new();
-            let result = self.follow(node, json && !is_fleet, &mut pages).await;
+            let result = self.follow(node, json && !is_fleet, began, &mut pages).await;
             (pages, result)
         };
         let results = join_all(nodes.iter().map(search)).await;
@@ -224,14 +225,16 @@ impl Search {
         &self,
         node: &Client,
         json: bool,
+        began: Option<Instant>,
         pages: &mut Vec<Page<Hook>>,
     ) -> Result<(), Option<String>> {
         // A frozen node accepts connections, and would delay the result by the long timeout.
         Call::get("/health").send(node).await?;
-        let (mut found, mut cursor) = (0_usize, None);
+        let (mut found, mut cursor) = (0_usize, None::<String>);
         loop {
-            let target = self.target((self.limit - found).min(PAGE_HOOKS), cursor);
-            let (status, body) = page(node, &target).await?;
+            let progress = Progress { began, found, cursor: cursor.as_deref() };
+            let target = self.target((self.limit - found).min(PAGE_HOOKS), progress.cursor);
+            let (status, body) = page(node, &target, progress).await?;
             if !status.is_success() {
                 let error: Value = serde_json::from_slice(&body).unwrap_or_default();
                 if json {
@@ -255,7 +258,7 @@ impl Search {
         }
     }
 
-    fn target(&self, limit: usize, cursor: Option<String>) -> String {
+    fn target(&self, limit: usize, cursor: Option<&str>) -> String {
         let mut query = Serializer::new(String::new());
         query.extend_pairs(&self.parameters).append_pair("limit", &limit.to_string());
         query.extend_pairs(cursor.map(|cursor| ("cursor", cursor)));

@@ -35,6 +35,15 @@ pub struct PayloadCursor {
 }
 
 impl PayloadCursor {
+    /// The receive time that the scan has reached in the archive, in Unix milliseconds.
+    #[doc(hidden)]
+    pub fn reached_ms(&self) -> Option<u64> {
+        match self.position {
+            Position::Local(_) => None,
+            Position::Segment(_, below) => Some(below.at_ms()),
+        }
+    }
+
     /// Whether the catalogue has changed in a way that the scan cannot follow.
     pub(super) fn is_outdated_by(&self, survey: &Survey) -> bool {
         survey.other_rows > self.other_rows

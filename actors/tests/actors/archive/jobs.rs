@@ -186,8 +186,10 @@ async fn an_object_in_cold_storage_ends_neither_a_reconcile_nor_a_verification()
         a.segment([body]).await;
     }
     let cold = a.names()[1].index_key();
-    let fault = BlobFault::refuse(BlobVerb::Get, BlobError::Forbidden("cold".to_owned()));
-    a.blob.fail(fault.below(&cold).until_healed());
+    for verb in [BlobVerb::Get, BlobVerb::GetRange] {
+        let fault = BlobFault::refuse(verb, BlobError::Forbidden("cold".to_owned()));
+        a.blob.fail(fault.below(&cold).until_healed());
+    }
     assert_eq!(a.beside("b").await.reconcile(NodeFilter::All).await, [2, 0, 0, 1]);
     assert_eq!((bad(&a).await, verify(&a, None).await.hooks), (vec![(cold, "unreadable")], 2));
 }

@@ -48,6 +48,7 @@ fn bench(blob: &Arc<SimBlob>, config: ArchiveConfig, seed: u64) -> Bench {
     bench.entropy = Arc::new(SimEntropy::seeded(seed));
     bench.settings.roles.storage = true;
     bench.options.archive = Some(ArchiveSetup { blob: blob.clone(), config });
+    bench.options.read_ahead = bench.options.archive.clone();
     bench
 }
 

@@ -15,6 +15,8 @@ use ankusa_actors::ports::sim::SimOp;
 use ankusa_actors::queue::NewHook;
 use ankusa_actors::sources::Source;
 use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::{DAY_MS, Rig, config, down};
 use crate::common::{filtering, millis, open_source, secs};
@@ -326,4 +328,76 @@ async fn a_search_can_omit_the_hooks_that_will_never_be_archived() {
         let text = search.finish(&rig, 10).await.text();
         assert_eq!((text.len(), text.contains('A')), (expected, !archived_only), "{text}");
     }
+}
+
+const ROUND_TRIP: Duration = Duration::from_millis(60);
+
+/// A node with one hook per segment in a distant bucket, and the ids, newest first.
+async fn distant(segments: usize, body: &str) -> (Rig, Vec<HookId>) {
+    let (rig, mut ids) = (Rig::start(config()).await, Vec::new());
+    for _ in 0..segments {
+        ids.insert(0, rig.segment([body]).await[0]);
+    }
+    rig.blob.slow(ROUND_TRIP);
+    rig.blob.take_journal();
+    (rig, ids)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_and_a_verification_read_concurrently_with_one_request_per_object() {
+    let ((rig, ids), began) = (distant(200, "a").await, Instant::now());
+    assert_eq!(Search::default().finish(&rig, 1_000).await.ids(), ids);
+    assert_eq!(rig.blob.take_journal().len(), 200);
+    let report = watch::Sender::default();
+    rig.archive().verify(None, &report).await.unwrap();
+    assert_eq!(report.borrow().hooks, 200);
+    assert!(began.elapsed() < 30 * ROUND_TRIP, "{:?} of simulated time", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reads_beyond_a_page_are_bounded_in_number_and_bytes() {
+    for (segments, bytes, limit, most) in [(20, 1, 1, 8), (200, 1, 100, 163), (5, 5 << 20, 1, 3)] {
+        let (rig, _) = distant(segments, &"x".repeat(bytes)).await;
+        Search::default().page(&rig, limit).await;
+        secs(1).await;
+        assert!(rig.blob.journal().len() <= most, "{:?}", rig.blob.journal());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_and_hanging_downloads_leave_no_gap() {
+    let (rig, ids) = distant(60, "a").await;
+    rig.blob.fail(down(BlobVerb::GetRange).after(20).times(1));
+    rig.blob.slow(Duration::from_secs(3_600));
+    let recover = async {
+        secs(1).await;
+        rig.blob.slow(ROUND_TRIP);
+    };
+    let (search, ()) = tokio::join!(Search::default().finish(&rig, 100), recover);
+    assert_eq!((search.ids(), search.unreadable()), (ids, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn overlapping_segments_need_no_index() {
+    let rig = Rig::start(config()).await;
+    let early = rig.hook("a");
+    let copy = NewHook { envelope: early.envelope.clone(), ..rig.hook("") };
+    rig.commit(early).await;
+    rig.segment(["b"]).await;
+    rig.commit(copy).await;
+    rig.segment(["c"]).await;
+    rig.blob.take_journal();
+    assert_eq!(Search::default().finish(&rig, 100).await.text(), "cba");
+    assert_eq!(rig.blob.journal().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erase_applies_to_the_segments_that_are_being_downloaded() {
+    let (rig, _) = distant(5, "a").await;
+    rig.blob.slow(Duration::from_secs(2));
+    let erase = async {
+        millis(100).await;
+        admin(&rig).erase_tenant("acme").await.unwrap();
+    };
+    assert_eq!(tokio::join!(Search::default().finish(&rig, 100), erase).0.text(), "");
 }

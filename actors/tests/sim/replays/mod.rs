@@ -3,6 +3,7 @@
 mod faults;
 mod jobs;
 mod payloads;
+mod read_ahead;
 mod retention;
 mod seeded;
 mod selection;
@@ -63,6 +64,7 @@ impl World {
         bench.settings.quarantine.burst = 10_000;
         let config = ArchiveConfig { roll_ms: 1_000, ..ArchiveConfig::default() };
         bench.options.archive = Some(ArchiveSetup { blob: blob.clone(), config });
+        bench.options.read_ahead = bench.options.archive.clone();
         configure(&mut bench);
         let mut world = Self {
             process: Process::new(&bench),

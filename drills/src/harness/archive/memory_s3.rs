@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use ankusa_drills_check::Digest;
 use ankusa_drills_check::archive::MANIFEST;
@@ -78,6 +79,7 @@ struct State {
     trap: Option<(&'static str, Step, oneshot::Sender<()>)>,
     list_fault: Option<ListFault>,
     faulty_pages: u64,
+    delay: Option<Duration>,
 }
 
 type Reply = Response<Full<Bytes>>;
@@ -93,6 +95,7 @@ impl MemoryS3 {
         let served = objects.clone();
         let accepting = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
+                let _ = stream.set_nodelay(true);
                 let objects = served.clone();
                 let service = service_fn(move |request| objects.clone().serve(request));
                 tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
@@ -128,6 +131,11 @@ impl MemoryS3 {
         let mut state = self.objects.state();
         state.list_fault = fault;
         std::mem::take(&mut state.faulty_pages)
+    }
+
+    /// Delays every later request.
+    pub(crate) fn delay(&self, delay: Duration) {
+        self.objects.state().delay = Some(delay);
     }
 
     /// Returns how often a segment or an index was sent again.
@@ -167,6 +175,10 @@ impl Objects {
     async fn serve(self, request: Request<Incoming>) -> Result<Reply, Infallible> {
         let (head, body) = request.into_parts();
         let Ok(body) = body.collect().await else { return Ok(error(400, "IncompleteBody")) };
+        let delay = self.state().delay;
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
         let reply = self.state().respond(&head, body.to_bytes());
         match reply {
             Some(reply) => Ok(reply),
