@@ -15,6 +15,7 @@ topologySpreadConstraints:
 config:
   storage:
     type: s3
+    roll_ms: 10m
     s3: {bucket: example-hooks, region: us-east-1}
   archive: {retention_days: 30}
   history: {retention_days: 7, max_bytes: 2GiB}
@@ -22,7 +23,7 @@ config:
   dispatch: {retry: {max_elapsed_ms: 3d}}
   health: {critical_from: 1}
   wal: {type: dual}
-  intake: {type: bucket, when_down: accept, max_record_bytes: 33MiB}
+  intake: {type: bucket, when_down: accept, bucket: {interval_ms: 250}, max_record_bytes: 33MiB}
   backup:
     enabled: true
     signing_key: "${file:/etc/ankusa/BACKUP_KEY}"

@@ -205,7 +205,7 @@ fn configuration(args: &InitArgs, sources: &[Source], layout: &Layout) -> String
         }
         let node_id = store.node_id().map_or("node-a".to_owned(), |id| quoted(&id));
         let comment = "# Holds the archive, the backups and the intake log. Each node needs its own place and node_id.";
-        format!("{comment}\n{}\n{}", store.section(), with_store.replace("node-a", &node_id))
+        format!("{comment}\n{}", store.added_to(&with_store.replace("node-a", &node_id)))
     });
     let egress = match egress(sources) {
         Some(rule) => {
@@ -257,7 +257,7 @@ fn next_steps(args: &InitArgs, sources: &[Source], layout: &Layout) -> String {
     if args.store.is_some() {
         let _ = writeln!(
             text,
-            "Keep a copy of {path} and {} off this host. Without backup-key, no backup can be restored.",
+            "Keep a copy of {path} and {} off this host. Without backup-key, no backup can be verified.",
             shell_word(layout.secrets_dir.display())
         );
     }

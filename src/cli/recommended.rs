@@ -11,6 +11,9 @@ pub(super) const AS_PROVIDER: &str = "as_provider: true";
 /// Retries 401, 403 and 404, which a gateway returns during a deploy, and 400, by which many workers request a retry.
 pub(super) const PERMANENT_STATUSES: &str = "permanent_statuses: [410, 413, 422]";
 
+/// The default is too short for a handler that does its work before it responds.
+pub(super) const TIMEOUT: &str = "timeout_ms: 30s";
+
 /// Returns the settings of every node, and those of a node with an object store.
 pub(super) fn documents() -> (&'static str, &'static str) {
     SETTINGS.split_once("---\n").unwrap_or((SETTINGS, ""))

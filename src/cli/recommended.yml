@@ -9,9 +9,11 @@ dispatch: {retry: {max_elapsed_ms: 3d}}
 # One hook that is still undelivered after 15 minutes is critical, and fails `ankusa ctl status --check`.
 health: {critical_from: 1}
 ---
+# roll_ms and intake.bucket.interval_ms put more hooks into each object, which lowers the bill. A lone hook is not delayed.
+storage: {roll_ms: 10m}
 # Acknowledges a hook once the object store has it too, so that it survives a lost host.
 wal: {type: dual}
 # While the object store is down, hooks are acknowledged on the local disk, and copied later. `reject` responds with 503.
-intake: {type: bucket, node_id: node-a, when_down: accept, max_record_bytes: 33MiB}
+intake: {type: bucket, node_id: node-a, when_down: accept, bucket: {interval_ms: 250}, max_record_bytes: 33MiB}
 # A node that starts this file on an empty volume restores the latest backup.
 backup: {enabled: true, signing_key: "${BACKUP_KEY}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}

@@ -45,6 +45,15 @@ fn stdout(mut command: std::process::Command) -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn a_stop_archives_the_waiting_hooks() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({"storage": {"roll_ms": "10m"}})).await;
+    node.accepted(BODY).await;
+    assert_eq!(node.stop().await, Some(0));
+    assert!(node.path("data/default/segments/archive/v1").is_dir());
+}
+
+#[tokio::test]
 async fn a_prune_deletes_old_segments_except_those_with_deliveries() {
     let worker =
         Worker::deciding(|seen| Answer::status(if seen.body == BODY { 200 } else { 422 })).await;

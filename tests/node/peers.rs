@@ -124,6 +124,21 @@ fn assert_ends(told: &Told, code: i32, counts: &Value) {
 }
 
 #[tokio::test]
+async fn a_fetch_and_a_retirement_report_the_unarchived_hook_of_a_peer() {
+    let fleet = Fleet::new().await;
+    let mut a = fleet.start("node-a", &fleet.up, hurried()).await;
+    let id = a.post("/webhooks/acme/demo", b"one").await.id();
+    let b = fleet.start("node-b", &fleet.up, hurried()).await;
+    let hint = "node-a may not have archived";
+    until(hint, async || b.ctl(&["hook", &id]).await.err.contains(hint).then_some(())).await;
+    a.kill();
+    let retired = until("the rescue has ended", async || {
+        Some(b.ctl(&["--json", "peers", "retire", "node-a"]).await).filter(|it| it.code == Some(0))
+    });
+    assert_eq!(retired.await.value()["unarchived"], 1);
+}
+
+#[tokio::test]
 async fn a_host_without_a_store_delivers_every_kind_of_hook_once_and_changes_no_object() {
     let fleet = Fleet::new().await;
     let verify = json!({"type": "github", "secret": "a-mistyped-secret-0123456789"});

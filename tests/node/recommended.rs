@@ -86,6 +86,7 @@ async fn the_examples_have_the_settings_of_init() {
     let (file, chart) =
         (parse(&text), parse(&shipped("deploy/helm/example-values.yaml"))["config"].take());
     for example in [&chart, &parse(&shipped("deploy/compose/ankusa/ankusa.yml"))] {
+        assert_eq!(example["storage"]["roll_ms"], file["storage"]["roll_ms"]);
         for section in ["archive", "history", "quarantine", "dispatch", "wal", "intake", "backup"] {
             for (key, value) in file[section].as_object().unwrap() {
                 let is_own =
@@ -174,7 +175,12 @@ async fn the_production_check_advises_what_init_writes_without_failing_an_older_
     let text = fs::read_to_string(node.path("ankusa.yml")).unwrap();
     for (from, to, key, ids) in [
         ("", "", "", ""),
-        ("as_provider: true, ", "", "sinks[0].as_provider", "livekit stripe workos"),
+        (
+            "as_provider: true, ",
+            "",
+            "sinks[0].as_provider",
+            "discord linear livekit mailgun shopify stripe workos xero",
+        ),
         ("as_provider: true", "transform: {body: '{}'}", "", ""),
         (
             "[410",
@@ -200,6 +206,44 @@ async fn the_production_check_advises_what_init_writes_without_failing_an_older_
         let expected: Vec<_> = ids.split_whitespace().map(|id| format!("{id}.{key}")).collect();
         assert_eq!(keys.collect::<Vec<_>>(), expected, "{from}");
     }
+}
+
+#[tokio::test]
+async fn the_lines_of_the_production_check_turn_a_released_file_into_that_of_init() {
+    let node = TestNode::new(json!({}));
+    let parse = |text: &str| serde_saphyr::from_str::<Value>(text).unwrap();
+    let current = parse(&production(&node).await);
+    let directory = node.path("").canonicalize().unwrap().display().to_string();
+    let text = shipped("tests/fixtures/init-0189cf43.yml").replace("/srv/ankusa", &directory);
+    let check = async |text: &str| {
+        node.file("old.yml", text);
+        let checked = ankusa(&node, "check-config --production --config old.yml").await;
+        assert_eq!(checked.code, Some(0), "{checked:?}");
+        checked.out
+    };
+    let mut file = parse(&text);
+    for line in check(&text).await.lines().filter_map(|line| line.strip_prefix("  ")) {
+        let (path, entries) = line.split_once(": ").unwrap();
+        let parts = path.trim_end_matches(']').split(['.', '[']);
+        let parent = parts.fold(&mut file, |it, part| match part.parse::<usize>() {
+            Ok(index) => &mut it[index],
+            Err(_) => &mut it[part],
+        });
+        for (key, value) in parse(entries).as_object().unwrap() {
+            parent[key] = value.clone();
+        }
+    }
+    assert_eq!(file, current);
+    // Catch-up needs a token, which `init` cannot write either. The other two depend on the machine.
+    let allowed = [
+        "advice: sources.github.catch_up:",
+        "advice: host:",
+        "advice: node.data_dir:",
+        "not checked:",
+        "production OK:",
+    ];
+    let left = check(&file.to_string()).await;
+    assert!(left.lines().all(|line| allowed.iter().any(|it| line.starts_with(it))), "{left}");
 }
 
 #[tokio::test]

@@ -70,10 +70,10 @@ impl Admin {
         let (coverage, at) = (self.handles.coverage(), id.at_ms());
         let history = coverage.gaps(Reach::History, at..=at).await?.pop();
         if history.is_none() && self.keeps_history() {
-            return Ok(None);
+            return Ok(self.unarchived_on_peers(at));
         }
         let payloads = coverage.gaps(Reach::Payloads, at..=at).await?.pop();
-        Ok(payloads.map(|gap| gap.reason))
+        Ok(payloads.map(|gap| gap.reason).or_else(|| self.unarchived_on_peers(at)))
     }
 
     /// Returns `None` if history is off, or does not have the hook.

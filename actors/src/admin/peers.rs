@@ -84,6 +84,19 @@ impl Admin {
         Some(FleetReport { id: self.handles.fleet_id.to_string(), ..report })
     }
 
+    /// Names the peers that may have a hook of this time, and may not have archived it by their last status.
+    pub(super) fn unarchived_on_peers(&self, at_ms: u64) -> Option<String> {
+        let (view, config) = (self.handles.fleet.now()?, self.handles.archive.archive()?.config());
+        let due_ms = at_ms.saturating_add(config.roll_ms).saturating_add(config.interval_ms);
+        let peers = view.peers().filter(|it| {
+            let is_archived = it.is_stopped && it.backlog.is_some_and(|it| it.unarchived == 0);
+            it.written_ms <= due_ms && !is_archived
+        });
+        let names: Vec<_> = peers.map(|it| it.node.as_str()).collect();
+        (!names.is_empty())
+            .then(|| format!("{} may not have archived them yet", names.join(" or ")))
+    }
+
     /// # Errors
     /// See [`RetireError`].
     #[doc(hidden)]
@@ -93,10 +106,13 @@ impl Admin {
         if member.is_self {
             return Err(RetireError::Alive);
         }
-        let detail = json!({"force": is_forced, "backlog": member.backlog});
+        let rescued = member.rescue.as_ref().and_then(|it| Some(it.outcome.as_ref()?.unarchived));
+        let unarchived = rescued.or(member.backlog.map(|it| it.unarchived));
+        let detail =
+            json!({"force": is_forced, "backlog": member.backlog, "unarchived": unarchived});
         let entry = Entry::new("peer.retire", node).detail(detail);
         self.handles.audit.run(entry, self.handles.fleet.retire(node, is_forced)).await?;
-        Ok(json!({"retired": node}))
+        Ok(json!({"retired": node, "unarchived": unarchived}))
     }
 }
 

@@ -4,6 +4,8 @@
 //! `roll_ms`. Between ticks, an fsync wakes the Compactor to spend the rest of that budget on segments that have filled.
 //! A failure ends the tick, and the next one follows after a backoff. [`step`] writes one segment.
 //!
+//! During a stop, only flushes run. If one of them completes, the Compactor also archives the hooks that follow it.
+//!
 //! * **Owns:** the archive obligations and `m:archive_upload`; it inserts all catalogue rows.
 //! * **Talks to:** the store and the object store; receives copies of the hooks from the Syncer. Nothing on the ack path
 //!   waits for it.
@@ -23,7 +25,7 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use self::backlog::Backlog;
@@ -46,8 +48,11 @@ use crate::supervision::{Crash, told_to_crash};
 /// The fsyncs of this period share one wake-up.
 const WAKE_DELAY: Duration = Duration::from_millis(100);
 
-/// The time limit of a segment during a stop.
-const LAST_FLUSH: Duration = Duration::from_secs(2);
+/// The time limit for the hooks that were accepted after the flush of a stop.
+pub(crate) const LAST_FLUSH: Duration = Duration::from_secs(2);
+
+/// The time between two checks that the caller of a flush still waits, during a stop.
+const CALLER_POLL: Duration = Duration::from_millis(50);
 
 const MAX_BACKOFF_MS: u64 = 60_000;
 
@@ -74,6 +79,9 @@ pub enum CompactorMsg {
         seqs: RangeInclusive<Seq>,
         reply: RpcReplyPort<Result<Discarded, ArchiveError>>,
     },
+    /// Shorten a long `roll_ms` for the hooks that wait now.
+    #[doc(hidden)]
+    Expedite,
     /// Panic, for a drill.
     Crash,
 }
@@ -94,8 +102,10 @@ pub struct CompactorArgs {
 }
 
 pub struct CompactorState {
-    /// A stop has abandoned a message halfway, so the other fields may not match the store.
-    is_interrupted: bool,
+    /// The last flush of a stop has completed, so the bucket works.
+    has_flushed: bool,
+    /// The synced mark at the last `Expedite`.
+    expedited: Seq,
     args: CompactorArgs,
     rows: RowWriter,
     /// The store generation that `backlog` was read from; `None` forces a new read.
@@ -140,7 +150,8 @@ impl Actor for Compactor {
             unconfirmed: BTreeMap::new(),
             budget: 0,
             failures: 0,
-            is_interrupted: false,
+            has_flushed: false,
+            expedited: Seq(0),
             args,
         })
     }
@@ -151,27 +162,67 @@ impl Actor for Compactor {
         message: CompactorMsg,
         state: &mut CompactorState,
     ) -> Result<(), ActorProcessingErr> {
-        // A stop does not wait for the bucket: the next start repeats the upload.
         let mut stopping = state.args.stopping.clone();
         if *stopping.borrow() {
-            // A node that has peers flushes during its stop.
-            if matches!(message, CompactorMsg::Flush { .. }) && !state.is_interrupted {
-                let flushed =
-                    tokio::time::timeout(LAST_FLUSH, state.receive(message, &myself)).await;
-                state.is_interrupted = flushed.is_err();
+            if let CompactorMsg::Flush { through, reply } = message {
+                state.flush_while_stopping(through, reply).await;
             }
             return Ok(());
         }
+        // A stop does not wait for this upload: a flush or the next start repeats it.
         tokio::select! {
             biased;
-            Ok(_) = stopping.wait_for(|stopping| *stopping) => state.is_interrupted = true,
+            Ok(_) = stopping.wait_for(|stopping| *stopping) => state.forget(),
             () = state.receive(message, &myself) => {}
+        }
+        Ok(())
+    }
+
+    async fn post_stop(
+        &self,
+        _myself: ActorRef<CompactorMsg>,
+        state: &mut CompactorState,
+    ) -> Result<(), ActorProcessingErr> {
+        if state.has_flushed {
+            state.budget = u32::MAX;
+            let rest = Partial::Flush(state.args.handle.mark.get());
+            if timeout(LAST_FLUSH, state.spend_budget(rest)).await.is_err() {
+                warn!(
+                    "cannot archive the last hooks in time; the next start or `ankusa drain` archives them"
+                );
+            }
         }
         Ok(())
     }
 }
 
 impl CompactorState {
+    /// After a message was abandoned halfway, makes the next step resume from the store, as a successor would.
+    fn forget(&mut self) {
+        (self.generation, self.directory, self.sweep) = (None, None, Sweep::default());
+    }
+
+    /// Ends when the caller stops waiting, so that the caller's time limit bounds the stop.
+    async fn flush_while_stopping(
+        &mut self,
+        through: Seq,
+        reply: RpcReplyPort<Result<Step, ArchiveError>>,
+    ) {
+        self.has_flushed = false;
+        let abandoned = async {
+            while !reply.is_closed() {
+                sleep(CALLER_POLL).await;
+            }
+        };
+        let step = tokio::select! {
+            biased;
+            () = abandoned => return self.forget(),
+            step = self.attempt(Partial::Flush(through)) => step,
+        };
+        self.has_flushed = matches!(step, Ok(Step::Idle));
+        let _ = reply.send(step);
+    }
+
     async fn receive(&mut self, message: CompactorMsg, myself: &ActorRef<CompactorMsg>) {
         self.recent.receive();
         match message {
@@ -196,6 +247,7 @@ impl CompactorState {
             CompactorMsg::Discard { tenant, seqs, reply } => {
                 let _ = reply.send(self.discard(tenant, seqs).await);
             }
+            CompactorMsg::Expedite => self.expedited = self.args.handle.mark.get(),
             CompactorMsg::Crash => told_to_crash(),
         }
     }

@@ -118,6 +118,11 @@ impl ArchiveHandle {
         self.wake.ring();
     }
 
+    /// Shortens a long `roll_ms` for the hooks that wait now.
+    pub(crate) fn expedite(&self) {
+        self.slot.cast(CompactorMsg::Expedite);
+    }
+
     /// Never waits for the Compactor.
     pub fn status(&self) -> CompactorStatus {
         self.status.borrow().clone()

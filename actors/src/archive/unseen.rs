@@ -140,7 +140,7 @@ impl Archive {
         } else {
             days.retain(|day| search.lists(*day));
         }
-        report.send_modify(|report| report.days = days.len());
+        report.send_modify(|report| (report.days, report.days_done) = (days.len(), 0));
         let days: Vec<_> =
             days.into_iter().map(|day| self.list_day(day, search, &lineage)).collect();
         let mut days = stream::iter(days).buffered(CONCURRENT_REQUESTS);

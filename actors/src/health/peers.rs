@@ -105,7 +105,10 @@ fn delivered(peer: &Member, outcome: &Outcome) -> String {
     let unarchived = match outcome.unarchived {
         0 => String::new(),
         hooks => {
-            format!(" The archive may lack {} until the node runs again.", count(hooks, "hook"))
+            format!(
+                " The archive may lack {} until the node or its replacement runs.",
+                count(hooks, "hook")
+            )
         }
     };
     format!(

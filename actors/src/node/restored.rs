@@ -94,6 +94,7 @@ pub async fn prepare_store_with(
     let (incarnation, clock) = (random_token(ports.entropy.bits()), Arc::clone(&ports.clock));
     let (from, is_dual, version) =
         (options.restored_from, options.intake.is_some(), settings.value_version);
+    let is_draining = options.is_draining;
     let (has_predecessor, backup_places) = (options.has_predecessor, options.backup_places.clone());
     let node_id = options.intake.as_ref().map(|it| &it.settings.node_id);
     let node_id = node_id.or(options.presence.first().map(|it| &it.own.node)).cloned();
@@ -112,6 +113,7 @@ pub async fn prepare_store_with(
         from,
         incarnation,
         is_dual,
+        is_draining,
         has_predecessor,
         backup_places,
         other_prefixes,
@@ -134,6 +136,7 @@ struct Preparation<'a> {
     from: Option<RestoredFrom>,
     incarnation: String,
     is_dual: bool,
+    is_draining: bool,
     has_predecessor: bool,
     backup_places: Vec<String>,
     /// `None` without backups or without a node id.
@@ -241,7 +244,11 @@ impl Preparation<'_> {
         };
         let _ = timeout(SOURCES_PATIENCE, loaded).await;
         let survivors = Survivors::offline((store, sources.table()), self.version, true).await?;
-        let seqs = Some(OfflineSeqs { next: self.next_seq()?, precedes_log: self.is_dual });
+        let seqs = Some(OfflineSeqs {
+            next: self.next_seq()?,
+            precedes_log: self.is_dual,
+            is_repeated: !self.is_draining,
+        });
         let (clock, report) = (self.clock, self.report);
         Pass { store, archive, compactor, clock, report, survivors, seqs }.run().await
     }

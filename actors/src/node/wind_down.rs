@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, join3};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::Node;
 
@@ -16,8 +17,11 @@ const SMALL_STORE_BYTES: u64 = 4 << 20;
 /// A backup is repeated if the deliveries have outlasted it by this much.
 const BACKUP_AGAIN: Duration = Duration::from_secs(1);
 
+/// The longest that the archive delays a stop while the node accepts hooks.
+const ARCHIVE_WAIT: Duration = Duration::from_secs(10);
+
 impl Node {
-    /// Announces a stop, lets the running deliveries end, and uploads most of the final backup, all within
+    /// Announces a stop, lets the running deliveries end, archives the waiting hooks and uploads most of the final backup, all within
     /// `dispatch.attempt_timeout_ms`. It also waits for backup stores that hang. No delivery starts afterwards, so [`Node::stop`]
     /// must follow.
     #[doc(hidden)]
@@ -29,8 +33,27 @@ impl Node {
                 self.back_up().await;
             }
         };
-        let _ =
-            join(timeout(self.attempt_timeout, work), self.handles.backup.await_targets()).await;
+        let _ = join3(
+            timeout(self.attempt_timeout, work),
+            self.handles.backup.await_targets(),
+            self.archive(),
+        )
+        .await;
+    }
+
+    /// The node may never start again, and no other node archives its hooks.
+    async fn archive(&self) {
+        let archive = &self.handles.archive;
+        let has_ticks = archive.archive().is_some_and(|it| it.config().interval_ms > 0);
+        let limit = ARCHIVE_WAIT.min(self.attempt_timeout);
+        if has_ticks
+            && archive.slot().is_running()
+            && !matches!(timeout(limit, archive.flush(&watch::Sender::default())).await, Ok(Ok(())))
+        {
+            warn!(
+                "cannot archive the waiting hooks before the stop; the next start or `ankusa drain` archives them"
+            );
+        }
     }
 
     async fn end_deliveries(&self) -> Instant {

@@ -32,6 +32,8 @@ pub(crate) struct OfflineSeqs {
     /// The replay of the intake log follows. It finds a hook only under its own seq, so the pass ends at the first hook that
     /// would need another.
     pub(crate) precedes_log: bool,
+    /// The watcher of the running node repeats the pass.
+    pub(crate) is_repeated: bool,
 }
 
 pub(crate) struct Pass<'a> {
@@ -68,14 +70,35 @@ impl Pass<'_> {
         let search = record.search.clone().filter(|it| it.is_active(self.clock.retention_ms()));
         let Some(search) = search else { return Ok(()) };
         let mut state = State { record, search, known: None, progressed_at: Instant::now() };
-        let listing = self.archive.unseen_segments(&state.search, self.report);
-        let segments = self.patiently(&state, listing).await?;
+        let (segments, deferred) = self.patiently(&state, self.list(&state)).await?;
         let result = self.read_all(&segments, &mut state).await;
+        state.search.list_from_seq = state.search.list_from_seq.or(deferred);
         state.search.is_complete &= result.is_ok();
         if !matches!(result, Err(ArchiveError::Store(_))) && state.record() != state.record {
             self.save(&mut state, Ops::default()).await?;
         }
         result
+    }
+
+    /// Returns the unseen segments, and `list_from_seq` if the days before the backup are left to the next pass.
+    ///
+    /// Only a clock that stepped back puts a new hook into those days. The intake log returns such a hook in its order, so a
+    /// boot lists those days only without the log, or if the later segments skip a seq.
+    async fn list(
+        &self,
+        State { record, search, .. }: &State,
+    ) -> Result<(Vec<Listed>, Option<u64>), ArchiveError> {
+        let may_defer = self.seqs.as_ref().is_some_and(|it| it.precedes_log && it.is_repeated);
+        if let Some(from) = search.list_from_seq.filter(|_| may_defer && record.was_logged) {
+            let mut recent = search.clone();
+            recent.list_from_seq = None;
+            let segments = self.archive.unseen_segments(&recent, self.report).await?;
+            let follow = |next, it: &Listed| (it.name.first == next).then(|| it.name.last.plus(1));
+            if segments.iter().try_fold(Seq(from), follow).is_some() {
+                return Ok((segments, Some(from)));
+            }
+        }
+        Ok((self.archive.unseen_segments(search, self.report).await?, None))
     }
 
     async fn read_all(
@@ -197,7 +220,7 @@ impl Pass<'_> {
         }
         let mut survivors = Vec::new();
         for ArchivedHook { mut seq, is_seq_exact, survivor, .. } in chunk {
-            if let Some(OfflineSeqs { next, precedes_log }) = &mut self.seqs {
+            if let Some(OfflineSeqs { next, precedes_log, .. }) = &mut self.seqs {
                 if *precedes_log && (!is_seq_exact || seq < *next) {
                     return Err(ArchiveError::Interrupted("the intake log is replayed first"));
                 }

@@ -100,6 +100,8 @@ impl ArchiveSearch {
         let mut since_ms = earlier.since_ms.max(self.since_ms.saturating_sub(SEARCH_MS));
         // The host that was replaced first may have archived since the last pass, with its own seqs and clock.
         self.earlier_seqs = earlier.earlier_seqs;
+        let lowest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
+        self.list_from_seq = lowest(self.list_from_seq, earlier.list_from_seq);
         if earlier.is_complete {
             self.earlier_seqs.extend(earlier.next_seq.map(|seq| (seq, earlier.days.to_ms)));
             // The catalogue keeps every row that a search wants, so a bound must not outlive its search.
@@ -107,9 +109,7 @@ impl ArchiveSearch {
         } else {
             since_ms = earlier.since_ms;
             self.days = self.days.union(earlier.days);
-            let lowest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
             self.next_seq = lowest(self.next_seq, earlier.next_seq);
-            self.list_from_seq = lowest(self.list_from_seq, earlier.list_from_seq);
         }
         self.since_ms = self.since_ms.min(since_ms);
         self.days.from_ms = self.days.from_ms.min(since_ms);
@@ -491,6 +491,14 @@ mod tests {
         });
         assert_eq!([22, 23].map(|seq| search.wants(HookId::v7(0, 0), Seq(seq))), [false, true]);
         assert_eq!(json!(search)["earlier_seqs"][0], json!([23, 2_592_000_000_u64]));
+    }
+
+    #[test]
+    fn a_second_restore_lists_the_days_that_the_first_one_deferred() {
+        let [earlier, mut search] =
+            [5, 9].map(|seq| ArchiveSearch::new(0, 0, Some((Seq(seq), Seq(seq)))));
+        search.inherit(ArchiveSearch { is_complete: true, ..earlier });
+        assert_eq!(search.list_from_seq, Some(5));
     }
 
     #[test]

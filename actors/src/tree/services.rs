@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Tree;
 use crate::admin::Admin;
 use crate::archive::catalogue_keeper::{CatalogueKeeper, CatalogueKeeperArgs};
-use crate::archive::compactor::{Compactor, CompactorArgs};
+use crate::archive::compactor::{Compactor, CompactorArgs, LAST_FLUSH};
 use crate::audit::{Audit, AuditArgs};
 use crate::backup::CheckpointSource;
 use crate::backup::actor::{Backup, BackupArgs};
@@ -326,7 +326,8 @@ impl Tree {
             stopping: self.handles.stopping.clone(),
         };
         let make = move || (Compactor, args.clone());
-        Some(ChildSpec::new("compactor", STOP_ARCHIVE, self.handles.archive.slot(), make))
+        let stop = Shutdown::Stop(LAST_FLUSH + Duration::from_secs(1));
+        Some(ChildSpec::new("compactor", stop, self.handles.archive.slot(), make))
     }
 
     fn catalogue_keeper(&self) -> Option<ChildSpec> {

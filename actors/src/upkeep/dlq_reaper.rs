@@ -5,7 +5,7 @@
 //! again. A dead letter that is not archived is never deleted.
 //!
 //! * **Owns:** the full flag in [`DlqHandle`], which outlives it. A pass that is interrupted starts again.
-//! * **Talks to:** the store (reads), the archive (indexes), Dispatch (which deletes).
+//! * **Talks to:** the store (reads), the archive (indexes, and the Compactor), Dispatch (which deletes).
 //! * **Supervised by:** `services`, one_for_one.
 
 use std::sync::Arc;
@@ -72,6 +72,8 @@ pub struct DlqReaperState {
     skipping: Duration,
     /// This pass has seen a cap exceeded, so the rows it skipped need not be expired.
     was_over: bool,
+    /// The size of the queue at the last step.
+    size: DlqSize,
     next_pass: Instant,
     next_warning: Instant,
     /// The last tick failed, and that was logged.
@@ -95,6 +97,7 @@ impl Actor for DlqReaper {
             walk: Walk::default(),
             skipping: Duration::ZERO,
             was_over: false,
+            size: DlqSize::default(),
             next_pass: Instant::now(),
             next_warning: Instant::now(),
             failing: false,
@@ -147,6 +150,12 @@ impl DlqReaperState {
 
     async fn step(&mut self) -> Result<(), DispatchError> {
         let (size, began) = (self.check_size()?, Instant::now());
+        // Neither a cap nor a purge can delete a new dead letter until its hook is archived.
+        if std::mem::replace(&mut self.size, size) != size
+            || size.exceeds(self.args.config.reject_above())
+        {
+            self.args.evictor.archive.expedite();
+        }
         if self.walk.cursor.is_none() {
             if size.rows == 0 || began < self.next_pass {
                 return Ok(());

@@ -7,6 +7,7 @@ admin:
 storage:
   type: s3
   key_prefix: node-a/
+  roll_ms: 10m
   s3:
     bucket: hooks
     region: us-east-1
@@ -21,7 +22,7 @@ quarantine: {retention_days: 30, rate: 200, burst: 10000}
 dispatch: {retry: {max_elapsed_ms: 3d}}
 health: {critical_from: 1}
 wal: {type: dual}
-intake: {type: bucket, node_id: node-a, when_down: accept, max_record_bytes: 33MiB}
+intake: {type: bucket, node_id: node-a, when_down: accept, bucket: {interval_ms: 250}, max_record_bytes: 33MiB}
 backup: {enabled: true, signing_key: "${BACKUP_KEY}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}
 
 # The worker has an http:// URL, and a private address that Docker chooses.

@@ -1,5 +1,6 @@
 //! `ankusa check-config --production`: the points of the production checklist that need neither a person nor a connection.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -14,7 +15,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::print;
-use crate::cli::recommended::{AS_PROVIDER, ON_VERIFY_FAILURE, PERMANENT_STATUSES, entry, section};
+use crate::cli::recommended::{
+    AS_PROVIDER, ON_VERIFY_FAILURE, PERMANENT_STATUSES, TIMEOUT, entry, section,
+};
 use crate::config::key::child;
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, Role, SourceStoreType, WalType};
@@ -25,6 +28,9 @@ const MIN_QUARANTINE_BURST: u64 = 1_000;
 
 /// A smaller `quarantine.max_bytes` is full after such a burst of 16 KiB hooks.
 const MIN_QUARANTINE_BYTES: u64 = 16 << 20;
+
+/// The default of an HTTP sink's `timeout_ms`.
+const DEFAULT_TIMEOUT_MS: u64 = 5_000;
 
 /// The magic numbers of tmpfs, ramfs and overlayfs, whose files end with the host or the container.
 const VOLATILE_FILE_SYSTEMS: [u64; 3] = [0x0102_1994, 0x8584_58f6, 0x794c_7630];
@@ -45,7 +51,11 @@ struct Finding {
 }
 
 #[derive(Default)]
-struct Findings(Vec<Finding>);
+struct Findings {
+    all: Vec<Finding>,
+    /// The advised entries that can be copied unchanged, by the mapping that they belong in.
+    entries: BTreeMap<String, Vec<&'static str>>,
+}
 
 impl Findings {
     fn loss(&mut self, applies: bool, key: &str, message: impl Into<String>) {
@@ -56,8 +66,34 @@ impl Findings {
         self.add(applies, Level::Advice, key, message.into());
     }
 
+    /// Advises the recommended value of `key`, which starts with the name of its section.
+    fn setting(&mut self, applies: bool, key: &str, consequence: &str) {
+        let mut path = key.split('.');
+        let [name, first] = [path.next(), path.next()].map(Option::unwrap_or_default);
+        self.advice(applies, key, write_key(consequence, name, first));
+        self.entry(applies, name, entry(name, first));
+    }
+
+    /// Advises an `entry` of the mapping `parent`.
+    fn write(
+        &mut self,
+        applies: bool,
+        key: &str,
+        consequence: &str,
+        (parent, entry): (&str, &'static str),
+    ) {
+        self.advice(applies, key, format!("{consequence}; write {entry}"));
+        self.entry(applies, parent, entry);
+    }
+
+    fn entry(&mut self, applies: bool, parent: &str, entry: &'static str) {
+        if applies {
+            self.entries.entry(parent.to_owned()).or_default().push(entry);
+        }
+    }
+
     fn add(&mut self, applies: bool, level: Level, key: &str, message: String) {
-        self.0.extend(applies.then(|| Finding { level, key: key.to_owned(), message }));
+        self.all.extend(applies.then(|| Finding { level, key: key.to_owned(), message }));
     }
 }
 
@@ -79,21 +115,22 @@ pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitC
     if config.has_store() && config.wal.kind != WalType::None {
         durability(config, &mut findings);
         stores(config, &mut findings);
+        requests(config, &mut findings);
         queue(config, &mut findings);
         if config.has_role(Role::Edge) && is_one_of_several(config, text) {
             several_nodes(config, &mut findings);
         }
-        findings.advice(
+        findings.setting(
             config.critical_from.is_none(),
             "health.critical_from",
-            write_key("up to nine undelivered hooks are only a warning", "health", "critical_from"),
+            "up to nine undelivered hooks are only a warning",
         );
     }
     for (id, spec) in &config.sources {
         source(config, &child("sources", id), spec, &mut findings);
     }
     access(config, text, &mut findings);
-    let Findings(mut findings) = findings;
+    let Findings { all: mut findings, entries } = findings;
     findings.sort_by_key(|finding| finding.level);
     let losses = findings.iter().filter(|finding| finding.level == Level::Loss).count();
     let mut unchecked =
@@ -110,6 +147,11 @@ pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitC
         for Finding { level, key, message } in &findings {
             let level = if *level == Level::Loss { "LOSS" } else { "advice" };
             report += &format!("{level}: {key}: {message}\n");
+        }
+        if !entries.is_empty() {
+            report += "for the settings of `ankusa init`, set these keys, keep the others, and restart:\n";
+            report
+                .extend(entries.iter().map(|(at, it)| format!("  {at}: {{{}}}\n", it.join(", "))));
         }
         report.extend(unchecked.iter().map(|what| format!("not checked: {what}\n")));
         report += &match losses {
@@ -180,14 +222,10 @@ fn durability(config: &Config, findings: &mut Findings) {
         "intake.verify_topic",
         "the topic may have too few replicas or too short a retention; remove this key",
     );
-    findings.advice(
+    findings.setting(
         config.wal.kind == WalType::Dual && !config.accepts_without_log,
         "intake.when_down",
-        write_key(
-            "hooks get 503 while the intake log is down, and some providers never retry",
-            "intake",
-            "when_down",
-        ) + ", unless the volume is ephemeral",
+        "hooks get 503 while the intake log is down, which only an ephemeral volume requires, and some providers never retry",
     );
     if backup.enabled {
         for text in on_store_disk(config) {
@@ -217,6 +255,27 @@ fn durability(config: &Config, findings: &mut Findings) {
             );
         }
     }
+}
+
+/// Any value but the default is the operator's choice.
+fn requests(config: &Config, findings: &mut Findings) {
+    let default = Config::default();
+    // Without the log, an early segment can save hooks from a lost host.
+    findings.setting(
+        config.wal.kind == WalType::Dual
+            && config.has_role(Role::Storage)
+            && config.storage.roll_ms == default.storage.roll_ms,
+        "storage.roll_ms",
+        "many small archive objects cost requests, and slow down searches",
+    );
+    findings.setting(
+        config.bucket_log().is_some()
+            && config.intake_bucket.interval_ms == default.intake_bucket.interval_ms
+            // The interval can be at most half of this.
+            && config.intake.publish_timeout_ms >= 500,
+        "intake.bucket.interval_ms",
+        "a busy node pays for ten writes to its log per second",
+    );
 }
 
 /// Whether the configuration is evidently meant for more than one node. `text` is the file.
@@ -405,6 +464,8 @@ fn failed_verification(key: &str, source: &SourceSpec, findings: &mut Findings) 
             "the provider checks that a forged hook gets 401; write {ON_VERIFY_FAILURE}{status}"
         ),
     );
+    findings.entry(rejects, key, ON_VERIFY_FAILURE);
+    findings.entry(needs_401 && !source.quarantines_with_401(), key, "quarantine_status: 401");
 }
 
 /// Whether the source's signature can expire, and the node can renew it.
@@ -414,6 +475,18 @@ fn has_renewable_signature(source: &SourceSpec) -> bool {
     can_expire
         && Resigner::new(&source.verify, &source.remote_keys)
             .is_ok_and(|it| it.limitation().is_none())
+}
+
+/// Returns the consequence of a sink without `as_provider`, if that key suits the source.
+fn without_as_provider(source: &SourceSpec) -> Option<&'static str> {
+    if has_renewable_signature(source) {
+        return Some(
+            "the provider's signature can expire, so a worker that verifies it rejects delayed hooks",
+        );
+    }
+    // A token from the node could lack claims that the worker needs.
+    (source.verify.kind != VerifyType::Jwt && !source.verifies_nothing())
+        .then_some("a worker that was written for the provider does not get the provider's request, or a slow start")
 }
 
 fn sinks(config: &Config, key: &str, source: &SourceSpec, findings: &mut Findings) {
@@ -431,10 +504,15 @@ fn sinks(config: &Config, key: &str, source: &SourceSpec, findings: &mut Finding
             &child(&key, "retry"),
             "a worker that is down for a weekend causes dead letters; remove this key",
         );
-        findings.advice(
-            !http.as_provider && http.transform.is_none() && has_renewable_signature(source),
-            &child(&key, "as_provider"),
-            format!("the provider's signature can expire, so a worker that verifies it rejects delayed hooks; write {AS_PROVIDER}"),
+        if let Some(consequence) = without_as_provider(source) {
+            let applies = !http.as_provider && http.transform.is_none();
+            findings.write(applies, &child(&key, "as_provider"), consequence, (&key, AS_PROVIDER));
+        }
+        findings.write(
+            http.timeout_ms == DEFAULT_TIMEOUT_MS && config.dispatch.attempt_timeout_ms >= 30_000,
+            &child(&key, "timeout_ms"),
+            "a worker that needs over five seconds gets the hook repeatedly",
+            (&key, TIMEOUT),
         );
         let is_temporary =
             |status: &u16| matches!(status, 400 | 401 | 403 | 404 | 408 | 429 | 500..);
@@ -446,12 +524,11 @@ fn sinks(config: &Config, key: &str, source: &SourceSpec, findings: &mut Finding
             &key,
             "the worker cannot verify deliveries; add a secret from `ankusa secret new`",
         );
-        findings.advice(
+        findings.write(
             http.permanent_statuses.as_ref().is_none_or(|all| all.iter().any(is_temporary)),
             &key,
-            format!(
-                "a gateway's 404 during a deploy, or a worker's 400 for a temporary failure, causes dead letters; write {PERMANENT_STATUSES}"
-            ),
+            "a gateway's 404 during a deploy, or a worker's 400 for a temporary failure, causes dead letters",
+            (&key, PERMANENT_STATUSES),
         );
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn environment() -> Environment {
 pub(super) fn storage(store: &Store, settings: &str) -> String {
     let name = format!("${{{VARIABLE}}}");
     let settings = settings.replace("node-a", &format!("{}, peers: true", quoted(&name)));
-    format!("{STORAGE_COMMENT}\n{}\n{settings}", store.clone().below(&name).section())
+    format!("{STORAGE_COMMENT}\n{}", store.clone().below(&name).added_to(&settings))
 }
 
 /// Returns the instructions up to the commands that each host runs.

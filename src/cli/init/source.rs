@@ -12,7 +12,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
 use url::Url;
 
-use super::super::recommended::{AS_PROVIDER, ON_VERIFY_FAILURE, PERMANENT_STATUSES};
+use super::super::recommended::{AS_PROVIDER, ON_VERIFY_FAILURE, PERMANENT_STATUSES, TIMEOUT};
 use super::super::secret::{random_key, whsec};
 use super::layout::quoted;
 
@@ -109,7 +109,7 @@ impl Source {
         // The node's token would be valid, but would lack the claims that the handler works with.
         let as_provider = if self.has("type: monday") { "as_provider: false" } else { AS_PROVIDER };
         let http = format!(
-            "- {{type: http, name: worker, url: {url}, {as_provider}, secret: \"${{{SINK_SECRET}}}\", timeout_ms: 30s, {PERMANENT_STATUSES}}}"
+            "- {{type: http, name: worker, url: {url}, {as_provider}, secret: \"${{{SINK_SECRET}}}\", {TIMEOUT}, {PERMANENT_STATUSES}}}"
         );
         let sinks = match worker {
             Some(_) => http,

@@ -236,7 +236,14 @@ impl Store {
         self
     }
 
-    pub(super) fn section(&self) -> String {
+    /// Adds this store to the section `storage` of `settings`.
+    pub(super) fn added_to(&self, settings: &str) -> String {
+        let mut open = self.section();
+        open.pop();
+        settings.replacen("storage: {", &format!("{open}, "), 1)
+    }
+
+    fn section(&self) -> String {
         let keys: Vec<_> =
             self.keys.iter().map(|(key, it)| format!("{key}: {}", quoted(it))).collect();
         let prefix = format!("key_prefix: {}, ", quoted(&(self.prefix.join("/") + "/")));

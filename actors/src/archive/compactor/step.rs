@@ -37,6 +37,9 @@ use crate::spans;
 use crate::store::Demand;
 use crate::store::losses::{DAMAGED, Key, Loss, Losses};
 
+/// The upper limit of `roll_ms` for hooks that are overdue or expedited.
+const SHORT_ROLL_MS: u64 = 30_000;
+
 /// The rule for a segment that is not full.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Partial {
@@ -87,7 +90,7 @@ impl CompactorState {
             Partial::WhenDue => {
                 // On a full disk no more hooks arrive to fill the segment, and its hooks hold space until it is written.
                 let is_disk_full = !store.state().accepting && self.backlog.first().is_some();
-                is_full || is_disk_full || self.backlog.has_waited(config.roll_ms)
+                is_full || is_disk_full || self.backlog.has_waited(self.roll_ms())
             }
             Partial::Flush(through) => self.backlog.first().is_some_and(|first| first <= through),
         };
@@ -97,6 +100,17 @@ impl CompactorState {
             None => return Ok(Step::Idle),
         };
         spans::run(spans::archive(), self.archive(pending, retry)).await
+    }
+
+    /// Returns the wait of the current backlog. A restart, a restore or a release from the quarantine begins the wait of an
+    /// old hook again, and the health would report the archive as late meanwhile.
+    fn roll_ms(&self) -> u64 {
+        let (roll_ms, now_ms) =
+            (self.args.archive.config.roll_ms, self.args.archive.clock.now_ms());
+        let oldest_ms = self.args.handle.status.borrow().oldest_unarchived_ms;
+        let is_overdue = oldest_ms.is_some_and(|ms| now_ms.saturating_sub(ms) >= roll_ms);
+        let is_expedited = self.backlog.first().is_some_and(|first| first <= self.expedited);
+        if is_overdue || is_expedited { roll_ms.min(SHORT_ROLL_MS) } else { roll_ms }
     }
 
     /// Steps 2 to 7. `retry` is the name of an upload that was interrupted.

@@ -169,6 +169,42 @@ async fn failures_back_off_and_archiving_resumes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hook_that_is_overdue_at_a_start_does_not_wait_for_a_long_roll_again() {
+    let rig = Rig::start(ArchiveConfig { roll_ms: 600_000, ..config() }).await;
+    rig.accept("one").await;
+    secs(590).await;
+    assert_eq!(rig.ranges(), []);
+    let rig = rig.power_cycle().await;
+    secs(35).await;
+    assert_eq!(rig.ranges(), [(1, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_archives_every_hook_wherever_it_interrupts_an_upload() {
+    for stop_at_ms in (0..5_000).step_by(250) {
+        let rig = Rig::start(ArchiveConfig { roll_ms: 0, ..config() }).await;
+        rig.blob.slow(Duration::from_millis(500));
+        rig.accept("before the stop").await;
+        millis(stop_at_ms).await;
+        rig.node.wind_down().await;
+        rig.accept("during the stop").await;
+        assert!(rig.node.stop(Duration::from_secs(60)).await);
+        let segments = rig.blob.keys().iter().filter(|key| key.ends_with(".seg")).count();
+        assert_eq!((segments, rig.bench.stored()), (2, vec![]), "{stop_at_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_abandons_its_flush_if_the_bucket_hangs() {
+    let rig = Rig::start(config()).await;
+    rig.blob.slow(Duration::from_secs(1_000_000));
+    rig.accept("one").await;
+    tokio::time::timeout(Duration::from_secs(11), rig.node.wind_down()).await.unwrap();
+    assert!(rig.node.stop(Duration::from_millis(500)).await);
+    assert_eq!(rig.bench.stored().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hanging_bucket_blocks_no_ack_no_stop_and_no_boot_of_an_existing_store() {
     let rig = Rig::start(ArchiveConfig { roll_ms: 0, ..config() }).await;
     rig.blob.slow(Duration::from_secs(1_000_000));

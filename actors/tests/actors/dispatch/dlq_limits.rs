@@ -95,6 +95,22 @@ async fn the_row_cap_rejects_hooks_until_the_oldest_rows_are_archived_and_evicte
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_roll_does_not_make_the_cap_reject_hooks() {
+    let (mut world, blob) = archiving();
+    let config = ArchiveConfig { roll_ms: 600_000, ..ArchiveConfig::default() };
+    world.options.archive = Some(ArchiveSetup { blob, config });
+    world.options.dlq.max_rows = Some(1);
+    let node = world.start().await;
+    for seq in 1..=4 {
+        kill(&world, &node, "acme", 1).await;
+        secs(2).await;
+        assert_eq!((node.handles().dlq.full(), dead_seqs(&node).await), (None, vec![seq]));
+        secs(35).await;
+    }
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_byte_cap_evicts_no_more_than_it_takes() {
     let (mut world, _blob) = archiving();
     world.options.dlq.max_bytes = Some(5_000);

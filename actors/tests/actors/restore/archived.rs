@@ -304,23 +304,51 @@ async fn an_older_stores_archive_is_not_delivered_again() {
     assert_eq!(restored.delivered().await, "new");
 }
 
+fn dual(mut host: Host, log: &Arc<SimLog>) -> Host {
+    // A dedupe key would suppress the second copy by itself.
+    let source = Source { dedupe: None, ..source(&host.sinks) };
+    host.bench.sources = Arc::new([source].into_iter().collect());
+    host.bench.options.intake =
+        Some(IntakeSetup { log: log.clone(), settings: IntakeSettings::new("a") });
+    host
+}
+
+async fn boot(host: Host) -> Host {
+    let (request, progress) = (RecoveryRequest::at_boot(), watch::Sender::default());
+    recover(host.inputs(), host.bench.sources.clone(), &request, &progress, pending())
+        .await
+        .unwrap();
+    host.started().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_the_log_a_boot_lists_the_old_days_only_if_a_seq_is_missing() {
+    // The clock is ten days slow for one of the two segments after the backup.
+    for (slow, is_listed) in [("2", false), ("1", true)] {
+        let log = Arc::default();
+        let mut a = boot(dual(Host::new(&SimBlob::empty(), "a"), &log)).await;
+        a.bench.clock.step_ms(10 * DAY_MS);
+        let backup = a.backup().await;
+        for body in ["1", "2"] {
+            let error_ms = if body == slow { 10 * DAY_MS } else { 0 };
+            a.bench.clock.step_ms(-error_ms);
+            a.archive(body).await;
+            a.bench.clock.step_ms(error_ms);
+        }
+        a.stop().await;
+        a.blob.take_journal();
+        let b = dual(a.next("a").delivering(), &log);
+        b.download(&backup).await;
+        assert!(b.prepare(Some(&backup), pending()).await);
+        assert_eq!(b.blob.journal().iter().any(|call| call.contains("dt=2023-11-14")), is_listed);
+        let b = boot(b).await;
+        assert_eq!(b.delivered().await, "1 2");
+        assert_eq!(b.bench.rows(Cf::Archive), 2, "the running node lists the old days");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_intake_log_neither_doubles_nor_reorders_them() {
-    let dual = |mut host: Host, log: &Arc<SimLog>| {
-        // A dedupe key would suppress the second copy by itself.
-        let source = Source { dedupe: None, ..source(&host.sinks) };
-        host.bench.sources = Arc::new([source].into_iter().collect());
-        host.bench.options.intake =
-            Some(IntakeSetup { log: log.clone(), settings: IntakeSettings::new("a") });
-        host
-    };
-    let boot = async |host: Host| {
-        let (request, progress) = (RecoveryRequest::at_boot(), watch::Sender::default());
-        recover(host.inputs(), host.bench.sources.clone(), &request, &progress, pending())
-            .await
-            .unwrap();
-        host.started().await
-    };
     for is_archive_down in [false, true] {
         let log = Arc::default();
         let mut a = boot(dual(Host::new(&SimBlob::empty(), "a"), &log)).await;
