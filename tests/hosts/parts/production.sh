@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Follows docs/operate/production.md, except for the providers' dashboards and GitHub's catch-up, and then breaks the host.
-# shellcheck disable=SC2016 # the guest expands its commands
+# shellcheck disable=SC2016,SC2119 # the guest expands its commands, and some arguments are optional
 . tests/hosts/guest.sh
 package=$(scripts/package.sh "$binary" "$work" | grep '\.deb$')
 

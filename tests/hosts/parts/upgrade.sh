@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Sets up the last release with its own manual, and follows docs/operate/upgrading.md while hooks arrive.
-# shellcheck disable=SC2016 # the guest expands its commands
+# shellcheck disable=SC2016,SC2119 # the guest expands its commands, and some arguments are optional
 . tests/hosts/guest.sh
 release=$(grep -oP '^release=\K\w+' scripts/semver.sh)
 released=${RELEASED_DEB:-$cache/released-$release.deb}
