@@ -18,9 +18,12 @@ use tracing::warn;
 
 use super::error::{class_of_io, kv_error};
 use super::probe::make_private;
-use super::{checkpoint_in_place, guard, salvage};
+use super::{checkpoint_in_place, guard, salvage, stats};
 
 const NAME: &str = "store.checkpoint";
+
+/// The size of the WAL from which every checkpoint flushes.
+const SHORT_WAL_BYTES: u64 = 1 << 20;
 
 /// Where a checkpoint may be: next to the store, or inside it if hard links cannot cross from the store to its parent.
 fn locations(store: &Path) -> [PathBuf; 2] {
@@ -53,6 +56,7 @@ pub(super) fn create(
     db: &DB,
     turn: OwnedMutexGuard<()>,
     enable_deletions: EnableDeletions,
+    must_flush: bool,
 ) -> Result<Checkpoint, KvError> {
     let failed = |error: io::Error| KvError {
         class: class_of_io(&error),
@@ -70,13 +74,16 @@ pub(super) fn create(
         Directory { store: store.to_owned(), path, turn: Some(turn), enable_deletions: None };
     let mut paths = if linkable.is_some() {
         fs::remove_file(&directory.path).map_err(failed)?;
-        let created = rocksdb::checkpoint::Checkpoint::new(db)
-            .and_then(|checkpoint| checkpoint.create_checkpoint(&directory.path));
-        // An error that does not name the checkpoint came from the database's own files.
-        let op = |error: &rocksdb::Error| {
-            if error.as_ref().contains(NAME) { "checkpoint" } else { "flush" }
-        };
-        created.map_err(|error| kv_error(op(&error), error))?;
+        if must_flush || link_unflushed(db, &directory.path).is_none() {
+            remove_checkpoint(store).map_err(failed)?;
+            let created = rocksdb::checkpoint::Checkpoint::new(db)
+                .and_then(|checkpoint| checkpoint.create_checkpoint(&directory.path));
+            // An error that does not name the checkpoint came from the database's own files.
+            let op = |error: &rocksdb::Error| {
+                if error.as_ref().contains(NAME) { "checkpoint" } else { "flush" }
+            };
+            created.map_err(|error| kv_error(op(&error), error))?;
+        }
         Vec::new()
     } else {
         db.disable_file_deletions().map_err(|error| kv_error("checkpoint", error))?;
@@ -98,7 +105,22 @@ pub(super) fn create(
         let source = CheckpointFile { path, bytes, _directory: Arc::clone(&directory) };
         Ok((name, Arc::new(source) as Arc<dyn BlobSource>))
     };
-    paths.into_iter().map(file).collect()
+    let mut files = paths.into_iter().map(file).collect::<Result<Checkpoint, KvError>>()?;
+    // Only RocksDB's own tools read this file, and each open writes a new one.
+    files.retain(|name, _| must_flush || !name.starts_with("OPTIONS-"));
+    Ok(files)
+}
+
+/// Creates a checkpoint whose newest rows are only in its WAL. Returns `None` unless that WAL is short and has them all.
+/// A flush then takes the rows from memory, so a WAL that the disk has damaged costs the backup nothing.
+fn link_unflushed(db: &DB, path: &Path) -> Option<()> {
+    if stats::wal_bytes(db.path()) >= SHORT_WAL_BYTES {
+        return None;
+    }
+    let sequence = db.latest_sequence_number();
+    let checkpoint = rocksdb::checkpoint::Checkpoint::new(db).ok()?;
+    checkpoint.create_checkpoint_with_log_size(path, u64::MAX).ok()?;
+    guard::has_complete_wal(path, sequence).ok()?.then_some(())
 }
 
 struct Directory {

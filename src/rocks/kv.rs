@@ -203,9 +203,11 @@ impl Kv for RocksKv {
     }
 
     async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
-        let turn = Arc::clone(&self.checkpoint_turn).lock_owned().await;
-        let database = Arc::clone(&self.database);
-        self.on_blocking_pool("checkpoint", move |_| database.checkpoint(turn)).await
+        self.take_checkpoint(true).await
+    }
+
+    async fn checkpoint_unflushed(&self) -> Result<Checkpoint, KvError> {
+        self.take_checkpoint(false).await
     }
 
     async fn rewrite_files(&self, cf: Cf) -> Result<Vec<PathBuf>, KvError> {

@@ -1,6 +1,6 @@
 //! Finds small table files that are worth merging.
 //!
-//! Every backup flushes the memtables. If keys arrive in order, as those of the catalogue and of a backlog do, the new
+//! Backups flush the memtables. If keys arrive in order, as those of the catalogue and of a backlog do, the new
 //! file overlaps no other, and RocksDB moves it down the levels unchanged. Each such file would take a descriptor, and an
 //! object in the backups, for as long as its rows exist.
 

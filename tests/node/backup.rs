@@ -139,6 +139,28 @@ async fn a_lost_host_is_replaced_by_booting_on_an_empty_disk() {
 }
 
 #[tokio::test]
+async fn a_scheduled_backup_with_its_new_hooks_in_the_wal_has_three_files_and_is_restored() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let backup = json!({"interval_ms": 200, "keep_days": 1});
+    let mut node = start(&worker, json!({"backup": backup})).await;
+    back_up(&node).await;
+    let next_seq = until("a backup has a hook in its WAL", async || {
+        send(&node, &format!("unflushed {}", rand::random::<u64>())).await;
+        let path = manifest_path(&node);
+        let manifest = Manifest::decode(&fs::read(&path).ok()?, None).unwrap().manifest;
+        let own: Vec<_> = manifest.files.iter().filter(|it| !it.key.contains("/sst/")).collect();
+        let [wal, _current, _manifest] = own[..] else { return None };
+        let wal = fs::read(path.with_file_name(&wal.name)).ok()?;
+        manifest.next_seq.filter(|_| String::from_utf8_lossy(&wal).contains("unflushed"))
+    })
+    .await;
+    lose_host(&mut node);
+    node.boot().await;
+    assert!(node.hooks().await.len() as u64 >= next_seq - 1);
+    node.assert_sound().await;
+}
+
+#[tokio::test]
 async fn an_unusable_backup_refuses_the_boot_and_never_becomes_an_empty_store() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut node = start(&worker, json!({})).await;

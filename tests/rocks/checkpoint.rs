@@ -43,6 +43,37 @@ async fn a_checkpoint_has_the_unsynced_rows_of_its_moment_and_outlives_a_reopen(
 }
 
 #[tokio::test]
+async fn an_unflushed_checkpoint_has_every_row_and_flushes_only_a_long_or_damaged_wal() {
+    for case in ["intact", "long", "flipped", "zeroed", "truncated", "deleted"] {
+        let (dir, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let store = dir.path().join("store");
+        let kv = engine(&store).open().await.unwrap();
+        put(&*kv, b"flushed").await;
+        let before: Vec<_> = kv.checkpoint().await.unwrap().into_keys().collect();
+        let path = store.join(before.iter().rfind(|name| name.ends_with(".log")).unwrap());
+        let wal = fs::File::options().write(true).open(&path).unwrap();
+        put(&*kv, b"first").await;
+        let end = wal.metadata().unwrap().len();
+        put(&*kv, b"later").await;
+        match case {
+            "long" => put(&*kv, &vec![b'k'; 1 << 20]).await,
+            "flipped" => wal.write_all_at(b"?", end - 1).unwrap(),
+            "zeroed" => wal.write_all_at(&vec![0; end.try_into().unwrap()], end).unwrap(),
+            "truncated" => wal.set_len(end).unwrap(),
+            "deleted" => fs::remove_file(path).unwrap(),
+            _intact => {}
+        }
+        let checkpoint = kv.checkpoint_unflushed().await.unwrap();
+        assert_eq!(checkpoint.keys().all(|name| before.contains(name)), case == "intact", "{case}");
+        copy(&checkpoint, copied.path()).await;
+        let restored = engine(copied.path()).open().await.unwrap();
+        for key in ["flushed", "first", "later"] {
+            assert!(restored.get(Cf::Audit, key.as_bytes()).unwrap().is_some(), "{case}: {key}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_flipped_bit_in_a_table_a_blob_file_or_the_manifest_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let kv = engine(&dir.path().join("store")).open().await.unwrap();

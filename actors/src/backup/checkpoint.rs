@@ -73,7 +73,7 @@ impl CheckpointSource {
     }
 
     /// Returns a checkpoint, and a lower bound of its next seq.
-    pub(super) async fn take(&self) -> Result<(Checkpoint, u64), BackupError> {
+    pub(super) async fn take(&self, must_flush: bool) -> Result<(Checkpoint, u64), BackupError> {
         let failed = |why: &str| BackupError::Checkpoint(why.to_owned());
         let before = self.store.state();
         if !before.accepting && !self.can_replace_local_backup().await {
@@ -85,7 +85,7 @@ impl CheckpointSource {
             return Err(failed("the store is recovering from a failed write"));
         }
         let next_seq = self.next_seq()?;
-        let checkpoint = self.store.checkpoint().await?;
+        let checkpoint = self.store.take_checkpoint(must_flush).await?;
         if !self.is_settled(before.generation, fences).await {
             return Err(failed(
                 "a write failed or stalled during the checkpoint, which was discarded",

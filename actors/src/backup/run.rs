@@ -29,6 +29,9 @@ use crate::ports::Checkpoint;
 use crate::spans;
 use crate::store::Changes;
 
+/// The most consecutive backups without a flush. Each uploads the entire WAL again.
+const MAX_UNFLUSHED: usize = 9;
+
 /// The reason for a run. A later one includes the earlier ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
@@ -72,6 +75,8 @@ struct Complete {
     /// The state of the store before its checkpoint, and the number of consecutive scheduled backups of that state.
     changes: Changes,
     repeats: usize,
+    /// The number of consecutive backups that did not require a flush.
+    unflushed: usize,
     /// The size of the store's files. A compaction frees space without a write.
     disk_bytes: u64,
 }
@@ -80,6 +85,10 @@ impl Complete {
     /// Whether the store has shrunk by a quarter.
     const fn exceeds(&self, disk_bytes: u64) -> bool {
         disk_bytes < self.disk_bytes / 4 * 3
+    }
+
+    const fn is_in_hour_of(&self, at_ms: u64) -> bool {
+        self.created_at_ms / HOUR_MS == at_ms / HOUR_MS
     }
 }
 
@@ -149,10 +158,21 @@ impl Uploader {
         let has_shrunk = last.exceeds(store.stats().await.ok()?.disk_bytes);
         let is_unchanged = last.changes == store.changes() && !has_shrunk;
         // Only a new hourly or daily backup expires an old one.
-        let is_new_hour = self.retention().days.is_some()
-            && last.created_at_ms / HOUR_MS != self.args.clock.now_ms() / HOUR_MS;
+        let is_new_hour =
+            self.retention().days.is_some() && !last.is_in_hour_of(self.args.clock.now_ms());
         (is_unchanged && !is_new_hour && last.repeats >= self.retention().keep)
             .then_some(last.report)
+    }
+
+    /// Whether the backup after `last` may upload the WAL, which is one object, in place of a new table per column family.
+    ///
+    /// A WAL still has the deleted hooks, so only a backup that soon expires may. On an idle store, that takes hourly backups.
+    fn may_skip_flush(&self, last: &Complete, purpose: Purpose, now_ms: u64) -> bool {
+        purpose == Purpose::Scheduled
+            && !*self.args.stopping.borrow()
+            && self.retention().days.is_some()
+            && last.is_in_hour_of(now_ms)
+            && last.unflushed < MAX_UNFLUSHED
     }
 
     /// Whether `id` is complete and the latest in every target, and no other store has taken over.
@@ -190,7 +210,10 @@ impl Uploader {
         record_known_time(&source.store, &*clock).await?;
         let (taken_at, created_at_ms) = (Instant::now(), clock.now_ms());
         let (changes, intake_offset) = (source.store.changes(), source.intake_offset()?);
-        let (checkpoint, next_seq) = source.take().await?;
+        let unflushed = earlier
+            .filter(|last| self.may_skip_flush(last, purpose, created_at_ms))
+            .map_or(0, |last| last.unflushed + 1);
+        let (checkpoint, next_seq) = source.take(unflushed == 0).await?;
         let disk_bytes = source.store.stats().await.map_or(0, |stats| stats.disk_bytes);
         let mut manifest = Manifest {
             id: self.next_id(identity, &admitted.head),
@@ -230,7 +253,8 @@ impl Uploader {
         let report = RunReport { id, files, bytes, uploaded_bytes, taken_at, took };
         let earlier = earlier.filter(|it| it.changes == changes && !it.exceeds(disk_bytes));
         let repeats = earlier.map_or(0, |earlier| earlier.repeats) + usize::from(is_scheduled);
-        self.complete = Some(Complete { report, created_at_ms, changes, repeats, disk_bytes });
+        self.complete =
+            Some(Complete { report, created_at_ms, changes, repeats, unflushed, disk_bytes });
         Ok(report)
     }
 

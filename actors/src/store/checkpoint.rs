@@ -10,8 +10,13 @@ impl StoreHandle {
     /// # Errors
     /// The checkpoint failed. A failed flush is reported to the Store first.
     pub async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
+        self.take_checkpoint(true).await
+    }
+
+    pub(crate) async fn take_checkpoint(&self, must_flush: bool) -> Result<Checkpoint, KvError> {
         let lease = self.lease()?;
-        let checkpoint = lease.kv().checkpoint().await;
+        let kv = lease.kv();
+        let checkpoint = if must_flush { kv.checkpoint() } else { kv.checkpoint_unflushed() }.await;
         if let Some(error) = checkpoint.as_ref().err().filter(|error| error.op == "flush") {
             // A flush also syncs the WAL, so no later fsync of this open can be trusted.
             let _ = lease.sync_failure.set(error.clone());

@@ -201,6 +201,13 @@ pub trait Kv: Send + Sync + 'static {
         Err(KvError { class: FailureClass::Other, op: "checkpoint", detail })
     }
 
+    /// Like [`Kv::checkpoint`], but may return a short WAL in place of a new table per column family. That WAL also has
+    /// the values that were replaced or deleted since the last flush.
+    #[doc(hidden)]
+    async fn checkpoint_unflushed(&self) -> Result<Checkpoint, KvError> {
+        self.checkpoint().await
+    }
+
     /// Flushes the memtables and compacts all of `cf`, so that no file of the database holds a value of `cf` that was
     /// replaced or deleted before this call. Returns the directories that preserve earlier files for an operator, which it
     /// does not change. A wrapper must forward this call: the default fails.

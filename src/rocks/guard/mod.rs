@@ -343,6 +343,17 @@ pub(super) fn after_close(store: &Path, facts: CloseFacts) {
     }
 }
 
+/// Whether a checkpoint needs only one WAL file, which is intact and reaches RocksDB's sequence number `sequence`.
+pub(super) fn has_complete_wal(checkpoint: &Path, sequence: u64) -> io::Result<bool> {
+    let name = manifest::current(checkpoint)?.unwrap_or_default();
+    let first_log = manifest::read(&checkpoint.join(name))?.first_log();
+    let logs = wal::files(checkpoint)?;
+    let wal = wal::read(&logs)?;
+    Ok(matches!(&logs[..], [only] if only.number == first_log)
+        && wal.damage.is_none()
+        && wal.before.next_sequence > Some(sequence))
+}
+
 /// Seals a manifest that RocksDB has started since the open. The checkpoint has a copy of its synced bytes.
 pub(super) fn after_checkpoint(store: &Path, checkpoint: &Path) -> io::Result<()> {
     match (seal::read(store)?, manifest::current(checkpoint)?) {

@@ -7,14 +7,23 @@ use ankusa_actors::ports::{Checkpoint, KvError};
 use tokio::sync::OwnedMutexGuard;
 use tracing::warn;
 
-use super::Database;
+use super::{Database, RocksKv};
 use crate::rocks::checkpoint;
 use crate::rocks::error::not_running;
 
+impl RocksKv {
+    pub(super) async fn take_checkpoint(&self, must_flush: bool) -> Result<Checkpoint, KvError> {
+        let turn = Arc::clone(&self.checkpoint_turn).lock_owned().await;
+        let database = Arc::clone(&self.database);
+        self.on_blocking_pool("checkpoint", move |_| database.checkpoint(turn, must_flush)).await
+    }
+}
+
 impl Database {
-    pub(super) fn checkpoint(
+    fn checkpoint(
         self: &Arc<Self>,
         turn: OwnedMutexGuard<()>,
+        must_flush: bool,
     ) -> Result<Checkpoint, KvError> {
         // After a failed write, only the next open may decide what is flushed.
         if self.write_failed.load(Ordering::Relaxed) {
@@ -27,7 +36,7 @@ impl Database {
                 warn!(%error, "cannot resume the deletion of obsolete store files");
             }
         });
-        checkpoint::create(&self.db, turn, enable_deletions).inspect_err(|error| {
+        checkpoint::create(&self.db, turn, enable_deletions, must_flush).inspect_err(|error| {
             self.write_failed.fetch_or(error.op == "flush", Ordering::Relaxed);
         })
     }

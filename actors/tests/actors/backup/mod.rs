@@ -6,6 +6,7 @@ mod damage;
 mod fallback;
 mod lifecycle;
 mod lineage;
+mod requests;
 mod retention;
 mod targets;
 mod verifier;

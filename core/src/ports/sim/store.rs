@@ -170,6 +170,13 @@ impl Kv for SimKv {
         Ok(files)
     }
 
+    /// Adds an empty WAL file, by which a test recognizes the backup.
+    async fn checkpoint_unflushed(&self) -> Result<Checkpoint, KvError> {
+        let mut files = self.checkpoint().await?;
+        files.insert("000001.log".to_owned(), Arc::new(SimFile(Vec::new().into(), true)));
+        Ok(files)
+    }
+
     /// The image keeps no replaced values.
     async fn rewrite_files(&self, _cf: Cf) -> Result<Vec<std::path::PathBuf>, KvError> {
         self.disk.read(self.open, "rewrite", |_| Vec::new())
