@@ -1,13 +1,16 @@
 //! Refuses to run two live nodes that would write the same keys of an object store.
 //!
 //! A node that has `intake.node_id` holds one **record** for its archive directory and one for its backups. The holder reads
-//! each record every second, and writes only if it has changed:
+//! each record regularly, and writes only if it has changed:
 //!
 //! 1. A node that starts and finds another holder's record replaces it with its own, marked `starting`.
 //! 2. A live holder writes its record back. The starting node sees that, and exits.
 //! 3. Without that response the holder counts as lost, and the new node marks its record `running`.
 //! 4. A holder that finds another `running` record was paused or cut off. It tries a backup. If that succeeds, its store is
 //!    still the current one and it writes its record back, which stops the other node. Otherwise it stops.
+//!
+//! Where both records are in one place, the backups' record finds every other node that has its backups there. The archive's
+//! record is then *passive*: it only finds a node with the same name and no backups there, so the holder rarely reads it.
 //!
 //! This only spares the operator a second node. The backups are protected by their own records, whatever the timing.
 //! No clocks are compared. A store that is down prevents neither a boot nor an ack: the check runs once the store responds.
@@ -30,15 +33,19 @@ use crate::backup::BackupHandle;
 use crate::ports::{Blob, BlobError, BlobKey, panics};
 use crate::supervision::{Crash, told_to_crash};
 
-/// The time between two reads by the holder.
-const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two reads by the holder. Each read is billed.
+const READ_INTERVAL: Duration = Duration::from_millis(1_500);
+const PASSIVE_READ_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The time that a holder has to respond, and the time between two checks for its response.
+/// The time that a holder has to respond, and the time between two checks for its response. Released nodes wait this long.
 const RESPONSE_WAIT: Duration = Duration::from_secs(4);
 const RESPONSE_POLL: Duration = Duration::from_millis(250);
 
 /// The timeout of the holder's requests until one has failed. The retry must still be in time for a starting node.
-const RENEW_TIMEOUT: Duration = Duration::from_secs(2);
+const RENEW_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The time between the start of a check that fails and the next one.
+const PROMPT_RETRY: Duration = Duration::from_secs(1);
 
 /// The additional delay after this many consecutive failures.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -70,6 +77,9 @@ pub struct Record {
     /// Identifies the namespace of `pid`.
     pub kernel: String,
     pub pid: i32,
+    /// The holder reads this record only every [`PASSIVE_READ_INTERVAL`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub passive: bool,
 }
 
 /// One record of this node.
@@ -164,7 +174,11 @@ impl Presence {
         {
             info!(key = self.key.as_str(), host = ?other.host, "checking whether the previous holder of these keys is running");
             self.write(false, timeout).await?;
-            let until = Instant::now() + RESPONSE_WAIT;
+            let mut until = Instant::now() + RESPONSE_WAIT;
+            // Two nodes with passive records find each other by the backups' record.
+            if other.passive && !self.own.passive {
+                until += PASSIVE_READ_INTERVAL;
+            }
             while Instant::now() < until {
                 sleep(RESPONSE_POLL).await;
                 if let Some(other) = read(&self.store, &self.key, timeout).await?
@@ -221,12 +235,18 @@ impl Holding {
         // A store that was replaced must not keep the current one from starting.
         let yields = self.backup.as_ref().is_some_and(BackupHandle::is_superseded);
         let timeout = (self.failures == 0).then_some(RENEW_TIMEOUT);
+        let mut interval = READ_INTERVAL;
         match if presence.is_held {
             presence.renew(yields, timeout).await
         } else {
             presence.acquire(None).await
         } {
-            Ok(()) => (presence.is_held, self.failures) = (true, 0),
+            Ok(()) => {
+                (presence.is_held, self.failures) = (true, 0);
+                if presence.own.passive {
+                    interval = PASSIVE_READ_INTERVAL;
+                }
+            }
             Err(Failure::Collision(other)) => {
                 if !self.dispute(&other).await {
                     self.presence.found.send_replace(Some(self.presence.describe(&other)));
@@ -234,10 +254,12 @@ impl Holding {
                 }
             }
             // The store's adapter reports its failures.
-            Err(Failure::Store(_)) if self.failures < PROMPT_RETRIES => self.failures += 1,
+            Err(Failure::Store(_)) if self.failures < PROMPT_RETRIES => {
+                (self.failures, interval) = (self.failures + 1, PROMPT_RETRY)
+            }
             Err(Failure::Store(_)) => return Some(RETRY_DELAY),
         }
-        Some(READ_INTERVAL.saturating_sub(began.elapsed()))
+        Some(interval.saturating_sub(began.elapsed()))
     }
 
     /// Returns whether this node continues, although another one has its record.
@@ -301,5 +323,61 @@ impl Actor for Holder {
             HolderMsg::Crash => told_to_crash(),
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ports::BlobVerb;
+    use crate::ports::sim::{BlobFault, SimBlob};
+
+    async fn boot(bucket: &Arc<SimBlob>, holder: &str, passive: bool) -> Result<Presence, String> {
+        let presence = Presence {
+            id: "presence",
+            store: bucket.clone(),
+            key: BlobKey::new("record").unwrap(),
+            own: Record { holder: holder.to_owned(), running: true, passive, ..Record::default() },
+            conflict: "keys",
+            has_exited: |_, _| false,
+            found: Arc::default(),
+            is_held: false,
+        };
+        presence.at_boot(RENEW_TIMEOUT).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_holder_reads_rarely_and_responds_at_any_moment_despite_a_failed_request() {
+        for (passive, reads) in [(false, 40), (true, 4)] {
+            let bucket = SimBlob::empty();
+            let holder = boot(&bucket, "a", passive).await.unwrap();
+            let others = async {
+                bucket.take_journal();
+                sleep(Duration::from_secs(61)).await;
+                assert_eq!(bucket.take_journal().len(), reads);
+                for pause in 0..20 {
+                    sleep(pause * Duration::from_millis(110)).await;
+                    let fault = async {
+                        sleep(Duration::from_millis(5)).await;
+                        bucket.fail(BlobFault::refuse(BlobVerb::Put, BlobError::Deadline));
+                    };
+                    assert!(tokio::join!(boot(&bucket, "b", false), fault).0.is_err());
+                    bucket.heal();
+                }
+            };
+            tokio::select! {
+                biased;
+                () = holder.hold_during_boot() => panic!("the holder has stopped"),
+                () = others => {}
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_passive_record_does_not_delay_a_replacement() {
+        let (bucket, began) = (SimBlob::empty(), Instant::now());
+        boot(&bucket, "lost", true).await.unwrap();
+        assert!(boot(&bucket, "new", true).await.unwrap().is_held);
+        assert_eq!(began.elapsed(), RESPONSE_WAIT);
     }
 }

@@ -132,7 +132,7 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
     /// still arrive there.
     async fn publish(&self, partition: u32, records: Vec<LogRecord>) -> Result<u64, IntakeError>;
 
-    /// Queries the partition's leader. The node calls this every second, and the log is *ready* while it succeeds.
+    /// Queries the partition's leader. The node calls this up to once per second, and the log is *ready* while it succeeds.
     async fn positions(&self, partition: u32) -> Result<LogPositions, IntakeError>;
 
     /// Reads at most `max_records` records, starting at `from`. A position outside the partition's extent is an error,
@@ -158,7 +158,7 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
         Ok(self.topic().await?.partitions)
     }
 
-    /// Returns the identity of the log, as of a few seconds ago at most. The node calls this every second, so it must be
+    /// Returns the identity of the log, as of some seconds ago. The node calls this up to once per second, so it must be
     /// cheap. It needs no permission beyond those of [`Self::positions`].
     async fn identity(&self) -> Result<LogIdentity, IntakeError> {
         Ok(LogIdentity::default())

@@ -31,6 +31,12 @@ const FIRST_PUBLISH_LIMIT: Duration = Duration::from_secs(8);
 /// The delay between two checks that the log is reachable.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A log is *idle* once it has been healthy and has not grown for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
+
+/// The delay between two polls of an idle log in a bucket, where each request is billed. No ack depends on a poll.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+
 /// One attempt to publish a group. Dropping it records its result, so an attempt that a crash interrupts has failed.
 pub(crate) struct Publish {
     intake: IntakeHandle,
@@ -192,8 +198,16 @@ pub(crate) async fn reconcile(intake: IntakeHandle) {
 
 /// Checks that the log is reachable, and that it is still the same log.
 pub(crate) async fn poll(intake: IntakeHandle) {
+    let is_billed = intake.setup().log.kind() == LogIdentity::BUCKET;
+    let (mut last_end, mut active_at, mut polled_at) = (None, Instant::now(), Instant::now());
     loop {
-        if intake.producer().is_some() {
+        let end = intake.settled_end();
+        if end.is_none() || end != last_end {
+            (last_end, active_at) = (end, Instant::now());
+        }
+        let is_idle = is_billed && active_at.elapsed() >= IDLE_AFTER;
+        if intake.producer().is_some() && (!is_idle || polled_at.elapsed() >= IDLE_POLL_INTERVAL) {
+            polled_at = Instant::now();
             let (log, began) = (&intake.setup().log, intake.destination(0));
             let positions = within_limit(&intake, log.positions(began.partition));
             // Any broker may serve the identity, so its failure is no evidence against the partition's leader.

@@ -69,6 +69,34 @@ async fn a_failing_trim_needs_attention_until_one_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_log_is_polled_rarely_until_it_grows_or_fails() {
+    let (world, bucket) = moved().await;
+    let requests_in = async |seconds| {
+        bucket.take_journal();
+        secs(seconds).await;
+        bucket.take_journal().len()
+    };
+    secs(100).await;
+    assert_eq!(requests_in(600).await, 240);
+    world.accept("ends the idle time").await;
+    assert!(requests_in(9).await >= 9);
+    for phase in 0..5 {
+        secs(30 + phase).await;
+        bucket.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::Deadline).until_healed());
+        secs(7).await;
+        assert!(world.status().is_gate_open);
+        secs(30 + phase).await;
+        bucket.heal();
+        secs(2).await;
+        assert!(!world.status().is_gate_open);
+    }
+    secs(30).await;
+    assert!(bucket.lose("intake/id"));
+    secs(20).await;
+    world.accept("in the new log").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_first_hook_after_a_start_gets_time_for_its_spacer() {
     let (mut world, bucket) = moved().await;
     world.accept("before").await;

@@ -95,7 +95,7 @@ async fn an_idle_log_only_reads() {
         sleep(Duration::from_secs(1)).await;
         tokio::try_join!(log.positions(0), log.identity()).unwrap();
     }
-    assert_eq!((requests(&bucket, "get_range"), requests(&bucket, "")), (5_760, 5_760));
+    assert_eq!((requests(&bucket, "get_range"), requests(&bucket, "")), (4_320, 4_320));
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,8 +26,10 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The size of a batch after a failure, unless one publish is larger. It doubles with each success, so that a slow link still makes progress.
 const FIRST_BATCH_BYTES: usize = 64 << 10;
 
-/// The time after which a process that creates nothing verifies its head.
-const VERIFY_EVERY: Duration = Duration::from_secs(5);
+/// The time after which a process that creates nothing verifies its head, and the time between later verifications. No ack
+/// depends on them, because each create has its own.
+const VERIFY_AFTER: Duration = Duration::from_secs(5);
+const VERIFY_EVERY: Duration = Duration::from_secs(15);
 
 pub(super) type Reply<T> = oneshot::Sender<Result<T, IntakeError>>;
 type Replied = oneshot::Receiver<Result<Appended, IntakeError>>;
@@ -265,7 +267,7 @@ impl Writer {
             self.has_loss |= !self.directory.exists(log, next - 1).await?;
         }
         self.unverified = None;
-        (self.must_probe, self.next_verify) = (false, Instant::now() + VERIFY_EVERY);
+        (self.must_probe, self.next_verify) = (false, Instant::now() + VERIFY_AFTER);
         Ok(*self.head.insert(head))
     }
 
@@ -279,7 +281,11 @@ impl Writer {
         }
         let mut head = self.loaded(Instant::now()).await?;
         if self.must_probe {
-            head.next = self.directory.advance(head.log, head.next).await?;
+            let next = self.directory.advance(head.log, head.next).await;
+            // The bucket may return from an outage with another log.
+            head.next = next.inspect_err(|_| {
+                self.next_verify = self.next_verify.min(Instant::now() + VERIFY_AFTER)
+            })?;
             (self.head, self.must_probe) = (Some(head), false);
         }
         Ok(head)
@@ -302,7 +308,7 @@ impl Writer {
         match self.create(records, retry_until, &mut replies).await {
             Ok((head, number)) => {
                 self.max_bytes = BATCH_BYTES.min(self.max_bytes * 2);
-                (self.must_probe, self.next_verify) = (false, Instant::now() + VERIFY_EVERY);
+                (self.must_probe, self.next_verify) = (false, Instant::now() + VERIFY_AFTER);
                 let directory = Arc::clone(&self.directory);
                 // A caller can only tell that a read has passed the spacer if its positions are consecutive.
                 let first = if is_whole { head.next } else { number };

@@ -323,6 +323,13 @@ impl IntakeHandle {
         epoch == state.position.epoch && state.gate.has_responded()
     }
 
+    /// Returns the known end of the log, unless a call has failed or the node waits for the log.
+    pub(crate) fn settled_end(&self) -> Option<u64> {
+        let state = self.state();
+        let is_healthy = state.gate.has_responded() && state.gate.error().is_none();
+        (is_healthy && state.hold().is_none()).then_some(state.pending.log_end)
+    }
+
     /// Begins to refill the log `identity`. Returns the new epoch, and the cursor in the log that was replaced.
     pub(crate) fn move_to(
         &self,
