@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ankusa_drills::bench::cost::{self, CostOptions};
 use ankusa_drills::bench::peers::{self, Format, PeersOptions};
-use ankusa_drills::bench::{BENCHES, BenchOptions, floor, queue};
+use ankusa_drills::bench::{BENCHES, BenchOptions, bill, floor, queue, week};
 use ankusa_drills::canary;
 use ankusa_drills::ci::{self, Overall};
 use ankusa_drills::disks::forgetful;
@@ -334,8 +334,12 @@ fn bench(
     if name == peers::NAME {
         return bench_peers(options, peers, report_only, json);
     }
-    // `cost` shares `--node` with `peers`.
-    let node = if name == cost::NAME { peers.node.clone() } else { Vec::new() };
+    // `bill`, `cost` and `week` share `--node` with `peers`.
+    let node = if [bill::NAME, cost::NAME, week::NAME].contains(&name) {
+        peers.node.clone()
+    } else {
+        Vec::new()
+    };
     let accepted = PeersOptions { node, ..PeersOptions::default() };
     if *peers != accepted {
         return reject(peers::NAME);
@@ -343,10 +347,11 @@ fn bench(
     let Some(bench) = BENCHES.into_iter().find(|bench| bench.name == name) else {
         return complain(&CannotInject(format!("there is no bench {name}: `list` names them")));
     };
-    let result = if name == cost::NAME {
-        cost::run(options, cost, &peers.node)
-    } else {
-        (bench.run)(options)
+    let result = match name {
+        bill::NAME => bill::run(options, &peers.node),
+        cost::NAME => cost::run(options, cost, &peers.node),
+        week::NAME => week::run(options, &peers.node),
+        _ => (bench.run)(options),
     };
     match result {
         Ok(report) => {

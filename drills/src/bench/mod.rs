@@ -4,6 +4,8 @@
 //! thresholds (bars). Run it on its own, in a release build. Benchmarks are never part of a test.
 
 mod backup;
+#[doc(hidden)]
+pub mod bill;
 mod blob;
 mod brokers;
 mod bucket_log;
@@ -29,6 +31,8 @@ mod requests;
 mod scrapes;
 mod threads;
 mod tracing;
+#[doc(hidden)]
+pub mod week;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -47,7 +51,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 19] = [
+pub const BENCHES: [Bench; 21] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -57,6 +61,11 @@ pub const BENCHES: [Bench; 19] = [
         name: "backup",
         what: "ack rate with and without a running backup, the upload size of an idle store, and the time and memory of a restore compared with cp and fsync",
         run: backup::run,
+    },
+    Bench {
+        name: bill::NAME,
+        what: "the file of `init --store` at four loads and with a peer, on a bucket that adds 60 ms to each request: the monthly cost on S3, and the time to the ack and to the worker",
+        run: |options| bill::run(options, &[]),
     },
     Bench {
         name: "blob",
@@ -142,6 +151,11 @@ pub const BENCHES: [Bench; 19] = [
         name: "tracing",
         what: "CPU per hook and the ack rate with tracing at 1% and 100% sampling, compared with tracing off",
         run: tracing::run,
+    },
+    Bench {
+        name: week::NAME,
+        what: "a search, an export and a replay of a quiet week's small segments, in a bucket that adds 60 ms to each request",
+        run: |options| week::run(options, &[]),
     },
 ];
 

@@ -58,6 +58,8 @@ pub struct NodeSetup {
     log: PathBuf,
     http_port: u16,
     environment: Vec<(OsString, OsString)>,
+    /// An `ankusa` binary to run instead of the built-in node.
+    binary: Option<PathBuf>,
     /// A wrapper program that execs the node, and its leading arguments.
     wrapper: Vec<OsString>,
     /// A listening socket, which the wrapper gets as its standard input.
@@ -103,6 +105,7 @@ impl NodeSetup {
             log: directory.join("node.log"),
             http_port,
             environment: Vec::new(),
+            binary: None,
             wrapper: Vec::new(),
             socket: None,
         })

@@ -53,7 +53,7 @@ pub struct PeersOptions {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub only: Vec<Kind>,
     /// An `ankusa` binary to measure instead of the built-in node. Repeat it to compare binaries; the thresholds apply to
-    /// the first. `cost` accepts it too.
+    /// the first. `bill`, `cost` and `week` accept it too.
     #[arg(long, value_name = "FILE")]
     pub node: Vec<PathBuf>,
     /// The directory in which npm installed Restate's server and SDK. Default: the one that scripts/restate.sh creates.

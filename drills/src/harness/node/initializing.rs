@@ -25,7 +25,18 @@ impl NodeSetup {
         arguments: &[&str],
         environment: &[(&str, &str)],
     ) -> Result<Self, CannotInject> {
+        Self::init_with(None, directory, arguments, environment).await
+    }
+
+    /// Like [`Self::init`], with another `ankusa` binary.
+    pub(crate) async fn init_with(
+        binary: Option<&Path>,
+        directory: &Path,
+        arguments: &[&str],
+        environment: &[(&str, &str)],
+    ) -> Result<Self, CannotInject> {
         let setup = Self {
+            binary: binary.map(Path::to_owned),
             data_dir: directory.join("data"),
             config: directory.join("ankusa.yml"),
             log: directory.join("node.log"),

@@ -14,10 +14,11 @@ const VARIABLE: &str = "ANKUSA_DRILLS_NODE";
 impl NodeSetup {
     /// Builds `ankusa VERB --config FILE`.
     pub(crate) fn command(&self, verb: &[&str]) -> io::Result<Command> {
-        let program = match std::env::var_os(VARIABLE) {
-            Some(binary) => vec![binary],
-            None => vec![std::env::current_exe()?.into(), COMMAND.into()],
-        };
+        let program =
+            match self.binary.clone().map(Into::into).or_else(|| std::env::var_os(VARIABLE)) {
+                Some(binary) => vec![binary],
+                None => vec![std::env::current_exe()?.into(), COMMAND.into()],
+            };
         let mut words = self.wrapper.iter().cloned().chain(program);
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).args(verb).arg("--config").arg(&self.config);
