@@ -4,6 +4,7 @@ use ankusa_actors::model::pull::MAX_WAITING;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::{info, warn};
 
+use super::stores::READ_AHEAD_POOLS;
 use crate::config::{Config, Role};
 
 /// The signal for exceeding the file size limit. Rust ignores SIGPIPE by default, but this one would kill the process.
@@ -111,7 +112,10 @@ impl ConnectionLimits {
         let files = if config.has_store() { config.queue.rocksdb.max_open_files } else { 0 };
         let sockets = have.saturating_sub(files as usize + OWN_DESCRIPTORS);
         let attempts = config.dispatch.concurrency.saturating_add(config.dispatch.stalled());
+        let pool = config.storage.store.block.transport().filter(|_| config.has_store());
+        let pool = pool.map_or(0, |it| it.pool_size.saturating_mul(it.pool_count));
         let outgoing = OTHER_OUTGOING
+            + pool.saturating_mul(READ_AHEAD_POOLS) as usize
             + of_role(Role::Dispatch, attempts)
             + config.direct().map_or(0, |direct| direct.max_inflight);
         // Under a very low limit, neither side may starve the other.
@@ -153,5 +157,16 @@ mod tests {
         let pulled = Config { pull: Some(Default::default()), ..Config::default() };
         let ConnectionLimits { ingest, pull, .. } = ConnectionLimits::of(&pulled, 4_096);
         assert_eq!((ingest, pull), (1_778, 592));
+    }
+
+    #[test]
+    fn a_remote_archive_reserves_connections_unless_the_limit_is_very_low() {
+        let mut config = Config::default();
+        let s3 = serde_json::from_str(r#"{"bucket": "hooks", "region": "us-east-1"}"#).unwrap();
+        config.storage.store.block = crate::config::sections::object_store::Block::S3(s3);
+        assert_eq!(
+            [1_280, 4_096].map(|have| ConnectionLimits::of(&config, have).ingest),
+            [60, 2_310]
+        );
     }
 }

@@ -113,6 +113,9 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     Ok(Opened { stores, backup, claims, intake, read_ahead, distinct: distinct(config, &opened) })
 }
 
+/// The connections for reading ahead, as a multiple of the store's pool.
+pub(super) const READ_AHEAD_POOLS: u32 = 2;
+
 struct Opener<'a> {
     config: &'a Config,
     folders: BTreeMap<PathBuf, Arc<dyn Blob>>,
@@ -133,7 +136,7 @@ impl Opener<'_> {
     }
 
     /// Opens a remote store for the downloads of searches and replays, so that they neither use the connections nor open the
-    /// circuit breaker that claims, backups and the Compactor need.
+    /// circuit breaker that claims, backups and the Compactor need. It repeats no request, so that the reader sees throttling.
     fn for_read_ahead(
         &mut self,
         of: &NamedStore<'_>,
@@ -141,7 +144,8 @@ impl Opener<'_> {
     ) -> Option<Result<Arc<dyn Blob>, String>> {
         let mut store = of.store.clone();
         let transport = store.block.transport_mut()?;
-        transport.pool_size = transport.pool_size.saturating_mul(2);
+        transport.pool_size = transport.pool_size.saturating_mul(READ_AHEAD_POOLS);
+        transport.retries = 0;
         let world = World { pools: Arc::default(), ..world.clone() };
         Some(self.without_breaker(&NamedStore { store: &store, ..of.clone() }, &world))
     }

@@ -57,7 +57,7 @@ impl Admin {
         while has_more && hooks.len() < limit && bytes < MAX_PAGE_BYTES {
             let mut hits = Vec::new();
             while has_more && hooks.len() + hits.len() < limit && bytes < MAX_PAGE_BYTES {
-                let hit = scan.next().await.map_err(failed)?;
+                let hit = scan.next(hooks.len() + hits.len(), limit).await.map_err(failed)?;
                 has_more = hit.is_some();
                 bytes += hit.as_ref().map_or(0, |hit| hit.bytes);
                 hits.extend(hit);

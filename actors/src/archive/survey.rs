@@ -30,6 +30,7 @@ pub(crate) struct Surveyed {
     /// Its last seq, if this store's Compactor wrote it. Other segments can have other hooks under the same seqs.
     pub(crate) own_through: Option<Seq>,
     pub(crate) first_seq: Seq,
+    pub(crate) count: u64,
     pub(crate) bytes: u64,
     pub(crate) index_bytes: u64,
     pub(crate) key: String,
@@ -101,6 +102,7 @@ impl Survey {
                 min_id,
                 own_through: is_own.then_some(row.last_seq),
                 first_seq: row.first_seq,
+                count: row.count,
                 bytes: row.bytes,
                 index_bytes: row.count.saturating_mul(INDEX_ENTRY_BYTES),
                 key: row.key,

@@ -48,7 +48,7 @@ use crate::store::scan;
 /// The bytes of hooks and indexes that one request reads. It exceeds them only to make progress.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// The time after which a request starts no further read.
+/// The time after which a request starts no further download. It has as long again to use those that it has started.
 const MAX_TIME: Duration = Duration::from_secs(5);
 
 /// The timeout for reading one object.
@@ -117,6 +117,10 @@ pub(crate) struct PayloadScan {
     indexes: BTreeMap<Rank, Result<Arc<BTreeSet<HookId>>, String>>,
     /// Set once the object store has failed as a whole. It is not called again.
     outage: Option<String>,
+    /// The hooks that the request has read, that its page has, and that its page can hold.
+    examined: u64,
+    found: u64,
+    limit: u64,
     deadline: Instant,
     has_progressed: bool,
     is_finished: bool,
@@ -155,6 +159,7 @@ impl PayloadScan {
             met_at: None,
             position: Position::Local(synced.max(survey.archived_through).plus(1)),
             remembered: BTreeSet::new(),
+            backoff: 0,
         });
         let times = since_ms..=query.until_ms.unwrap_or(now_ms.max(since_ms));
         let matcher = filter.map(|filter| Matcher::new(filter, Arc::clone(&sources)));
@@ -168,19 +173,30 @@ impl PayloadScan {
             queue: VecDeque::new(),
             indexes: BTreeMap::new(),
             outage: None,
+            examined: 0,
+            found: 0,
+            limit: 0,
             deadline: Instant::now() + MAX_TIME,
             has_progressed: false,
             is_finished: false,
             page: PayloadPage::default(),
         };
+        if let Some(reader) = &mut scan.reader {
+            reader.backoff = scan.cursor.backoff;
+        }
         if let Some(reason) = defect {
             scan.report(scan.times.clone(), reason);
         }
         Ok(Some(scan))
     }
 
-    /// Returns the next hit; `None` if the budget is spent or nothing remains.
-    pub(crate) async fn next(&mut self) -> Result<Option<Hit>, ArchiveError> {
+    /// Returns the next hit for a page that has `found` of `limit` hooks; `None` if the budget is spent or nothing remains.
+    pub(crate) async fn next(
+        &mut self,
+        found: usize,
+        limit: usize,
+    ) -> Result<Option<Hit>, ArchiveError> {
+        (self.found, self.limit) = (found as u64, limit as u64);
         loop {
             match self.step().await {
                 Ok(None) => {}
@@ -200,6 +216,7 @@ impl PayloadScan {
         if let Some((position, None)) = self.queue.front() {
             self.cursor.position = *position;
         }
+        self.cursor.backoff = self.reader.map_or(0, |reader| reader.backoff);
         PayloadPage { next_cursor: (!self.is_finished).then_some(self.cursor), ..self.page }
     }
 
@@ -223,8 +240,9 @@ impl PayloadScan {
 
     /// Halts if a read of `bytes` exceeds the budget, unless the request has not moved the cursor yet.
     fn afford(&self, bytes: u64) -> Result<(), Halt> {
+        let has_downloads = self.reader.as_ref().is_some_and(|reader| reader.started() > 0);
         let is_spent = self.page.scanned_bytes.saturating_add(bytes) > MAX_BYTES
-            || Instant::now() > self.deadline;
+            || Instant::now() > self.deadline + MAX_TIME * u32::from(has_downloads);
         if is_spent && self.has_progressed { Err(Halt::Budget) } else { Ok(()) }
     }
 
@@ -285,6 +303,7 @@ impl PayloadScan {
             low = low.max(self.survey.archived_through.plus(1)).min(below);
             rows.retain(|(seq, _)| *seq >= low);
         }
+        self.examined += rows.len() as u64;
         let (hits, undecodable) = self.examine(rows).await?;
         if undecodable > 0 {
             let reason = format!(
@@ -313,13 +332,21 @@ impl PayloadScan {
         });
         let next = remaining.clone().next();
         let (segment, below) = next.map(|it| (it.clone(), below(it))).ok_or(Halt::End)?;
-        self.afford(segment.bytes.saturating_add(segment.index_bytes))?;
         if let Some(reader) = self.reader.as_mut().filter(|_| self.outage.is_none()) {
-            reader.advance(remaining.scan(self.page.scanned_bytes, |bytes, it| {
-                *bytes = bytes.saturating_add(it.bytes);
-                (*bytes <= MAX_BYTES).then_some((&it.key, it.bytes))
+            let is_late = self.has_progressed && Instant::now() > self.deadline;
+            let most = if is_late { reader.started().saturating_sub(1) } else { usize::MAX };
+            // The hooks that would fill the page, and one more for each that did not match.
+            let missed = self.examined.saturating_sub(self.found);
+            let mut wanted = self.limit.saturating_sub(self.found).saturating_add(missed);
+            let mut bytes = self.page.scanned_bytes;
+            reader.advance(remaining.take(most).map_while(|it| {
+                bytes = bytes.saturating_add(it.bytes);
+                let is_needed = wanted > 0 && bytes <= MAX_BYTES;
+                wanted = wanted.saturating_sub(it.count);
+                is_needed.then_some((&it.key, it.bytes))
             }));
         }
+        self.afford(segment.bytes.saturating_add(segment.index_bytes))?;
         let newest_ms = below.unwrap_or(segment.rank.0).at_ms();
         let times = segment.min_id.at_ms()..=newest_ms;
         match self.hits_in(&segment, met_at).await? {
@@ -327,6 +354,8 @@ impl PayloadScan {
                 let hits = hits.into_iter().map(|((), hit)| (hit.id(), hit));
                 let hits: BTreeMap<_, _> =
                     hits.filter(|(id, _)| below.is_none_or(|below| *id < below)).collect();
+                let count = if below.is_some() { hits.len() as u64 } else { segment.count };
+                self.examined = self.examined.saturating_add(count);
                 let queued = |(id, hit)| (Position::Segment(segment.rank, id), Some(hit));
                 self.queue.extend(hits.into_iter().rev().map(queued));
                 if undecodable > 0 && below.is_none() {

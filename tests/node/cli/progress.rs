@@ -1,4 +1,4 @@
-//! An export from a bucket whose first downloads hang.
+//! An export from a bucket whose first downloads hang or are throttled.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -10,8 +10,8 @@ use crate::common::worker::{Answer, Worker};
 use crate::common::{TestNode, in_time};
 
 /// Serves no segment until one is read alone, which starts with a HEAD.
-async fn hanging_bucket() -> Worker {
-    let (objects, hangs) = (Mutex::new(BTreeMap::new()), AtomicBool::new(true));
+async fn failing_bucket(failure: fn() -> Answer) -> Worker {
+    let (objects, fails) = (Mutex::new(BTreeMap::new()), AtomicBool::new(true));
     Worker::deciding(move |request| {
         let (mut objects, key) = (objects.lock().unwrap(), &request.target);
         let ok = Answer::status(200).header("etag", "\"1\"");
@@ -20,8 +20,8 @@ async fn hanging_bucket() -> Worker {
                 objects.insert(key.clone(), request.body.clone());
                 return ok;
             }
-            ("HEAD", true) => hangs.store(false, Ordering::Relaxed),
-            ("GET", true) if hangs.load(Ordering::Relaxed) => return Answer::never(),
+            ("HEAD", true) => fails.store(false, Ordering::Relaxed),
+            ("GET", true) if fails.load(Ordering::Relaxed) => return failure(),
             _other => {}
         }
         match objects.get(key) {
@@ -35,9 +35,7 @@ async fn hanging_bucket() -> Worker {
     .await
 }
 
-#[tokio::test]
-async fn a_slow_export_shows_progress_and_leaves_the_connections_of_uploads_free() {
-    let bucket = hanging_bucket().await;
+async fn with_three_segments(bucket: &Worker) -> TestNode {
     let s3 = json!({"bucket": "hooks", "endpoint": bucket.url(""), "access_key_id": "a", "secret_access_key": "b"});
     let node = TestNode::start(json!({
         "storage": {"type": "s3", "probe": false, "roll_bytes": 1, "s3": s3},
@@ -48,7 +46,24 @@ async fn a_slow_export_shows_progress_and_leaves_the_connections_of_uploads_free
         node.accepted(b"{}").await;
     }
     assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
+    node
+}
 
+#[tokio::test]
+async fn a_throttled_download_is_only_repeated_alone() {
+    let bucket =
+        failing_bucket(|| Answer::status(503).body("<Error><Code>SlowDown</Code></Error>")).await;
+    let node = with_three_segments(&bucket).await;
+    assert_eq!(node.ctl(&["export"]).await.out.lines().count(), 3);
+    let seen = bucket.seen();
+    let reads = seen.iter().filter(|it| it.target.ends_with(".seg") && it.method != "PUT");
+    assert!(reads.take_while(|it| it.method != "HEAD").count() <= 3);
+}
+
+#[tokio::test]
+async fn a_slow_export_shows_progress_and_leaves_the_connections_of_uploads_free() {
+    let bucket = failing_bucket(Answer::never).await;
+    let node = with_three_segments(&bucket).await;
     let (program, file) = (env!("CARGO_BIN_EXE_ankusa"), node.path("export"));
     let mut script = tokio::process::Command::new("script");
     script.args(["-qec", &format!("'{program}' ctl export > {file:?}"), "/dev/null"]);

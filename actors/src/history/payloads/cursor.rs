@@ -32,6 +32,8 @@ pub struct PayloadCursor {
     pub(super) position: Position,
     /// The ids that were reported, and that may occur again.
     pub(super) remembered: BTreeSet<HookId>,
+    /// The reader's backoff. The text omits it if it is 0.
+    pub(super) backoff: u16,
 }
 
 impl PayloadCursor {
@@ -58,6 +60,9 @@ impl fmt::Display for PayloadCursor {
             Position::Local(below) => write!(f, "{below}")?,
             Position::Segment((newest, hash), below) => write!(f, "{newest}_{hash}_{below}")?,
         }
+        if self.backoff > 0 {
+            write!(f, ".s{}", self.backoff)?;
+        }
         self.remembered.iter().take(MAX_REMEMBERED).try_for_each(|id| write!(f, ".{id}"))
     }
 }
@@ -71,7 +76,7 @@ impl FromStr for PayloadCursor {
 }
 
 fn parse(text: &str) -> Option<PayloadCursor> {
-    let mut parts = text.strip_prefix('p')?.split('.');
+    let mut parts = text.strip_prefix('p')?.split('.').peekable();
     let mut number = || parts.next()?.parse::<u64>().ok();
     let (store, other_rows, met_at) = (number()?, number()?, Seq(number()?));
     let position = match parts.next()?.split('_').collect::<Vec<_>>().as_slice() {
@@ -81,7 +86,9 @@ fn parse(text: &str) -> Option<PayloadCursor> {
         }
         _other => return None,
     };
+    let backoff = parts.next_if(|it| it.starts_with('s')).and_then(|it| it.strip_prefix('s'));
+    let backoff = backoff.map_or(Ok(0), str::parse).ok()?;
     let remembered = parts.map(HookId::parse).collect::<Option<_>>()?;
     let met_at = Some(met_at).filter(|seq| *seq >= Seq::FIRST);
-    Some(PayloadCursor { store, other_rows, met_at, position, remembered })
+    Some(PayloadCursor { store, other_rows, met_at, position, remembered, backoff })
 }

@@ -10,8 +10,8 @@ use ankusa_actors::model::filter::HookFilter;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::stored_headers::{StoreHeadersConfig, StoredHeaders};
 use ankusa_actors::model::verify::Verifier;
-use ankusa_actors::ports::BlobVerb;
-use ankusa_actors::ports::sim::SimOp;
+use ankusa_actors::ports::sim::{BlobFault, SimOp};
+use ankusa_actors::ports::{BlobError, BlobVerb};
 use ankusa_actors::queue::NewHook;
 use ankusa_actors::sources::Source;
 use serde_json::{Value, json};
@@ -356,7 +356,7 @@ async fn a_search_and_a_verification_read_concurrently_with_one_request_per_obje
 
 #[tokio::test(start_paused = true)]
 async fn the_reads_beyond_a_page_are_bounded_in_number_and_bytes() {
-    for (segments, bytes, limit, most) in [(20, 1, 1, 8), (200, 1, 100, 163), (5, 5 << 20, 1, 3)] {
+    for (segments, bytes, limit, most) in [(20, 1, 1, 1), (200, 1, 100, 100), (5, 5 << 20, 1, 3)] {
         let (rig, _) = distant(segments, &"x".repeat(bytes)).await;
         Search::default().page(&rig, limit).await;
         secs(1).await;
@@ -375,6 +375,43 @@ async fn failed_and_hanging_downloads_leave_no_gap() {
     };
     let (search, ()) = tokio::join!(Search::default().finish(&rig, 100), recover);
     assert_eq!((search.ids(), search.unreadable()), (ids, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn throttling_slows_the_next_page_too_but_a_stray_failure_does_not() {
+    let (rig, ids) = distant(120, "a").await;
+    let throttle = || BlobFault::refuse(BlobVerb::GetRange, BlobError::Throttled { seconds: 1 });
+    let stray = |after| down(BlobVerb::GetRange).after(after);
+    for (faults, is_serial) in
+        [(vec![throttle()], true), (vec![stray(0)], false), (vec![stray(0), stray(30)], true)]
+    {
+        for fault in faults {
+            rig.blob.fail(fault.times(1));
+        }
+        let mut search = Search::default();
+        search.page(&rig, 60).await;
+        let began = Instant::now();
+        assert_eq!(search.finish(&rig, 60).await.ids(), ids);
+        assert_eq!(began.elapsed() >= 60 * ROUND_TRIP, is_serial);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_link_gets_few_downloads_and_a_page_uses_them_all() {
+    let (rig, ids) = distant(12, &"x".repeat(300_000)).await;
+    rig.blob.slow(Duration::from_secs(4));
+    let search = Search::default().finish(&rig, 100).await;
+    assert_eq!((search.pages[0].hooks.len(), rig.blob.journal().len()), (6, 12));
+    assert_eq!(search.ids(), ids);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_for_one_rare_hook_reads_concurrently() {
+    let ((rig, _), began) = (distant(100, "a").await, Instant::now());
+    let mut search = Search::default();
+    search.query.text = Some("rare".to_owned());
+    search.finish(&rig, 1).await;
+    assert!(began.elapsed() < 10 * ROUND_TRIP);
 }
 
 #[tokio::test(start_paused = true)]
