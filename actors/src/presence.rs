@@ -9,8 +9,7 @@
 //! 4. A holder that finds another `running` record was paused or cut off. It tries a backup. If that succeeds, its store is
 //!    still the current one and it writes its record back, which stops the other node. Otherwise it stops.
 //!
-//! Where both records are in one place, the backups' record finds every other node that has its backups there. The archive's
-//! record is then *passive*: it only finds a node with the same name and no backups there, so the holder rarely reads it.
+//! One record would not do, even under one prefix: a released node reads only the records of the keys that it writes.
 //!
 //! This only spares the operator a second node. The backups are protected by their own records, whatever the timing.
 //! No clocks are compared. A store that is down prevents neither a boot nor an ack: the check runs once the store responds.
@@ -34,8 +33,7 @@ use crate::ports::{Blob, BlobError, BlobKey, panics};
 use crate::supervision::{Crash, told_to_crash};
 
 /// The time between two reads by the holder. Each read is billed.
-const READ_INTERVAL: Duration = Duration::from_millis(1_500);
-const PASSIVE_READ_INTERVAL: Duration = Duration::from_secs(15);
+const READ_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time that a holder has to respond, and the time between two checks for its response. Released nodes wait this long.
 const RESPONSE_WAIT: Duration = Duration::from_secs(4);
@@ -77,9 +75,6 @@ pub struct Record {
     /// Identifies the namespace of `pid`.
     pub kernel: String,
     pub pid: i32,
-    /// The holder reads this record only every [`PASSIVE_READ_INTERVAL`].
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub passive: bool,
 }
 
 /// One record of this node.
@@ -174,11 +169,7 @@ impl Presence {
         {
             info!(key = self.key.as_str(), host = ?other.host, "checking whether the previous holder of these keys is running");
             self.write(false, timeout).await?;
-            let mut until = Instant::now() + RESPONSE_WAIT;
-            // Two nodes with passive records find each other by the backups' record.
-            if other.passive && !self.own.passive {
-                until += PASSIVE_READ_INTERVAL;
-            }
+            let until = Instant::now() + RESPONSE_WAIT;
             while Instant::now() < until {
                 sleep(RESPONSE_POLL).await;
                 if let Some(other) = read(&self.store, &self.key, timeout).await?
@@ -241,12 +232,7 @@ impl Holding {
         } else {
             presence.acquire(None).await
         } {
-            Ok(()) => {
-                (presence.is_held, self.failures) = (true, 0);
-                if presence.own.passive {
-                    interval = PASSIVE_READ_INTERVAL;
-                }
-            }
+            Ok(()) => (presence.is_held, self.failures) = (true, 0),
             Err(Failure::Collision(other)) => {
                 if !self.dispute(&other).await {
                     self.presence.found.send_replace(Some(self.presence.describe(&other)));
@@ -332,12 +318,12 @@ mod tests {
     use crate::ports::BlobVerb;
     use crate::ports::sim::{BlobFault, SimBlob};
 
-    async fn boot(bucket: &Arc<SimBlob>, holder: &str, passive: bool) -> Result<Presence, String> {
+    async fn boot(bucket: &Arc<SimBlob>, holder: &str) -> Result<Presence, String> {
         let presence = Presence {
             id: "presence",
             store: bucket.clone(),
             key: BlobKey::new("record").unwrap(),
-            own: Record { holder: holder.to_owned(), running: true, passive, ..Record::default() },
+            own: Record { holder: holder.to_owned(), running: true, ..Record::default() },
             conflict: "keys",
             has_exited: |_, _| false,
             found: Arc::default(),
@@ -348,36 +334,26 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_holder_reads_rarely_and_responds_at_any_moment_despite_a_failed_request() {
-        for (passive, reads) in [(false, 40), (true, 4)] {
-            let bucket = SimBlob::empty();
-            let holder = boot(&bucket, "a", passive).await.unwrap();
-            let others = async {
-                bucket.take_journal();
-                sleep(Duration::from_secs(61)).await;
-                assert_eq!(bucket.take_journal().len(), reads);
-                for pause in 0..20 {
-                    sleep(pause * Duration::from_millis(110)).await;
-                    let fault = async {
-                        sleep(Duration::from_millis(5)).await;
-                        bucket.fail(BlobFault::refuse(BlobVerb::Put, BlobError::Deadline));
-                    };
-                    assert!(tokio::join!(boot(&bucket, "b", false), fault).0.is_err());
-                    bucket.heal();
-                }
-            };
-            tokio::select! {
-                biased;
-                () = holder.hold_during_boot() => panic!("the holder has stopped"),
-                () = others => {}
+        let bucket = SimBlob::empty();
+        let holder = boot(&bucket, "a").await.unwrap();
+        let others = async {
+            bucket.take_journal();
+            sleep(Duration::from_secs(61)).await;
+            assert_eq!(bucket.take_journal().len(), 30);
+            for pause in 0..20 {
+                sleep(pause * Duration::from_millis(110)).await;
+                let fault = async {
+                    sleep(Duration::from_millis(5)).await;
+                    bucket.fail(BlobFault::refuse(BlobVerb::Put, BlobError::Deadline));
+                };
+                assert!(tokio::join!(boot(&bucket, "b"), fault).0.is_err());
+                bucket.heal();
             }
+        };
+        tokio::select! {
+            biased;
+            () = holder.hold_during_boot() => panic!("the holder has stopped"),
+            () = others => {}
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_passive_record_does_not_delay_a_replacement() {
-        let (bucket, began) = (SimBlob::empty(), Instant::now());
-        boot(&bucket, "lost", true).await.unwrap();
-        assert!(boot(&bucket, "new", true).await.unwrap().is_held);
-        assert_eq!(began.elapsed(), RESPONSE_WAIT);
     }
 }

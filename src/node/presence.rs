@@ -49,7 +49,6 @@ fn own_record(config: &Config, node: &str) -> Record {
         kernel: identify("/proc/self/ns/pid".as_ref()),
         pid: rustix::process::getpid().as_raw_nonzero().get(),
         host,
-        passive: false,
     }
 }
 
@@ -125,9 +124,7 @@ fn records(
     if config.has_role(Role::Storage) && is_shared(BlobScope::Segments) {
         let key = format!("{prefix}nodes/archive-{}.json", config.archive_config().node);
         let conflict = "archive directory; give each node its own intake.node_id";
-        let passive = config.backup.enabled
-            && config.backup.store.as_ref().is_none_or(|it| *it == config.storage.store);
-        wanted.push(("archive_presence", &stores.segments, key, conflict, passive));
+        wanted.push(("archive_presence", &stores.segments, key, conflict));
     }
     if config.backup.enabled && is_shared(BlobScope::Backup) {
         let conflict = "backups; give each node its own storage.key_prefix";
@@ -136,16 +133,15 @@ fn records(
             &stores.backup,
             format!("{prefix}{BACKUP_RECORD}"),
             conflict,
-            false,
         ));
     }
-    let presence = |(id, store, key, conflict, passive)| {
+    let presence = |(id, store, key, conflict)| {
         let (store, key, found) = (Arc::clone(store), BlobKey::new(key).ok()?, Arc::clone(found));
         Some(Presence {
             id,
             store,
             key,
-            own: Record { passive, ..own.clone() },
+            own: own.clone(),
             conflict,
             has_exited,
             found,

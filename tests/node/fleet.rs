@@ -78,8 +78,6 @@ async fn a_node_that_would_collide_with_a_live_one_is_refused_before_it_restores
     let mut a = member(bucket.path(), "a", "");
     a.boot().await;
     succeeds(&a, &["backup", "now"]).await;
-    let record = std::fs::read(bucket.path().join("nodes/archive-a.json")).unwrap();
-    assert_eq!(serde_json::from_slice::<Value>(&record).unwrap()["passive"], true);
     let mut same_name = member(bucket.path(), "a", "");
     same_name.configure(json!({"backup": {"enabled": false}}));
     let mut same_prefix = member(bucket.path(), "b", "");
