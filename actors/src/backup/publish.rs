@@ -22,6 +22,8 @@ use crate::ports::{BackupEvent, Checkpoint, Event};
 pub(super) struct Published {
     pub(super) bytes: u64,
     pub(super) is_scheduled: bool,
+    /// The hour and the day of this backup each have their marked backup.
+    pub(super) has_periods: bool,
 }
 
 impl Uploader {
@@ -104,7 +106,8 @@ impl Uploader {
         self.has_published = true;
         own.0.insert(id, marks);
         self.purge(identity, target, objects, &own, &manifest).await;
-        pointed.map(|()| Published { bytes, is_scheduled })
+        let has_periods = own.new_periods(manifest.created_at_ms).next().is_none();
+        pointed.map(|()| Published { bytes, is_scheduled, has_periods })
     }
 
     async fn move_base(

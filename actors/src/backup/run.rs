@@ -72,11 +72,13 @@ pub(super) struct Uploader {
 struct Complete {
     report: RunReport,
     created_at_ms: u64,
-    /// The state of the store before its checkpoint, and the number of consecutive scheduled backups of that state.
+    /// The state of the store before its checkpoint, and the number of consecutive scheduled, flushed backups of that state.
     changes: Changes,
     repeats: usize,
     /// The number of consecutive backups that did not require a flush.
     unflushed: usize,
+    /// See [`Published::has_periods`].
+    has_periods: bool,
     /// The size of the store's files. A compaction frees space without a write.
     disk_bytes: u64,
 }
@@ -166,11 +168,14 @@ impl Uploader {
 
     /// Whether the backup after `last` may upload the WAL, which is one object, in place of a new table per column family.
     ///
-    /// A WAL still has the deleted hooks, so only a backup that soon expires may. On an idle store, that takes hourly backups.
+    /// A WAL still has the deleted hooks, so only a backup that soon expires may: the store keeps changing, and the hourly
+    /// and daily backups exist already.
     fn may_skip_flush(&self, last: &Complete, purpose: Purpose, now_ms: u64) -> bool {
         purpose == Purpose::Scheduled
             && !*self.args.stopping.borrow()
-            && self.retention().days.is_some()
+            && last.changes != self.args.source.store.changes()
+            && last.repeats <= 1
+            && last.has_periods
             && last.is_in_hour_of(now_ms)
             && last.unflushed < MAX_UNFLUSHED
     }
@@ -238,7 +243,7 @@ impl Uploader {
             )
             .await
         };
-        let Published { bytes: uploaded_bytes, is_scheduled } = tokio::select! {
+        let Published { bytes: uploaded_bytes, is_scheduled, has_periods } = tokio::select! {
             biased;
             uploaded = upload => uploaded,
             () = source.must_release(checkpoint_bytes) => Err(BackupError::Interrupted(
@@ -252,9 +257,17 @@ impl Uploader {
         let took = taken_at.elapsed();
         let report = RunReport { id, files, bytes, uploaded_bytes, taken_at, took };
         let earlier = earlier.filter(|it| it.changes == changes && !it.exceeds(disk_bytes));
-        let repeats = earlier.map_or(0, |earlier| earlier.repeats) + usize::from(is_scheduled);
-        self.complete =
-            Some(Complete { report, created_at_ms, changes, repeats, unflushed, disk_bytes });
+        let repeats = earlier.map_or(0, |earlier| earlier.repeats)
+            + usize::from(is_scheduled && unflushed == 0);
+        self.complete = Some(Complete {
+            report,
+            created_at_ms,
+            changes,
+            repeats,
+            unflushed,
+            has_periods,
+            disk_bytes,
+        });
         Ok(report)
     }
 
@@ -268,7 +281,7 @@ impl Uploader {
         mut outage: Option<BackupError>,
     ) -> Result<Published, BackupError> {
         let (mut admitted, is_forced) = (Some(admitted), purpose == Purpose::TakeOver);
-        let mut all = Published { bytes: 0, is_scheduled: true };
+        let mut all = Published { bytes: 0, is_scheduled: true, has_periods: true };
         for target in targets {
             let published = async {
                 let admitted = match admitted.take() {
@@ -279,9 +292,10 @@ impl Uploader {
                 self.publish(identity, target, admitted, backup, (purpose, run)).await
             };
             match published.await {
-                Ok(Published { bytes, is_scheduled }) => {
+                Ok(Published { bytes, is_scheduled, has_periods }) => {
                     all.bytes += bytes;
                     all.is_scheduled &= is_scheduled;
+                    all.has_periods &= has_periods;
                 }
                 Err(error) => {
                     self.pass_outage(identity, target, (error, is_forced), &mut outage).await?

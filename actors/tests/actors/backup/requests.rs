@@ -51,12 +51,27 @@ async fn every_tenth_backup_flushes_and_so_does_each_that_may_be_kept_long() {
     for minute in 1..=21 {
         assert_eq!(flushes_in_a_busy_minute(&rig).await, minute % 10 == 0, "{minute}");
     }
-    secs(3_600).await;
-    assert!(has_flushed(&rig.primary), "an hourly backup");
+    for _ in 0..36 {
+        flushes_in_a_busy_minute(&rig).await;
+    }
+    rig.accept("hook").await;
+    rig.backup().secure().await.unwrap();
+    for is_hourly in [false, false, true, false] {
+        assert_eq!(flushes_in_a_busy_minute(&rig).await, is_hourly);
+    }
     rig.backup().secure().await.unwrap();
     assert!(has_flushed(&rig.primary), "the backup of an erase");
     rig.accept("last").await;
     assert!(rig.node.stop(Duration::from_secs(60)).await);
     assert!(has_flushed(&rig.primary), "the final backup");
-    assert!(flushes_in_a_busy_minute(&start(None).await).await, "an idle store keeps this one");
+    assert!(flushes_in_a_busy_minute(&start(None).await).await, "without keep_days");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_node_keeps_no_wal_in_its_backups() {
+    let rig = start(Some(7)).await;
+    assert!(!flushes_in_a_busy_minute(&rig).await);
+    secs(600).await;
+    assert!(!rig.primary.keys().iter().any(|key| key.ends_with("000001.log")));
+    assert!(flushes_in_a_busy_minute(&rig).await, "a lone hook");
 }

@@ -30,6 +30,7 @@ pub(super) fn config(kafka: &Kafka, node_id: &str) -> Value {
             "enabled": true,
             "interval_ms": 2_000,
             "max_age_ms": 600_000,
+            "keep_days": 1,
             "signing_key": SIGNING_KEY,
         },
     })

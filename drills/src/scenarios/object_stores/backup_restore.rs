@@ -106,6 +106,7 @@ fn config(secondary: &Value) -> Value {
             "enabled": true,
             "interval_ms": INTERVAL_MS,
             "keep": KEEP,
+            "keep_days": 1,
             "signing_key": SIGNING_KEY,
             "secondary": secondary,
         },
