@@ -1295,7 +1295,8 @@ intake:
   peers: false
   bucket:
     # The least time between two writes to the bucket, unless a batch is full. 0 to 5000, and at most half of
-    # publish_timeout_ms. It bounds the cost of requests, and adds to the latency of a busy node. Default 100.
+    # publish_timeout_ms. It bounds the cost of requests, and adds to the latency of a busy node. A sender that waits for each
+    # acknowledgement gets one hook through per interval. Default 100.
     interval_ms: 100
     # Objects are deleted once they are this old and no backup needs them, 1 to 2592000000. A copy of the store that was
     # stopped for longer reports a gap. Default 86400000 (one day).

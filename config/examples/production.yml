@@ -17,7 +17,8 @@ admin:
     - {name: metrics, token: "${file:/etc/ankusa/ankusa.secrets/metrics-token}", scopes: ["metrics:read"]}
 
 # Holds the archive, the backups and the intake log. Each node needs its own place and node_id.
-# roll_ms and intake.bucket.interval_ms put more hooks into each object, which lowers the bill. A lone hook is not delayed.
+# roll_ms and intake.bucket.interval_ms put more hooks into each object, which lowers the bill.
+# A lone hook is acknowledged without a wait, but a sender that waits for each response gets four hooks through per second.
 storage: {type: s3, key_prefix: "node-a/", s3: {bucket: "example-hooks"}, roll_ms: 10m}
 # Acknowledges a hook once the object store has it too, so that it survives a lost host.
 wal: {type: dual}

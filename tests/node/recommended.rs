@@ -169,7 +169,7 @@ async fn init_leaves_nothing_after_an_invalid_store_and_prints_a_source_that_a_f
 async fn the_production_check_advises_what_init_writes_without_failing_an_older_file() {
     let node = TestNode::new(json!({}));
     let line = format!(
-        "init --provider discord,linear,livekit,mailgun,shopify,stripe,workos,xero {WORKER} --store s3://hooks/a"
+        "init --provider discord,linear,livekit,mailgun,shopify,stripe,telegram,workos,xero {WORKER} --store s3://hooks/a"
     );
     assert_eq!(ankusa(&node, &line).await.code, Some(0));
     let text = fs::read_to_string(node.path("ankusa.yml")).unwrap();
@@ -186,7 +186,7 @@ async fn the_production_check_advises_what_init_writes_without_failing_an_older_
             "[410",
             "[400, 410",
             "sinks[0]",
-            "discord linear livekit mailgun shopify stripe workos xero",
+            "discord linear livekit mailgun shopify stripe telegram workos xero",
         ),
         ("quarantine_status: 401", "", "quarantine_status", "discord shopify xero"),
         (

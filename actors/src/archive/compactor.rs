@@ -51,6 +51,12 @@ const WAKE_DELAY: Duration = Duration::from_millis(100);
 /// The time limit for the hooks that were accepted after the flush of a stop.
 pub(crate) const LAST_FLUSH: Duration = Duration::from_secs(2);
 
+/// The upper limit of `roll_ms` for hooks that are overdue or expedited.
+pub(crate) const SHORT_ROLL_MS: u64 = 30_000;
+
+/// The wait before a failed step is repeated, during a stop.
+const STOP_RETRY: Duration = Duration::from_millis(200);
+
 /// The time between two checks that the caller of a flush still waits, during a stop.
 const CALLER_POLL: Duration = Duration::from_millis(50);
 
@@ -209,6 +215,10 @@ impl CompactorState {
         reply: RpcReplyPort<Result<Step, ArchiveError>>,
     ) {
         self.has_flushed = false;
+        // A stop cannot wait for the circuit breaker to notice the end of an outage.
+        if let Some(without_breaker) = self.args.archive.read_ahead.take() {
+            self.args.archive.bucket.blob = without_breaker;
+        }
         let abandoned = async {
             while !reply.is_closed() {
                 sleep(CALLER_POLL).await;
@@ -293,7 +303,12 @@ impl CompactorState {
 
     /// Runs one step and reports its result.
     async fn attempt(&mut self, partial: Partial) -> Result<Step, ArchiveError> {
-        let result = self.step(partial).await;
+        let mut result = self.step(partial).await;
+        // During a stop, neither the object store's client nor a later tick repeats a request.
+        if *self.args.stopping.borrow() && result.as_ref().is_err_and(ArchiveError::is_transient) {
+            sleep(STOP_RETRY).await;
+            result = self.step(partial).await;
+        }
         match &result {
             Ok(_) if self.failures > 0 => {
                 info!(failures = self.failures, "archiving resumed");

@@ -68,7 +68,7 @@ use crate::store::StoreHandle;
 #[derive(Clone)]
 pub struct Archive {
     bucket: Bucket,
-    /// The same object store, with connections for [`ReadAhead`] alone.
+    /// The same object store, for [`ReadAhead`]: it has its own connections, and no circuit breaker.
     read_ahead: Option<Arc<dyn Blob>>,
     store: StoreHandle,
     config: Arc<ArchiveConfig>,

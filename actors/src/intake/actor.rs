@@ -17,7 +17,7 @@ use tracing::error;
 
 use super::gap::Gap;
 use super::{IntakeHandle, back_fill, follow, safeguard, trim};
-use crate::archive::Archive;
+use crate::archive::{Archive, ArchiveHandle};
 use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
 use crate::edge::QuarantineHandle;
@@ -63,6 +63,7 @@ pub(crate) struct IntakeArgs {
     pub(crate) sources: SourceTable,
     /// `None` without the role `storage`.
     pub(crate) archive: Option<Archive>,
+    pub(crate) compactor: ArchiveHandle,
     pub(crate) pen: QuarantineHandle,
     pub(crate) backup: BackupHandle,
     pub(crate) audit: AuditHandle,
@@ -214,8 +215,12 @@ impl IntakeState {
     fn report(&mut self) {
         let status = self.args.handle.status();
         let pending = status.pending;
-        if pending.stuck > 0 && !self.has_stuck && self.args.handle.only_local_since_ms().is_none()
-        {
+        let is_only_local = self.args.handle.only_local_since_ms().is_some();
+        if is_only_local {
+            // The archive may be the only place off this host that still works.
+            self.args.compactor.expedite();
+        }
+        if pending.stuck > 0 && !self.has_stuck && !is_only_local {
             let reason = status.error.as_ref().map(ToString::to_string);
             error!(
                 records = pending.stuck,

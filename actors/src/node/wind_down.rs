@@ -8,6 +8,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::Node;
+use crate::archive::Archive;
+use crate::archive::compactor::SHORT_ROLL_MS;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -17,8 +19,9 @@ const SMALL_STORE_BYTES: u64 = 4 << 20;
 /// A backup is repeated if the deliveries have outlasted it by this much.
 const BACKUP_AGAIN: Duration = Duration::from_secs(1);
 
-/// The longest that the archive delays a stop while the node accepts hooks.
-const ARCHIVE_WAIT: Duration = Duration::from_secs(10);
+/// The longest that the archive delays a stop while the node accepts hooks. The final backup follows, and Docker kills the
+/// process after ten seconds by default.
+const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
 
 impl Node {
     /// Announces a stop, lets the running deliveries end, archives the waiting hooks and uploads most of the final backup, all within
@@ -41,12 +44,12 @@ impl Node {
         .await;
     }
 
-    /// The node may never start again, and no other node archives its hooks.
+    /// A long `roll_ms` leaves many hooks waiting, and the node may never start again.
     async fn archive(&self) {
         let archive = &self.handles.archive;
-        let has_ticks = archive.archive().is_some_and(|it| it.config().interval_ms > 0);
+        let config = archive.archive().map(Archive::config);
         let limit = ARCHIVE_WAIT.min(self.attempt_timeout);
-        if has_ticks
+        if config.is_some_and(|it| it.interval_ms > 0 && it.roll_ms > SHORT_ROLL_MS)
             && archive.slot().is_running()
             && !matches!(timeout(limit, archive.flush(&watch::Sender::default())).await, Ok(Ok(())))
         {

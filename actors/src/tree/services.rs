@@ -214,6 +214,7 @@ impl Tree {
             committer: handles.replay_committer(&self.settings),
             sources: handles.sources.table().clone(),
             archive: self.writable_archive(),
+            compactor: handles.archive.clone(),
             pen: handles.quarantine.clone(),
             backup: handles.backup.clone(),
             audit: handles.audit.clone(),

@@ -149,7 +149,7 @@ pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitC
             report += &format!("{level}: {key}: {message}\n");
         }
         if !entries.is_empty() {
-            report += "for the settings of `ankusa init`, set these keys, keep the others, and restart:\n";
+            report += "for the settings of `ankusa init`, merge these keys into their sections, check again, and restart:\n";
             report
                 .extend(entries.iter().map(|(at, it)| format!("  {at}: {{{}}}\n", it.join(", "))));
         }
@@ -225,7 +225,7 @@ fn durability(config: &Config, findings: &mut Findings) {
     findings.setting(
         config.wal.kind == WalType::Dual && !config.accepts_without_log,
         "intake.when_down",
-        "hooks get 503 while the intake log is down, which only an ephemeral volume requires, and some providers never retry",
+        "hooks get 503 while the intake log is down, and some providers never retry; on a persistent volume, the node can accept them",
     );
     if backup.enabled {
         for text in on_store_disk(config) {
@@ -274,7 +274,7 @@ fn requests(config: &Config, findings: &mut Findings) {
             // The interval can be at most half of this.
             && config.intake.publish_timeout_ms >= 500,
         "intake.bucket.interval_ms",
-        "a busy node pays for ten writes to its log per second",
+        "a busy node pays for ten writes to its log per second, and four suffice unless one connection sends more hooks than that",
     );
 }
 
@@ -484,9 +484,9 @@ fn without_as_provider(source: &SourceSpec) -> Option<&'static str> {
             "the provider's signature can expire, so a worker that verifies it rejects delayed hooks",
         );
     }
-    // A token from the node could lack claims that the worker needs.
-    (source.verify.kind != VerifyType::Jwt && !source.verifies_nothing())
-        .then_some("a worker that was written for the provider does not get the provider's request, or a slow start")
+    // With a token or a password, the key would give that credential to a sink that may belong to someone else.
+    matches!(source.verify.build(), Ok(Verifier::Signature(_)))
+        .then_some("a backlog can swamp a small worker that was written for the provider")
 }
 
 fn sinks(config: &Config, key: &str, source: &SourceSpec, findings: &mut Findings) {

@@ -20,10 +20,10 @@ use tokio::time::Instant;
 use tracing::{debug, error};
 
 use super::super::ArchiveError;
-use super::CompactorState;
 use super::backlog::{Backlog, Obligation, obligations};
 use super::directory::OpenDirectory;
 use super::encode::{CORRUPT, Encoded, Unreadable, encode};
+use super::{CompactorState, SHORT_ROLL_MS};
 use crate::model::archive::{Directory, FORMAT, SegmentName, SegmentRow};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -36,9 +36,6 @@ use crate::queue::reclaim;
 use crate::spans;
 use crate::store::Demand;
 use crate::store::losses::{DAMAGED, Key, Loss, Losses};
-
-/// The upper limit of `roll_ms` for hooks that are overdue or expedited.
-const SHORT_ROLL_MS: u64 = 30_000;
 
 /// The rule for a segment that is not full.
 #[derive(Clone, Copy, Debug)]

@@ -12,7 +12,7 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::ids::{Seq, TenantOrd};
 use ankusa_actors::model::keys::HookKey;
-use ankusa_actors::ports::sim::{BlobFault, Fault, SimOp};
+use ankusa_actors::ports::sim::{BlobFault, Fault, SimBlob, SimOp};
 use ankusa_actors::ports::{BlobError, BlobVerb, Lane};
 
 use super::{DAY_MS, Rig, TODAY, config, down};
@@ -181,9 +181,9 @@ async fn a_hook_that_is_overdue_at_a_start_does_not_wait_for_a_long_roll_again()
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_archives_every_hook_wherever_it_interrupts_an_upload() {
-    for stop_at_ms in (0..5_000).step_by(250) {
-        let rig = Rig::start(ArchiveConfig { roll_ms: 0, ..config() }).await;
-        rig.blob.slow(Duration::from_millis(500));
+    for stop_at_ms in (0..3_000).step_by(125) {
+        let rig = Rig::start(ArchiveConfig { roll_ms: 600_000, roll_bytes: 1, ..config() }).await;
+        rig.blob.slow(Duration::from_millis(250));
         rig.accept("before the stop").await;
         millis(stop_at_ms).await;
         rig.node.wind_down().await;
@@ -195,13 +195,39 @@ async fn a_stop_archives_every_hook_wherever_it_interrupts_an_upload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_abandons_its_flush_if_the_bucket_hangs() {
-    let rig = Rig::start(config()).await;
-    rig.blob.slow(Duration::from_secs(1_000_000));
+async fn a_stop_archives_past_an_open_circuit_breaker() {
+    let (blob, behind_breaker) = (SimBlob::empty(), SimBlob::empty());
+    let mut bench = super::bench(&blob, ArchiveConfig { roll_ms: 600_000, ..config() }, 1);
+    bench.options.archive.as_mut().unwrap().blob = behind_breaker.clone();
+    let rig = Rig { node: bench.start().await, bench, blob };
+    behind_breaker.fail(down(BlobVerb::PutIfAbsent));
     rig.accept("one").await;
-    tokio::time::timeout(Duration::from_secs(11), rig.node.wind_down()).await.unwrap();
-    assert!(rig.node.stop(Duration::from_millis(500)).await);
-    assert_eq!(rig.bench.stored().len(), 1);
+    rig.node.wind_down().await;
+    assert_eq!(rig.ranges(), [(1, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn both_flushes_of_a_stop_survive_a_failed_request() {
+    let rig = Rig::start(ArchiveConfig { roll_ms: 600_000, ..config() }).await;
+    rig.accept("before the stop").await;
+    rig.blob.fail(down(BlobVerb::PutIfAbsent).times(1));
+    rig.node.wind_down().await;
+    rig.accept("during the stop").await;
+    rig.blob.fail(down(BlobVerb::PutIfAbsent).times(1));
+    assert!(rig.node.stop(Duration::from_secs(60)).await);
+    assert_eq!(rig.bench.stored(), vec![]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_archive_delays_a_stop_briefly_and_only_with_a_long_roll() {
+    for (roll_ms, limit_s) in [(30_000, 1), (600_000, 4)] {
+        let rig = Rig::start(ArchiveConfig { roll_ms, ..config() }).await;
+        rig.blob.slow(Duration::from_secs(1_000_000));
+        rig.accept("one").await;
+        tokio::time::timeout(Duration::from_secs(limit_s), rig.node.wind_down()).await.unwrap();
+        assert!(rig.node.stop(Duration::from_millis(500)).await);
+        assert_eq!(rig.bench.stored().len(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -322,6 +322,23 @@ async fn boot(host: Host) -> Host {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hook_that_bypasses_the_log_does_not_wait_for_a_long_roll() {
+    let log: Arc<SimLog> = Arc::default();
+    let mut a = dual(Host::new(&SimBlob::empty(), "a"), &log);
+    a.bench.options.accepts_without_log = true;
+    let config = &mut a.bench.options.archive.as_mut().unwrap().config;
+    (config.roll_ms, config.interval_ms) = (600_000, 1_000);
+    let a = boot(a).await;
+    a.accept("logged").await;
+    secs(60).await;
+    assert_eq!(a.bench.rows(Cf::Archive), 0);
+    log.stop();
+    a.accept("local").await;
+    secs(35).await;
+    assert_eq!(flushed(&a).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn with_the_log_a_boot_lists_the_old_days_only_if_a_seq_is_missing() {
     // The clock is ten days slow for one of the two segments after the backup.
     for (slow, is_listed) in [("2", false), ("1", true)] {

@@ -56,7 +56,8 @@ const LOADS: [Load; 5] = [
 pub fn run(options: &BenchOptions, binaries: &[PathBuf]) -> Result<BenchReport, CannotInject> {
     let base = options.directory.as_deref().unwrap_or(Path::new("."));
     let base = base.canonicalize().or_cannot(format_args!("find {}", base.display()))?;
-    let window = Duration::from_mins(options.seconds.unwrap_or(SECONDS).div_ceil(60).max(1));
+    // A longer window could contain jobs that are priced separately.
+    let window = Duration::from_mins(options.seconds.unwrap_or(SECONDS).div_ceil(60).clamp(1, 8));
     let mut report =
         BenchReport { bench: NAME, bars: Vec::new(), lines: machine::describe(&base)? };
     for binary in node::binaries(binaries)? {

@@ -133,6 +133,11 @@ impl<'a> Site<'a> {
         trim.retain(|it| {
             it.purpose == Purpose::Trimming || (it.is_of_manifest && it.verb == Verb::Get)
         });
+        if trim.is_empty() {
+            return Err(CannotInject(
+                "the node did not trim its log during the warm-up".to_owned(),
+            ));
+        }
         trim.iter_mut().for_each(|it| it.purpose = Purpose::Trimming);
         measured.ledger.add(&trim, HOUR * nodes);
 
