@@ -86,8 +86,11 @@ impl CompactorState {
             Partial::Wait => is_full,
             Partial::WhenDue => {
                 // On a full disk no more hooks arrive to fill the segment, and its hooks hold space until it is written.
-                let is_disk_full = !store.state().accepting && self.backlog.first().is_some();
-                is_full || is_disk_full || self.backlog.has_waited(self.roll_ms())
+                // After a failed flush, a tick that wrote nothing would count as a success.
+                let is_urgent = !store.state().accepting || self.failures > 0;
+                is_full
+                    || (is_urgent && self.backlog.first().is_some())
+                    || self.backlog.has_waited(self.roll_ms())
             }
             Partial::Flush(through) => self.backlog.first().is_some_and(|first| first <= through),
         };

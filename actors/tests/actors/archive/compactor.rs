@@ -169,6 +169,19 @@ async fn failures_back_off_and_archiving_resumes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failed_flush_is_reported_until_its_hooks_are_archived() {
+    let rig = Rig::start(ArchiveConfig { roll_ms: 600_000, ..config() }).await;
+    rig.blob.fail(down(BlobVerb::List));
+    rig.accept("x").await;
+    rig.flush().await.unwrap_err();
+    secs(10).await;
+    assert!(rig.node.handles().archive.status().failures > 0);
+    rig.blob.heal();
+    secs(61).await;
+    assert_eq!((rig.ranges(), rig.node.handles().archive.status().failures), (vec![(1, 1)], 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hook_that_is_overdue_at_a_start_does_not_wait_for_a_long_roll_again() {
     let rig = Rig::start(ArchiveConfig { roll_ms: 600_000, ..config() }).await;
     rig.accept("one").await;

@@ -56,6 +56,7 @@ async fn every_tenth_backup_flushes_and_so_does_each_that_may_be_kept_long() {
     }
     rig.accept("hook").await;
     rig.backup().secure().await.unwrap();
+    secs(1).await;
     for is_hourly in [false, false, true, false] {
         assert_eq!(flushes_in_a_busy_minute(&rig).await, is_hourly);
     }
