@@ -75,6 +75,7 @@ struct Complete {
     /// The state of the store before its checkpoint, and the number of consecutive scheduled, flushed backups of that state.
     changes: Changes,
     repeats: usize,
+    next_seq: u64,
     /// The number of consecutive backups that did not require a flush.
     unflushed: usize,
     /// See [`Published::has_periods`].
@@ -168,12 +169,12 @@ impl Uploader {
 
     /// Whether the backup after `last` may upload the WAL, which is one object, in place of a new table per column family.
     ///
-    /// A WAL still has the deleted hooks, so only a backup that soon expires may: the store keeps changing, and the hourly
+    /// A WAL still has the deleted hooks, so only a backup that soon expires may: hooks keep arriving, and the hourly
     /// and daily backups exist already.
     fn may_skip_flush(&self, last: &Complete, purpose: Purpose, now_ms: u64) -> bool {
         purpose == Purpose::Scheduled
             && !*self.args.stopping.borrow()
-            && last.changes != self.args.source.store.changes()
+            && self.args.source.next_seq().is_ok_and(|seq| seq != last.next_seq)
             && last.repeats <= 1
             && last.has_periods
             && last.is_in_hour_of(now_ms)
@@ -264,6 +265,7 @@ impl Uploader {
             created_at_ms,
             changes,
             repeats,
+            next_seq,
             unflushed,
             has_periods,
             disk_bytes,
