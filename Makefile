@@ -39,11 +39,9 @@ canary_dir = $(target)/with-canaries
 long_seeds = $$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 1000))
 canary_seeds = $$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 300))
 
-# The installed binary is stripped, so debug information would only cost time.
+# The packaged binary is stripped, so debug information would only cost time.
 build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked -p ankusa-node --features brokers
 build_quick = cargo build --profile quick --locked -p ankusa-node --features brokers
-# With one code generation unit, which packages keep, the largest crate is compiled on one core.
-on_every_core = --config profile.release.package.ankusa-node.codegen-units=16
 
 .PHONY: help run install package test test-quick test-clients test-drills test-hosts docs servers check fmt tidy lint features shellcheck python-lint drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
@@ -61,8 +59,8 @@ run: ## run a demo node and worker on local disk, and print three curl commands 
 
 install: ## build the node with every broker, and install it in ~/.cargo/bin (PREFIX=)
 	@scripts/setup.sh --brokers
-	@$(with_rocksdb) $(build_release) $(on_every_core)
-	install -D --strip "$(target)/release/ankusa" "$(DESTDIR)$(PREFIX)/bin/ankusa"
+	@$(with_rocksdb) $(build_quick)
+	install -D --strip "$(target)/quick/ankusa" "$(DESTDIR)$(PREFIX)/bin/ankusa"
 
 package: ## build a Debian package and a tarball, and print their paths (PGO=0)
 	@scripts/setup.sh --package
