@@ -216,9 +216,8 @@ impl Uploader {
         record_known_time(&source.store, &*clock).await?;
         let (taken_at, created_at_ms) = (Instant::now(), clock.now_ms());
         let (changes, intake_offset) = (source.store.changes(), source.intake_offset()?);
-        let unflushed = earlier
-            .filter(|last| self.may_skip_flush(last, purpose, created_at_ms))
-            .map_or(0, |last| last.unflushed + 1);
+        let recent = earlier.filter(|last| self.may_skip_flush(last, purpose, created_at_ms));
+        let unflushed = recent.map_or(0, |last| last.unflushed + 1);
         let (checkpoint, next_seq) = source.take(unflushed == 0).await?;
         let disk_bytes = source.store.stats().await.map_or(0, |stats| stats.disk_bytes);
         let mut manifest = Manifest {
