@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::common::collector::Collector;
 use crate::common::node::{demo, run};
 use crate::common::worker::{Answer, Worker};
-use crate::common::{TestNode, in_time, request, until};
+use crate::common::{TestNode, in_time, report_skip, request, until};
 
 /// Fills the socket, so that the node's next write blocks.
 fn stall(mut log: &UnixStream) {
@@ -92,7 +92,7 @@ async fn silent_connections_take_neither_the_stores_descriptors_nor_a_providers_
 async fn listeners_sinks_traces_and_commands_work_over_ipv6() {
     let listen = async || TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await;
     let (Ok(worker), Ok(collector)) = (listen().await, listen().await) else {
-        return eprintln!("skipped: this host has no IPv6 loopback address");
+        return report_skip("ipv6", "this machine has no IPv6 loopback address");
     };
     let worker = Worker::listen(worker, Answer::status(200));
     let collector = Collector(Worker::listen(collector, Answer::status(200)));

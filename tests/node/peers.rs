@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 use crate::common::node::{run, sink};
 use crate::common::worker::{Answer, Worker};
-use crate::common::{Client, TestNode, Told, in_time, until};
+use crate::common::{Client, TestNode, Told, in_time, require_root, until};
 use crate::pull::{DELETE, TOKEN, call, ok, receipt, receive};
 
 /// Each node has its own worker, so a test sees which one has delivered a hook.
@@ -442,8 +442,7 @@ async fn a_killed_child_is_replaced_and_a_child_ends_with_the_silence_or_its_par
 
 #[tokio::test]
 async fn the_child_of_a_node_that_root_starts_creates_files_as_the_user_of_the_node() {
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: only root can change the owner of a file");
+    if !require_root() {
         return;
     }
     let fleet = Fleet::new().await;

@@ -2,7 +2,6 @@
 //! exits with 0 within its time limit.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 
@@ -10,7 +9,7 @@ use crate::common::http::head;
 use crate::common::load::{Load, Outcome};
 use crate::common::node::demo;
 use crate::common::worker::{self, Worker};
-use crate::common::{Answer, Client, TestNode, until};
+use crate::common::{Answer, Client, TestNode, report_skip, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
@@ -284,8 +283,7 @@ async fn process_1_keeps_a_signal_that_arrives_while_it_reads_its_configuration(
         command
     };
     if !as_process_1("true").output().unwrap().status.success() {
-        // `eprintln!` would be captured.
-        return writeln!(std::io::stderr(), "stop: SKIPPED: needs user namespaces").unwrap();
+        return report_skip("user-namespaces", "the test of process 1 needs `unshare --pid`");
     }
 
     let (mut node, _worker) = killed_with_waiting_hook().await;

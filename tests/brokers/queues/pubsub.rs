@@ -9,6 +9,7 @@ use super::{
     NOT_RETRIED, RETRIED, assert_delivers, assert_fails, assert_no_overtaking, dead_letters, id_of,
     ordered, post, start, start_in, with,
 };
+use crate::common::report_skip;
 use crate::contract;
 
 #[tokio::test]
@@ -19,8 +20,7 @@ async fn the_sink_meets_the_contract() {
 #[tokio::test]
 async fn the_emulator_of_google_accepts_the_requests() {
     let Some(mut pubsub) = PubSub::start_emulator().await.unwrap() else {
-        eprintln!("skipped: the package google-cloud-cli-pubsub-emulator is not installed");
-        return;
+        return report_skip("pubsub-emulator", "google-cloud-cli-pubsub-emulator is not installed");
     };
     let sinks =
         json!({"keyed": ordered(pubsub.sink()), "missing": pubsub.sink_without_destination()});

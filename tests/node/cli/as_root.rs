@@ -8,8 +8,8 @@ use std::process::Command;
 use serde_json::json;
 
 use super::ankusa;
-use crate::common::TestNode;
 use crate::common::node::run;
+use crate::common::{TestNode, report_skip, require_root};
 
 fn owned_by_root(path: &Path) -> Vec<PathBuf> {
     let found = fs::symlink_metadata(path).unwrap();
@@ -31,8 +31,7 @@ async fn root_hands_the_files_over_if_it_cannot_change_its_user() {
 }
 
 async fn offline_commands(wrapper: &[&str]) {
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: only root can change the owner of a file");
+    if !require_root() {
         return;
     }
     let mut node = TestNode::new(json!({"storage": {"type": "local"}}));
@@ -82,8 +81,7 @@ async fn offline_commands(wrapper: &[&str]) {
 
 #[tokio::test]
 async fn a_node_that_root_starts_reads_the_files_of_root_and_leaves_none_even_if_it_is_killed() {
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: only root can change the owner of a file");
+    if !require_root() {
         return;
     }
     let mut node = TestNode::new(json!({"sources": {"demo": {"sinks": [{"type": "log"}]}}}));
@@ -123,8 +121,7 @@ async fn a_node_that_root_starts_reads_the_files_of_root_and_leaves_none_even_if
 
 /// Returns a node whose new data directory belongs to `uid`, and that backs up to root's directory `volume`.
 fn in_directory_of(uid: u32) -> Option<TestNode> {
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: only root can change the owner of a file");
+    if !require_root() {
         return None;
     }
     let mut node = TestNode::new(json!({"backup": {"enabled": true}}));
@@ -164,8 +161,7 @@ async fn blob_check_warns_about_a_bare_mount_point_and_leaves_it_empty() {
 async fn a_new_installation_says_how_to_get_a_configuration() {
     let (node, path) = (TestNode::new(json!({})), ankusa_node::config::DEFAULT_PATH);
     if Path::new("/etc/ankusa").exists() {
-        eprintln!("skipped: this host has an installation");
-        return;
+        return report_skip("new-installation", "/etc/ankusa exists on this machine");
     }
     for verb in ["start", "check-config", "blob-check"] {
         let told = ankusa(&node, &[verb, "--config", path], &[]).await;

@@ -11,6 +11,7 @@ pub mod tls;
 pub mod worker;
 
 use std::future::Future;
+use std::io::Write;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -44,6 +45,22 @@ pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T
 pub async fn in_time<T>(what: &str, work: impl Future<Output = T>) -> T {
     let done = tokio::time::timeout(PATIENCE, work).await;
     done.unwrap_or_else(|_| panic!("this took too long: {what}"))
+}
+
+/// Reports that this machine cannot run the calling test. CI fails unless `.ci/allowed-skips` lists `id`.
+pub fn report_skip(id: &str, reason: &str) {
+    // libtest would capture `eprintln!`. The first newline ends the line that libtest may have begun.
+    let line = format!("\nSKIPPED {id}: {reason}\n");
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
+}
+
+/// Returns whether the tests run as root, and reports a skip otherwise.
+pub fn require_root() -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        report_skip("root", "only root can change the owner of a file");
+    }
+    is_root
 }
 
 /// A seeded random number generator (splitmix64).
