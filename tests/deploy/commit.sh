@@ -4,7 +4,7 @@
 #   tests/deploy/commit.sh
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-command -v git >/dev/null || { echo "commit: SKIPPED: needs git"; exit; }
+command -v git >/dev/null || { echo "SKIPPED commit: needs git"; exit; }
 
 fail() { echo "commit: $*" >&2; exit 1; }
 work=$(mktemp -d)

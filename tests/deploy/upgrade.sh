@@ -6,7 +6,7 @@
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/../.."
-chroot / true 2>/dev/null || { echo "upgrade: SKIPPED: dpkg needs the privilege to chroot"; exit 0; }
+chroot / true 2>/dev/null || { echo "SKIPPED package-upgrade: dpkg needs the privilege to chroot"; exit 0; }
 
 fail() { echo "upgrade: $*" >&2; exit 1; }
 work=$(mktemp -d)

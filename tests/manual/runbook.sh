@@ -218,7 +218,7 @@ if [ -n "${RUNBOOK_CAN_MOUNT:-}" ]; then
   run
   end
 else
-  echo "runbook: SKIPPED the full disk: needs user namespaces (unshare -Urm)"
+  echo "SKIPPED user-namespaces: the runbook's full disk needs unshare -Urm"
 fi
 
 export BACKUPS=true
