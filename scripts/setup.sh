@@ -2,22 +2,25 @@
 # Installs the packages needed to build the node on a Debian or Ubuntu machine that has only rustup. Prints nothing if
 # none is missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
 #
-#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--test-all] [--clients] [--check] [--ci] [--peers] [--hosts]
+#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--test-all] [--clients] [--check] [--lint] [--peers] [--hosts]
 #
 #   --demo    also curl and openssl, for the demo's example requests (optional)
 #   --brokers also OpenSSL's headers, for the Cargo feature `kafka`
 #   --package also those, and the tools that build a Debian package
-#   --servers also those headers, the servers that tests and drills start (NATS, RabbitMQ, Redis, HAProxy), and Java and Python for
-#             those of scripts/test-tools.sh. Debian enables a system service for each server; the tests do not use those services
+#   --servers also those headers, the servers that tests and drills start (NATS, RabbitMQ, Redis, HAProxy), mkfs.xfs, and Java
+#             and Python for the servers of scripts/test-tools.sh. Debian enables a system service for each server; the tests do
+#             not use those services
 #   --test    also Erlang (an independent codec for the stored terms), HAProxy, Prometheus, strace and Python, for `make test`
-#   --test-all also those of --package, --servers, --test and --ci, and Node.js, for `make test-all`
+#   --test-all also those of --package, --servers and --test, and Node.js, git and ShellCheck, for `make test-all`
 #   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go, Chromium, HAProxy, faketime, webhook, and Apache with PHP,
 #             for `make test-clients`
-#   --check   also OpenSSL's headers, rustfmt, clippy, ShellCheck and Python, for `make check`
-#   --ci      also rsync, for .ci/run
+#   --check   also OpenSSL's headers, rustfmt, clippy and Python, for `make check`
+#   --lint    also ShellCheck, Python, Node.js, a JDK and Go, for scripts/lint.sh
 #   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL, and Node.js with Restate
 #             (scripts/restate.sh, optional). The benchmark does not use Debian's system services either
 #   --hosts   also those of --package, QEMU, debootstrap, Buildah, SSH and Python, for `make test-hosts`
+#
+# Debian 12's Node.js is too old for the tests, and its Go for Caddy. scripts/test-tools.sh installs newer ones in its cache.
 #
 # Tools are detected directly (the compiler runs, libclang has its headers) instead of through the package manager, so
 # tools that were installed another way are accepted.
@@ -28,7 +31,7 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_all_tests=0 for_clients=0 for_checks=0 for_ci=0 for_peers=0 for_hosts=0
+for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_all_tests=0 for_clients=0 for_checks=0 for_lint=0 for_peers=0 for_hosts=0
 for option in "$@"; do
   case $option in
     --demo) for_demo=1 ;;
@@ -36,13 +39,13 @@ for option in "$@"; do
     --package) for_brokers=1 for_package=1 ;;
     --servers) for_brokers=1 for_servers=1 ;;
     --test) for_tests=1 ;;
-    --test-all) for_brokers=1 for_package=1 for_servers=1 for_tests=1 for_all_tests=1 for_ci=1 ;;
+    --test-all) for_brokers=1 for_package=1 for_servers=1 for_tests=1 for_all_tests=1 ;;
     --clients) for_brokers=1 for_clients=1 ;;
     --check) for_brokers=1 for_checks=1 ;;
-    --ci) for_ci=1 ;;
+    --lint) for_lint=1 ;;
     --peers) for_brokers=1 for_peers=1 ;;
     --hosts) for_brokers=1 for_package=1 for_hosts=1 ;;
-    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test, --test-all, --clients, --check, --ci, --peers and --hosts" ;;
+    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test, --test-all, --clients, --check, --lint, --peers and --hosts" ;;
   esac
 done
 
@@ -102,30 +105,33 @@ look() {
   [ "$for_tests" = 0 ] || have strace || required+=(strace)
   [ "$for_brokers" = 0 ] || pkg-config --exists openssl 2>/dev/null || required+=(pkg-config libssl-dev)
   [ "$for_package" = 0 ] || have dpkg-shlibdeps || required+=(dpkg-dev)
-  [ "$for_checks" = 0 ] || have shellcheck || required+=(shellcheck)
-  [ "$for_ci" = 0 ] || have rsync || required+=(rsync)
+  [ "$for_all_tests$for_lint" = 00 ] || have shellcheck || required+=(shellcheck)
+  [ "$for_all_tests" = 0 ] || have git || required+=(git)
   if [ "$for_servers" = 1 ]; then
     for server in nats-server rabbitmq-server redis-server; do
       PATH=$PATH:/usr/sbin have "$server" || required+=("$server")
     done
     have java || required+=(default-jre-headless)
+    PATH=$PATH:/usr/sbin have mkfs.xfs || required+=(xfsprogs)
   fi
   [ "$for_servers$for_tests$for_clients" = 000 ] || PATH=$PATH:/usr/sbin have haproxy || required+=(haproxy)
   [ "$for_tests" = 0 ] || have python3 || required+=(python3)
-  if [ "$for_servers$for_tests$for_clients$for_hosts" != 0000 ]; then
+  if [ "$for_servers$for_tests$for_clients$for_lint$for_hosts" != 00000 ]; then
     have curl || required+=(curl ca-certificates)
     have jq || required+=(jq)
   fi
-  [ "$for_servers$for_clients$for_checks" = 000 ] || python3 -c 'import ensurepip, venv' 2>/dev/null ||
+  [ "$for_servers$for_clients$for_checks$for_lint" = 0000 ] || python3 -c 'import ensurepip, venv' 2>/dev/null ||
     required+=(python3 python3-venv)
   if [ "$for_peers" = 1 ]; then
     have redis-server && have redis-cli || required+=(redis-server redis-tools)
     have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || required+=(postgresql)
   fi
-  [ "$for_all_tests$for_clients$for_peers" = 000 ] || { have node && have npm; } || required+=(nodejs npm)
-  if [ "$for_clients" = 1 ]; then
+  [ "$for_all_tests$for_clients$for_lint$for_peers" = 0000 ] || { have node && have npm; } || required+=(nodejs npm)
+  if [ "$for_clients$for_lint" != 00 ]; then
     have go && have gofmt || required+=(golang-go)
     have javac || required+=(default-jdk-headless)
+  fi
+  if [ "$for_clients" = 1 ]; then
     have chromium || required+=(chromium)
     have faketime || required+=(faketime)
     have openssl || required+=(openssl)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Lints the programs in auth/, then checks the `auth` of HTTP sinks with oidc-provider, botocore and google-auth, all on
-# loopback. Needs python3 with venv, Node.js 20 with npm, and a built `ankusa`.
+# Checks the `auth` of HTTP sinks with oidc-provider, botocore and google-auth, all on loopback. Needs python3 with venv, npm,
+# and a built `ankusa`.
 #
 #   tests/clients/auth.sh [PATH OF THE BINARY]
 set -euo pipefail
@@ -9,6 +9,7 @@ ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}/debug/
 [ -x "$ankusa" ] || { echo "no node at $ankusa: build it first (cargo build)" >&2; exit 1; }
 cd "$(dirname "$0")/auth"
 tools=$(../../../scripts/test-tools.sh python node)
+PATH=$tools/nodejs/bin:$PATH
 read -r ingest issuer < <(../../../scripts/free_ports.py 2 $$)
 
 # Everything runs on a copy, so that no tool writes to the checkout.
@@ -18,8 +19,5 @@ cp ./* ../../tools/package.json "$work"
 ln -s "$tools/node/node_modules" "$work"
 cd "$work"
 
-"$tools/python/bin/ruff" check --quiet --line-length 120 ./*.py
-"$tools/python/bin/ruff" format --quiet --diff --line-length 120 ./*.py
-node_modules/.bin/eslint --max-warnings 0 ./*.js
 "$tools/python/bin/python" workers.py "$ankusa" "$ingest" "$issuer" 2>log || { tail -n 60 log >&2; exit 1; }
 echo 'auth: oauth2, aws_sigv4 and google_id_token passed'

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Lints the programs in handlers/, then runs handlers on the providers' own libraries behind the file of `ankusa init`, all on
-# loopback. Needs python3, Node.js 20 with npm, faketime, and a built `ankusa`.
+# Runs handlers on the providers' own libraries behind the file of `ankusa init`, all on loopback. Needs python3,
+# npm, faketime, and a built `ankusa`.
 #
 #   tests/clients/handlers.sh [PATH OF THE BINARY]
 set -euo pipefail
@@ -8,19 +8,16 @@ set -euo pipefail
 ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}/debug/ankusa}")
 [ -x "$ankusa" ] || { echo "no node at $ankusa: build it first (cargo build)" >&2; exit 1; }
 cd "$(dirname "$0")/handlers"
-tools=$(../../../scripts/test-tools.sh node providers)
+tools=$(../../../scripts/test-tools.sh providers)
+PATH=$tools/nodejs/bin:$PATH
 read -ra ports < <(../../../scripts/free_ports.py 3 $$)
 
 # Everything runs on a copy, so that no tool writes to the checkout.
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cp ./* ../../tools/providers/package.json "$work"
-cd "$work"
+ln -s "$tools/providers/node_modules" "$work"
 
-ln -s "$tools/node/node_modules" .
-node_modules/.bin/eslint --max-warnings 0 ./*.js
-
-ln -sfT "$tools/providers/node_modules" node_modules
 # The libraries must read no credentials and no proxy of this machine.
 for program in test.js replies.js; do
   mkdir "$work/${program%.js}"

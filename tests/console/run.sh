@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Lints and type-checks the web console, then tests it in headless Chromium against real nodes. Needs Node.js 20 with npm,
-# `chromium` on the PATH (or its path in CHROMIUM), faketime, and a built `ankusa`.
+# Tests the web console in headless Chromium against real nodes. Needs python3, npm, `chromium` on the PATH (or its path in
+# CHROMIUM), faketime, and a built `ankusa`.
 #
-#   tests/console/run.sh [PATH OF THE BINARY [OPTIONS OF node --test]]
+#   tests/console/run.sh [PATH OF THE BINARY [NAME.test.js...] [OPTIONS OF node --test]]      the default is every file
 #
 # ANKUSA_CONSOLE_SOURCES=1 tests the files in the source tree instead of those in the binary, which saves a build.
 # ANKUSA_CONSOLE_SHOTS=/DIRECTORY saves screenshots of the daily jobs.
@@ -15,19 +15,26 @@ CHROMIUM=${CHROMIUM:-$(command -v chromium || command -v chromium-browser || com
   { echo 'no chromium on the PATH: install it, or set CHROMIUM' >&2; exit 1; }
 export ANKUSA CHROMIUM FREE_PORTS=$here/../../scripts/free_ports.py
 
-tools=$("$here/../../scripts/test-tools.sh" node)
+files=() options=()
+for argument in "${@:2}"; do
+  if [[ $argument == [^-]*.js ]]; then
+    [ -f "$here/${argument##*/}" ] || { echo "no test file $argument in $here" >&2; exit 1; }
+    files+=("${argument##*/}")
+  else
+    options+=("$argument")
+  fi
+done
 
-# The tools run on a copy, so that node_modules stays out of the checkout.
+tools=$("$here/../../scripts/test-tools.sh" node)
+PATH=$tools/nodejs/bin:$PATH
+
+# The tests run on a copy, so that node_modules stays out of the checkout.
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cp "$here"/*.{js,json} "$here/../tools/package.json" "$work"
+cp "$here"/*.js "$here/../tools/package.json" "$work"
 cp -r "$here/../../src/front/console/assets" "$work"
 ln -s "$tools/node/node_modules" "$work"
 cd "$work"
 
-echo '== ESLint'
-node_modules/.bin/eslint --max-warnings 0 .
-echo '== tsc'
-node_modules/.bin/tsc
-echo '== Chromium'
-node --test --test-reporter spec "${@:2}" ./*.test.js
+[ ${#files[@]} -gt 0 ] || files=(./*.test.js)
+node --test --test-reporter spec "${options[@]}" "${files[@]}"

@@ -10,7 +10,4 @@ ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}/debug/
 cd "$(dirname "$0")"
 tools=$(../../scripts/test-tools.sh python github)
 
-"$tools/python/bin/ruff" check --quiet --no-cache .
-"$tools/python/bin/ruff" format --quiet --no-cache --diff --line-length 120 .
-"$tools/python/bin/mypy" --strict --no-error-summary --cache-dir "$tools/python/mypy/github" catch_up.py fake.py
 timeout 300 "$tools/python/bin/python" -B catch_up.py "$ankusa" "$tools/github/api.github.com.json" "$(../../scripts/free_ports.py 1 $$)"

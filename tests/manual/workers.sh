@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Tests the workers in examples/workers: compares them with docs/integrate/workers.md, lints and type-checks them, and runs each
-# against a node. Then runs the commands of docs/start/tutorial.md. Needs curl, python3 with venv, Node.js with npm, Go, and a
-# built `ankusa`.
+# Tests the workers in examples/workers: compares them with docs/integrate/workers.md, and runs each against a node. Then runs
+# the commands of docs/start/tutorial.md. Needs curl, python3 with venv, npm, Go, and a built `ankusa`.
 #
 #   tests/manual/workers.sh [PATH OF THE BINARY]
 set -euo pipefail
@@ -53,32 +52,12 @@ finish() {
 trap finish EXIT
 mkdir -p "$work/bin" "$work/checkout/examples"
 ln -s "$binary" "$work/bin/ankusa"
-PATH=$work/bin:$PATH
+PATH=$work/bin:$tools/nodejs/bin:$PATH
 cp -r . "$work/checkout/examples/workers"
 cp -r . "$work/workers"
 cd "$work/workers"
-
-echo '== ruff and mypy'
-"$tools/python/bin/ruff" check --quiet python
-"$tools/python/bin/ruff" format --quiet --diff python
-"$tools/python/bin/mypy" --strict --no-error-summary --cache-dir "$tools/python/mypy/workers" python
-
-echo '== ESLint and tsc'
 ln -sT "$tools/worker/node_modules" node_modules
-(cd javascript && ../node_modules/.bin/eslint --max-warnings 0 . && ../node_modules/.bin/tsc)
-
-echo '== gofmt and go vet'
-(
-  cd go
-  gofmt -d main.go | diff /dev/null -
-  # Debian 12 has Go 1.19, which lacks errors.Join. The library calls it once, to report a malformed timestamp.
-  if [[ $(go env GOVERSION) == go1.19* ]]; then
-    go mod vendor
-    sed -i 's/errors\.Join(err, ErrInvalidHeaders)/ErrInvalidHeaders/' vendor/github.com/*/*/libraries/go/webhook.go
-  fi
-  go vet .
-  go build -o worker .
-)
+(cd go && "$root/tests/tools/go.sh" build -o worker .)
 
 read -r ingest admin WORKER_PORT < <("$root/scripts/free_ports.py" 3 $$)
 SINK_SECRET=$(ankusa secret new)

@@ -13,9 +13,6 @@ ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}/debug/
 cd "$(dirname "$0")"
 tools=$(../../scripts/test-tools.sh python node)
 
-"$tools/python/bin/ruff" check --quiet --no-cache .
-"$tools/python/bin/ruff" format --quiet --no-cache --diff .
-"$tools/python/bin/mypy" --strict --no-error-summary --cache-dir "$tools/python/mypy/oracles" compare.py export.py
 payloads=$tools/node/node_modules/@octokit/webhooks-examples/api.github.com/index.json
 "$tools/python/bin/python" export.py "$ankusa" "$payloads" "$(../../scripts/free_ports.py 1 $$)"
 "$tools/python/bin/python" compare.py "$ankusa" "$payloads" "${2:-1}"

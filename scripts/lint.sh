@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# Runs the linters and type checkers of every language except Rust. It installs them, and needs no built node. `make check`
+# calls it.
+#
+#   scripts/lint.sh [LANGUAGE...]      shell, python, javascript, go or java; the default is all of them
+#
+# Two languages are checked at a time, and a failure does not stop the others. tests/deploy/configurations.sh lints the chart
+# and the workflows.
+set -euo pipefail
+cd -P "$(dirname "$0")/.."
+
+lint_shell() {
+  shellcheck .ci/run scripts/*.sh tests/*/*.sh tests/hosts/parts/*.sh deploy/debian/{postinst,prerm,postrm}
+}
+
+lint_python() {
+  local venv directory width
+  venv=$(scripts/test-tools.sh python)/python
+
+  for directory in scripts tests/{hosts,github,manual,oracles} tests/clients/{auth,differential,sqs} examples/workers/python; do
+    case $directory in tests/oracles | examples/*) width=88 ;; *) width=120 ;; esac
+    # Ruff recognizes a program's own modules only in the working directory.
+    env --chdir "$directory" "$venv/bin/ruff" check --quiet --no-cache --line-length "$width" || { echo "in $directory"; return 1; }
+    "$venv/bin/ruff" format --quiet --no-cache --diff --line-length "$width" "$directory"
+  done
+  "$venv/bin/mypy" --strict --no-error-summary --cache-dir "$venv/mypy/lint" \
+    scripts tests/{hosts,github,oracles,clients/differential} examples/workers/python
+}
+
+# The tools run on a copy, so that node_modules stays out of the checkout.
+lint_javascript() {
+  local tools directory
+  tools=$(scripts/test-tools.sh node worker)
+  PATH=$tools/nodejs/bin:$PATH
+
+  mkdir "$work/oracles"
+  cp -r tests/console tests/clients/{auth,handlers,sqs} tests/tools/package.json "$work"
+  cp -r src/front/console/assets "$work/console"
+  cp tests/oracles/*.mjs tests/clients/sqs/eslint.config.js "$work/oracles"
+  cp -r examples/workers/javascript "$work/worker"
+  ln -s "$tools/node/node_modules" "$work"
+  rm -rf "$work/worker/node_modules"
+  ln -s "$tools/worker/node_modules" "$work/worker"
+
+  for directory in console auth handlers sqs oracles; do
+    (cd "$work/$directory" && ../node_modules/.bin/eslint --max-warnings 0 .)
+  done
+  (cd "$work/console" && ../node_modules/.bin/tsc)
+  (cd "$work/worker" && node_modules/.bin/eslint --max-warnings 0 . && node_modules/.bin/tsc)
+}
+
+lint_go() {
+  local root=$PWD
+  gofmt -d examples/workers/go | diff /dev/null -
+  cp -r examples/workers/go "$work"
+  (cd "$work/go" && "$root/tests/tools/go.sh" vet .)
+}
+
+lint_java() {
+  local tools
+  tools=$(scripts/test-tools.sh aws-sdk)
+  javac -Xlint:all -Werror -cp "$tools/aws-sdk/libs/*" -d "$work" tests/clients/sqs/*.java
+}
+
+# The slowest come first, so that none runs alone at the end.
+[ $# -gt 0 ] || set -- python go javascript shell java
+for language in "$@"; do
+  declare -F "lint_$language" >/dev/null ||
+    { echo "lint: unknown language $language; valid languages are shell, python, javascript, go and java" >&2; exit 2; }
+done
+scripts/setup.sh --lint
+
+# Checks one language, and prints its output in one piece.
+check_language() {
+  local work output result=ok
+  work=$(mktemp -d)
+  output=$(work=$work bash -euo pipefail -c "lint_$1" 2>&1) || result=FAILED
+  rm -rf "$work"
+  printf '%slint: %s: %s in %d s\n' "${output:+$output$'\n'}" "$1" "$result" "$SECONDS"
+  [ "$result" = ok ]
+}
+export -f check_language "${@/#/lint_}"
+printf '%s\n' "$@" | xargs --max-args 1 --max-procs 2 bash -c 'check_language "$@"' _
