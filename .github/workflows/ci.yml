@@ -1,10 +1,11 @@
-# Runs each step of .ci/run as a job of its own.
+# Runs the gate on both architectures, and the suites outside the gate in parallel. release.yml calls it for a tag.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -14,39 +15,27 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.head_ref && github.ref || github.sha }}
   cancel-in-progress: true
 
-defaults:
-  run:
-    shell: bash
-
 jobs:
-  list:
-    runs-on: ubuntu-24.04
-    outputs:
-      steps: ${{ steps.list.outputs.steps }}
-    steps:
-      - uses: actions/checkout@v5
-        with: {persist-credentials: false}
-      - id: list
-        run: |
-          steps=$(.ci/run --list | jq --raw-input --null-input --compact-output '[inputs]')
-          echo "steps=$steps" >>"$GITHUB_OUTPUT"
-
-  step:
-    name: ${{ matrix.step }}
-    needs: list
+  gate:
     strategy:
       fail-fast: false
       matrix:
-        step: ${{ fromJSON(needs.list.outputs.steps) }}
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    container:
-      image: rust:1.95-bookworm
-      # Tests wait for orphaned processes to disappear, which needs an init. Some drills mount a file system.
-      options: --init --privileged
-    steps:
-      - uses: actions/checkout@v5
-        with: {persist-credentials: false}
-      - run: .ci/run "$STEP"
-        env:
-          STEP: ${{ matrix.step }}
+        include:
+          - {architecture: amd64, runner: ubuntu-24.04}
+          - {architecture: arm64, runner: ubuntu-24.04-arm}
+    uses: ./.github/workflows/job.yml
+    with:
+      name: gate-${{ matrix.architecture }}
+      runner: ${{ matrix.runner }}
+      command: .ci/run
+
+  suite:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test, test-all, test-clients, test-drills, drills]
+    uses: ./.github/workflows/job.yml
+    with:
+      name: ${{ matrix.target }}
+      # Each job starts from empty caches, and most of them build with optimization.
+      command: ANKUSA_LIMIT_MINUTES=150 .ci/run ${{ matrix.target }}

@@ -1,5 +1,5 @@
 # For a tag vVERSION, publishes the tarballs and the Debian packages as a release, and the image as
-# ghcr.io/OWNER/REPOSITORY:VERSION, for amd64 and arm64.
+# ghcr.io/OWNER/REPOSITORY:VERSION, for amd64 and arm64. Nothing is pushed before the tag's commit has passed every job of ci.yml.
 name: Release
 
 on:
@@ -23,6 +23,10 @@ jobs:
         run: |
           grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
           grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" deploy/helm/ankusa/Chart.yaml
+
+  tests:
+    needs: versions
+    uses: ./.github/workflows/ci.yml
 
   # Both builds use a runner of their own architecture, because profile-guided optimization runs the binary under load.
   package:
@@ -49,7 +53,7 @@ jobs:
 
   # Pushes each image without a tag, so that the version cannot be pulled before every build has passed.
   image:
-    needs: versions
+    needs: tests
     strategy:
       matrix:
         include:
@@ -81,7 +85,7 @@ jobs:
         with: {name: "digest-${{ matrix.architecture }}", path: digests, if-no-files-found: error}
 
   publish:
-    needs: [package, image]
+    needs: [tests, package, image]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

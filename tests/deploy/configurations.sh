@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints and renders the Helm chart, passes every configuration under deploy/ through `check-config`, and checks the Compose file,
-# the image's build context and the release workflow.
+# the image's build context and the hosted workflows.
 #
 #   tests/deploy/configurations.sh BINARY
 #
@@ -51,13 +51,26 @@ provide() {
   local tools=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}/$1
   PATH=$PATH:$tools/bin
   ! command -v "$1" >/dev/null || return 0
-  command -v micromamba >/dev/null || { echo "deploy: SKIPPED the checks that need $1: install it or micromamba"; return 1; }
-  micromamba create --quiet --yes --prefix "$tools" --channel conda-forge "$2" || fail "cannot install $2"
+  command -v micromamba >/dev/null || { echo "SKIPPED $1: install $1 or micromamba"; return 1; }
+  micromamba create --quiet --yes --prefix "$tools" --override-channels --channel conda-forge "$2" || fail "cannot install $2"
 }
 
+if provide actionlint actionlint; then actionlint .github/workflows/*.yml; fi
+
 workflow=.github/workflows/release.yml
-grep -qF "FROM $(sed -n 's/^ *container: //p' "$workflow") AS" Dockerfile || fail "$workflow and the Dockerfile build in different images"
-if provide actionlint actionlint; then actionlint "$workflow"; fi
+build_image=$(sed -n 's/^ *container: //p' "$workflow")
+grep -qF "FROM $build_image AS" Dockerfile || fail "$workflow and the Dockerfile build in different images"
+grep -qFx "      image: $build_image" .github/workflows/job.yml || fail "the tests do not run in the image that builds a release"
+
+# Prints a job of the release workflow.
+job() { awk -v heading="  $1:" '/^  [a-z]/ { is_inside = $0 == heading } is_inside' "$workflow"; }
+[[ $(job tests) == *'uses: ./.github/workflows/ci.yml'* ]] || fail "a release does not run the tests"
+job_names=$(sed -n '/^jobs:/,$s/^  \([a-z-]*\):$/\1/p' "$workflow")
+for name in $job_names; do
+  [[ $(job "$name") != *': write'* ]] || grep -qE '^    needs: .*\btests\b' <<<"$(job "$name")" ||
+    fail "the job $name can publish before the tests have passed"
+done
+
 for build in 'amd64, runner: ubuntu-24.04}' 'arm64, runner: ubuntu-24.04-arm}'; do
   [ "$(grep -cF "{architecture: $build" "$workflow")" = 2 ] || fail "the package or the image is not built for {architecture: $build"
 done

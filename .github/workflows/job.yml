@@ -1,0 +1,92 @@
+# Runs one command of ci.yml or scheduled.yml as root on Debian 12, and keeps its logs if it fails.
+name: Job
+
+on:
+  workflow_call:
+    inputs:
+      name:
+        description: The name of the job, which must be unique in a run because it also names the logs
+        type: string
+        required: true
+      command:
+        type: string
+        required: true
+      runner:
+        type: string
+        default: ubuntu-24.04
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  run:
+    name: ${{ inputs.name }}
+    runs-on: ${{ inputs.runner }}
+    # A hosted job ends after 360 minutes. The lower limit of .ci/run leaves time to upload the logs.
+    timeout-minutes: 350
+    container:
+      image: rust:1.95-bookworm
+      # Tests wait for orphaned processes to disappear, which needs an init. Some drills mount a file system.
+      options: --init --privileged
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/local/.ghcup:/unused/haskell
+        - /usr/share/dotnet:/unused/dotnet
+        - /usr/share/swift:/unused/swift
+    env:
+      CARGO_TARGET_DIR: /ci-target
+      CARGO_INCREMENTAL: 0
+      RUST_BACKTRACE: 1
+    steps:
+      # A runner guarantees only 14 GB.
+      - name: Delete the runner's unused SDKs, to free disk space
+        run: |
+          find /unused -mindepth 2 -delete
+          df --human-readable /
+
+      # `semver` and `test-hosts` build the last release from the history.
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false, fetch-depth: 0}
+      - name: Let root use the checkout, which belongs to the runner's user
+        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+
+      # The scripts install RocksDB, Node.js, Helm, actionlint and Kubernetes from conda-forge.
+      - uses: mamba-org/setup-micromamba@v3
+        with: {init-shell: none, post-cleanup: none}
+      - name: Install Node.js, so that the setup does not install Debian's older one
+        run: |
+          tools=$(scripts/test-tools.sh nodejs)
+          echo "$tools/nodejs/bin" >>"$GITHUB_PATH"
+      - name: Install Google's Pub/Sub emulator, which Debian lacks
+        if: inputs.name == 'test-all'
+        run: |
+          key=/usr/share/keyrings/google-cloud.asc
+          curl --fail --silent --show-error --location --retry 5 --output "$key" https://packages.cloud.google.com/apt/doc/apt-key.gpg
+          echo "deb [signed-by=$key] https://packages.cloud.google.com/apt cloud-sdk main" >/etc/apt/sources.list.d/google-cloud.list
+          apt-get update
+          apt-get install --yes --no-install-recommends google-cloud-cli-pubsub-emulator
+
+      - name: ${{ inputs.command }}
+        env:
+          COMMAND: ${{ inputs.command }}
+        run: bash -euo pipefail -c "$COMMAND"
+
+      # An artifact cannot contain a socket, or a file with a colon in its name. A part of `test-hosts` that fails keeps its
+      # temporary directory, whose disk images are too large.
+      - name: Pack the logs and the evidence
+        if: failure()
+        run: |
+          df --human-readable /
+          tar --create --gzip --sparse --ignore-failed-read --exclude '*.qcow2' --exclude '*.img' --file /tmp/logs.tar.gz \
+            fuzz/artifacts /tmp/tmp.* --directory "$CARGO_TARGET_DIR" test-logs || [ $? = 1 ]
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-${{ inputs.name }}-${{ github.run_attempt }}
+          path: /tmp/logs.tar.gz
+          compression-level: 0
+          retention-days: 30
