@@ -58,6 +58,7 @@ mod pull;
 mod queue_operations;
 mod recommended;
 mod released_fleet;
+mod released_handlers;
 mod released_log;
 mod released_queues;
 mod released_store;

@@ -9,23 +9,39 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-use crate::common::node::run;
 use crate::common::worker::{Answer, Seen, Worker};
 use crate::common::{TestNode, until};
-use crate::released_log::ALARMS;
+use crate::released_log::{ankusa, assert_intact};
 use crate::released_queues::{CENTURY_DAYS, assert_contains, text, unpack};
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/fleet-97b1fa59.tar.gz");
-const RELEASED_NODE: &str = "fixture";
+pub const RELEASED_NODE: &str = "fixture";
 const LATEST_BACKUP: &str = "01MB7CSSC607X0QXVFRF0EJ000";
-const SECRET: &str = "fixture-provider-secret";
+pub const SECRET: &str = "fixture-provider-secret";
 const TOKEN: &str = "fixture-token-0123456789";
 
 /// The age up to which Stripe's libraries accept a signature.
 const STRIPE_TOLERANCE_S: u64 = 300;
 
-/// The release's configuration for the node `name`, with the token of the source `bearer` corrected.
-fn configuration(name: &str, node: &TestNode, worker: &Worker) -> Value {
+/// The release's configuration for the node `name`, without sources.
+pub fn fleet_member(name: &str, node: &TestNode) -> Value {
+    let retained = json!({"retention_days": CENTURY_DAYS});
+    json!({
+        "node": {"roles": ["edge", "dispatch", "storage"]},
+        "health": {"critical_from": 1},
+        "wal": {"type": "dual"},
+        "intake": {"type": "bucket", "node_id": name, "peers": true, "when_down": "accept"},
+        "storage": {
+            "type": "local", "local": {"root": node.path("bucket")}, "key_prefix": format!("{name}/"),
+            "catalogue_retention_days": CENTURY_DAYS,
+        },
+        "backup": {"enabled": true, "interval_ms": "1d", "signing_key": "fixture-backup-signing-key-0123456789"},
+        "audit": retained, "history": retained, "quarantine": retained,
+    })
+}
+
+/// The release's sources, with the token of `bearer` corrected.
+fn sources(worker: &Worker) -> Value {
     let mut sources = json!({
         "stripe": {"verify": {"type": "stripe", "secret": SECRET}},
         "flagged": {"verify": {"type": "stripe", "secret": SECRET}, "on_verify_failure": "accept_flag"},
@@ -41,21 +57,7 @@ fn configuration(name: &str, node: &TestNode, worker: &Worker) -> Value {
         source["sinks"] =
             json!([{"type": "http", "name": "worker", "url": url, "as_provider": true}]);
     }
-
-    let retained = json!({"retention_days": CENTURY_DAYS});
-    json!({
-        "node": {"roles": ["edge", "dispatch", "storage"]},
-        "health": {"critical_from": 1},
-        "wal": {"type": "dual"},
-        "intake": {"type": "bucket", "node_id": name, "peers": true, "when_down": "accept"},
-        "storage": {
-            "type": "local", "local": {"root": node.path("bucket")}, "key_prefix": format!("{name}/"),
-            "catalogue_retention_days": CENTURY_DAYS,
-        },
-        "backup": {"enabled": true, "interval_ms": "1d", "signing_key": "fixture-backup-signing-key-0123456789"},
-        "audit": retained, "history": retained, "quarantine": retained,
-        "sources": sources,
-    })
+    sources
 }
 
 /// The provider's signature of `prefix` and the body.
@@ -95,18 +97,10 @@ impl ReleasedFleet {
         let worker = Worker::start(Answer::status(204)).await;
         let mut node = TestNode::new(json!({}));
         let acknowledged = unpack(FIXTURE, members, &node);
-        node.configure(configuration(name, &node, &worker));
+        node.configure(fleet_member(name, &node));
+        node.configure(json!({"sources": sources(&worker)}));
         node.boot().await;
         Self { node, worker, acknowledged }
-    }
-
-    /// Runs a command that must succeed, and returns its output.
-    async fn ankusa(&self, words: &str) -> String {
-        let mut command = self.node.command();
-        command.args(words.split(' ')).env("ANKUSA_CONFIG", self.node.config_file());
-        let result = run(command).await;
-        assert_eq!(result.code, Some(0), "{words}: {result:?}");
-        result.out
     }
 
     async fn attention(&self) -> Vec<Value> {
@@ -139,17 +133,11 @@ impl ReleasedFleet {
         })
         .await;
 
-        self.ankusa("ctl retry").await;
-        self.ankusa("ctl quarantine release --source bearer").await;
+        ankusa(&self.node, "ctl retry").await;
+        ankusa(&self.node, "ctl quarantine release --source bearer").await;
         self.assert_deliveries().await;
 
-        for command in ["recount", "archive flush", "archive verify", "backup now", "backup verify"]
-        {
-            self.ankusa(&format!("ctl {command}")).await;
-        }
-        for item in self.attention().await {
-            assert!(ALARMS.split(' ').all(|kind| item["kind"] != kind), "{item}");
-        }
+        assert_intact(&self.node).await;
     }
 }
 
@@ -177,6 +165,6 @@ async fn a_peer_reads_the_status_of_the_released_node_and_rescues_its_hooks() {
     })
     .await;
 
-    released.ankusa(&format!("drain --node {RELEASED_NODE} --all")).await;
+    ankusa(&released.node, &format!("drain --node {RELEASED_NODE} --all")).await;
     released.assert_deliveries().await;
 }

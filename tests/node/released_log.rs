@@ -19,11 +19,30 @@ const LATEST_BACKUP: &str = "01MB4R59WB3BZTQXW8DPGN4000";
 
 /// The Unix time of a day before the first hook.
 const SINCE_S: u64 = 1_798_590_000;
-const DEDUPE_S: u64 = 366 * 86_400;
+pub const DEDUPE_S: u64 = 366 * 86_400;
 
 /// The kinds of item that report data which is missing or unreadable.
-pub const ALARMS: &str = "intake_gap restore_needs_resend restore_unsure store_replaced archive_missing backup_key_missing \
+const ALARMS: &str = "intake_gap restore_needs_resend restore_unsure store_replaced archive_missing backup_key_missing \
                       hooks_missing hooks_damaged health_unknown source_unreadable";
+
+/// Runs a command that must succeed, with the node's configuration.
+pub async fn ankusa(node: &TestNode, words: &str) -> Told {
+    let mut command = node.command();
+    command.args(words.split(' ')).env("ANKUSA_CONFIG", node.config_file());
+    let result = run(command).await;
+    assert_eq!(result.code, Some(0), "{words}: {result:?}");
+    result
+}
+
+/// Asserts that the node can archive its data and back it up, and reports none as missing.
+pub async fn assert_intact(node: &TestNode) {
+    for command in ["recount", "archive flush", "archive verify", "backup now", "backup verify"] {
+        ankusa(node, &format!("ctl {command}")).await;
+    }
+    for item in node.admin("/v1/attention").await.value()["items"].as_array().unwrap() {
+        assert!(ALARMS.split(' ').all(|kind| item["kind"] != kind), "{item}");
+    }
+}
 
 /// The release's configuration, with the filters and the provider's secret corrected.
 fn configuration(node: &TestNode, worker: &Worker) -> Value {
@@ -91,14 +110,6 @@ impl Released {
         self.expected["hooks"].as_array().unwrap().iter()
     }
 
-    async fn ankusa(&self, words: &str) -> Told {
-        let mut command = self.node.command();
-        command.args(words.split(' ')).env("ANKUSA_CONFIG", self.node.config_file());
-        let result = run(command).await;
-        assert_eq!(result.code, Some(0), "{words}: {result:?}");
-        result
-    }
-
     async fn list(&self, target: &str, member: &str) -> Vec<Value> {
         self.node.admin(target).await.value()[member].as_array().unwrap().clone()
     }
@@ -153,8 +164,8 @@ impl Released {
         })
         .await;
         assert!(self.worker.seen().iter().all(|it| it.target != "/signed"));
-        self.ankusa("ctl retry").await;
-        self.ankusa("ctl quarantine release --source signed").await;
+        ankusa(&self.node, "ctl retry").await;
+        ankusa(&self.node, "ctl quarantine release --source signed").await;
         for source in ["dead", "dismissed"] {
             self.post(&format!("/v1/dlq/replay?source_id={source}"), "").await;
         }
@@ -174,7 +185,7 @@ impl Released {
         }
         assert!(self.hooks().filter(|hook| hook["source"] == "lanes").eq(lane));
 
-        self.ankusa("ctl archive flush").await;
+        ankusa(&self.node, "ctl archive flush").await;
         for (source, sink) in [("shapes", "bugs"), ("strict", "strict")] {
             let job = json!({"kind": "archive", "source_id": source, "sinks": [sink], "from": SINCE_S * 1000, "to": "now"});
             self.post("/v1/replays", &job.to_string()).await;
@@ -214,19 +225,14 @@ impl Released {
         self.assert_reports().await;
         self.assert_deliveries().await;
         self.assert_new_hooks().await;
-        for command in ["recount", "archive verify", "backup now", "backup verify"] {
-            self.ankusa(&format!("ctl {command}")).await;
-        }
-        for item in self.list("/v1/attention", "items").await {
-            assert!(ALARMS.split(' ').all(|kind| item["kind"] != kind), "{item}");
-        }
+        assert_intact(&self.node).await;
     }
 }
 
 #[tokio::test]
 async fn the_store_opens_with_every_hook_and_loss() {
     let released = Released::unpack(&["data", "bucket"]).await;
-    let listed = released.ankusa("backup list --json").await.value();
+    let listed = ankusa(&released.node, "backup list --json").await.value();
     let kept = listed["backups"]
         .as_array()
         .unwrap()
@@ -244,6 +250,6 @@ async fn an_empty_volume_restores_the_latest_backup_and_replays_the_log() {
 #[tokio::test]
 async fn the_oldest_backup_and_the_log_from_its_floor_have_every_hook() {
     let released = Released::unpack(&["bucket"]).await;
-    released.ankusa(&format!("restore --backup {OLDEST_BACKUP}")).await;
+    ankusa(&released.node, &format!("restore --backup {OLDEST_BACKUP}")).await;
     released.assert_complete(Some(OLDEST_BACKUP)).await;
 }
