@@ -28,6 +28,8 @@ fuzz_target!(|bytes: &[u8]| {
         )
     };
     assert_eq!(told(&whole), told(&pieces));
+    assert!(whole.take_spelled_names().eq(pieces.take_spelled_names()));
+
     let (mut whole, mut pieces) = (Http2Framing::after(24), Http2Framing::after(24));
     whole.feed(bytes);
     bytes.chunks(size).for_each(|piece| pieces.feed(piece));

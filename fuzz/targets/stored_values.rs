@@ -10,6 +10,8 @@ use ankusa_actors::model::keys::{
     QuarantineKey, TenantKey, TenantNameKey,
 };
 use ankusa_actors::model::pause::{Pause, PauseKey};
+use ankusa_actors::model::quarantine::StoredSummary;
+use ankusa_actors::model::subpath::Subpath;
 use ankusa_actors::model::value_version::ValueVersion;
 use libfuzzer_sys::fuzz_target;
 
@@ -29,6 +31,7 @@ fuzz_target!(|bytes: &[u8]| {
     match kind % 5 {
         0 => {
             if let Ok(envelope) = Envelope::decode(bytes) {
+                let _ = Subpath::of_hook(&envelope);
                 for version in VERSIONS {
                     let written = envelope.encode(version);
                     assert_eq!(Envelope::decode(&written).as_ref(), Ok(&envelope));
@@ -50,6 +53,7 @@ fuzz_target!(|bytes: &[u8]| {
         }
         3 => {
             let _ = counters::read(bytes);
+            let _ = StoredSummary::decode_judged(bytes);
         }
         _ => {
             exact!(

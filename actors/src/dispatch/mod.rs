@@ -88,6 +88,9 @@ pub use rows::stored::RowCursor;
 #[doc(hidden)]
 pub use shares::RESERVED_PART;
 pub use state::{DispatchState, TENANTS_SHOWN};
+// Public only for a fuzz target.
+#[doc(hidden)]
+pub use state::{decode_failing_sinks, encode_failing_sinks};
 
 use self::operator::replay::ReplayScope;
 use crate::audit::AuditHandle;

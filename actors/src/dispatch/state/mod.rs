@@ -27,6 +27,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
 
+pub use self::recoveries::{decode_failing_sinks, encode_failing_sinks};
+
 use self::expiry::EarlyExpiry;
 use self::lifecycle::TurnTimer;
 use self::recoveries::Recoveries;

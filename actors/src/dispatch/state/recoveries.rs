@@ -76,7 +76,8 @@ impl DispatchState {
     /// Continues the failing periods of the previous process.
     pub(super) fn load_failing_periods(&mut self) -> Result<(), KvError> {
         let value = or_empty(self.writer.store().get(Cf::Default, META_FAILING_SINKS))?;
-        self.recoveries.stored = value.as_deref().and_then(decode).unwrap_or_default();
+        self.recoveries.stored =
+            value.as_deref().and_then(decode_failing_sinks).unwrap_or_default();
 
         for (&queue, &oldest) in &self.recoveries.stored {
             let period = FailingPeriod { counts_from: Instant::now(), oldest };
@@ -95,7 +96,7 @@ impl DispatchState {
         if unfinished.is_empty() {
             batch.delete(Cf::Default, META_FAILING_SINKS);
         } else {
-            batch.put(Cf::Default, META_FAILING_SINKS, &encode(&unfinished));
+            batch.put(Cf::Default, META_FAILING_SINKS, &encode_failing_sinks(&unfinished));
         }
         self.writer.apply(batch).await?;
         self.recoveries.stored = unfinished;
@@ -152,7 +153,9 @@ impl DispatchState {
     }
 }
 
-fn encode(periods: &BTreeMap<QueueId, Seq>) -> Vec<u8> {
+/// Returns the value of `m:failing_sinks`, which has the oldest failed hook of each sink's queue.
+#[doc(hidden)]
+pub fn encode_failing_sinks(periods: &BTreeMap<QueueId, Seq>) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     for (queue, oldest) in periods {
         bytes.extend(queue.second().to_be_bytes());
@@ -161,7 +164,9 @@ fn encode(periods: &BTreeMap<QueueId, Seq>) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<BTreeMap<QueueId, Seq>> {
+/// The inverse of [`encode_failing_sinks`]. Returns `None` for a corrupt row, or one of another version.
+#[doc(hidden)]
+pub fn decode_failing_sinks(bytes: &[u8]) -> Option<BTreeMap<QueueId, Seq>> {
     let mut periods = BTreeMap::new();
     let mut rest = bytes.strip_prefix(&[VERSION])?;
     while !rest.is_empty() {
@@ -183,15 +188,15 @@ mod tests {
     #[test]
     fn stored_periods_keep_their_bytes() {
         let periods = BTreeMap::from([(QueueId::of_second((1 << 52) + 7).unwrap(), Seq(258))]);
-        assert_eq!(encode(&periods), GOLDEN);
-        assert_eq!(decode(GOLDEN), Some(periods));
+        assert_eq!(encode_failing_sinks(&periods), GOLDEN);
+        assert_eq!(decode_failing_sinks(GOLDEN), Some(periods));
     }
 
     #[test]
     fn a_truncated_row_or_another_version_is_rejected() {
         for length in 2..GOLDEN.len() {
-            assert_eq!(decode(&GOLDEN[..length]), None);
+            assert_eq!(decode_failing_sinks(&GOLDEN[..length]), None);
         }
-        assert_eq!(decode(&[&[2], &GOLDEN[1..]].concat()), None);
+        assert_eq!(decode_failing_sinks(&[&[2], &GOLDEN[1..]].concat()), None);
     }
 }
