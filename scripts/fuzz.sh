@@ -1,7 +1,10 @@
 #!/usr/bin/env bash
 # Fuzzes the targets of fuzz/ one after the other, from their committed corpora, on the stable toolchain.
 #
-#   scripts/fuzz.sh SECONDS [TARGET...]
+#   scripts/fuzz.sh [--quick] SECONDS [TARGET...]
+#
+# --quick reuses the dependencies of `make run`, and instruments only the project's own crates. It builds in a fraction of the
+# time, but runs fewer inputs per second, and the coverage of a dependency's parser does not guide it.
 #
 # Failing inputs are saved in fuzz/artifacts. New inputs that add coverage go to a working corpus in the build directory,
 # never to the committed corpora. `scripts/fuzz.sh --keep TARGET` copies those that add coverage to the committed corpus.
@@ -17,37 +20,68 @@ timeout_s=10
 memory_mb=512
 max_input_bytes=4096
 
-keep=0 pack=0 seconds=0
+quick=0 keep=0 pack=0 seconds=0
+if [ "${1:-}" = --quick ]; then
+  quick=1
+  shift
+fi
 case ${1:-} in
   --keep) keep=1 ;;
   --pack) pack=1 ;;
-  '' | 0 | *[!0-9]*) sed -n '2,11s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+  '' | 0 | *[!0-9]*) sed -n '2,13s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
   *) seconds=$1 ;;
 esac
 shift
 targets=("$@")
 [ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(sed -n 's/^path = "targets\/\(.*\)\.rs"/\1/p' fuzz/Cargo.toml)
 
-# Instrument for coverage with the flags that the compiler's fuzzing mode uses. The build directory is separate, because
-# artifacts built with other flags cannot be reused.
-host=$(rustc -vV | sed -n 's/^host: //p')
-build="${CARGO_TARGET_DIR:-target}/fuzz"
-export CARGO_TARGET_DIR="$build" CARGO_INCREMENTAL=0
-export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
+# The flags with which the compiler's fuzzing mode instruments for coverage.
+coverage="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
 -Cllvm-args=-sanitizer-coverage-trace-compares"
+cargo_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+build=$cargo_dir/fuzz
+export CARGO_INCREMENTAL=0
+
+# The build directory is separate, because artifacts built with other flags cannot be reused.
+build_with_dependencies() {
+  host=$(rustc -vV | sed -n 's/^host: //p')
+  # An explicit --target keeps the flags off build scripts, which do not link the coverage runtime.
+  CARGO_TARGET_DIR=$build RUSTFLAGS=$coverage \
+    cargo build --quiet --locked --profile fuzz --package ankusa-fuzz --target "$host" "${targets[@]/#/--bin=}"
+  binaries=$build/$host/fuzz
+}
+
+# Cargo keeps the artifacts of each workspace wrapper apart, and shares those of the dependencies.
+build_own_crates() {
+  mkdir -p "$build"
+  cat >"$build/rustc" <<END
+#!/bin/sh
+case \${CARGO_PKG_NAME:-}:\${CARGO_CRATE_NAME:-} in
+  *:build_script_build) ;;
+  ankusa-core:*) exec "\$@" $coverage -Copt-level=1 -Clto=off -Cdebug-assertions=on ;;
+  ankusa-actors:* | ankusa-blob:* | ankusa-node:* | ankusa-fuzz:*) exec "\$@" $coverage ;;
+esac
+exec "\$@"
+END
+  chmod +x "$build/rustc"
+  # The packages and the test are those of build-demo.sh, so that the dependencies have the same features.
+  RUSTC_WORKSPACE_WRAPPER=$build/rustc \
+    cargo build --quiet --locked --workspace --exclude ankusa-drills --test cuts "${targets[@]/#/--bin=}"
+  binaries=$cargo_dir/debug
+}
+
 # The targets depend on ankusa-node, which links RocksDB. None of them calls it.
 if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
   rocksdb=$(scripts/build-rocksdb.sh dev)
   eval "$rocksdb"
 fi
-# An explicit --target keeps the flags off build scripts, which do not link the coverage runtime.
-cargo build --quiet --locked --profile fuzz --package ankusa-fuzz --target "$host" "${targets[@]/#/--bin=}"
+if [ "$quick" = 1 ]; then build_own_crates; else build_with_dependencies; fi
 
 failed=()
 for target in "${targets[@]}"; do
   found="$build/corpus/$target"
-  binary="$build/$host/fuzz/$target"
+  binary="$binaries/$target"
   if [ ! -d "$found" ]; then
     mkdir -p "$found"
     # A new target has no inputs in the archive.
