@@ -346,6 +346,36 @@ fn a_due_key_has_its_active_marker() {
     );
 }
 
+/// Builds the scene with these times in the key and in the row of the retry of hook 3.
+fn with_a_retry(key_ms: u64, row_ms: u64) -> Scene {
+    let (mut scene, slot, ord) = (Scene::in_order(), Scene::delivery_key(3), 1_u32.to_be_bytes());
+    let value = scene.rows.remove(&(Family::Index, Scene::due_key(3, "acme"))).unwrap();
+    scene.put(Family::Index, &key(b'D', &[&ord, &key_ms.to_be_bytes(), &slot]), &value);
+    scene.put(Family::Index, &key(b'A', &[&(key_ms / 1000).to_be_bytes(), &ord]), b"");
+    scene.put(Family::Deliveries, &slot, &row("pending", row_ms, stored_bytes(3, "acme")));
+    scene
+}
+
+#[test]
+fn a_retry_precedes_the_time_in_its_row_only_if_it_is_already_due() {
+    const CENTURY_MS: u64 = 100 * 365 * 86_400_000;
+    let (past, future) = (at(3), at(3) + CENTURY_MS);
+    for (key_ms, row_ms) in [(past, future), (future, future), (future, past)] {
+        assert_eq!(with_a_retry(key_ms, row_ms).verdict(), Vec::<String>::new());
+    }
+
+    let mut scene = with_a_retry(future, future + 1);
+    let early = format!(
+        "I7: the DueRetry key of delivery 3/0 says {future}, and the row says {}",
+        future + 1
+    );
+    assert_eq!(scene.verdict(), [early]);
+
+    // The same key was due for a node whose clock has been that far ahead.
+    scene.clock_lead_ms = CENTURY_MS;
+    assert_eq!(scene.verdict(), Vec::<String>::new());
+}
+
 #[test]
 fn an_erase_retires_an_ordinal_and_leaves_no_earlier_hook() {
     let (mut scene, received_at) = (Scene::in_order(), 0x0189_0a5d_ac96_u64);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ankusa_drills_check::store::{PlaceKind, Store};
 use ankusa_drills_check::{
     Dump, Evidence, FilteredRequest, Moment, SeqHistory, Violation, acked_ids, judge_filters,
-    judge_lanes, judge_with_archive, missing_summaries, stray_summaries_except,
+    judge_lanes, judge_with_clock_lead, missing_summaries, stray_summaries_except,
 };
 use serde_json::json;
 
@@ -39,6 +39,8 @@ pub struct MixedStage {
     pub claimed: usize,
     /// Whether an acked hook may lack its summary. A rejected request must never have one.
     pub may_lose_summaries: bool,
+    /// The furthest that the drill has ever set the node's clock ahead, in milliseconds.
+    pub(crate) clock_lead_ms: u64,
     plan: LoadPlan,
     /// Present if the plan has filters.
     filters: Option<Filters>,
@@ -90,6 +92,7 @@ impl MixedStage {
             report: Report::new(drill, plan.seed),
             claimed: 0,
             may_lose_summaries: false,
+            clock_lead_ms: 0,
             plan,
             filters,
             repeats: Repeats::default(),
@@ -207,7 +210,8 @@ impl MixedStage {
             history: &self.history,
             moment,
         };
-        let mut violations = judge_with_archive(&evidence, Some(&self.archive.bucket));
+        let mut violations =
+            judge_with_clock_lead(&evidence, Some(&self.archive.bucket), self.clock_lead_ms);
         violations.extend(answered_wrong);
         violations.extend(self.judge_summaries(&evidence, &filtered));
         if let Some(filters) = &self.filters {

@@ -12,6 +12,7 @@ mod structure;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use filters::{FilteredRequest, judge_filters, sink_filters};
 pub use history::{
@@ -142,6 +143,17 @@ pub fn judge(evidence: &Evidence<'_>) -> Vec<Violation> {
 /// Like [`judge`], and also checks the bucket of a node that has archived since its first hook.
 #[must_use]
 pub fn judge_with_archive(evidence: &Evidence<'_>, bucket: Option<&Bucket>) -> Vec<Violation> {
+    judge_with_clock_lead(evidence, bucket, 0)
+}
+
+/// Like [`judge_with_archive`], for a node whose clock has been up to `lead_ms` ahead of this machine's. The lead still counts
+/// after a correction, because the node's due times follow its clock only forward.
+#[must_use]
+pub fn judge_with_clock_lead(
+    evidence: &Evidence<'_>,
+    bucket: Option<&Bucket>,
+    lead_ms: u64,
+) -> Vec<Violation> {
     let store = Store::decode(evidence.dump);
     let mut findings = Findings::default();
     promises::judge(evidence, &store, bucket, &mut findings);
@@ -149,7 +161,7 @@ pub fn judge_with_archive(evidence: &Evidence<'_>, bucket: Option<&Bucket>) -> V
         archive::judge(evidence, &store, bucket, &mut findings);
     }
     counters::judge(&store, &mut findings);
-    structure::judge(evidence.moment, &store, &mut findings);
+    structure::judge(evidence.moment, now_ms().saturating_add(lead_ms), &store, &mut findings);
     findings.0.sort();
     findings.0
 }
@@ -159,8 +171,14 @@ pub fn judge_with_archive(evidence: &Evidence<'_>, bucket: Option<&Bucket>) -> V
 pub fn judge_rows(dump: &Dump, moment: Moment) -> Vec<Violation> {
     let (store, mut findings) = (Store::decode(dump), Findings::default());
     counters::judge(&store, &mut findings);
-    structure::judge(moment, &store, &mut findings);
+    structure::judge(moment, now_ms(), &store, &mut findings);
     findings.0
+}
+
+/// Returns the time of the check, which follows that of every dump and crash image.
+fn now_ms() -> u64 {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Whether the violations are exactly the dump's stalled lanes. Dispatch removes the marker of an idle lane and then

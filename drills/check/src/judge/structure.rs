@@ -6,7 +6,12 @@ use super::{Findings, Moment};
 use crate::rows::{Delivery, Slot, State};
 use crate::store::{Place, PlaceKind, Store};
 
-pub(super) fn judge(moment: Moment, store: &Store, findings: &mut Findings) {
+/// The time by which the node's due times can be ahead of its wall clock, in milliseconds. It reads the monotonic clock and then
+/// the wall clock, and permanently gains any time for which it is preempted in between.
+const CLOCK_TOLERANCE_MS: u64 = 2_000;
+
+/// `now_ms` is the latest time that the node's clock can have shown.
+pub(super) fn judge(moment: Moment, now_ms: u64, store: &Store, findings: &mut Findings) {
     for words in &store.undecodable {
         findings.misfit(words.clone());
     }
@@ -18,7 +23,7 @@ pub(super) fn judge(moment: Moment, store: &Store, findings: &mut Findings) {
     }
     for (slot, places) in &store.places {
         for place in places {
-            key_has_its_row(store, *slot, place, findings);
+            key_has_its_row(store, *slot, place, now_ms, findings);
         }
     }
     held_hooks_are_two_rows(store, findings);
@@ -92,7 +97,7 @@ fn row_is_in_its_place(store: &Store, slot: Slot, delivery: &Delivery, findings:
     }
 }
 
-fn key_has_its_row(store: &Store, slot: Slot, place: &Place, findings: &mut Findings) {
+fn key_has_its_row(store: &Store, slot: Slot, place: &Place, now_ms: u64, findings: &mut Findings) {
     let Slot { seq, sink } = slot;
     let kind = place.kind;
     let Some(delivery) = store.deliveries.get(&slot) else {
@@ -103,8 +108,11 @@ fn key_has_its_row(store: &Store, slot: Slot, place: &Place, findings: &mut Find
         let agrees = match kind {
             // A claim recovered after a crash gets a new due time in the index; its row keeps the earlier one.
             PlaceKind::DueFirst => at >= delivery.at,
-            // A retry can also be due before the time in its row: on request, or to return to the queue of a sink that is down.
-            PlaceKind::DueRetry => true,
+            // A retry can also precede the time in its row: on request, after the clock was set back, or to return to the queue of
+            // a sink that is down. Each of these makes it due immediately. `ctl retry` could not find an early key in the future.
+            PlaceKind::DueRetry => {
+                at >= delivery.at || at <= now_ms.saturating_add(CLOCK_TOLERANCE_MS)
+            }
             PlaceKind::Claimed
             | PlaceKind::Member
             | PlaceKind::DeadByTime

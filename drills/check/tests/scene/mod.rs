@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ankusa_drills_check::{
     Bucket, Delivery, Digest, Dump, Evidence, Family, Invariant, Moment, Outcome, Request, Row,
-    SeqHistory, Violation, judge_with_archive,
+    SeqHistory, Violation, judge_with_clock_lead,
 };
 
 /// Returns the due time of a seq's row, in Unix milliseconds.
@@ -106,6 +106,7 @@ pub(crate) struct Scene {
     pub(crate) history: SeqHistory,
     pub(crate) moment: Moment,
     pub(crate) bucket: Option<Bucket>,
+    pub(crate) clock_lead_ms: u64,
 }
 
 impl Scene {
@@ -120,6 +121,7 @@ impl Scene {
             history: SeqHistory::default(),
             moment: Moment::Crash,
             bucket: None,
+            clock_lead_ms: 0,
         };
         for (seq, tenant) in [
             (1, "acme"),
@@ -348,7 +350,7 @@ impl Scene {
             history: &self.history,
             moment: self.moment,
         };
-        judge_with_archive(&evidence, self.bucket.as_ref())
+        judge_with_clock_lead(&evidence, self.bucket.as_ref(), self.clock_lead_ms)
     }
 
     /// Returns the violations of one invariant.

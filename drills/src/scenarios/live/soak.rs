@@ -188,7 +188,7 @@ impl Soak {
             if load.is_none() {
                 if number > 1 {
                     self.shift_ms += DRAIN_SHIFT_MS;
-                    self.disk.set(Word::WallShiftMs, self.shift_ms.cast_unsigned())?;
+                    self.set_clock(self.shift_ms)?;
                 }
                 load = Some(self.stage.load(CLIENTS).paced(PACE));
                 node = self.wait_for_acks(node, &place).await?;
@@ -216,6 +216,12 @@ impl Soak {
             tokio::time::sleep_until(slot_start.into()).await;
         }
         self.restore(node).await
+    }
+
+    /// Sets the offset of the node's wall clock.
+    fn set_clock(&mut self, shift_ms: i64) -> Result<(), CannotInject> {
+        self.stage.clock_lead_ms = self.stage.clock_lead_ms.max(shift_ms.try_into().unwrap_or(0));
+        self.disk.set(Word::WallShiftMs, shift_ms.cast_unsigned())
     }
 
     async fn start(&mut self, place: &str) -> Result<Node, CannotInject> {

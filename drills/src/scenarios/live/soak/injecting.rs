@@ -52,9 +52,9 @@ impl Soak {
                 node.signal(Signal::CONT)?;
             }
             Fault::Clock(jump_ms) => {
-                self.disk.set(Word::WallShiftMs, (self.shift_ms + jump_ms).cast_unsigned())?;
+                self.set_clock(self.shift_ms + jump_ms)?;
                 hold.await;
-                self.disk.set(Word::WallShiftMs, self.shift_ms.cast_unsigned())?;
+                self.set_clock(self.shift_ms)?;
             }
             Fault::StalledLog => {
                 self.log.stall().await.or_cannot("stall the log's reader")?;
