@@ -466,6 +466,16 @@ impl Ledger {
         self.flips.iter().any(|it| it.hooks.is_none() && self.descends(store, it.store, it.at))
     }
 
+    /// Whether a backup descends from a volume in which a byte had been flipped.
+    pub(crate) fn backup_may_have_flip(&self, id: &str) -> bool {
+        // A checkpoint links to the store's files, so a flip can reach it until the upload has ended.
+        let may_have = |backup: &Backup, flip: &Flip| {
+            flip.at < backup.written && self.descends(backup.store, flip.store, flip.at)
+        };
+        let mut copies = self.backups.iter().filter(|backup| backup.id == id);
+        copies.any(|backup| self.flips.iter().any(|flip| may_have(backup, flip)))
+    }
+
     pub(crate) fn set_link(&mut self, host: Host, link: Link, is_up: bool) {
         for cut in self.cuts.iter_mut().filter(|cut| (cut.0, cut.1) == (host, link)) {
             cut.3 = cut.3.min(self.now);
@@ -486,4 +496,43 @@ impl Ledger {
 
 fn directory_and_name(key: &str) -> Option<(&str, &str)> {
     key.rsplit_once("backup/")?.1.split_once('/')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flip_excuses_only_the_backups_that_descend_from_its_volume() {
+        let ledger = SharedLedger::new(|| 0);
+        let back_up = |host, id: &str| {
+            ledger.enter().wrote(host, Link::Primary, &format!("backup/{id}/{MANIFEST}"));
+        };
+        let replace = |host, id| {
+            ledger.enter().changed(host, VolumeChange::Delete);
+            ledger.enter().launched(host, Program::Node);
+            ledger.enter().restored(host, id);
+        };
+        ledger.enter().launched(0, Program::Node);
+        ledger.enter().launched(1, Program::Node);
+        back_up(0, "before");
+        ledger.enter().wrote(0, Link::Primary, "backup/during/000001.sst");
+        let at = ledger.enter().now();
+        ledger.enter().flips.push(Flip { store: 0, at, hooks: None });
+
+        back_up(0, "during");
+        back_up(0, "after");
+        back_up(1, "unrelated");
+        replace(1, "before");
+        back_up(1, "child of before");
+        replace(1, "after");
+        back_up(1, "child of after");
+
+        for id in ["during", "after", "child of after"] {
+            assert!(ledger.enter().backup_may_have_flip(id), "{id}");
+        }
+        for id in ["before", "unrelated", "child of before", "unknown"] {
+            assert!(!ledger.enter().backup_may_have_flip(id), "{id}");
+        }
+    }
 }

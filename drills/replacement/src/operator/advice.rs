@@ -379,7 +379,8 @@ impl<C: Cluster> Operator<'_, C> {
             return Ok(());
         }
         // A backup also contains the damage that its volume had.
-        let has_flip = !self.ledger.enter().flips.is_empty() && error.contains("ankusa salvage");
+        let has_flip = error.contains("ankusa salvage")
+            && backup.as_ref().is_some_and(|id| self.ledger.enter().backup_may_have_flip(id));
         if backup.is_some() && (has_flip || self.is_of_damaged_backup(&error)) {
             self.verdict.count("damaged_diverged_backups", 1);
             return Ok(());
