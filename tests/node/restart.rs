@@ -213,21 +213,39 @@ async fn starting_node(worker: &Worker) -> TestNode {
     node
 }
 
+/// Sends a hook over HTTP/2 and disconnects. Returns whether the listener of the boot has accepted that connection.
+async fn abandon_hook(node: &TestNode, body: &str) -> bool {
+    let settings = frame(SETTINGS, 0, 0, b"");
+    let head = frame(HEADERS, END_HEADERS, 1, &hook_block(&[]));
+    let body = frame(DATA, END_STREAM, 1, body.as_bytes());
+    node.client().await.send(&[PREFACE, &settings, &head, &body].concat()).await.unwrap();
+
+    // Connections are accepted in order, and only that listener reports `startup`.
+    node.get("/ready").await.value().get("startup").is_some()
+}
+
 #[tokio::test]
 async fn a_starting_node_keeps_the_hook_of_an_http2_sender_that_disconnects() {
     let worker = Worker::start(Answer::status(200)).await;
     let node = starting_node(&worker).await;
-
-    let settings = frame(SETTINGS, 0, 0, b"");
-    let head = frame(HEADERS, END_HEADERS, 1, &hook_block(&[]));
-    let body = frame(DATA, END_STREAM, 1, b"abandoned");
-    node.client().await.send(&[PREFACE, &settings, &head, &body].concat()).await.unwrap();
-    assert_eq!(node.get("/health").await.status, 200);
+    let mut held = vec!["abandoned 0".to_owned()];
+    assert!(abandon_hook(&node, &held[0]).await);
     std::fs::rename(node.path("unmounted"), node.path("bucket")).unwrap();
 
-    until("the hook is delivered, unless the boot has outlasted its wait", async || {
-        let is_delivered = worker.seen().iter().any(|seen| seen.body == "abandoned");
-        (is_delivered || node.log().contains("with 503 during the start")).then_some(())
+    // A slow boot outlasts the wait of the first hooks. The last one arrives at its end, however long it takes.
+    until("the boot ends", async || {
+        sleep(Duration::from_millis(100)).await;
+        let body = format!("abandoned {}", held.len());
+        if !abandon_hook(&node, &body).await {
+            return Some(());
+        }
+        held.push(body);
+        None
+    })
+    .await;
+
+    until("a hook from the boot is delivered", async || {
+        worker.seen().iter().any(|seen| held.iter().any(|body| seen.body == *body)).then_some(())
     })
     .await;
 }
