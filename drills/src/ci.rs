@@ -1,4 +1,4 @@
-//! Runs the short form of every CI drill with one seed, within [`LIMIT`], and produces one report.
+//! Runs the short form of the CI drills with one seed, within [`LIMIT`], and produces one report.
 
 use std::io::{self, Write};
 use std::panic::resume_unwind;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::harness::drill::{Ci, Drill, DrillOptions, Report, Verdict};
-use crate::table::DRILLS;
+use crate::harness::drill::{CannotInject, Ci, Drill, DrillOptions, Report, Verdict};
+use crate::table::{self, DRILLS};
 
 /// The time limit of a run. A drill that would start later is skipped, which fails the run.
 pub const LIMIT: Duration = Duration::from_secs(1_500);
@@ -82,12 +82,34 @@ impl Overall {
     }
 }
 
-/// Runs the drills and logs progress to standard error. The report lists them in the order of the table.
+/// Runs every drill that has a short form, and logs progress to standard error. The report lists them in the order of the table.
 #[must_use]
 pub fn run(seed: u64) -> CiReport {
+    run_groups(seed, groups(|_| true))
+}
+
+/// Like [`run`], with only the named drills.
+///
+/// # Errors
+/// A name is unknown, or its drill has no short form. No drill runs then.
+pub fn run_named(seed: u64, names: &[String]) -> Result<CiReport, CannotInject> {
+    for name in names {
+        if table::find(name)?.ci.is_none() {
+            return Err(CannotInject(format!(
+                "the drill {name} has no short form: use `run {name}`"
+            )));
+        }
+    }
+    Ok(run_groups(seed, groups(|drill| names.iter().any(|name| name == drill.name))))
+}
+
+/// Drills that run concurrently, each with its row in the table.
+type DrillGroup = Vec<(usize, &'static Drill, Ci)>;
+
+fn run_groups(seed: u64, groups: Vec<DrillGroup>) -> CiReport {
     let started = Instant::now();
     let mut lines = Vec::new();
-    for group in groups() {
+    for group in groups {
         thread::scope(|scope| {
             let start =
                 |(row, drill, ci)| (row, scope.spawn(move || run_one(drill, ci, seed, started)));
@@ -103,11 +125,11 @@ pub fn run(seed: u64) -> CiReport {
     CiReport { seed, verdict, elapsed_s, drills: lines }
 }
 
-/// Returns the groups of concurrent drills, each drill with its row in the table: the pairs, then every other drill alone.
-fn groups() -> Vec<Vec<(usize, &'static Drill, Ci)>> {
+/// Groups the selected drills: the pairs, then every other drill alone.
+fn groups(is_selected: impl Fn(&Drill) -> bool) -> Vec<DrillGroup> {
     let mut groups = vec![Vec::new(); PAIRS.len()];
     for (row, drill) in DRILLS.iter().enumerate() {
-        let Some(ci) = drill.ci else { continue };
+        let Some(ci) = drill.ci.filter(|_| is_selected(drill)) else { continue };
         match PAIRS.iter().position(|pair| pair.contains(&drill.name)) {
             Some(pair) => groups[pair].push((row, drill, ci)),
             None => groups.push(vec![(row, drill, ci)]),
@@ -126,7 +148,7 @@ fn run_one(drill: &Drill, ci: Ci, seed: u64, started: Instant) -> Line {
         tell(&format!("{} (budget {} s)", drill.name, ci.budget_s));
         let began = Instant::now();
         let options = DrillOptions { seed, keeps_evidence: true, ..ci.form.options() };
-        match (drill.run)(&options) {
+        match drill.execute(&options) {
             Err(error) => skipped(error.to_string(), false),
             Ok(report) => {
                 let elapsed_s = began.elapsed().as_secs_f64();
@@ -158,10 +180,11 @@ impl std::fmt::Display for Line {
                 write!(out, "{}{over}", timed.report)
             }
             Self::Skipped { drill, reason, expected: true } => {
-                write!(out, "{drill}: skipped, as expected: {reason}")
+                // Scripts match this line, to distinguish a skip from a failure.
+                write!(out, "SKIPPED drill-{drill}: {}", reason.replace('\n', " "))
             }
             Self::Skipped { drill, reason, expected: false } => {
-                write!(out, "{drill}: NOT RUN: {reason}")
+                write!(out, "{drill}: NOT COMPLETED: {reason}")
             }
         }
     }
@@ -173,7 +196,7 @@ mod tests {
 
     #[test]
     fn every_drill_of_ci_runs_once_and_every_pair_is_complete() {
-        let groups = groups();
+        let groups = groups(|_| true);
         assert!(groups[..PAIRS.len()].iter().all(|pair| pair.len() == 2));
         let in_ci = DRILLS.iter().filter(|drill| drill.ci.is_some()).count();
         assert_eq!(groups.concat().len(), in_ci);

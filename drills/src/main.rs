@@ -10,11 +10,11 @@ use ankusa_drills::bench::cost::{self, CostOptions};
 use ankusa_drills::bench::peers::{self, Format, PeersOptions};
 use ankusa_drills::bench::{BENCHES, BenchOptions, bill, floor, queue, week};
 use ankusa_drills::canary;
-use ankusa_drills::ci::{self, Overall};
+use ankusa_drills::ci::{self, Line, Overall};
 use ankusa_drills::disks::forgetful;
 use ankusa_drills::harness::drill::{CannotInject, Drill, DrillOptions, Form, Verdict};
 use ankusa_drills::harness::{control, node};
-use ankusa_drills::table::DRILLS;
+use ankusa_drills::table::{self, DRILLS};
 use clap::{Parser, Subcommand};
 use time::UtcDateTime;
 
@@ -38,12 +38,15 @@ struct Arguments {
 enum Command {
     /// List the drills and benchmarks.
     List,
-    /// Run the short form of every drill, within 25 minutes in total, and print one line of JSON. Exits 2 if a drill that
-    /// this machine supports did not run.
+    /// Run the short form of the drills, within 25 minutes in total, and print one line of JSON. Exits 2 if a drill that
+    /// this machine supports did not complete.
     Ci {
         /// Random seed. Default: today's UTC date, such as 20260131.
         #[arg(long)]
         seed: Option<u64>,
+        /// Drills to run. Default: every drill that has a short form.
+        #[arg(value_name = "DRILL")]
+        drills: Vec<String>,
     },
     /// List the canaries, one per line: the name, the drill that must detect it or `simulation`, and the drill's
     /// arguments.
@@ -140,7 +143,7 @@ fn main() -> ExitCode {
     }
     match Arguments::parse().command {
         Command::List => list(),
-        Command::Ci { seed } => run_ci(seed.unwrap_or_else(seed_of_the_day)),
+        Command::Ci { seed, drills } => run_ci(seed.unwrap_or_else(seed_of_the_day), &drills),
         Command::Canaries => canaries(),
         Command::Run { name, seed, cycles, seconds, stride, rows, json, expect_violation } => {
             let keeps_evidence = !expect_violation;
@@ -243,12 +246,16 @@ fn canary_refusal() -> Option<CannotInject> {
     })
 }
 
-fn run_ci(seed: u64) -> ExitCode {
+fn run_ci(seed: u64, names: &[String]) -> ExitCode {
     tell_seed(seed);
     if let Some(refusal) = canary_refusal() {
         return complain(&refusal);
     }
-    let report = ci::run(seed);
+    let result = if names.is_empty() { Ok(ci::run(seed)) } else { ci::run_named(seed, names) };
+    let report = match result {
+        Ok(report) => report,
+        Err(error) => return complain(&error),
+    };
     say(&serde_json::to_string(&report).unwrap_or_default());
     // Repeated last, so that the end of a truncated log names the cause.
     for line in
@@ -283,19 +290,22 @@ fn tell_seed(seed: u64) {
 
 fn run(name: &str, options: &DrillOptions, json: bool, expect_violation: bool) -> ExitCode {
     tell_seed(options.seed);
-    let Some(drill) = DRILLS.iter().find(|drill| drill.name == name) else {
-        return complain(&CannotInject(format!("there is no drill {name}: `list` names them")));
+    let drill = match table::find(name) {
+        Ok(drill) => drill,
+        Err(error) => return complain(&error),
     };
     let carried = canary::carried();
     if !carried.is_empty() {
         let _ = writeln!(io::stderr().lock(), "this build carries {}", carried.join(", "));
     }
     if let Some(reason) = drill.needs.missing() {
-        return complain(&CannotInject(reason));
+        let skipped = Line::Skipped { drill: drill.name, reason, expected: true };
+        let _ = writeln!(io::stderr().lock(), "{skipped}");
+        return ExitCode::from(CANNOT_INJECT);
     }
     for nth in 0..if expect_violation { CANARY_RUNS_MOST } else { 1 } {
         let options = DrillOptions { seed: options.seed.wrapping_add(nth), ..options.clone() };
-        let report = match (drill.run)(&options) {
+        let report = match drill.execute(&options) {
             Ok(report) => report,
             Err(error) => return complain(&error),
         };

@@ -1,6 +1,6 @@
 //! The table of drills. Listing, running, CI and the canary checks all read it.
 
-use crate::harness::drill::{Ci, Drill, Form, Needs};
+use crate::harness::drill::{CannotInject, Ci, Drill, Form, Needs};
 use crate::scenarios::at_rest::{flip_objects, flip_store};
 use crate::scenarios::brokers::{broker_faults, fleet, lose_host, takeover};
 use crate::scenarios::live::{
@@ -353,7 +353,7 @@ pub const DRILLS: &[Drill] = &[
         name: "cut_ext4",
         what: "live power cuts under load on real ext4, with journal replay: no acked hook is lost, and recovery needs no operator",
         cycles_are: "cuts",
-        // Also needs mkfs.xfs, which few machines have, so it runs on demand only.
+        // Few machines have mkfs.xfs, so it runs on demand only.
         needs: Needs::RootAndLoop,
         ci: None,
         canaries: &[],
@@ -362,6 +362,15 @@ pub const DRILLS: &[Drill] = &[
     },
     soak::DRILL,
 ];
+
+/// Returns the drill with this name.
+///
+/// # Errors
+/// There is no such drill.
+pub fn find(name: &str) -> Result<&'static Drill, CannotInject> {
+    let drill = DRILLS.iter().find(|drill| drill.name == name);
+    drill.ok_or_else(|| CannotInject(format!("there is no drill {name}: `list` names them")))
+}
 
 #[cfg(test)]
 mod tests {

@@ -37,13 +37,23 @@ pub struct Drill {
     pub run: fn(&DrillOptions) -> Result<Report, CannotInject>,
 }
 
+impl Drill {
+    /// Runs the drill, and adds the evidence to a failure. A node that dies unexpectedly is a violation.
+    ///
+    /// # Errors
+    /// The drill could not inject its fault, or panicked.
+    pub fn execute(&self, options: &DrillOptions) -> Result<Report, CannotInject> {
+        super::evidence::collect(self, options)
+    }
+}
+
 /// A requirement beyond an unprivileged user's rights. On a machine that lacks it, the drill is reported as skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
     Nothing,
     /// `/dev/fuse`, readable and writable.
     Fuse,
-    /// Root, and loop devices.
+    /// Root, loop devices and `mkfs.xfs`.
     RootAndLoop,
     /// A mount namespace: root, or user namespaces.
     UserNamespace,
@@ -60,7 +70,7 @@ impl Needs {
         match self {
             Self::Nothing => "nothing",
             Self::Fuse => "/dev/fuse",
-            Self::RootAndLoop => "root and loop devices",
+            Self::RootAndLoop => "root, loop devices and mkfs.xfs",
             Self::UserNamespace => "root or user namespaces",
             Self::S3Server => "SeaweedFS",
             Self::Brokers => "the broker servers",
@@ -84,7 +94,11 @@ impl Needs {
                 if !root {
                     return Some("needs root".to_owned());
                 }
-                (!Path::new("/dev/loop-control").exists()).then(|| "needs loop devices".to_owned())
+                if !Path::new("/dev/loop-control").exists() {
+                    return Some("needs loop devices".to_owned());
+                }
+                let tried = Command::new("mkfs.xfs").arg("-V").output();
+                tried.err().map(|error| format!("needs mkfs.xfs: {error}"))
             }
             Self::UserNamespace => {
                 let tried = Command::new("unshare")
@@ -179,7 +193,7 @@ pub struct DrillOptions {
     pub stride: Option<u64>,
     /// The backlog size in rows. Unset: the drill's default.
     pub rows: Option<u64>,
-    /// Keep the files of a drill that found a violation, for inspection.
+    /// Keep the files of a drill that fails, for inspection.
     pub keeps_evidence: bool,
 }
 

@@ -87,7 +87,12 @@ impl Load {
 
     /// Waits for the last request to finish.
     pub async fn finish(mut self) {
-        while self.clients.join_next().await.is_some() {}
+        // A client that has panicked must fail the drill.
+        while let Some(ended) = self.clients.join_next().await {
+            if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                std::panic::resume_unwind(panic);
+            }
+        }
     }
 }
 

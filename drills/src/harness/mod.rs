@@ -8,6 +8,7 @@ pub mod claims;
 pub(crate) mod consumers;
 pub mod control;
 pub mod drill;
+pub(crate) mod evidence;
 mod filters;
 pub(crate) mod github;
 pub mod http;

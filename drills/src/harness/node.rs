@@ -7,11 +7,13 @@ mod initializing;
 mod launching;
 
 use std::ffi::OsString;
-use std::io::BufReader;
+use std::io::{self, BufReader};
 use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::Child;
+use std::process::{Child, ExitStatus};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ankusa_drills_check::Dump;
@@ -24,6 +26,7 @@ use tokio::time::sleep;
 use self::configuration::configuration;
 pub use self::configuration::limits;
 use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::evidence::{self, EvidenceCollector};
 use crate::harness::http::{Answer, Connection, NoAnswer};
 use crate::harness::ports;
 
@@ -51,8 +54,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(5);
 /// The longest wait for a node to write its buffered log lines.
 const LOGGED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The number of log lines included in an error.
-const LOG_LINES: usize = 12;
+/// The number of logged errors that a failed query quotes.
 const ERROR_LINES: usize = 3;
 
 /// A node's launch settings. Restarting from the same setup reuses the store and the ports.
@@ -178,9 +180,7 @@ impl NodeSetup {
 
     /// Returns the last lines of the node's log.
     pub(crate) fn log_tail(&self) -> String {
-        let text = self.log();
-        let lines: Vec<&str> = text.lines().collect();
-        lines.get(lines.len().saturating_sub(LOG_LINES)..).unwrap_or_default().join("\n")
+        evidence::log_tail(&self.log)
     }
 }
 
@@ -222,11 +222,14 @@ impl NotReady {
     }
 }
 
-/// A running node. It is killed when dropped.
+/// A running node. It is killed when dropped, and reported as dead if it has exited unexpectedly.
 pub struct Node {
     setup: NodeSetup,
     child: Child,
     ready_after: Duration,
+    /// Whether the drill has caused the exit, or has received its status.
+    is_exit_expected: AtomicBool,
+    collector: Option<EvidenceCollector>,
 }
 
 impl Node {
@@ -258,7 +261,7 @@ impl Node {
     pub async fn wait_until_ready(&mut self) -> Result<(), NotReady> {
         let started = Instant::now();
         while started.elapsed() < READY_WITHIN {
-            if let Ok(Some(status)) = self.child.try_wait() {
+            if let Ok(Some(status)) = self.take_status() {
                 return Err(NotReady::Ended {
                     status: status.to_string(),
                     log: self.setup.log_tail(),
@@ -278,15 +281,42 @@ impl Node {
     /// # Errors
     /// The process cannot be killed, or had already exited.
     pub fn kill(mut self) -> Result<(), CannotInject> {
-        if let Ok(Some(status)) = self.child.try_wait() {
+        if let Some(status) = self.kill_process().or_cannot("kill the node")? {
             return Err(CannotInject(format!(
                 "kill the node: it had ended by itself ({status}); it said last:\n{}",
                 self.setup.log_tail()
             )));
         }
-        self.child.kill().or_cannot("kill the node")?;
-        self.child.wait().or_cannot("wait for the killed node")?;
+        self.expect_exit();
         Ok(())
+    }
+
+    /// Returns the exit status if the process has ended for another reason than this kill.
+    fn kill_process(&mut self) -> io::Result<Option<ExitStatus>> {
+        if let Some(status) = self.child.try_wait()? {
+            return Ok(Some(status));
+        }
+        self.child.kill()?;
+
+        // A dying process closes its sockets before it has a status.
+        let status = self.child.wait()?;
+        Ok((status.signal() != Some(libc::SIGKILL)).then_some(status))
+    }
+
+    /// Returns the exit status, if there is one, to a caller that checks it.
+    fn take_status(&mut self) -> io::Result<Option<ExitStatus>> {
+        Ok(self.child.try_wait()?.inspect(|_| self.expect_exit()))
+    }
+
+    fn expect_exit(&self) {
+        self.is_exit_expected.store(true, Ordering::Relaxed);
+    }
+
+    /// Adds an unexpected exit to the drill's evidence.
+    pub(crate) fn report_death(&self, status: ExitStatus) {
+        if let Some(collector) = &self.collector {
+            collector.node_died(status, &self.setup.log);
+        }
     }
 
     /// Stops the node gracefully and waits for it to exit. Returns the exit status as text: `exit status: 0` if clean.
@@ -294,11 +324,25 @@ impl Node {
     /// # Errors
     /// The stop request fails, or the node does not exit in time.
     pub async fn stop(mut self) -> Result<String, CannotInject> {
+        Ok(self.stop_process().await?.to_string())
+    }
+
+    /// Like [`Self::stop`], but an unclean exit is a death, and an error.
+    pub(crate) async fn stop_cleanly(mut self) -> Result<(), CannotInject> {
+        let status = self.stop_process().await?;
+        if status.success() {
+            return Ok(());
+        }
+        self.report_death(status);
+        Err(CannotInject(format!("stop the node: it ended with {status}")))
+    }
+
+    async fn stop_process(&mut self) -> Result<ExitStatus, CannotInject> {
         self.control(Method::POST, "/v1/stop").await.or_cannot("ask the node to stop")?;
         let asked = Instant::now();
         while asked.elapsed() < STOPPED_WITHIN {
-            if let Some(status) = self.child.try_wait().or_cannot("wait for the node to stop")? {
-                return Ok(status.to_string());
+            if let Some(status) = self.take_status().or_cannot("wait for the node to stop")? {
+                return Ok(status);
             }
             sleep(LOOK_AGAIN).await;
         }
@@ -372,7 +416,7 @@ impl Node {
         Ok(false)
     }
 
-    /// Sends a GET that must get a response. The error quotes the log, which is deleted when a drill cannot continue.
+    /// Sends a GET that must get a response. The error quotes the last errors of the log.
     async fn query(&self, path: &str) -> Result<Answer, String> {
         let answer = self.control(Method::GET, path).await;
         answer.map_err(|error| format!("{error}; the node logged:\n{}", self.setup.last_errors()))
@@ -386,9 +430,11 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Ignore errors: the process has either exited already or cannot be killed.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        if let Ok(Some(status)) = self.kill_process()
+            && !*self.is_exit_expected.get_mut()
+        {
+            self.report_death(status);
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 use crate::harness::drill::{CannotInject, DrillOptions, OrCannot, Report, Verdict};
+use crate::harness::evidence::EvidenceCollector;
 
 /// The environment variable that overrides the parent of scratch directories.
 const VARIABLE: &str = "ANKUSA_DRILLS_SCRATCH";
@@ -13,9 +14,13 @@ const VARIABLE: &str = "ANKUSA_DRILLS_SCRATCH";
 const MEMORY: &str = "/dev/shm";
 
 /// A directory that is removed recursively when dropped. Its path contains no symbolic links, as the recorder requires.
+///
+/// In a drill, the removal waits for the creation of the next directory or for a pass, so that a failure keeps its files.
 pub struct Scratch {
-    directory: TempDir,
+    /// `None` once it is kept.
+    directory: Option<TempDir>,
     path: PathBuf,
+    collector: Option<EvidenceCollector>,
 }
 
 impl Scratch {
@@ -41,12 +46,17 @@ impl Scratch {
     }
 
     fn below(base: PathBuf) -> Result<Self, CannotInject> {
-        let directory = tempfile::Builder::new()
-            .prefix("drill-")
-            .tempdir_in(&base)
+        let collector = EvidenceCollector::current();
+        if let Some(collector) = &collector {
+            collector.remove_released();
+        }
+
+        let directory = base
+            .canonicalize()
+            .and_then(|base| tempfile::Builder::new().prefix("drill-").tempdir_in(base))
             .or_cannot(format_args!("make a directory in {}", base.display()))?;
-        let path = directory.path().canonicalize().or_cannot("resolve the scratch directory")?;
-        Ok(Self { directory, path })
+        let path = directory.path().to_owned();
+        Ok(Self { directory: Some(directory), path, collector })
     }
 
     #[must_use]
@@ -74,9 +84,30 @@ impl Scratch {
 
     /// Removes the directory, unless the drill found a violation and evidence was requested. In that case, adds its path
     /// to the report.
-    pub fn keep_evidence(self, options: &DrillOptions, report: &mut Report) {
-        if options.keeps_evidence && report.verdict == Verdict::Violated {
-            report.count("evidence", self.directory.keep().display().to_string());
+    pub fn keep_evidence(mut self, options: &DrillOptions, report: &mut Report) {
+        if !options.keeps_evidence || report.verdict == Verdict::Pass {
+            return;
+        }
+        report.count("evidence", self.path.display().to_string());
+        self.retain();
+        // Without a collector, the directory is still here.
+        drop(self.directory.take().map(TempDir::keep));
+    }
+
+    /// Makes the directory part of the drill's evidence, also if the drill continues in other directories.
+    pub(crate) fn retain(&mut self) {
+        if let Some(collector) = &self.collector
+            && let Some(directory) = self.directory.take()
+        {
+            collector.retain(directory);
+        }
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Some((collector, directory)) = self.collector.take().zip(self.directory.take()) {
+            collector.release(directory);
         }
     }
 }

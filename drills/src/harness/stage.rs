@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use ankusa_drills_check::store::{PlaceKind, Store};
 use ankusa_drills_check::{
-    Dump, Evidence, Moment, Outcome, SeqHistory, acked_ids, judge_with_archive, missing_summaries,
-    stray_summaries,
+    Dump, Evidence, Moment, Outcome, SeqHistory, acked_ids, judge_with_clock_lead,
+    missing_summaries, stray_summaries,
 };
 use ankusa_drills_replay::Rng;
 use tokio::runtime::Runtime;
@@ -18,6 +18,7 @@ use tokio::time::sleep;
 
 use crate::harness::archive::BucketReader;
 use crate::harness::drill::{Broken, CannotInject, DrillOptions, OrCannot, Report};
+use crate::harness::evidence::EvidenceCollector;
 use crate::harness::journal::Journal;
 use crate::harness::load::{Load, LoadPlan};
 use crate::harness::node::{Node, NodeSetup, NotReady};
@@ -50,7 +51,12 @@ pub fn on_a_runtime<T>(
 /// # Errors
 /// Its threads cannot be started.
 pub fn runtime() -> Result<Runtime, CannotInject> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().or_cannot("start a runtime")
+    let collector = EvidenceCollector::current();
+    tokio::runtime::Builder::new_multi_thread()
+        .on_thread_start(move || EvidenceCollector::set_current(collector.clone()))
+        .enable_all()
+        .build()
+        .or_cannot("start a runtime")
 }
 
 /// Starts a node. Failure to start on its own store is a violation: `None` is returned and the drill must end.
@@ -101,6 +107,8 @@ pub struct Stage {
     pub archive: Option<BucketReader>,
     /// Whether an acked hook may lack its summary. A rejected request must never have one.
     pub may_lose_summaries: bool,
+    /// The furthest that the drill has ever set the node's clock ahead, in milliseconds.
+    pub(crate) clock_lead_ms: u64,
     plan: LoadPlan,
     next: Arc<AtomicU64>,
     reader: Reader,
@@ -143,6 +151,7 @@ impl Stage {
             claimed: 0,
             archive: None,
             may_lose_summaries: false,
+            clock_lead_ms: 0,
             plan: LoadPlan::new(options.seed),
             next: Arc::default(),
             reader,
@@ -326,7 +335,9 @@ impl Stage {
             moment,
         };
         let bucket = self.archive.as_ref().map(|archive| &archive.bucket);
-        if let Some(broken) = Broken::by(judge_with_archive(&evidence, bucket)) {
+        if let Some(broken) =
+            Broken::by(judge_with_clock_lead(&evidence, bucket, self.clock_lead_ms))
+        {
             self.report.violated(place, &broken);
         }
         let required = acked_ids(&requests).filter(|_| !self.may_lose_summaries).collect();

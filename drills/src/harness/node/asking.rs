@@ -49,6 +49,9 @@ impl Node {
     /// # Errors
     /// The process no longer exists.
     pub fn signal(&self, signal: Signal) -> Result<(), CannotInject> {
+        if [Signal::KILL, Signal::TERM].contains(&signal) {
+            self.expect_exit();
+        }
         kill_process(self.pid()?, signal).or_cannot("send the node a signal")
     }
 
@@ -59,14 +62,14 @@ impl Node {
         Pid::from_raw(raw).ok_or_else(|| CannotInject("name the node's process".to_owned()))
     }
 
-    /// Waits for the process to exit. Returns `None` on timeout.
+    /// Waits for the process to exit. Returns `None` on timeout. The caller must check the status.
     ///
     /// # Errors
     /// Waiting for the process fails.
     pub async fn ended(&mut self, within: Duration) -> Result<Option<ExitStatus>, CannotInject> {
         let began = Instant::now();
         loop {
-            let status = self.child.try_wait().or_cannot("wait for the node")?;
+            let status = self.take_status().or_cannot("wait for the node")?;
             if status.is_some() || began.elapsed() >= within {
                 return Ok(status);
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::configuration::is_configuration;
 use super::{COMMAND, Node, NodeSetup, NotReady};
+use crate::harness::evidence::EvidenceCollector;
 
 /// The environment variable that names an `ankusa` binary to run instead of the built-in node.
 const VARIABLE: &str = "ANKUSA_DRILLS_NODE";
@@ -40,6 +41,17 @@ impl NodeSetup {
             self.command(verb)?.stderr(log.try_clone()?).stdout(log).spawn()
         };
         let child = spawn().map_err(|error| NotReady::CannotStart(error.to_string()))?;
-        Ok(Node { setup: self.clone(), child, ready_after: Duration::ZERO })
+
+        let collector = EvidenceCollector::current();
+        if let Some(collector) = &collector {
+            collector.node_started(&self.log);
+        }
+        Ok(Node {
+            setup: self.clone(),
+            child,
+            ready_after: Duration::ZERO,
+            is_exit_expected: false.into(),
+            collector,
+        })
     }
 }

@@ -117,6 +117,7 @@ fn run_sequence(
     let verdict = verdict.or_cannot(format_args!("run the sequence of seed {}", sequence.seed))?;
     if !verdict.findings.is_empty() {
         eprintln!("{sequence}\n{}", verdict.findings[0]);
+        cluster.scratch.retain();
     }
     cluster.clean_up()?;
     Ok(verdict)

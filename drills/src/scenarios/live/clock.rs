@@ -85,6 +85,7 @@ async fn jump(
 ) -> Result<Option<Duration>, CannotInject> {
     let load = stage.load(CLIENTS);
     sleep(LOADED).await;
+    stage.clock_lead_ms = stage.clock_lead_ms.max(to_ms.try_into().unwrap_or(0));
     let jumped = Instant::now();
     faults.set(Word::WallShiftMs, to_ms.cast_unsigned())?;
     stage.takes_hooks_again(place, jumped).await;

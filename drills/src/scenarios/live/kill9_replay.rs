@@ -203,7 +203,7 @@ impl Drill {
         self.check_summaries(&dump, &round);
         self.check_arrivals(&round);
         self.check_dedupe_keys(secret, &round).await;
-        node.stop().await.map(drop)
+        node.stop_cleanly().await
     }
 
     /// Produces the dead letters, the archived hooks and the quarantined hooks. Every tenth number is a forgery.
@@ -232,7 +232,7 @@ impl Drill {
         if !node.drain(FINISHED_WITHIN).await? {
             return Err(CannotInject("cannot fill the sources: the queue does not drain".into()));
         }
-        node.stop().await?;
+        node.stop_cleanly().await?;
         while self.arrivals.try_recv().is_ok() {}
         Ok(())
     }

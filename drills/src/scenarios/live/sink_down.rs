@@ -121,6 +121,7 @@ impl Outages {
     /// Lets days pass while the node is stopped. The store's last write moves too, or retention would wait for an hour.
     fn step_clock(&mut self) -> Result<(), CannotInject> {
         self.shift_ms += STEP_MS;
+        self.stage.clock_lead_ms = self.shift_ms;
         let written_at = SystemTime::now() + Duration::from_millis(self.shift_ms);
         fs::File::open(self.stage.setup.store().join("IDENTITY"))
             .and_then(|file| file.set_modified(written_at))

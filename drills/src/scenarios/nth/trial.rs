@@ -93,7 +93,7 @@ impl Trial<'_> {
     /// Runs the trial and adds any violations to the report.
     pub(super) async fn run(self, report: &mut Report) -> Result<Ended, CannotInject> {
         let began = Instant::now();
-        let room = self.scratch.room()?;
+        let mut room = self.scratch.room()?;
         let mut stage = Stage::new(self, &room).await?;
         let place = self.fault.place();
         let mut ended = Ended::default();
@@ -106,6 +106,9 @@ impl Trial<'_> {
             ended.images = stage.judge_images(&place, &room, &mut found)?;
         }
         ended.violated = found.verdict == Verdict::Violated;
+        if ended.violated {
+            room.retain();
+        }
         report.take(found);
         (ended.took, ended.place) = (began.elapsed(), place);
         Ok(ended)

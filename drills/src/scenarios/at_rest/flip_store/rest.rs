@@ -76,7 +76,7 @@ pub(super) async fn make(
     };
     let node = start(&setup).await?;
     load(&node, IN_TABLES).await?;
-    node.stop().await?;
+    node.stop_cleanly().await?;
     let base = read_files(&setup.store())?;
 
     let node = start(&setup).await?;
@@ -91,7 +91,7 @@ pub(super) async fn make(
     let node = start(&setup).await?;
     next.store(IN_TABLES + IN_THE_LOG, std::sync::atomic::Ordering::SeqCst);
     load(&node, IN_TABLES + 2 * IN_THE_LOG).await?;
-    node.stop().await?;
+    node.stop_cleanly().await?;
     let files = read_files(&setup.store())?;
     // The stop adds an audit row, so the rows are read after it.
     let node = start(&setup).await?;

@@ -51,7 +51,7 @@ pub(super) struct Processes<'a> {
     ledger: SharedLedger,
     _consumers: JoinSet<()>,
     _receiver: Worker,
-    _scratch: Scratch,
+    pub(super) scratch: Scratch,
 }
 
 fn text(error: impl Display) -> String {
@@ -113,7 +113,7 @@ impl<'a> Processes<'a> {
         for (host, machine) in hosts.iter().enumerate() {
             consumers.spawn_on(machine.consume(host, ledger.clone()), runtime.handle());
         }
-        let (_consumers, _receiver, _scratch) = (consumers, receiver, scratch);
+        let (_consumers, _receiver) = (consumers, receiver);
         Ok(Self {
             hosts,
             runtime,
@@ -124,7 +124,7 @@ impl<'a> Processes<'a> {
             ledger,
             _consumers,
             _receiver,
-            _scratch,
+            scratch,
         })
     }
 

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 use super::BUCKETS;
 use crate::disks::faults::Faults;
 use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::evidence::is_crash;
 use crate::harness::node::{Node, NodeSetup};
 use crate::harness::scratch::Scratch;
 use crate::harness::seaweedfs::{ACCESS_KEY_ID, REGION, SECRET_ACCESS_KEY};
@@ -251,6 +253,10 @@ impl Machine {
             self.output.push(line.to_owned());
         }
         if let Some(exit) = exit {
+            // The operator would take a crash for a clean exit, or restart the node without a finding.
+            if is_crash(exit) && !matches!(exit.signal(), Some(libc::SIGKILL | libc::SIGTERM)) {
+                process.report_death(exit);
+            }
             if self.is_salvaging && exit.success() {
                 // If this fails, the next start finds the damaged store.
                 let store = self.setup.store();
