@@ -12,6 +12,14 @@ fn main() {
         && let Ok(library) = Path::new(&directory).join("librocksdb.so").canonicalize()
         && let Some(directory) = library.parent()
     {
+        // Plain cargo gets this library from .cargo/config.toml, also for a binary that is meant for another host.
+        if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+            println!(
+                "cargo::warning=this binary runs only while {} exists; `make install` builds one to deploy",
+                library.display()
+            );
+        }
+
         // `-Wl,` would split a path at its commas.
         println!("cargo::rustc-link-arg=-Xlinker");
         println!("cargo::rustc-link-arg=-rpath={}", directory.display());

@@ -5,7 +5,8 @@
 #
 #   (no mode)                 the library of releases: the sources that `librocksdb-sys` vendors, optimized and static
 #   dev                       the library that is ready soonest, for the demo and the tests: one that is cached, or else
-#                             conda-forge's build of the same version, or else the same sources at -O1
+#                             conda-forge's build of the same version, or else the same sources at -O1. Also writes
+#                             .cargo/config.toml, so that plain cargo and editors link this library
 #   instrumented, optimized   the two libraries of scripts/build-pgo.sh
 #
 # Plain cargo works without this script, but compiles 343 C++ files one by one. Here a few "unity" files include them, so
@@ -18,19 +19,24 @@ say() { printf 'rocksdb: %s\n' "$*" >&2; }
 
 mode=${1:-}
 
+cargo_config=.cargo/config.toml
+cargo_config_heading='# Written by scripts/build-rocksdb.sh. Delete this line to keep your own changes.'
+is_our_cargo_config() { grep --quiet --no-messages --line-regexp --fixed-strings "$cargo_config_heading" "$cargo_config"; }
+
 # Ends the script without a library. Cargo can build only the plain one.
 leave_to_cargo() {
   [ "${mode:-dev}" = dev ] || { say "$1"; exit 1; }
   say "$1; cargo will build RocksDB by itself"
+  if is_our_cargo_config; then rm "$cargo_config"; fi
   echo 'unset ROCKSDB_LIB_DIR ROCKSDB_STATIC'
   exit 0
 }
 
-chunks=24
+chunks=6
 # The peak of one unity file with g++ 12, and a margin. A machine short of memory compiles fewer at a time.
-chunk_memory_kb=1500000
+chunk_memory_mib=2500
 cxx=${CXX:-g++}
-flags=(-std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
+flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
   -DNDEBUG=1 -DLZ4=1 -DZSTD=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX
   -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT
   -DROCKSDB_RANGESYNC_PRESENT)
@@ -61,14 +67,6 @@ compile() {
     -I"$lz4_dir/liblz4/lib" -I"$lz4_dir/liblz4" -I"$zstd_dir/zstd/lib" -c "$1" -o "${1%.cc}.o"
 }
 
-# How many compilers at once: one a core, as far as the free memory goes, and never none.
-parallel_compilers() {
-  local by_memory
-  by_memory=$(($(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo) / chunk_memory_kb))
-  [ "$by_memory" -ge 1 ] || by_memory=1
-  printf '%s\n' "$by_memory" "$(nproc)" | sort -n | head -n 1
-}
-
 # Compiles in $work, and moves each finished object to $out, so that an interrupted build resumes.
 build() {
   local n=0 file
@@ -85,7 +83,7 @@ build() {
   # Bash cannot export arrays; the flags hold no spaces.
   export cxx sys_dir lz4_dir zstd_dir out joined_flags="${flags[*]}" files=${#sources[@]}
   # shellcheck disable=SC2016 # the inner shell is to expand it
-  printf '%s\0' "${sources[@]}" | xargs -0 -n 1 -P "$(parallel_compilers)" bash -c '
+  printf '%s\0' "${sources[@]}" | xargs -0 -n 1 -P "$(scripts/build-jobs.sh "$chunk_memory_mib")" bash -c '
     read -r -a flags <<<"$joined_flags"
     [ ! -f "$out/$(basename "$1" .cc).o" ] || exit 0
     compile "$1" && mv "${1%.cc}.o" "$out/" || exit 255   # 255 tells xargs to start no more
@@ -132,16 +130,33 @@ select_directories() {
   out=$cache/rocksdb-$key${profiled:+/$profiled}
 }
 
+# Lets plain cargo and editors link the library in the directory $1. The printed environment takes precedence. A configuration
+# that a person wrote stays, and a read-only checkout gets none.
+configure_cargo() {
+  local escaped=${1//\\/\\\\}
+  [ -w . ] || return 0
+  [ ! -e "$cargo_config" ] || is_our_cargo_config || return 0
+
+  mkdir -p .cargo
+  {
+    printf '%s\n[env]\nROCKSDB_LIB_DIR = "%s"\n' "$cargo_config_heading" "${escaped//\"/\\\"}"
+    [ ! -f "$1/librocksdb.a" ] || echo 'ROCKSDB_STATIC = "1"'
+  } >"$cargo_config.$$"
+  mv "$cargo_config.$$" "$cargo_config"
+}
+
 # Prints the environment and ends the script, if a library for this mode is cached. The order keeps the choice of `dev`
 # stable when the release library is built later: another library makes cargo compile the node again.
 finish_if_cached() {
   local directory
   if [ "$mode" = dev ] && [ -f "$prebuilt/complete" ]; then
+    configure_cargo "$prebuilt/link"
     printf 'export ROCKSDB_LIB_DIR=%q; unset ROCKSDB_STATIC\n' "$prebuilt/link"
     exit
   fi
   for directory in "$out" "$release"; do
     [ -f "$directory/librocksdb.a" ] || continue
+    if [ "$mode" = dev ]; then configure_cargo "$directory"; fi
     printf 'export ROCKSDB_LIB_DIR=%q ROCKSDB_STATIC=1\n' "$directory"
     exit
   done
@@ -151,12 +166,14 @@ cache=$(realpath -m "${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}")
 # The crate's version ends with that of RocksDB: librocksdb-sys-0.19.0+11.8.1.
 version=${sys_dir##*+}
 prebuilt=$cache/rocksdb-$version-conda
+# The packages are built once per release, so their library gets the slower -O3. Smaller files keep its memory down.
+case $mode in instrumented | optimized) chunks=24 chunk_memory_mib=1500 flags=("${flags[@]/#-O2/-O3}") ;; esac
 select_directories
 release=$out
 case $mode in
   '') ;;
   dev)
-    chunks=6 chunk_memory_kb=2500000 flags=("${flags[@]/#-O3/-O1}")
+    flags=("${flags[@]/#-O2/-O1}")
     select_directories
     ;;
   instrumented) flags+=(-fprofile-generate -fprofile-update=atomic) ;;
