@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::fs::File;
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -45,6 +46,12 @@ impl Drill {
     pub fn execute(&self, options: &DrillOptions) -> Result<Report, CannotInject> {
         super::evidence::collect(self, options)
     }
+}
+
+/// Reports that this machine cannot run a part of a drill, in the line that `scripts/check-skips.sh` reads.
+pub(crate) fn report_skip(id: &str, reason: impl Display) {
+    // Ignore a closed standard error.
+    let _ = writeln!(io::stderr().lock(), "SKIPPED {id}: {reason}");
 }
 
 /// A requirement beyond an unprivileged user's rights. On a machine that lacks it, the drill is reported as skipped.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
 
 use super::{CLIENTS, HELD};
-use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot, report_skip};
 use crate::harness::load::Load;
 use crate::harness::node::Node;
 use crate::harness::stage::Stage;
@@ -41,6 +41,7 @@ pub(super) async fn no_memory(stage: &mut Stage) -> Result<(), CannotInject> {
     let group = match Group::new(&name) {
         Ok(group) => group,
         Err(why) => {
+            report_skip("memory-cgroup", format_args!("the OOM kill of the drill starve: {why}"));
             stage.report.count("without_memory", format!("not tried: {why}"));
             return Ok(());
         }

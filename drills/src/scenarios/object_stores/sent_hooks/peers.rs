@@ -17,7 +17,9 @@ use self::failures::{CASES, Failure};
 use self::site::{Site, until};
 use super::provider::Sent;
 use super::{MARGIN, Outcome, REPEATS};
-use crate::harness::drill::{CannotInject, Ci, Drill, DrillOptions, Form, Needs, Report};
+use crate::harness::drill::{
+    CannotInject, Ci, Drill, DrillOptions, Form, Needs, Report, report_skip,
+};
 use crate::harness::scratch::Scratch;
 use crate::harness::seaweedfs::SeaweedFs;
 use crate::harness::stage::on_a_runtime;
@@ -62,7 +64,10 @@ async fn run_cases(
     let mut cases = Vec::new();
     for (_, (name, failure)) in (0..options.cycles.unwrap_or(u64::MAX)).zip(CASES) {
         match failure.needs_tiny_disks().then(|| Needs::UserNamespace.missing()).flatten() {
-            Some(reason) => report.count(name, format!("skipped: {reason}")),
+            Some(reason) => {
+                report_skip("user-namespaces", format_args!("{name} of {}: {reason}", DRILL.name));
+                report.count(name, format!("skipped: {reason}"));
+            }
             None => cases.push((name, failure)),
         }
     }
