@@ -165,6 +165,18 @@ impl<C: Cluster> Operator<'_, C> {
             && BAD_BACKUP.iter().any(|reason| error.contains(reason))
     }
 
+    /// Whether injected damage explains the error of a command that has read the backup `id`.
+    fn damage_explains(&self, id: &str, error: &str) -> bool {
+        let ledger = self.ledger.enter();
+        let is_unreadable = BAD_BACKUP.iter().any(|reason| error.contains(reason));
+
+        // A backup also contains the damage that its volume had.
+        if ledger.backup_may_have_flip(id) {
+            return is_unreadable || error.contains("ankusa salvage");
+        }
+        is_unreadable && !ledger.backup_damage.is_empty()
+    }
+
     /// Deletes a damaged manifest, if the error of a boot advises that.
     fn delete_manifest(&mut self, error: &str) -> Result<bool, String> {
         if !error.contains("or delete it if its backup") || !self.is_of_damaged_backup(error) {
@@ -378,10 +390,7 @@ impl<C: Cluster> Operator<'_, C> {
             self.verdict.count("unpublished_backups", 1);
             return Ok(());
         }
-        // A backup also contains the damage that its volume had.
-        let has_flip = error.contains("ankusa salvage")
-            && backup.as_ref().is_some_and(|id| self.ledger.enter().backup_may_have_flip(id));
-        if backup.is_some() && (has_flip || self.is_of_damaged_backup(&error)) {
+        if backup.as_ref().is_some_and(|id| self.damage_explains(id, &error)) {
             self.verdict.count("damaged_diverged_backups", 1);
             return Ok(());
         }
