@@ -10,6 +10,8 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 
 # The seed of the drills: `make drills SEED=7`.
 SEED ?= $(shell date -u +%Y%m%d)
+# How long `make explore` searches.
+MINUTES ?= 60
 # Splits the canaries into this many parts and runs the one that SEED selects. By default all canaries run.
 PARTS ?= 1
 # `make install` writes to $(PREFIX)/bin.
@@ -30,21 +32,25 @@ build_debug = cargo build --lib --bins --test tidy
 
 canary_dir = $(target)/with-canaries
 
-# The 1000 simulation seeds that SEED selects.
-long_seeds = $$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 1000))
+# The drills of .ci/run. Between them, they must detect most canaries, and none has a verdict that depends on latency.
+gate_drills = cut_every_op kill9_every_op kill9 fsync_eio_nth read_eio_nth flip_store flip_objects archive_crash \
+	backup_restore backup_hostile restore_crash upgrade
+
+# Without SEED=, each search starts from the clock, so that two on one day differ.
+explore_seed = $(if $(filter file,$(origin SEED)),$$(date +%s),$(SEED))
 
 # The packaged binary is stripped, so debug information would only cost time.
 build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked -p ankusa-node --features brokers
 build_quick = cargo build --profile quick --locked -p ankusa-node --features brokers
 
-.PHONY: help run install package test test-all test-quick test-clients test-drills test-hosts docs servers check lockfile fmt tidy lint features shellcheck python-lint drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
+.PHONY: help run install package test test-more test-contracts test-all test-quick test-clients test-drills test-hosts docs servers check lockfile fmt tidy lint lint-default features lint-scripts drills-gate drills explore deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
-# These share the build of `make test-all`.
-docs drills drills-long three-brokers canaries smoke: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/rustc-for-tests.sh
+# These share a build that is partly optimized, which pays only for long runs. The steps of .ci/run share an unoptimized one.
+test-all test-clients test-drills drills explore three-brokers canaries smoke: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/rustc-for-tests.sh
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1 /p' Makefile | \
-		while read -r name what; do printf '  make %-13s %s\n' "$$name" "$$what"; done
+		while read -r name what; do printf '  make %-14s %s\n' "$$name" "$$what"; done
 
 run: ## run a demo node and worker on local disk, and print three curl commands to try
 	@scripts/setup.sh --demo
@@ -66,11 +72,17 @@ else
 	@scripts/package.sh "$(target)/pgo/ankusa-release/ankusa" "$(target)/package"
 endif
 
-test: ## run the unit tests, a few simulation seeds and whole nodes, on the build of `make run`
-	@scripts/test.sh node
+test: ## run the unit tests, the tests of RocksDB and some whole nodes, on the build of `make run`
+	@scripts/test.sh first
 
-test-all: ## run the node's tests that `make test` leaves out: every seed, brokers, object stores, deployment files
-	@scripts/test.sh rest
+test-more: ## run the other whole nodes, the actors, the pinned simulations and the drills' checkers, on that build
+	@scripts/test.sh more
+
+test-contracts: ## test with S3, each broker, real handlers and Chromium; test the configuration and the released Rust API
+	@scripts/test.sh contracts
+
+test-all: lint-default ## run the node's tests that `make test` leaves out: simulations, brokers, object stores, deployment files
+	@scripts/test.sh all
 
 test-quick: test
 
@@ -85,7 +97,7 @@ test-hosts: ## run the manual's commands under systemd, Docker and Kubernetes (O
 	@$(with_rocksdb) $(build_quick)
 	tests/hosts/run.sh "$(target)/quick/ankusa" $(ONLY)
 
-# The selection and the features are those of `make test-all`, so that both share one build.
+# The selection and the features are those of `make test-contracts`, so that both share one build.
 docs: ## regenerate the reference pages of commands, keys, metrics, routes and alerts
 	@scripts/setup.sh --brokers
 	@$(with_dev_rocksdb) ANKUSA_UPDATE_GOLDEN=1 \
@@ -95,7 +107,7 @@ servers: ## install the servers that drills and benchmarks start
 	@scripts/setup.sh --servers
 	@scripts/test-tools.sh python kafka >/dev/null
 
-check: lockfile fmt tidy features shellcheck python-lint lint ## check formatting, repository rules, features, scripts and clippy; warnings are errors
+check: lockfile fmt tidy features lint-scripts lint ## check formatting, repository rules, features, other languages and clippy; warnings are errors
 
 # First, because other cargo commands update the file.
 lockfile:
@@ -116,41 +128,31 @@ tidy:
 features:
 	@scripts/check-features.sh
 
-shellcheck:
-	@scripts/setup.sh --check
-	shellcheck .ci/run scripts/*.sh tests/*/*.sh tests/hosts/parts/*.sh deploy/debian/{postinst,prerm,postrm}
-
-typed_python = scripts tests/hosts tests/clients/differential
-
-python-lint:
-	@scripts/setup.sh --check
-	tools=$$(scripts/test-tools.sh python)/python && "$$tools/bin/ruff" check --quiet --no-cache $(typed_python) && \
-		"$$tools/bin/ruff" format --quiet --no-cache --diff --line-length 120 $(typed_python) && \
-		"$$tools/bin/mypy" --strict --no-error-summary --cache-dir "$$tools/mypy/scripts" $(typed_python)
+lint-scripts:
+	@scripts/lint.sh
 
 lint:
 	@scripts/setup.sh --check
 	@$(with_dev_rocksdb) cargo clippy --workspace --all-targets -- -D warnings
-	@# The default features: no broker, and nothing that only the tests enable.
+
+# The default features: no broker, and nothing that only the tests enable. This checks many dependencies again.
+lint-default:
+	@scripts/setup.sh --check
 	@$(with_dev_rocksdb) cargo clippy -p ankusa-node -- -D warnings
 
-deep: interleavings drills-long three-brokers smoke fuzz-smoke semver canaries test-hosts ## run everything too slow for CI: interleavings, long drills, a Kafka cluster, dedupe bench, fuzzing, semver, canaries, hosts (hours)
+deep: interleavings three-brokers smoke fuzz-smoke semver canaries test-hosts ## run the weekly checks: interleavings, a Kafka cluster, dedupe bench, fuzzing, semver, canaries, hosts (hours)
 
 interleavings: ## run the shared-memory code under thousands of thread schedules
 	@scripts/setup.sh --brokers
 	@$(with_rocksdb) cargo test --features ankusa-actors/shuttle --test interleavings interleavings
 
-# Exit code 2 means that this machine cannot inject the fault; the drill prints the reason.
-drills-long: servers ## run every crash drill at its default length, and 1000 more simulation seeds (SEED=)
-	@$(with_rocksdb) ANKUSA_SEEDS=$(long_seeds) cargo test --test sim -- seeds:: replacement:: health:: fleet::
-	@$(with_rocksdb) $(build_debug)
-	@drills="$(target)/debug/ankusa-drills"; \
-	names=$$("$$drills" list | sed -n 's/^run \([^:]*\):.*/\1/p'); \
-	test -n "$$names"; \
-	for drill in $$names; do \
-		echo "== $$drill, seed $(SEED)"; \
-		"$$drills" run "$$drill" --seed $(SEED) </dev/null || { test $$? = 2; echo "== SKIPPED: $$drill"; }; \
-	done
+explore: servers ## look for unknown faults with new seeds, and keep the evidence (MINUTES=60, SEED=, ONLY=)
+	@scripts/setup.sh --test
+	@$(with_dev_rocksdb) $(build_debug)
+	@$(with_dev_rocksdb) cargo test --no-run --lib --test={sim,model,actors,rocks}
+	@$(with_dev_rocksdb) scripts/explore.sh $(MINUTES) $(explore_seed) $(ONLY)
+
+drills-long: explore
 
 three-brokers: servers ## test the intake log on a cluster of three Kafka brokers
 	@$(with_rocksdb) cargo test --test brokers -- --ignored --test-threads 1 three_brokers
@@ -162,6 +164,11 @@ fuzz-smoke: ## fuzz the parsers of network input and stored data for 12 seconds 
 semver: ## compare the libraries with the last release, and list the new public paths
 	@scripts/setup.sh --check
 	@$(with_dev_rocksdb) scripts/semver.sh
+
+drills-gate: ## run the short form of the twelve crash drills of .ci/run (SEED=)
+	@scripts/setup.sh --brokers --test
+	@$(with_dev_rocksdb) $(build_debug)
+	"$(target)/debug/ankusa-drills" ci --seed $(SEED) $(gate_drills)
 
 drills: servers ## run the short form of every crash drill, in at most 25 minutes (SEED=)
 	@$(with_dev_rocksdb) $(build_debug)

@@ -33,7 +33,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test-all, test-clients, test-drills, drills]
+        target: [test-all, test-clients, test-drills, drills]
     uses: ./.github/workflows/job.yml
     with:
       name: ${{ matrix.target }}
