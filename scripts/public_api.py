@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Reads the public API of the libraries from their rustdoc JSON. scripts/semver.sh calls it.
 
-public_api.py paths DIRECTORY                 prints every public path, field, variant and method
-public_api.py pin DIRECTORY RELEASE RULES     prints a file for tests/released
+public_api.py paths DIRECTORY                            prints every public path, field, variant and method
+public_api.py pin DIRECTORY RELEASE RULES [EARLIER...]   prints a file for tests/released
 
 RULES is the page of the release's manual that has the table "Types that can grow".
+EARLIER are the files of the earlier releases. The new file omits what they pin.
 Items marked `#[doc(hidden)]` are not public.
 """
 
@@ -12,7 +13,9 @@ import json
 import re
 import sys
 import textwrap
+from collections import defaultdict
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +34,10 @@ def is_public(item: Item) -> bool:
 
 def has_type_parameters(definition: Item) -> bool:
     return any("lifetime" not in it["kind"] for it in definition.get("generics", {}).get("params", []))
+
+
+def single_spaced(code: str) -> str:
+    return " ".join(code.split())
 
 
 class Library:
@@ -93,24 +100,65 @@ class Library:
         rest = [".."] if can_grow or len(public) < len(fields) else []
         if "tuple" in kind and not rest:
             return f"{path}({', '.join('_' for _ in public)})"
-        return f"{path} {{ {', '.join([f'{name}: _' for name in public] + rest)} }}"
+        return single_spaced(f"{path} {{ {', '.join([f'{name}: _' for name in public] + rest)} }}")
 
-    def statements(self, name: str, item: Item, can_grow: bool) -> Iterator[str]:
-        """Yields statements that compile only while the type keeps its methods, fields and variants."""
+    def pins(self, name: str, item: Item, can_grow: bool) -> "Pins":
+        """Returns the methods of a type, and a closure that compiles only while the type keeps its fields or variants."""
         inner = item["inner"]
         definition = inner.get("struct") or inner.get("enum")
+        pins = Pins()
         if not definition or has_type_parameters(definition):
-            return
-        methods = [it for it, block in self.methods(item) if not has_type_parameters(block)]
-        if plain := sorted(it["name"] for it in methods if not has_type_parameters(it["inner"].get("function", {}))):
-            yield f"let _ = ({' '.join(f'{name}::{method},' for method in plain)});"
+            return pins
+
+        for method, block in self.methods(item):
+            if not has_type_parameters(block) and not has_type_parameters(method["inner"].get("function", {})):
+                pins.methods.add(f"{name}::{method['name']}")
+
         if "struct" in inner:
-            yield f"let _ = |{self.pattern(name, item, can_grow)}| ();"
+            pins.closures.add(f"|{self.pattern(name, item, can_grow)}| ()")
         elif variants := self.items(definition["variants"]):
             arms = [self.pattern(f"{name}::{it['name']}", it, False) for it in variants if not is_hidden(it)]
             if can_grow or "non_exhaustive" in item["attrs"] or len(arms) < len(variants):
                 arms.append("_")
-            yield f"let _ = |it: {name}| match it {{ {' | '.join(arms)} => () }};"
+            pins.closures.add(f"|it: {name}| match it {{ {' | '.join(arms)} => () }}")
+        return pins
+
+
+@dataclass
+class Pins:
+    """The parts of one function of a file in tests/released. Each function pins one module."""
+
+    names: set[str] = field(default_factory=set)
+    methods: set[str] = field(default_factory=set)
+    # A closure has all fields or variants of its type, and `..` or `_` if the type can grow. So its text changes with either.
+    closures: set[str] = field(default_factory=set)
+
+    def read(self, body: str) -> None:
+        """Adds the statements of a function that `pin` has printed."""
+        for statement in single_spaced(body).split(";")[:-1]:
+            if use := re.fullmatch(r" ?use [\w:]+\{(.*)\}", statement):
+                self.names.update(use[1].split(", "))
+            elif methods := re.fullmatch(r" ?let _ = \((.*?),?\)", statement):
+                self.methods.update(methods[1].split(", "))
+            elif closure := re.fullmatch(r" ?let _ = (\|.*)", statement):
+                self.closures.add(closure[1])
+            else:
+                sys.exit(f"cannot parse the pinned statement `{statement}`")
+
+    def statements_beyond(self, earlier: "Pins") -> list[str]:
+        """Returns the statements for the methods and the closures that `earlier` lacks."""
+        methods = sorted(self.methods - earlier.methods)
+        expressions = [f"({', '.join(methods)},)"] if methods else []
+        return [f"let _ = {expression};" for expression in expressions + sorted(self.closures - earlier.closures)]
+
+
+def read_pins(files: list[str]) -> defaultdict[str, Pins]:
+    """Returns all that these files pin, by the name of the function."""
+    pins = defaultdict[str, Pins](Pins)
+    for file in files:
+        for function, body in re.findall(r"\nfn (\w+)\(\) \{\n(.*?)\n\}", Path(file).read_text(), re.DOTALL):
+            pins[function].read(body)
+    return pins
 
 
 def paths(library: Library) -> Iterator[str]:
@@ -120,25 +168,37 @@ def paths(library: Library) -> Iterator[str]:
             yield from (f"{module}::{name}::{member['name']}" for member in (library.members(item) if item else []))
 
 
-def pin(libraries: list[Library], release: str, rules: str) -> Iterator[str]:
+def pin(libraries: list[Library], release: str, rules: str, earlier: defaultdict[str, Pins]) -> Iterator[str]:
     table = rules.split("| Types that can grow |")[1].split("\n\n")[0]
     growing = {name for line in table.splitlines()[2:] for name in re.findall(r"`(\w+)`", line.split("|")[1])}
-    yield f"//! The API of release {release}, generated by `scripts/semver.sh --pin`: every public path, and the fields, variants and"
-    yield "//! methods that can be named without type arguments. A pattern is exhaustive unless the manual lets its type grow."
+    yield f"//! The API that release {release} added, generated by `scripts/semver.sh --pin`: new public paths and methods, and each"
+    yield "//! type whose fields or variants have changed. A pattern is exhaustive unless the manual lets its type grow."
+    yield "//! Without functions, the earlier files already pin the complete API."
+
     for library in libraries:
-        pinned = set()
+        visited = set()
         for module, names in library.modules():
-            lines = [f"use {module}::{{{', '.join(names)}}};"]
+            function = module.removeprefix("ankusa_").replace("::", "_")
+            imports = set(names) - earlier[function].names
+            statements = []
             for name, item in names.items():
-                if item and item["id"] not in pinned:
-                    pinned.add(item["id"])
-                    lines += library.statements(name, item, name in growing or name.endswith("Msg"))
-            yield f"\nfn {module.removeprefix('ankusa_').replace('::', '_')}() {{"
-            for line in lines:
-                yield textwrap.fill(
-                    line, 120, initial_indent=" " * 4, subsequent_indent=" " * 8, break_long_words=False
-                )
-            yield "}"
+                # A type with several paths gets its statements at the first.
+                if not item or item["id"] in visited:
+                    continue
+                visited.add(item["id"])
+                pins = library.pins(name, item, name in growing or name.endswith("Msg"))
+                if added := pins.statements_beyond(earlier[function]):
+                    imports.add(name)
+                    statements += added
+
+            if imports:
+                yield f"\nfn {function}() {{"
+                yield from map(wrapped, [f"use {module}::{{{', '.join(sorted(imports))}}};", *statements])
+                yield "}"
+
+
+def wrapped(statement: str) -> str:
+    return textwrap.fill(statement, 120, initial_indent=" " * 4, subsequent_indent=" " * 8, break_long_words=False)
 
 
 def main() -> None:
@@ -148,8 +208,8 @@ def main() -> None:
     match sys.argv[1:]:
         case ["paths", directory]:
             print(*sorted({path for library in read(directory) for path in paths(library)}), sep="\n")
-        case ["pin", directory, release, rules]:
-            print(*pin(read(directory), release, Path(rules).read_text()), sep="\n")
+        case ["pin", directory, release, rules, *earlier]:
+            print(*pin(read(directory), release, Path(rules).read_text(), read_pins(earlier)), sep="\n")
         case _:
             sys.exit(__doc__)
 

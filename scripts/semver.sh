@@ -5,16 +5,16 @@
 #
 #   scripts/semver.sh [--pin]
 #
-# After a release, change `release` below and run with --pin, which writes the release's file in tests/released.
+# After a release, change `release` below and run with --pin, which writes the release's additions to tests/released.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-release=97b1fa59 version=0.51.0
+release=e324e27b version=0.51.0
 tool=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}/semver-checks-$version
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")/semver
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR RUSTDOC=$work/rustdoc
 
 # Stable rustdoc writes JSON only with RUSTC_BOOTSTRAP. The wrapper keeps that variable away from build scripts.
@@ -25,26 +25,35 @@ RUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Zunstable-options --output-format=json --do
 END
 chmod +x "$RUSTDOC"
 
-# Writes the JSON of the libraries in directory $1 to $work/$2. Both trees share one build, so both must look new.
+# Writes the JSON of the libraries in directory $1 to $work/$2.
 document() {
-  touch "$1"/{.,core,actors,blob}/src/lib.rs
+  # Cargo runs rustdoc only if the HTML is missing or stale.
+  rm -rf "$CARGO_TARGET_DIR"/doc/ankusa_{core,actors,blob,node}
   (cd "$1" && cargo doc --quiet --no-deps --lib --features ankusa-node/brokers --package=ankusa-{core,actors,blob,node})
   mkdir -p "$work/$2"
   mv "$CARGO_TARGET_DIR"/doc/ankusa_*.json "$work/$2/"
 }
 
-mkdir "$work/tree"
-git archive "$release" | tar -x -m -C "$work/tree"
-document "$work/tree" old
+# Both trees share the dependencies of the ordinary build. Cargo would also take the release's crates for the checkout's, but it
+# keeps the artifacts of each workspace wrapper apart. So the release gets a wrapper that changes nothing.
+wrapper=$CARGO_TARGET_DIR/semver/rustc-$release
+mkdir -p "$work/tree" "$CARGO_TARGET_DIR/semver"
+printf '#!/bin/sh\nexec "$@"\n' >"$wrapper"
+chmod +x "$wrapper"
+
+git archive "$release" | tar -x -C "$work/tree"
+RUSTC_WORKSPACE_WRAPPER=$wrapper document "$work/tree" old
 if [ "${1:-}" = --pin ]; then
   # The release's own manual lists the types that may grow.
-  scripts/public_api.py pin "$work/old" "$release" "$work/tree/docs/internals/contributing.md" >"tests/released/api_$release.rs"
+  mapfile -t earlier < <(find tests/released -name 'api_*.rs' ! -name "api_$release.rs")
+  scripts/public_api.py pin "$work/old" "$release" "$work/tree/docs/internals/contributing.md" "${earlier[@]}" >"$work/pinned.rs"
+  cp "$work/pinned.rs" "tests/released/api_$release.rs"
   exit
 fi
 document . new
 
 [ -x "$tool/bin/cargo-semver-checks" ] ||
-  CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --root "$tool" cargo-semver-checks --version "$version"
+  CARGO_TARGET_DIR=$work/tool CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --root "$tool" cargo-semver-checks --version "$version"
 
 # Some types may grow (docs/internals/contributing.md#compatibility). tests/released checks that no other does.
 checked_elsewhere='constructible_struct_adds_field|enum_variant_added|enum_no_repr_variant_discriminant_changed'

@@ -24,3 +24,6 @@ mod api_0189cf43;
 
 #[rustfmt::skip]
 mod api_97b1fa59;
+
+#[rustfmt::skip]
+mod api_e324e27b;
