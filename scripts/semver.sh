@@ -52,8 +52,10 @@ if [ "${1:-}" = --pin ]; then
 fi
 document . new
 
+# The tool's own debug profile optimizes its 400 dependencies, which takes longer than it saves.
 [ -x "$tool/bin/cargo-semver-checks" ] ||
-  CARGO_TARGET_DIR=$work/tool CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --root "$tool" cargo-semver-checks --version "$version"
+  CARGO_TARGET_DIR=$work/tool CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --root "$tool" \
+    --config 'profile.dev.package."*".opt-level=0' cargo-semver-checks --version "$version"
 
 # Some types may grow (docs/internals/contributing.md#compatibility). tests/released checks that no other does.
 checked_elsewhere='constructible_struct_adds_field|enum_variant_added|enum_no_repr_variant_discriminant_changed'
