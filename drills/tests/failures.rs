@@ -10,6 +10,7 @@ use std::time::Duration;
 use ankusa_drills::harness::drill::{CannotInject, Drill, DrillOptions, Report, Verdict};
 use ankusa_drills::harness::node::{Node, NodeSetup};
 use ankusa_drills::harness::scratch::Scratch;
+use ankusa_drills::harness::stage::{Stage, on_a_runtime};
 use ankusa_drills::table::DRILLS;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -72,6 +73,21 @@ fn a_crash_that_the_drill_has_not_noticed_is_a_violation() {
         Ok(Report::new("test", 0))
     });
     assert_reports_death(&result.unwrap(), "signal: 9");
+}
+
+#[test]
+fn a_drill_that_waits_for_responses_ends_if_its_node_dies() {
+    let result = execute(|options| {
+        on_a_runtime(async {
+            let scratch = Scratch::on_disk()?;
+            let data_dir = scratch.subdirectory("data")?;
+            let _node = spawn(&scratch, "echo last words; exit 3");
+            let stage = Stage::new("test", options, scratch, &data_dir, 0..1).await?;
+            stage.send(1, 1).await;
+            Ok(stage.conclude(0))
+        })
+    });
+    assert_reports_death(&result.unwrap(), "exit status: 3");
 }
 
 #[test]

@@ -86,6 +86,9 @@ impl Load {
     }
 
     /// Waits for the last request to finish.
+    ///
+    /// # Panics
+    /// The node has accepted no connection for [`PATIENCE`]. The drill's report then has the node's exit status and log.
     pub async fn finish(mut self) {
         // A client that has panicked must fail the drill.
         while let Some(ended) = self.clients.join_next().await {
@@ -109,6 +112,7 @@ struct Client {
 impl Client {
     async fn run(self) {
         let mut kept: Option<Connection> = None;
+        let mut unreachable_since = None;
         while !self.stop.load(Ordering::SeqCst) {
             // Connect before taking a number, so that the journal has no request that was never sent.
             let connected = match kept.take() {
@@ -116,9 +120,17 @@ impl Client {
                 None => Connection::to_port(self.port).await,
             };
             let Ok(mut connection) = connected else {
+                // A drill stops an endless load itself, but waits for any other, and would not notice that the node has died.
+                let outage = unreachable_since.get_or_insert_with(Instant::now).elapsed();
+                assert!(
+                    self.end == u64::MAX || outage < PATIENCE,
+                    "the node has accepted no connection for {PATIENCE:?}"
+                );
                 sleep(RECONNECT).await;
                 continue;
             };
+            unreachable_since = None;
+
             let number = self.next.fetch_add(1, Ordering::SeqCst);
             if number >= self.end {
                 return;

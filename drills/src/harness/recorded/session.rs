@@ -97,15 +97,19 @@ impl Session {
         let next = Arc::new(AtomicU64::new(self.numbers.start));
         let (port, plan) = (setup.http_port(), LoadPlan::new(self.seed).with_forgeries());
         let load = Load::start(self.clients, port, plan, &next, self.numbers.end, &journal);
-        if self.fails_sync {
+        let fail_sync_halfway = async {
+            if !self.fails_sync {
+                return Ok(());
+            }
             let half = self.numbers.start + (self.numbers.end - self.numbers.start) / 2;
             while next.load(Ordering::SeqCst) < half {
                 sleep(LOOK_AGAIN).await;
             }
             recorder.set(Word::SyncErrno, EIO)?;
-            recorder.set(Word::FailSync, 1)?;
-        }
-        load.finish().await;
+            recorder.set(Word::FailSync, 1)
+        };
+        // Concurrently, because only `finish` ends if the node dies.
+        tokio::join!(load.finish(), fail_sync_halfway).1?;
         let ended_well = match self.ends {
             Ends::Killed => {
                 node.kill()?;
