@@ -30,8 +30,9 @@ jobs:
     timeout-minutes: 350
     container:
       image: rust:1.95-bookworm
-      # Tests wait for orphaned processes to disappear, which needs an init. Some drills mount a file system.
-      options: --init --privileged
+      # Tests wait for orphaned processes to disappear, which needs an init. Some drills mount a file system, and
+      # some build their crash images in memory.
+      options: --init --privileged --shm-size=4g
       volumes:
         - /usr/local/lib/android:/unused/android
         - /usr/local/.ghcup:/unused/haskell

@@ -10,8 +10,11 @@ use crate::harness::evidence::EvidenceCollector;
 /// The environment variable that overrides the parent of scratch directories.
 const VARIABLE: &str = "ANKUSA_DRILLS_SCRATCH";
 
-/// An in-memory file system, used if it exists.
+/// An in-memory file system, used if it has [`MEMORY_FREE_BYTES`].
 const MEMORY: &str = "/dev/shm";
+
+/// A container's default is 64 MiB, on which no node starts.
+const MEMORY_FREE_BYTES: u64 = 1 << 30;
 
 /// A directory that is removed recursively when dropped. Its path contains no symbolic links, as the recorder requires.
 ///
@@ -38,6 +41,8 @@ impl Scratch {
     /// The directory cannot be created.
     pub fn in_memory() -> Result<Self, CannotInject> {
         if std::env::var_os(VARIABLE).is_none()
+            && let Ok(space) = rustix::fs::statvfs(MEMORY)
+            && space.f_bavail.saturating_mul(space.f_frsize) >= MEMORY_FREE_BYTES
             && let Ok(scratch) = Self::below(PathBuf::from(MEMORY))
         {
             return Ok(scratch);
