@@ -131,10 +131,10 @@ select_directories() {
 }
 
 # Lets plain cargo and editors link the library in the directory $1. The printed environment takes precedence. A configuration
-# that a person wrote stays, and a read-only checkout gets none.
+# that a person wrote stays, and a checkout that is read-only or another user's gets none.
 configure_cargo() {
   local escaped=${1//\\/\\\\}
-  [ -w . ] || return 0
+  [[ -O . && -w . && (! -e .cargo || -w .cargo) ]] || return 0
   [ ! -e "$cargo_config" ] || is_our_cargo_config || return 0
 
   mkdir -p .cargo

@@ -66,6 +66,9 @@ run_round() {
     echo "$result"
     rm -rf "$directory"
     return
+  elif [ -n "$is_interrupted" ]; then
+    result=ended
+    rm -rf "$directory"
   else
     result=FAILED
     tail -n 40 "$directory/log" | cut -c 1-500

@@ -47,7 +47,9 @@ expect() {
   [ "$status: $(xargs <called)" = "$1: $2" ] || fail "'${*:3}' exited $status after '$(xargs <called)': $(<output)"
 }
 
+mkdir -p "$logs"/{explore,earlier}
 expect 0 "$gate"
+[[ -d $logs/explore && ! -e $logs/earlier ]] || fail "a run must delete the earlier logs, but not the findings of make explore"
 [ "$(<seed)" = 1 ] || fail "the seed is not fixed"
 ANKUSA_SEED=7 expect 0 'drills test' drills test
 [ "$(<seed)" = 7 ] || fail "ANKUSA_SEED is ignored"

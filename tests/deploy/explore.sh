@@ -23,7 +23,7 @@ echo "$2 $4" >>"$work/called"
 case $2 in
   dies) mkdir "$work/drill-Ab12Cd" && echo "the node died; evidence: $work/drill-Ab12Cd" && exit 2 ;;
   unsupported) echo 'SKIPPED drill-unsupported: no FUSE' && exit 2 ;;
-  last) kill -s INT "$(cat "$work/pid")" ;;
+  last) kill -s INT "$(cat "$work/pid")" && exit 130 ;;
 esac
 END
 chmod +x "$work"/debug/*
