@@ -48,6 +48,10 @@ const SYSTEMD_VARIABLES: [&str; 6] = [
 /// The time limit for the exit of a killed child, and for its last log lines.
 const EXITS_WITHIN: Duration = Duration::from_secs(5);
 
+/// How long the removal of a copy waits for a killed child to release it. The child has a low priority, so it exits slowly on a
+/// busy host, and nothing repeats a failed removal.
+const REMOVAL_WAITS: Duration = Duration::from_secs(60);
+
 /// The time between two checks of the free space and the memory.
 const WATCH_EVERY: Duration = Duration::from_millis(50);
 
@@ -113,7 +117,7 @@ impl Rescuer for Children {
 }
 
 async fn remove(copy: PathBuf) {
-    let removed = match CopyDirectory::lock(copy).await {
+    let removed = match CopyDirectory::lock_within(copy, REMOVAL_WAITS).await {
         Ok(directory) => directory.remove().await,
         Err(error) => Err(error),
     };
@@ -284,5 +288,24 @@ async fn forward_log(log: ChildStderr, peer: &str) {
             "WARN" => warn!(peer, "rescue: {message}"),
             _ => error!(peer, "rescue: {message}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_is_removed_although_its_killed_child_exits_slowly() {
+        let parent = tempfile::tempdir().unwrap();
+        let copy = directory_of(parent.path(), "node-b");
+        let lock_of_child = CopyDirectory::lock(copy.clone()).await.unwrap();
+        let child_exits = async {
+            sleep(Duration::from_secs(30)).await;
+            drop(lock_of_child);
+        };
+
+        join(remove(copy.clone()), child_exits).await;
+        assert!(!copy.exists());
     }
 }

@@ -40,6 +40,11 @@ pub(crate) struct CopyDirectory {
 impl CopyDirectory {
     /// Creates the directory if it is missing.
     pub(crate) async fn lock(path: PathBuf) -> Result<Self, String> {
+        Self::lock_within(path, RELEASED_WITHIN).await
+    }
+
+    /// Like [`Self::lock`], and waits this long for another process to release the directory.
+    pub(super) async fn lock_within(path: PathBuf, limit: Duration) -> Result<Self, String> {
         let began = Instant::now();
         loop {
             let opened = rocks::create_synced(&path).and_then(|()| File::open(&path));
@@ -50,7 +55,7 @@ impl CopyDirectory {
             if !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
                 return Ok(Self { path, _lock: lock });
             }
-            if began.elapsed() > RELEASED_WITHIN {
+            if began.elapsed() > limit {
                 return Err(format!("another drain is using {}", path.display()));
             }
             sleep(WATCH_EVERY).await;
