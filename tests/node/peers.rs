@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 use crate::common::node::{run, sink};
 use crate::common::worker::{Answer, Worker};
-use crate::common::{Client, TestNode, Told, in_time, require_root, until};
+use crate::common::{Client, PATIENCE, TestNode, Told, in_time, require_root, until, until_within};
 use crate::pull::{DELETE, TOKEN, call, ok, receipt, receive};
 
 /// Each node has its own worker, so a test sees which one has delivered a hook.
@@ -93,7 +93,9 @@ impl Fleet {
     }
 
     async fn sees(&self, body: &str) {
-        until(body, async || self.seen().iter().any(|it| it == body).then_some(())).await;
+        // The turns of other peers can come first, and each starts a whole node at a low priority.
+        let has_arrived = async || self.seen().iter().any(|it| it == body).then_some(());
+        until_within(3 * PATIENCE, body, has_arrived).await;
     }
 }
 

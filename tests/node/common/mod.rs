@@ -30,13 +30,22 @@ pub const SHORT_IDLE_MS: u64 = 3_000;
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// Polls `look` until it returns a value. Panics after [`PATIENCE`].
-pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+pub async fn until<T>(what: &str, look: impl AsyncFnMut() -> Option<T>) -> T {
+    until_within(PATIENCE, what, look).await
+}
+
+/// Like [`until`], with another timeout.
+pub async fn until_within<T>(
+    timeout: Duration,
+    what: &str,
+    mut look: impl AsyncFnMut() -> Option<T>,
+) -> T {
     let since = Instant::now();
     loop {
         if let Some(seen) = look().await {
             return seen;
         }
-        assert!(since.elapsed() < PATIENCE, "waited in vain until {what}");
+        assert!(since.elapsed() < timeout, "waited in vain until {what}");
         sleep(LOOK_AGAIN).await;
     }
 }
