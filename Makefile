@@ -41,7 +41,8 @@ explore_seed = $(if $(filter file,$(origin SEED)),$$(date +%s),$(SEED))
 
 # The packaged binary is stripped, so debug information would only cost time.
 build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked -p ankusa-node --features brokers
-build_quick = cargo build --profile quick --locked -p ankusa-node --features brokers
+# Our three largest crates can compile concurrently, and each needs up to 3 GiB.
+build_quick = cargo build --jobs "$$(scripts/build-jobs.sh 3072 3)" --profile quick --locked -p ankusa-node --features brokers
 
 .PHONY: help run install package test test-more test-contracts test-all test-quick test-clients test-drills test-hosts docs servers check lockfile fmt tidy lint lint-default features lint-scripts drills-gate drills explore deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
