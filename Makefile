@@ -41,8 +41,6 @@ explore_seed = $(if $(filter file,$(origin SEED)),$$(date +%s),$(SEED))
 
 # The packaged binary is stripped, so debug information would only cost time.
 build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked -p ankusa-node --features brokers
-# Our three largest crates can compile concurrently, and each needs up to 3 GiB.
-build_quick = cargo build --jobs "$$(scripts/build-jobs.sh 3072 3)" --profile quick --locked -p ankusa-node --features brokers
 
 .PHONY: help run install package test test-more test-contracts test-all test-quick test-clients test-drills test-hosts docs servers check lockfile fmt tidy lint lint-default features lint-scripts drills-gate drills explore deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
@@ -60,7 +58,7 @@ run: ## run a demo node and worker on local disk, and print three curl commands 
 
 install: ## build the node with every broker, and install it in ~/.cargo/bin (PREFIX=)
 	@scripts/setup.sh --brokers
-	@$(with_rocksdb) $(build_quick)
+	@$(with_rocksdb) scripts/build-quick.sh
 	install -D --strip "$(target)/quick/ankusa" "$(DESTDIR)$(PREFIX)/bin/ankusa"
 
 package: ## build a Debian package and a tarball, and print their paths (PGO=0)
@@ -95,7 +93,7 @@ test-drills: ## test the code of the drills and benchmarks
 
 test-hosts: ## run the manual's commands under systemd, Docker and Kubernetes (ONLY=)
 	@scripts/setup.sh --hosts
-	@$(with_rocksdb) $(build_quick)
+	@$(with_rocksdb) scripts/build-quick.sh
 	tests/hosts/run.sh "$(target)/quick/ankusa" $(ONLY)
 
 # The selection and the features are those of `make test-contracts`, so that both share one build.

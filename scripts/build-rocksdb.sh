@@ -14,6 +14,8 @@
 # after everything that they depend on.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/build-memory.sh
+source scripts/build-memory.sh
 
 say() { printf 'rocksdb: %s\n' "$*" >&2; }
 
@@ -83,7 +85,7 @@ build() {
   # Bash cannot export arrays; the flags hold no spaces.
   export cxx sys_dir lz4_dir zstd_dir out joined_flags="${flags[*]}" files=${#sources[@]}
   # shellcheck disable=SC2016 # the inner shell is to expand it
-  printf '%s\0' "${sources[@]}" | xargs -0 -n 1 -P "$(scripts/build-jobs.sh "$chunk_memory_mib")" bash -c '
+  printf '%s\0' "${sources[@]}" | xargs -0 -n 1 -P "$(parallel_compilers "$chunk_memory_mib")" bash -c '
     read -r -a flags <<<"$joined_flags"
     [ ! -f "$out/$(basename "$1" .cc).o" ] || exit 0
     compile "$1" && mv "${1%.cc}.o" "$out/" || exit 255   # 255 tells xargs to start no more

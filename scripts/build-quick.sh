@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Builds the `ankusa` of `make install`, in a way that fits the free memory.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=scripts/build-memory.sh
+source scripts/build-memory.sh
+
+# The profile gives the two largest crates one codegen unit each, for a smaller binary. They compile concurrently.
+one_unit_mib=10240
+# The peak of one such crate with 16 units, and a margin.
+many_units_mib=3072
+
+options=()
+if [ "$(free_mib)" -lt "$one_unit_mib" ]; then
+  echo "build: less than $((one_unit_mib / 1024)) GiB of memory is free, so the build is slower and the binary is larger" >&2
+  options=(--jobs "$(parallel_compilers "$many_units_mib")" --config=profile.quick.package.ankusa-{actors,node}.codegen-units=16)
+fi
+exec cargo build --profile quick --locked -p ankusa-node --features brokers "${options[@]}"
