@@ -13,15 +13,14 @@ prometheusRule:
 topologySpreadConstraints:
   - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway}
 config:
+  edition: 2027
   storage:
     type: s3
     roll_ms: 10m
     s3: {bucket: example-hooks, region: us-east-1}
   archive: {retention_days: 30}
-  history: {retention_days: 7, max_bytes: 2GiB}
-  quarantine: {retention_days: 30, rate: 200, burst: 10000}
-  dispatch: {retry: {max_elapsed_ms: 3d, slow_repeats: true}}
-  health: {critical_from: 1}
+  # Replaces the chart's own default, which would win over the edition's.
+  history: {retention_days: 30, max_bytes: 2GiB}
   wal: {type: dual}
   intake: {type: bucket, when_down: accept, bucket: {interval_ms: 250}, max_record_bytes: 33MiB}
   backup:
@@ -37,18 +36,9 @@ config:
     allow: [10.96.0.0/12]
   sources:
     github:
-      verify: {type: github, secret: "${file:/etc/ankusa/GITHUB_WEBHOOK_SECRET}"}
-      dedupe: github
-      dedupe_per_endpoint: true
-      on_verify_failure: quarantine
-      event_type: github
-      keep_header_case: true
-      subpaths: true
+      provider: github
+      verify: {secret: "${file:/etc/ankusa/GITHUB_WEBHOOK_SECRET}"}
       sinks:
-        - type: http
-          name: worker
+        - name: worker
           url: http://worker:8080/hooks
-          as_provider: true
           secret: "${file:/etc/ankusa/SINK_SECRET}"
-          timeout_ms: 5m
-          permanent_statuses: [410, 413, 422]

@@ -128,6 +128,8 @@ done
   fail "a shutdown period with a unit was counted as zero"
 [[ $effective == *'"history":{'* ]] || fail "history is off"
 [[ $(helm template test "$chart" --set config.history=null) != *history:* ]] || fail "history cannot be turned off"
+[[ $(configuration --values "$example") == *'"history":{'*'"retention_days":30'* ]] || fail "the example's history is shorter than its archive"
+[[ $(configuration --set config.edition=2027,config.history=null) != *'"history":{'* ]] || fail "an edition turns history on again"
 pulled=$(helm template test "$chart" --set config.pull.port=1)
 [[ $pulled == *'containerPort: 4005'* && $pulled == *'targetPort: pull'* && $pulled != *'port: 1'* ]] ||
   fail "the section pull does not open port 4005"
@@ -164,6 +166,8 @@ effective=$(configuration "${backups[@]}" --set replicaCount=2)
 [[ $effective == *'"roles":["edge","dispatch"]'* ]] || fail "the prefix turns the archive on"
 [[ $(configuration "${backups[@]}" --set replicaCount=2 --set config.archive.retention_days=7) == *'"dispatch","storage"]'* ]] ||
   fail "the prefix turns the archive off"
+[[ $(configuration "${backups[@]}" --set replicaCount=2,config.edition=2027) == *'"dispatch","storage"]'* ]] ||
+  fail "the prefix turns the archive of an edition off"
 [[ $(configuration "${backups[@]}") == *'"key_prefix":""'* ]] || fail "a single pod no longer finds its backups"
 by_variables=$(render --set replicaCount=2,config.backup.enabled=true,secrets.ANKUSA_STORAGE_TYPE=s3)
 [[ $by_variables == *key_prefix:* && $by_variables != *roles:* ]] || fail "pods share the prefix of a store that variables select"
@@ -243,6 +247,8 @@ logged=("${ephemeral[@]}" "${backups[@]}" --set config.wal.type=dual)
 ! render "${ephemeral[@]}" "${backups[@]}" >/dev/null 2>&1 || fail "a pod has neither a persistent volume nor a log"
 ! render "${ephemeral[@]}" --set config.wal.type=dual >/dev/null 2>&1 || fail "a pod has its log on an ephemeral volume"
 ! render "${logged[@]}" --set 'config.node.roles={edge,storage}' >/dev/null 2>&1 || fail "a pod has its archive on an ephemeral volume"
+! render "${logged[@]}" --set config.edition=2027 >/dev/null 2>&1 || fail "a pod has the archive of an edition on an ephemeral volume"
+render "${logged[@]}" --set 'config.edition=2027,config.node.roles={edge,dispatch}' >/dev/null || fail "an edition needs an archive"
 ! render "${logged[@]}" --set config.intake.when_down=accept >/dev/null 2>&1 || fail "a pod accepts hooks on an ephemeral volume alone"
 in_directory=("${ephemeral[@]}" --set 'config.wal.type=dual,config.backup.store.type=local,config.backup.store.local.root=/mnt/a/b')
 in_directory+=(--set-json 'extraVolumeMounts=[{"name": "a", "mountPath": "/mnt/a"}]')

@@ -21,6 +21,7 @@ config:
   # Keeps accepting hooks until the pod has left the Service's endpoints.
   shutdown: {lame_duck_ms: 5000}
   # Records each hook and its delivery attempts, for `ankusa ctl search` and the console. `history: null` turns it off.
+  # These values also apply with `edition`.
   history: {retention_days: 7, max_bytes: 1GiB}
   sources: {}
 

@@ -91,8 +91,10 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if or .Values.config.storage $shared -}}
 {{- $_ := set $config "storage" (dict "key_prefix" "${POD_NAME}/") -}}
 {{- end -}}
-{{- /* The section that holds the prefix must not turn the archive on. */ -}}
-{{- if and (eq $shared "backup") (not (hasKey .Values.config "storage")) (not (hasKey .Values.config "archive")) -}}
+{{- /* Helm removes the key for `history: null`, and an edition would then turn history on. */ -}}
+{{- if and .Values.config.edition (not (hasKey .Values.config "history")) }}{{ $_ := set $config "history" false }}{{ end -}}
+{{- /* The section that holds the prefix must not turn the archive on. With an edition, the archive is already on. */ -}}
+{{- if and (eq $shared "backup") (not .Values.config.edition) (not (hasKey .Values.config "storage")) (not (hasKey .Values.config "archive")) -}}
 {{- $_ := set $config "node" (dict "roles" (list "edge" "dispatch")) -}}
 {{- end -}}
 {{- /* The gateway leaves loopback only if it cannot start without credentials. */ -}}
@@ -151,7 +153,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $ephemeral := list -}}
 {{- range .Values.extraVolumes }}{{ if or (hasKey . "emptyDir") (hasKey . "ephemeral") }}{{ $ephemeral = append $ephemeral .name }}{{ end }}{{ end -}}
 {{- $stores := list ((.Values.config.backup).store | default .Values.config.storage | default dict) -}}
-{{- if or .Values.config.storage .Values.config.archive (contains "storage" (toString (.Values.config.node).roles)) -}}
+{{- $roles := (.Values.config.node).roles -}}
+{{- if or .Values.config.storage .Values.config.archive (contains "storage" (toString $roles)) (and .Values.config.edition (not $roles)) -}}
 {{- $stores = append $stores (.Values.config.storage | default dict) -}}
 {{- end -}}
 {{- range $store := $stores -}}
