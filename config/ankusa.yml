@@ -1,5 +1,7 @@
 # The container image's default configuration: one unauthenticated source whose hooks are written to the log. Mount your
 # own file over it, or set ANKUSA_CONFIG. config/reference.yml documents every key.
+edition: 2027
+
 node:
   data_dir: /var/lib/ankusa
 
@@ -10,10 +12,6 @@ admin:
 # Archives every hook to <data_dir>/default/segments. Use a bucket to survive the loss of the volume: docs/operate/storage.md.
 storage:
   type: local
-
-# Records each hook and its delivery attempts, for `ankusa ctl search` and the console.
-history:
-  retention_days: 7
 
 sources:
   demo:

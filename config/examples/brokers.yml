@@ -1,11 +1,17 @@
 # A node that delivers to each kind of broker. Create the topics, the stream and the queues first.
+edition: 2027
+
 node:
   data_dir: /var/lib/ankusa
 
+# Archive every hook on the data volume for 30 days.
+archive:
+  retention_days: 30
+
 sources:
   github:
-    verify: {type: github, secret: "${GITHUB_SECRET}"}
-    dedupe: github
+    provider: github
+    verify: {secret: "${GITHUB_SECRET}"}
     sinks:
       # The events of one repository stay in order, in one partition.
       - type: kafka
@@ -27,8 +33,8 @@ sources:
         channel: hooks
         retry: {max_attempts: 3}
   stripe:
-    verify: {type: stripe, secret: "${STRIPE_SECRET}"}
-    dedupe: stripe
+    provider: stripe
+    verify: {secret: "${STRIPE_SECRET}"}
     sinks:
       # The routing key is ankusa.stripe.
       - type: rabbitmq

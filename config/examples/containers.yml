@@ -1,4 +1,6 @@
 # Workers in the same container network. They use plain HTTP and private addresses, which egress must allow.
+edition: 2027
+
 node:
   data_dir: /var/lib/ankusa
 
@@ -11,16 +13,10 @@ egress:
 archive:
   retention_days: 30
 
-# Records each hook and its delivery attempts, for `ankusa ctl search` and the console.
-history:
-  retention_days: 7
-
 sources:
   shop:
-    verify: {type: shopify, secret: "${SHOPIFY_SECRET}"}
-    dedupe: shopify
+    provider: shopify
+    verify: {secret: "${SHOPIFY_SECRET}"}
     sinks:
-      - type: http
-        url: http://worker:8080/hooks
-        as_provider: true
+      - url: http://worker:8080/hooks
         secret: "${WORKER_WHSEC}"

@@ -1,4 +1,6 @@
 # Direct mode: no queue. A hook gets its 201 once every sink has confirmed it, so replicas need no persistent volume.
+edition: 2027
+
 node:
   data_dir: /var/lib/ankusa
 
@@ -9,11 +11,10 @@ wal:
 
 sources:
   stripe:
-    verify: {type: stripe, secret: "${STRIPE_SECRET}"}
+    provider: stripe
+    verify: {secret: "${STRIPE_SECRET}"}
     sinks:
-      - type: http
-        url: https://billing.example.com/hooks
-        as_provider: true
+      - url: https://billing.example.com/hooks
         secret: "${BILLING_WHSEC}"
         # At most 64 requests at a time; further hooks get 503, and Stripe sends them again.
         concurrency: 64

@@ -1,5 +1,7 @@
 # A node that loses no acked hook with its host: each 201 also waits for a replicated Kafka topic.
 # `ankusa intake check` tests the topic, and prints the command that creates it. See docs/operate/several-nodes.md#the-intake-log-on-kafka.
+edition: 2027
+
 node:
   data_dir: /var/lib/ankusa
 
@@ -28,11 +30,8 @@ storage:
 
 sources:
   stripe:
-    verify: {type: stripe, secret: "${STRIPE_SECRET}"}
-    # A request that got no response may be delivered. With dedupe, the provider's retry is not delivered too.
-    dedupe: stripe
+    provider: stripe
+    verify: {secret: "${STRIPE_SECRET}"}
     sinks:
-      - type: http
-        url: https://billing.example.com/hooks
-        as_provider: true
+      - url: https://billing.example.com/hooks
         secret: "${BILLING_WHSEC}"

@@ -1,5 +1,7 @@
 # A node that shares its buckets with other nodes. Segments and backups go to MinIO under the node's own prefix. Claim
 # packs go to a cloud bucket, or to a local directory if the bucket is unreachable.
+edition: 2027
+
 node:
   data_dir: /var/lib/ankusa
 
@@ -22,10 +24,8 @@ claim_check:
 
 sources:
   github:
-    verify: {type: github, secret: "${GITHUB_SECRET}"}
-    dedupe: github
+    provider: github
+    verify: {secret: "${GITHUB_SECRET}"}
     sinks:
-      - type: http
-        url: https://ci.example.com/hooks
-        as_provider: true
+      - url: https://ci.example.com/hooks
         secret: "${CI_WHSEC}"

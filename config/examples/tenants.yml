@@ -1,4 +1,6 @@
 # Several tenants on one node: the URL names the tenant, POST /webhooks/<tenant>/<source>.
+edition: 2027
+
 node:
   data_dir: /var/lib/ankusa
 
@@ -15,18 +17,16 @@ archive:
 sources:
   # Shared: every tenant's URL reaches it, and the signature proves that the hook is genuine.
   standard:
-    verify: {type: standard_webhooks, secret: "${SHARED_WHSEC}"}
-    dedupe: standard_webhooks
+    provider: standard_webhooks
+    verify: {secret: "${SHARED_WHSEC}"}
     sinks:
-      - type: http
-        url: https://worker.example.com/hooks
-        as_provider: true
+      - url: https://worker.example.com/hooks
         secret: "${WORKER_WHSEC}"
   # Owned by one tenant: only /webhooks/acme/legacy reaches it.
   legacy:
     tenant: acme
+    provider: hmac
     verify:
-      type: hmac
       secret: "${ACME_SECRET}"
       signature_header: x-acme-signature
       hash: sha512
@@ -34,6 +34,5 @@ sources:
     on_verify_failure: accept_flag
     dedupe: {json: event.id, ttl_seconds: 86400}
     sinks:
-      - type: http
-        url: https://acme.example.com/hooks
+      - url: https://acme.example.com/hooks
         secret: "${ACME_WHSEC}"

@@ -1,14 +1,15 @@
 # A starting point: one unauthenticated source on loopback, whose hooks are written to the log. `ankusa init` generates a
 # configuration for a provider, and /usr/share/doc/ankusa/config/reference.yml documents every key.
+edition: 2027
+
 node:
   data_dir: /var/lib/ankusa
 
 http:
   ip: 127.0.0.1
 
-# Records each hook and its delivery attempts, for `ankusa ctl search` and the console.
-history:
-  retention_days: 7
+archive:
+  retention_days: 30
 
 sources:
   demo:

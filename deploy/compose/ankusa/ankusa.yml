@@ -1,3 +1,5 @@
+edition: 2027
+
 admin:
   ip: 0.0.0.0
   tokens:
@@ -17,10 +19,6 @@ storage:
 
 # The settings of `ankusa init`. config/examples/production.yml explains them.
 archive: {retention_days: 30}
-history: {retention_days: 7, max_bytes: 2GiB}
-quarantine: {retention_days: 30, rate: 200, burst: 10000}
-dispatch: {retry: {max_elapsed_ms: 3d, slow_repeats: true}}
-health: {critical_from: 1}
 wal: {type: dual}
 intake: {type: bucket, node_id: node-a, when_down: accept, bucket: {interval_ms: 250}, max_record_bytes: 33MiB}
 backup: {enabled: true, signing_key: "${BACKUP_KEY}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}
@@ -32,7 +30,9 @@ egress:
 
 sources:
   demo:
-    verify: {type: none}
+    provider: none
+    # The demo shows the node's acknowledgement instead of the worker's empty response.
+    reply: false
     sinks:
       - {type: log, name: log}
-      - {name: worker, type: http, url: "http://worker:8080/hooks", secret: "${SINK_SECRET}", timeout_ms: 5m, permanent_statuses: [410, 413, 422]}
+      - {name: worker, url: "http://worker:8080/hooks", secret: "${SINK_SECRET}"}

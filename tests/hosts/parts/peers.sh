@@ -11,7 +11,7 @@ install_package "$package"
 follow operate/several-nodes 'ankusa init'
 manual operate/production AWS_ACCESS_KEY_ID | guest 'cat - /etc/environment >>/etc/ankusa/environment'
 # The rescue begins after a third of the delivery target.
-guest 'sed --in-place "s/^health: {/&late_after_ms: 3m, /" /etc/ankusa/ankusa.yml'
+guest 'echo "health: {late_after_ms: 3m}" >>/etc/ankusa/ankusa.yml'
 follow operate/several-nodes 'systemctl enable'
 guest 'await ankusa ctl ready'
 
