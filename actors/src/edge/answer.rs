@@ -107,10 +107,12 @@ impl Answer {
         Self::error(404, r#"{"error":"not_found"}"#.to_owned(), None)
     }
 
-    /// Like [`Self::not_found`], for a person who has opened a source's URL in a browser. `method` is that of its hooks.
+    /// Like [`Self::not_found`], for a person or a provider that checks a source's URL with GET. `method` is that of its hooks.
     pub(super) fn needs_method(method: &str) -> Self {
-        let message =
-            format!("this URL accepts webhooks, but only with {method}; a browser sends GET");
+        let message = format!(
+            "this URL accepts webhooks, but only with {method}; to pass a provider's GET on to the worker, set \
+             methods: [{method}, GET] and reply in the source"
+        );
         Self::error(404, json!({"error": "not_found", "message": message}).to_string(), None)
     }
 

@@ -329,6 +329,11 @@ fn foreign_text_has_no_mention_link_or_markup() {
         assert_eq!(plain_step(own, 200), own);
     }
     assert_eq!(plain_step("Run `ankusa ctl retry`.", 20), "Run …");
+
+    let step =
+        "Run `ankusa ctl dlq replay --source my_shop_SUFFIX` for /webhooks/my_shop_SUFFIX/in.";
+    let secret = step.replace("SUFFIX", "0123456789abcdef0123456789abcdef");
+    assert_eq!(plain_step(&secret, 200), step.replace("SUFFIX", "HIDDEN"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -30,7 +30,10 @@ pub(crate) fn explain(reason: &str) -> &str {
         "unknown_source" => "no enabled source has this path",
         "invalid_path" => "the path below the source could leave the worker's URL, or is too long",
         "no_route" => "no route has this path",
-        "method" | "method_not_allowed" => "the path does not accept this method",
+        "method" => "the path does not accept this method",
+        "method_not_allowed" => {
+            "the path does not accept this method; the source's methods can add it, and its reply returns the worker's response"
+        }
         "ip_denied" => "an IP rule denies the client's address",
         "overload" => "the node was overloaded",
         "store_unavailable" => "the node could not store the hook",
