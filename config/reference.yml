@@ -12,6 +12,10 @@
 # may also have a unit of their own, as in 10s or 8MiB. A *_ms value is at most one day, unless its comment gives another
 # bound. docs/reference/configuration.md#spellings lists the accepted spellings.
 
+# Selects newer defaults for retries, the quarantine, history, the archive, health and sinks, and allows a source's provider.
+# 2027 is the only edition. docs/reference/provider-defaults.md lists its defaults, which replace those below. Default: none.
+#edition: 2027
+
 node:
   # The node's roles, at least one: edge receives and commits hooks, dispatch delivers them, storage archives them,
   # claim_check serves claims to consumers. A node with only claim_check opens no store.
@@ -542,6 +546,9 @@ shutdown:
 # The sources, by id: 1 to 64 of A-Z a-z 0-9 _ -. Default: none. Together, these examples show every key.
 sources:
   github:
+    # Selects the provider's defaults for the source and its HTTP sinks, and needs edition. The names are those of `ankusa init`.
+    # false then turns off dedupe, event_type, handshake, reply, response or store_headers. Default: none.
+    #provider: github
     # The tenant that owns the hooks. A source of the tenant `default` is shared: it serves every tenant's URLs and stores
     # each hook under the URL's tenant. Any other source serves only its own tenant's URLs. Default: default.
     tenant: default
@@ -553,7 +560,7 @@ sources:
       # sendgrid, shopify, slack, square, standard_webhooks, stream, stripe, svix, twilio, twitter (X), zendesk.
       # For other providers, configure a generic scheme: hmac, ed25519, ecdsa_p256, rsa.
       # See docs/reference/provider-blocks.md#jwt-amazon-sns-paypal-and-mailgun for jwt, aws_sns, paypal and mailgun.
-      # Without signatures: bearer, basic, mtls, microsoft_graph (the secret is the clientState).
+      # Without signatures: bearer, basic, mtls, microsoft_graph (the secret is the clientState). Required, unless provider sets it.
       type: github
       # A secret, or a list of 1 to 8, newest first, any of which may match. Required unless the type uses a public key or
       # a certificate. Use a reference instead of writing the secret here. Empty entries of a list are skipped.
@@ -616,7 +623,7 @@ sources:
     sinks:
       # http: a request to a worker. log: a log line, for testing. kafka, nats, rabbitmq, redis, sqs, google_pubsub: a
       # message to a broker, with the keys that the source `brokers` shows. pull: a queue that consumers poll, with the keys
-      # that the source `pulled` shows.
+      # that the source `pulled` shows. Required, except that with edition a sink with url is http.
       - type: http
         # 1 to 64 of A-Z a-z 0-9 _ -, unique in the source. Deliveries bind to it, so named sinks can be reordered and
         # removed safely. Required for pull. Default: none; deliveries bind to the position in this list.
@@ -868,7 +875,7 @@ sources:
     handshake:
       # asana, cloudevents, discord, dropbox, event_grid, linkedin, mailchimp, meta, microsoft_graph, monday, okta, slack,
       # standard_webhooks, strava, trello, twitch, twitter_crc, woocommerce, zoom. docs/reference/receiving.md#handshakes lists the
-      # verify.type that some of them require.
+      # verify.type that some of them require. Required, unless provider sets it.
       type: discord
     sinks: [{type: log}]
   # A provider whose signature also covers the URL.

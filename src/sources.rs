@@ -38,7 +38,7 @@ use crate::config::key::{child, element};
 use crate::config::sections::rate_limits::check_limit;
 use crate::config::sections::sources::{SourceContext, check_spec, has_unverified_url_tenant};
 use crate::config::sections::wal;
-use crate::config::{self, Config, ConfigError, ConfigErrors, HttpConfig, LifecycleConfig, Role};
+use crate::config::{self, Config, ConfigError, ConfigErrors, LifecycleConfig, Role};
 use crate::credentials::CredentialFiles;
 use crate::sinks;
 
@@ -107,7 +107,7 @@ impl SourceRules {
             prefix: config.http.ingest().prefix,
             max_body_bytes: config.http.max_body_bytes as u64,
             intake_body_limit: config.intake_body_limit(),
-            body_limits: body_limits(config),
+            body_limits: config.body_limits(),
             store_headers: config.http.store_headers.clone(),
             is_direct,
             serves_pull: config.pull.is_some(),
@@ -212,6 +212,19 @@ impl SourceRules {
         }
     }
 
+    /// Adds the defaults of the edition and of the provider to a source that is submitted through the API. A stored source thus
+    /// has all its values, and keeps them if the edition changes.
+    ///
+    /// # Errors
+    /// The source's provider is unknown, or needs a choice or a value that the source lacks.
+    pub(crate) fn with_defaults(
+        &self,
+        body: Map<String, Value>,
+    ) -> Result<Map<String, Value>, ConfigErrors> {
+        let defaults = self.reloadable.borrow().source_defaults;
+        Ok(defaults.expanded(body)?)
+    }
+
     /// Parses a source submitted through the API, and returns it with its warnings. References to variables and files are
     /// not expanded: the sender must not be able to read the node's.
     ///
@@ -248,22 +261,6 @@ impl SourceRules {
             warn!(source = %id, "a stored source has a queue that cannot be polled: {error}");
         }
         spec
-    }
-}
-
-fn body_limits(config: &Config) -> BodyLimits {
-    let http = &config.http;
-
-    // A body must fit into every buffer on its way.
-    let inflight_bytes = match config.direct() {
-        Some(direct) => direct.max_inflight_bytes,
-        None => config.batcher.max_queue_bytes,
-    };
-    let record_bytes = config.intake_body_limit().unwrap_or(usize::MAX);
-    BodyLimits {
-        ceiling_bytes: inflight_bytes.min(http.max_body_memory_bytes).min(record_bytes),
-        is_global_set: http.max_body_bytes_is_set
-            || http.max_body_bytes != HttpConfig::default().max_body_bytes,
     }
 }
 

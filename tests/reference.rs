@@ -1,4 +1,4 @@
-//! Generates five pages of the manual's reference, and fails if one of them is outdated. `make docs` writes them.
+//! Generates six pages of the manual's reference, and fails if one of them is outdated. `make docs` writes them.
 //!
 //! The sources are files and the binary's help, which other tests tie to the code. This target therefore links none of the
 //! node's crates, and compiles in seconds.
@@ -18,6 +18,8 @@ mod commands;
 mod keys;
 #[path = "reference/metrics.rs"]
 mod metrics;
+#[path = "reference/providers.rs"]
+mod providers;
 #[path = "reference/routes.rs"]
 mod routes;
 

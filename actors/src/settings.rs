@@ -126,6 +126,9 @@ pub struct NodeOptions {
     /// `dispatch.retry.slow_repeats`.
     #[doc(hidden)]
     pub slow_repeats: bool,
+    /// See [`Retries::max_elapsed_is_default`].
+    #[doc(hidden)]
+    pub max_elapsed_is_default: bool,
     /// The cap on an HTTP sink's own timeout, in milliseconds. Without it, the cap is `dispatch.attempt_timeout_ms`.
     #[doc(hidden)]
     pub longest_attempt_ms: Option<u64>,
@@ -166,6 +169,7 @@ impl NodeOptions {
     pub(crate) fn retries(&self, settings: &NodeSettings) -> Retries {
         let mut retries = Retries::new(settings.dispatch.retry.into(), self.retry_max_elapsed_ms);
         retries.slow_repeats = self.slow_repeats;
+        retries.max_elapsed_is_default = self.max_elapsed_is_default;
         retries
     }
 

@@ -13,8 +13,6 @@ sources:
   stripe:
     provider: stripe
     verify: {secret: "${STRIPE_SECRET}"}
-    # A quarantined hook would be lost with its replica. After a 401, Stripe sends the hook again.
-    on_verify_failure: reject
     sinks:
       - url: https://billing.example.com/hooks
         secret: "${BILLING_WHSEC}"

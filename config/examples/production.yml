@@ -3,6 +3,9 @@
 # The configuration of an Ankusa node. Its secrets are in the files that it names, so you can commit it.
 # After a change, run `ankusa check-config --production`, and then `ankusa ctl reload`.
 
+# Selects the defaults, such as three days of retries, a quarantine and history. `ankusa print-config` shows them.
+edition: 2027
+
 # The store. It must be on a persistent volume.
 node: {data_dir: "/var/lib/ankusa"}
 
@@ -28,50 +31,23 @@ backup: {enabled: true, signing_key: "${file:/etc/ankusa/ankusa.secrets/backup-k
 
 # Keeps every hook for 30 days, so that you can read, search and replay it.
 archive: {retention_days: 30}
-# Records each hook and its delivery attempts, for `ankusa ctl search` and the console.
-history: {retention_days: 7, max_bytes: 2GiB}
-# Keeps hooks that fail verification, so that a wrong secret loses none. `ankusa ctl quarantine release` delivers them.
-quarantine: {retention_days: 30, rate: 200, burst: 10000}
-# Retries a failing delivery for three days, which outlasts a weekend. It then becomes a dead letter.
-# slow_repeats waits up to hours after a failure in which the worker may have done its work.
-dispatch: {retry: {max_elapsed_ms: 3d, slow_repeats: true}}
-# One hook that is still undelivered after 15 minutes is critical, and fails `ankusa ctl status --check`.
-health: {critical_from: 1}
 
-# With as_provider, a worker that verifies the provider's signature stays unchanged: verify.secret must be the secret that it
+# With provider, a worker that verifies the provider's signature stays unchanged: verify.secret must be the secret that it
 # already has. A sink's own secret adds the node's signature, which a new worker can verify instead.
 sources:
   stripe:
     # Replace the secret with the endpoint's signing secret, which starts with whsec_.
-    verify: {type: stripe, secret: "${file:/etc/ankusa/ankusa.secrets/stripe-secret}"}
-    dedupe: stripe
-    dedupe_per_endpoint: true
-    on_verify_failure: quarantine
-    event_type: stripe
-    keep_header_case: true
-    subpaths: true
+    provider: stripe
+    verify: {secret: "${file:/etc/ankusa/ankusa.secrets/stripe-secret}"}
     sinks:
-      - type: http
-        name: worker
+      - name: worker
         url: "https://worker.example/hooks"
-        as_provider: true
         secret: "${file:/etc/ankusa/ankusa.secrets/worker-secret}"
-        timeout_ms: 5m
-        permanent_statuses: [410, 413, 422]
   github:
     # For a new webhook, enter the secret in its settings, and choose the content type application/json.
-    verify: {type: github, secret: "${file:/etc/ankusa/ankusa.secrets/github-webhook-secret}"}
-    dedupe: github
-    dedupe_per_endpoint: true
-    on_verify_failure: quarantine
-    event_type: github
-    keep_header_case: true
-    subpaths: true
+    provider: github
+    verify: {secret: "${file:/etc/ankusa/ankusa.secrets/github-webhook-secret}"}
     sinks:
-      - type: http
-        name: worker
+      - name: worker
         url: "https://worker.example/hooks"
-        as_provider: true
         secret: "${file:/etc/ankusa/ankusa.secrets/worker-secret}"
-        timeout_ms: 5m
-        permanent_statuses: [410, 413, 422]

@@ -11,6 +11,7 @@ mod store;
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
+use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,9 +22,10 @@ use clap::Args;
 use super::output::shell_word;
 use super::{EXIT_USAGE, print, print_error};
 use crate::config::sections::backup::on_store_disk;
-use crate::config::{Config, Environment, urls};
+use crate::config::{Config, ConfigText, EDITION, EDITION_KEY, Environment, urls};
 use crate::sources::provider_block::{
-    self, PrintedSources, ProviderSource, SINK_SECRET, missing_egress, quoted, with_file,
+    self, NameLookup, PrintedSources, ProviderSource, SINK_SECRET, SourceForm, missing_egress,
+    quoted, with_file,
 };
 use crate::sources::{as_provider, recommended};
 use layout::FileLayout;
@@ -32,6 +34,10 @@ use providers::{ProviderArg, ProviderParser, WorkerArg};
 use store::StoreArg;
 
 const TEMPLATE: &str = include_str!("init/node.yml");
+
+/// The two versions of a sentence in the first line. `--add` finds the first in the files of earlier releases too.
+const MAY_BE_COMMITTED: &str = "Its secrets are in the files that it names, so you can commit it.";
+const MUST_STAY_SECRET: &str = "Do not commit or share this file: a source's random id is its only credential, and a worker's query may have one.";
 
 /// For a data directory whose path leaves no room for the name of the control socket.
 const SHORT_SOCKET: &str = "\
@@ -50,7 +56,7 @@ storage: {type: local}
 ";
 
 const EGRESS_HINT: &str = "\
-# A sink needs HTTPS and a public address. To deliver to a worker on this host, uncomment this line and the http sink.
+# A sink needs HTTPS and a public address. To deliver to a worker on this host, uncomment this line and the sink worker.
 #egress: {allow_http: true, allow: [127.0.0.1]}
 
 ";
@@ -87,8 +93,8 @@ pub(super) struct InitArgs {
     #[arg(long, requires = "provider")]
     #[arg(conflicts_with_all = ["store", "peers", "data_dir", "notify", "heartbeat", "print"])]
     add: bool,
-    /// Only print the provider's source, indented for the section `sources` of an existing file. Its secrets are files if
-    /// that configuration has a directory for them, and otherwise variables
+    /// Only print the provider's source, indented for the section `sources` of an existing file. It has `provider` if that
+    /// file has `edition`, and otherwise every value. Its secrets are files if the file has a directory for them, and otherwise variables
     #[arg(long, requires = "provider", conflicts_with_all = ["store", "peers", "data_dir"])]
     print: bool,
     /// The file to create, or to change with --add
@@ -153,7 +159,12 @@ fn file_name(variable: &str, sources: &[ProviderSource]) -> String {
 /// Returns the sources, and prints what they need to standard error. Their secrets are files if those of the configuration are.
 fn print_sources(args: &InitArgs, sources: &[ProviderSource]) -> String {
     let secrets_dir = args.config.with_extension("secrets").canonicalize().ok();
-    let printed = PrintedSources::new(sources, secrets_dir.as_deref());
+    // The full form works in any file, so it is also right for one that cannot be read.
+    let file = args.config.is_file().then(|| File::open(&args.config).ok()).flatten();
+    let text = file.and_then(|file| ConfigText::read(file).ok());
+    let form = SourceForm::for_file(text.is_some_and(|text| text.has_section(EDITION_KEY)));
+
+    let printed = PrintedSources::new(sources, form, secrets_dir.as_deref());
     for note in &printed.notes {
         print_error(format_args!("note: {note}"));
     }
@@ -231,7 +242,11 @@ fn configuration(
         Some(store) => single_node_storage(store),
     };
     let workers = sources.iter().flat_map(|source| &source.worker);
-    let egress = match missing_egress(&EgressConfig::default(), workers.chain(notify.all())) {
+    let egress = match missing_egress(
+        &EgressConfig::default(),
+        workers.chain(notify.all()),
+        NameLookup::Resolve,
+    ) {
         Some(rule) => {
             format!("# Without this, sinks reach only public addresses over HTTPS.\n{rule}\n\n")
         }
@@ -241,12 +256,17 @@ fn configuration(
 
     // A value can contain `@`, so the template is split before any is inserted.
     let filled = TEMPLATE.split('@').map(|part| match part {
+        "COMMIT" if sources.iter().any(ProviderSource::has_credential) => {
+            MUST_STAY_SECRET.to_owned()
+        }
+        "COMMIT" => MAY_BE_COMMITTED.to_owned(),
+        "EDITION" => EDITION.to_string(),
         "DATA_DIR" => quoted(&layout.data_dir.to_string_lossy()),
         "CONTROL" => if layout.has_room_for_socket() { "" } else { SHORT_SOCKET }.to_owned(),
         "HTTP" => if args.peers { peers::HTTP } else { HTTP }.to_owned(),
         "SETTINGS" => format!("{storage}\n{}", recommended::for_every_node()),
         "EGRESS" => egress.clone(),
-        "SOURCES" => sources.iter().map(ProviderSource::text).collect(),
+        "SOURCES" => sources.iter().map(|source| source.text(SourceForm::Short)).collect(),
         text => text.to_owned(),
     });
     filled.collect()

@@ -7,6 +7,21 @@ use super::key::is_within;
 /// The rule for source, tenant and instance names, as shown in errors.
 pub(crate) const NAME: &str = "1 to 64 of A-Z a-z 0-9 _ -";
 
+/// The most characters of a key, and of the rest of a message. Both can quote the file.
+const MAX_KEY_CHARS: usize = 200;
+pub(super) const MAX_TEXT_CHARS: usize = 1_200;
+
+/// Leaves out the middle of a text that has more than `max_chars`, because both its ends can explain the error.
+pub(super) fn shortened(text: String, max_chars: usize) -> String {
+    let omitted = text.chars().count().saturating_sub(max_chars);
+    if omitted == 0 {
+        return text;
+    }
+    let start: String = text.chars().take(max_chars / 2).collect();
+    let end: String = text.chars().skip(max_chars / 2 + omitted).collect();
+    format!("{start}({omitted} characters omitted){end}")
+}
+
 /// One configuration error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -23,12 +38,17 @@ impl ConfigError {
         constraint: impl Into<String>,
         got: impl Into<String>,
     ) -> Self {
-        Self::Bound { key: key.into(), constraint: constraint.into(), got: got.into() }
+        Self::Bound {
+            key: shortened(key.into(), MAX_KEY_CHARS),
+            constraint: constraint.into(),
+            got: shortened(got.into(), MAX_KEY_CHARS),
+        }
     }
 
     /// Any other error at `key`.
     pub fn at(key: impl Into<String>, text: impl Into<String>) -> Self {
-        Self::At { key: key.into(), text: text.into() }
+        let key = shortened(key.into(), MAX_KEY_CHARS);
+        Self::At { key, text: shortened(text.into(), MAX_TEXT_CHARS) }
     }
 
     pub(crate) fn key(&self) -> &str {
@@ -66,7 +86,7 @@ pub(super) struct Findings {
 
 impl Findings {
     pub(super) fn warn(&mut self, key: &str, text: impl fmt::Display) {
-        self.warnings.push(format!("{key}: {text}"));
+        self.warnings.push(shortened(format!("{key}: {text}"), MAX_TEXT_CHARS));
     }
 
     /// Takes the errors, if there are any.

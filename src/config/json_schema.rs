@@ -12,7 +12,9 @@ use super::load::body::SHOWN_ONLY;
 use super::load::shape::number::Unit;
 use super::load::shape::text::ALIASES;
 use super::reloadable;
-use super::schema::{self, CLAIM, EVENT_TYPE, FILTER, HISTORY, Kind, Place, SOURCE, join};
+use super::schema::{
+    self, CLAIM, EVENT_TYPE, FILTER, HISTORY, Kind, PROVIDER_SWITCHES, Place, SOURCE, join,
+};
 use super::sections::object_store::STORES;
 use super::sections::sinks::PUBSUB_AUTH;
 
@@ -21,13 +23,9 @@ const REFERENCE: &str = include_str!("../../config/reference.yml");
 /// Keys without a default, as (section, name).
 const REQUIRED: &[(&str, &str)] = &[
     (SOURCE, "sinks"),
-    ("sources.*.sinks[]", "type"),
-    ("sources.*.verify", "type"),
-    ("sources.*.handshake", "type"),
     ("health.notify[]", "url"),
     ("health.notify[].transform", "body"),
     ("lifecycle", "sinks"),
-    ("lifecycle.sinks[]", "type"),
     ("admin.tokens[]", "name"),
     ("admin.tokens[]", "token"),
     ("admin.tokens[]", "scopes"),
@@ -114,19 +112,39 @@ fn section(pattern: &str, descriptions: &BTreeMap<String, String>) -> Value {
         schema["required"] = json!(required);
     }
 
-    // Three kinds of section accept more than their rows in the table show.
+    // These kinds of section accept more than their rows in the table show.
     if pattern == HISTORY {
         schema["type"] = json!(["object", "boolean", "string", "null"]);
         schema["pattern"] = leaf(pattern, Kind::Flag)["pattern"].clone();
     }
     if pattern.ends_with(".sinks[]") {
         add_other_forms(&mut schema["properties"]);
+        // With an edition, `url` implies the type.
+        schema["type"] = json!("object");
+        schema["anyOf"] = json!([{"required": ["type"]}, {"required": ["url"]}]);
+    }
+    if pattern == SOURCE {
+        add_provider_forms(&mut schema);
     }
     if pattern.is_empty() || pattern == SOURCE {
         schema["patternProperties"] =
             json!({"^x-": {"description": "Ignored. A place for YAML anchors."}});
     }
     schema
+}
+
+/// With `provider`, a source can turn a default off, and needs no `type` in `verify` and `handshake`.
+fn add_provider_forms(source: &mut Value) {
+    for name in PROVIDER_SWITCHES {
+        let mut usual = source["properties"][name].take();
+        let description = usual.as_object_mut().and_then(|usual| usual.shift_remove("description"));
+        source["properties"][name] =
+            json!({"anyOf": [usual, {"const": false}], "description": description});
+    }
+
+    let typed = json!({"type": "object", "required": ["type"]});
+    source["if"] = json!({"required": ["provider"]});
+    source["else"] = json!({"properties": {"verify": typed, "handshake": typed}});
 }
 
 /// Adds the forms of a sink's keys that the table cannot express.
@@ -270,12 +288,15 @@ fn descriptions() -> BTreeMap<String, String> {
     for line in REFERENCE.lines() {
         // A comment belongs to the line that follows it.
         let text = line.trim_start_matches([' ', '-']);
-        if let Some(text) = text.strip_prefix('#') {
+        // Without a space after the `#`, the line is a key that would change the other defaults.
+        if let Some(text) =
+            text.strip_prefix('#').filter(|text| !text.starts_with(char::is_alphabetic))
+        {
             comment_lines.push(text.trim());
             continue;
         }
         let comment = std::mem::take(&mut comment_lines).join(" ");
-        let Some((name, _)) = text.split_once(':') else { continue };
+        let Some((name, _)) = text.trim_start_matches('#').split_once(':') else { continue };
 
         let indent = line.len() - text.len();
         parents.retain(|parent| parent.indent < indent);

@@ -1,7 +1,7 @@
 //! The configuration: defaults, overridden by the file, overridden by the environment. It is fully validated before
 //! anything is opened.
 //!
-//! `load` merges the layers and checks each key against the schema. `sections` has each section's struct, schema rows, checks
+//! `load` adds the defaults of the edition, merges the layers and checks each key against the schema. `sections` has each section's struct, schema rows, checks
 //! and warnings; the `preflight` module adds the checks that build an adapter. Each error is one line that names its dotted
 //! key, and each validation pass reports all of its errors together. `config/reference.yml` documents every key for operators.
 
@@ -41,13 +41,18 @@ pub(crate) use load::body::{
     DefinitionKind, filter_of, json_object, stored_source, submitted_source,
 };
 pub(crate) use load::edit::ConfigText;
+#[doc(hidden)]
+pub use load::edition::AddedDefaults;
+pub(crate) use load::edition::{
+    EDITION, EDITION_KEY, PROVIDERS, ProviderTable, SourceDefaults, text_with_edition,
+};
 pub use load::environment::Environment;
 #[doc(hidden)]
 pub use load::file::Text;
 pub(crate) use load::file::{bounded, read, read_document};
 pub(crate) use load::interpolate::is_variable;
 pub(crate) use load::needs::Needs;
-pub(crate) use load::placeholder::add_causes;
+pub(crate) use load::placeholder::{add_causes, is_assignment};
 pub(crate) use load::shape::number::per_second;
 pub use redact::{REDACTED, Secret, redacted};
 pub(crate) use redact::{keep_secrets, redacted_source};
@@ -94,6 +99,10 @@ pub const EXIT_CONFIG: u8 = 78;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
+    /// The edition whose defaults the loader has applied. Setting it in a program applies none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub edition: Option<u16>,
     pub node: NodeConfig,
     pub log: LogConfig,
     pub http: HttpConfig,
@@ -171,6 +180,10 @@ pub struct Config {
     /// Not a key: the credentials above that were read from files.
     #[serde(skip)]
     pub credential_files: CredentialFiles,
+    /// Not a key.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub added_defaults: AddedDefaults,
     /// Not a key.
     #[serde(skip)]
     #[doc(hidden)]

@@ -9,6 +9,7 @@ pub(crate) type Reloadable = (&'static str, fn(&mut Config, &Config));
 
 /// The keys that a reload reports by their own names.
 pub(crate) const SETTINGS: &[Reloadable] = &[
+    ("edition", |to, from| to.edition = from.edition),
     ("log.level", |to, from| to.log.level = from.log.level),
     ("admin.tokens", |to, from| to.admin.tokens.clone_from(&from.admin.tokens)),
     ("admin.allowed_hosts", |to, from| {
@@ -61,7 +62,10 @@ pub(crate) const LIFETIMES: &[Reloadable] = &[
 ];
 
 /// The section of which a reload reports each changed source.
-const SOURCES: &[Reloadable] = &[("sources", |to, from| to.sources.clone_from(&from.sources))];
+const SOURCES: &[Reloadable] = &[("sources", |to, from| {
+    to.sources.clone_from(&from.sources);
+    to.added_defaults.clone_from(&from.added_defaults);
+})];
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Reloadable> {
     SETTINGS.iter().chain(LIFETIMES).chain(SOURCES)

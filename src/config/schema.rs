@@ -124,7 +124,7 @@ pub(super) fn place(pattern: &str) -> Place {
 }
 
 /// Returns the key names of a section, in table order.
-pub(super) fn names_in(section: &str) -> Vec<&'static str> {
+pub(crate) fn names_in(section: &str) -> Vec<&'static str> {
     let prefix = if section.is_empty() { String::new() } else { format!("{section}.") };
     let mut names: Vec<&str> = Vec::new();
     for (key, _) in KEYS.iter() {
@@ -147,6 +147,10 @@ pub(super) const HISTORY: &str = "history";
 
 /// The pattern of one source.
 pub(super) const SOURCE: &str = "sources.*";
+
+/// The keys of a source with a provider that can also be `false`, which turns their default off.
+pub(super) const PROVIDER_SWITCHES: [&str; 6] =
+    ["dedupe", "event_type", "handshake", "reply", "response", "store_headers"];
 
 /// The pattern of a source's event type, which can also be a string.
 pub(super) const EVENT_TYPE: &str = "sources.*.event_type";

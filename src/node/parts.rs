@@ -80,6 +80,7 @@ pub(super) fn options(
         dlq: config.queue.dlq.clone(),
         retry_max_elapsed_ms: config.retry_max_elapsed_ms,
         slow_repeats: config.slow_repeats,
+        max_elapsed_is_default: config.retries().max_elapsed_is_default,
         max_connections: Some(config.http.max_connections),
         longest_attempt_ms: Some(config.longest_attempt_ms()),
         shared_sources: crate::preflight::source_store::open(config)

@@ -76,7 +76,8 @@ impl Config {
         let mut errors = checked.err().map(ConfigErrors::into_vec).unwrap_or_default();
         errors.retain(|error| needs.covers(error.key()));
         config::add_causes(&mut errors, &warnings);
-        ConfigErrors::none_of(errors).map(|()| (config, warnings))
+        let errors = errors.into_iter().map(|error| config.added_defaults.attributed(error));
+        ConfigErrors::none_of(errors.collect()).map(|()| (config, warnings))
     }
 
     /// Like [`Self::checked`], in a shell that may lack the node's variables. Returns the errors of the checks instead of

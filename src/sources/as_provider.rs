@@ -10,7 +10,7 @@ use crate::config::key::{child, element};
 use crate::config::{Config, ConfigError, LifecycleConfig};
 
 /// Returns the path of the first `as_provider: true` in the source at `key`.
-pub(super) fn key_in(key: &str, source: &SourceSpec) -> Option<String> {
+pub(crate) fn key_in(key: &str, source: &SourceSpec) -> Option<String> {
     let mut kinds = source.sinks.iter().map(|sink| sink.kind());
     let at = kinds.position(|kind| matches!(kind, SinkKind::Http(http) if http.as_provider))?;
     Some(child(&element(&child(key, "sinks"), at), "as_provider"))

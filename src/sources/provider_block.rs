@@ -1,24 +1,22 @@
 //! The entry of `sources` that `ankusa init` writes for a provider. Each of its secrets is a variable, which the caller can
 //! replace with a file.
 
+mod full_form;
 mod worker;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use ankusa_actors::model::egress::EgressConfig;
-use ankusa_actors::model::filter::preset_names;
 use aws_lc_rs::error::Unspecified;
 use serde_json::Value;
 use url::Url;
 
-pub(crate) use self::worker::{missing_egress, worker_url};
-use super::recommended::{
-    AS_PROVIDER, KEEP_HEADER_CASE, ON_VERIFY_FAILURE, PERMANENT_STATUSES, ReplyingProvider,
-    SUBPATHS, TIMEOUT,
-};
+use self::full_form::FullForm;
+pub(crate) use self::worker::{NameLookup, missing_egress, worker_url};
+use crate::config::ProviderTable;
 
-const PROVIDERS: &str = include_str!("provider_block/providers.yml");
+const BLOCKS: &str = include_str!("provider_block/providers.yml");
 
 /// The variable of the secret that the node signs deliveries with.
 pub(crate) const SINK_SECRET: &str = "SINK_SECRET";
@@ -39,70 +37,65 @@ pub(crate) const PLACEHOLDER_P256_KEY: &str = "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQ
 /// The length of the random suffix of a source's id, before it is written in hex.
 const SUFFIX_BYTES: usize = 16;
 
-/// Returns the top-level keys of `providers.yml`.
-pub(crate) fn providers() -> impl Iterator<Item = &'static str> {
-    PROVIDERS
-        .lines()
-        .filter(|line| !line.starts_with([' ', '#']))
-        .map(|line| line.trim_end_matches(':'))
+/// The URL in the sink of a source that has no worker yet.
+const EXAMPLE_WORKER: &str = "http://127.0.0.1:8080/hooks";
+
+/// The way in which a source is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SourceForm {
+    /// With `provider`, for a file that has an edition.
+    Short,
+    /// With every value, for any file.
+    Full,
 }
 
-/// Returns the provider with this name, ignoring case and punctuation.
-pub(crate) fn provider(name: &str) -> Option<&'static str> {
-    let letters = |text: &str| text.replace(['_', '-', '.', ' '], "").to_ascii_lowercase();
-    providers().find(|known| letters(known) == letters(name))
+impl SourceForm {
+    pub(crate) const fn for_file(has_edition: bool) -> Self {
+        if has_edition { Self::Short } else { Self::Full }
+    }
 }
 
 pub(crate) struct ProviderSource {
     pub(crate) id: String,
     pub(crate) worker: Option<Url>,
+    /// The source verifies nothing, so its id is its only credential.
+    pub(crate) has_secret_id: bool,
+    provider: &'static str,
     /// The provider's block, without its first indentation.
     lines: Vec<String>,
-    /// The line that sets `as_provider` in the worker's sink.
-    as_provider: &'static str,
 }
 
 impl ProviderSource {
-    /// `provider` is one of [`providers`]. If only its URL protects the source, its id gets a random suffix.
-    pub(crate) fn new(provider: &str, id: &str, worker: Option<Url>) -> Result<Self, Unspecified> {
+    /// If only its URL protects the source, its id gets a random suffix.
+    pub(crate) fn new(
+        table: &ProviderTable,
+        id: &str,
+        worker: Option<Url>,
+    ) -> Result<Self, Unspecified> {
         // The block is the indented lines after `PROVIDER:`.
-        let block = PROVIDERS.lines().skip_while(|line| line.strip_suffix(':') != Some(provider));
+        let provider = table.name();
+        let block = BLOCKS.lines().skip_while(|line| line.strip_suffix(':') != Some(provider));
         let lines = block.skip(1).map_while(|line| line.strip_prefix("  "));
         let lines = lines.map(|line| with_id(line, provider, id)).collect();
-        let as_provider = match provider {
-            // The node's token would be valid, but would lack the claims that the handler works with.
-            "monday" => "as_provider: false",
-            _ => AS_PROVIDER,
-        };
-        let mut source = Self { id: id.to_owned(), worker, lines, as_provider };
 
-        if source.has("verify: {type: none}") {
+        let has_secret_id = table.verifies_nothing();
+        let mut id = id.to_owned();
+        if has_secret_id {
             let mut suffix = [0; SUFFIX_BYTES];
             aws_lc_rs::rand::fill(&mut suffix)?;
-            source.id = format!("{id}_{}", hex::encode(suffix));
-        } else {
-            source.lines.push(ON_VERIFY_FAILURE.to_owned());
+            id = format!("{id}_{}", hex::encode(suffix));
         }
-        if preset_names().contains(&provider) {
-            source.lines.push(format!("event_type: {provider}"));
-        }
-        if as_provider == AS_PROVIDER {
-            source.lines.push(KEEP_HEADER_CASE.to_owned());
-            source.lines.push(SUBPATHS.to_owned());
-        }
-        // Without a name, `reply` applies as soon as the user adds the worker's sink.
-        let sink = source.worker.is_some().then_some("worker");
-        source.lines.extend(ReplyingProvider::named(provider).map(|replying| replying.entry(sink)));
-        Ok(source)
-    }
-
-    fn has(&self, text: &str) -> bool {
-        self.lines.iter().any(|line| line.contains(text))
+        Ok(Self { id, worker, has_secret_id, provider, lines })
     }
 
     /// Whether `ankusa send` can sign for it.
     pub(crate) fn can_be_tested(&self) -> bool {
-        self.has("secret: ") || self.has("type: none")
+        self.has_secret_id || self.lines.iter().any(|line| line.contains("secret: "))
+    }
+
+    /// Whether the entry itself may have a credential, which a file to commit must not.
+    pub(crate) fn has_credential(&self) -> bool {
+        self.has_secret_id || self.worker.as_ref().is_some_and(|url| url.query().is_some())
     }
 
     pub(crate) fn variables(&self) -> Vec<&str> {
@@ -122,28 +115,50 @@ impl ProviderSource {
         instructions.contains("replace the secret")
     }
 
-    /// Returns the entry of `sources`. Without a worker, it logs its hooks.
+    /// Returns the entry of `sources`. Without a worker, it logs its hooks, and has the worker's sink as a comment.
     ///
     /// A sink has one key on each line, so that the user can add a key as another line.
-    pub(crate) fn text(&self) -> String {
-        let url = self.worker.as_ref().map_or("http://127.0.0.1:8080/hooks", Url::as_str);
-        let url = format!("url: {}", quoted(url));
-        let secret = format!("secret: \"${{{SINK_SECRET}}}\"");
-        let http_keys =
-            ["name: worker", &url, self.as_provider, &secret, TIMEOUT, PERMANENT_STATUSES];
+    pub(crate) fn text(&self, form: SourceForm) -> String {
+        let (comments, written): (Vec<_>, Vec<_>) =
+            self.lines.iter().cloned().partition(|line| line.starts_with('#'));
+        let mut keys = [vec![format!("provider: {}", self.provider)], written].concat();
+        let mut worker_sink = vec![
+            "name: worker".to_owned(),
+            format!("url: {}", quoted(self.worker.as_ref().map_or(EXAMPLE_WORKER, Url::as_str))),
+            format!("secret: \"${{{SINK_SECRET}}}\""),
+        ];
 
-        let mut lines = self.lines.clone();
-        lines.push("sinks:".to_owned());
-        let mut comment = "";
-        if self.worker.is_none() {
-            lines.extend(["  - type: log", "    name: log"].map(str::to_owned));
-            comment = "#";
+        if form == SourceForm::Full {
+            let expand =
+                |sinks: Vec<String>| FullForm::of(&[keys.clone(), sinks].concat().join("\n"));
+            // Without a worker, `reply` must name no sink. It then applies as soon as the user adds one.
+            let source = expand(self.sinks(&worker_sink));
+            worker_sink =
+                expand([vec!["sinks:".to_owned()], list_item(&worker_sink, "")].concat()).sink;
+            keys = source.keys;
         }
-        lines.push(format!("  {comment}- type: http"));
-        lines.extend(http_keys.iter().map(|key| format!("  {comment}  {key}")));
 
+        let lines = [comments, keys, self.sinks(&worker_sink)].concat();
         format!("  {}:\n    {}\n", self.id, lines.join("\n    "))
     }
+
+    /// Returns the lines of `sinks`.
+    fn sinks(&self, worker_sink: &[String]) -> Vec<String> {
+        let mut lines = vec!["sinks:".to_owned()];
+        if self.worker.is_some() {
+            lines.extend(list_item(worker_sink, ""));
+        } else {
+            lines.extend(list_item(&["type: log", "name: log"].map(str::to_owned), ""));
+            lines.extend(list_item(worker_sink, "#"));
+        }
+        lines
+    }
+}
+
+/// Returns the lines of a mapping in a list. Each starts with `comment`, after its indentation.
+fn list_item(keys: &[String], comment: &str) -> Vec<String> {
+    let markers = std::iter::once('-').chain(std::iter::repeat(' '));
+    keys.iter().zip(markers).map(|(key, marker)| format!("  {comment}{marker} {key}")).collect()
 }
 
 /// Adapts a line of a provider's block to a source with another id, which has its own URL and its own secrets.
@@ -189,8 +204,12 @@ pub(crate) struct PrintedSources {
 
 impl PrintedSources {
     /// The secrets are files in `secrets_dir`, or else variables. May block on DNS.
-    pub(crate) fn new(sources: &[ProviderSource], secrets_dir: Option<&Path>) -> Self {
-        let mut text: String = sources.iter().map(ProviderSource::text).collect();
+    pub(crate) fn new(
+        sources: &[ProviderSource],
+        form: SourceForm,
+        secrets_dir: Option<&Path>,
+    ) -> Self {
+        let mut text: String = sources.iter().map(|source| source.text(form)).collect();
         let mut notes = Vec::new();
 
         let names: BTreeSet<String> = variables(&text).map(str::to_owned).collect();
@@ -207,7 +226,8 @@ impl PrintedSources {
         }
 
         let workers = sources.iter().flat_map(|source| &source.worker);
-        if let Some(egress) = missing_egress(&EgressConfig::default(), workers) {
+        if let Some(egress) = missing_egress(&EgressConfig::default(), workers, NameLookup::Resolve)
+        {
             notes.push(format!("this worker needs {egress}"));
         }
         Self { text, notes }

@@ -1,14 +1,5 @@
 # Keeps every hook for 30 days, so that you can read, search and replay it.
 archive: {retention_days: 30}
-# Records each hook and its delivery attempts, for `ankusa ctl search` and the console.
-history: {retention_days: 7, max_bytes: 2GiB}
-# Keeps hooks that fail verification, so that a wrong secret loses none. `ankusa ctl quarantine release` delivers them.
-quarantine: {retention_days: 30, rate: 200, burst: 10000}
-# Retries a failing delivery for three days, which outlasts a weekend. It then becomes a dead letter.
-# slow_repeats waits up to hours after a failure in which the worker may have done its work.
-dispatch: {retry: {max_elapsed_ms: 3d, slow_repeats: true}}
-# One hook that is still undelivered after 15 minutes is critical, and fails `ankusa ctl status --check`.
-health: {critical_from: 1}
 ---
 # roll_ms and intake.bucket.interval_ms put more hooks into each object, which lowers the bill.
 storage: {roll_ms: 10m}

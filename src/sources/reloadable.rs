@@ -1,4 +1,5 @@
-//! The part of the rules that a reload replaces: the way to the outside, and the retries that claims must outlast.
+//! The part of the rules that a reload replaces: the way to the outside, the retries that claims must outlast, and the
+//! defaults of new sources.
 //!
 //! A sink keeps the routes that it was built with, so the reloader builds every source again after a change of `egress`.
 
@@ -13,18 +14,23 @@ use tokio::sync::watch;
 use super::SourceRules;
 use super::claim_expiry::ClaimExpiry;
 use crate::config::key::element;
-use crate::config::{Config, ConfigError, EgressSection};
+use crate::config::{Config, ConfigError, EgressSection, SourceDefaults};
 use crate::sinks::{HttpKeyClient, Outbound, ProxyOptions};
 
 #[derive(Clone)]
 pub(super) struct ReloadableRules {
     routes: Arc<EgressRoutes>,
     pub(super) claim_expiry: Option<ClaimExpiry>,
+    pub(super) source_defaults: SourceDefaults,
 }
 
 impl ReloadableRules {
     pub(super) fn new(config: &Config, routes: Arc<EgressRoutes>) -> Self {
-        Self { routes, claim_expiry: ClaimExpiry::of(config) }
+        Self {
+            routes,
+            claim_expiry: ClaimExpiry::of(config),
+            source_defaults: SourceDefaults::of(config),
+        }
     }
 }
 

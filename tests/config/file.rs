@@ -302,7 +302,7 @@ fn a_key_nobody_knows_is_refused_with_those_that_are() {
     }
     let top = refused("sinks: []");
     assert!(
-        top.starts_with("sinks: unknown key; expected one of: node, log, http, admin, control,"),
+        top.starts_with("sinks: unknown key; expected one of: edition, node, log, http, admin,"),
         "{top}"
     );
     let poll = refused("dispatch: {polling: 100}");
@@ -1119,6 +1119,12 @@ fn the_reference_shows_every_key_with_its_default() {
         assert!(schema.remove(inside), "{inside}");
         schema.insert(list.to_owned());
     }
+    // These two would change the other defaults, so they are commented out.
+    for (key, line) in
+        [("edition", "\n#edition: 2027\n"), ("sources.*.provider", " #provider: github\n")]
+    {
+        assert!(schema.remove(key) && text.contains(line), "{key}");
+    }
     assert_eq!(patterns_of(&reference), schema);
     assert!(text.contains("#   tokens: [{name: prometheus, token: "));
     assert!(text.contains("as in [10.1.0.0/16]"));
@@ -1181,7 +1187,7 @@ fn shown_as(key: &str) -> Option<String> {
         }
     }
     let transport = serde_json::to_value(TransportOptions::default()).unwrap();
-    let (section, name) = key.rsplit_once('.').unwrap();
+    let (section, name) = key.rsplit_once('.').unwrap_or(("", key));
     let is_elsewhere = |block: &str| section.starts_with(&format!("storage.{block}"));
     let is_shared = transport.get(name).is_some() || section.ends_with(".sse");
     match (is_shared, ["gcs", "azure", "oci"].into_iter().any(is_elsewhere)) {
@@ -1220,7 +1226,9 @@ fn every_key_of_the_reference_has_a_comment_with_its_bounds() {
     let lines: Vec<&str> = text.lines().collect();
     for (key, kind) in KEYS
         .iter()
-        .filter(|(key, _)| !key.starts_with("sources.") && !key.ends_with(['*', ']']))
+        .filter(|(key, _)| {
+            !key.starts_with("sources.") && !key.ends_with(['*', ']']) && key != "edition"
+        })
         .filter(|(key, _)| shown_as(key).as_ref() == Some(key))
     {
         let Some((section, name)) = key.rsplit_once('.') else { panic!("{key}") };
@@ -1286,8 +1294,9 @@ fn the_schema_holds_every_number_of_the_structs() {
             .iter()
             .any(|store| key.starts_with(store))
     };
-    for (key, kind) in
-        KEYS.iter().filter(|(key, _)| !key.contains(['*', '[']) && !is_of_a_store(key))
+    for (key, kind) in KEYS
+        .iter()
+        .filter(|(key, _)| !key.contains(['*', '[']) && !is_of_a_store(key) && key != "edition")
     {
         let (min, max) = match kind {
             Kind::Whole { min, max } | Kind::WholeOrNull { min, max } => (*min, *max),

@@ -10,6 +10,7 @@ mod claim_expiry;
 mod command_line;
 mod conventions;
 mod direct;
+mod editions;
 mod file;
 mod filters;
 mod history;

@@ -31,6 +31,52 @@ fn a_path_in_place_of_a_secret_is_reported() {
 }
 
 #[test]
+fn text_around_a_secret_is_reported_without_the_secret() {
+    let verify = "sources: {a: {sinks: [{type: log}], verify: {type: github, secret: '${S}'}}}";
+    let found =
+        |secret: &str| warnings(verify, &[("S", secret)], "sources.a.verify.secret").join("\n");
+    for (secret, cause) in [
+        ("8mWxTf0A\nkq3Zr", "has several lines"),
+        ("8mWxTf0A\r\nkq3Zr", "has several lines"),
+        ("# of GitHub\n8mWxTf0A", "has a comment"),
+        ("8mWxTf0A # production", "has a comment"),
+        ("WEBHOOK_SECRET=8mWxTf0A", "environment file"),
+        ("export webhook_secret=\"8mWxTf0A\"", "environment file"),
+        ("-n 8mWxTf0A", "starts with `-n `"),
+    ] {
+        let warning = found(secret);
+        assert!(warning.contains(cause) && !warning.contains("8mWx"), "{secret}: {warning}");
+    }
+    for secret in ["#8mWx#Tf0A", "QUJDRA==", "aB3=8mWxTf0A", "-n8mWxTf0A", "two words"] {
+        assert_eq!(found(secret), "", "{secret}");
+    }
+
+    let token = "admin: {tokens: [{name: a, token: '@', scopes: ['*']}]}";
+    assert_warns(
+        "admin.tokens[0].token",
+        token,
+        "ADMIN_TOKEN=0123456789abcdef",
+        "0123456789abcdef",
+    );
+}
+
+#[test]
+fn a_message_does_not_quote_a_huge_key_or_value_whole() {
+    let huge = "k".repeat(1 << 20);
+    for text in [
+        format!("? {huge}\n: 1"),
+        format!("? {huge}\n: 1\n? {huge}\n: 2"),
+        format!("sources:\n  ? {huge}\n  : {{sinks: []}}"),
+        format!("sources: {{a: {{tenant: {huge}, sinks: [{{type: log}}]}}}}"),
+        format!("log: {{level: '${{{huge}}}'}}"),
+    ] {
+        let error =
+            Config::parse(&text, "test.yml", &Environment::default()).unwrap_err().to_string();
+        assert!(error.len() < 2_000, "{}", &error[..300]);
+    }
+}
+
+#[test]
 fn a_field_in_fixed_text_is_reported() {
     for (key, keys) in [
         ("channel", "type: redis, url: 'redis://r.test', channel: '@'"),

@@ -64,7 +64,7 @@ export async function startDay() {
 
   // Three days of retries would outlast the test.
   const settings = (await read(file)).replace('port: 4000', `port: ${ingest}`).replace('port: 4002', `port: ${admin}\n  gauge_interval_ms: 500`);
-  await writeFile(file, `${settings.replace(/^dispatch: .*/m, 'dispatch: {retry: {base_ms: 1, max_ms: 1, max_attempts: 4}}')}\n`);
+  await writeFile(file, `${settings}\ndispatch: {retry: {base_ms: 1, max_ms: 1, max_attempts: 4, slow_repeats: false}}\n`);
   const clock = fakeClock(`${directory}/clock`);
   await clock.setAge(HOURS.length * 3600);
   const node = await startFile(file, { ingest, admin, token, env: clock.env });

@@ -155,10 +155,12 @@ test('add a provider', async (t) => {
   await see("Enter your worker's URL");
   await page.getByLabel("Your worker's URL").fill('ftp://127.0.0.1');
   await see('The URL must start with https://');
+  await page.getByLabel("Your worker's URL").fill('https://10.1.2.3/hooks');
+  await page.locator('.steps li:first-child', { hasText: 'egress: {allow: ["10.1.2.3"]}' }).waitFor();
   await page.getByLabel("Your worker's URL").fill(handler.url);
   await page.locator('.source-text', { hasText: handler.url }).waitFor();
   await inspect('7-new-source');
-  assert.match(await page.locator('.steps').textContent(), /Reload the configuration.*Give the provider/);
+  assert.match(await page.locator('.steps').textContent(), /^Run this.*Replace the secret.*Reload the configuration.*Give the provider/);
   await click('Reload: the configuration');
   await see('The file has no source paddle');
 

@@ -71,11 +71,31 @@ async fn a_file_with_a_worker_gets_no_source_without_one() {
     let node = TestNode::new(json!({}));
     ankusa(&node, "init --provider none --worker https://worker.example/a").await;
     let before = read(&node, "ankusa.yml");
-    assert!(before.contains("as_provider: true") && before.contains("subpaths: true"), "{before}");
 
     let failed = ankusa(&node, "init --add --provider github").await;
     assert!(failed.code == Some(1) && failed.err.contains("add --worker URL"), "{failed:?}");
     assert_eq!(read(&node, "ankusa.yml"), before);
+}
+
+#[tokio::test]
+async fn a_file_of_init_is_short_and_says_that_it_can_be_committed_until_it_has_a_credential() {
+    let node = TestNode::new(json!({}));
+    ankusa(&node, "init --provider github --worker http://127.0.0.1:8080/a").await;
+    let text = read(&node, "ankusa.yml");
+    let lines =
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    assert!(lines.count() <= 20 && text.contains("you can commit it"), "{text}");
+
+    let added =
+        ankusa(&node, "init --add --provider shop=none --worker http://127.0.0.1:8080/b").await;
+    assert!(added.err.contains("warning: Do not commit"), "{added:?}");
+    ankusa(&node, "init --config strava.yml --provider strava").await;
+    ankusa(&node, "init --config query.yml --worker https://worker.example/?token=a").await;
+    for name in ["ankusa.yml", "strava.yml", "query.yml"] {
+        let text = read(&node, name);
+        assert!(text.contains("Do not commit") && !text.contains("you can commit"), "{text}");
+    }
+    assert!(read(&node, "ankusa.yml").contains("\n    provider: none\n"));
 }
 
 #[tokio::test]
@@ -88,6 +108,10 @@ async fn a_file_that_needs_the_variables_of_its_node_gets_a_directory_for_the_ne
     assert!(added.out.contains("only logged") && !added.out.contains("Worker's"), "{added:?}");
 
     let file: Value = serde_saphyr::from_str(&read(&node, "ankusa.yml")).unwrap();
+    assert_eq!(
+        file["sources"]["bearer"]["on_verify_failure"], "quarantine",
+        "the file has no edition"
+    );
     let secret = node.path("ankusa.secrets/bearer-token").canonicalize().unwrap();
     assert_eq!(
         file["sources"]["bearer"]["verify"]["secret"],
@@ -109,7 +133,7 @@ async fn a_file_that_cannot_get_the_source_stays_unchanged_and_nothing_is_left()
         ("no_such_section: {}\n", "no_such_section"),
         ("egress: {allow_http: true}\n", r#"egress: {allow: ["127.0.0.1"]}"#),
         ("x-token: '${file:/nowhere/ankusa.secrets/token}'\n", "where the node runs"),
-        // Direct mode has no quarantine.
+        // Direct mode has no dedupe keys.
         ("wal: {type: none}\n", "the result would be invalid"),
     ] {
         node.file("ankusa.yml", text);

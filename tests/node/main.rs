@@ -21,6 +21,7 @@ mod direct;
 mod dlq_limits;
 mod docs;
 mod drain;
+mod editions;
 mod erase;
 mod exposure;
 mod filters;

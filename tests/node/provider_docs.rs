@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 
 use ankusa_actors::model::input::format_instant;
 use ankusa_actors::model::verify::{Judge, Reason, Request, VerifySpec};
+use ankusa_node::config::{Config, Environment};
 use aws_lc_rs::signature::KeyPair;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
@@ -29,7 +30,7 @@ fn page() -> String {
     page.split_once("\n## JWT, ").unwrap().0.to_owned()
 }
 
-/// Returns the page's sources, with each variable replaced by a value that the test can sign with.
+/// Returns the page's sources with their defaults, and with each variable replaced by a value that the test can sign with.
 fn sources(providers: &Providers, worker: &Worker) -> Map<String, Value> {
     let page = page();
     let value = |variable: &str| match variable {
@@ -43,16 +44,18 @@ fn sources(providers: &Providers, worker: &Worker) -> Map<String, Value> {
     };
     let mut sources = Map::new();
     for rest in page.split("```yaml\n").skip(1) {
-        let block = rest.split_once("```").unwrap().0;
-        let mut block = block.replace("https://worker.example/hooks", &worker.url("/hooks"));
+        let mut block = rest.split_once("```").unwrap().0.to_owned();
         while let Some((before, rest)) = block.split_once("${") {
             let (variable, after) = rest.split_once('}').unwrap();
             block = format!("{before}{}{after}", value(variable));
         }
-        let block: Value = serde_saphyr::from_str(&block).unwrap();
-        sources.extend(block["sources"].as_object().unwrap().clone());
+        let config = Config::parse(&block, "the page", &Environment::default()).unwrap();
+        sources.extend(config.sources.into_iter().map(|(id, source)| (id, json!(source))));
     }
     for (id, source) in &mut sources {
+        source["sinks"][0]["url"] = json!(worker.url("/hooks"));
+        // The vectors describe the node's own responses.
+        source.as_object_mut().unwrap().remove("reply");
         // Some providers get the same response for a quarantined hook as for an accepted one.
         if source["quarantine_status"] != 401 {
             source.as_object_mut().unwrap().remove("on_verify_failure");

@@ -50,10 +50,11 @@ fn assert_current(name: &str, expected: &str) {
 #[tokio::test]
 async fn the_source_blocks_of_the_manual_are_those_of_init() {
     let (node, mut count) = (TestNode::new(json!({})), 0);
+    node.file("ankusa.yml", "edition: 2027\n");
     let name = "docs/reference/provider-blocks.md";
     let mut parts: Vec<String> = shipped(name).split("```").map(str::to_owned).collect();
     for block in &mut parts {
-        let Some(rest) = block.strip_prefix("yaml\nsources:\n  ") else { continue };
+        let Some(rest) = block.strip_prefix("yaml\nedition: 2027\nsources:\n  ") else { continue };
         let id = rest.split(':').next().unwrap();
         // These are alternatives to a provider's first block.
         if !["asymmetric", "gitlab_signed"].contains(&id) {
@@ -61,12 +62,13 @@ async fn the_source_blocks_of_the_manual_are_those_of_init() {
             assert_eq!(printed.code, Some(0), "{id}: {printed:?}");
             let lines = printed.out.split_inclusive('\n').skip(1);
             let lines: String = lines.filter(|line| !line.starts_with("    # ")).collect();
-            (*block, count) = (format!("yaml\nsources:\n  {id}:\n{lines}"), count + 1);
+            (*block, count) =
+                (format!("yaml\nedition: 2027\nsources:\n  {id}:\n{lines}"), count + 1);
         }
     }
     assert_current(name, &parts.join("```"));
     assert!(count > 40, "the page was not parsed");
-    assert_eq!(fs::read_dir(node.path("")).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(node.path("")).unwrap().count(), 1);
 }
 
 #[tokio::test]
@@ -86,8 +88,9 @@ async fn the_examples_have_the_settings_of_init() {
     let (file, chart) =
         (parse(&text), parse(&shipped("deploy/helm/example-values.yaml"))["config"].take());
     for example in [&chart, &parse(&shipped("deploy/compose/ankusa/ankusa.yml"))] {
+        assert_eq!(example["edition"], file["edition"]);
         assert_eq!(example["storage"]["roll_ms"], file["storage"]["roll_ms"]);
-        for section in ["archive", "history", "quarantine", "dispatch", "wal", "intake", "backup"] {
+        for section in ["archive", "wal", "intake", "backup"] {
             for (key, value) in file[section].as_object().unwrap() {
                 let is_own =
                     key == "node_id" || (key == "signing_key" && example[section][key].is_string());
@@ -95,21 +98,7 @@ async fn the_examples_have_the_settings_of_init() {
             }
         }
     }
-    for key in [
-        "dedupe",
-        "dedupe_per_endpoint",
-        "on_verify_failure",
-        "event_type",
-        "keep_header_case",
-        "subpaths",
-        "sinks/0/name",
-        "sinks/0/as_provider",
-        "sinks/0/timeout_ms",
-        "sinks/0/permanent_statuses",
-    ] {
-        let pointer = format!("/sources/github/{key}");
-        assert_eq!(chart.pointer(&pointer), file.pointer(&pointer), "{key}");
-    }
+    assert_eq!(chart["sources"]["github"]["provider"], "github");
 }
 
 #[tokio::test]
@@ -126,17 +115,21 @@ async fn the_production_check_passes_that_file_and_fails_for_each_way_to_lose_ho
         (data_dir, "", "node.data_dir"),
         (r#"type: s3, key_prefix: "node-a/", s3: {bucket: "example-hooks"}"#, &local, "storage"),
         ("type: s3", "type: s3, probe: false", "storage.probe"),
-        (", burst: 10000", "", "quarantine.burst"),
+        ("\narchive:", "\nquarantine: {burst: 100}\narchive:", "quarantine.burst"),
         (", max_record_bytes: 33MiB", "", "intake.max_record_bytes"),
-        ("on_verify_failure: quarantine", "", "sources.github.on_verify_failure"),
+        (
+            "provider: github",
+            "provider: github\n    on_verify_failure: reject",
+            "sources.github.on_verify_failure",
+        ),
         (sinks, "    sinks: [{type: log}]\n", "sources.github.sinks"),
-        ("- type: http", "- type: http\n        enabled: false", "sources.github.sinks"),
-        (", burst: 10000", ", burst: 10000, max_bytes: 10000", "quarantine.max_bytes"),
+        ("- name: worker", "- name: worker\n        enabled: false", "sources.github.sinks"),
+        ("\narchive:", "\nquarantine: {max_bytes: 10000}\narchive:", "quarantine.max_bytes"),
         ("\nhttp: {", "\nhttp: {max_body_bytes: 1MB, ", "sources.github.max_body_bytes"),
         (
-            "verify: {type: github,",
-            "verify: {type: twilio, url: https://hooks.example/a,",
-            "sources.github.verify",
+            "provider: stripe\n    verify: {",
+            "provider: twilio\n    verify: {url: https://hooks.example/a, ",
+            "sources.stripe.verify",
         ),
     ] {
         node.file("changed.yml", &text.replace(from, to));
@@ -170,70 +163,40 @@ async fn init_leaves_nothing_after_an_invalid_store_and_prints_a_source_that_a_f
 }
 
 #[tokio::test]
-async fn the_production_check_advises_what_init_writes_without_failing_an_older_file() {
+async fn the_production_check_advises_against_a_written_value_only_if_that_does_harm() {
     let node = TestNode::new(json!({}));
-    let line = format!(
-        "init --provider discord,intercom,linear,livekit,mailgun,shopify,stripe,telegram,workos,xero {WORKER} --store s3://hooks/a"
-    );
+    let line =
+        format!("init --provider discord,stripe,telegram,xero {WORKER} --store s3://hooks/a");
     assert_eq!(ankusa(&node, &line).await.code, Some(0));
-    let text = fs::read_to_string(node.path("ankusa.yml")).unwrap();
-    for (from, to, key, ids) in [
-        ("", "", "", ""),
-        (
-            "as_provider: true",
-            "",
-            "sinks[0].as_provider",
-            "discord intercom linear livekit mailgun shopify stripe workos xero",
-        ),
-        (
-            "dedupe_per_endpoint: true",
-            "",
-            "dedupe_per_endpoint",
-            "intercom linear livekit shopify stripe telegram workos",
-        ),
-        ("dedupe_per_endpoint: true", "dedupe_per_endpoint: false", "", ""),
-        (
-            "timeout_ms: 5m",
-            "timeout_ms: 30s",
-            "sinks[0].timeout_ms",
-            "discord intercom linear livekit mailgun shopify stripe telegram workos xero",
-        ),
-        (
-            "keep_header_case: true",
-            "",
-            "keep_header_case",
-            "discord intercom linear livekit mailgun shopify stripe telegram workos xero",
-        ),
-        ("keep_header_case: true", "keep_header_case: false", "", ""),
-        ("reply: {sink: worker, within_ms: 25", "# ", "reply", "discord telegram"),
-        ("within_ms: 2500", "within_ms: 30s", "reply.within_ms", "discord"),
-        ("within_ms: 25s", "within_ms: 25", "reply.within_ms", "telegram"),
-        ("subpaths: true", "subpaths: false", "", ""),
-        ("as_provider: true", "transform: {body: '{}'}", "", ""),
-        (
-            "[410",
-            "[400, 410",
-            "sinks[0]",
-            "discord intercom linear livekit mailgun shopify stripe telegram workos xero",
-        ),
-        ("quarantine_status: 401", "", "quarantine_status", "discord shopify xero"),
-        (
-            "quarantine_status: 401\n    on_verify_failure: quarantine\n    event_type: discord",
-            "",
-            "on_verify_failure",
-            "discord",
-        ),
+    let file: Value =
+        serde_saphyr::from_str(&fs::read_to_string(node.path("ankusa.yml")).unwrap()).unwrap();
+
+    for (id, key, value, expected) in [
+        ("stripe", "dedupe_per_endpoint", json!(false), None),
+        ("stripe", "subpaths", json!(false), None),
+        ("stripe", "sinks[0].as_provider", json!(false), None),
+        ("stripe", "sinks[0].timeout_ms", json!("30s"), Some("sinks[0].timeout_ms")),
+        ("stripe", "sinks[0].permanent_statuses", json!([400, 410]), Some("sinks[0]")),
+        ("discord", "reply", json!(false), None),
+        ("discord", "reply", json!({"within_ms": "30s"}), Some("reply.within_ms")),
+        ("telegram", "reply", json!({"within_ms": 25}), Some("reply.within_ms")),
+        ("xero", "quarantine_status", json!(202), Some("quarantine_status")),
+        ("discord", "on_verify_failure", json!("reject"), Some("on_verify_failure")),
     ] {
-        node.file("changed.yml", &text.replace(from, to));
+        let mut changed = file.clone();
+        match key.strip_prefix("sinks[0].") {
+            Some(name) => changed["sources"][id]["sinks"][0][name] = value,
+            None => changed["sources"][id][key] = value,
+        }
+        node.file("changed.yml", &changed.to_string());
         let checked = ankusa(&node, "check-config --production --config changed.yml").await;
         assert_eq!(checked.code, Some(0), "{checked:?}");
-        let keys = checked
-            .out
-            .lines()
-            .filter_map(|it| it.strip_prefix("advice: sources.")?.split(':').next())
-            .filter(|key| !key.ends_with(".verify.secret") && !key.ends_with(".verify.public_key"));
-        let expected: Vec<_> = ids.split_whitespace().map(|id| format!("{id}.{key}")).collect();
-        assert_eq!(keys.collect::<Vec<_>>(), expected, "{from}");
+
+        let lines = checked.out.lines();
+        let keys =
+            lines.filter_map(|line| line.strip_prefix("advice: sources.")?.split(':').next());
+        let keys: Vec<_> = keys.filter(|key| !key.contains(".verify.")).collect();
+        assert_eq!(keys, Vec::from_iter(expected.map(|key| format!("{id}.{key}"))), "{key}");
     }
 }
 
@@ -263,7 +226,7 @@ async fn the_production_check_reports_braces_that_are_sent_literally() {
 async fn the_lines_of_the_production_check_turn_a_released_file_into_that_of_init() {
     let node = TestNode::new(json!({}));
     let parse = |text: &str| serde_saphyr::from_str::<Value>(text).unwrap();
-    let current = parse(&production(&node).await);
+    production(&node).await;
     let directory = node.path("").canonicalize().unwrap().display().to_string();
     let text = shipped("tests/fixtures/init-0189cf43.yml").replace("/srv/ankusa", &directory);
     let check = async |text: &str| {
@@ -272,9 +235,24 @@ async fn the_lines_of_the_production_check_turn_a_released_file_into_that_of_ini
         assert_eq!(checked.code, Some(0), "{checked:?}");
         checked.out
     };
+    let effective =
+        async |name: &str| ankusa(&node, &format!("print-config --config {name}")).await.value();
+
+    let report = check(&text).await;
+    for change in [
+        "write edition: 2027, which sets health.critical_from to 1, ",
+        "write provider: github, which sets ",
+        "subpaths to true",
+    ] {
+        assert!(report.contains(change), "{change}: {report}");
+    }
     let mut file = parse(&text);
-    for line in check(&text).await.lines().filter_map(|line| line.strip_prefix("  ")) {
+    for line in report.lines().filter_map(|line| line.strip_prefix("  ")) {
         let (path, entries) = line.split_once(": ").unwrap();
+        if path == "edition" {
+            file[path] = parse(entries);
+            continue;
+        }
         let parts = path.trim_end_matches(']').split(['.', '[']);
         let parent = parts.fold(&mut file, |it, part| match part.parse::<usize>() {
             Ok(index) => &mut it[index],
@@ -284,7 +262,6 @@ async fn the_lines_of_the_production_check_turn_a_released_file_into_that_of_ini
             parent[key] = value.clone();
         }
     }
-    assert_eq!(file, current);
     // `init` cannot invent Stripe's secret, a token for catch-up or the URLs for paging. The other two depend on the machine.
     let allowed = [
         "advice: sources.stripe.verify.secret: is the placeholder",
@@ -298,6 +275,7 @@ async fn the_lines_of_the_production_check_turn_a_released_file_into_that_of_ini
     ];
     let left = check(&file.to_string()).await;
     assert!(left.lines().all(|line| allowed.iter().any(|it| line.starts_with(it))), "{left}");
+    assert_eq!(effective("old.yml").await, effective("ankusa.yml").await);
 }
 
 #[tokio::test]
@@ -364,13 +342,15 @@ async fn the_production_check_has_advice_for_a_file_of_several_nodes() {
     node.variables = [("NODE", "b".to_owned())].into_iter().collect();
     let text = fs::read_to_string(node.path("ankusa.yml")).unwrap();
     let alone = text.replace(", peers: true", "");
+    let without_dedupe =
+        |text: &str| text.replace("provider: github", "provider: github\n    dedupe: false");
     let keys = ["intake.peers", ".lame_duck_ms", ".dedupe"];
     for (file, expected) in [
         (text.clone(), ""),
-        (alone.replace("${NODE}", "a").replace("dedupe: github", ""), ""),
+        (without_dedupe(&alone.replace("${NODE}", "a")), ""),
         (alone, "intake.peers"),
         (text.replace("lame_duck_ms: 5s", "lame_duck_ms: 0"), ".lame_duck_ms"),
-        (text.replace("dedupe: github", ""), ".dedupe"),
+        (without_dedupe(&text), ".dedupe"),
     ] {
         node.file("changed.yml", &file);
         let checked = ankusa(&node, "check-config --production --config changed.yml").await;
@@ -497,15 +477,31 @@ async fn a_node_from_one_command_loses_no_hook_with_a_wrong_secret_and_a_deleted
 }
 
 #[tokio::test]
-async fn the_production_check_advises_a_reply_only_from_the_handler() {
+async fn the_production_check_recognizes_the_provider_and_does_not_guess_the_handler() {
     let node = TestNode::new(json!({}));
-    let sink = |name: &str, as_provider: bool| json!({"type": "http", "name": name, "url": "https://a.example", "as_provider": as_provider, "allow_unsigned": true});
-    for (as_provider, advised) in [(true, "app"), (false, "NAME")] {
-        let slack = json!({"verify": {"type": "slack", "secret": "s"}, "sinks": [sink("audit", false), sink("app", as_provider)]});
-        node.file("two.yml", &json!({"sources": {"slack": slack}}).to_string());
-        let checked = ankusa(&node, "check-config --production --config two.yml").await;
-        assert!(checked.out.contains(&format!("write reply: {{sink: {advised}, ")), "{checked:?}");
+    let sink = |name: &str| json!({"type": "http", "name": name, "url": "https://a.example", "allow_unsigned": true});
+    let atlassian = json!({"type": "hmac", "secret": "s", "signature_header": "X-Hub-Signature", "sig_prefix": "sha256="});
+    let sources = json!({
+        "chat": {"verify": {"type": "slack", "secret": "s"}, "sinks": [sink("audit"), sink("app")]},
+        "ci": {"verify": {"type": "bearer", "secret": "s", "token_header": "X-Gitlab-Token"}, "sinks": [sink("app")]},
+        "our-jira": {"verify": atlassian, "sinks": [sink("app")]},
+        "tickets": {"verify": atlassian, "sinks": [sink("app")]},
+    });
+    node.file("old.yml", &json!({"sources": sources}).to_string());
+    let checked = ankusa(&node, "check-config --production --config old.yml").await;
+
+    for (id, texts) in [
+        ("chat", ["provider: slack, and correct this", "several HTTP sinks"]),
+        ("ci", ["provider: gitlab, which sets", "gets the provider's token"]),
+        ("our-jira", ["provider: jira, which sets", "sinks[0].as_provider to true"]),
+        ("tickets", ["provider: hmac, which sets", "reply to "]),
+    ] {
+        let start = format!("advice: sources.{id}.provider: ");
+        let line = checked.out.lines().find(|line| line.starts_with(&start)).unwrap_or_default();
+        assert!(texts.iter().all(|text| line.contains(text)), "{id}: {checked:?}");
     }
+    // The edition turns the archive on.
+    assert!(checked.out.contains("advice: archive.retention_days: "), "{checked:?}");
 }
 
 #[tokio::test]

@@ -109,14 +109,15 @@ async fn the_blocks_of_the_manual_accept_the_tokens_of_their_senders() {
     for rest in page.split_once("\n## JWT, ").unwrap().1.split("```yaml\n").skip(1) {
         let block: Value = serde_saphyr::from_str(rest.split_once("```").unwrap().0).unwrap();
         let (id, source) = block["sources"].as_object().unwrap().iter().next().unwrap();
-        if source["verify"]["body_hash_claim"].is_string() {
+        if ["fusionauth", "livekit", "netlify", "qstash"].contains(&id.as_str()) {
             sources[id] = source.clone();
             sources[id]["verify"]["secret"] = json!(["the next secret", text("/secret")]);
             sources[id]["sinks"] = json!([sink(&worker)]);
+            sources[id]["sinks"][0]["as_provider"] = json!(false);
             sources[id]["on_verify_failure"] = json!("reject");
         }
     }
-    let node = TestNode::start(json!({"sources": sources})).await;
+    let node = TestNode::start(json!({"edition": 2027, "sources": sources})).await;
     for (id, header, token) in [
         ("fusionauth", "X-FusionAuth-Signature-JWT", "fusionauth/HS256"),
         ("livekit", "Authorization", "livekit"),

@@ -27,8 +27,7 @@ async fn init_writes_a_private_file_with_fresh_secrets_and_never_overwrites() {
     assert_eq!(ankusa(&node, &["init"]).await.code, Some(0));
     let first = read("ankusa.yml");
     let file: Value = serde_saphyr::from_str(&first).unwrap();
-    assert!(["history", "archive"].iter().all(|it| file[*it]["retention_days"].is_u64()), "{file}");
-    assert_eq!(file["dispatch"]["retry"]["max_elapsed_ms"], "3d");
+    assert_eq!((&file["edition"], &file["archive"]["retention_days"]), (&json!(2027), &json!(30)));
     let mode = |name: &str| node.path(name).metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!((mode("ankusa.yml"), mode("ankusa.secrets")), (0o600, 0o700));
     let again = ankusa(&node, &["init", "--provider", "github"]).await;
@@ -171,11 +170,12 @@ async fn send_signs_for_every_source_that_init_writes() {
         let text = std::fs::read_to_string(node.path(name)).unwrap();
         let file: Value = serde_saphyr::from_str(&text).unwrap();
         assert!(!checked.err.contains("on_verify_failure"), "{checked:?}");
-        let (id, source) = file["sources"].as_object().unwrap().iter().next().unwrap();
+        let effective = ankusa(&node, &["print-config", "--config", name]).await.value();
+        let (id, source) = effective["sources"].as_object().unwrap().iter().next().unwrap();
         let suffix = id.strip_prefix(name).unwrap();
         assert_eq!(suffix.len(), if source["verify"]["type"] == "none" { 33 } else { 0 }, "{id}");
         dedupes.push((id.clone(), source.get("dedupe").is_some() || name == "mailgun"));
-        node.configure(json!({"sources": file["sources"]}));
+        node.configure(json!({"edition": 2027, "sources": file["sources"]}));
     }
     node.boot().await;
     for (id, has_dedupe) in dedupes {
@@ -203,8 +203,6 @@ async fn init_writes_a_valid_source_for_senders_with_their_own_verification() {
         let written = ankusa(&node, &["init", "--provider", name, "--config", name]).await;
         let checked = ankusa(&node, &["check-config", "--config", name]).await;
         assert_eq!((written.code, checked.code), (Some(0), Some(0)), "{name}: {checked:?}");
-        let text = std::fs::read_to_string(node.path(name)).unwrap();
-        assert_eq!(text.contains("max_body_bytes"), name == "google_pubsub");
     }
 }
 

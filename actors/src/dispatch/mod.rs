@@ -163,6 +163,9 @@ pub struct DispatchArgs {
     /// `dispatch.retry.slow_repeats`.
     #[doc(hidden)]
     pub slow_repeats: bool,
+    /// See [`crate::model::retry::Retries::max_elapsed_is_default`].
+    #[doc(hidden)]
+    pub max_elapsed_is_default: bool,
     /// The limit up to which an HTTP sink's own timeout can exceed `attempt_timeout_ms`.
     #[doc(hidden)]
     pub longest_attempt: Duration,

@@ -455,6 +455,7 @@ impl Tree {
             config,
             retry_max_elapsed_ms: self.options.retry_max_elapsed_ms,
             slow_repeats: self.options.slow_repeats,
+            max_elapsed_is_default: self.options.max_elapsed_is_default,
             longest_attempt: self.options.longest_attempt(&self.settings),
             max_waiting_requests: self.options.max_waiting_requests(),
             max_linger: self.settings.batcher.max_linger(),

@@ -2,6 +2,7 @@
 //!
 //! To add a point, add an `if` to [`node`] or [`source`]. Within a level, findings are printed in the order of their checks.
 
+mod edition;
 mod findings;
 mod node;
 mod secret;
@@ -23,7 +24,8 @@ use crate::sources::denied_workers;
 
 /// Exits 1 if hooks could be lost. `text` is the file, as far as it can be read again.
 pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitCode {
-    let mut findings = check(config, file, text);
+    let mut findings = check_with_edition(config, file, text);
+    check_worker_names(config, &mut findings);
     findings.all.sort_by_key(|finding| finding.level);
     let is_ok = !findings.has_loss();
 
@@ -42,6 +44,19 @@ pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitC
     if is_ok { printed } else { ExitCode::FAILURE }
 }
 
+/// Returns the losses of the file as it is, and the advice that would remain with `edition` and `provider`.
+fn check_with_edition(config: &Config, file: &Path, text: &str) -> Findings {
+    let mut findings = Findings::default();
+    let current = check(config, file, text);
+    match edition::advise(config, &mut findings) {
+        Some(advised) => {
+            findings.append(current.with_advice_of(check(&advised.config, file, text)))
+        }
+        None => findings.append(current),
+    }
+    findings
+}
+
 fn check(config: &Config, file: &Path, text: &str) -> Findings {
     let mut findings = Findings::default();
     node::check_host(config, &mut findings);
@@ -58,7 +73,6 @@ fn check(config: &Config, file: &Path, text: &str) -> Findings {
         if config.has_role(Role::Edge) && node::is_one_of_several(config, text) {
             node::check_several_nodes(config, &mut findings);
         }
-        node::check_health(config, &mut findings);
     }
 
     for (id, spec) in &config.sources {
@@ -69,7 +83,6 @@ fn check(config: &Config, file: &Path, text: &str) -> Findings {
     }
     node::check_paging(config, text, &mut findings);
     node::check_access(config, text, &mut findings);
-    check_worker_names(config, &mut findings);
     findings
 }
 
@@ -93,9 +106,11 @@ fn to_text(config: &Config, findings: &Findings, unchecked: &[&str]) -> String {
     }
 
     if !findings.entries.is_empty() {
-        text += "for the settings of `ankusa init`, merge these keys into their sections, check again, and restart:\n";
+        text += "for the settings of `ankusa init`, merge these keys into their sections, check again, and reload or restart:\n";
         for (parent, entries) in &findings.entries {
-            text += &format!("  {parent}: {{{}}}\n", entries.join(", "));
+            let entries = entries.join(", ");
+            let line = if parent.is_empty() { entries } else { format!("{parent}: {{{entries}}}") };
+            text += &format!("  {line}\n");
         }
     }
     for what in unchecked {

@@ -12,13 +12,14 @@ use ankusa_actors::model::sink_spec::SinkKind;
 
 use super::layout::{DIRECTORY_MODE, FILE_MODE, check_nameable, exists};
 use super::replace::{FileAccess, NewPaths, ReplaceableFile};
-use super::{provider_steps, row, secrets};
+use super::{MAY_BE_COMMITTED, MUST_STAY_SECRET, provider_steps, row, secrets};
 use crate::cli::output::shell_word;
 use crate::cli::print_error;
-use crate::config::{Config, ConfigError, ConfigText, Environment, SourceStoreType};
+use crate::config::{Config, ConfigError, ConfigText, Environment};
 use crate::host::file_user::other_user;
 use crate::sources::provider_block::{
-    ProviderSource, SINK_SECRET, file_name, missing_egress, variables, with_file,
+    NameLookup, ProviderSource, SINK_SECRET, SourceForm, file_name, missing_egress, variables,
+    with_file,
 };
 
 /// Changes the file at `path`, and returns the instructions.
@@ -44,13 +45,18 @@ pub(super) fn run(path: &Path, sources: &[ProviderSource]) -> io::Result<String>
     check_workers(&config, sources)?;
 
     // Edit the text in memory.
-    let mut entries: String = sources.iter().map(ProviderSource::text).collect();
+    let form = SourceForm::for_file(config.edition.is_some());
+    let mut entries: String = sources.iter().map(|source| source.text(form)).collect();
     let secrets = SecretFiles::choose(path, text.as_str(), &entries)?;
     for (variable, secret) in &secrets.by_variable {
         entries = with_file(&entries, variable, secret);
     }
     text.add_sources(&entries).map_err(io::Error::other)?;
     let egress = add_egress(&mut text, &config, sources)?;
+    let has_credential = sources.iter().any(ProviderSource::has_credential);
+    if has_credential {
+        text.replace_comment(MAY_BE_COMMITTED, MUST_STAY_SECRET).map_err(io::Error::other)?;
+    }
 
     // The check reads the secrets, so they come first.
     let owner = other_user(&config.instance_dir().join("store"));
@@ -70,6 +76,9 @@ pub(super) fn run(path: &Path, sources: &[ProviderSource]) -> io::Result<String>
 
     file.replace(text.as_str())?;
     new_paths.keep();
+    if has_credential {
+        print_error(format_args!("warning: {MUST_STAY_SECRET}"));
+    }
     for error in earlier_errors {
         print_error(format_args!(
             "warning: the file already had an error, unless this shell lacks the node's variables: {error}"
@@ -115,10 +124,11 @@ fn add_egress(
     sources: &[ProviderSource],
 ) -> io::Result<Option<String>> {
     let workers = sources.iter().flat_map(|source| &source.worker);
-    let Some(section) = missing_egress(&config.egress, workers) else { return Ok(None) };
+    let Some(section) = missing_egress(&config.egress, workers, NameLookup::Resolve) else {
+        return Ok(None);
+    };
 
-    // Rules that the operator has chosen, or that also confine the authors of runtime sources, are not widened here.
-    if text.has_section("egress") || config.source_store.kind != SourceStoreType::Static {
+    if config.has_chosen_egress() {
         return Err(io::Error::other(format!(
             "its egress rules do not reach the worker; add these rules, and run the command again: {section}"
         )));

@@ -1,5 +1,8 @@
-# The configuration of an Ankusa node. Its secrets are in the files that it names, so you can commit it.
+# The configuration of an Ankusa node. @COMMIT@
 # After a change, run `ankusa check-config --production`, and then `ankusa ctl reload`.
+
+# Selects the defaults, such as three days of retries, a quarantine and history. `ankusa print-config` shows them.
+edition: @EDITION@
 
 # The store. It must be on a persistent volume.
 node: {data_dir: @DATA_DIR@}
@@ -13,7 +16,7 @@ admin:
     - {name: metrics, token: "${METRICS_TOKEN}", scopes: ["metrics:read"]}
 
 @SETTINGS@
-@EGRESS@# With as_provider, a worker that verifies the provider's signature stays unchanged: verify.secret must be the secret that it
+@EGRESS@# With provider, a worker that verifies the provider's signature stays unchanged: verify.secret must be the secret that it
 # already has. A sink's own secret adds the node's signature, which a new worker can verify instead.
 sources:
 @SOURCES@

@@ -88,9 +88,8 @@ impl NotifyUrls {
             return text.to_owned();
         }
 
-        let section =
-            format!("health:\n  {}\n{keys}", recommended::entry("health", "critical_from"));
-        text.replacen(&format!("{}\n", recommended::section("health")), &section, 1)
+        let settings = recommended::for_every_node();
+        text.replacen(settings, &format!("{settings}\nhealth:\n{keys}"), 1)
     }
 }
 

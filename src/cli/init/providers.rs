@@ -11,8 +11,13 @@ use url::Url;
 
 use crate::cli::print_error;
 use crate::cli::secret::NO_RANDOMNESS;
-use crate::config::NAME;
-use crate::sources::provider_block::{ProviderSource, provider, providers, worker_url};
+use crate::config::{NAME, PROVIDERS, ProviderTable};
+use crate::sources::provider_block::{ProviderSource, worker_url};
+
+/// Returns the provider with this name, ignoring case and punctuation.
+fn provider(name: &str) -> Option<&'static str> {
+    ProviderTable::named(name).map(|table| table.name())
+}
 
 /// One value of `--provider`.
 #[derive(Clone, Debug)]
@@ -42,12 +47,13 @@ impl TypedValueParser for ProviderParser {
         };
 
         let name = OsStr::new(provider(typed).unwrap_or(typed));
-        let name = PossibleValuesParser::new(providers()).parse_ref(command, arg, name)?;
+        let name =
+            PossibleValuesParser::new(PROVIDERS.iter().copied()).parse_ref(command, arg, name)?;
         Ok(ProviderArg { id: id.unwrap_or(&name).to_owned(), name })
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        Some(Box::new(providers().map(PossibleValue::new)))
+        Some(Box::new(PROVIDERS.iter().copied().map(PossibleValue::new)))
     }
 }
 
@@ -147,7 +153,9 @@ pub(super) fn sources(
 ) -> io::Result<Vec<ProviderSource>> {
     let source = |name: &str, id: &str| {
         let worker = worker_of(id, providers, workers);
-        ProviderSource::new(name, id, worker).map_err(|_| io::Error::other(NO_RANDOMNESS))
+        // The parser of the argument has checked the name.
+        let table = ProviderTable::named(name).unwrap_or_default();
+        ProviderSource::new(&table, id, worker).map_err(|_| io::Error::other(NO_RANDOMNESS))
     };
     if providers.is_empty() {
         return Ok(vec![source("standard_webhooks", "demo")?]);

@@ -9,6 +9,7 @@ use figment::value::{Dict, Value};
 
 use super::file::{MAX_DOCUMENT_BYTES, bounded};
 use super::yaml;
+use crate::config::{Config, SourceStoreType};
 
 const SOURCES: &str = "sources";
 
@@ -48,6 +49,11 @@ impl ConfigText {
 
     pub(crate) fn has_section(&self, name: &str) -> bool {
         self.tree.contains_key(name)
+    }
+
+    /// Replaces a text in the comments, if the file has it.
+    pub(crate) fn replace_comment(&mut self, old: &str, new: &str) -> Result<(), String> {
+        self.replace(self.text.replace(old, new), self.tree.clone())
     }
 
     /// Inserts `entries` as the first sources. The start of the section is certain, but comments and long strings blur its end.
@@ -151,6 +157,16 @@ fn content_lines(text: &str) -> impl Iterator<Item = &str> {
 
 fn indent_of(line: &str) -> usize {
     line.len() - line.trim_start_matches(' ').len()
+}
+
+impl Config {
+    /// Whether the egress rules are the operator's choice, or also confine the authors of runtime sources. No command widens
+    /// such rules.
+    pub(crate) fn has_chosen_egress(&self) -> bool {
+        let file = yaml::parse(self.text.0.as_deref().unwrap_or_default(), "");
+        file.is_ok_and(|file| file.contains_key("egress"))
+            || self.source_store.kind != SourceStoreType::Static
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ pub(super) mod body;
 mod broker_url;
 mod credential_files;
 pub(super) mod edit;
+pub(super) mod edition;
 pub(super) mod environment;
 pub(super) mod file;
 pub(super) mod interpolate;
@@ -62,7 +63,9 @@ impl Config {
         intake::rename_tls_flag(&mut file);
 
         overridden::warn(&file, environment, &mut findings);
+        let added_defaults = edition::add_defaults(&mut file, environment, &findings)?;
         let mut config = Self::layered(file, environment, &mut findings)?;
+        config.added_defaults = added_defaults;
 
         // An offline command can work without the bucket, with `ANKUSA_WAL_TYPE=disk`.
         if needs != Needs::All && config.wal.kind != WalType::Dual {

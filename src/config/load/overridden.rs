@@ -4,12 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use figment::Figment;
 use figment::value::{Dict, Value};
 use serde_json::Value as Json;
 
 use super::environment::{Environment, Override};
-use super::shape::{Shaper, TreeOrigin};
+use super::shape;
 use crate::config::error::Findings;
 use crate::config::schema::{self, Place};
 
@@ -75,8 +74,8 @@ pub(super) fn warn(file: &Dict, environment: &Environment, findings: &mut Findin
 
     for Override { name, key, text } in by_key.into_values() {
         let Some(written) = value_in_file(file, key) else { continue };
-        let written = canonical(written.clone(), key);
-        let effective = canonical(Value::from(text), key);
+        let written = canonical(written, key);
+        let effective = canonical(&Value::from(text), key);
         if !written.is_empty() && !effective.is_empty() && written != effective {
             findings.warn(name, describe_conflict(key, effective, written));
         }
@@ -109,12 +108,9 @@ fn describe_conflict(key: &str, effective: BTreeSet<String>, written: BTreeSet<S
 }
 
 /// Returns the items of a value, such that all spellings of it are equal. A value that is empty or invalid has none.
-fn canonical(value: Value, key: &str) -> BTreeSet<String> {
+fn canonical(value: &Value, key: &str) -> BTreeSet<String> {
     // The schema check converts the spellings that it knows, such as units, aliases and lists in one string.
-    let figment = Figment::new();
-    let mut ignored = Findings::default();
-    let shaper = Shaper { origin: TreeOrigin::Boot, figment: &figment, findings: &mut ignored };
-    let shaped = serde_json::to_value(shaper.tree(value, key)).unwrap_or_default();
+    let shaped = serde_json::to_value(shape::canonical(value, key)).unwrap_or_default();
 
     let items = shaped.as_array().map_or(std::slice::from_ref(&shaped), Vec::as_slice);
     let texts = items.iter().filter_map(|item| match item {

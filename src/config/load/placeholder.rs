@@ -51,12 +51,25 @@ pub(super) enum Placeholder {
         "looks like a shell command, which is never run: to use a file's contents, write ${{file:/absolute/path}}"
     )]
     Command,
+    #[error("has a comment, which counts as a part of the secret: keep only the secret")]
+    Comment,
+    #[error(
+        "has several lines, which count as one secret: keep only the line of the secret, or list several secrets under this key"
+    )]
+    Lines,
+    #[error("looks like a line of an environment file: remove the name and the equals sign")]
+    Assignment,
+    #[error(
+        "starts with `-n `, which `echo` writes in some shells: remove that, or write the secret with `printf %s`"
+    )]
+    EchoOption,
 }
 
 /// Adds an error for each of `warnings` that explains why the value of its key was rejected.
 pub(crate) fn add_causes(errors: &mut Vec<ConfigError>, warnings: &[String]) {
-    let causes = [Placeholder::Field, Placeholder::Path, Placeholder::Command]
-        .map(|cause| cause.to_string());
+    use Placeholder::{Assignment, Command, Comment, EchoOption, Field, Lines, Path};
+    let causes =
+        [Field, Path, Command, Comment, Lines, Assignment, EchoOption].map(|it| it.to_string());
     for warning in warnings {
         let Some((key, text)) = warning.split_once(": ") else { continue };
         if let Some(cause) = causes.iter().find(|cause| text.starts_with(cause.as_str()))
@@ -108,6 +121,37 @@ impl Placeholder {
             None
         }
     }
+
+    /// Finds text that a file or a shell has added to a secret of one word.
+    pub(super) fn around_secret(text: &str) -> Option<Self> {
+        let has_several_lines = text.contains(['\n', '\r']);
+        // A password can contain `#` anywhere, but hardly after a space.
+        let has_comment = text.contains(" #")
+            || text.contains("\t#")
+            || (has_several_lines && text.lines().any(|line| line.starts_with('#')));
+
+        if has_comment {
+            Some(Self::Comment)
+        } else if text.starts_with("-n ") {
+            Some(Self::EchoOption)
+        } else if has_several_lines {
+            Some(Self::Lines)
+        } else {
+            is_assignment(text).then_some(Self::Assignment)
+        }
+    }
+}
+
+/// Whether `text` has the form `NAME=value`. In base64, only padding follows an equals sign.
+pub(crate) fn is_assignment(text: &str) -> bool {
+    let Some((name, value)) = text.trim_start_matches("export ").split_once('=') else {
+        return false;
+    };
+    // A random password can contain an equals sign too.
+    let name = name.trim_end();
+    let is_conventional = !name.contains(|letter: char| letter.is_ascii_lowercase())
+        || ["secret", "token", "key"].iter().any(|word| name.to_ascii_lowercase().ends_with(word));
+    is_variable(name) && is_conventional && !value.trim_matches('=').is_empty()
 }
 
 /// Returns each part of `text` that is between `open` and the next `close`.

@@ -340,7 +340,15 @@ fn is_ordered_by(spec: &Dict) -> bool {
     spec.len() == 1 && spec.get("by").is_some_and(is_by)
 }
 
-fn is_null(value: &Value) -> bool {
+/// Returns a valid value of the key at `pattern` in its canonical spelling, such as a number for `5m`.
+pub(super) fn canonical(value: &Value, pattern: &str) -> Value {
+    let mut ignored = Findings::default();
+    let shaper =
+        Shaper { origin: TreeOrigin::Boot, figment: &Figment::new(), findings: &mut ignored };
+    shaper.tree(value.clone(), pattern)
+}
+
+pub(super) fn is_null(value: &Value) -> bool {
     matches!(value, Value::Empty(..))
 }
 

@@ -50,6 +50,8 @@ impl Config {
     pub(crate) fn retries(&self) -> Retries {
         let mut retries = Retries::new(self.dispatch.retry.into(), self.retry_max_elapsed_ms);
         retries.slow_repeats = self.slow_repeats;
+        retries.max_elapsed_is_default =
+            self.added_defaults.contains("dispatch.retry.max_elapsed_ms");
         retries
     }
 

@@ -42,8 +42,9 @@ pub(crate) mod wal;
 use ankusa_actors::model::sink_spec::BrokerSinkSpec;
 use serde_json::Value;
 
+use super::error::{MAX_TEXT_CHARS, shortened};
 use super::schema::{Kind, join};
-use super::{Config, ConfigError, ConfigErrors, TlsConfig};
+use super::{Config, ConfigError, ConfigErrors, EDITION, EDITION_KEY, PROVIDERS, TlsConfig};
 
 /// Returns the rows of every section, with complete keys.
 pub(super) fn keys() -> Vec<(String, Kind)> {
@@ -51,7 +52,10 @@ pub(super) fn keys() -> Vec<(String, Kind)> {
     let object_store: Vec<_> =
         object_store.iter().map(|(key, kind)| (key.as_str(), *kind)).collect();
 
+    let edition = Kind::Whole { min: EDITION.into(), max: EDITION.into() };
+
     let sections: [(&str, &[(&str, Kind)]); _] = [
+        ("", &[(EDITION_KEY, edition)]),
         ("node", node::KEYS),
         ("log", log::KEYS),
         ("http", http::KEYS),
@@ -80,6 +84,7 @@ pub(super) fn keys() -> Vec<(String, Kind)> {
         ("source_store", source_store::KEYS),
         ("secrets", secrets::KEYS),
         ("routes", routes::KEYS),
+        ("sources.*", &[("provider", Kind::Word(&PROVIDERS))]),
         ("sources.*", sources::KEYS),
         ("intake", intake::KEYS),
         ("sources.*.sinks[]", sinks::KEYS),
@@ -210,7 +215,7 @@ struct Warnings {
 
 impl Warnings {
     fn push(&mut self, line: impl Into<String>) {
-        self.lines.push(line.into());
+        self.lines.push(shortened(line.into(), MAX_TEXT_CHARS));
     }
 
     fn warn(&mut self, key: &str, text: impl std::fmt::Display) {

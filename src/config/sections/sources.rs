@@ -6,6 +6,7 @@ mod providers;
 use std::collections::BTreeSet;
 
 use ankusa_actors::edge::Routing;
+use ankusa_actors::model::conventions::BodyLimits;
 use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::expectation::Expectation;
 use ankusa_actors::model::ids::{LIFECYCLE_SOURCE, is_name};
@@ -18,7 +19,7 @@ use super::Warnings;
 use super::http::store_headers_errors;
 use crate::config::key::{child, element};
 use crate::config::schema::{Kind, MAX_MS, MIB, join, over_zero};
-use crate::config::{Config, ConfigError, NAME, Role, SourceStoreType, WalType};
+use crate::config::{Config, ConfigError, HttpConfig, NAME, Role, SourceStoreType, WalType};
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[(&str, Kind)] = &[
@@ -88,6 +89,24 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("event_type", Kind::Object),
     ("unmatched", Kind::Word(&["archive", "discard"])),
 ];
+
+impl Config {
+    pub(crate) fn body_limits(&self) -> BodyLimits {
+        let http = &self.http;
+
+        // A body must fit into every buffer on its way.
+        let inflight_bytes = match self.direct() {
+            Some(direct) => direct.max_inflight_bytes,
+            None => self.batcher.max_queue_bytes,
+        };
+        let record_bytes = self.intake_body_limit().unwrap_or(usize::MAX);
+        BodyLimits {
+            ceiling_bytes: inflight_bytes.min(http.max_body_memory_bytes).min(record_bytes),
+            is_global_set: http.max_body_bytes_is_set
+                || http.max_body_bytes != HttpConfig::default().max_body_bytes,
+        }
+    }
+}
 
 pub(crate) fn check_id(id: &str) -> Option<ConfigError> {
     let key = child("sources", id);

@@ -114,7 +114,7 @@ async fn create(
     if api.sources.is_configured(&name) {
         return Err(store_refused(&SourceStoreError::Exists));
     }
-    let (spec, warnings) = api.sources.read(&tenant, body)?;
+    let (spec, warnings) = api.sources.read(&tenant, api.sources.with_defaults(body)?)?;
 
     let change = SourceChange::Create { name, spec: Box::new(spec) };
     let created = api.admin.change_source(change).await.map_err(refused)?;
@@ -162,10 +162,11 @@ async fn replace(
     must_be_writable(&api)?;
     let mut expected = expected_revision(&headers)?;
 
-    let mut body = read_object(body).await?;
+    let body = read_object(body).await?;
     must_be_stored(&api, &name)?;
 
-    // A redacted value in the body keeps the stored secret.
+    // A redacted value in the body keeps the stored secret. The defaults come first, because `as_provider` decides who gets one.
+    let mut body = api.sources.with_defaults(body)?;
     if let Some(stored) = api.admin.sources().map_err(failed)?.stored.get(&name)
         && keep_secrets(&mut body, &stored.spec)
     {
@@ -204,6 +205,10 @@ async fn delete(
 }
 
 impl SourcesApi {
+    fn with_defaults(&self, body: Map<String, Value>) -> Result<Map<String, Value>, Refusal> {
+        self.rules.with_defaults(body).map_err(|errors| not_a_source(&errors))
+    }
+
     /// Parses and validates a submitted source, and returns it with its warnings.
     fn read(
         &self,

@@ -20,10 +20,20 @@ pub(crate) fn worker_url(text: &str) -> Result<Url, &'static str> {
     Ok(url)
 }
 
-/// Returns an `egress` section with the rules that the workers need in addition to `current`, if any. May block on DNS.
+/// The way to find out whether a host name is private.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NameLookup {
+    /// Also resolve it, which may block.
+    Resolve,
+    /// Only look at its form.
+    Skip,
+}
+
+/// Returns an `egress` section with the rules that the workers need in addition to `current`, if any.
 pub(crate) fn missing_egress<'a>(
     current: &EgressConfig,
     workers: impl IntoIterator<Item = &'a Url>,
+    lookup: NameLookup,
 ) -> Option<String> {
     let guard = Egress::new(current).ok()?;
 
@@ -41,7 +51,7 @@ pub(crate) fn missing_egress<'a>(
                     addresses.extend([IpAddr::V4(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()]);
                 } else {
                     // A private name, such as that of a container, can get another address at any time.
-                    needs_private |= is_private(name, &guard);
+                    needs_private |= is_private(name, &guard, lookup);
                 }
             }
         }
@@ -63,12 +73,15 @@ pub(crate) fn missing_egress<'a>(
 }
 
 /// Whether a host name is private by its form, or resolves to an address that `guard` denies.
-fn is_private(name: &str, guard: &Egress) -> bool {
+fn is_private(name: &str, guard: &Egress, lookup: NameLookup) -> bool {
     if name.ends_with(".example") {
         return false;
     }
     if !name.contains('.') || PRIVATE_DOMAINS.iter().any(|end| name.ends_with(end)) {
         return true;
+    }
+    if lookup == NameLookup::Skip {
+        return false;
     }
     let Ok(mut resolved) = (name, 0).to_socket_addrs() else { return false };
     resolved.any(|address| guard.check(address.ip()).is_err())
@@ -88,7 +101,11 @@ mod tests {
             ("http://worker:8080", "egress: {allow_http: true, allow_private: true}"),
             ("https://worker.default.svc", "egress: {allow_private: true}"),
         ] {
-            let missing = missing_egress(&EgressConfig::default(), [&worker_url(url).unwrap()]);
+            let missing = missing_egress(
+                &EgressConfig::default(),
+                [&worker_url(url).unwrap()],
+                NameLookup::Resolve,
+            );
             assert_eq!(missing.unwrap_or_default(), rule, "{url}");
         }
         for url in ["worker:8080/hooks", "127.0.0.1", "https://a:b@worker", "https://w/?a=${B}"] {

@@ -480,6 +480,7 @@ impl DispatchState {
 fn outcome_rules(args: &DispatchArgs) -> OutcomeRules {
     let mut retry = Retries::new(args.config.retry.into(), args.retry_max_elapsed_ms);
     retry.slow_repeats = args.slow_repeats;
+    retry.max_elapsed_is_default = args.max_elapsed_is_default;
 
     let usual = Duration::from_millis(args.config.attempt_timeout_ms);
     OutcomeRules {

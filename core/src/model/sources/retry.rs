@@ -84,6 +84,9 @@ pub struct Retries {
     /// `dispatch.retry.slow_repeats`: after an attempt that may have run the handler, wait much longer than the backoff.
     #[doc(hidden)]
     pub slow_repeats: bool,
+    /// Nobody has chosen `max_elapsed_ms`, so it does not apply to a sink that sets `max_attempts`.
+    #[doc(hidden)]
+    pub max_elapsed_is_default: bool,
 }
 
 impl Retries {
@@ -91,7 +94,7 @@ impl Retries {
     pub const MAX_ELAPSED_MS: u64 = 365 * DAY_MS;
 
     pub const fn new(backoff: RetryPolicy, max_elapsed_ms: Option<u64>) -> Self {
-        Self { backoff, max_elapsed_ms, slow_repeats: false }
+        Self { backoff, max_elapsed_ms, slow_repeats: false, max_elapsed_is_default: false }
     }
 
     /// Like [`RetryPolicy::after_asked`], for an attempt that failed `elapsed_ms` after the first failure.

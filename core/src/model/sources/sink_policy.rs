@@ -42,7 +42,8 @@ impl SinkPolicy {
         if self.retry_max_elapsed_ms.is_some() {
             inherited.max_attempts = MAX_COUNT;
         }
-        let max_elapsed_ms = self.retry_max_elapsed_ms.or(node.max_elapsed_ms);
+        let yields = node.max_elapsed_is_default && self.retry.max_attempts.is_some();
+        let max_elapsed_ms = self.retry_max_elapsed_ms.or(node.max_elapsed_ms.filter(|_| !yields));
         let mut retries = Retries::new(self.retry.over(inherited), max_elapsed_ms);
 
         // A broker runs no handler, and a sink's own waits apply to all its failures.
@@ -138,6 +139,19 @@ mod tests {
             let policy = SinkPolicy { retry, retry_max_elapsed_ms, ..SinkPolicy::default() };
             let retries = policy.retries(node);
             assert_eq!((retries.backoff.max_attempts, retries.max_elapsed_ms), expected);
+        }
+    }
+
+    #[test]
+    fn a_default_time_limit_does_not_cut_the_attempts_that_a_sink_asks_for() {
+        let node = Retries {
+            max_elapsed_is_default: true,
+            ..Retries::new(RetryPolicy::default(), Some(9))
+        };
+        for (max_attempts, expected) in [(None, Some(9)), (Some(5_000), None)] {
+            let retry = SinkRetry { max_attempts, ..SinkRetry::default() };
+            let policy = SinkPolicy { retry, ..SinkPolicy::default() };
+            assert_eq!(policy.retries(node).max_elapsed_ms, expected);
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use ankusa_actors::model::sink_spec::SinkKind;
 use ankusa_actors::model::source::SourceSpec;
 use serde_json::Value;
 
@@ -12,15 +11,18 @@ use crate::cli::check_config::{file_access, sandbox};
 use crate::config::key::child;
 use crate::config::sections::backup::on_store_disk;
 use crate::config::sections::health::{HEARTBEAT_URL, NOTIFY};
-use crate::config::{Config, Role, SourceStoreType, WalType};
+use crate::config::{Config, EDITION, Role, SourceStoreType, WalType};
 use crate::node::{limits, memory};
-use crate::sources::recommended::{self, SLOW_REPEATS};
+use crate::sources::recommended;
 
 /// A provider that resends its backlog exceeds a smaller `quarantine.burst`.
 const MIN_QUARANTINE_BURST: u64 = 1_000;
 
 /// A smaller `quarantine.max_bytes` is full after such a burst of 16 KiB hooks.
 const MIN_QUARANTINE_BYTES: u64 = 16 << 20;
+
+/// The history of the edition, and the archive of `init`.
+const HISTORY_DAYS: u32 = 30;
 
 /// Twice the recommended `intake.bucket.interval_ms`, which can be at most half of `intake.publish_timeout_ms`.
 const MIN_PUBLISH_TIMEOUT_MS: u64 = 500;
@@ -189,28 +191,23 @@ pub(super) fn check_retention(config: &Config, findings: &mut Findings) {
         findings.advice("archive.retention_days", text);
     }
 
-    if config.history.is_none() {
-        let text = with_recommended_section("delivered hooks cannot be looked up", "history");
-        findings.advice("history", text);
+    let archive_days = config.archive.retention_days.unwrap_or(u32::MAX).min(HISTORY_DAYS);
+    if let Some(history) = config.history
+        && config.has_role(Role::Storage)
+        && history.retention_days < archive_days
+    {
+        let consequence =
+            "an older hook is still archived, but its event id and its outcome cannot be looked up";
+        let entry = format!("retention_days: {archive_days}");
+        findings.advise_entry("history.retention_days", consequence, "history", &entry);
     }
 
     if !outlasts_a_weekend(config.retries()) {
-        let consequence = "a worker that is down for a weekend causes dead letters";
-        findings.advice("dispatch.retry", with_recommended_section(consequence, "dispatch"));
-    } else if !config.slow_repeats && has_http_sink(config) {
-        let consequence = "a worker that fails after its work runs again hundreds of times a day";
-        findings.advise_entry(
-            "dispatch.retry.slow_repeats",
-            consequence,
+        findings.advice(
             "dispatch.retry",
-            SLOW_REPEATS,
+            "a worker that is down for a weekend causes dead letters; remove this key, and the edition retries for three days",
         );
     }
-}
-
-fn has_http_sink(config: &Config) -> bool {
-    let mut sinks = config.sources.values().flat_map(|source| &source.sinks);
-    sinks.any(|sink| matches!(sink.kind(), SinkKind::Http(_)))
 }
 
 pub(super) fn check_quarantine(config: &Config, findings: &mut Findings) {
@@ -227,9 +224,15 @@ pub(super) fn check_quarantine(config: &Config, findings: &mut Findings) {
 
     let burst = config.quarantine.burst;
     if burst < MIN_QUARANTINE_BURST {
-        let consequence =
-            format!("with a wrong secret, a burst of more than {burst} hooks gets 429");
-        findings.loss("quarantine.burst", with_recommended_section(&consequence, "quarantine"));
+        let remedy = if config.edition.is_some() {
+            String::new()
+        } else {
+            format!("write edition: {EDITION}, and ")
+        };
+        let text = format!(
+            "with a wrong secret, a burst of more than {burst} hooks gets 429; {remedy}remove this key if the file has it"
+        );
+        findings.loss("quarantine.burst", text);
     }
 }
 
@@ -269,13 +272,6 @@ pub(super) fn check_several_nodes(config: &Config, findings: &mut Findings) {
                  name the event's id, or write dedupe: {json: \".\"} if no two events have the same body",
             );
         }
-    }
-}
-
-pub(super) fn check_health(config: &Config, findings: &mut Findings) {
-    if config.critical_from.is_none() {
-        let consequence = "up to nine undelivered hooks are only a warning";
-        findings.advise_setting("health.critical_from", consequence);
     }
 }
 

@@ -4,7 +4,7 @@ use ankusa_actors::model::input::trimmed;
 use ankusa_actors::model::verify::{SecretSpec, TextsSpec, VerifySpec, VerifyType};
 
 use super::findings::Findings;
-use crate::config::is_variable;
+use crate::config::is_assignment;
 use crate::sources::provider_block::{
     PLACEHOLDER_ED25519_KEY, PLACEHOLDER_MARK, PLACEHOLDER_P256_KEY,
 };
@@ -58,15 +58,6 @@ fn problem(kind: VerifyType, secret: &str) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-/// Whether `text` has the form `NAME=value`. In base64, only padding follows an equals sign.
-fn is_assignment(text: &str) -> bool {
-    let Some((name, value)) = text.trim_start_matches("export ").split_once('=') else {
-        return false;
-    };
-    let is_upper_case = !name.contains(|letter: char| letter.is_ascii_lowercase());
-    is_variable(name) && is_upper_case && !value.trim_matches('=').is_empty()
 }
 
 #[cfg(test)]

@@ -7,17 +7,19 @@ use ankusa_actors::model::filter::Selector;
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkKind, SinkSpec};
 use ankusa_actors::model::source::{OnVerifyFailure, SourceSpec};
 use ankusa_actors::model::units::millis;
-use ankusa_actors::model::verify::{Resigner, Verifier, VerifyType};
+use ankusa_actors::model::verify::VerifyType;
 use serde_json::json;
 
 use super::findings::{Findings, Level, with_recommended_key};
 use super::{outlasts_a_weekend, secret};
 use crate::config::key::child;
-use crate::config::{Config, WalType};
-use crate::sources::recommended::{
-    AS_PROVIDER, DEDUPE_PER_ENDPOINT, KEEP_HEADER_CASE, ON_VERIFY_FAILURE, PERMANENT_STATUSES,
-    ReplyingProvider, SUBPATHS, TIMEOUT,
-};
+use crate::config::{Config, ProviderTable, WalType};
+
+/// The entries that the advice quotes. The edition has the same values, but a written key overrides them.
+const ON_VERIFY_FAILURE: &str = "on_verify_failure: quarantine";
+const DEDUPE_PER_ENDPOINT: &str = "dedupe_per_endpoint: true";
+const PERMANENT_STATUSES: &str = "permanent_statuses: [410, 413, 422]";
+const TIMEOUT: &str = "timeout_ms: 5m";
 
 /// The values of an HTTP sink's `timeout_ms` that the operator has probably not chosen: the default, and that of an earlier `init`.
 const UNCHOSEN_TIMEOUTS_MS: [u64; 2] = [5_000, 30_000];
@@ -52,7 +54,6 @@ pub(super) fn check(config: &Config, key: &str, source: &SourceSpec, findings: &
             DEDUPE_PER_ENDPOINT,
         );
     }
-    check_as_provider(config, key, source, findings);
     check_reply(key, source, findings);
     check_body_limits(config, key, source, findings);
 
@@ -87,76 +88,40 @@ fn may_share_event_ids(source: &SourceSpec) -> bool {
     (!is_by_body || is_dated) && !WITHOUT_COPIES.contains(&source.verify.kind)
 }
 
-/// Advises `keep_header_case` and `subpaths` if a sink has `as_provider`, or gets the advice to set it.
-fn check_as_provider(config: &Config, key: &str, source: &SourceSpec, findings: &mut Findings) {
-    let is_advised = config.wal.kind != WalType::None && without_as_provider(source).is_some();
-    let acts_as_provider = |sink: &SinkSpec| {
-        let SinkKind::Http(http) = sink.kind() else { return false };
-        http.as_provider || (is_advised && http.transform.is_none())
-    };
-
-    if !source.sinks.iter().any(acts_as_provider) {
+/// Checks that the `reply` of a source suits its provider.
+fn check_reply(key: &str, source: &SourceSpec, findings: &mut Findings) {
+    if source.reply.is_none() {
         return;
     }
 
-    if source.keep_header_case.is_none() {
-        let consequence = "header names are sent in lower case, so a handler that expects the provider's spelling finds no signature";
-        findings.advise_entry(&child(key, "keep_header_case"), consequence, key, KEEP_HEADER_CASE);
+    let mut dropped = source.store_headers.iter().flat_map(|own| own.drop.iter().flatten());
+    if source.verify.kind == VerifyType::Twilio
+        && dropped.any(|header| header.eq_ignore_ascii_case("cookie"))
+    {
+        let text = "lists cookie, so the handler cannot keep the session of a conversation; remove that name";
+        findings.advice(&format!("{key}.store_headers.drop"), text);
     }
-    if source.subpaths.is_none() {
-        let consequence = "a hook for a path below the source's URL gets 404";
-        findings.advise_entry(&child(key, "subpaths"), consequence, key, SUBPATHS);
+
+    if let Some(rule) = source.protocol().ok().and_then(|protocol| protocol.answers.reply)
+        && let Some(timeout_ms) = provider_timeout_ms(source)
+        && !(MIN_REPLY_MS..timeout_ms).contains(&millis(rule.within))
+    {
+        let text = format!(
+            "the provider waits for {timeout_ms} ms, so replies or hooks fail; remove this key"
+        );
+        findings.advice(&format!("{key}.reply.within_ms"), text);
     }
 }
 
-/// Advises `reply` if the provider uses the response of a handler, or checks that its time suits the provider.
-fn check_reply(key: &str, source: &SourceSpec, findings: &mut Findings) {
+/// Returns the time for which a provider that uses the handler's response waits for it.
+fn provider_timeout_ms(source: &SourceSpec) -> Option<u64> {
     // Telegram has no type of its own.
     let header = source.verify.token_header.as_deref().unwrap_or_default();
-    let is_telegram = header.eq_ignore_ascii_case("x-telegram-bot-api-secret-token");
-    let name = if is_telegram { "telegram" } else { source.verify.kind.as_str() };
-    let Some(provider) = ReplyingProvider::named(name) else { return };
-
-    let reply_key = child(key, "reply");
-    if source.reply.is_some() {
-        let mut dropped = source.store_headers.iter().flat_map(|own| own.drop.iter().flatten());
-        if name == "twilio" && dropped.any(|header| header.eq_ignore_ascii_case("cookie")) {
-            let text = "lists cookie, so the handler cannot keep the session of a conversation; remove that name";
-            findings.advice(&format!("{key}.store_headers.drop"), text);
-        }
-
-        let rule = source.protocol().ok().and_then(|protocol| protocol.answers.reply);
-        let usable_ms = MIN_REPLY_MS..provider.timeout_ms;
-        if rule.is_some_and(|rule| !usable_ms.contains(&millis(rule.within))) {
-            let text = format!(
-                "the provider waits for {} ms, so replies or hooks fail; write within_ms: {}",
-                provider.timeout_ms, provider.within
-            );
-            findings.advice(&child(&reply_key, "within_ms"), text);
-        }
-        return;
+    match source.verify.kind.as_str() {
+        "discord" | "slack" => Some(3_000),
+        "twilio" => Some(15_000),
+        _ => header.eq_ignore_ascii_case("x-telegram-bot-api-secret-token").then_some(60_000),
     }
-
-    // Another sink's response must never reach the provider, so the advice names a sink only if it is clearly the handler.
-    let mut http_sinks = Vec::new();
-    for sink in &source.sinks {
-        if let SinkKind::Http(http) = sink.kind() {
-            http_sinks.push(http);
-        }
-    }
-    let as_provider: Vec<_> = http_sinks.iter().filter(|http| http.as_provider).collect();
-    let consequence =
-        "the provider never gets what the handler responds, such as the answer to a command";
-    let entry = match (http_sinks.as_slice(), as_provider.as_slice()) {
-        _ if http_sinks.iter().all(|http| http.transform.is_some()) => return,
-        ([only], _) => provider.entry(only.name.as_deref()),
-        (_, [handler]) if handler.name.is_some() => provider.entry(handler.name.as_deref()),
-        (_, _) => {
-            let entry = provider.entry(Some("NAME"));
-            return findings.advice(&reply_key, format!("{consequence}; write {entry}"));
-        }
-    };
-    findings.advise_entry(&reply_key, consequence, key, &entry);
 }
 
 fn check_verification(key: &str, source: &SourceSpec, findings: &mut Findings) {
@@ -208,7 +173,15 @@ fn check_failed_verification(key: &str, source: &SourceSpec, findings: &mut Find
 
 /// Checks that no limit rejects the largest hooks of the provider.
 fn check_body_limits(config: &Config, key: &str, source: &SourceSpec, findings: &mut Findings) {
-    let sent_bytes = BodyLimits { ceiling_bytes: usize::MAX, is_global_set: false }.of(source);
+    // The loader has lowered the provider's default to the node's limits, or has left it out.
+    let defaults = &config.added_defaults;
+    let is_written =
+        source.max_body_bytes.is_some() && !defaults.contains(&child(key, "max_body_bytes"));
+    let table = defaults.provider_of(key).and_then(ProviderTable::named).filter(|_| !is_written);
+    let of_table =
+        table.and_then(|table| usize::try_from(table.value("max_body_bytes").as_u64()?).ok());
+    let unlimited = BodyLimits { ceiling_bytes: usize::MAX, is_global_set: false };
+    let sent_bytes = of_table.or_else(|| unlimited.of(source));
 
     // The limit of the intake log.
     if let Some(sent) = sent_bytes
@@ -277,13 +250,6 @@ fn check_http_sink(
         );
     }
 
-    if let Some(consequence) = without_as_provider(source)
-        && !http.as_provider
-        && http.transform.is_none()
-    {
-        findings.advise_entry(&child(key, "as_provider"), consequence, key, AS_PROVIDER);
-    }
-
     check_timeout(config, key, http, findings);
 
     let is_verifiable = http.secret.is_some()
@@ -341,30 +307,4 @@ fn has_placeholder(text: &str) -> bool {
     };
     let mut enclosed = text.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
     text.contains("{{") || text.contains("{%") || enclosed.any(|(name, _)| is_name(name.trim()))
-}
-
-/// Returns the consequence of a sink without `as_provider`, if that key suits the source.
-fn without_as_provider(source: &SourceSpec) -> Option<&'static str> {
-    if has_renewable_signature(source) {
-        Some(
-            "the provider's signature can expire, so a worker that verifies it rejects delayed hooks",
-        )
-    } else if matches!(source.verify.build(), Ok(Verifier::Signature(_))) {
-        Some("a backlog can swamp a small worker that was written for the provider")
-    } else {
-        // With a token or a password, the key would give that credential to a sink that may belong to someone else.
-        None
-    }
-}
-
-/// Whether the source's signature can expire, and the node can renew it.
-fn has_renewable_signature(source: &SourceSpec) -> bool {
-    let has_timestamp = || {
-        let Ok(Verifier::Signature(signature)) = source.verify.build() else { return false };
-        signature.descriptor.timestamp.is_some()
-    };
-    let can_expire = source.verify.kind == VerifyType::Jwt || has_timestamp();
-    can_expire
-        && Resigner::new(&source.verify, &source.remote_keys)
-            .is_ok_and(|signer| signer.limitation().is_none())
 }

@@ -18,6 +18,10 @@ pub(in crate::config) const ALIASES: &[(&str, &str)] =
 /// The ends of the patterns that are hidden like secrets, but whose value can be a path.
 const MAY_BE_PATH: [&str; 5] = [".headers.*", ".claims.*", ".issuer", ".audience", ".peers"];
 
+/// The ends of the patterns whose secret is one word, unlike a PEM key or a JSON document.
+const ONE_WORD: [&str; 6] =
+    ["secret", "token", "password", "secret_access_key", ".signing_key", ".kek"];
+
 impl Shaper<'_> {
     pub(super) fn text(&mut self, value: &Value, key: &str, pattern: &str) -> Option<Value> {
         let Some(text) = text_of(value, pattern) else { return self.must(key, "a string", value) };
@@ -148,7 +152,9 @@ fn placeholder_in_secret(text: &str, pattern: &str) -> Option<Placeholder> {
     if pattern == "secrets.kek_provider" {
         return None;
     }
-    let found = Placeholder::in_secret(text)?;
+    let is_one_word = ONE_WORD.iter().any(|end| pattern.ends_with(end));
+    let found = Placeholder::in_secret(text)
+        .or_else(|| Placeholder::around_secret(text).filter(|_| is_one_word))?;
     // In a template, `{{...}}` is a value.
     if found == Placeholder::Example && pattern.ends_with(".transform.headers.*") {
         return None;
@@ -160,7 +166,7 @@ fn placeholder_in_secret(text: &str, pattern: &str) -> Option<Placeholder> {
 }
 
 /// Accepts an integer as text, and a boolean as a header value or a claim. A float has lost its spelling.
-fn text_of(value: &Value, pattern: &str) -> Option<String> {
+pub(in crate::config::load) fn text_of(value: &Value, pattern: &str) -> Option<String> {
     match value {
         Value::String(_, text) => Some(text.clone()),
         Value::Num(_, number) => exact(number).map(|number| number.to_string()),
@@ -176,7 +182,7 @@ fn text_of(value: &Value, pattern: &str) -> Option<String> {
 }
 
 /// Finds the word that `value` spells, ignoring case, `-` and `_`.
-pub(super) fn word_of<'w>(value: &Value, words: &[&'w str]) -> Option<&'w str> {
+pub(in crate::config::load) fn word_of<'w>(value: &Value, words: &[&'w str]) -> Option<&'w str> {
     let folded = |text: &str| text.to_ascii_lowercase().replace(['-', '_'], "");
     let given = folded(trimmed(value.as_str()?));
     let is_spelled =
@@ -185,7 +191,7 @@ pub(super) fn word_of<'w>(value: &Value, words: &[&'w str]) -> Option<&'w str> {
 }
 
 /// Reads a boolean in any of its spellings.
-pub(super) fn flag_of(value: &Value) -> Option<bool> {
+pub(in crate::config::load) fn flag_of(value: &Value) -> Option<bool> {
     if let Some(flag) = value.to_bool() {
         return Some(flag);
     }

@@ -16,8 +16,8 @@ const RANDOM_SUFFIX = /_[\da-f]{32}$/;
 /** @param {string} text */
 const shellWord = (text) => (/^[\w/.+:@,=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
-/** @param {Choice} choice @param {string | null} file @param {{text: string, instructions: string[]}} source */
-function steps({ provider, id, worker }, file, { text, instructions }) {
+/** @param {Choice} choice @param {string | null} file @param {{text: string, instructions: string[], egress?: string}} source */
+function steps({ provider, id, worker }, file, { text, instructions, egress }) {
   const config = file ? ['--config', file] : [];
   const line = (/** @type {string[]} */ ...words) => ['ankusa', ...words, ...config].map(shellWord).join(' ');
   const add = line('init', '--add', '--provider', id && id !== provider ? `${id}=${provider}` : provider, ...worker ? ['--worker', worker] : []);
@@ -29,10 +29,13 @@ function steps({ provider, id, worker }, file, { text, instructions }) {
   } });
   return h('div.grid.wide.workbench', {},
     card('Steps', h('ol.steps', {},
+      egress && h('li', {}, h('p', {}, "The node's egress rules do not reach this worker. Add these rules to those in its file."),
+        h('pre.command', {}, egress), copyButton(egress, 'the rules')),
       h('li', {}, h('p', {}, "Run this on the node's host. It adds the source to the file, and prints its URL and the file of its secret."),
         h('pre.command', {}, add.split(/(?= --)/).map((option) => h('span', {}, option))), copyButton(add, 'the command')),
+      h('li', {}, h('p', {}, instructions.join(' '))),
       h('li', {}, h('p', {}, 'Reload the configuration, so that the URL exists.'), reload),
-      h('li', {}, h('p', {}, 'Give the provider that URL. ', instructions.join(' '))),
+      h('li', {}, h('p', {}, 'Give the provider that URL.')),
       h('li', {}, h('p', {}, 'If you have changed the secret or the source, reload again. Then release any hooks in the ',
         h('a', { href: route('quarantine') }, 'quarantine'), '.')))),
     card(['The source', h('span.actions', {}, copyButton(text, 'the source'))], h('pre.source-text', { tabindex: 0 }, text)));
@@ -51,7 +54,7 @@ function providerForm(providers, file, needsWorker) {
   const show = async () => {
     const own = ++latest;
     const choice = /** @type {Choice} */ (Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim()])));
-    const found = choice.provider ? await get('v1/providers', choice).catch((error) => ({ error })) : {};
+    const found = choice.provider ? await get('v1/providers', { ...choice, egress: 'true' }).catch((error) => ({ error })) : {};
     if (own !== latest) return;
     const { source, error } = found;
     const invalid = source?.exists ? 'id' : error?.body?.field;

@@ -73,7 +73,7 @@ impl Site {
         let arguments = ["--provider", "github", "--worker", &worker, "--store", &store, "--peers"];
         let file = NodeSetup::init(&directory, &arguments, &CREDENTIALS).await?;
         let target = options.lasting.unwrap_or(DELIVERY_TARGET).as_millis();
-        file.replace("\nhealth: {", &format!("\nhealth: {{late_after_ms: {target}, "))?;
+        file.append(&format!("health: {{late_after_ms: {target}}}"))?;
         file.replace("ip: 0.0.0.0", "ip: 127.0.0.1")?;
         let secret = fs::read_to_string(directory.join("ankusa.secrets/provider-secret"));
         let secret = secret.or_cannot("read the provider's secret")?.trim().to_owned();

@@ -1,0 +1,124 @@
+//! The keys `edition` and `provider`, which select tables of defaults.
+//!
+//! The tables are copied into the tree of the file before that is validated, wherever the file has no value. So the rest of the
+//! node sees the same configuration as if the user had written every default.
+
+mod added;
+mod source;
+mod tables;
+
+use std::collections::BTreeMap;
+
+use figment::value::{Dict, Value};
+
+pub use self::added::AddedDefaults;
+pub(crate) use self::source::SourceDefaults;
+use self::tables::TABLES;
+pub(crate) use self::tables::{PROVIDERS, ProviderTable};
+use super::shape::text::text_of;
+use super::yaml;
+use crate::config::error::Findings;
+use crate::config::key::child;
+use crate::config::schema::HISTORY;
+use crate::config::{Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, Role};
+
+/// The only edition.
+pub(crate) const EDITION: u16 = 2027;
+
+pub(crate) const EDITION_KEY: &str = "edition";
+
+/// The sections that have sinks.
+const WITH_SINKS: [&str; 2] = ["sources", LifecycleConfig::KEY];
+
+/// The sections of the table that have no effect without a queue.
+const OF_QUEUE: [&str; 3] = ["archive", HISTORY, "dispatch"];
+
+/// Adds the defaults of the file's edition and of its providers to `file`.
+///
+/// # Errors
+/// The edition or a provider is unknown, or a source lacks a choice or a value that its provider's table needs.
+pub(super) fn add_defaults(
+    file: &mut Dict,
+    environment: &Environment,
+    findings: &Findings,
+) -> Result<AddedDefaults, ConfigErrors> {
+    let mut added = AddedDefaults::default();
+    let mut node = Config::default();
+    if let Some(edition) = file.get(EDITION_KEY) {
+        check_edition(edition)?;
+        node = without_defaults(file, environment, findings);
+        let table = node_table(file, &node);
+        added.fill_root(file, &table);
+    }
+
+    let defaults = SourceDefaults::of(&node);
+    let mut errors = Vec::new();
+    if let Some(Value::Dict(_, sources)) = file.get_mut("sources") {
+        for (id, source) in sources {
+            let Value::Dict(_, source) = source else { continue };
+            errors.extend(defaults.add_to(source, &child("sources", id), &mut added).err());
+        }
+    }
+    if let Some(Value::Dict(_, lifecycle)) = file.get_mut(LifecycleConfig::KEY) {
+        defaults.add_to_sinks(lifecycle, LifecycleConfig::KEY, &mut added);
+    }
+    ConfigErrors::none_of(errors).map(|()| added)
+}
+
+/// Returns the file of `config` as JSON, with the edition and with these providers, by the id of their source.
+pub(crate) fn text_with_edition(
+    config: &Config,
+    providers: &BTreeMap<String, &str>,
+) -> Option<String> {
+    let mut file = yaml::parse(config.text.0.as_deref()?, "").ok()?;
+    file.insert(EDITION_KEY.to_owned(), EDITION.into());
+    if let Some(Value::Dict(_, sources)) = file.get_mut("sources") {
+        for (id, provider) in providers {
+            let Value::Dict(_, source) = sources.get_mut(id)? else { return None };
+            source.insert("provider".to_owned(), (*provider).into());
+        }
+    }
+    serde_json::to_string(&file).ok()
+}
+
+fn check_edition(value: &Value) -> Result<(), ConfigError> {
+    if text_of(value, EDITION_KEY).is_some_and(|text| text.trim() == EDITION.to_string()) {
+        return Ok(());
+    }
+    Err(ConfigError::at(
+        EDITION_KEY,
+        format!("must be {EDITION}, the only edition of this release"),
+    ))
+}
+
+/// Returns the node's own settings as the file and the environment have them. They decide which defaults fit.
+fn without_defaults(file: &Dict, environment: &Environment, findings: &Findings) -> Config {
+    let settings = file.iter().filter(|(name, _)| !WITH_SINKS.contains(&name.as_str()));
+    let settings = settings.map(|(name, value)| (name.clone(), value.clone())).collect();
+    let mut ignored = Findings { unexpanded: findings.unexpanded.clone(), ..Findings::default() };
+
+    // The caller finds the same errors later, together with those of the sources.
+    Config::layered(settings, environment, &mut ignored)
+        .unwrap_or_else(|_| Config { edition: Some(EDITION), ..Config::default() })
+}
+
+/// Returns the defaults of the node's own settings that fit `node`.
+fn node_table(file: &Dict, node: &Config) -> Dict {
+    let mut table = TABLES.node.clone();
+    if !node.has_store() || node.direct().is_some() {
+        table.retain(|name, _| !OF_QUEUE.contains(&name.as_str()));
+    }
+    if !node.has_role(Role::Edge) {
+        table.remove("quarantine");
+    }
+
+    // A time limit could end the retries before the attempts that the file asks for.
+    let max_attempts = file.get("dispatch").and_then(|keys| keys.find_ref("retry.max_attempts"));
+    if max_attempts.is_some()
+        && let Some(Value::Dict(_, dispatch)) = table.get_mut("dispatch")
+        && let Some(Value::Dict(_, retry)) = dispatch.get_mut("retry")
+    {
+        retry.remove("max_elapsed_ms");
+    }
+    table
+}

@@ -1,0 +1,370 @@
+# The defaults of `edition: 2027`. A released edition never changes: a later release adds providers, or another edition.
+# No table has a value that the user must replace, names a sink, shortens a retention or widens an access.
+
+node:
+  # The section turns the archive on. Its retention deletes hooks, so the file must set that itself.
+  archive: {}
+  history: {retention_days: 30, max_bytes: 2GiB}
+  # A provider that resends its backlog while the secret is wrong exceeds a smaller burst.
+  quarantine: {rate: 200, burst: 10000}
+  # Three days outlast a weekend.
+  dispatch: {retry: {max_elapsed_ms: 3d, slow_repeats: true}}
+  health: {critical_from: 1}
+
+# A handler may do its work before it responds, and a retry must not overlap that run.
+http_sink: {timeout_ms: 5m}
+
+# A table has keys of a source, and three of its own:
+#   http_sink  the keys of each HTTP sink
+#   worker     the keys of the one HTTP sink that is the provider's handler
+#   required   the keys without which the type of verification would accept the hooks of the provider's other customers
+every_provider:
+  on_verify_failure: quarantine
+  keep_header_case: true
+  subpaths: true
+  # A gateway returns 401, 403 or 404 during a deploy, and many workers request a retry with 400.
+  http_sink: {permanent_statuses: [410, 413, 422]}
+  worker: {as_provider: true}
+
+# Each table overrides every_provider. Those of basic, bearer, hmac and none are for providers that we do not list. They have
+# `reply`, because such a provider may repeat a hook until it reads the handler's response.
+providers:
+  adyen:
+    verify: {type: adyen}
+    event_type: adyen
+  asana:
+    verify: {type: hmac, signature_header: x-hook-signature}
+    handshake: {type: asana}
+  aws_sns:
+    verify: {type: aws_sns}
+    dedupe_per_endpoint: true
+  basic:
+    verify: {type: basic}
+    reply: {within_ms: 2500}
+  bearer:
+    verify: {type: bearer}
+    reply: {within_ms: 2500}
+  bitbucket:
+    verify: {type: hmac, signature_header: x-hub-signature, sig_prefix: sha256=}
+    event_type: bitbucket
+  calendly:
+    verify:
+      type: hmac
+      signature_header: calendly-webhook-signature
+      parse: csv_pairs
+      sig_key: v1
+      timestamp_pair: t
+      signed: "{ts}.{body}"
+    dedupe: {json: "."}
+    dedupe_per_endpoint: true
+    event_type: {json: event}
+  clerk:
+    verify: {type: svix}
+    dedupe: svix
+    dedupe_per_endpoint: true
+    event_type: svix
+  cloudevents:
+    verify: {type: bearer}
+    handshake: {type: cloudevents}
+    event_type: cloudevents
+  discord:
+    verify: {type: discord, tolerance_seconds: 900}
+    handshake: {type: discord}
+    dedupe: {json: ".", ttl_seconds: 30d}
+    quarantine_status: 401
+    event_type: discord
+    reply: {within_ms: 2500}
+  docusign:
+    verify: {type: hmac, signature_header: x-docusign-signature-1, encoding: base64}
+    response: {status: 200}
+    max_body_bytes: 32MiB
+    event_type: {json: event}
+  dropbox:
+    verify: {type: hmac, signature_header: x-dropbox-signature}
+    handshake: {type: dropbox}
+  event_grid:
+    verify: {type: bearer, token_header: x-token}
+    handshake: {type: event_grid}
+  forgejo:
+    verify: {type: hmac, signature_header: x-forgejo-signature}
+    dedupe: {header: x-forgejo-delivery}
+    dedupe_per_endpoint: true
+    event_type: {header: x-forgejo-event}
+  fusionauth:
+    verify: {type: jwt, token_header: x-fusionauth-signature-jwt, body_hash_claim: request_body_sha256}
+    dedupe: {json: event.id}
+    dedupe_per_endpoint: true
+  gitea:
+    verify: {type: hmac, signature_header: x-gitea-signature}
+    dedupe: {header: x-gitea-delivery}
+    dedupe_per_endpoint: true
+    event_type: {header: x-gitea-event}
+  github:
+    verify: {type: github}
+    dedupe: github
+    dedupe_per_endpoint: true
+    event_type: github
+  gitlab:
+    verify: {type: bearer, token_header: x-gitlab-token}
+    dedupe: {header: idempotency-key}
+    dedupe_per_endpoint: true
+    max_body_bytes: 25MiB
+    event_type: gitlab
+  google_pubsub:
+    verify:
+      type: jwt
+      jwks_url: "https://www.googleapis.com/oauth2/v3/certs"
+      issuer: "https://accounts.google.com"
+      claims: {email_verified: true}
+    dedupe: {json: message.messageId}
+    dedupe_per_endpoint: true
+    max_body_bytes: 16MiB
+    required: [verify.audience, verify.claims.email]
+  hmac:
+    verify: {type: hmac}
+    reply: {within_ms: 2500}
+  hubspot:
+    verify: {type: hubspot}
+  intercom:
+    verify: {type: intercom}
+    dedupe: {json: id}
+    dedupe_per_endpoint: true
+    event_type: intercom
+  jira:
+    verify: {type: hmac, signature_header: x-hub-signature, sig_prefix: sha256=}
+    dedupe: {header: x-atlassian-webhook-identifier}
+    dedupe_per_endpoint: true
+    response: {status: 200}
+    max_body_bytes: 25MiB
+    event_type: {json: webhookEvent}
+  jwt:
+    verify: {type: jwt}
+  linear:
+    verify: {type: linear, tolerance_seconds: 28800}
+    dedupe: {header: linear-delivery}
+    dedupe_per_endpoint: true
+    event_type: linear
+  linkedin:
+    verify: {type: hmac, signature_header: x-li-signature, signed: "hmacsha256={body}"}
+    handshake: {type: linkedin}
+  livekit:
+    verify: {type: jwt, token_header: authorization, body_hash_claim: sha256}
+    dedupe: {json: id}
+    dedupe_per_endpoint: true
+    store_headers: {drop: [proxy-authorization, cookie, x-api-key]}
+  mailchimp:
+    verify:
+      type: hmac
+      signature_header: x-mailchimp-signature
+      parse: csv_pairs
+      sig_key: v1
+      timestamp_pair: t
+      signed: "{ts}.{body}"
+      tolerance_seconds: 5400
+    handshake: {type: mailchimp}
+    event_type: mailchimp
+  mailgun:
+    verify: {type: mailgun, tolerance_seconds: 9h}
+    max_body_bytes: 32MiB
+  meta:
+    verify: {type: meta}
+    handshake: {type: meta}
+  microsoft_graph:
+    verify: {type: microsoft_graph}
+    handshake: {type: microsoft_graph}
+  monday:
+    verify: {type: jwt, token_header: authorization}
+    handshake: {type: monday}
+    # The node's token would be valid, but would lack the claims that the handler works with.
+    worker: {as_provider: false}
+    keep_header_case: false
+    subpaths: false
+    required: [verify.audience]
+  netlify:
+    verify: {type: jwt, token_header: x-webhook-signature, issuer: netlify, body_hash_claim: sha256}
+  none:
+    verify: {type: none}
+    reply: {within_ms: 2500}
+  notion:
+    verify: {type: hmac, signature_header: x-notion-signature, sig_prefix: sha256=}
+    dedupe: {json: id}
+    dedupe_per_endpoint: true
+    response: {status: 200}
+    event_type: {json: type}
+  okta:
+    verify: {type: basic}
+    handshake: {type: okta}
+    dedupe: {json: eventId}
+    dedupe_per_endpoint: true
+  openai:
+    verify: {type: standard_webhooks}
+    dedupe: standard_webhooks
+    dedupe_per_endpoint: true
+    event_type: standard_webhooks
+  paddle:
+    verify: {type: paddle}
+    dedupe: {json: event_id}
+    dedupe_per_endpoint: true
+    event_type: paddle
+  paypal:
+    verify: {type: paypal, tolerance_seconds: 4d}
+    dedupe: {json: id}
+  polar:
+    verify: {type: standard_webhooks}
+    dedupe: standard_webhooks
+    dedupe_per_endpoint: true
+    event_type: standard_webhooks
+  polar_legacy:
+    verify:
+      type: hmac
+      signature_header: webhook-signature
+      parse: space_versions
+      version: "v1,"
+      encoding: base64
+      timestamp_header: webhook-timestamp
+      signed: "{header:webhook-id}.{ts}.{body}"
+    dedupe: standard_webhooks
+    dedupe_per_endpoint: true
+    event_type: standard_webhooks
+  qstash:
+    verify: {type: jwt, token_header: upstash-signature, issuer: Upstash, body_hash_claim: body}
+    # The limit of the pay-as-you-go plan.
+    max_body_bytes: 10MiB
+    dedupe: {header: upstash-message-id}
+    dedupe_per_endpoint: true
+    required: [verify.claims.sub]
+  razorpay:
+    verify: {type: hmac, signature_header: x-razorpay-signature}
+    dedupe: {header: x-razorpay-event-id}
+    dedupe_per_endpoint: true
+    event_type: {json: event}
+  replicate:
+    verify: {type: standard_webhooks}
+    dedupe: standard_webhooks
+    dedupe_per_endpoint: true
+    event_type: {json: status}
+  resend:
+    verify: {type: svix}
+    dedupe: svix
+    dedupe_per_endpoint: true
+    event_type: svix
+  sendgrid:
+    verify: {type: sendgrid, tolerance_seconds: 86400}
+  shopify:
+    verify: {type: shopify}
+    dedupe: {preset: shopify, ttl_seconds: 30d}
+    dedupe_per_endpoint: true
+    quarantine_status: 401
+    event_type: shopify
+  slack:
+    verify: {type: slack}
+    handshake: {type: slack}
+    dedupe: {json: event_id}
+    dedupe_per_endpoint: true
+    event_type: slack
+    reply: {within_ms: 2500}
+  square:
+    verify: {type: square}
+    dedupe: {json: event_id}
+    dedupe_per_endpoint: true
+    event_type: square
+  standard_webhooks:
+    verify: {type: standard_webhooks}
+    handshake: {type: standard_webhooks}
+    dedupe: standard_webhooks
+    dedupe_per_endpoint: true
+    event_type: standard_webhooks
+  strava:
+    verify: {type: none}
+    handshake: {type: strava}
+  stream:
+    verify: {type: stream}
+    dedupe: {header: x-webhook-id}
+    dedupe_per_endpoint: true
+    event_type: stream
+  stripe:
+    verify: {type: stripe}
+    dedupe: stripe
+    dedupe_per_endpoint: true
+    event_type: stripe
+  svix:
+    verify: {type: svix}
+    dedupe: svix
+    dedupe_per_endpoint: true
+    event_type: svix
+  telegram:
+    verify: {type: bearer, token_header: x-telegram-bot-api-secret-token}
+    dedupe: {json: update_id}
+    dedupe_per_endpoint: true
+    # Telegram waits for a minute, but many load balancers for only 30 seconds.
+    reply: {within_ms: 25s}
+  trello:
+    verify: {type: hmac, signature_header: x-trello-webhook, hash: sha1, encoding: base64, signed: "{body}{url}"}
+    handshake: {type: trello}
+    dedupe: {json: action.id}
+    dedupe_per_endpoint: true
+    event_type: trello
+  twilio:
+    verify: {type: twilio}
+    reply: {within_ms: 14s}
+  twitch:
+    verify:
+      type: hmac
+      signature_header: twitch-eventsub-message-signature
+      sig_prefix: sha256=
+      signed: "{header:twitch-eventsub-message-id}{ts}{body}"
+      timestamp_header: twitch-eventsub-message-timestamp
+      timestamp_format: rfc3339
+      tolerance_seconds: 600
+    handshake: {type: twitch}
+    dedupe: {header: twitch-eventsub-message-id}
+    dedupe_per_endpoint: true
+  twitter:
+    verify: {type: twitter}
+    handshake: {type: twitter_crc}
+  typeform:
+    verify: {type: hmac, signature_header: typeform-signature, sig_prefix: sha256=, encoding: base64}
+    dedupe: {json: event_id}
+    dedupe_per_endpoint: true
+    event_type: {json: event_type}
+  vercel:
+    verify: {type: hmac, signature_header: x-vercel-signature, hash: sha1}
+    dedupe: {json: id}
+    dedupe_per_endpoint: true
+    event_type: {json: type}
+  woocommerce:
+    verify: {type: hmac, signature_header: x-wc-webhook-signature, encoding: base64}
+    handshake: {type: woocommerce}
+    event_type: woocommerce
+  workos:
+    verify:
+      type: hmac
+      signature_header: workos-signature
+      parse: csv_pairs
+      sig_key: v1
+      timestamp_pair: t
+      timestamp_format: milliseconds
+      signed: "{ts}.{body}"
+    dedupe: {json: id}
+    dedupe_per_endpoint: true
+    response: {status: 200}
+    event_type: {json: event}
+  xero:
+    verify: {type: hmac, signature_header: x-xero-signature, encoding: base64}
+    dedupe: {json: ".", ttl_seconds: 30d}
+    response: {status: 200, body: ""}
+    quarantine_status: 401
+  zendesk:
+    verify: {type: zendesk}
+    dedupe: {header: x-zendesk-webhook-invocation-id}
+    dedupe_per_endpoint: true
+    event_type: zendesk
+  zoom:
+    verify:
+      type: hmac
+      signature_header: x-zm-signature
+      sig_prefix: v0=
+      signed: "v0:{ts}:{body}"
+      timestamp_header: x-zm-request-timestamp
+    handshake: {type: zoom}
+    event_type: zoom

@@ -1,0 +1,290 @@
+//! The defaults of one source: those of its provider, and those that the edition has for its sinks.
+
+use ankusa_actors::model::conventions::BodyLimits;
+use figment::value::{Dict, Value};
+use serde_json::Map;
+
+use super::added::{AddedDefaults, FillTarget};
+use super::tables::{PROVIDERS, ProviderTable, TABLES};
+use super::{EDITION, EDITION_KEY};
+use crate::config::key::{child, element};
+use crate::config::load::shape::text::{flag_of, word_of};
+use crate::config::load::shape::{canonical, is_null};
+use crate::config::schema::{PROVIDER_SWITCHES, SOURCE, join};
+use crate::config::{Config, ConfigError};
+
+const SINK: &str = "sources.*.sinks[]";
+
+/// The name of the sink that is the provider's handler, if a source has several HTTP sinks.
+const WORKER: &str = "worker";
+
+/// The settings of a node that decide which defaults its sources get.
+#[derive(Clone, Copy)]
+pub(crate) struct SourceDefaults {
+    has_edition: bool,
+    is_direct: bool,
+    body_limits: BodyLimits,
+    /// A written `dispatch.attempt_timeout_ms`.
+    attempt_timeout_ms: Option<u64>,
+}
+
+impl SourceDefaults {
+    pub(crate) fn of(config: &Config) -> Self {
+        let attempt_timeout_ms = config.dispatch.attempt_timeout_ms;
+        Self {
+            has_edition: config.edition.is_some(),
+            is_direct: config.direct().is_some(),
+            body_limits: config.body_limits(),
+            attempt_timeout_ms: config.attempt_timeout_is_set.then_some(attempt_timeout_ms),
+        }
+    }
+
+    /// Returns a source that arrives as JSON with its defaults, and without `provider`.
+    ///
+    /// # Errors
+    /// As for [`Self::add_to`].
+    pub(crate) fn expanded(
+        &self,
+        body: Map<String, serde_json::Value>,
+    ) -> Result<Map<String, serde_json::Value>, ConfigError> {
+        if !self.has_edition && !body.contains_key("provider") {
+            return Ok(body);
+        }
+
+        let invalid = |error: &dyn ToString| ConfigError::at("body", error.to_string());
+        let tree = Value::serialize(body).map_err(|error| invalid(&error))?;
+        let mut source = tree.into_dict().unwrap_or_default();
+        self.add_to(&mut source, "", &mut AddedDefaults::default())?;
+        serde_json::to_value(source)
+            .and_then(serde_json::from_value)
+            .map_err(|error| invalid(&error))
+    }
+
+    /// Adds the defaults to the source at `key`, and removes its `provider`.
+    ///
+    /// # Errors
+    /// The provider is unknown or needs an edition, or the source lacks a choice or a value that its table needs.
+    pub(super) fn add_to(
+        &self,
+        source: &mut Dict,
+        key: &str,
+        added: &mut AddedDefaults,
+    ) -> Result<(), ConfigError> {
+        self.add_to_sinks(source, key, added);
+        let Some(provider) = source.remove("provider") else { return Ok(()) };
+        let origin = child(key, "provider");
+        let mut table = self.table_of(&provider).map_err(|text| ConfigError::at(&origin, text))?;
+        added.providers.insert(key.to_owned(), table.name);
+
+        // Leave out the defaults that the source rejects, and those that do not fit.
+        drop_rejected(&mut table, source);
+        self.drop_unfit(&mut table, source);
+        check_required(&table, source, key)?;
+        let worker = worker_of(source).map_err(|text| ConfigError::at(&origin, text))?;
+        direct_reply(&mut table, source, worker);
+
+        added.fill(source, &table.source, FillTarget { key, pattern: SOURCE, origin: &origin });
+        for (index, sink) in http_sinks_mut(source) {
+            let key = element(&child(key, "sinks"), index);
+            let target = FillTarget { key: &key, pattern: SINK, origin: &origin };
+            added.fill(sink, &table.http_sink, target);
+            if worker == Some(index) && !has_transform(sink) {
+                added.fill(sink, &table.worker, target);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the edition's defaults to the sinks of a source, or of the section `lifecycle`.
+    pub(super) fn add_to_sinks(&self, owner: &mut Dict, key: &str, added: &mut AddedDefaults) {
+        if !self.has_edition {
+            return;
+        }
+
+        let mut table = TABLES.http_sink.clone();
+        table.insert("type".to_owned(), "http".into());
+        if self.is_direct {
+            // The provider waits for the sink, and `wal.publish_timeout_ms` limits that wait.
+            table.remove("timeout_ms");
+        } else if let Some(limit_ms) = self.attempt_timeout_ms {
+            lower(&mut table, SINK, "timeout_ms", limit_ms);
+        }
+
+        for (index, sink) in http_sinks_mut(owner) {
+            let key = element(&child(key, "sinks"), index);
+            added.fill(sink, &table, FillTarget { key: &key, pattern: SINK, origin: EDITION_KEY });
+        }
+    }
+
+    fn table_of(&self, provider: &Value) -> Result<ProviderTable, String> {
+        if !self.has_edition {
+            return Err(format!(
+                "needs the line `{EDITION_KEY}: {EDITION}` at the top of the node's file"
+            ));
+        }
+        provider.as_str().and_then(ProviderTable::named).ok_or_else(|| {
+            format!(
+                "must be one of {}; for any other provider, use hmac, bearer, basic or none",
+                PROVIDERS.join(", ")
+            )
+        })
+    }
+
+    /// Removes the defaults that would have no effect or be an error, because of another key of the source or the node.
+    fn drop_unfit(&self, table: &mut ProviderTable, source: &Dict) {
+        // A node in direct mode may have no volume, and relies on the provider to retry after a 401.
+        let verify_type = type_of(source, "verify").or_else(|| type_of(&table.source, "verify"));
+        if self.is_direct || verify_type.is_some_and(|kind| is_word(kind, "none")) {
+            table.source.remove("on_verify_failure");
+        }
+        let on_failure = source.get("on_verify_failure").or(table.source.get("on_verify_failure"));
+        if !on_failure.is_some_and(|action| is_word(action, "quarantine")) {
+            table.source.remove("quarantine_status");
+        }
+
+        // The token is in the query instead of the provider's usual header.
+        if source.get("verify").is_some_and(|verify| verify.find_ref("token_query").is_some())
+            && let Some(Value::Dict(_, verify)) = table.source.get_mut("verify")
+        {
+            verify.remove("token_header");
+        }
+
+        // Direct mode has neither dedupe keys nor dead letters.
+        if self.is_direct {
+            table.source.retain(|name, _| !name.starts_with("dedupe"));
+            table.http_sink.remove("permanent_statuses");
+        }
+
+        if self.body_limits.is_global_set {
+            table.source.remove("max_body_bytes");
+        }
+        lower(&mut table.source, SOURCE, "max_body_bytes", self.body_limits.ceiling_bytes as u64);
+    }
+}
+
+/// Removes the defaults that the source turns off with `false`, or replaces with another `type`.
+fn drop_rejected(table: &mut ProviderTable, source: &mut Dict) {
+    for name in PROVIDER_SWITCHES {
+        if source.get(name).and_then(flag_of) == Some(false) {
+            source.remove(name);
+            table.source.remove(name);
+            if name == "dedupe" {
+                table.source.remove("dedupe_per_endpoint");
+            }
+        }
+    }
+
+    for name in ["verify", "handshake"] {
+        let usual = type_of(&table.source, name).and_then(Value::as_str).unwrap_or_default();
+        if type_of(source, name).is_some_and(|written| !is_word(written, usual)) {
+            table.source.remove(name);
+            table.required.retain(|key| !key.starts_with(name));
+        }
+    }
+}
+
+fn check_required(table: &ProviderTable, source: &Dict, key: &str) -> Result<(), ConfigError> {
+    let is_set = |required: &str| {
+        let (section, rest) = required.split_once('.')?;
+        source.get(section)?.find_ref(rest).filter(|value| !is_null(value))
+    };
+    let Some(missing) = table.required.iter().find(|required| is_set(required).is_none()) else {
+        return Ok(());
+    };
+    Err(ConfigError::at(join(key, missing), format!("is required for the provider {}", table.name)))
+}
+
+/// Returns the index of the sink that is the provider's handler. Only it may get the provider's token, and reply.
+///
+/// # Errors
+/// Several sinks could be the handler.
+fn worker_of(source: &Dict) -> Result<Option<usize>, String> {
+    let sinks: Vec<(usize, &Dict)> = http_sinks(source).collect();
+    let only = |test: &dyn Fn(&Dict) -> bool| {
+        let mut matching = sinks.iter().filter(|(_, sink)| test(sink));
+        let (index, _) = matching.next()?;
+        matching.next().is_none().then_some(*index)
+    };
+    let replying = source.get("reply").and_then(|reply| reply.find_ref("sink")?.as_str());
+
+    let worker = only(&|_| true)
+        .or_else(|| only(&|sink| name_of(sink) == Some(WORKER)))
+        .or_else(|| only(&|sink| sink.get("as_provider").and_then(flag_of) == Some(true)))
+        .or_else(|| only(&|sink| replying.is_some() && name_of(sink) == replying));
+
+    let has_chosen = |sink: &Dict| sink.contains_key("as_provider") || has_transform(sink);
+    if worker.is_some() || sinks.iter().all(|(_, sink)| has_chosen(sink)) {
+        return Ok(worker);
+    }
+    Err(format!(
+        "the source has several HTTP sinks, and only the provider's handler may get its requests unchanged; write \
+         `as_provider: true` in that sink, or name it {WORKER}"
+    ))
+}
+
+/// Points the table's `reply` at the worker. The response to a transformed request is not meant for the provider.
+fn direct_reply(table: &mut ProviderTable, source: &Dict, worker: Option<usize>) {
+    let candidates = http_sinks(source).filter(|(index, _)| worker.is_none_or(|it| it == *index));
+    let candidates: Vec<&Dict> = candidates.map(|(_, sink)| sink).collect();
+
+    let is_transformed =
+        !candidates.is_empty() && candidates.iter().all(|sink| has_transform(sink));
+    if is_transformed && !source.contains_key("reply") {
+        table.source.remove("reply");
+    }
+    if let [worker] = candidates.as_slice()
+        && let Some(name) = name_of(worker)
+        && let Some(Value::Dict(_, reply)) = table.source.get_mut("reply")
+    {
+        reply.insert("sink".to_owned(), name.into());
+    }
+}
+
+/// Lowers the number `name` of the table for the mapping at `pattern` to `limit`.
+fn lower(table: &mut Dict, pattern: &str, name: &str, limit: u64) {
+    if let Some(value) = table.get_mut(name)
+        && canonical(value, &join(pattern, name)).to_u128() > Some(limit.into())
+    {
+        *value = limit.into();
+    }
+}
+
+/// Returns the HTTP sinks of a source, with their positions among all its sinks.
+fn http_sinks(source: &Dict) -> impl Iterator<Item = (usize, &Dict)> {
+    let sinks = source.get("sinks").and_then(Value::as_array).unwrap_or_default();
+    let sinks = sinks.iter().enumerate().filter_map(|(index, sink)| Some((index, sink.as_dict()?)));
+    sinks.filter(|(_, sink)| is_http(sink))
+}
+
+fn http_sinks_mut(source: &mut Dict) -> Vec<(usize, &mut Dict)> {
+    let Some(Value::Array(_, sinks)) = source.get_mut("sinks") else { return Vec::new() };
+    let mut found = Vec::new();
+    for (index, sink) in sinks.iter_mut().enumerate() {
+        if let Value::Dict(_, sink) = sink
+            && is_http(sink)
+        {
+            found.push((index, sink));
+        }
+    }
+    found
+}
+
+fn is_http(sink: &Dict) -> bool {
+    sink.get("type").map_or_else(|| sink.contains_key("url"), |kind| is_word(kind, "http"))
+}
+
+fn has_transform(sink: &Dict) -> bool {
+    sink.get("transform").is_some_and(|transform| !is_null(transform))
+}
+
+fn name_of(sink: &Dict) -> Option<&str> {
+    sink.get("name")?.as_str()
+}
+
+fn type_of<'a>(source: &'a Dict, section: &str) -> Option<&'a Value> {
+    source.get(section)?.find_ref("type")
+}
+
+fn is_word(value: &Value, word: &str) -> bool {
+    word_of(value, &[word]).is_some()
+}

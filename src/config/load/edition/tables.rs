@@ -1,0 +1,70 @@
+//! The tables of `2027.yml`.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use figment::value::{Dict, Value};
+use serde::Deserialize;
+
+use crate::config::load::shape::{canonical, text::word_of};
+use crate::config::schema::{SOURCE, join};
+
+/// The text is a part of the program, and the tests expand each of its tables.
+pub(super) static TABLES: LazyLock<EditionTables> =
+    LazyLock::new(|| serde_saphyr::from_str(include_str!("2027.yml")).unwrap_or_default());
+
+/// The values of `provider`, in alphabetical order.
+pub(crate) static PROVIDERS: LazyLock<Vec<&'static str>> =
+    LazyLock::new(|| TABLES.providers.keys().map(String::as_str).collect());
+
+#[derive(Default, Deserialize)]
+pub(super) struct EditionTables {
+    pub(super) node: Dict,
+    pub(super) http_sink: Dict,
+    every_provider: ProviderTable,
+    providers: BTreeMap<String, ProviderTable>,
+}
+
+/// The defaults of one provider.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ProviderTable {
+    #[serde(skip)]
+    pub(super) name: &'static str,
+    /// The defaults of each HTTP sink.
+    pub(super) http_sink: Dict,
+    /// The defaults of the one HTTP sink that is the provider's handler.
+    pub(super) worker: Dict,
+    /// The dotted keys that the source must set itself, although its type of verification does not require them.
+    pub(super) required: Vec<String>,
+    #[serde(flatten)]
+    pub(super) source: Dict,
+}
+
+impl ProviderTable {
+    /// Returns the table of the provider with this name, ignoring case and punctuation.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let name = word_of(&Value::from(name.replace(['.', ' '], "")), &PROVIDERS)?;
+        let own = TABLES.providers.get(name)?.clone();
+
+        let mut table = Self { name, required: own.required, ..TABLES.every_provider.clone() };
+        table.http_sink.extend(own.http_sink);
+        table.worker.extend(own.worker);
+        table.source.extend(own.source);
+        Some(table)
+    }
+
+    pub(crate) const fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Returns the default of one key of a source, as `print-config` would show it, or else `null`.
+    pub(crate) fn value(&self, name: &str) -> serde_json::Value {
+        let value = self.source.get(name).map(|value| canonical(value, &join(SOURCE, name)));
+        serde_json::to_value(value).unwrap_or_default()
+    }
+
+    pub(crate) fn verifies_nothing(&self) -> bool {
+        self.value("verify")["type"] == "none"
+    }
+}

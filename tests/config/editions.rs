@@ -1,0 +1,275 @@
+//! The keys `edition` and `provider`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use ankusa_node::config::{Config, Environment, redacted};
+use serde_json::{Map, Value, json};
+
+const WORKER: &str =
+    "url: 'https://worker.example/hooks', secret: whsec_c2VjcmV0IG9mIHRoZSB3b3JrZXIgYWxvbmU=";
+
+fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
+}
+
+/// Returns a valid value for a variable of `ankusa init`.
+fn value_of(variable: &str) -> &'static str {
+    match variable {
+        "SINK_SECRET" => "whsec_c2VjcmV0IG9mIHRoZSB3b3JrZXIgYWxvbmU=",
+        "DISCORD_PUBLIC_KEY" => "706c616365686f6c646572206f6620616e6b75736120696e6974203030303030",
+        "SENDGRID_PUBLIC_KEY" => {
+            "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEcGxhY2Vob2xkZXIgb2YgYW5rdXNhIGluaXQgMDAwMDEcFjixdk9EBEEHYTuVJGiU3P7Eh7X4JBX6A3belErb6g=="
+        }
+        "BASIC_LOGIN" | "OKTA_LOGIN" => "user:password",
+        _ => "0123456789abcdef0123456789abcdef",
+    }
+}
+
+fn parse(text: &str) -> Result<Config, String> {
+    let variables = text.split("${").skip(1).filter_map(|rest| rest.split_once('}'));
+    let environment = Environment::from_iter(variables.map(|(name, _)| (name, value_of(name))));
+    Config::parse(text, "test.yml", &environment).map_err(|errors| errors.to_string())
+}
+
+/// Returns the effective configuration of a file with the edition. No default may cause a warning that it has no effect.
+fn effective(text: &str) -> Value {
+    let config = parse(&format!("edition: 2027\n{text}")).unwrap();
+    let warnings = config.warnings().join("\n");
+    assert!(!warnings.contains("no effect") && !warnings.contains("exceeds"), "{warnings}");
+    redacted(&config)
+}
+
+fn source(keys: &str) -> Value {
+    effective(&format!("sources: {{a: {{{keys}}}}}"))["sources"]["a"].take()
+}
+
+fn source_error(keys: &str) -> String {
+    parse(&format!("edition: 2027\nsources: {{a: {{{keys}}}}}")).unwrap_err()
+}
+
+/// Returns the sources that `init` prints for every provider, for the given file, by provider and with their secrets.
+fn sources_of_init(file: &str, settings: &str) -> Map<String, Value> {
+    let schema = ankusa_node::config::source_schema();
+    let providers = schema["properties"]["provider"]["anyOf"][0]["enum"].as_array().unwrap();
+    let providers: Vec<&str> = providers.iter().filter_map(Value::as_str).collect();
+
+    let mut init = Command::new(env!("CARGO_BIN_EXE_ankusa"));
+    init.args(["init", "--print", "--worker", "https://worker.example/hooks", "--config"]);
+    let printed = init.arg(path(file)).args(["--provider", &providers.join(",")]).output().unwrap();
+    let printed = String::from_utf8(printed.stdout).unwrap();
+
+    let sources = sources_of(&format!("{settings}\nsources:\n{printed}"));
+    assert_eq!(sources.len(), providers.len());
+    sources
+}
+
+/// Returns the effective sources of a file, without the random suffixes of their ids.
+fn sources_of(text: &str) -> Map<String, Value> {
+    let without_suffix = |id: &str| match id.rsplit_once('_') {
+        Some((name, suffix)) if suffix.len() == 32 => name.to_owned(),
+        _ => id.to_owned(),
+    };
+    let sources = parse(text).unwrap().sources;
+    sources.iter().map(|(id, source)| (without_suffix(id), json!(source))).collect()
+}
+
+fn short_forms() -> Map<String, Value> {
+    sources_of_init("config/examples/production.yml", "edition: 2027")
+}
+
+#[test]
+fn the_short_form_of_every_provider_means_what_init_of_0_5_0_wrote() {
+    let mut expected =
+        sources_of(&fs::read_to_string(path("tests/fixtures/init-sources-e324e27b.yml")).unwrap());
+    assert_eq!(expected.len(), 66);
+
+    // The intended differences. `false` is the default of the two keys of monday.
+    for unlisted in ["basic", "bearer", "hmac", "none"] {
+        expected[unlisted]["reply"] = json!({"sink": "worker", "within_ms": 2500});
+    }
+    for key in ["keep_header_case", "subpaths"] {
+        expected["monday"][key] = json!(false);
+    }
+
+    let short = short_forms();
+    for (provider, source) in &expected {
+        assert_eq!(short[provider], *source, "{provider}");
+    }
+}
+
+#[test]
+fn the_full_form_for_a_file_without_an_edition_means_the_same_as_the_short_form() {
+    assert_eq!(sources_of_init("tests/fixtures/init-0189cf43.yml", ""), short_forms());
+}
+
+/// A released edition never changes, so an update of this file may only add providers.
+#[test]
+fn the_edition_has_the_defaults_of_its_golden_file() {
+    let (released, node) = (redacted(&parse("").unwrap()), effective(""));
+    let sections = node.as_object().unwrap().iter();
+    let changed = sections.filter(|(name, section)| released[*name] != **section);
+    let providers = short_forms();
+    let lines: Vec<_> =
+        changed.chain(&providers).map(|(name, value)| format!("{name}: {value}\n")).collect();
+
+    let golden = path("tests/golden/edition-2027.txt");
+    if env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
+        fs::write(&golden, lines.concat()).unwrap();
+    }
+    let golden = fs::read_to_string(golden).unwrap();
+    assert_eq!(golden.split_inclusive('\n').collect::<Vec<_>>(), lines);
+}
+
+#[test]
+fn a_written_value_wins_and_an_empty_section_keeps_the_defaults() {
+    for (text, pointer, expected) in [
+        ("", "/history/retention_days", json!(30)),
+        ("history:", "/history/retention_days", json!(30)),
+        ("history: on", "/history/retention_days", json!(30)),
+        ("history: {max_bytes: 1GiB}", "/history/retention_days", json!(30)),
+        ("history: {retention_days: 7}", "/history/retention_days", json!(7)),
+        ("history: false", "/history", Value::Null),
+        ("dispatch: {retry: }", "/dispatch/retry/max_elapsed_ms", json!(259_200_000)),
+        (
+            "dispatch: {retry: {max_elapsed_ms: null}}",
+            "/dispatch/retry/max_elapsed_ms",
+            Value::Null,
+        ),
+        ("dispatch: {retry: {max_attempts: 5000}}", "/dispatch/retry/max_elapsed_ms", Value::Null),
+        ("dispatch: {retry: {slow_repeats: no}}", "/dispatch/retry/slow_repeats", json!(false)),
+        ("", "/node/roles", json!(["edge", "dispatch", "storage"])),
+        ("", "/archive/retention_days", Value::Null),
+        ("node: {roles: [edge, dispatch]}", "/node/roles", json!(["edge", "dispatch"])),
+    ] {
+        assert_eq!(*effective(text).pointer(pointer).unwrap_or(&Value::Null), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_mapping_merges_by_key_and_a_choice_replaces_the_default_or_turns_it_off() {
+    for (keys, key, expected) in [
+        ("reply: {within_ms: 2s}", "reply", json!({"within_ms": 2000})),
+        ("reply: ", "reply", json!({"within_ms": 2500})),
+        ("reply: off", "reply", Value::Null),
+        ("dedupe: {header: x-id}", "dedupe", json!({"header": "x-id", "ttl_seconds": 259_200})),
+        ("dedupe: false", "dedupe", Value::Null),
+        ("dedupe: false", "dedupe_per_endpoint", Value::Null),
+        ("handshake: false", "handshake", Value::Null),
+        ("event_type: {header: x-type}", "event_type", json!({"header": "x-type"})),
+        ("subpaths: false", "subpaths", json!(false)),
+        ("on_verify_failure: reject", "on_verify_failure", json!("reject")),
+    ] {
+        let slack = source(&format!(
+            "provider: Slack, verify: {{secret: s}}, sinks: [{{{WORKER}}}], {keys}"
+        ));
+        assert_eq!(slack[key], expected, "{keys}");
+    }
+
+    let signed = "provider: gitlab, verify: {type: github, secret: s}, sinks: [{type: log}]";
+    assert_eq!(source(signed)["verify"], json!({"type": "github", "secret": "[REDACTED]"}));
+}
+
+#[test]
+fn only_the_handler_gets_the_token_and_replies() {
+    let telegram = |sinks: &[&str], more: &str| {
+        let sinks: Vec<_> = sinks.iter().map(|keys| format!("{{{WORKER}, {keys}}}")).collect();
+        format!(
+            "provider: telegram, verify: {{secret: s}}, sinks: [{{type: log}}, {}], {more}",
+            sinks.join(", ")
+        )
+    };
+    for (sinks, more, handlers, replying) in [
+        (&["name: app"][..], "", vec!["app"], json!("app")),
+        (&["name: audit", "name: worker"], "", vec!["worker"], json!("worker")),
+        (&["name: audit", "name: app, as_provider: true"], "", vec!["app"], json!("app")),
+        (&["name: audit", "name: app"], "reply: {sink: app}", vec!["app"], json!("app")),
+        (&["name: app, as_provider: false"], "", vec![], json!("app")),
+        (&["name: chat, transform: {body: '{}'}"], "", vec![], Value::Null),
+    ] {
+        let source = source(&telegram(sinks, more));
+        let all = source["sinks"].as_array().unwrap();
+        let found = all.iter().filter(|sink| sink["as_provider"] == true).map(|sink| &sink["name"]);
+        assert_eq!(found.collect::<Vec<_>>(), handlers, "{sinks:?}");
+        assert_eq!(source["reply"]["sink"], replying, "{sinks:?}");
+        assert!(all[1..].iter().all(|sink| sink["permanent_statuses"] == json!([410, 413, 422])));
+    }
+
+    for (sinks, start) in [
+        (["name: audit", "name: app"], "sources.a.provider: the source has several HTTP sinks"),
+        (["as_provider: false", "as_provider: false"], "sources.a.reply.sink: is required"),
+    ] {
+        let error = source_error(&telegram(&sinks, ""));
+        assert!(error.starts_with(start), "{error}");
+    }
+}
+
+#[test]
+fn a_default_that_does_not_fit_is_lowered_or_left_out() {
+    let gitlab = format!(
+        "sources: {{a: {{provider: gitlab, verify: {{secret: s}}, sinks: [{{{WORKER}}}]}}}}"
+    );
+    for (settings, pointer, expected) in [
+        ("", "/sources/a/sinks/0/timeout_ms", json!(300_000)),
+        ("dispatch: {attempt_timeout_ms: 20s}", "/sources/a/sinks/0/timeout_ms", json!(20_000)),
+        ("", "/sources/a/max_body_bytes", json!(25 << 20)),
+        ("batcher: {max_queue_bytes: 20MiB}", "/sources/a/max_body_bytes", json!(20 << 20)),
+        ("http: {max_body_bytes: 1MB}", "/sources/a/max_body_bytes", Value::Null),
+        ("wal: {type: none}", "/sources/a/dedupe", Value::Null),
+        ("wal: {type: none}", "/sources/a/on_verify_failure", json!("reject")),
+        ("wal: {type: none}", "/history", Value::Null),
+    ] {
+        let config = effective(&format!("{settings}\n{gitlab}"));
+        assert_eq!(*config.pointer(pointer).unwrap_or(&Value::Null), expected, "{settings}");
+    }
+
+    let unverified = source("provider: shopify, verify: {type: none}, sinks: [{type: log}]");
+    assert_eq!(unverified["on_verify_failure"], "reject");
+    assert_eq!(effective("node: {roles: [claim_check]}")["history"], Value::Null);
+}
+
+#[test]
+fn an_error_names_a_line_of_the_file() {
+    let log = "sinks: [{type: log}]";
+    for (keys, start) in [
+        (format!("provider: gihtub, {log}"), "sources.a.provider: must be one of adyen, "),
+        (format!("provider: github, {log}"), "sources.a.verify.secret: "),
+        (format!("provider: github, verify: , {log}"), "sources.a.verify.secret: "),
+        (format!("provider: github, verify: false, {log}"), "sources.a.verify must be a mapping"),
+        (format!("provider: twilio, verify: {{secret: s}}, {log}"), "sources.a.verify.url: "),
+        (
+            format!("provider: google_pubsub, verify: {{audience: a}}, {log}"),
+            "sources.a.verify.claims.email: is required",
+        ),
+        (
+            format!(
+                "provider: standard_webhooks, verify: {{secret: c2VjcmV0IG9mIHRoZSBwcm92aWRlciBhbG9uZQ==}}, store_headers: {{drop: [webhook-id]}}, sinks: [{{{WORKER}}}]"
+            ),
+            "sources.a.provider: a default does not suit this file, so set its key yourself: sources.a.sinks[0].as_provider",
+        ),
+    ] {
+        let error = source_error(&keys);
+        assert!(error.lines().any(|line| line.starts_with(start)), "{keys}: {error}");
+    }
+
+    for edition in ["2026", "2028", "latest", ""] {
+        let error = parse(&format!("edition: {edition}")).unwrap_err();
+        assert_eq!(error, "edition: must be 2027, the only edition of this release");
+    }
+}
+
+#[test]
+fn a_file_without_an_edition_gets_none_of_its_forms() {
+    for (keys, start) in [
+        (
+            "provider: none, sinks: [{type: log}]".to_owned(),
+            "sources.a.provider: needs the line `edition: 2027`",
+        ),
+        (format!("sinks: [{{{WORKER}}}]"), "sources.a.sinks[0].type: is required"),
+        ("dedupe: false, sinks: [{type: log}]".to_owned(), "sources.a.dedupe must be"),
+    ] {
+        let error = parse(&format!("sources: {{a: {{{keys}}}}}")).unwrap_err();
+        assert!(error.starts_with(start), "{error}");
+    }
+}
