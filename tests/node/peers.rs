@@ -22,8 +22,13 @@ use tempfile::TempDir;
 
 use crate::common::node::{run, sink};
 use crate::common::worker::{Answer, Worker};
-use crate::common::{Client, PATIENCE, TestNode, Told, in_time, require_root, until, until_within};
+use crate::common::{Client, PATIENCE, TestNode, Told, in_time, require_root, until_within};
 use crate::pull::{DELETE, TOKEN, call, ok, receipt, receive};
+
+/// Waits longer than other tests do. A wait can span several turns of a rescue, and each starts whole nodes at a low priority.
+async fn until<T>(what: &str, look: impl AsyncFnMut() -> Option<T>) -> T {
+    until_within(3 * PATIENCE, what, look).await
+}
 
 /// Each node has its own worker, so a test sees which one has delivered a hook.
 struct Fleet {
@@ -93,9 +98,7 @@ impl Fleet {
     }
 
     async fn sees(&self, body: &str) {
-        // The turns of other peers can come first, and each starts a whole node at a low priority.
-        let has_arrived = async || self.seen().iter().any(|it| it == body).then_some(());
-        until_within(3 * PATIENCE, body, has_arrived).await;
+        until(body, async || self.seen().iter().any(|it| it == body).then_some(())).await;
     }
 }
 

@@ -69,6 +69,8 @@ impl Turn<'_> {
         // Nothing deletes an erased tenant's hooks from a segment, so they must not reach one.
         let erased = async {
             while self.orders.borrow().is_erasing(copy).map_err(text)? {
+                // The rescuer may have begun or finished an erase since the deliveries ended.
+                self.orders.borrow().begin_erases(copy).map_err(text)?;
                 sleep(POLL).await;
             }
             Ok::<_, String>(())

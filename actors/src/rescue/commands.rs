@@ -100,14 +100,20 @@ impl Orders {
         Ok(batch)
     }
 
+    /// Begins the erases that a running copy has not adopted.
+    pub(super) fn begin_erases(&self, copy: &Handles) -> Result<(), KvError> {
+        let missing = self.missing_erases(&copy.store)?;
+        if !missing.is_empty() {
+            copy.erases.slot().cast(EraserMsg::Markers(missing));
+        }
+        Ok(())
+    }
+
     /// Begins the erases in a running copy, and pauses exactly the sinks that the rescuer or the peer has paused.
     pub(super) async fn apply(&self, copy: &Admin, of_peer: &PausedSinks) -> Result<(), String> {
-        let Handles { store, erases, dispatch, .. } = &copy.handles;
-        let missing = self.missing_erases(store).map_err(text)?;
-        if !missing.is_empty() {
-            erases.slot().cast(EraserMsg::Markers(missing));
-        }
+        self.begin_erases(&copy.handles).map_err(text)?;
 
+        let Handles { store, dispatch, .. } = &copy.handles;
         let set = copy.sources().map_err(text)?;
         let stored = Pauses::read(store).await.map_err(text)?;
         let mut changes = Vec::new();

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{Fleet, ctl, post};
-use crate::common::{TestNode, until};
+use super::{Fleet, ctl, post, until};
+use crate::common::TestNode;
 
 /// So many that a job at one hook per second is still running when it is paused.
 const OWN_HOOKS: usize = 60;

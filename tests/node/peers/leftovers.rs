@@ -3,11 +3,11 @@
 use ankusa_actors::model::fleet::Backlog;
 use serde_json::{Value, json};
 
-use super::{Fleet, assert_ends, ctl, drain, hurried, post, status_of};
+use super::{Fleet, assert_ends, ctl, drain, hurried, post, status_of, until};
 use crate::common::http::request;
 use crate::common::node::{run, sink};
 use crate::common::worker::Worker;
-use crate::common::{TestNode, Told, until};
+use crate::common::{TestNode, Told};
 
 /// GitHub's documented example of a signature.
 const SECRET: &str = "It's a Secret to Everybody";

@@ -113,6 +113,19 @@ fn a_rescuer_obeys_its_erase_and_its_pause_and_delivers_after_a_resume() {
 }
 
 #[test]
+fn an_erase_at_any_moment_of_a_turn_does_not_keep_the_turn_from_archiving() {
+    for delay_ms in (0..1_500).step_by(50) {
+        let mut world = World::start(Setup { nodes: 2, ..Setup::INIT });
+        apply(&mut world, &[Wait(500), WorkerDown, On(1, Send(4, Fate::Succeeds)), Wait(500)]);
+        apply(&mut world, &[On(1, Lose), WorkerUp, AwaitRescue, Wait(delay_ms)]);
+        apply(&mut world, &[On(0, Erase("acme"))]);
+
+        // A turn gives up on an unfinished erase after 30 seconds.
+        assert!(world.pass_until(20_000, |it| !it.runs_a_turn(0)), "after {delay_ms} ms");
+    }
+}
+
+#[test]
 fn a_retirement_strands_no_hook_that_was_logged_since_the_last_turn() {
     let mut world = World::start(Setup { nodes: 2, log: Log::Kafka, ..Setup::INIT });
     apply(&mut world, &[Wait(500), On(1, Cut(Outage::Errors)), AwaitRescue, Wait(3_000)]);

@@ -218,6 +218,10 @@ impl World {
         }
     }
 
+    pub fn runs_a_turn(&self, host: Host) -> bool {
+        self.hosts[host].child.is_some()
+    }
+
     fn start_child(&mut self, host: Host) {
         let Some(request) = self.hosts[host].rescuer.request.lock().unwrap().take() else { return };
         let peer = (0..self.hosts.len()).find(|it| name(*it) == request.job.node).unwrap();
