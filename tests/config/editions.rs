@@ -138,6 +138,7 @@ fn a_written_value_wins_and_an_empty_section_keeps_the_defaults() {
             Value::Null,
         ),
         ("dispatch: {retry: {max_attempts: 5000}}", "/dispatch/retry/max_elapsed_ms", Value::Null),
+        ("dispatch: {retry: {max_ms: 1d}}", "/dispatch/retry/max_elapsed_ms", Value::Null),
         ("dispatch: {retry: {slow_repeats: no}}", "/dispatch/retry/slow_repeats", json!(false)),
         ("", "/node/roles", json!(["edge", "dispatch", "storage"])),
         ("", "/archive/retention_days", Value::Null),
@@ -184,6 +185,7 @@ fn only_the_handler_gets_the_token_and_replies() {
         (&["name: app"][..], "", vec!["app"], json!("app")),
         (&["name: audit", "name: worker"], "", vec!["worker"], json!("worker")),
         (&["name: audit", "name: app, as_provider: true"], "", vec!["app"], json!("app")),
+        (&["name: worker", "name: app, as_provider: true"], "", vec!["app"], json!("app")),
         (&["name: audit", "name: app"], "reply: {sink: app}", vec!["app"], json!("app")),
         (&["name: app, as_provider: false"], "", vec![], json!("app")),
         (&["name: chat, transform: {body: '{}'}"], "", vec![], Value::Null),
@@ -230,6 +232,24 @@ fn a_default_that_does_not_fit_is_lowered_or_left_out() {
 }
 
 #[test]
+fn a_generic_provider_yields_to_a_written_response_and_to_the_login_of_a_sink() {
+    let bearer = |sink: &str, more: &str| {
+        source(&format!("provider: bearer, verify: {{secret: s}}, {more} sinks: [{{{sink}}}]"))
+    };
+    assert_eq!(bearer(WORKER, "response: {body: TSOK},")["reply"], Value::Null);
+    assert_eq!(bearer(WORKER, "response: {body: TSOK}, reply: {},")["reply"]["within_ms"], 2500);
+
+    let with_login = WORKER.replace("//", "//user:password@");
+    for (sink, as_provider) in [
+        (format!("{WORKER}, headers: {{x-team: a}}"), json!(true)),
+        (format!("{WORKER}, headers: {{Authorization: Bearer b}}"), Value::Null),
+        (with_login, Value::Null),
+    ] {
+        assert_eq!(bearer(&sink, "")["sinks"][0]["as_provider"], as_provider, "{sink}");
+    }
+}
+
+#[test]
 fn an_error_names_a_line_of_the_file() {
     let log = "sinks: [{type: log}]";
     for (keys, start) in [
@@ -253,6 +273,8 @@ fn an_error_names_a_line_of_the_file() {
         assert!(error.lines().any(|line| line.starts_with(start)), "{keys}: {error}");
     }
 
+    let misspelled = parse("editon: 2027\nsources: {a: {provider: none}}").unwrap_err();
+    assert!(misspelled.contains("\nediton: unknown key"), "{misspelled}");
     for edition in ["2026", "2028", "latest", ""] {
         let error = parse(&format!("edition: {edition}")).unwrap_err();
         assert_eq!(error, "edition: must be 2027, the only edition of this release");

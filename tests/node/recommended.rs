@@ -484,6 +484,8 @@ async fn the_production_check_recognizes_the_provider_and_does_not_guess_the_han
     let sources = json!({
         "chat": {"verify": {"type": "slack", "secret": "s"}, "sinks": [sink("audit"), sink("app")]},
         "ci": {"verify": {"type": "bearer", "secret": "s", "token_header": "X-Gitlab-Token"}, "sinks": [sink("app")]},
+        "open": {"sinks": [sink("app")]},
+        "pay": {"verify": {"type": "bearer", "secret": "s", "token_header": "x-token"}, "sinks": [sink("app")]},
         "our-jira": {"verify": atlassian, "sinks": [sink("app")]},
         "tickets": {"verify": atlassian, "sinks": [sink("app")]},
     });
@@ -493,6 +495,8 @@ async fn the_production_check_recognizes_the_provider_and_does_not_guess_the_han
     for (id, texts) in [
         ("chat", ["provider: slack, and correct this", "several HTTP sinks"]),
         ("ci", ["provider: gitlab, which sets", "gets the provider's token"]),
+        ("open", ["provider: none, which sets", "Anyone who knows the URL"]),
+        ("pay", ["provider: bearer, which sets", "gets the provider's token"]),
         ("our-jira", ["provider: jira, which sets", "sinks[0].as_provider to true"]),
         ("tickets", ["provider: hmac, which sets", "reply to "]),
     ] {

@@ -136,7 +136,8 @@ kinds! {
     SinksMisfiltered "sinks_misfiltered", "sinks", "sources", Sinks("filtered by a test that does not fit the hooks"), Source, FILTER;
     RepliesDropped "replies_dropped", "sinks", "sources", Sinks("losing replies"), Own,
         "The hooks were delivered, but their senders got no answer. Unless the worker was down or paused, make it respond sooner, \
-         or raise reply.within_ms if the provider waits longer. After a burst, raise dispatch.concurrency.";
+         or raise reply.within_ms if the provider waits longer. After a burst, raise dispatch.concurrency. If the provider \
+         ignores the answer, remove reply, or write reply: false next to provider.";
     CheckInFailing "check_in_failing", "node", "", Own, Claims, BUCKET;
     CatchUpDenied "catch_up_denied", "sinks", "sources", Sources("denied access to GitHub"), Source, GITHUB;
     CatchUpFailing "catch_up_failing", "sinks", "sources", Sources("failing to catch up"), Source, GITHUB;

@@ -6,6 +6,7 @@
 mod added;
 mod source;
 mod tables;
+mod worker;
 
 use std::collections::BTreeMap;
 
@@ -15,12 +16,12 @@ pub use self::added::AddedDefaults;
 pub(crate) use self::source::SourceDefaults;
 use self::tables::TABLES;
 pub(crate) use self::tables::{PROVIDERS, ProviderTable};
-use super::shape::text::text_of;
+use super::shape::{canonical, text::text_of};
 use super::yaml;
 use crate::config::error::Findings;
 use crate::config::key::child;
 use crate::config::schema::HISTORY;
-use crate::config::{Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, Role};
+use crate::config::{Config, ConfigError, Environment, LifecycleConfig, Role};
 
 /// The only edition.
 pub(crate) const EDITION: u16 = 2027;
@@ -36,12 +37,12 @@ const OF_QUEUE: [&str; 3] = ["archive", HISTORY, "dispatch"];
 /// Adds the defaults of the file's edition and of its providers to `file`.
 ///
 /// # Errors
-/// The edition or a provider is unknown, or a source lacks a choice or a value that its provider's table needs.
+/// The edition is unknown. The errors of a source go to `findings` instead, to be reported with those of the other keys.
 pub(super) fn add_defaults(
     file: &mut Dict,
     environment: &Environment,
-    findings: &Findings,
-) -> Result<AddedDefaults, ConfigErrors> {
+    findings: &mut Findings,
+) -> Result<AddedDefaults, ConfigError> {
     let mut added = AddedDefaults::default();
     let mut node = Config::default();
     if let Some(edition) = file.get(EDITION_KEY) {
@@ -52,17 +53,18 @@ pub(super) fn add_defaults(
     }
 
     let defaults = SourceDefaults::of(&node);
-    let mut errors = Vec::new();
     if let Some(Value::Dict(_, sources)) = file.get_mut("sources") {
-        for (id, source) in sources {
-            let Value::Dict(_, source) = source else { continue };
-            errors.extend(defaults.add_to(source, &child("sources", id), &mut added).err());
-        }
+        // A source without its defaults would cause further errors, so it is removed.
+        sources.retain(|id, source| {
+            let Value::Dict(_, source) = source else { return true };
+            let result = defaults.add_to(source, &child("sources", id), &mut added);
+            result.map_err(|error| findings.errors.push(error)).is_ok()
+        });
     }
     if let Some(Value::Dict(_, lifecycle)) = file.get_mut(LifecycleConfig::KEY) {
         defaults.add_to_sinks(lifecycle, LifecycleConfig::KEY, &mut added);
     }
-    ConfigErrors::none_of(errors).map(|()| added)
+    Ok(added)
 }
 
 /// Returns the file of `config` as JSON, with the edition and with these providers, by the id of their source.
@@ -112,11 +114,13 @@ fn node_table(file: &Dict, node: &Config) -> Dict {
         table.remove("quarantine");
     }
 
-    // A time limit could end the retries before the attempts that the file asks for.
+    // The time limit must not end the retries before the attempts or the waits that the file asks for.
     let max_attempts = file.get("dispatch").and_then(|keys| keys.find_ref("retry.max_attempts"));
-    if max_attempts.is_some()
-        && let Some(Value::Dict(_, dispatch)) = table.get_mut("dispatch")
+    if let Some(Value::Dict(_, dispatch)) = table.get_mut("dispatch")
         && let Some(Value::Dict(_, retry)) = dispatch.get_mut("retry")
+        && let Some(limit) = retry.get("max_elapsed_ms")
+        && let Some(limit_ms) = canonical(limit, "dispatch.retry.max_elapsed_ms").to_u128()
+        && (max_attempts.is_some() || u128::from(node.retries().backoff.horizon_ms()) > limit_ms)
     {
         retry.remove("max_elapsed_ms");
     }

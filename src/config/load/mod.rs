@@ -63,7 +63,7 @@ impl Config {
         intake::rename_tls_flag(&mut file);
 
         overridden::warn(&file, environment, &mut findings);
-        let added_defaults = edition::add_defaults(&mut file, environment, &findings)?;
+        let added_defaults = edition::add_defaults(&mut file, environment, &mut findings)?;
         let mut config = Self::layered(file, environment, &mut findings)?;
         config.added_defaults = added_defaults;
 

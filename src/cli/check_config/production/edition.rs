@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::Verifier;
 use serde_json::Value;
 
@@ -13,12 +14,9 @@ use crate::config::{
     Config, ConfigError, EDITION, EDITION_KEY, Environment, PROVIDERS, ProviderTable, redacted,
     text_with_edition,
 };
-use crate::sources::as_provider;
 
 /// The keys of `verify` that a user may have changed without leaving the provider's scheme.
 const ADJUSTABLE: [&str; 2] = ["tolerance_seconds", "claims"];
-
-const TOKEN_CAUTION: &str = ". That sink then gets the provider's token; if it is not your handler, also write as_provider: false in it";
 
 /// A configuration after the advice was followed.
 pub(super) struct AdvisedConfig {
@@ -91,8 +89,7 @@ fn report_changes(
     for (id, provider) in &advised.providers {
         let key = child("sources", id);
         let own: Vec<_> = changes.extract_if(.., |change| is_within(&change.key, &key)).collect();
-        let caution =
-            if gives_token_away(config, &advised.config, id) { TOKEN_CAUTION } else { "" };
+        let caution = config.sources.get(id).map_or("", |source| caution(source, &own));
         let text = format!(
             "lacks its provider's defaults; write provider: {provider}, which {}{caution}",
             describe(&own, &format!("{key}."))
@@ -112,15 +109,17 @@ fn report_changes(
     findings.append(of_providers);
 }
 
-/// Whether a sink would newly get the token or the password with which the provider authenticates.
-fn gives_token_away(before: &Config, after: &Config, id: &str) -> bool {
-    let has_as_provider = |config: &Config| {
-        config.sources.get(id).is_some_and(|source| as_provider::key_in("", source).is_some())
-    };
-    let verifier = before.sources.get(id).and_then(|source| source.verify.build().ok());
-    matches!(verifier, Some(Verifier::Bearer(_)))
-        && !has_as_provider(before)
-        && has_as_provider(after)
+/// Returns a sentence about the access that the changes of a source would give, if they give any.
+fn caution(source: &SourceSpec, changes: &[ChangedKey]) -> &'static str {
+    let sets = |name: &str| changes.iter().any(|change| change.key.ends_with(name));
+    if sets(".as_provider") && matches!(source.verify.build(), Ok(Verifier::Bearer(_))) {
+        ". That sink then gets the provider's token; if it is not your handler, also write as_provider: false in it"
+    } else if (sets(".subpaths") || sets(".reply")) && source.verifies_nothing() {
+        ". Anyone who knows the URL then reaches the paths below the worker's URL, and reads its responses; for an id \
+         that can be guessed, also write subpaths: false and reply: false"
+    } else {
+        ""
+    }
 }
 
 /// A key whose effective value would change.
@@ -199,11 +198,13 @@ impl ProviderScheme {
         self.fixed_keys().all(|(name, value)| folded(&source["verify"][name]) == folded(value))
     }
 
-    /// Whether a source that fits has more in common with the table than its type of verification.
+    /// Whether a source that fits has the provider's handshake or, if there is none, more of `verify` than its type.
     fn is_evident_in(&self, source: &Value) -> bool {
-        let handshake = &self.handshake["type"];
-        self.fixed_keys().count() > 1
-            || (!handshake.is_null() && *handshake == source["handshake"]["type"])
+        if self.handshake.is_null() {
+            self.fixed_keys().count() > 1
+        } else {
+            self.handshake["type"] == source["handshake"]["type"]
+        }
     }
 }
 

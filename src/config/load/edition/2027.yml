@@ -14,10 +14,11 @@ node:
 # A handler may do its work before it responds, and a retry must not overlap that run.
 http_sink: {timeout_ms: 5m}
 
-# A table has keys of a source, and three of its own:
-#   http_sink  the keys of each HTTP sink
-#   worker     the keys of the one HTTP sink that is the provider's handler
-#   required   the keys without which the type of verification would accept the hooks of the provider's other customers
+# A table has keys of a source, and four of its own:
+#   is_generic  it is for providers that we do not list, which may not need its reply
+#   http_sink   the keys of each HTTP sink
+#   worker      the keys of the one HTTP sink that is the provider's handler
+#   required    the keys without which the type of verification would accept the hooks of the provider's other customers
 every_provider:
   on_verify_failure: quarantine
   keep_header_case: true
@@ -26,8 +27,8 @@ every_provider:
   http_sink: {permanent_statuses: [410, 413, 422]}
   worker: {as_provider: true}
 
-# Each table overrides every_provider. Those of basic, bearer, hmac and none are for providers that we do not list. They have
-# `reply`, because such a provider may repeat a hook until it reads the handler's response.
+# Each table overrides every_provider. A generic one has `reply`, because its provider may repeat a hook until it reads the
+# handler's response.
 providers:
   adyen:
     verify: {type: adyen}
@@ -39,9 +40,11 @@ providers:
     verify: {type: aws_sns}
     dedupe_per_endpoint: true
   basic:
+    is_generic: true
     verify: {type: basic}
     reply: {within_ms: 2500}
   bearer:
+    is_generic: true
     verify: {type: bearer}
     reply: {within_ms: 2500}
   bitbucket:
@@ -121,6 +124,7 @@ providers:
     max_body_bytes: 16MiB
     required: [verify.audience, verify.claims.email]
   hmac:
+    is_generic: true
     verify: {type: hmac}
     reply: {within_ms: 2500}
   hubspot:
@@ -183,6 +187,7 @@ providers:
   netlify:
     verify: {type: jwt, token_header: x-webhook-signature, issuer: netlify, body_hash_claim: sha256}
   none:
+    is_generic: true
     verify: {type: none}
     reply: {within_ms: 2500}
   notion:

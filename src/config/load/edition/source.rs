@@ -6,17 +6,18 @@ use serde_json::Map;
 
 use super::added::{AddedDefaults, FillTarget};
 use super::tables::{PROVIDERS, ProviderTable, TABLES};
+use super::worker::{
+    can_act_as_provider, fit_reply, http_sinks_mut, is_verified_by_authorization, is_word,
+    worker_of,
+};
 use super::{EDITION, EDITION_KEY};
 use crate::config::key::{child, element};
-use crate::config::load::shape::text::{flag_of, word_of};
+use crate::config::load::shape::text::flag_of;
 use crate::config::load::shape::{canonical, is_null};
 use crate::config::schema::{PROVIDER_SWITCHES, SOURCE, join};
 use crate::config::{Config, ConfigError};
 
 const SINK: &str = "sources.*.sinks[]";
-
-/// The name of the sink that is the provider's handler, if a source has several HTTP sinks.
-const WORKER: &str = "worker";
 
 /// The settings of a node that decide which defaults its sources get.
 #[derive(Clone, Copy)]
@@ -81,14 +82,16 @@ impl SourceDefaults {
         self.drop_unfit(&mut table, source);
         check_required(&table, source, key)?;
         let worker = worker_of(source).map_err(|text| ConfigError::at(&origin, text))?;
-        direct_reply(&mut table, source, worker);
+        fit_reply(&mut table, source, worker);
 
         added.fill(source, &table.source, FillTarget { key, pattern: SOURCE, origin: &origin });
+
+        let needs_authorization = is_verified_by_authorization(source);
         for (index, sink) in http_sinks_mut(source) {
             let key = element(&child(key, "sinks"), index);
             let target = FillTarget { key: &key, pattern: SINK, origin: &origin };
             added.fill(sink, &table.http_sink, target);
-            if worker == Some(index) && !has_transform(sink) {
+            if worker == Some(index) && can_act_as_provider(sink, needs_authorization) {
                 added.fill(sink, &table.worker, target);
             }
         }
@@ -194,52 +197,6 @@ fn check_required(table: &ProviderTable, source: &Dict, key: &str) -> Result<(),
     Err(ConfigError::at(join(key, missing), format!("is required for the provider {}", table.name)))
 }
 
-/// Returns the index of the sink that is the provider's handler. Only it may get the provider's token, and reply.
-///
-/// # Errors
-/// Several sinks could be the handler.
-fn worker_of(source: &Dict) -> Result<Option<usize>, String> {
-    let sinks: Vec<(usize, &Dict)> = http_sinks(source).collect();
-    let only = |test: &dyn Fn(&Dict) -> bool| {
-        let mut matching = sinks.iter().filter(|(_, sink)| test(sink));
-        let (index, _) = matching.next()?;
-        matching.next().is_none().then_some(*index)
-    };
-    let replying = source.get("reply").and_then(|reply| reply.find_ref("sink")?.as_str());
-
-    let worker = only(&|_| true)
-        .or_else(|| only(&|sink| name_of(sink) == Some(WORKER)))
-        .or_else(|| only(&|sink| sink.get("as_provider").and_then(flag_of) == Some(true)))
-        .or_else(|| only(&|sink| replying.is_some() && name_of(sink) == replying));
-
-    let has_chosen = |sink: &Dict| sink.contains_key("as_provider") || has_transform(sink);
-    if worker.is_some() || sinks.iter().all(|(_, sink)| has_chosen(sink)) {
-        return Ok(worker);
-    }
-    Err(format!(
-        "the source has several HTTP sinks, and only the provider's handler may get its requests unchanged; write \
-         `as_provider: true` in that sink, or name it {WORKER}"
-    ))
-}
-
-/// Points the table's `reply` at the worker. The response to a transformed request is not meant for the provider.
-fn direct_reply(table: &mut ProviderTable, source: &Dict, worker: Option<usize>) {
-    let candidates = http_sinks(source).filter(|(index, _)| worker.is_none_or(|it| it == *index));
-    let candidates: Vec<&Dict> = candidates.map(|(_, sink)| sink).collect();
-
-    let is_transformed =
-        !candidates.is_empty() && candidates.iter().all(|sink| has_transform(sink));
-    if is_transformed && !source.contains_key("reply") {
-        table.source.remove("reply");
-    }
-    if let [worker] = candidates.as_slice()
-        && let Some(name) = name_of(worker)
-        && let Some(Value::Dict(_, reply)) = table.source.get_mut("reply")
-    {
-        reply.insert("sink".to_owned(), name.into());
-    }
-}
-
 /// Lowers the number `name` of the table for the mapping at `pattern` to `limit`.
 fn lower(table: &mut Dict, pattern: &str, name: &str, limit: u64) {
     if let Some(value) = table.get_mut(name)
@@ -249,42 +206,6 @@ fn lower(table: &mut Dict, pattern: &str, name: &str, limit: u64) {
     }
 }
 
-/// Returns the HTTP sinks of a source, with their positions among all its sinks.
-fn http_sinks(source: &Dict) -> impl Iterator<Item = (usize, &Dict)> {
-    let sinks = source.get("sinks").and_then(Value::as_array).unwrap_or_default();
-    let sinks = sinks.iter().enumerate().filter_map(|(index, sink)| Some((index, sink.as_dict()?)));
-    sinks.filter(|(_, sink)| is_http(sink))
-}
-
-fn http_sinks_mut(source: &mut Dict) -> Vec<(usize, &mut Dict)> {
-    let Some(Value::Array(_, sinks)) = source.get_mut("sinks") else { return Vec::new() };
-    let mut found = Vec::new();
-    for (index, sink) in sinks.iter_mut().enumerate() {
-        if let Value::Dict(_, sink) = sink
-            && is_http(sink)
-        {
-            found.push((index, sink));
-        }
-    }
-    found
-}
-
-fn is_http(sink: &Dict) -> bool {
-    sink.get("type").map_or_else(|| sink.contains_key("url"), |kind| is_word(kind, "http"))
-}
-
-fn has_transform(sink: &Dict) -> bool {
-    sink.get("transform").is_some_and(|transform| !is_null(transform))
-}
-
-fn name_of(sink: &Dict) -> Option<&str> {
-    sink.get("name")?.as_str()
-}
-
 fn type_of<'a>(source: &'a Dict, section: &str) -> Option<&'a Value> {
     source.get(section)?.find_ref("type")
-}
-
-fn is_word(value: &Value, word: &str) -> bool {
-    word_of(value, &[word]).is_some()
 }

@@ -31,6 +31,8 @@ pub(super) struct EditionTables {
 pub(crate) struct ProviderTable {
     #[serde(skip)]
     pub(super) name: &'static str,
+    /// It is for providers that we do not list, which may not need its `reply`.
+    pub(super) is_generic: bool,
     /// The defaults of each HTTP sink.
     pub(super) http_sink: Dict,
     /// The defaults of the one HTTP sink that is the provider's handler.
@@ -47,7 +49,12 @@ impl ProviderTable {
         let name = word_of(&Value::from(name.replace(['.', ' '], "")), &PROVIDERS)?;
         let own = TABLES.providers.get(name)?.clone();
 
-        let mut table = Self { name, required: own.required, ..TABLES.every_provider.clone() };
+        let mut table = Self {
+            name,
+            is_generic: own.is_generic,
+            required: own.required,
+            ..TABLES.every_provider.clone()
+        };
         table.http_sink.extend(own.http_sink);
         table.worker.extend(own.worker);
         table.source.extend(own.source);
