@@ -25,6 +25,8 @@ async fn providers(
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Refusal> {
     let fields = Fields::read(query.as_deref(), &["provider", "id", "worker", "egress"])?;
+    let asks_for_egress = fields.flag("egress")?;
+
     // The user runs `init --add` in another directory.
     let file = api.sources.file.as_deref().and_then(|file| std::path::absolute(file).ok());
     let mut response = json!({
@@ -54,7 +56,7 @@ async fn providers(
     });
 
     // A client of an earlier release may reject a field that it does not know.
-    let accepts_egress = config.edition.is_some() || fields.text("egress") == Some("true");
+    let accepts_egress = config.edition.is_some() || asks_for_egress;
     if accepts_egress && let Some(rules) = rules_to_add(&config, &source) {
         response["source"]["egress"] = rules.into();
     }
