@@ -694,6 +694,8 @@ sources:
         # * true, or {by: source}: one lane per source and tenant, so one hook at a time.
         # * {by: {header: x-order-id}}: one lane per value of that header.
         # * {by: {json: /order/id}}: one lane per string, number or boolean at that path in a JSON body.
+        # * {by: [{json: repository.id}, {json: ref}]}: one lane per combination of up to 8 values.
+        # * {by: ..., latest: true}: a newer hook supersedes the waiting deliveries of its lane and event type.
         # Hooks without the value share one lane. A failing hook blocks only its own lane. The lane is assigned when the
         # hook is accepted, so a change here does not affect pending deliveries.
         ordered: false

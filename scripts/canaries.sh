@@ -20,7 +20,7 @@ simulation_detects() {
   local first=$((seed * 1000)) offset output
   for ((offset = 0; offset < simulation_seeds; offset += batch_seeds)); do
     output=$(ANKUSA_SEEDS=$((first + offset))..$((first + offset + batch_seeds)) ANKUSA_NO_SHRINK=1 \
-      cargo test --features ankusa-drills/canaries --test sim -- replacement::no_ replies::no_ interactive::no_ 2>&1) && continue
+      cargo test --features ankusa-drills/canaries --test sim -- replacement::no_ replies::no_ interactive::no_ sequences::no_ 2>&1) && continue
 
     # A test that fails for another reason is no detection.
     grep 'the seeds that failed' <<<"$output" && return

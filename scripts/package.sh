@@ -26,6 +26,7 @@ install -D --strip "$binary" "$root/usr/bin/ankusa"
 "$binary" completions zsh | put usr/share/zsh/vendor-completions/_ankusa
 "$binary" completions fish | put usr/share/fish/vendor_completions.d/ankusa.fish
 put usr/lib/systemd/system/ankusa.service <deploy/systemd/ankusa.service
+put usr/lib/systemd/system/ankusa-listen@.service <deploy/systemd/ankusa-listen@.service
 put usr/lib/sysusers.d/ankusa.conf <deploy/systemd/ankusa.sysusers
 # Outside the manual, which minimal systems do not install.
 put usr/share/ankusa/alerts.yml <deploy/monitoring/alerts.yml

@@ -7,11 +7,11 @@
 #   --demo    also curl and openssl, for the demo's example requests (optional)
 #   --brokers also OpenSSL's headers, for the Cargo feature `kafka`
 #   --package also those, and the tools that build a Debian package
-#   --servers also those headers, the servers that tests and drills start (NATS, RabbitMQ, Redis, HAProxy), mkfs.xfs, and Java
+#   --servers also those headers, the servers that tests and drills start (NATS, RabbitMQ, Redis, HAProxy), mkfs.xfs, git, and Java
 #             and Python for the servers of scripts/test-tools.sh. Debian enables a system service for each server; the tests do
 #             not use those services
 #   --test    also Erlang (an independent codec for the stored terms), HAProxy, Prometheus, strace and Python, for `make test`
-#   --test-all also those of --package, --servers and --test, and Node.js, git and ShellCheck, for `make test-all`
+#   --test-all also those of --package, --servers and --test, and Node.js and ShellCheck, for `make test-all`
 #   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go, Chromium, HAProxy, faketime, webhook, and Apache with PHP,
 #             for `make test-clients`
 #   --check   also OpenSSL's headers, rustfmt, clippy and Python, for `make check`
@@ -106,7 +106,7 @@ look() {
   [ "$for_brokers" = 0 ] || pkg-config --exists openssl 2>/dev/null || required+=(pkg-config libssl-dev)
   [ "$for_package" = 0 ] || have dpkg-shlibdeps || required+=(dpkg-dev)
   [ "$for_all_tests$for_lint" = 00 ] || have shellcheck || required+=(shellcheck)
-  [ "$for_all_tests" = 0 ] || have git || required+=(git)
+  [ "$for_all_tests$for_servers" = 00 ] || have git || required+=(git)
   if [ "$for_servers" = 1 ]; then
     for server in nats-server rabbitmq-server redis-server; do
       PATH=$PATH:/usr/sbin have "$server" || required+=("$server")

@@ -24,8 +24,9 @@ first_node_tests=(archive:: backup:: dedupe_http:: ingest_http:: kill:: restart:
 long_actor_tests=(archive::growth archive::retention backup::fallback catch_up:: dispatch::backlogs dispatch::chaos
   dispatch::fairness dispatch::handlers dispatch::overload model_based::)
 
-# Parts of the names of the simulations that repeat a failure which a search once found, and the short ones of replies.
-pinned_sequences=(replacement::pinned:: replies:: seeds::what_once_went_wrong scripts::)
+# Parts of the names of the simulations that repeat a failure which a search once found, and the short ones of replies and
+# of `latest`.
+pinned_sequences=(latest:: replacement::pinned:: replies:: seeds::what_once_went_wrong scripts::)
 
 # Prints an option for each test program and example that `cargo test` would run, in the drills (true) or elsewhere (false),
 # except those in the other arguments. The build step calls it, because jq is not installed before then.
@@ -77,6 +78,7 @@ select_contracts() {
 steps_of_contracts() {
   program tests/brokers/main.rs _the_contract queues::rabbitmq:: queues::sqs:: kafka_lets_a_replacement_deliver
   echo 'tests/clients/differential.sh: tests/clients/differential.sh "$ankusa"'
+  echo 'tests/manual/deploy.sh: tests/manual/deploy.sh "$ankusa"'
   echo 'tests/console/day.test.js: tests/console/run.sh "$ankusa" day.test.js'
   program blob/tests/blob/main.rs s3::
   program tests/blob/main.rs a_hook_comes_back_from_s3
@@ -95,7 +97,7 @@ steps_of_all() {
   programs '^src/|(^|/)tests/'
   echo 'deploy/monitoring/alerts_test.yml: promtool test rules deploy/monitoring/alerts_test.yml'
   echo "doc tests: cargo test --doc $with_brokers"
-  for script in tests/{manual/runbook,deploy/configurations}.sh; do printf '%s: %s "$ankusa"\n' "$script" "$script"; done
+  for script in tests/{manual/runbook,manual/deploy,deploy/configurations}.sh; do printf '%s: %s "$ankusa"\n' "$script" "$script"; done
   for script in tests/deploy/{manual,upgrade,commit,ci,explore,skips}.sh; do printf '%s: %s\n' "$script" "$script"; done
 }
 

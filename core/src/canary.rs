@@ -49,6 +49,7 @@ pub const NAMES: &[&str] = &[
     "canary-skips-undelivered",
     "canary-split-batch",
     "canary-stale-publishes",
+    "canary-supersedes-unsynced",
     "canary-stamp-first",
     "canary-trust-manifest",
 ];

@@ -32,12 +32,13 @@ pub const ALL: [(&str, bool); 24] = [
 ];
 
 /// The canaries that the simulation detects, instead of a drill.
-pub const SIMULATED: [&str; 12] = [
+pub const SIMULATED: [&str; 13] = [
     "canary-damage-stops",
     "canary-publishes-corrupt",
     "canary-reply-before-ack",
     "canary-reply-to-other",
     "canary-late-interaction",
+    "canary-supersedes-unsynced",
     "canary-selects-again",
     "canary-log-identity",
     "canary-offset-follows-end",

@@ -29,6 +29,7 @@ fuzz_target!(|bytes: &[u8]| {
         let encoded = attempt.encode();
         assert_eq!(Attempt::decode(&encoded), Some(attempt));
     }
+    assert!(End::successor_in(bytes).is_none_or(|id| id.len() < bytes.len()));
     if let Some(end) = End::decode(bytes) {
         assert_eq!(End::decode(&end.encode()), Some(end));
     }

@@ -83,7 +83,7 @@ enum Command {
     Demo,
     /// Post a correctly signed test hook to a source of the configured node. Exits 0 if it is accepted
     Send(send::SendArgs),
-    /// Receive hooks from a pull sink and deliver them to a local worker, until Ctrl-C
+    /// Receive hooks from a pull sink and deliver them to a local worker or a program, until Ctrl-C
     Listen(Box<listen::ListenArgs>),
     /// Validate the configuration and print one line per error. Opens no store or port
     CheckConfig(check_config::CheckArgs),

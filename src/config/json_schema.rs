@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use ankusa_actors::model::dedupe::{DedupePreset, MAX_TTL_SECONDS};
 use ankusa_actors::model::filter::preset_names;
+use ankusa_actors::model::ordering::MAX_LANE_VALUES;
 use serde_json::{Map, Value, json};
 
 use super::load::body::SHOWN_ONLY;
@@ -224,12 +225,15 @@ fn limit(kind: Kind) -> Value {
     limit
 }
 
-/// A flag, `{by: source}`, `{by: {header: NAME}}` or `{by: {json: PATH}}`.
+/// A flag, or `by` and `latest`. `by` is `source`, `{header: NAME}`, `{json: PATH}` or a list of the last two.
 fn ordered(pattern: &str) -> Value {
     let mut key = object_of_leaves(&[("header", Kind::Text), ("json", Kind::Text)]);
     key["maxProperties"] = json!(1);
-    let by = Map::from_iter([("by".to_owned(), json!({"anyOf": [{"const": "source"}, key]}))]);
-    json!({"anyOf": [leaf(pattern, Kind::Flag), object(by)]})
+    let list = json!({"type": "array", "items": key, "minItems": 1, "maxItems": MAX_LANE_VALUES});
+
+    let mut rule = object_of_leaves(&[("latest", Kind::Flag)]);
+    rule["properties"]["by"] = json!({"anyOf": [{"const": "source"}, key, list]});
+    json!({"anyOf": [leaf(pattern, Kind::Flag), rule]})
 }
 
 /// A preset, or a mapping.

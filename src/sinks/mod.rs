@@ -95,7 +95,7 @@ pub(crate) fn build_as(
     signer: Option<Arc<Resigner>>,
 ) -> Result<Arc<dyn Sink>, SinkSpecError> {
     if let Some(by) = spec.ordered() {
-        by.check()?;
+        spec.lane_options().check(by)?;
     }
     match spec.kind() {
         SinkKind::Log => Ok(match spec.name() {

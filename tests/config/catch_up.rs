@@ -42,6 +42,13 @@ fn an_invalid_key_is_an_error_at_that_key() {
 }
 
 #[test]
+fn it_cannot_be_combined_with_latest() {
+    let sink = "type: log, ordered: {by: source, latest: true}";
+    let error = parse(&source("github", HOOK).replace("type: log", sink)).unwrap_err();
+    assert!(error.starts_with("sources.a.catch_up: cannot be combined with a sink's"), "{error}");
+}
+
+#[test]
 fn it_needs_dedupe_keys_for_three_days() {
     let error = parse(&source("stripe", HOOK)).unwrap_err();
     assert!(error.starts_with("sources.a.dedupe: must be github with catch_up"), "{error}");

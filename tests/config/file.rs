@@ -705,23 +705,43 @@ fn a_sink_says_what_it_is_ordered_by_in_one_of_five_ways() {
     assert_eq!(by("{by: {json: /order/id}}"), Some(OrderBy::Json("/order/id".to_owned())));
     let http = parse(&sink("url: https://w.example/\nsecret: s\nordered: true")).unwrap();
     assert_eq!(http.sources["a"].sinks[0].ordered(), Some(&OrderBy::Source));
-    for (ordered, got) in [
-        ("maybe", "\"maybe\""),
-        ("1", "1"),
-        ("[source]", "a list"),
-        ("{}", "a mapping"),
-        ("{by: tenant}", "a mapping"),
-        ("{by: {header: x, json: /a}}", "a mapping"),
-        ("{by: {header: 5}}", "a mapping"),
-        ("{by: {path: /a}}", "a mapping"),
-        ("{by: source, key: x}", "a mapping"),
-        ("{header: x}", "a mapping"),
-    ] {
+    for (ordered, got) in
+        [("maybe", "\"maybe\""), ("1", "1"), ("[source]", "a list"), ("{}", "a mapping")]
+    {
         let line = format!(
             "sources.a.sinks[0].ordered must be true, false, {{by: source}}, {{by: {{header: NAME}}}} or \
              {{by: {{json: /pointer}}}}, got {got}"
         );
         assert_eq!(refused(&log(ordered)), line);
+    }
+}
+
+#[test]
+fn ordered_takes_a_list_and_latest() {
+    let log =
+        |ordered: &str| format!("sources: {{a: {{sinks: [{{type: log, ordered: {ordered}}}]}}}}");
+
+    let config = parse(&log("{by: [{header: x-repo}, {json: ref}], latest: yes}")).unwrap();
+    let sink = &config.sources["a"].sinks[0];
+    let by = [OrderBy::Header("x-repo".to_owned()), OrderBy::Json("ref".to_owned())];
+    assert!(sink.ordered_by().eq(&by));
+    assert!(sink.lane_options().latest);
+
+    for (ordered, start) in [
+        ("{latest: true}", "latest: needs by"),
+        ("{by: source, latest: often}", "latest must be true or false"),
+        ("{by: source, lastest: true}", "lastest: unknown key; expected one of: by, latest"),
+        ("{header: x}", "header: unknown key"),
+        ("{by: tenant}", "by must be source,"),
+        ("{by: {header: x, json: /a}}", "by must be source,"),
+        ("{by: {header: 5}}", "by must be source,"),
+        ("{by: {path: /a}}", "by must be source,"),
+        ("{by: []}", "by must be source,"),
+        ("{by: [source, {json: ref}]}", "by must be source,"),
+        ("{by: [{json: ref}, {header: x order}]}", "by.header: must be the name of a header"),
+    ] {
+        let error = refused(&log(ordered));
+        assert!(error.starts_with(&format!("sources.a.sinks[0].ordered.{start}")), "{error}");
     }
 }
 

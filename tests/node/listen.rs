@@ -334,3 +334,27 @@ async fn as_provider_appends_the_subpath() {
     listener.attempts(1).await;
     assert_eq!(worker.last().target, "/hooks/orders/paid");
 }
+
+#[tokio::test]
+async fn a_program_gets_the_hook_as_data_and_no_secret() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(json!({"sources": {"demo": {"event_type": {"header": "x-event"}}}})).await;
+    let hook = request("POST", "/webhooks/demo", &[("x-event", "$(touch x)")], b"\x00\xff");
+    let id = node.ask(&hook).await.unwrap().id();
+
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ankusa"));
+    command.current_dir(&directory).env("ANKUSA_PULL_TOKEN", format!("me:{TOKEN}"));
+    command.envs([("ANKUSA_SINK_SECRET", SECRET), ("ANKUSA_PROVIDER_SECRET", SECRET)]);
+    command.args(["listen", "demo/dev", "--json", "--url", &url(&node), "--"]);
+    command.args(["sh", "-c", "env >environment; cat >body; [ $HOOK_ATTEMPT = 2 ]"]);
+    let listener = Listener::spawn(&mut command);
+    assert_eq!(listener.attempts(2).await, json!([["failed", null, 1], ["delivered", null, 2]]));
+
+    let read = |name| std::fs::read(directory.path().join(name)).unwrap();
+    let environment = String::from_utf8_lossy(&read("environment")).into_owned();
+    assert_eq!(read("body"), b"\x00\xff");
+    for line in [&format!("HOOK_ID={id}"), "HOOK_SOURCE=demo", "HOOK_EVENT_TYPE=$(touch x)"] {
+        assert!(environment.lines().any(|other| other == line), "{line}");
+    }
+    assert!(!environment.contains(TOKEN) && !environment.contains(SECRET));
+}

@@ -89,10 +89,11 @@ impl Admin {
         hook_id: Option<HookId>,
         sink_id: Option<&str>,
     ) -> Result<Value, AdminError> {
-        self.replay_as(step, hook_id, sink_id, None).await
+        self.replay_as(step, hook_id, sink_id, None, true).await
     }
 
-    /// Like [`Self::replay_to`]. With `to`, the dead letters go to the sink of their source that has this name.
+    /// Like [`Self::replay_to`]. With `to`, the dead letters go to the sink of their source that has this name. Without
+    /// `is_by_hand`, the hook is one of many, so it supersedes no newer hook.
     #[doc(hidden)]
     pub async fn replay_as(
         &self,
@@ -100,6 +101,7 @@ impl Admin {
         hook_id: Option<HookId>,
         sink_id: Option<&str>,
         to: Option<&str>,
+        is_by_hand: bool,
     ) -> Result<Value, AdminError> {
         self.must_dispatch()?;
         if let Some(to) = to {
@@ -116,7 +118,7 @@ impl Admin {
         let mut skipped = 0;
         let generation = self.handles.store.state().generation;
         for _ in 0..CALL_CHUNKS {
-            let chunk = self.replay_chunk(step.clone(), hook_id, sink_id, to).await?;
+            let chunk = self.replay_chunk(step.clone(), hook_id, sink_id, to, is_by_hand).await?;
             replay_id = chunk.id.to_string();
             moved += chunk.moved;
             skipped += chunk.skipped;
@@ -159,9 +161,14 @@ impl Admin {
         hook_id: Option<HookId>,
         sink_id: Option<&str>,
         to: Option<&str>,
+        is_by_hand: bool,
     ) -> Result<ReplayChunk, DispatchError> {
         let dispatch = &self.handles.dispatch;
-        if let Some(to) = to {
+        if let Some(hook_id) = hook_id.filter(|_| !is_by_hand) {
+            dispatch
+                .replay_match(step, hook_id, sink_id.map(str::to_owned), to.map(str::to_owned))
+                .await
+        } else if let Some(to) = to {
             dispatch.redirect(step, hook_id, sink_id.map(str::to_owned), to.into()).await
         } else if let Some(sink_id) = sink_id {
             dispatch.replay_sink(step, hook_id, sink_id.into()).await

@@ -20,3 +20,6 @@ pub(super) const REPLY_TO_OTHER: Canary = Canary::new("canary-reply-to-other");
 
 /// An interactive hook starts although its provider is no longer waiting.
 pub(super) const LATE_INTERACTION: Canary = Canary::new("canary-late-interaction");
+
+/// A hook supersedes older ones before its fsync.
+pub(super) const SUPERSEDES_UNSYNCED: Canary = Canary::new("canary-supersedes-unsynced");

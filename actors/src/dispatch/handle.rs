@@ -183,6 +183,17 @@ impl DispatchHandle {
         self.call(|reply| DispatchMsg::ReplaySink(step, hook_id, sink_id, reply)).await
     }
 
+    /// Replays the dead letters of one of many hooks, which therefore does not count as replayed by hand.
+    pub(crate) async fn replay_match(
+        &self,
+        step: ReplayStep,
+        hook_id: HookId,
+        sink_id: Option<String>,
+        to_sink: Option<String>,
+    ) -> Result<ReplayChunk, DispatchError> {
+        self.call(|reply| DispatchMsg::ReplayMatch(step, hook_id, (sink_id, to_sink), reply)).await
+    }
+
     /// Like [`Self::replay_sink`], and sends the dead letters to `to_sink`.
     pub(crate) async fn redirect(
         &self,

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::inspect::failures::is_test_hook;
 use super::pull::requests::QueueStatus;
 use super::replies::DroppedReplies;
 use super::rows::job::FinishedAttempt;
 use super::rows::outcome::DeadLetter;
+use super::rows::stored::is_test_hook;
 use crate::model::failure_cause::FailureCause;
 use crate::model::ids::{HookId, Seq, TenantOrd};
 use crate::spans;

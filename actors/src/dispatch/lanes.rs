@@ -6,6 +6,8 @@
 //!
 //! A row that joins an idle lane is found through the lane's marker, or is reported by the Writer. Only synced rows are
 //! promoted, and only this actor promotes, so a lane has at most one head after any crash.
+//!
+//! In the lane of a sink with `latest`, `state::superseding` checks the members before any of them is promoted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,15 +45,6 @@ enum NextMember {
     /// Its hook is not synced yet. The fsync will wake dispatch.
     Unsynced,
     Nothing,
-}
-
-/// The result of processing a page of markers.
-#[derive(Debug, Default)]
-pub(crate) struct PromotedLanes {
-    /// Tenants that now have a due row.
-    pub(crate) tenants: BTreeSet<TenantOrd>,
-    /// There are more markers.
-    pub(crate) more: bool,
 }
 
 /// The successors of the heads that end in a batch.
@@ -92,6 +85,8 @@ struct Successor {
 pub(crate) struct OrderingLanes {
     /// For each lane, the seq below which it has only tombstones and no members. New hooks join at the end.
     watermarks: BTreeMap<LaneKey, Seq>,
+    /// For each lane, the first seq that was not checked for newer hooks. Empty unless a sink has `latest`.
+    unchecked_from: BTreeMap<LaneKey, Seq>,
     /// Lanes to check.
     waiting: BTreeSet<LaneKey>,
     /// Lanes whose first member was not synced at the last check.
@@ -108,6 +103,7 @@ impl OrderingLanes {
     pub(crate) fn new() -> Self {
         Self {
             watermarks: BTreeMap::new(),
+            unchecked_from: BTreeMap::new(),
             waiting: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             walk: None,
@@ -136,8 +132,21 @@ impl OrderingLanes {
     pub(crate) fn rejoined(&mut self, lanes: Vec<LaneKey>) {
         for lane in &lanes {
             self.watermarks.remove(lane);
+            self.unchecked_from.remove(lane);
         }
         self.queue_check(lanes);
+    }
+
+    pub(crate) fn unchecked_from(&self, lane: LaneKey) -> Seq {
+        self.unchecked_from.get(&lane).copied().unwrap_or(Seq(0))
+    }
+
+    /// Records that the lane's members before `next` were checked for newer hooks.
+    pub(crate) fn checked_until(&mut self, lane: LaneKey, next: Seq) {
+        if self.unchecked_from.len() >= MAX_WATERMARKS {
+            self.unchecked_from.clear();
+        }
+        self.unchecked_from.insert(lane, next);
     }
 
     /// Whether there are lanes to check.
@@ -160,7 +169,13 @@ impl OrderingLanes {
 
     /// Restores the markers of lanes that have members and no head, and returns whether it found any. A crash between
     /// removing a marker and rechecking its lane could otherwise leave the lane undiscoverable.
-    pub(crate) async fn sweep(&mut self, writer: &mut RowWriter) -> Result<bool, KvError> {
+    ///
+    /// With `checks_all`, busy lanes are checked too, because a member may supersede their head.
+    pub(crate) async fn sweep(
+        &mut self,
+        writer: &mut RowWriter,
+        checks_all: bool,
+    ) -> Result<bool, KvError> {
         let Some(start) = self.sweep.clone() else { return Ok(false) };
         let range = start..LaneMemberKey::all().end;
         let page = writer.store().scan(scan(Cf::Index, range, CHUNK)).await?;
@@ -175,9 +190,11 @@ impl OrderingLanes {
             if head.is_none() && !is_marked {
                 ops.mark_lane(*lane);
                 self.waiting.insert(*lane);
+            } else if checks_all {
+                self.waiting.insert(*lane);
             }
         }
-        let found = !ops.is_empty();
+        let found = !ops.is_empty() || (checks_all && !lanes.is_empty());
         writer.apply(ops.finish()).await?;
 
         self.sweep = match (next_page_start(&page), lanes.as_slice()) {
@@ -188,27 +205,15 @@ impl OrderingLanes {
         Ok(found)
     }
 
-    /// Makes the first members of idle lanes due, a page at a time.
-    pub(crate) async fn promote(
+    /// Returns the next page of lanes to check. They stay queued until [`Self::promote`] has succeeded.
+    pub(crate) async fn next_page(
         &mut self,
         writer: &mut RowWriter,
-        now_ms: u64,
-        mark: Seq,
-    ) -> Result<PromotedLanes, KvError> {
+    ) -> Result<Vec<LaneKey>, KvError> {
         // Finish a recheck that an error has interrupted.
         self.recheck_removed(writer).await?;
         self.step_walk(writer.store()).await?;
-
-        let lanes: Vec<LaneKey> = self.waiting.iter().take(PAGE).copied().collect();
-        let mut promoted = PromotedLanes::default();
-        if !lanes.is_empty() {
-            self.promote_page(writer, &lanes, now_ms, mark, &mut promoted).await?;
-            for lane in &lanes {
-                self.waiting.remove(lane);
-            }
-        }
-        promoted.more = self.has_more();
-        Ok(promoted)
+        Ok(self.waiting.iter().take(PAGE).copied().collect())
     }
 
     /// Reads the next page of markers.
@@ -223,14 +228,18 @@ impl OrderingLanes {
     }
 
     /// Promotes the first member of each of these lanes that is marked and idle, and removes the markers that are not needed.
-    async fn promote_page(
+    /// Returns the tenants that now have a due row.
+    pub(crate) async fn promote(
         &mut self,
         writer: &mut RowWriter,
         lanes: &[LaneKey],
         now_ms: u64,
         mark: Seq,
-        promoted: &mut PromotedLanes,
-    ) -> Result<(), KvError> {
+    ) -> Result<BTreeSet<TenantOrd>, KvError> {
+        let mut tenants = BTreeSet::new();
+        if lanes.is_empty() {
+            return Ok(tenants);
+        }
         let heads = heads_of(writer.store(), lanes).await?;
         let marked = are_marked(writer.store(), lanes).await?;
 
@@ -255,7 +264,7 @@ impl OrderingLanes {
             match self.next_member_or_rescan(writer.store(), *lane, mark).await? {
                 NextMember::Member(member) => {
                     ops.promote(member, was, now_ms);
-                    promoted.tenants.insert(lane.tenant);
+                    tenants.insert(lane.tenant);
                 }
                 NextMember::Unsynced => {
                     self.unsynced.insert(*lane);
@@ -270,7 +279,12 @@ impl OrderingLanes {
         // Record this before the write: a removal that fails may still have been applied.
         self.removed.extend(empty);
         writer.apply(ops.finish()).await?;
-        self.recheck_removed(writer).await
+        self.recheck_removed(writer).await?;
+
+        for lane in lanes {
+            self.waiting.remove(lane);
+        }
+        Ok(tenants)
     }
 
     /// Rechecks the headless lanes whose markers were removed, because a concurrent commit may have added a member. If the
@@ -314,6 +328,16 @@ impl OrderingLanes {
 
         let mut inflight_bytes = inflight.total().bytes;
         for (Successor { member, head_size }, loaded) in successors.into_iter().zip(rows) {
+            // A later member may supersede this one, so the lane is left to its next check.
+            if loaded.series_row(context.claimer.targets).is_some() {
+                let lane = member.key.of();
+                ops.end_lane(lane);
+                ops.mark_lane(lane);
+                self.waiting.insert(lane);
+                promoted.tenants.insert(lane.tenant);
+                continue;
+            }
+
             // The successor replaces the ending head in the byte budget.
             let bytes_with_successor = inflight_bytes
                 .saturating_sub(in_bytes(head_size))

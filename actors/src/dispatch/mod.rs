@@ -131,6 +131,14 @@ pub enum DispatchMsg {
         (Option<String>, String),
         RpcReplyPort<Result<ReplayChunk, KvError>>,
     ),
+    /// Like `Redirect`, for one of many hooks, which therefore does not count as replayed by hand. Both sinks are optional.
+    #[doc(hidden)]
+    ReplayMatch(
+        ReplayStep,
+        HookId,
+        (Option<String>, Option<String>),
+        RpcReplyPort<Result<ReplayChunk, KvError>>,
+    ),
     /// Replay one hook's dead letters, or serve the Replayer.
     ForReplay(ReplayRequest),
     /// Delete dead letters whose hooks are archived.
@@ -253,16 +261,17 @@ impl Actor for Dispatch {
                 state.turn().await;
             }
             DispatchMsg::ReplaySink(step, hook_id, sink_id, reply) => {
-                let scope = ReplayScope { hook_id, sink_id: Some(&sink_id), to_sink: None };
+                let scope = ReplayScope::of_sink(hook_id, &sink_id);
+                let _ = reply.send(state.replay(&step, scope).await);
+                state.turn().await;
+            }
+            DispatchMsg::ReplayMatch(step, id, (sink_id, to_sink), reply) => {
+                let scope = ReplayScope::one_of_many(id, sink_id.as_deref(), to_sink.as_deref());
                 let _ = reply.send(state.replay(&step, scope).await);
                 state.turn().await;
             }
             DispatchMsg::Redirect(step, hook_id, (from_sink_id, to_sink), reply) => {
-                let scope = ReplayScope {
-                    hook_id,
-                    sink_id: from_sink_id.as_deref(),
-                    to_sink: Some(&to_sink),
-                };
+                let scope = ReplayScope::redirect(hook_id, from_sink_id.as_deref(), &to_sink);
                 let _ = reply.send(state.replay(&step, scope).await);
                 state.turn().await;
             }

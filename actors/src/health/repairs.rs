@@ -47,6 +47,7 @@ const fn of_cause(cause: FailureCause, accepts_others: bool) -> Option<&'static 
         FailureCause::Disabled => {
             Some("Enable the source and the sink, and run `ankusa ctl reload`.")
         }
+        FailureCause::ProgramFailed => Some("Repair the program of `ankusa listen`."),
         FailureCause::BrokenResponse | FailureCause::TimedOut | FailureCause::Unknown => None,
     }
 }

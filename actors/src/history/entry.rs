@@ -28,6 +28,8 @@ pub enum Outcome {
     /// The sink's filter skipped the hook.
     Filtered,
     Delivered,
+    /// A newer hook has replaced it, at a sink with `latest`.
+    Superseded,
     /// Waiting for its first attempt.
     Pending,
     Retrying,
@@ -43,7 +45,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Delivered,
         Self::Pending,
         Self::Retrying,
@@ -53,12 +55,14 @@ impl Outcome {
         Self::Expired,
         Self::Filtered,
         Self::Unknown,
+        Self::Superseded,
     ];
 
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Filtered => "filtered",
             Self::Delivered => "delivered",
+            Self::Superseded => "superseded",
             Self::Pending => "pending",
             Self::Retrying => "retrying",
             Self::Unknown => "unknown",
@@ -125,6 +129,9 @@ pub struct DeliveryEntry {
     pub(crate) seq: u64,
     replay_id: Option<String>,
     pub outcome: Outcome,
+    /// The id of the newer hook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub superseded_by: Option<String>,
     pub ended_at: Option<u64>,
     last_error: Option<String>,
     attempts: Vec<AttemptEntry>,
@@ -165,7 +172,8 @@ pub(super) struct HookRows<'a> {
     /// One for each commit of the hook.
     pub(super) summaries: Vec<(Seq, Summary<'a>)>,
     pub(super) attempts: Vec<(DeliveryKey, Attempt<'a>)>,
-    pub(super) ends: Vec<(DeliveryKey, End)>,
+    /// With the successor of a superseded delivery.
+    pub(super) ends: Vec<(DeliveryKey, End, Option<&'a str>)>,
     /// A row was left out, because it cannot be decoded.
     pub(super) has_undecodable: bool,
 }
@@ -321,6 +329,11 @@ impl SinkOutcome {
             return;
         }
 
+        // A copy that was superseded changes nothing about an earlier delivery.
+        if delivery.outcome == Outcome::Superseded && self.outcome == Outcome::Delivered {
+            return;
+        }
+
         // The dead letter of an earlier copy can be replayed after this copy has failed.
         let is_replaced = match (delivery.attempts.last(), self.delivered_at) {
             (Some(last), Some(delivered_at)) => last.at < delivered_at,
@@ -356,10 +369,12 @@ fn recorded(rows: &HookRows<'_>) -> DeliveryEntries {
         get_or_insert(&mut deliveries, *key, attempt.sink_id).add_attempt(attempt);
     }
 
-    for (key, End { ending, at_ms }) in &rows.ends {
+    for (key, End { ending, at_ms }, successor) in &rows.ends {
         let delivery = get_or_insert(&mut deliveries, *key, &format!("sink {}", key.sink));
         delivery.ended_at = Some(*at_ms);
+        delivery.superseded_by = successor.map(str::to_owned);
         delivery.outcome = match ending {
+            Ending::Purged if successor.is_some() => Outcome::Superseded,
             Ending::Purged => Outcome::Purged,
             Ending::Evicted => Outcome::Evicted,
             Ending::Expired => Outcome::Expired,
@@ -405,6 +420,7 @@ fn get_or_insert<'a>(
         seq: key.seq.0,
         replay_id: None,
         outcome: Outcome::Unknown,
+        superseded_by: None,
         ended_at: None,
         last_error: None,
         attempts: Vec::new(),

@@ -273,7 +273,13 @@ fn rows_of_hook(store: &dyn Moment, id: HookId) -> Result<Vec<Pair>, KvError> {
 fn add_row<'a>(hook: &mut HookRows<'a>, seq: Seq, part: Part, value: &'a [u8]) -> Option<()> {
     match part {
         Part::Summary => hook.summaries.push((seq, Summary::decode(value)?)),
-        Part::End { sink } => hook.ends.push((DeliveryKey { seq, sink }, End::decode(value)?)),
+        Part::End { sink } => {
+            hook.ends.push((
+                DeliveryKey { seq, sink },
+                End::decode(value)?,
+                End::successor_in(value),
+            ));
+        }
         Part::Attempt { sink, .. } => {
             hook.attempts.push((DeliveryKey { seq, sink }, Attempt::decode(value)?));
         }

@@ -40,7 +40,7 @@ pub(crate) struct ReplayedHook {
 pub(crate) struct ReplayEncoder {
     pub(crate) replay_id: HookId,
     pub(crate) version: ValueVersion,
-    /// The request names its hooks. No other replay runs an interactive hook.
+    /// The request names its hooks. No other replay runs an interactive or a superseded hook.
     pub(crate) is_by_hand: bool,
 }
 
@@ -89,14 +89,18 @@ impl ReplayEncoder {
         let replay_id = self.replay_id.as_str();
         let is_copy = origin == Origin::Copy;
         let lanes = source.lanes.lanes(&source.id, &envelope.headers, &envelope.body);
-        let by_hand_sink = if self.is_by_hand { source.interactive_sink(envelope) } else { None };
+        // A release from the quarantine is a hook's first delivery, and so no rollback.
+        let is_by_hand = |sink: usize| {
+            let is_rollback = is_copy && source.lanes.is_latest(sink);
+            self.is_by_hand && (is_rollback || source.interactive_sink(envelope) == Some(sink))
+        };
         let row = |(sink, module): (u16, &'static str)| {
             let row = DeliveryRow {
                 lane: lanes.get(usize::from(sink)).copied().flatten(),
                 replay: Some(replay_id.to_owned()),
                 ..DeliveryRow::pending(module, &source.id, stored_size(&value), 0)
             };
-            let row = row.with_by_hand(by_hand_sink == Some(sink.into()));
+            let row = row.with_by_hand(is_by_hand(sink.into()));
             let name = source.sinks.get(usize::from(sink)).and_then(|sink| sink.name());
             (sink, PendingRow::replayed(row, name, is_copy, self.version))
         };

@@ -233,6 +233,10 @@ async fn send(
     let since_search = searched_at_ms..=args.clock.now_ms().saturating_add(MAX_CLOCK_STEP_MS);
 
     let sink = criteria.to_sink.as_str();
+    let is_interactive = is_interactive(args, next, sink);
+    // At a sink with `latest`, only a single hook is a rollback.
+    let is_by_hand = if is_interactive { criteria.names(id) } else { criteria.names_only(id) };
+
     let outcome = match choose(entry, sink, step.job.id, repeated_jobs, &since_search) {
         Resend::Done => HookOutcome::Moved { deliveries: 0 },
         Resend::StillQueued => {
@@ -244,16 +248,14 @@ async fn send(
             return Ok(());
         }
         Resend::UnknownPosition => HookOutcome::Skipped(SkipReason::NoSink),
-        Resend::DeadLetter(_) | Resend::Copy
-            if !criteria.names(id) && is_interactive(args, next, sink) =>
-        {
+        Resend::DeadLetter(_) | Resend::Copy if is_interactive && !is_by_hand => {
             HookOutcome::Interactive
         }
         Resend::DeadLetter(at_ms) => {
-            revive(args, ReplayStep::of_job(step.job.id, at_ms), id, sink).await?
+            revive(args, ReplayStep::of_job(step.job.id, at_ms), id, sink, is_by_hand).await?
         }
         Resend::Copy => match &next.hook {
-            Ok(hook) => copy(args, &step.job, hook.clone(), sink).await?,
+            Ok(hook) => copy(args, &step.job, hook.clone(), sink, is_by_hand).await?,
             Err(reason) => HookOutcome::Skipped(*reason),
         },
     };
@@ -281,7 +283,10 @@ fn deliveries_to<'a>(
 /// delivery, and its last attempt may have succeeded afterwards.
 fn is_undelivered(hook: &HistoryEntry, sink: &str) -> bool {
     deliveries_to(hook, sink).any(|delivery| {
-        !matches!(delivery.outcome, Outcome::Filtered | Outcome::Purged | Outcome::Unknown)
+        !matches!(
+            delivery.outcome,
+            Outcome::Filtered | Outcome::Superseded | Outcome::Purged | Outcome::Unknown
+        )
     }) && deliveries_to(hook, sink).all(|delivery| delivery.outcome != Outcome::Delivered)
 }
 
@@ -327,9 +332,14 @@ async fn revive(
     mut request: ReplayStep,
     id: HookId,
     sink: &str,
+    is_by_hand: bool,
 ) -> Result<HookOutcome, StepBlocked> {
     loop {
-        let chunk = args.dispatch.replay_sink(request.clone(), Some(id), sink.to_owned()).await;
+        let chunk = if is_by_hand {
+            args.dispatch.replay_sink(request.clone(), Some(id), sink.to_owned()).await
+        } else {
+            args.dispatch.replay_match(request.clone(), id, Some(sink.to_owned()), None).await
+        };
         let chunk = chunk.map_err(StepBlocked::by)?;
         if chunk.moved > 0 {
             return Ok(HookOutcome::Moved { deliveries: chunk.moved });
@@ -349,11 +359,11 @@ async fn copy(
     job: &ReplayJob,
     hook: Envelope,
     sink: &str,
+    is_by_hand: bool,
 ) -> Result<HookOutcome, StepBlocked> {
     let sinks = SinkChoice::one(sink);
     let outcomes = commit(args, job, vec![hook], move |encoder, sources, hook: Envelope| {
-        // `send` has left out the interactive hooks that the job does not name.
-        let encoder = ReplayEncoder { is_by_hand: true, ..encoder };
+        let encoder = ReplayEncoder { is_by_hand, ..encoder };
         let value = hook.encode(encoder.version).into();
         let encoded = copy_of(encoder, sources, &hook, value, Some(&sinks))?;
         Ok(PreparedHook { id: hook.id, encoded })

@@ -127,6 +127,11 @@ impl SearchCriteria {
         self.ids.iter().chain(&self.key).any(|named| named == id.as_str())
     }
 
+    /// Whether the request has no other id than that of this match.
+    pub(super) fn names_only(&self, id: HookId) -> bool {
+        self.names(id) && self.ids.len() <= 1
+    }
+
     /// Whether the job has a list of ids, and each of them passes `test`.
     pub(super) fn lists_only(&self, test: impl Fn(HookId) -> bool) -> bool {
         !self.ids.is_empty() && self.ids.iter().all(|id| HookId::parse(id).is_some_and(&test))

@@ -19,7 +19,9 @@ use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::failure::FailureClass;
 use crate::model::history::{self, Attempt, HistoryKey, Part};
-use crate::model::keys::meta::{META_ADDRESSES, META_COMPARED, META_DELIVERED, rows_under};
+use crate::model::keys::meta::{
+    META_ADDRESSES, META_COMPARED, META_DELIVERED, META_NEWEST, rows_under,
+};
 use crate::model::keys::{DeadKey, DeadValue, DeliveryKey, DueKey};
 use crate::model::ops::Ops;
 use crate::model::sink_binding::RowSink;
@@ -28,6 +30,7 @@ use crate::ports::{Kv, KvError, Lane, Moment, Pair};
 use crate::sources::Sources;
 use crate::store::damage::or_empty;
 use crate::store::delivered::{ComparisonRecord, LocalDelivery};
+use crate::store::newest::SeriesPosition;
 use crate::store::{Demand, StoreHandle, scan, undisturbed};
 
 /// The rows that are read at a time.
@@ -60,6 +63,7 @@ impl BackupComparison<'_> {
         if proofs > 0 {
             self.make_proven_rows_due().await?;
         }
+        self.adopt_newest_hooks(backup, &addresses).await?;
         self.record(Some(id)).await?;
         Ok(proofs)
     }
@@ -107,6 +111,34 @@ impl BackupComparison<'_> {
         let proofs = batch.len();
         self.store.apply(batch, Lane::Background).await?;
         Ok(proofs)
+    }
+
+    /// Copies the newest hook of each series that `backup` has finished, so that an older hook of this store cannot undo it.
+    async fn adopt_newest_hooks(
+        self,
+        backup: &dyn Kv,
+        addresses: &SinkAddresses,
+    ) -> Result<(), KvError> {
+        let Range { start, end } = rows_under(META_NEWEST);
+        let mut next = Some(start);
+        while let Some(start) = next {
+            let page = backup.scan(scan(Cf::Default, start..end.clone(), PAGE_ROWS)).await?;
+            next = next_page_start(&page);
+
+            let mut batch = Batch::default();
+            for (key, value) in &page.pairs {
+                if let Some(newest) = SeriesPosition::decode(value)
+                    && addresses.moved_after(newest.at_ms).next().is_none()
+                    && backup.get(Cf::Deliveries, &newest.row().encode())?.is_none()
+                    && SeriesPosition::read(self.store, key)?
+                        .is_none_or(|own| own.at_ms < newest.at_ms)
+                {
+                    newest.without_row().write(key, &mut batch);
+                }
+            }
+            self.store.apply(batch, Lane::Background).await?;
+        }
+        Ok(())
     }
 
     /// Dispatch skips a row when it claims it. One that is dead, or waits for a retry or a consumer, would look undelivered

@@ -24,6 +24,7 @@ mod handle;
 mod lifetimes;
 pub(crate) mod losses;
 pub(crate) mod new_store;
+pub(crate) mod newest;
 mod not_open;
 mod offline;
 mod paging;

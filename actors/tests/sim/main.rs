@@ -14,6 +14,7 @@ mod erase;
 mod fleet;
 mod health;
 mod intake;
+mod latest;
 mod lifecycle;
 mod notify;
 mod process;

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ankusa_actors::node::Node;
+use ankusa_actors::intake::recovery::RecoveryRequest;
+use ankusa_actors::node::{Node, Ports, recover};
 use ankusa_actors::ports::Engine;
-use ankusa_actors::ports::sim::SimDisk;
+use ankusa_actors::ports::sim::{SimCpu, SimDisk};
+use tokio::sync::watch;
 
 use crate::common::late::LateEngine;
 use crate::common::{Bench, millis, secs};
@@ -55,6 +57,27 @@ impl Process {
             secs(1).await;
         }
         panic!("a healed disk does not boot");
+    }
+
+    /// Starts the node in a new process, after the recovery from its intake log if it has one.
+    pub async fn boot_with_recovery(&mut self, bench: &Bench) {
+        *self = Self::new(bench);
+        if bench.options.intake.is_some() {
+            let ports = Ports {
+                engine: self.plugged(),
+                clock: bench.clock.clone(),
+                cpu: Arc::new(SimCpu::busy_percent(0)),
+                entropy: bench.entropy.clone(),
+                events: bench.events.clone(),
+            };
+            let inputs = (ports, bench.settings.clone(), bench.options.clone());
+            let (request, progress) = (RecoveryRequest::at_boot(), watch::Sender::default());
+            recover(inputs, bench.sources.clone(), &request, &progress, std::future::pending())
+                .await
+                .unwrap();
+        }
+        self.start(bench).await.unwrap();
+        secs(1).await;
     }
 
     /// Stops the node gracefully.

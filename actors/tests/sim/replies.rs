@@ -20,15 +20,14 @@ use ankusa_actors::model::reply::{ReplyContent, ReplyRule};
 use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::verify::VerifySpec;
-use ankusa_actors::node::{Mode, Ports, recover};
-use ankusa_actors::ports::sim::{SimCpu, SimDisk, SimEntropy, SimLog, SimOp};
+use ankusa_actors::node::Mode;
+use ankusa_actors::ports::sim::{SimDisk, SimEntropy, SimLog, SimOp};
 use ankusa_actors::ports::{Attempted, Delivery, Entropy, Outcome, ReplyTerms, Sink};
 use ankusa_actors::sources::{Answers, Source};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde_json::{Value, from_value, json};
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -158,25 +157,7 @@ impl World {
     }
 
     async fn boot(&mut self) {
-        let bench = &self.bench;
-        self.process = Process::new(bench);
-        if bench.options.intake.is_some() {
-            let ports = Ports {
-                engine: self.process.plugged(),
-                clock: bench.clock.clone(),
-                cpu: Arc::new(SimCpu::busy_percent(0)),
-                entropy: bench.entropy.clone(),
-                events: bench.events.clone(),
-            };
-            let inputs = (ports, bench.settings.clone(), bench.options.clone());
-            let request = ankusa_actors::intake::recovery::RecoveryRequest::at_boot();
-            let progress = watch::Sender::default();
-            recover(inputs, bench.sources.clone(), &request, &progress, std::future::pending())
-                .await
-                .unwrap();
-        }
-        self.process.start(bench).await.unwrap();
-        secs(1).await;
+        self.process.boot_with_recovery(&self.bench).await;
     }
 
     fn admin(&self) -> Admin {

@@ -212,7 +212,7 @@ impl ResendCommand<'_> {
 }
 
 /// Sends nothing while a delivery to `sink` is unfinished. Otherwise replays the hook's newest dead letter for it, or else queues
-/// a copy. An interactive hook is sent only if it `is_named`.
+/// a copy. An interactive or a superseded hook is sent only if it `is_named`.
 async fn send(
     client: &NodeClient,
     found: &HistoryEntry,
@@ -250,7 +250,7 @@ async fn send(
         return Err(format!("not_redeliverable: {ONLY_BY_ID}"));
     } else {
         let newest_ms = dead.iter().filter_map(|delivery| delivery.ended_at).max();
-        replay_dead_letter(client, &id, sink, newest_ms).await?;
+        replay_dead_letter(client, &id, sink, newest_ms, is_named).await?;
     }
     Ok(SendOutcome::Queued)
 }
@@ -268,6 +268,7 @@ async fn replay_dead_letter(
     id: &str,
     sink: &str,
     ended_at_ms: Option<u64>,
+    is_named: bool,
 ) -> Result<(), String> {
     let ended_at = ended_at_ms.map(|ms| ms.to_string());
     let mut cursor = None;
@@ -279,8 +280,9 @@ async fn replay_dead_letter(
             ("until", ended_at.clone()),
             ("cursor", cursor),
         ];
-        let call = ApiCall::post(with_query("/v1/dlq/replay", query)).timeout(LONG_TIMEOUT);
-        let step: Step = call.fetch(client).await?;
+        let call = ApiCall::post(with_query("/v1/dlq/replay", query));
+        let call = if is_named { call } else { call.prefer(SKIP_INTERACTIVE) };
+        let step: Step = call.timeout(LONG_TIMEOUT).fetch(client).await?;
         if step.replayed.moved != 0 {
             return Ok(());
         }

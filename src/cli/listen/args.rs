@@ -1,9 +1,11 @@
 //! The arguments of `ankusa listen`, and the clients that they configure. No error quotes a secret.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ankusa_actors::model::egress::{Egress, EgressConfig};
 use ankusa_actors::model::input::{decode_text, duration_ms, trimmed};
@@ -19,13 +21,22 @@ use url::{Position, Url};
 
 use super::super::print_error;
 use super::client::{CALL_TIMEOUT, QueueClient, READ_TIMEOUT, root_cause};
-use super::handler::WorkerClient;
+use super::handler::{Handler, WorkerClient};
+use super::program::Program;
 use crate::host::HostClock;
 use crate::sinks::{HttpSink, Outbound};
 
 const TOKEN_VARIABLE: &str = "ANKUSA_PULL_TOKEN";
 const SECRET_VARIABLE: &str = "ANKUSA_SINK_SECRET";
 const PROVIDER_VARIABLE: &str = "ANKUSA_PROVIDER_SECRET";
+pub(super) const SECRET_VARIABLES: [&str; 3] = [TOKEN_VARIABLE, SECRET_VARIABLE, PROVIDER_VARIABLE];
+
+/// The defaults of `--timeout`. An existing handler or a program does its work before it responds, and a repeat would harm it.
+const WORKER_TIMEOUT_MS: u64 = 30_000;
+const HANDLER_TIMEOUT_MS: u64 = 300_000;
+
+/// The longest `--timeout` of a program. It is well below the longest lease.
+const MAX_PROGRAM_TIMEOUT_MS: u64 = 6 * 3_600_000;
 
 /// The most bytes read from a file of an option.
 const MAX_FILE_BYTES: u64 = 4 << 20;
@@ -39,8 +50,12 @@ pub(in crate::cli) struct ListenArgs {
     #[arg(long = "url", value_name = "URL", required = true)]
     urls: Vec<String>,
     /// The URL of the worker, such as http://localhost:3000/hooks
-    #[arg(long, value_name = "URL")]
-    to: String,
+    #[arg(long, value_name = "URL", required_unless_present = "program")]
+    to: Option<String>,
+    /// Instead of --to, run this program with these arguments for each hook, with the body on standard input
+    #[arg(last = true, value_name = "PROGRAM")]
+    #[arg(conflicts_with_all = ["to", "secret_file", "as_provider", "worker_ca_file", "method", "headers"])]
+    program: Vec<OsString>,
     /// Read NAME:TOKEN from this file instead of ANKUSA_PULL_TOKEN
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
@@ -71,9 +86,9 @@ pub(in crate::cli) struct ListenArgs {
     /// Add this header to each request. Can be repeated
     #[arg(long = "header", value_name = "NAME:VALUE")]
     headers: Vec<String>,
-    /// The longest wait for the worker's response, up to 10m
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration_ms)]
-    timeout: u64,
+    /// The longest wait for the worker's response, up to 10m, or for the program, up to 6h. Default: 5m with --as-provider or a program, otherwise 30s
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
+    timeout: Option<u64>,
     /// The number of hooks in flight per node, 1 to 100
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
@@ -159,8 +174,28 @@ impl ListenArgs {
         builder.build().map_err(|error| format!("cannot set up TLS: {}", root_cause(&error)))
     }
 
+    pub(super) fn handler(&self) -> Result<Handler, String> {
+        let Some((path, arguments)) = self.program.split_first() else {
+            return Ok(Handler::Worker(Box::new(self.worker()?)));
+        };
+        if !(1..=MAX_PROGRAM_TIMEOUT_MS).contains(&self.timeout_ms()) {
+            return Err("--timeout must be 1ms to 6h".to_owned());
+        }
+        Program::new(path, arguments, Duration::from_millis(self.timeout_ms()))
+            .map(Handler::Program)
+    }
+
+    fn timeout_ms(&self) -> u64 {
+        let is_existing_handler = self.as_provider || !self.program.is_empty();
+        self.timeout.unwrap_or(if is_existing_handler {
+            HANDLER_TIMEOUT_MS
+        } else {
+            WORKER_TIMEOUT_MS
+        })
+    }
+
     /// Builds the HTTP sink that delivers to `--to`.
-    pub(super) fn worker(&self) -> Result<WorkerClient, String> {
+    fn worker(&self) -> Result<WorkerClient, String> {
         let provider_secret = if self.as_provider { Some(self.provider_secret()?) } else { None };
         let spec = self.sink_spec()?;
 
@@ -179,9 +214,9 @@ impl ListenArgs {
     }
 
     fn sink_spec(&self) -> Result<HttpSinkSpec, String> {
-        let mut spec = HttpSinkSpec::new(self.to.as_str());
+        let mut spec = HttpSinkSpec::new(self.to.as_deref().unwrap_or_default());
         spec.method = self.method;
-        spec.timeout_ms = self.timeout;
+        spec.timeout_ms = self.timeout_ms();
         spec.allow_unsigned = true;
         spec.as_provider = self.as_provider;
         spec.tls = self
@@ -263,4 +298,20 @@ fn read(option: &str, file: &Path) -> Result<Vec<u8>, String> {
     // The path is not shown: it may be the secret itself, given to the wrong option.
     read.map_err(|error| format!("{option}: cannot read the file: {error}"))?;
     Ok(bytes)
+}
+
+#[cfg(test)]
+#[test]
+fn an_existing_handler_and_a_program_get_five_minutes() {
+    use clap::{Command, FromArgMatches};
+
+    let timeout_ms = |rest: &str| {
+        let words = format!("listen a/b --url http://node {rest}");
+        let matches =
+            ListenArgs::augment_args(Command::new("listen")).get_matches_from(words.split(' '));
+        ListenArgs::from_arg_matches(&matches).unwrap().timeout_ms()
+    };
+    let all =
+        ["--to x", "--to x --as-provider", "-- deploy --timeout 1s", "--timeout 1s -- deploy"];
+    assert_eq!(all.map(timeout_ms), [30_000, 300_000, 300_000, 1_000]);
 }

@@ -1,4 +1,4 @@
-//! The worker of `ankusa listen`, and the signer of `--as-provider`.
+//! The worker or the program of `ankusa listen`, and the signer of `--as-provider`.
 //!
 //! The node sends the source's scheme with each hook that it has verified, and never a secret. So the worker can have
 //! another secret than the provider.
@@ -8,13 +8,42 @@ use std::sync::Arc;
 use ankusa_actors::model::forward::NAMES_HEADER;
 use ankusa_actors::model::sink_spec::HttpSinkSpec;
 use ankusa_actors::model::verify::Resigner;
-use ankusa_actors::ports::Delivery;
 use ankusa_actors::ports::pulled::{NAMES_ATTRIBUTE, SIGNING_ATTRIBUTE};
+use ankusa_actors::ports::{Attempted, Delivery, Outcome};
 
 use super::args::in_terms_of_options;
 use super::client::Message;
+use super::program::Program;
 use crate::sinks::HttpSink;
 use crate::sinks::as_provider::check_conflicts;
+
+pub(super) enum Handler {
+    Worker(Box<WorkerClient>),
+    Program(Program),
+}
+
+/// The reason that a hook got no attempt.
+pub(super) enum NotAttempted {
+    /// No connection could be opened.
+    Unreachable(String),
+    /// `--as-provider` cannot sign.
+    Unsignable(String),
+    Stopped,
+}
+
+impl Handler {
+    /// Makes one attempt for the delivery in `message`.
+    pub(super) async fn attempt(
+        &self,
+        message: &Message,
+        delivery: &mut Delivery,
+    ) -> Result<Attempted, NotAttempted> {
+        match self {
+            Self::Worker(worker) => worker.attempt(message, delivery).await,
+            Self::Program(program) => Ok(program.run(delivery).await),
+        }
+    }
+}
 
 pub(super) struct WorkerClient {
     pub(super) sink: HttpSink,
@@ -24,12 +53,31 @@ pub(super) struct WorkerClient {
 }
 
 impl WorkerClient {
+    async fn attempt(
+        &self,
+        message: &Message,
+        delivery: &mut Delivery,
+    ) -> Result<Attempted, NotAttempted> {
+        let signer = self.signer(message, delivery).map_err(NotAttempted::Unsignable)?;
+        let (attempted, is_reached) = self.sink.attempt_and_reach(delivery, signer.as_ref()).await;
+
+        match attempted.outcome {
+            Outcome::Retry(reason) | Outcome::Permanent(reason) if !is_reached => {
+                Err(NotAttempted::Unreachable(reason))
+            }
+            Outcome::Ok
+            | Outcome::Permanent(_)
+            | Outcome::RetryAfter { .. }
+            | Outcome::Retry(_) => Ok(attempted),
+        }
+    }
+
     /// Returns the signer for the delivery in `message`, or `None` if it is not signed as the provider. Also restores
     /// the parts of the hook that the provider's request is built from.
     ///
     /// # Errors
     /// No hook of this source can be signed.
-    pub(super) fn signer(
+    fn signer(
         &self,
         message: &Message,
         delivery: &mut Delivery,

@@ -1,10 +1,11 @@
 //! `ankusa listen`: receives the hooks of a pull sink from one or more nodes, and delivers them to a worker through the
-//! HTTP sink.
+//! HTTP sink, or to a program.
 
 mod args;
 mod client;
 mod handler;
 mod line;
+mod program;
 mod relay;
 
 use std::cell::Cell;
@@ -17,16 +18,16 @@ use tokio::time::sleep;
 
 pub(super) use self::args::ListenArgs;
 use self::client::QueueClient;
-use self::handler::WorkerClient;
+use self::handler::Handler;
 use self::relay::Relay;
 use super::{EXIT_USAGE, print_error};
 use crate::host::signals::StopSignals;
 
-/// The time from a stop to the exit, if a node does not respond.
+/// The time from a stop to the exit, if a node does not respond. A running program gets its time in addition.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(args: &ListenArgs) -> ExitCode {
-    let (queues, worker) = match args.queues().and_then(|queues| Ok((queues, args.worker()?))) {
+    let (queues, handler) = match args.queues().and_then(|queues| Ok((queues, args.handler()?))) {
         Ok(parts) => parts,
         Err(error) => {
             print_error(error);
@@ -36,7 +37,7 @@ pub(super) fn run(args: &ListenArgs) -> ExitCode {
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.and_then(|runtime| {
-        let ended = runtime.block_on(listen(args, &queues, &worker));
+        let ended = runtime.block_on(listen(args, &queues, &handler));
         // Dropping the runtime would wait for a DNS lookup, which is slow on a host that is offline.
         runtime.shutdown_background();
         ended
@@ -51,13 +52,18 @@ pub(super) fn run(args: &ListenArgs) -> ExitCode {
 async fn listen(
     args: &ListenArgs,
     queues: &[QueueClient],
-    worker: &WorkerClient,
+    handler: &Handler,
 ) -> std::io::Result<ExitCode> {
     let mut signals = StopSignals::listen()?;
     let (stop, _) = watch::channel(false);
     let has_delivered = &Cell::new(false);
     let relays =
-        queues.iter().map(|queue| Relay { args, queue, worker, stop: &stop, has_delivered }.run());
+        queues.iter().map(|queue| Relay { args, queue, handler, stop: &stop, has_delivered }.run());
+
+    let stop_timeout = match handler {
+        Handler::Worker(_) => STOP_TIMEOUT,
+        Handler::Program(program) => program.longest_run() + STOP_TIMEOUT,
+    };
 
     // After a stop, the relays return their leases. A further signal or the time limit ends the wait for that.
     let abandoned = async {
@@ -68,7 +74,7 @@ async fn listen(
         stop.send_replace(true);
         tokio::select! {
             () = signals.received() => {}
-            () = sleep(STOP_TIMEOUT) => {}
+            () = sleep(stop_timeout) => {}
         }
     };
 

@@ -1,7 +1,7 @@
-//! Moves the messages of one node's queue to the worker.
+//! Moves the messages of one node's queue to the worker or the program.
 //!
 //! * A message is received only when it can be attempted immediately, and its lease is extended until it has a result.
-//! * A message is deleted only after the worker's 2xx. If this process dies, the lease ends and the message reappears.
+//! * A message is deleted only after the worker's 2xx or the program's exit 0. If this process dies, the lease ends and the message reappears.
 //! * If no connection to the worker can be opened, the message is returned and uses no attempt, so the node decides again whether
 //!   it may be sent. Every other failure uses one, so that a hook that crashes the worker cannot block the queue.
 //! * The node applies the sink's retries and circuit breaker to the results.
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::super::{print, print_error};
 use super::client::{CallError, LEASE, Message, QueueClient};
-use super::handler::WorkerClient;
+use super::handler::{Handler, NotAttempted};
 use super::line::AttemptLine;
 use super::{ListenArgs, stopped};
 use crate::host::HostClock;
@@ -38,7 +38,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(15);
 /// While the worker is unreachable, a message is received again and again, at no more than this rate.
 const IDLE_BYTES_PER_SECOND: usize = 100_000;
 
-/// The time that an attempt in progress has to finish after a stop.
+/// The time that a request in progress has to finish after a stop.
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
 /// A worker that has only ever rejected hooks is probably at another path, or has another secret. This many rejections show that.
@@ -52,7 +52,7 @@ const MISDIRECTED_WEIGHT: usize = 4;
 pub(super) struct Relay<'a> {
     pub(super) args: &'a ListenArgs,
     pub(super) queue: &'a QueueClient,
-    pub(super) worker: &'a WorkerClient,
+    pub(super) handler: &'a Handler,
     pub(super) stop: &'a watch::Sender<bool>,
     /// Whether the worker has accepted a hook from any node.
     pub(super) has_delivered: &'a Cell<bool>,
@@ -70,20 +70,13 @@ struct WorkerState {
     unsignable: Option<String>,
 }
 
-/// The end of a message.
-enum RelayEnd {
-    Attempted(Attempted, Duration),
-    /// No connection could be opened, for this reason.
-    Unreachable(String),
-    /// `--as-provider` cannot sign, for this reason.
-    Unsignable(String),
-    Stopped,
-}
+/// The end of a message: its attempt with the duration, or the reason that it got none.
+type RelayEnd = Result<(Attempted, Duration), NotAttempted>;
 
 impl WorkerState {
     fn record(&mut self, message: &Message, ended: RelayEnd) {
         match ended {
-            RelayEnd::Attempted(Attempted { outcome, status, .. }, _) => {
+            Ok((Attempted { outcome, status, .. }, _)) => {
                 self.unreachable = None;
                 self.has_delivered |= outcome == Outcome::Ok;
                 self.rejections += match status {
@@ -92,7 +85,7 @@ impl WorkerState {
                     _ => 0,
                 };
             }
-            RelayEnd::Unreachable(reason) => {
+            Err(NotAttempted::Unreachable(reason)) => {
                 let pause =
                     Duration::from_secs((message.body.len() / IDLE_BYTES_PER_SECOND) as u64);
                 let was_reachable = self.unreachable.is_none();
@@ -101,8 +94,8 @@ impl WorkerState {
                     print_error(format_args!("{} is waiting for the worker: {reason}", message.id));
                 }
             }
-            RelayEnd::Unsignable(reason) => self.unsignable = Some(reason),
-            RelayEnd::Stopped => {}
+            Err(NotAttempted::Unsignable(reason)) => self.unsignable = Some(reason),
+            Err(NotAttempted::Stopped) => {}
         }
     }
 
@@ -237,16 +230,16 @@ impl Relay<'_> {
             Ok(delivery) => tokio::select! {
                 biased;
                 ended = self.deliver(delivery, &message) => ended,
-                () = stopped(self.stop).then(|()| sleep(STOP_GRACE)) => RelayEnd::Stopped,
+                () = self.abandoned(&message) => Err(NotAttempted::Stopped),
             },
             // A newer consumer may be able to read it, so the failure is not permanent.
             Err(error) => {
                 let outcome = Outcome::Retry(format!("listen cannot read the message: {error}"));
-                RelayEnd::Attempted(Attempted::from((outcome, None)), Duration::ZERO)
+                Ok((Attempted::from((outcome, None)), Duration::ZERO))
             }
         };
 
-        if let RelayEnd::Attempted(attempted, duration) = &ended {
+        if let Ok((attempted, duration)) = &ended {
             if attempted.outcome == Outcome::Ok {
                 self.has_delivered.set(true);
             }
@@ -281,34 +274,40 @@ impl Relay<'_> {
         if print(&format!("{text}\n")) != ExitCode::SUCCESS {
             self.stop.send_replace(true);
         }
+
+        if let (Handler::Program(_), Some(output)) = (self.handler, &attempted.response) {
+            print_error(format_args!("{}: the output ends with: {output}", line.id));
+        }
     }
 
     /// Makes one attempt, and extends the message's lease meanwhile.
     async fn deliver(self, delivery: &mut Delivery, message: &Message) -> RelayEnd {
         if *self.stop.borrow() {
-            return RelayEnd::Stopped;
+            return Err(NotAttempted::Stopped);
         }
-        let signer = match self.worker.signer(message, delivery) {
-            Ok(signer) => signer,
-            Err(reason) => return RelayEnd::Unsignable(reason),
-        };
 
         let started = Instant::now();
-        let mut attempt = pin!(self.worker.sink.attempt_and_reach(delivery, signer.as_ref()));
-        let (attempted, is_reached) = tokio::select! {
+        let mut attempt = pin!(self.handler.attempt(message, delivery));
+        let attempted = tokio::select! {
             result = &mut attempt => result,
             // The attempt continues, because a late delete succeeds.
             () = self.keep_lease(&message.receipt_handle) => attempt.await,
         };
+        Ok((attempted?, started.elapsed()))
+    }
 
-        match attempted.outcome {
-            Outcome::Retry(reason) | Outcome::Permanent(reason) if !is_reached => {
-                RelayEnd::Unreachable(reason)
+    /// Returns when an attempt in progress is to be abandoned. A program is not, because its hook would run again.
+    async fn abandoned(self, message: &Message) {
+        stopped(self.stop).await;
+        match self.handler {
+            Handler::Worker(_) => sleep(STOP_GRACE).await,
+            Handler::Program(_) => {
+                print_error(format_args!(
+                    "waiting for the program of {}; a second signal kills it",
+                    message.id
+                ));
+                std::future::pending().await
             }
-            Outcome::Ok
-            | Outcome::Permanent(_)
-            | Outcome::RetryAfter { .. }
-            | Outcome::Retry(_) => RelayEnd::Attempted(attempted, started.elapsed()),
         }
     }
 
@@ -354,7 +353,7 @@ mod tests {
             _ => (Outcome::Permanent(String::new()), None),
         });
         attempted.status = Some(status);
-        worker.record(&Message::default(), RelayEnd::Attempted(attempted, Duration::ZERO));
+        worker.record(&Message::default(), Ok((attempted, Duration::ZERO)));
     }
 
     #[test]

@@ -2,13 +2,12 @@
 //! file, environment variables, source files and API bodies all pass through here, so they accept the same input.
 
 pub(in crate::config) mod number;
-mod ordering_key;
+mod ordered;
 mod sink;
 pub(in crate::config) mod text;
 
 use ankusa_actors::model::dedupe::{self, DedupePreset, MAX_TTL_SECONDS};
 use ankusa_actors::model::input::trimmed;
-use ankusa_actors::model::ordering;
 use figment::Figment;
 use figment::value::{Dict, Empty, Value};
 
@@ -218,16 +217,6 @@ impl Shaper<'_> {
         self.must(key, constraint, &value)
     }
 
-    fn ordered(&mut self, value: Value, key: &str) -> Option<Value> {
-        if value.as_dict().is_some_and(is_ordered_by) {
-            return Some(value);
-        }
-        match flag_of(&value) {
-            Some(is_ordered) => Some(Value::from(is_ordered)),
-            None => self.must(key, ordering::EXPECTED, &value),
-        }
-    }
-
     fn dedupe(&mut self, value: Value, key: &str) -> Option<Value> {
         let presets = DedupePreset::ALL.map(DedupePreset::as_str);
         let Value::Dict(tag, dict) = value else {
@@ -334,17 +323,6 @@ fn may_be_part_of_secret(name: &str, value: &Value, section: &str, pattern: &str
     let is_malformed = name.contains([':', '=', ' ']) && pattern != CLAIM;
     (is_malformed || (is_null(value) && schema::place(pattern) == Place::Unknown))
         && schema::holds_secret(section)
-}
-
-/// Returns whether `spec` is `{by: source}`, `{by: {header: NAME}}` or `{by: {json: PATH}}`.
-fn is_ordered_by(spec: &Dict) -> bool {
-    let is_key =
-        |name: &str, value: &Value| matches!(name, "header" | "json") && value.as_str().is_some();
-    let is_by = |by: &Value| match by.as_dict() {
-        Some(key) => key.len() == 1 && key.iter().all(|(name, value)| is_key(name, value)),
-        None => by.as_str() == Some("source"),
-    };
-    spec.len() == 1 && spec.get("by").is_some_and(is_by)
 }
 
 /// Returns a valid value of the key at `pattern` in its canonical spelling, such as a number for `5m`.

@@ -13,13 +13,14 @@ use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::post;
 use serde_json::{Value, json};
 
 use super::caller::acting;
 use super::query::{Fields, InvalidFilter, not_empty, tenant_name};
+use super::replays::is_by_hand;
 use super::router::{Api, Control, failed, refuse};
 use super::table::{DELETE, GET, POST, Table};
 
@@ -123,7 +124,12 @@ async fn purge_dlq(State(api): State<Api>, RawQuery(query): RawQuery, body: Body
     Ok(Json(purged.map_err(failed)?))
 }
 
-async fn replay(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
+async fn replay(
+    State(api): State<Api>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
     // A filter in the body would be ignored, and every dead letter replayed.
     if !body.is_end_stream() {
         return Err(InvalidFilter::of("body").into());
@@ -137,7 +143,8 @@ async fn replay(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -
     let sink_id = fields.parsed("sink", not_empty)?;
     let to_sink = fields.parsed("to_sink", not_empty)?;
 
-    let replayed = api.admin.replay_as(step, hook_id, sink_id.as_deref(), to_sink.as_deref()).await;
+    let (sink_id, to_sink) = (sink_id.as_deref(), to_sink.as_deref());
+    let replayed = api.admin.replay_as(step, hook_id, sink_id, to_sink, is_by_hand(&headers)).await;
     if replayed == Err(AdminError::InvalidFilter("to_sink")) {
         let why = "must be the name of a sink of the given source that is enabled, and is not a log or redis sink";
         return Err(InvalidFilter::of("to_sink").because(why).into());

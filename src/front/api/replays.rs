@@ -121,7 +121,7 @@ async fn redeliver(
     let hook = find(&api, id, lookup).await?;
 
     let sink = fields.text("sink");
-    let is_by_hand = headers.get("prefer").is_none_or(|value| value != SKIP_INTERACTIVE);
+    let is_by_hand = is_by_hand(&headers);
     let queued = match known_deliveries {
         Some(known) => {
             // A client that disconnects does not stop the commit, so it must not release the permit either.
@@ -197,4 +197,9 @@ fn rejected(error: ReplayRequestError) -> Response {
             unavailable(&json!({"error": "store_unavailable", "message": message}))
         }
     }
+}
+
+/// Whether a request is about one hook that an operator has named. A client that sends many hooks one by one says so in `Prefer`.
+pub(super) fn is_by_hand(headers: &HeaderMap) -> bool {
+    headers.get("prefer").is_none_or(|value| value != SKIP_INTERACTIVE)
 }

@@ -176,6 +176,10 @@ impl AttemptRunner {
         self.shared.report(target, changes);
     }
 
+    pub(crate) fn keeps_history(&self) -> bool {
+        self.shared.keeps_history
+    }
+
     /// See [`Clock::shown_ms`].
     pub(crate) fn shown_ms(&self, at_ms: u64) -> u64 {
         self.shared.clock.shown_ms(at_ms)
@@ -243,9 +247,9 @@ impl AttemptRunner {
         }
     }
 
-    /// Drops the queued jobs of these claims. Running attempts continue.
-    pub(crate) fn forget(&self, claims: &BTreeSet<ClaimedKey>) {
-        self.shared.inner().scheduler.forget(|job| claims.contains(&job.claimed.key()));
+    /// Removes and returns the queued jobs of these claims. Running attempts continue.
+    pub(crate) fn take_queued(&self, claims: &BTreeSet<ClaimedKey>) -> Vec<DeliveryJob> {
+        self.shared.inner().scheduler.forget(|job| claims.contains(&job.claimed.key()))
     }
 
     /// Removes and returns the queued jobs of these old targets. Running attempts continue. See [`Scheduler::retire`].

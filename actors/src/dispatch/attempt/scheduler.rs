@@ -437,11 +437,12 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
     }
 
     /// Drops the queued items that match `is_gone`.
-    pub(crate) fn forget(&mut self, is_gone: impl Fn(&T) -> bool) {
-        for sink in self.sinks.values_mut() {
-            self.waiting -= sink.queue.extract(&is_gone).len();
-        }
-        self.extract_interactive(|_, item| is_gone(item));
+    pub(crate) fn forget(&mut self, is_gone: impl Fn(&T) -> bool) -> Vec<T> {
+        let mut gone: Vec<T> =
+            self.sinks.values_mut().flat_map(|sink| sink.queue.extract(&is_gone)).collect();
+        self.waiting -= gone.len();
+        gone.extend(self.extract_interactive(|_, item| is_gone(item)));
+        gone
     }
 
     pub(crate) fn waiting(&self) -> usize {

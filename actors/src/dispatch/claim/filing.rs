@@ -84,8 +84,8 @@ impl<'a> PageFiling<'a> {
         let Some(target) = self.target(due, &row, source_id) else { return false };
 
         // A pull queue returns a row with an unreadable hook to the claim, which must not file it again. And only the
-        // hook shows whether it is interactive.
-        if target.queue.is_some() || target.has_interactive() {
+        // hook shows whether it is interactive or superseded.
+        if target.queue.is_some() || target.has_interactive() || target.is_latest() {
             return false;
         }
         self.file_for(target, due, &row, ops, results)

@@ -63,11 +63,20 @@ pub(super) struct ReadableRow<'a> {
 impl LoadedRow {
     /// Returns `None` if the row or its hook is missing or unreadable, or if the row is to be skipped.
     pub(super) fn readable(&self) -> Option<ReadableRow<'_>> {
-        let Self { due, row: StoredRow::Read(row), hook: Some(Ok(hook)), proof: None, .. } = self
-        else {
+        self.decoded().filter(|_| self.proof.is_none())
+    }
+
+    /// Like [`Self::readable`], but also for a row that is to be skipped.
+    pub(super) fn decoded(&self) -> Option<ReadableRow<'_>> {
+        let Self { due, row: StoredRow::Read(row), hook: Some(Ok(hook)), .. } = self else {
             return None;
         };
         Some(ReadableRow { due, row, hook })
+    }
+
+    /// Claims the row without making a job of it. Also returns the lane that it heads.
+    pub(super) fn claim(&self, ops: &mut Ops) -> (Claimed, Option<LaneKey>) {
+        (ops.claim(&self.due.key, self.due.value), self.lane)
     }
 }
 
@@ -205,7 +214,7 @@ fn decode_hook(value: &Bytes) -> Result<Arc<Envelope>, UnreadableHook> {
 pub(crate) struct ClaimResults {
     pub(crate) jobs: Vec<DeliveryJob>,
     pub(crate) dead: Vec<DeadLetter>,
-    /// Lane heads that cannot be attempted. They stay claimed, and their outcomes are written with their successors.
+    /// Superseded rows, and lane heads that cannot be attempted. They stay claimed until their outcomes are written.
     pub(crate) settled: Vec<SettledRow>,
     /// The new due times of the rows that were parked immediately.
     pub(crate) parked_until_ms: Vec<u64>,

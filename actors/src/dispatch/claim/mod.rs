@@ -11,6 +11,7 @@ mod filing;
 pub(super) mod load;
 mod markers;
 pub(super) mod recent;
+mod superseded;
 pub(super) mod unclaimed;
 mod watermarks;
 mod weights;
@@ -91,7 +92,7 @@ pub(crate) struct ClaimReport {
     /// The jobs whose bodies have to be checked in. The other jobs are already queued for their attempts.
     pub(crate) to_check_in: Vec<DeliveryJob>,
     pub(crate) dead: Vec<DeadLetter>,
-    /// Lane heads that were settled without an attempt.
+    /// Lane heads and superseded rows that were settled without an attempt.
     pub(crate) settled: Vec<SettledRow>,
     /// The markers of rows that were deleted without an attempt.
     pub(crate) cleared: Vec<ClearedKey>,
@@ -258,7 +259,10 @@ impl ClaimState {
         let claimer = RowClaimer { targets, rules, attempts, now_ms };
         let mut filing = PageFiling::new(context, inflight);
         for loaded in load(writer.store(), &mut self.recent, dues).await? {
-            if !filing.file(&loaded, &mut ops, &mut results) {
+            if let Some(superseded) = claimer.find_successor(writer.store(), &loaded)? {
+                let (claimed, lane) = loaded.claim(&mut ops);
+                results.settled.push(claimer.superseded(claimed, lane, &superseded));
+            } else if !filing.file(&loaded, &mut ops, &mut results) {
                 claimer.claim(loaded, &mut ops, &mut results);
             }
         }

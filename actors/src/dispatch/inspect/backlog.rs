@@ -9,6 +9,7 @@
 //! * The time since a row was due. That is exact until something reschedules the row.
 //! * The time since the first failure of a replayed row, or since the arrival of the oldest hook if its row was rescheduled
 //!   and is not replayed. A replayed hook can be months old without having waited.
+//! * The time since the arrival of the oldest hook that a row has superseded.
 //! * The time since the counts first saw the oldest row. It still grows if the wall clock is set back.
 //!
 //! Only a hook shows that it is a test, and hooks are large. So a count reads just the oldest hooks of each sink, until it
@@ -20,12 +21,12 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::failures::{FailureSample, SinkFailures, is_test_hook};
+use super::failures::{FailureSample, SinkFailures};
 use super::interactions::{DeadInteractions, InteractionRows};
 use super::quarantined::{self, QuarantineCounts};
 use crate::dispatch::rows::sink_ref::{SinkRef, describe_sink, stored_sink_id};
 use crate::dispatch::rows::stored::{
-    CHUNK, RowCursor, decode_row, next_page_start, next_seq, read_hook, source_of,
+    CHUNK, RowCursor, decode_row, is_test_hook, next_page_start, next_seq, read_hook, source_of,
 };
 use crate::model::cf::Cf;
 use crate::model::counters::{self, Field};
@@ -391,7 +392,8 @@ impl RowWaits {
             self.waits_since_arrival = row.replay.is_none() && may_be_rescheduled(row);
         }
 
-        self.since_ms = self.since_ms.min(row.at_ms);
+        self.since_ms =
+            self.since_ms.min(row.at_ms).min(row.waiting_since_ms().unwrap_or(u64::MAX));
         // The age of a replayed row that keeps failing must survive a restart.
         if row.replay.is_some()
             && let Some(failed_ms) = row.first_failure_ms()

@@ -4,16 +4,10 @@
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
 use crate::model::failure_cause::FailureCause;
-use crate::model::forward::TEST_HOOK_HEADER;
 use crate::sources::SourceSet;
 
 /// The most failed rows of one sink that are compared.
 const SAMPLED: u64 = 10;
-
-/// Whether a stored hook is one of `ankusa send`. Ingest has removed any mark without proof.
-pub(crate) fn is_test_hook(hook: &Envelope) -> bool {
-    hook.header(TEST_HOOK_HEADER).is_some()
-}
 
 /// The failure of the oldest failed row, and what the next rows have in common with it.
 #[derive(Clone, Debug, Default)]

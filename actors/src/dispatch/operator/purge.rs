@@ -222,7 +222,7 @@ impl Purger<'_> {
 
         // Drop the claims before the write, so that no result of theirs is settled from here on.
         let keys: BTreeSet<ClaimedKey> = chosen.claimed.iter().map(Claimed::key).collect();
-        self.attempts.forget(&keys);
+        self.attempts.take_queued(&keys);
         for claimed in &chosen.claimed {
             self.inflight.remove(claimed);
             self.leases.remove(claimed.row());

@@ -63,6 +63,32 @@ pub(crate) struct ReplayScope<'a> {
     pub(crate) sink_id: Option<&'a str>,
     /// The name of the sink that gets the rows instead of their own.
     pub(crate) to_sink: Option<&'a str>,
+    /// A search or a selection has found the hook, so no operator has named it.
+    pub(crate) is_one_of_many: bool,
+}
+
+impl<'a> ReplayScope<'a> {
+    /// The dead letters of one sink.
+    pub(crate) fn of_sink(hook_id: Option<HookId>, sink_id: &'a str) -> Self {
+        Self { hook_id, sink_id: Some(sink_id), ..Self::default() }
+    }
+
+    pub(crate) const fn one_of_many(
+        hook_id: HookId,
+        sink_id: Option<&'a str>,
+        to_sink: Option<&'a str>,
+    ) -> Self {
+        Self { hook_id: Some(hook_id), sink_id, to_sink, is_one_of_many: true }
+    }
+
+    /// Dead letters that go to `to_sink` instead of their own sink.
+    pub(crate) const fn redirect(
+        hook_id: Option<HookId>,
+        sink_id: Option<&'a str>,
+        to_sink: &'a str,
+    ) -> Self {
+        Self { hook_id, sink_id, to_sink: Some(to_sink), is_one_of_many: false }
+    }
 }
 
 /// The id and position of a replay.
@@ -135,7 +161,8 @@ pub(crate) struct ReplayBuilder<'a> {
     pub(crate) shown_ms: u64,
     /// The name of the sink that gets the rows instead of their own.
     pub(crate) to_sink: Option<&'a str>,
-    /// The request names its hook, or the reason `interactive`. No other replay runs an interactive hook.
+    /// The request names its hook, or the reason `interactive`. No other replay runs an interactive or a superseded
+    /// hook.
     pub(crate) is_by_hand: bool,
 }
 
@@ -322,13 +349,14 @@ impl ReplayBuilder<'_> {
                     revived.chunk.skipped += 1;
                     return Ok(());
                 };
+                let is_by_hand = self.is_by_hand && self.needs_mark_by_hand(&dead.source_id);
                 let row = DeliveryRow {
                     state: RowState::Pending,
                     attempts: 0,
                     at_ms: self.now_ms,
                     error: None,
                     replay,
-                    ..row.with_by_hand(self.is_by_hand && self.has_interactive(&dead.source_id))
+                    ..row.with_by_hand(is_by_hand).with_waiting_since_ms(None)
                 };
                 revived.ops.revive(&dead.key, tenant, &row, self.version);
                 revived.tenants.insert(tenant);
@@ -345,9 +373,11 @@ impl ReplayBuilder<'_> {
         Ok(())
     }
 
-    fn has_interactive(&self, source_id: &str) -> bool {
+    fn needs_mark_by_hand(&self, source_id: &str) -> bool {
         let set = self.sources.now();
-        set.sources.get(source_id).is_some_and(|source| source.selector().has_interactive())
+        set.sources
+            .get(source_id)
+            .is_some_and(|source| source.selector().has_interactive() || source.lanes.has_latest())
     }
 
     /// Binds a row to the sink [`Self::to_sink`], if that is set, and to its lane there. Returns `None` if that sink is gone,

@@ -57,9 +57,9 @@ impl ReplayTally {
         outcomes.parked += 1;
     }
 
-    /// Counts a row that expired in a pull queue.
-    pub(crate) fn expired(&mut self, row: &DeliveryRow) {
-        if let Some(replay) = &row.replay {
+    /// Counts a row that has expired or was superseded, if it is of a replay.
+    pub(crate) fn deleted(&mut self, replay: Option<&str>) {
+        if let Some(replay) = replay {
             self.of(replay).handled += 1;
         }
     }

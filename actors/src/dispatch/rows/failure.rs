@@ -31,7 +31,9 @@ impl FailureKind {
             FailureCause::Response { status: 429, .. } => Self::Gateway,
             FailureCause::Response { status: 502 | 503, .. } if !has_waited => Self::Gateway,
             FailureCause::Response { status: 504, .. } if has_waited => Self::TimedOut,
-            FailureCause::Response { .. } | FailureCause::BrokenResponse => Self::Handler,
+            FailureCause::Response { .. }
+            | FailureCause::BrokenResponse
+            | FailureCause::ProgramFailed => Self::Handler,
             FailureCause::TimedOut => Self::TimedOut,
             FailureCause::Template
             | FailureCause::Disabled

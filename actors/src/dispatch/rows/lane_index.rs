@@ -1,10 +1,13 @@
 //! Reads the state of ordering lanes from the store.
 
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
 use super::stored::next_page_start;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::{
-    ClaimedKey, DeliveryKey, LaneHeadKey, LaneHeadValue, LaneKey, is_sentinel,
+    ClaimedKey, DeliveryKey, LaneHeadKey, LaneHeadValue, LaneKey, LaneMemberKey, is_sentinel,
 };
 use crate::model::ops::Member;
 use crate::ports::{KvError, Pair};
@@ -15,6 +18,52 @@ const CHUNK: usize = 512;
 
 /// Keys read to find the first member: one extra, in case the first key is not a member.
 const FIRST_MEMBER_KEYS: usize = 2;
+
+/// The limits of a page of members, whose hooks are read together.
+const PAGE_MEMBERS: usize = 256;
+const PAGE_HOOK_BYTES: u64 = 8 << 20;
+
+/// Some members of one lane, in order.
+pub(crate) struct MemberPage {
+    pub(crate) members: Vec<Member>,
+    /// The start of the next page, unless this is the last.
+    pub(crate) next: Option<Seq>,
+}
+
+/// The first page of a lane's members among these seqs.
+pub(crate) async fn members_in(
+    store: &StoreHandle,
+    lane: LaneKey,
+    seqs: RangeInclusive<Seq>,
+) -> Result<MemberPage, KvError> {
+    let keys = lane.members_from(*seqs.start());
+    let page = store.scan(scan(Cf::Index, keys, PAGE_MEMBERS + FIRST_MEMBER_KEYS)).await?;
+    let found = page.pairs.iter().filter_map(|(key, value)| Member::decode(key, value));
+
+    let mut members = Vec::new();
+    let mut bytes = 0;
+    for member in found.take_while(|member| member.key.seq <= *seqs.end()) {
+        if members.len() == PAGE_MEMBERS || bytes >= PAGE_HOOK_BYTES {
+            return Ok(MemberPage { members, next: Some(member.key.seq) });
+        }
+        bytes += u64::from(member.size);
+        members.push(member);
+    }
+    Ok(MemberPage { members, next: None })
+}
+
+/// Those of `rows` that are members of the lane.
+pub(crate) async fn members_among(
+    store: &StoreHandle,
+    LaneKey { tenant, lane }: LaneKey,
+    rows: BTreeSet<DeliveryKey>,
+) -> Result<Vec<Member>, KvError> {
+    let key =
+        |DeliveryKey { seq, sink }| LaneMemberKey { tenant, lane, seq, sink }.encode().to_vec();
+    let keys: Vec<_> = rows.into_iter().map(key).collect();
+    let values = store.multi_get(Cf::Index, keys.clone()).await?;
+    Ok(keys.iter().zip(values).filter_map(|(key, value)| Member::decode(key, &value?)).collect())
+}
 
 /// The first member of a lane from `watermark` on, synced or not.
 pub(crate) async fn first_member(

@@ -7,6 +7,7 @@ pub(super) mod job;
 pub(super) mod lane_index;
 pub(super) mod outcome;
 pub(super) mod pauses;
+pub(crate) mod series;
 pub(crate) mod sink_ref;
 pub(crate) mod stored;
 pub(super) mod targets;

@@ -72,7 +72,7 @@ pub(crate) struct SettledRow {
     /// The lane that this row heads, if any.
     pub(crate) lane: Option<LaneKey>,
     pub(crate) change: RowChange,
-    /// The attempt, for history.
+    /// The attempt or the successor, for history.
     pub(crate) record: Option<Record>,
 }
 
@@ -92,6 +92,11 @@ pub(crate) enum RowChange {
         kind: DueKind,
     },
     Dead(DeadLetter),
+    /// A newer hook replaces this one, at a sink with `latest`.
+    Superseded {
+        /// The replay that has queued the row.
+        replay: Option<String>,
+    },
     /// There is no hook to deliver.
     NoHook,
     /// There is no row.
@@ -337,6 +342,7 @@ impl SettledRow {
 
         match &self.change {
             RowChange::Delivered => return Some(ops.delivered(claimed)),
+            RowChange::Superseded { .. } => return Some(ops.purge_claimed(claimed)),
             RowChange::NoHook => return Some(ops.drop_row(claimed)),
             RowChange::Retry { row, at_ms, kind } | RowChange::Park { row, at_ms, kind } => {
                 ops.park(claimed, row, *at_ms, *kind);
@@ -350,9 +356,11 @@ impl SettledRow {
     /// Whether the outcome is final for the row, so that its lane advances.
     pub(crate) const fn ends_the_row(&self) -> bool {
         match self.change {
-            RowChange::Delivered | RowChange::Dead(_) | RowChange::NoHook | RowChange::NoRow => {
-                true
-            }
+            RowChange::Delivered
+            | RowChange::Dead(_)
+            | RowChange::Superseded { .. }
+            | RowChange::NoHook
+            | RowChange::NoRow => true,
             RowChange::Retry { .. } | RowChange::Park { .. } => false,
         }
     }
@@ -361,7 +369,10 @@ impl SettledRow {
     pub(crate) const fn was_attempted(&self) -> bool {
         match self.change {
             RowChange::Delivered | RowChange::Retry { .. } | RowChange::Dead(_) => true,
-            RowChange::Park { .. } | RowChange::NoHook | RowChange::NoRow => false,
+            RowChange::Park { .. }
+            | RowChange::Superseded { .. }
+            | RowChange::NoHook
+            | RowChange::NoRow => false,
         }
     }
 
@@ -369,9 +380,11 @@ impl SettledRow {
     pub(crate) fn due_ms(&self) -> Option<u64> {
         match self.change {
             RowChange::Retry { at_ms, .. } | RowChange::Park { at_ms, .. } => Some(at_ms),
-            RowChange::Delivered | RowChange::Dead(_) | RowChange::NoHook | RowChange::NoRow => {
-                None
-            }
+            RowChange::Delivered
+            | RowChange::Dead(_)
+            | RowChange::Superseded { .. }
+            | RowChange::NoHook
+            | RowChange::NoRow => None,
         }
     }
 }

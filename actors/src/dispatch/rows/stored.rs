@@ -9,6 +9,7 @@ use bytes::Bytes;
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
+use crate::model::forward::TEST_HOOK_HEADER;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{
     DeliveryKey, HookKey, META_NEXT_SEQ, TenantNameKey, is_sentinel, read_u64,
@@ -153,4 +154,9 @@ pub(crate) fn source_of(
         Some(id) => Ok(id.clone()),
         None => Ok(read_hook(store, seq)?.map(|hook| hook.source_id).unwrap_or_default()),
     }
+}
+
+/// Whether a stored hook is one of `ankusa send`. Ingest has removed any mark without proof.
+pub(crate) fn is_test_hook(hook: &Envelope) -> bool {
+    hook.header(TEST_HOOK_HEADER).is_some()
 }

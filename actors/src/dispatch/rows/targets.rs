@@ -46,6 +46,11 @@ impl SinkTarget {
         self.replies() && self.source.selector().has_interactive()
     }
 
+    /// Whether newer hooks supersede its rows.
+    pub(crate) fn is_latest(&self) -> bool {
+        self.source.lanes.is_latest(self.index)
+    }
+
     pub(crate) fn sink_ref(&self) -> SinkRef<'_> {
         SinkRef { source: &self.source, index: self.index, sink: self.sink.as_ref() }
     }
@@ -82,6 +87,8 @@ pub(crate) struct SinkTargets {
     by_tenant: BTreeMap<String, BTreeMap<usize, Arc<SinkTarget>>>,
     /// The number of targets.
     count: usize,
+    /// The number of sources that have a sink with `latest`.
+    sources_with_latest: usize,
     /// The queues of all targets.
     queues: BTreeSet<QueueId>,
     /// [`crate::dispatch::DispatchArgs::url_tenants`].
@@ -154,6 +161,7 @@ impl SinkTargets {
     fn add(&mut self, source: &Arc<Source>) -> Vec<Arc<SinkTarget>> {
         let targets = self.targets_of(source);
         self.count += targets.len();
+        self.sources_with_latest += usize::from(source.lanes.has_latest());
         if !source.switches.is_off {
             for target in &targets {
                 let of_owner = self.by_tenant.entry(source.tenant.clone()).or_default();
@@ -168,6 +176,7 @@ impl SinkTargets {
         let targets = self.by_source.remove(&source.id).unwrap_or_default();
         let mut of_owner = self.by_tenant.remove(&source.tenant).unwrap_or_default();
         self.count -= targets.len();
+        self.sources_with_latest -= usize::from(source.lanes.has_latest());
         for target in &targets {
             of_owner.remove(&target.key);
             for queue in target.overflows.both() {
@@ -236,6 +245,11 @@ impl SinkTargets {
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<SinkTarget>> {
         self.by_source.values().flatten()
+    }
+
+    /// Whether any sink has `latest`.
+    pub(crate) const fn has_latest(&self) -> bool {
+        self.sources_with_latest > 0
     }
 
     /// Whether a tenant of this sink can have rows of another one.

@@ -98,11 +98,13 @@ impl DispatchState {
         // Route before promoting, so that a newer hook cannot overtake an unrouted one in its lane.
         self.route_waiting(now_ms, mark).await?;
         self.lanes.joined(self.commits.joined.take());
-        let promoted = self.lanes.promote(&mut self.writer, now_ms, mark).await?;
-        self.record_due_now(promoted.tenants, now_ms);
+        let lanes = self.lanes.next_page(&mut self.writer).await?;
+        let lanes = self.supersede(lanes, mark).await?;
+        let tenants = self.lanes.promote(&mut self.writer, &lanes, now_ms, mark).await?;
+        self.record_due_now(tenants, now_ms);
 
         self.claim_due(now_ms, mark, report).await?;
-        if promoted.more {
+        if self.lanes.has_more() {
             self.next_scan_ms = now_ms;
         }
         Ok(())

@@ -460,7 +460,7 @@ impl DispatchState {
                 end.write(job.envelope.id, job.claimed.row(), ops.batch_mut());
             }
             debug!(source = %job.envelope.source_id, sink_id = %job.target.id, hook = %job.envelope.id, "a message expired undelivered");
-            self.replays.expired(&job.row);
+            self.replays.deleted(job.row.replay.as_deref());
             let key = LossKey::new(&job.envelope.source_id, loss_kind, &job.target.id);
             losses.add(key, Loss::at(end.at_ms));
         }

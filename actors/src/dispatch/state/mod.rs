@@ -17,6 +17,7 @@ mod resync;
 mod routing;
 mod sinks;
 mod sources;
+mod superseding;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ use super::shares::SharePercents;
 use super::{DispatchArgs, DispatchConfig, DispatchMsg};
 use crate::audit::AuditHandle;
 use crate::model::ids::TenantOrd;
+use crate::model::keys::meta::META_NEWEST;
 use crate::model::pull::QueueId;
 use crate::model::retry::{Next, Retries};
 use crate::ports::{Clock, KvError};
@@ -70,6 +72,9 @@ const HOUSEKEEPING: Duration = Duration::from_secs(1);
 
 /// Every nth housekeeping sweeps the markers of cleared obligations.
 const SWEEP_EVERY: u64 = 60;
+
+/// Every nth housekeeping sweeps the records of the series of hooks.
+const SWEEP_SERIES_EVERY: u64 = 3_600;
 
 /// Pages claimed, or chunks swept, before the actor returns to its mailbox.
 const STEPS_PER_TURN: usize = 8;
@@ -119,6 +124,8 @@ pub struct DispatchState {
     early_expiry: EarlyExpiry,
     /// Deletes the marked hooks that have no obligation left.
     sweep: Sweep,
+    /// The next key of the sweep of series; `None` between two sweeps.
+    series_sweep: Option<Vec<u8>>,
     replays: ReplayTally,
     pressure: Backpressure,
     /// No new attempt starts.
@@ -203,6 +210,7 @@ impl DispatchState {
             closed: args.handle.watch_closed(),
             lanes: OrderingLanes::new(),
             sweep: Sweep::of_dispatch(),
+            series_sweep: None,
             replays: ReplayTally::default(),
             pressure: Backpressure::new(args.max_linger, load_reading(&args)),
             stopping: false,
@@ -301,6 +309,9 @@ impl DispatchState {
         if self.housekeepings.is_multiple_of(SWEEP_EVERY) && !self.sweep.is_under_way() {
             self.sweep.begin();
         }
+        if self.housekeepings.is_multiple_of(SWEEP_SERIES_EVERY) {
+            self.series_sweep.get_or_insert_with(|| META_NEWEST.to_vec());
+        }
     }
 
     /// Does the part of a turn that needs the store.
@@ -329,8 +340,10 @@ impl DispatchState {
 
         // One chunk per turn: an archived backlog has a marker for each of its hooks.
         self.sweep.step(&mut self.writer).await?;
+        self.sweep_series().await?;
         for _ in 0..STEPS_PER_TURN {
-            self.scan_requested |= self.lanes.sweep(&mut self.writer).await?;
+            self.scan_requested |=
+                self.lanes.sweep(&mut self.writer, self.targets.has_latest()).await?;
         }
         let can_serve = self.serve_queues().await?;
 
@@ -468,7 +481,10 @@ impl DispatchState {
             }
             if let RowChange::Dead(dead) = &settled.change {
                 self.record_dead_letter(dead);
+            } else if let RowChange::Superseded { replay } = &settled.change {
+                self.replays.deleted(replay.as_deref());
             }
+            self.check_after_attempt(settled);
         }
     }
 

@@ -206,7 +206,7 @@ impl DispatchState {
         self.record_due_now([due.key.tenant].into(), now_ms);
     }
 
-    /// Loads the hooks of taken rows. A row that is unreadable or not for this queue becomes due.
+    /// Loads the hooks of taken rows. A row that is unreadable, superseded or not for this queue becomes due.
     pub(super) async fn load_jobs(
         &mut self,
         id: QueueId,
@@ -216,8 +216,12 @@ impl DispatchState {
         let mut jobs = Vec::with_capacity(dues.len());
         let rows = load(self.writer.store(), &mut self.claims.recent, dues.clone()).await?;
         for (due, loaded) in dues.into_iter().zip(rows) {
-            match self.claimer(self.clock.now_ms()).job(loaded) {
-                Some(job) if job.target.queue == Some(id) => jobs.push((due, job)),
+            let claimer = self.claimer(self.clock.now_ms());
+            let is_superseded = claimer.find_successor(self.writer.store(), &loaded)?.is_some();
+            match claimer.job(loaded) {
+                Some(job) if job.target.queue == Some(id) && !is_superseded => {
+                    jobs.push((due, job))
+                }
                 Some(_) | None => self.make_due(&due, ops),
             }
         }

@@ -38,7 +38,8 @@ impl DispatchState {
         let now_ms = self.time_of_replay().await?;
         let new_id = HookId::v7(self.clock.shown_ms(now_ms), self.args.entropy.bits());
         let (_, class) = step.filter.source_and_class();
-        let is_by_hand = scope.hook_id.is_some() || class == Some(INTERACTIVE);
+        let is_named = scope.hook_id.is_some() && !scope.is_one_of_many;
+        let is_by_hand = is_named || class == Some(INTERACTIVE);
         let builder =
             ReplayBuilder { to_sink: scope.to_sink, is_by_hand, ..self.replay_builder(now_ms) };
         let revived = builder.step(step, scope.hook_id, scope.sink_id, new_id).await?;

@@ -39,6 +39,10 @@ impl DispatchState {
         };
         self.must_route = true;
         self.new_addresses_since_ms = Some(self.clock.shown_ms(self.clock.now_ms()));
+        if changes.added.iter().any(|target| target.is_latest()) {
+            // Hooks that already wait may now supersede others.
+            self.lanes.begin();
+        }
         self.pull.follow(&changes);
         self.held.retain(|queue| self.targets.has_queue(queue));
         self.recoveries.retain(|queue| self.targets.has_queue(queue));

@@ -267,8 +267,10 @@ async fn dead_letters_of_a_removed_sink_can_be_replayed_to_another_and_join_its_
     secs(5).await;
     let filter = DeadFilter { source_id: Some("src".to_owned()), ..DeadFilter::default() };
     let step = ReplayStep { filter, cursor: None };
-    assert!(rig.admin.replay_as(step.clone(), None, Some("old"), Some("missing")).await.is_err());
-    let replayed = rig.admin.replay_as(step, None, Some("old"), Some("jobs")).await.unwrap();
+    assert!(
+        rig.admin.replay_as(step.clone(), None, Some("old"), Some("missing"), true).await.is_err()
+    );
+    let replayed = rig.admin.replay_as(step, None, Some("old"), Some("jobs"), true).await.unwrap();
     assert_eq!((&replayed["replayed"]["moved"], rig.dead().await.len()), (&json!(3), 3));
     let heads = rig.poll().await;
     assert_eq!(lines(&heads), ["a1 #1", "b1 #1"]);

@@ -5,7 +5,7 @@ mod reasons;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::reasons::{LACKED_HOST, LACKED_OWN_HOST, LACKED_SCHEME, LOOP};
+pub use self::reasons::{LACKED_HOST, LACKED_OWN_HOST, LACKED_SCHEME, LOOP, PROGRAM_FAILED};
 
 /// `ankusa listen` sends it to the node, so the serialized names must not change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,8 @@ pub enum FailureCause {
     /// The worker has closed the connection, or has sent something that is not HTTP.
     BrokenResponse,
     TimedOut,
+    /// The program of `ankusa listen` has not exited with 0, has timed out, or could not start.
+    ProgramFailed,
     /// The sink's `transform` has failed, so nothing was sent.
     Template,
     /// The source or the sink is disabled.

@@ -3,6 +3,8 @@
 //! A lane is a sequence that must stay in order: all hooks of one source for one sink, or those that share a header or body
 //! value. The lane is computed at ingest and stored with the row, so a configuration change never moves a waiting row.
 
+mod latest;
+mod options;
 mod spelling;
 
 use std::borrow::Cow;
@@ -14,6 +16,8 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+#[doc(hidden)]
+pub use self::options::{LaneOptions, MAX_LANE_VALUES};
 pub use self::spelling::fold_ordering_keys;
 use super::header_name::is_header_name;
 use crate::model::digest::sha256_hex;
@@ -21,6 +25,7 @@ use crate::model::envelope::Envelope;
 use crate::model::input::{JSON_PATH_FORMS, json_path};
 use crate::model::json_lookup::Lookup;
 use crate::model::sink_spec::{SinkSpec, SinkSpecError};
+use crate::model::verify::fields;
 
 /// The maximum length of a key that is delivered as it is, in bytes.
 const DELIVERED_KEY_MAX_BYTES: usize = 128;
@@ -156,11 +161,13 @@ pub struct LaneRules {
     rules: Vec<Option<OrderBy>>,
     /// The sinks' names, in the same order. May be empty if no sink is named.
     names: Vec<Option<String>>,
+    /// In the same order. May be empty if no sink has any.
+    options: Vec<LaneOptions>,
 }
 
 impl LaneRules {
     pub fn new(of_sinks: impl IntoIterator<Item = Option<OrderBy>>) -> Self {
-        Self { rules: of_sinks.into_iter().collect(), names: Vec::new() }
+        Self { rules: of_sinks.into_iter().collect(), ..Self::default() }
     }
 
     /// Reads the rules of `sinks`. A named sink keeps its lanes at any position.
@@ -168,6 +175,7 @@ impl LaneRules {
         Self {
             rules: sinks.iter().map(|sink| sink.ordered().cloned()).collect(),
             names: sinks.iter().map(|sink| sink.name().map(str::to_owned)).collect(),
+            options: sinks.iter().map(|sink| sink.lane_options().clone()).collect(),
         }
     }
 
@@ -194,10 +202,36 @@ impl LaneRules {
 
         let mut lanes = Vec::with_capacity(self.rules.len());
         for (sink, rule) in (0_u16..).zip(&self.rules) {
-            let key = rule.as_ref().map(|by| by.key(headers, body));
-            lanes.push(key.map(|key| self.lane_of_sink(source_id, sink, &key)));
+            lanes.push(rule.as_ref().map(|first| {
+                let values = self.values(sink.into(), first, headers, body);
+                self.lane_of_values(source_id, sink, &values)
+            }));
         }
         lanes
+    }
+
+    /// Returns the hook's value for each entry of a sink's `by`, which starts with `first`. A missing value is empty.
+    fn values(
+        &self,
+        sink: usize,
+        first: &OrderBy,
+        headers: &[(Bytes, Bytes)],
+        body: &[u8],
+    ) -> Vec<Vec<u8>> {
+        // A rule without options keeps the lanes that it has in earlier releases, where a form has no values.
+        let options = self.options.get(sink).filter(|options| !options.is_default());
+        let json = if options.is_some() { json_of(body) } else { body.into() };
+
+        let others = options.into_iter().flat_map(|options| &options.also_by);
+        [first].into_iter().chain(others).map(|by| by.key(headers, &json).into_owned()).collect()
+    }
+
+    /// Neither a header nor JSON text can contain NUL, so it separates the values.
+    fn lane_of_values(&self, source_id: &str, sink: u16, values: &[Vec<u8>]) -> u128 {
+        match values {
+            [only] => self.lane_of_sink(source_id, sink, only),
+            several => self.lane_of_sink(source_id, sink, &several.join(&0)),
+        }
     }
 
     fn lane_of_sink(&self, source_id: &str, sink: u16, key: &[u8]) -> u128 {
@@ -226,6 +260,12 @@ fn hash(parts: &[&[u8]]) -> u128 {
         digest.update(part);
     }
     digest.finish().as_ref().iter().take(16).fold(0, |lane, byte| lane << 8 | u128::from(*byte))
+}
+
+/// Returns the JSON text of a body. By default, GitHub sends it as the only field of a form.
+fn json_of(body: &[u8]) -> Cow<'_, [u8]> {
+    let payload = body.starts_with(b"payload=").then(|| fields(body).next()).flatten();
+    payload.map_or(body.into(), |(_, value)| value)
 }
 
 /// Returns a header's value. Repeated values are joined as they are when forwarded to a sink.

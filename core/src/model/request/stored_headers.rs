@@ -152,7 +152,7 @@ fn is_needed(source: &SourceSpec, name: &str) -> bool {
     let orders_by =
         |by: &OrderBy| matches!(by, OrderBy::Header(header) if header.eq_ignore_ascii_case(name));
     is_forwarded(source, name)
-        || source.sinks.iter().filter_map(|sink| sink.ordered()).any(orders_by)
+        || source.sinks.iter().flat_map(|sink| sink.ordered_by()).any(orders_by)
 }
 
 /// Twilio keeps the state of a conversation in the cookies that a reply sets. Any other sender's cookies are credentials.

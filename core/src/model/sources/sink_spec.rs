@@ -26,7 +26,7 @@ pub use self::secret::SinkSecret;
 pub use self::tls::SinkTls;
 use super::retry::Retries;
 use super::sink_policy::{MAX_COUNT, MAX_RETRY_MS, SinkPolicy, SinkRateLimit, SinkRetry};
-use crate::model::ordering::{self, OrderBy};
+use crate::model::ordering::{self, LaneOptions, OrderBy};
 use crate::model::pull::PULL_MODULE;
 use crate::model::standard_webhooks::Signer;
 use crate::model::transform::TransformSpec;
@@ -125,6 +125,10 @@ pub struct LogSinkSpec {
     /// See [`HttpSinkSpec::ordered`].
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
     pub ordered: Option<OrderBy>,
+    /// The further keys of `ordered`. They are serialized only as a part of a [`SinkSpec`].
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub lane_options: LaneOptions,
     /// See [`HttpSinkSpec::filter`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<Value>,
@@ -135,7 +139,14 @@ pub struct LogSinkSpec {
 
 impl Default for LogSinkSpec {
     fn default() -> Self {
-        Self { name: None, enabled: true, ordered: None, filter: None, pull: None }
+        Self {
+            name: None,
+            enabled: true,
+            ordered: None,
+            lane_options: LaneOptions::default(),
+            filter: None,
+            pull: None,
+        }
     }
 }
 
@@ -181,6 +192,10 @@ pub struct HttpSinkSpec {
     /// source and tenant; `{by: ...}` uses one per header or body value. A failing hook blocks only its own lane.
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
     pub ordered: Option<OrderBy>,
+    /// The further keys of `ordered`. They are serialized only as a part of a [`SinkSpec`].
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub lane_options: LaneOptions,
     /// A private certificate authority and a client certificate, for an `https://` URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<SinkTls>,
@@ -265,6 +280,7 @@ impl HttpSinkSpec {
             auth: None,
             max_response_bytes: default_max_response_bytes(),
             ordered: None,
+            lane_options: LaneOptions::default(),
             tls: None,
             concurrency: None,
             rate_limit: None,

@@ -6,6 +6,7 @@ mod interactive;
 mod replayed;
 mod response;
 mod runs;
+mod waiting_since;
 
 use std::borrow::Cow;
 use std::iter::Peekable;

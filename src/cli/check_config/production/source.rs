@@ -39,7 +39,8 @@ pub(super) fn check(config: &Config, key: &str, source: &SourceSpec, findings: &
     let has_queue = config.wal.kind != WalType::None;
 
     check_verification(key, source, findings);
-    if source.verify.kind == VerifyType::Github && source.catch_up.is_none() && has_queue {
+    let can_catch_up = has_queue && !source.sinks.iter().any(|sink| sink.lane_options().latest);
+    if source.verify.kind == VerifyType::Github && source.catch_up.is_none() && can_catch_up {
         findings.advice(
             &child(key, "catch_up"),
             "GitHub does not retry while the node is down; write catch_up: {type: github, hook: repos/OWNER/REPO/hooks/ID, token: TOKEN}",

@@ -113,8 +113,10 @@ impl SourceContext {
     }
 
     fn warn_about_sink(&self, at: usize, sink: &SinkSpec, findings: &mut Findings) {
-        if let Some(OrderBy::Json(path)) = sink.ordered() {
-            warn_about_path(&format!("sinks[{at}].ordered.by.json"), path, findings);
+        for by in sink.ordered_by() {
+            if let OrderBy::Json(path) = by {
+                warn_about_path(&format!("sinks[{at}].ordered.by.json"), path, findings);
+            }
         }
 
         if let SinkKind::Broker(sink) = sink.kind() {

@@ -60,11 +60,11 @@ export const get = async (path, query) => (await send('GET', path, query)).json(
 /** @param {string} method @param {string} path @param {Query} [query] @param {object} [body] @returns {Promise<any>} */
 export const change = async (method, path, query, body) => (await send(method, path, query, { body: JSON.stringify(body) })).json();
 
-/** Repeats a POST until its cursor ends, and yields each response. @param {string} path @param {Query} query */
-export async function* steps(path, query) {
+/** Repeats a POST until its cursor ends, and yields each response. @param {string} path @param {Query} query @param {HeadersInit} headers */
+export async function* steps(path, query, headers = {}) {
   let cursor = null;
   do {
-    const step = await change('POST', path, { ...query, cursor });
+    const step = await (await send('POST', path, { ...query, cursor }, { headers })).json();
     yield step;
     cursor = step.next_cursor;
   } while (cursor);

@@ -17,10 +17,13 @@ export async function retryNow(query) {
   return due > 0 ? `Retrying ${count(due, 'delivery', 'deliveries')}` : ['warn', 'No delivery was waiting for a retry'];
 }
 
-/** Queues dead letters without a job, and returns their number. @param {Query} filter */
-export async function reviveDead(filter) {
+/**
+ * Queues dead letters without a job, and returns their number.
+ * @param {Query} filter @param {{isOneOfMany?: boolean}} options One of many hooks does not roll back a sink with `latest`.
+ */
+export async function reviveDead(filter, { isOneOfMany = false } = {}) {
   let moved = 0;
-  for await (const { replayed } of steps('v1/dlq/replay', filter)) moved += replayed.moved;
+  for await (const { replayed } of steps('v1/dlq/replay', filter, isOneOfMany ? { prefer: 'skip-interactive' } : {})) moved += replayed.moved;
   return moved;
 }
 

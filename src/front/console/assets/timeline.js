@@ -5,7 +5,7 @@
 
 import { h } from './dom.js';
 import { count, duration, readable } from './format.js';
-import { badge, failure, time, tone } from './widgets.js';
+import { badge, failure, hookLink, time, tone } from './widgets.js';
 
 /** The meaning of each outcome of a delivery, unless the page's verdict has it. @type {Record<string, string | undefined>} */
 const ENDINGS = {
@@ -92,13 +92,13 @@ const queuedStep = (queued) => step(queued.state, [h('strong', {}, queued.sink),
   h('p', {}, schedule(queued)), h('ol.attempts', {}, lastAttempt(queued)));
 
 /** @param {RecordedDelivery} recorded @param {Delivery | undefined} queued */
-function recordedStep({ sink, replayed_to, outcome, replay_id, ended_at, last_error, attempts: all }, queued) {
+function recordedStep({ sink, replayed_to, superseded_by, outcome, replay_id, ended_at, last_error, attempts: all }, queued) {
   // A delivery can also fail without an attempt, for example when its sink is removed.
   const reason = outcome !== 'delivered' && last_error !== all.at(-1)?.error && last_error;
   return step(outcome,
     [h('strong', {}, replayed_to ? `${sink} → ${replayed_to}` : sink), badge(outcome), all.length === 0 && ended_at !== null && muted(time(ended_at)),
       replay_id && !all.some((own) => !own.replay_id) && muted('resent'), muted(queued?.destination)],
-    h('p', {}, ENDINGS[outcome] ?? (queued && schedule(queued))),
+    h('p', {}, superseded_by ? ['Replaced by the newer hook ', hookLink(superseded_by)] : ENDINGS[outcome] ?? (queued && schedule(queued))),
     h('ol.attempts', {}, all.length === 0 && queued ? lastAttempt(queued) : [reason && h('li', {}, failure(reason, null)), attempts(all)]));
 }
 

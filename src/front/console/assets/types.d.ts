@@ -63,7 +63,8 @@ interface Attempt {
   response: string | null; replay_id: string | null; reply?: string;
 }
 interface RecordedDelivery {
-  sink: string; replayed_to?: string; seq: number | null; replay_id: string | null; outcome: string; ended_at: number | null; last_error: string | null;
+  sink: string; replayed_to?: string; superseded_by?: string;
+  seq: number | null; replay_id: string | null; outcome: string; ended_at: number | null; last_error: string | null;
   attempts: Attempt[];
 }
 interface HistoryEntry {

@@ -8,6 +8,9 @@ use crate::model::reason::{INTERACTIVE_PREFIX, ReasonClass, TRANSFORM, class_nam
 /// The reason for [`Obstacle::Loop`].
 pub const LOOP: &str = "loop: the sink's URL leads back to this node";
 
+/// The beginning of the reasons for a program of `ankusa listen`.
+pub const PROGRAM_FAILED: &str = "the program ";
+
 /// These follow the reason for a redirect.
 pub const LACKED_HOST: &str = "; the request lacked the public name in Host";
 pub const LACKED_SCHEME: &str = "; the request lacked X-Forwarded-Proto: https";
@@ -45,7 +48,9 @@ impl FailureCause {
         let reason = reason.strip_prefix(INTERACTIVE_PREFIX).unwrap_or(reason);
         let class = ReasonClass::of(reason);
 
-        if let Some(status) = status_in(reason) {
+        if reason.starts_with(PROGRAM_FAILED) {
+            Self::ProgramFailed
+        } else if let Some(status) = status_in(reason) {
             Self::Response { status, lacked: first_contained(&LACKED_PARTS, reason) }
         } else if let Some(obstacle) = obstacle_in(reason) {
             Self::Unreachable(obstacle)
@@ -114,6 +119,8 @@ fn a_stored_reason_shows_its_cause() {
         ("connection reset by a:80", BrokenResponse),
         ("no answer from a:80 within 5000 ms", TimedOut),
         ("attempt timed out after 30000 ms", TimedOut),
+        ("the program was stopped by the --timeout of 300 s", FailureCause::ProgramFailed),
+        ("the program failed with exit status: 1", FailureCause::ProgramFailed),
         ("transform: body: line 2: undefined value", Template),
         ("nats: cannot resolve a", FailureCause::Suspected(Obstacle::Dns)),
         ("the broker rejected the message", Unknown),

@@ -17,7 +17,7 @@ pub use self::types::{
     RabbitMqSpec, RedisSpec, SaslMechanism, SqsSpec,
 };
 use super::{SinkSpecError, SinkTls, enabled_by_default, is_enabled};
-use crate::model::ordering::{self, OrderBy};
+use crate::model::ordering::{self, LaneOptions, OrderBy};
 use crate::model::sink_policy::{SinkPolicy, SinkRateLimit, SinkRetry};
 
 /// The values of `type` that name a broker.
@@ -44,6 +44,10 @@ pub struct BrokerSinkSpec {
     /// See [`super::HttpSinkSpec::ordered`].
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
     pub ordered: Option<OrderBy>,
+    /// The further keys of `ordered`. They are serialized only as a part of a [`super::SinkSpec`].
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub lane_options: LaneOptions,
     /// A larger body is checked in to the object store, and the message carries its claim.
     #[serde(default = "forms::size::<65_536>")]
     pub inline_max_bytes: usize,

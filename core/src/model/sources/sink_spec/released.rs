@@ -1,14 +1,15 @@
-//! The mapping between a sink and the released form of [`SinkSpec`], which can gain neither a variant nor a key of `retry`.
+//! The mapping between a sink and the released form of [`SinkSpec`], which can gain neither a variant nor a key of `retry`
+//! or `ordered`.
 //!
-//! A pull sink is stored as a [`SinkSpec::Log`] with a field set, and `retry.max_elapsed_ms` outside `retry`. All other code
-//! matches [`SinkSpec::kind`].
+//! A pull sink is stored as a [`SinkSpec::Log`] with a field set, `retry.max_elapsed_ms` outside `retry`, and the
+//! [`LaneOptions`] outside `ordered`. All other code matches [`SinkSpec::kind`].
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{HttpSinkSpec, LogSinkSpec, PullSpec, SinkKind, SinkSpec, broker};
-use crate::model::ordering::OrderBy;
+use crate::model::ordering::{LaneOptions, OrderBy};
 
 const MAX_ELAPSED: &str = "max_elapsed_ms";
 
@@ -57,6 +58,21 @@ impl SinkSpec {
             Self::Broker(spec) => spec.ordered.as_ref(),
         }
     }
+
+    #[doc(hidden)]
+    pub const fn lane_options(&self) -> &LaneOptions {
+        match self {
+            Self::Log(spec) => &spec.lane_options,
+            Self::Http(spec) => &spec.lane_options,
+            Self::Broker(spec) => &spec.lane_options,
+        }
+    }
+
+    /// Returns every entry of `ordered.by`.
+    #[doc(hidden)]
+    pub fn ordered_by(&self) -> impl Iterator<Item = &OrderBy> {
+        self.ordered().into_iter().chain(&self.lane_options().also_by)
+    }
 }
 
 impl Serialize for SinkSpec {
@@ -66,12 +82,17 @@ impl Serialize for SinkSpec {
             Self::Http(spec) => spec.retry_max_elapsed_ms,
             Self::Broker(spec) => spec.retry_max_elapsed_ms,
         };
-        let Some(max_elapsed_ms) = max_elapsed_ms else { return self.serialize_fields(serializer) };
+        if max_elapsed_ms.is_none() && self.lane_options().is_default() {
+            return self.serialize_fields(serializer);
+        }
 
-        // No field of `retry` has this key, so it is added to the serialized form.
+        // No field of `retry` or `ordered` has these keys, so they are added to the serialized form.
         let sink = self.serialize_fields(serde_json::value::Serializer);
         let mut sink = sink.map_err(<S::Error as serde::ser::Error>::custom)?;
-        sink["retry"][MAX_ELAPSED] = Value::from(max_elapsed_ms);
+        if let Some(max_elapsed_ms) = max_elapsed_ms {
+            sink["retry"][MAX_ELAPSED] = Value::from(max_elapsed_ms);
+        }
+        self.lane_options().put(&mut sink);
         sink.serialize(serializer)
     }
 }
@@ -106,9 +127,16 @@ impl<'de> Deserialize<'de> for SinkSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut sink = Value::deserialize(deserializer)?;
 
-        // `retry` would reject this key as unknown, so it is removed first and set afterwards.
+        // `retry` and `ordered` would reject these keys as unknown, so they are removed first and set afterwards.
         let max_elapsed_ms = take_max_elapsed_ms(&mut sink).map_err(D::Error::custom)?;
+        let lane_options = LaneOptions::take(&mut sink).map_err(D::Error::custom)?;
         let mut spec = parse_by_type::<D::Error>(sink)?;
+
+        match &mut spec {
+            Self::Log(spec) => spec.lane_options = lane_options,
+            Self::Http(spec) => spec.lane_options = lane_options,
+            Self::Broker(spec) => spec.lane_options = lane_options,
+        }
         match &mut spec {
             Self::Log(LogSinkSpec { pull: Some(pull), .. }) => {
                 pull.retry_max_elapsed_ms = max_elapsed_ms

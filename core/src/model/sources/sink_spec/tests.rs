@@ -58,6 +58,7 @@ fn every_key_is_read_and_written_as_it_was() {
         auth: None,
         max_response_bytes: 0,
         ordered: Some(OrderBy::Source),
+        lane_options: LaneOptions::default(),
         tls: Some(SinkTls { ca_file: Some("/ca.pem".into()), ..SinkTls::default() }),
         concurrency: Some(4),
         rate_limit: Rate::whole(10).map(|rate| SinkRateLimit { rate, burst: None }),

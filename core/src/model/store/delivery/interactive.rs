@@ -13,7 +13,7 @@ impl DeliveryRow {
         self.error.as_ref().is_some_and(|reason| reason.starts_with(INTERACTIVE_PREFIX))
     }
 
-    /// Whether an operator has named this hook in a replay, so that it may run late although it is interactive.
+    /// Whether an operator has named this hook in a replay, so that it runs although it is interactive or superseded.
     #[doc(hidden)]
     pub fn is_by_hand(&self) -> bool {
         self.extra_value(BY_HAND).is_some()

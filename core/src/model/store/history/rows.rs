@@ -211,4 +211,21 @@ impl End {
         };
         Some(Self { ending, at_ms: fields.number()? })
     }
+
+    /// Encodes the end of a superseded delivery: that of a purged one, followed by the successor's id. Release 0.5.0 ignores
+    /// the id.
+    pub(super) fn encode_superseded(at_ms: u64, successor: &str) -> Vec<u8> {
+        let mut out = FieldWriter::new();
+        out.number(0_u8).number(at_ms).text(successor);
+        out.finish()
+    }
+
+    /// Returns the id of the hook that has superseded the delivery, if this encoded end has one.
+    #[doc(hidden)]
+    pub fn successor_in(value: &[u8]) -> Option<&str> {
+        let mut fields = FieldReader::new(value)?;
+        fields.number::<u8>()?;
+        fields.number::<u64>()?;
+        fields.trailing_text()?
+    }
 }

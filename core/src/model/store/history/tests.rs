@@ -108,3 +108,14 @@ proptest! {
         prop_assert_eq!(Summary::decode(&value[..len]), None);
     }
 }
+
+#[test]
+fn an_older_release_reads_a_superseded_delivery_as_purged() {
+    let golden = b"\x01\x00\x07\x03id";
+    assert_eq!(End::encode_superseded(7, "id"), golden);
+    assert_eq!(End::successor_in(golden), Some("id"));
+
+    let purged = End { ending: Ending::Purged, at_ms: 7 };
+    assert_eq!(End::decode(golden), Some(purged));
+    assert_eq!(End::successor_in(&purged.encode()), None);
+}

@@ -88,6 +88,9 @@ table! {
     /// JSON, version 1, with history: the address of each configured sink at the last attempt, by `SOURCE/SINK`.
     #[doc(hidden)]
     pub const META_ADDRESSES = b"m:addresses", "dispatch", Housekeeping, Kept, Kept;
+    /// Followed by the source id, a NUL and a series in hexadecimal. JSON, version 1: its newest hook, for a sink with `latest`.
+    #[doc(hidden)]
+    pub const META_NEWEST = b"m:newest:", "dispatch", Needed, Kept, Deleted;
     /// u64: the time of the readiness probe's last write.
     pub const META_READY_PROBE = b"m:ready_probe", "store", Housekeeping, Kept, Kept;
     /// u64: the time of the last complete scrub.

@@ -49,7 +49,10 @@ export function deadLetters(page) {
     bulk: [{ label: 'Resend', style: 'primary', effect: target.element, success: 'resent',
       asJob: (rows) => isPaced && !target.select.value && resendDead({ ...filter, ...rangeOf(rows.map((row) => row.dead_lettered_at)) }),
       // The time and the class distinguish this row from the hook's dead letters for other sinks.
-      each: async ({ id, sink, reason_class: reason, dead_lettered_at: at }) => (await reviveDead({ id, reason, since: at, until: at, ...redirect(sink) }) ? 'resent' : 'already gone or unreadable') }],
+      each: async ({ id, sink, reason_class: reason, dead_lettered_at: at }) => {
+        const moved = await reviveDead({ id, reason, since: at, until: at, ...redirect(sink) }, { isOneOfMany: true });
+        return moved ? 'resent' : 'already gone or unreadable';
+      } }],
     all: {
       label: 'Resend all', target: 'matching dead letters', style: 'primary', run: resendAll, after: () => [progress, view].map((own) => own.refresh()),
       question: [text ? `Resend all dead letters with ${text}?` : 'Resend all dead letters of this node?',

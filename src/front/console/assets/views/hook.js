@@ -17,6 +17,7 @@ const MAX_EVENTS = 50;
 /** The title and the meaning of each outcome of a hook. @type {Record<string, [string, string] | undefined>} */
 const OUTCOMES = {
   delivered: ['Delivered', 'Every sink that selected this hook has received it.'],
+  superseded: ['Superseded', 'A newer hook has replaced this one, because the sink wants only the latest. A resend rolls back to this hook.'],
   pending: ['Not delivered yet', 'A delivery is waiting for its first attempt.'],
   retrying: ['Not delivered yet', 'A delivery has failed, and will be retried.'],
   dead: ['Not delivered: dead letter', 'The node has stopped retrying. Correct the cause, then resend the hook.'],

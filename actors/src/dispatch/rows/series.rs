@@ -1,0 +1,88 @@
+//! Decides whether a newer hook has superseded a row of a sink with `latest`.
+
+use super::sink_ref::SinkRef;
+use super::stored::is_test_hook;
+use crate::model::delivery::DeliveryRow;
+use crate::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
+use crate::model::ids::HookId;
+use crate::model::keys::DeliveryKey;
+use crate::ports::KvError;
+use crate::store::StoreHandle;
+use crate::store::newest::{SeriesPosition, series_key};
+
+/// A row whose hook belongs to a series.
+pub(crate) struct SeriesRow {
+    /// The key of the series' record.
+    pub(crate) key: Vec<u8>,
+    pub(crate) position: SeriesPosition,
+    /// False for a test hook, and for one that anybody may have sent.
+    pub(crate) can_supersede: bool,
+}
+
+/// A row that is not to be delivered, because its series has a newer hook.
+pub(crate) struct SupersededRow {
+    pub(crate) hook: HookId,
+    pub(crate) successor: SeriesPosition,
+    /// The replay that has queued the row.
+    pub(crate) replay: Option<String>,
+    /// The start of the wait that the successor continues, in Unix milliseconds.
+    pub(crate) waiting_since_ms: Option<u64>,
+}
+
+impl SeriesRow {
+    pub(crate) fn of(
+        sink: SinkRef<'_>,
+        key: DeliveryKey,
+        row: &DeliveryRow,
+        hook: &Envelope,
+    ) -> Option<Self> {
+        let SinkRef { source, index, .. } = sink;
+        if !source.lanes.is_latest(index) || source.interactive_sink(hook) == Some(index) {
+            return None;
+        }
+        let event_type = source.selector().event_type(hook).unwrap_or_default();
+        let series = source.lanes.series(index, hook, &event_type)?;
+
+        // A resend by id is a rollback. It supersedes what has arrived before it, and gives way to what arrives afterwards.
+        let resend = row.replay.as_deref().filter(|_| row.is_by_hand()).and_then(HookId::parse);
+        let at_ms = resend.map_or(hook.received_at_ms, |replay_id| replay_id.at_ms());
+
+        Some(Self {
+            key: series_key(&source.id, series),
+            position: SeriesPosition::new(hook.id, at_ms, row.replay.is_none(), key),
+            can_supersede: resend.is_some()
+                || !(is_test_hook(hook) || has_failed_verification(hook)),
+        })
+    }
+
+    /// Returns the newer hook of the series, if there is one. `now_ms` is the wall clock.
+    pub(crate) fn successor(
+        &self,
+        store: &StoreHandle,
+        now_ms: u64,
+    ) -> Result<Option<SeriesPosition>, KvError> {
+        let newest = SeriesPosition::read(store, &self.key)?;
+        Ok(newest.filter(|newest| {
+            newest.id != self.position.id && newest.is_after(&self.position, now_ms)
+        }))
+    }
+}
+
+impl SupersededRow {
+    pub(crate) fn new(row: &DeliveryRow, hook: &Envelope, successor: SeriesPosition) -> Self {
+        // A replayed hook can be months old without having waited, and nobody waits for a test.
+        let is_awaited = row.replay.is_none() && !is_test_hook(hook);
+        let arrival_ms = is_awaited.then_some(hook.received_at_ms);
+        Self {
+            hook: hook.id,
+            successor,
+            replay: row.replay.clone(),
+            waiting_since_ms: row.waiting_since_ms().into_iter().chain(arrival_ms).min(),
+        }
+    }
+}
+
+fn has_failed_verification(hook: &Envelope) -> bool {
+    let term = hook.verification.as_ref().and_then(|term| VerificationTerm::decode(term).ok());
+    term.is_some_and(|term| term.status == VerificationStatus::Failed)
+}
