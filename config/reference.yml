@@ -80,6 +80,10 @@ http:
   # If true, a connection from trusted_proxies must start with a PROXY protocol header, version 1 or 2, which names the
   # client. Other peers connect without one. See docs/operate/proxy.md#tcp-load-balancers.
   proxy_protocol: false
+  # The address at which providers reach this port, such as https://hooks.example.com, without the prefix. The node then
+  # requests a source's URL there, and pages if its proxy dies. The egress rules apply. See
+  # docs/reference/notifications.md#the-public-url.
+  public_url: null
   # Request headers and query parameters that are not stored with a hook, so that they reach no disk, archive or sink.
   # Each list holds up to 64 complete names, in any case. See docs/reference/receiving.md#stored-headers.
   store_headers:

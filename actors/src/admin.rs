@@ -27,6 +27,7 @@ mod ready;
 mod recount;
 mod reload;
 mod replays;
+mod resend;
 mod sinks;
 mod source_rows;
 mod sources;

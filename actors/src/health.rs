@@ -41,6 +41,8 @@ mod losses;
 pub(crate) mod monitor;
 mod notify;
 mod peers;
+mod public_url;
+mod quarantine;
 mod read;
 mod ready;
 mod refusals;
@@ -64,7 +66,7 @@ pub use self::findings::{Findings, Severity};
 pub use self::incidents::Incident;
 pub use self::items::Item;
 pub use self::kinds::Kind;
-pub(crate) use self::notify::{DependencyState, Problem};
+pub(crate) use self::notify::{DependencyState, Problem, entry_dismissal};
 pub use self::ready::Probe;
 pub(crate) use self::ready::ReadyChecks;
 pub(crate) use self::refusals::missing_hooks_dismissal;
@@ -121,6 +123,7 @@ pub struct Health {
     /// The id of each source whose public keys cannot be fetched, and the error.
     pub(crate) key_failures: Vec<(String, String)>,
     pub(crate) has_source_store: bool,
+    keeps_history: bool,
     pub(crate) is_source_store_down: bool,
     pub(crate) missing_hooks: BTreeMap<SourcePath, Arc<MissingHooks>>,
     pub(crate) collisions: BTreeMap<String, HookCount>,

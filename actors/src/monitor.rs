@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::store::losses::Loss;
 use crate::store::uptime::Uptime;
 
 /// The settings of the health.
@@ -55,6 +56,18 @@ pub(crate) struct WorkTimer {
     pub(crate) since: Instant,
 }
 
+/// The state of the checks of `http.public_url`.
+#[derive(Clone, Debug)]
+pub(crate) struct PublicUrlHealth {
+    pub(crate) address: String,
+    /// The error of the last check, while the checks keep failing.
+    pub(crate) error: Option<String>,
+    /// The last success, in Unix milliseconds, if no provider's hook has shown that the failures are the check's own.
+    pub(crate) failing_since_ms: Option<u64>,
+    /// The last outage that has ended, and the number of all.
+    pub(crate) outage: Option<Loss>,
+}
+
 /// The facts that a single reading of the node cannot show.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MonitorMemory {
@@ -73,6 +86,8 @@ pub(crate) struct MonitorMemory {
     pub(crate) notify_failures: BTreeMap<String, String>,
     /// The wrong response in the last probe of each object store, by its purposes: `segments, backup`.
     pub(crate) object_store_faults: BTreeMap<String, String>,
+    /// The notifier's checks of `http.public_url`.
+    pub(crate) public_url: Option<PublicUrlHealth>,
     pub(crate) uptime: Option<Uptime>,
 }
 

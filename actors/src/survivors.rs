@@ -180,7 +180,7 @@ impl Survivors {
             warn!(
                 deliveries = unsure,
                 "recovered hooks have no record of their sinks, and the present filters leave out these deliveries; if a \
-                 filter has changed since the hooks were accepted, correct it and run `ankusa ctl replays start archive`"
+                 filter has changed since the hooks were accepted, correct it and run `ankusa ctl resend` with --since and --to-sink"
             );
         }
         Ok(AdmittedSurvivors { outcomes, unsure })

@@ -487,7 +487,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} dead-lettered deliveries of {{ $labels.source_id }}"
-          remedy: "Run `ankusa ctl dlq list`, which shows the reasons. Fix the worker or the configuration, and then run `ankusa ctl dlq replay --source SOURCE`. See docs/operate/runbook.md#a-worker-is-down."
+          remedy: "Run `ankusa ctl dlq list`, which shows the reasons. Fix the worker or the configuration, and then run `ankusa ctl resend --outcome dead --source SOURCE`. See docs/operate/runbook.md#a-worker-is-down."
           runbook: docs/reference/alerts.md#ankusadeadletters
       - alert: AnkusaDeadLetterQueueFull
         expr: >-
@@ -515,7 +515,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has wrong credentials or a wrong destination for {{ $labels.sink }}"
-          remedy: "Run `ankusa ctl dlq list`, which shows the broker's error, because these deliveries are dead-lettered. Correct the credentials or the destination, and then run `ankusa ctl dlq replay --source SOURCE`."
+          remedy: "Run `ankusa ctl dlq list`, which shows the broker's error, because these deliveries are dead-lettered. Correct the credentials or the destination, and then run `ankusa ctl resend --outcome dead --source SOURCE`."
           runbook: docs/reference/alerts.md#ankusabrokermisconfigured
       - alert: AnkusaBrokerSaturated
         expr: >-

@@ -66,6 +66,7 @@ ankusa ctl deliveries --source stripe --state scheduled
 ankusa ctl sinks list --source stripe
 ankusa ctl sinks pause --source stripe --sink worker
 ankusa ctl sinks resume --source stripe --sink worker
+ankusa ctl resend evt_123
 ankusa ctl retry --source stripe --sink worker
 ankusa ctl dlq list --source stripe --since 1h
 ankusa ctl dlq replay --source stripe --since 1h

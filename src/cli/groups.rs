@@ -47,8 +47,8 @@ Everyday:
   status       Show what needs attention, and the sources and sinks
   search       Find hooks by id, time, event type, outcome or payload
   hook         Show one hook and its deliveries
+  resend       Send one hook, or the matches of a search, again
   tail         Print hooks and deliveries as they happen
-  dlq          List, replay or purge dead letters
   quarantine   List, release or purge hooks that failed verification
   reload       Apply the changes in the configuration file
 
@@ -58,6 +58,7 @@ Handle an incident:
   rejections   List a source's rejected requests and the hooks to resend
   deliveries   List unfinished and dead deliveries, with their errors
   sinks        Show, pause or resume sinks
+  dlq          List, replay or purge dead letters
   retry        Attempt the waiting deliveries now
   replays      Start and manage jobs that send hooks again
   catch-up     Request the hooks that GitHub could not deliver

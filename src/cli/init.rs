@@ -91,7 +91,7 @@ pub(super) struct InitArgs {
     notify: NotifyArgs,
     /// Add the provider's source to the existing file, and create its secrets. The file keeps its comments, mode and owner
     #[arg(long, requires = "provider")]
-    #[arg(conflicts_with_all = ["store", "peers", "data_dir", "notify", "heartbeat", "print"])]
+    #[arg(conflicts_with_all = ["store", "peers", "data_dir", "notify", "heartbeat", "public_url", "print"])]
     add: bool,
     /// Only print the provider's source, indented for the section `sources` of an existing file. It has `provider` if that
     /// file has `edition`, and otherwise every value. Its secrets are files if the file has a directory for them, and otherwise variables
@@ -200,11 +200,14 @@ fn write(args: &InitArgs, sources: &[ProviderSource], notify: &NotifyUrls) -> io
     }
     warnings.extend(layout.warnings().into_iter().map(str::to_owned));
     warnings.extend(args.store.as_ref().and_then(StoreArg::endpoint_hint));
+    if let Some(note) = notify.note() {
+        print_error(format_args!("note: {note}"));
+    }
     for warning in warnings {
         print_error(format_args!("warning: {warning}"));
     }
 
-    Ok(locations(args, sources, &layout) + &next_steps(args, sources, notify, &layout))
+    Ok(locations(args, sources, notify, &layout) + &next_steps(args, sources, notify, &layout))
 }
 
 /// Loads the new file, because only the node's own checks know every rule for the name of a bucket or the address of a
@@ -281,9 +284,16 @@ fn single_node_storage(store: &StoreArg) -> String {
 }
 
 /// Lists where the data, the listeners and the secrets are.
-fn locations(args: &InitArgs, sources: &[ProviderSource], layout: &FileLayout) -> String {
+fn locations(
+    args: &InitArgs,
+    sources: &[ProviderSource],
+    notify: &NotifyUrls,
+    layout: &FileLayout,
+) -> String {
     // Variables can move the ports.
-    let located = Config::locate(&args.config, &Environment::of_the_process()).unwrap_or_default();
+    let mut located =
+        Config::locate(&args.config, &Environment::of_the_process()).unwrap_or_default();
+    located.notify.public_url = notify.public_address().map(str::to_owned);
     let file = |variable: &str| layout.secrets_dir.join(file_name(variable, sources));
 
     let mut text = format!("Wrote {}.\n", shell_word(args.config.display()));
@@ -307,16 +317,24 @@ fn provider_steps(
     sources: &[ProviderSource],
     file: impl Fn(&str) -> PathBuf,
 ) -> String {
+    let public_address = located.notify.public_address();
     let mut text = String::new();
     for source in sources {
         let _ = writeln!(text, "\nSource {}:", source.id);
-        text += &row("URL", urls::ingest(&located.http, located.http.port, &source.id));
+        let url = match public_address {
+            Some(address) => address.to_owned() + &urls::ingest_path(&located.http, &source.id),
+            None => urls::ingest(&located.http, located.http.port, &source.id),
+        };
+        text += &row("URL", url);
         for variable in source.variables() {
             text += &row("Secret", file(variable).display());
         }
         text.extend(source.instructions().into_iter().map(|line| format!("  {line}\n")));
     }
-    text + "\nGive each provider the same path at your public HTTPS address.\n"
+    match public_address {
+        Some(address) => notify::with_public_address(&text, address),
+        None => text + "\nGive each provider the same path at your public HTTPS address.\n",
+    }
 }
 
 fn next_steps(
@@ -335,7 +353,7 @@ fn next_steps(
         );
     }
 
-    text += &if args.peers { peers::steps(args, layout) } else { "\nNext:\n".to_owned() };
+    text += &if args.peers { peers::steps(args, notify, layout) } else { "\nNext:\n".to_owned() };
     if args.store.is_some() {
         let _ = writeln!(text, "  ankusa check-config --production --config {path}");
         let _ =

@@ -120,7 +120,7 @@ pub struct Config {
     #[serde(skip)]
     #[doc(hidden)]
     pub critical_from: Option<u64>,
-    /// `health.notify` and `health.heartbeat_url`, likewise.
+    /// `health.notify`, `health.heartbeat_url` and `http.public_url`, likewise.
     #[serde(skip)]
     #[doc(hidden)]
     pub notify: NotifyConfig,
@@ -222,6 +222,9 @@ impl Config {
         }
 
         // The output for a file of release 0.5.0 must not gain these keys.
+        if self.notify.public_url.is_some() {
+            json["http"]["public_url"] = serde_json::json!(self.notify.public_url);
+        }
         for (key, is_on) in [
             ("confirm_replacement", self.confirms_replacement),
             ("skip_delivered", self.skips_delivered),

@@ -26,6 +26,7 @@ pub(crate) const SETTINGS: &[Reloadable] = &[
     ("store.skip_delivered", |to, from| to.skips_delivered = from.skips_delivered),
     ("rate_limits", |to, from| to.rate_limits.clone_from(&from.rate_limits)),
     ("egress", |to, from| to.egress.clone_from(&from.egress)),
+    ("http.public_url", |to, from| to.notify.public_url.clone_from(&from.notify.public_url)),
     ("health.notify", |to, from| to.notify.targets.clone_from(&from.notify.targets)),
     ("health.heartbeat_url", |to, from| {
         to.notify.heartbeat_url.clone_from(&from.notify.heartbeat_url);

@@ -14,11 +14,15 @@ pub(crate) fn origin(tls: &TlsConfig, ip: IpAddr, port: u16) -> String {
 
 /// Returns the URL of `source`. If URLs name the tenant, it has the placeholder `TENANT`.
 pub(crate) fn ingest(http: &HttpConfig, port: u16, source: &str) -> String {
+    origin(&http.tls, http.ip, port) + &ingest_path(http, source)
+}
+
+pub(crate) fn ingest_path(http: &HttpConfig, source: &str) -> String {
     let tenant = match http.routing {
         Routing::Path => "",
         Routing::TenantPath => "/TENANT",
     };
-    format!("{}{}{tenant}/{source}", origin(&http.tls, http.ip, port), http.ingest().prefix)
+    format!("{}{tenant}/{source}", http.ingest().prefix)
 }
 
 pub(crate) fn console(admin: &AdminConfig, port: u16) -> String {

@@ -20,6 +20,7 @@ use ankusa_actors::edge::{
 };
 use ankusa_actors::model::forward::{NAMES_HEADER, SCHEME_HEADER};
 use ankusa_actors::model::network::Network;
+use ankusa_actors::model::url_check;
 use ankusa_actors::spans;
 use ankusa_actors::supervision::{Crash, told_to_crash};
 use bytes::{Bytes, BytesMut};
@@ -30,7 +31,7 @@ use hyper::header::{
     X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -254,7 +255,7 @@ impl IngestHandler {
         }
 
         if matches!(parts.method, Method::GET | Method::HEAD)
-            && let Some(response) = self.own_route(parts.uri.path()).await
+            && let Some(response) = self.own_route(&parts.uri).await
         {
             return Ok(response);
         }
@@ -345,15 +346,18 @@ impl IngestHandler {
         }
     }
 
-    /// Serves the paths that are not ingest URLs.
-    async fn own_route(&self, path: &str) -> Option<Response<Full<Bytes>>> {
-        match path {
+    /// Serves the paths that are not ingest URLs, and a node's check of its public URL.
+    async fn own_route(&self, uri: &Uri) -> Option<Response<Full<Bytes>>> {
+        match uri.path() {
             "/health" => Some(super::json(StatusCode::OK, &self.admin.ingest_health())),
             "/ready" => Some(Box::pin(super::ready(&self.admin)).await),
             "/openapi.json" => {
                 Some(super::json(StatusCode::OK, &openapi::document(&self.ingest.config)))
             }
-            _other => None,
+            path => {
+                let answer = url_check::answer(uri.query()?)?;
+                self.ingest.is_ingest_path(path).then(|| super::json(StatusCode::OK, &answer))
+            }
         }
     }
 }

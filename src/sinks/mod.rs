@@ -15,6 +15,7 @@ mod endpoint;
 mod failure;
 pub(crate) mod github;
 mod headers;
+mod html;
 mod http;
 #[cfg(feature = "kafka")]
 mod kafka;
@@ -27,6 +28,7 @@ mod outbound;
 mod pool;
 mod proxy;
 pub(crate) mod public_host;
+pub(crate) mod public_url;
 #[cfg(feature = "google-pubsub")]
 mod pubsub;
 mod pull;

@@ -24,6 +24,15 @@ use super::urls;
 /// The source that the headers and the templates of a message see.
 const SOURCE: &str = "health";
 
+/// The bodies with which Healthchecks.io answers 200 to a request that it has ignored, and their meanings.
+const IGNORED_HEARTBEATS: [(&str, &str); 2] = [
+    ("OK (not found)", "the server has no check with this URL"),
+    ("OK (rate limited)", "the server has ignored the request, because it gets too many"),
+];
+
+/// More than those bodies have.
+const HEARTBEAT_BODY_BYTES: usize = 64;
+
 /// Posts messages through an HTTP sink.
 pub(crate) struct MessageEndpoint {
     sink: HttpSink,
@@ -77,7 +86,7 @@ impl HeartbeatEndpoint {
     }
 
     /// # Errors
-    /// The reason that there is no 2xx response.
+    /// The reason that the service has not counted the request.
     pub(crate) async fn get(&self) -> Result<(), String> {
         let mut request = Request::new(Bytes::new());
         let headers = request.headers_mut();
@@ -87,8 +96,13 @@ impl HeartbeatEndpoint {
             headers.insert(AUTHORIZATION, credentials);
         }
 
-        let reason = match self.endpoint.fetch(request, 0).await {
-            Ok((head, _)) if head.status.is_success() => return Ok(()),
+        let reason = match self.endpoint.fetch(request, HEARTBEAT_BODY_BYTES).await {
+            Ok((head, body)) if head.status.is_success() => {
+                let ignored = IGNORED_HEARTBEATS
+                    .iter()
+                    .find(|(text, _)| body.trim_ascii() == text.as_bytes());
+                return ignored.map_or(Ok(()), |(_, meaning)| Err((*meaning).to_owned()));
+            }
             Ok((head, _)) => status_reason(head.status.as_u16()),
             Err(reason) => reason,
         };

@@ -9,11 +9,18 @@ use http::header::CONTENT_ENCODING;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
+use super::html;
 use ankusa_actors::model::secret_fields::REDACTED;
 use ankusa_actors::model::sink_spec::HttpSinkSpec;
 
 /// The bytes read of a response. It is more than is stored, so that a secret at the end of the stored part is recognized.
 pub(super) const READ_BYTES: usize = 4 << 10;
+
+/// The same for a page, whose words can follow a long style sheet.
+const READ_PAGE_BYTES: usize = 64 << 10;
+
+/// The most words in an ordinary segment of a path.
+const MAX_SEGMENT_WORDS: usize = 3;
 
 /// The length from which a path segment, a query value or a word of a header is taken for a secret, in bytes.
 const SECRET_MIN_BYTES: usize = 12;
@@ -39,8 +46,9 @@ impl SinkSecrets {
         let header_values = spec.headers.values().chain(templates).chain(&literals);
         let header_values = header_values.map(String::as_str).chain(authorization);
 
-        // Each part of the URL is a secret as a whole. A piece of it, or a word of a header, is one only if it is long.
-        let url_parts = [Some(url.path()), url.query(), url.password()].into_iter().flatten();
+        // Each part of the URL is a secret as a whole, except an ordinary path. A piece of it, or a word of a header, is one only if it is long.
+        let path = Some(url.path()).filter(|path| !path.split('/').all(is_ordinary));
+        let url_parts = [path, url.query(), url.password()].into_iter().flatten();
         let segments = url_parts.clone().flat_map(|part| part.split(['/', '&', '=']));
         let words = segments.chain(header_values.flat_map(str::split_whitespace));
         let mut secrets: Vec<String> = url_parts
@@ -71,6 +79,11 @@ impl SinkSecrets {
         }
 
         let mut text = String::from_utf8_lossy(start).into_owned();
+        if html::is_page(&text) {
+            text = html::words(&text, READ_BYTES);
+        }
+        text.truncate(text.floor_char_boundary(READ_BYTES));
+
         for token in of_request {
             text = without_token(&text, token);
         }
@@ -82,6 +95,26 @@ impl SinkSecrets {
         }
         Some(text)
     }
+}
+
+/// Returns the number of bytes to read of a response with these headers.
+pub(super) fn wanted_bytes(headers: &HeaderMap) -> usize {
+    if html::is_declared(headers) { READ_PAGE_BYTES } else { READ_BYTES }
+}
+
+/// Whether a segment of a path consists of a few short words, such as `stripe-events`, `v2` or `hook.php`. "Cannot POST" with
+/// such a path is the reason of a failure, whereas a random segment is a credential.
+fn is_ordinary(segment: &str) -> bool {
+    let is_word = |word: &str| {
+        let letters = word.trim_end_matches(|c: char| c.is_ascii_digit());
+        let is_short =
+            letters.len() < SECRET_MIN_BYTES || letters.trim_end_matches('s').ends_with("tion");
+        is_short
+            && word.len() - letters.len() <= 2
+            && letters.bytes().all(|byte| byte.is_ascii_lowercase())
+    };
+    let words: Vec<&str> = segment.split(['-', '_', '.']).collect();
+    words.len() <= MAX_SEGMENT_WORDS && words.into_iter().all(is_word)
 }
 
 fn without_delimiters(template: &str) -> String {
@@ -154,6 +187,25 @@ mod tests {
         let body = br"0123\/456789abcdef, 0123/456789abc";
         let text = SinkSecrets::of(&spec, &url, None).text(&HeaderMap::new(), body, &[]);
         assert_eq!(text.unwrap(), "[REDACTED], [REDACTED]");
+    }
+
+    #[test]
+    fn only_a_path_that_may_be_a_credential_is_removed() {
+        for (path, is_shown) in [
+            ("/in", true),
+            ("/api/v2/stripe-webhook/", true),
+            ("/notifications/hook.php", true),
+            ("/hooks/9f3a7c", false),
+            ("/hooks/aXbYcZ", false),
+            ("/hooks/qwzkxjvbnmpl", false),
+            ("/correct-horse-battery-staple", false),
+        ] {
+            let url = Url::parse(&format!("https://worker.example{path}")).unwrap();
+            let spec = from_value(json!({"url": url.as_str()})).unwrap();
+            let text =
+                SinkSecrets::of(&spec, &url, None).text(&HeaderMap::new(), path.as_bytes(), &[]);
+            assert_eq!(text.unwrap(), if is_shown { path } else { REDACTED });
+        }
     }
 
     #[test]

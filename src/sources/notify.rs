@@ -1,9 +1,10 @@
-//! Builds the endpoints of `health.notify` and `health.heartbeat_url`, under the same egress rules as the sinks.
+//! Builds the endpoints of `health.notify`, `health.heartbeat_url` and `http.public_url`, under the same egress rules as the sinks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::notify::{NotifyEndpoint, NotifyFailure, NotifySetup, NotifyTarget};
+use ankusa_actors::edge::Routing;
+use ankusa_actors::notify::{NotifyEndpoint, NotifyFailure, NotifySetup, NotifyTarget, PublicUrl};
 use ankusa_actors::ports::Outcome;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -11,8 +12,10 @@ use bytes::Bytes;
 use super::SourceRules;
 use crate::config::key::element;
 use crate::config::sections::health::{HEARTBEAT_URL, NOTIFY};
+use crate::config::sections::http::PUBLIC_URL;
 use crate::config::{Config, ConfigError, ConfigErrors};
 use crate::sinks::notify::{HeartbeatEndpoint, MessageEndpoint};
+use crate::sinks::public_url::PublicUrlClient;
 
 impl SourceRules {
     /// # Errors
@@ -27,6 +30,7 @@ impl SourceRules {
                 Ok(endpoint) => setup.targets.push(NotifyTarget {
                     fingerprint: target.fingerprint(),
                     min_severity: target.min_severity,
+                    merges_by_id: target.has_dedup_key(),
                     endpoint: Arc::new(endpoint),
                 }),
                 Err(error) => {
@@ -40,6 +44,15 @@ impl SourceRules {
             match HeartbeatEndpoint::new(url.reveal(), &routes.outbound) {
                 Ok(endpoint) => setup.heartbeat = Some(Arc::new(endpoint)),
                 Err(error) => errors.push(ConfigError::at(HEARTBEAT_URL, error.problem)),
+            }
+        }
+
+        if let Some(address) = config.notify.public_address() {
+            let prefix = config.http.ingest().prefix;
+            let has_tenant = config.http.routing == Routing::TenantPath;
+            match PublicUrlClient::new(address, prefix, has_tenant, &routes.outbound) {
+                Ok(client) => setup.public_url = Some(Arc::new(client)),
+                Err(error) => errors.push(ConfigError::at(PUBLIC_URL, error.problem)),
             }
         }
         ConfigErrors::none_of(errors).map(|()| setup)
@@ -64,6 +77,17 @@ impl NotifyEndpoint for MessageEndpoint {
 impl NotifyEndpoint for HeartbeatEndpoint {
     async fn request(&self, _message: Bytes) -> Result<(), NotifyFailure> {
         self.get().await.map_err(NotifyFailure::new)
+    }
+}
+
+#[async_trait]
+impl PublicUrl for PublicUrlClient {
+    fn address(&self) -> &str {
+        &self.address
+    }
+
+    async fn check(&self, tenant: &str, source_id: &str) -> Result<(), String> {
+        self.request_source(tenant, source_id).await
     }
 }
 

@@ -1165,6 +1165,7 @@ fn the_reference_shows_every_key_with_its_default() {
     defaults["health"]["late_after_ms"] = json!(900_000);
     defaults["health"]["notify"] = json!([]);
     defaults["health"]["heartbeat_url"] = Value::Null;
+    defaults["http"]["public_url"] = Value::Null;
     defaults["intake"]["peers"] = json!(false);
     defaults["intake"]["when_down"] = json!("reject");
     defaults["intake"]["bucket"] = json!({"interval_ms": 100, "keep_ms": 86_400_000});

@@ -150,7 +150,8 @@ impl Site {
     /// Runs the commands, and resends the hooks that they list. Waits until the worker has every hook and the check passes.
     async fn ends_after(&mut self, commands: &[String]) {
         self.node.until_ready().await;
-        for command in commands {
+        // A dismissal is the step for the hooks that cannot be recovered.
+        for command in commands.iter().filter(|command| !command.contains("attention dismiss")) {
             let output = self.succeeds(command).await;
             for number in (1..=self.sent).filter(|_| command.contains("rejections")) {
                 if output.contains(&format!("event-{number}")) {

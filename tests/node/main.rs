@@ -71,6 +71,7 @@ mod reload;
 mod remote_keys;
 mod replays;
 mod replies;
+mod resend;
 mod restart;
 mod routes;
 mod rust_sdk;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use serde_json::{Value, json};
 
@@ -18,11 +18,13 @@ const SECRET: &str = "T0PSECRET0123456789";
 const SLACK: usize = 0;
 const DISCORD: usize = 1;
 const NTFY: usize = 2;
-const PAGERDUTY: usize = 3;
+const GOOGLE_CHAT: usize = 3;
+const TEAMS: usize = 4;
+const PAGERDUTY: usize = 5;
 
 /// Returns the manual's value of `health.notify`, with a path of `services` for each URL.
 fn examples(services: &Worker) -> Value {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/production.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/notifications.md");
     let page = fs::read_to_string(page).unwrap();
     let block = page.split("```").find_map(|block| block.strip_prefix("yaml\nnotify:")).unwrap();
     let block = block.replace("${file:/etc/ankusa/ankusa.secrets/pagerduty-key}", SECRET);
@@ -86,11 +88,17 @@ async fn the_services_of_the_manual_get_an_incident_and_its_end_through_a_kill()
     node.accepted(b"{}").await;
     let slack = json_of(&message(&services, SLACK, "CRITICAL").await);
     let text = slack["text"].as_str().unwrap();
-    assert!(text.contains("500") && text.contains("`ankusa ctl retry`"), "{text}");
+    assert!(
+        text.contains("500") && text.contains("`ankusa ctl resend --outcome retrying"),
+        "{text}"
+    );
     let discord = json_of(&message(&services, DISCORD, "CRITICAL").await);
     assert_eq!(discord, json!({"content": text, "allowed_mentions": {"parse": []}}));
     let ntfy = message(&services, NTFY, "CRITICAL").await;
     assert_eq!((&ntfy.body[..], ntfy.header("priority").as_deref()), (text.as_bytes(), Some("5")));
+    assert_eq!(json_of(&message(&services, GOOGLE_CHAT, "CRITICAL").await), json!({"text": text}));
+    let card = &json_of(&message(&services, TEAMS, "CRITICAL").await)["attachments"][0]["content"];
+    assert_eq!(card["body"][0]["text"], text.replace('\n', "\n\n"));
     let page = json_of(&message(&services, PAGERDUTY, "trigger").await);
     assert_eq!((&page["routing_key"], &page["dedup_key"]), (&json!(SECRET), &slack["id"]));
     assert_eq!(
@@ -212,7 +220,10 @@ async fn init_keeps_the_urls_with_the_secrets_and_the_production_check_advises_t
     let node = TestNode::new(json!({}));
     let written =
         ankusa(&node, &["init", "--notify", &chat_url, "--heartbeat", &heartbeat_url]).await;
-    assert_eq!(written.code, Some(0), "{written:?}");
+    assert!(
+        written.code == Some(0) && written.err.contains("does not show its service"),
+        "{written:?}"
+    );
     assert!(!fs::read_to_string(node.path("ankusa.yml")).unwrap().contains(SECRET));
     assert_eq!(advised(&node).await, [false, false]);
 
@@ -240,11 +251,17 @@ async fn init_gives_each_peer_its_own_heartbeat_and_a_known_service_the_template
     };
 
     // `init` sends nothing to these hosts.
-    for (url, index) in
-        [("https://discord.com/api/webhooks/1/a", DISCORD), ("https://ntfy.sh/a", NTFY)]
-    {
+    for (url, index) in [
+        ("https://hooks.slack.com/services/a", SLACK),
+        ("https://discord.com/api/webhooks/1/a", DISCORD),
+        ("https://ntfy.sh/a", NTFY),
+        ("https://ntfy.home.example/a", NTFY),
+        ("https://chat.googleapis.com/v1/spaces/a/messages?key=b", GOOGLE_CHAT),
+        ("https://a.environment.api.powerplatform.com/powerautomate/b", TEAMS),
+    ] {
         let node = TestNode::new(json!({}));
-        assert_eq!(ankusa(&node, &["init", "--notify", url]).await.code, Some(0));
+        let written = ankusa(&node, &["init", "--notify", url]).await;
+        assert!(written.code == Some(0) && !written.err.contains("--notify"), "{written:?}");
         assert_eq!(
             health(&node)["notify"][0]["transform"],
             examples(&services)[index]["transform"]
@@ -257,8 +274,99 @@ async fn init_gives_each_peer_its_own_heartbeat_and_a_known_service_the_template
     let init = async |url: &str| {
         ankusa(&node, &["init", "--store", "bucket", "--peers", "--heartbeat", url]).await
     };
-    let shared = init("https://monitor.example/ping").await;
-    assert!(shared.code == Some(2) && !shared.err.contains("monitor.example"), "{shared:?}");
+    for url in [
+        "https://monitor.example/ping",
+        "https://monitor.example/api/push/abc?status=up&msg=OK&ping=${NODE}",
+        "https://monitor.example/0b9f1c52-7a40-4d3e-9c11-5e2f8a6d7b90/${NODE}",
+    ] {
+        let shared = init(url).await;
+        assert!(shared.code == Some(2) && !shared.err.contains("monitor.example"), "{shared:?}");
+    }
     assert_eq!(init("https://monitor.example/ping/${NODE}").await.code, Some(0));
     assert!(health(&node)["heartbeat_url"].as_str().unwrap().ends_with("/heartbeat-url}${NODE}"));
+
+    let node = TestNode::new(json!({}));
+    let written =
+        ankusa(&node, &["init", "--store", "bucket", "--peers", "--heartbeat", "${HEARTBEAT_URL}"])
+            .await;
+    assert!(written.out.contains("export HEARTBEAT_URL="), "{written:?}");
+    assert_eq!(health(&node)["heartbeat_url"], "${HEARTBEAT_URL}");
+}
+
+#[tokio::test]
+async fn a_heartbeat_that_its_service_ignores_is_a_warning() {
+    let service = Worker::start(Answer::status(200).body("OK (not found)")).await;
+    let health = json!({"late_after_ms": 2_000, "heartbeat_url": service.url("/ping")});
+    let node = TestNode::start(json!({"health": health})).await;
+    until("the warning", async || {
+        node.ctl(&["status"]).await.out.contains("has no check").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_check_of_the_public_url_is_no_hook_and_pages_once_another_server_answers() {
+    let answer_of_a_node = |target: &str| json!({"ankusa_check": target.rsplit('=').next()});
+    let is_dead = Arc::new(AtomicBool::new(false));
+    let has_died = Arc::clone(&is_dead);
+    let proxy = Worker::deciding(move |seen| match has_died.load(Ordering::Relaxed) {
+        true => Answer::status(200).body(format!("<h1>Welcome to {}</h1>", seen.target)),
+        false => Answer::status(200).body(answer_of_a_node(&seen.target).to_string()),
+    })
+    .await;
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut sources = demo(&worker);
+    sources["demo"]["methods"] = json!(["GET", "POST"]);
+    let mut node =
+        TestNode::start(json!({"health": {"late_after_ms": 2_000}, "sources": sources})).await;
+
+    node.configure(json!({"http": {"public_url": proxy.url("/")}}));
+    node.config_file();
+    assert_eq!(
+        node.ctl(&["--json", "reload"]).await.value()["changed"],
+        json!(["http.public_url"])
+    );
+    let check = until("a second check", async || proxy.seen().into_iter().nth(1)).await.target;
+    assert!(check.starts_with("/webhooks/demo?"), "{check}");
+
+    // A peer answers although it lacks the source, but not below another prefix.
+    for target in [check.clone(), check.replace("demo", "other")] {
+        assert_eq!(node.get(&target).await.value(), answer_of_a_node(&check));
+    }
+    let source = node.admin("/v1/source-health").await.value()["sources"][0].take();
+    assert_eq!([&source["accepted"], &source["rejected"]], [0, 0], "{source}");
+    assert_eq!(node.get(&check.replace("webhooks", "hooks")).await.status, 404);
+
+    is_dead.store(true, Ordering::Relaxed);
+    until("the page", async || {
+        let status = node.ctl(&["status", "--check"]).await;
+        (status.code != Some(0) && status.out.contains("does not lead to the node")).then_some(())
+    })
+    .await;
+    assert!(worker.seen().is_empty());
+}
+
+#[tokio::test]
+async fn init_prints_and_signs_the_public_urls() {
+    let node = TestNode::new(json!({}));
+    let init = async |url: &str| {
+        ankusa(&node, &["init", "--provider", "twilio", "--public-url", url]).await
+    };
+    for (url, problem) in
+        [("in.example", "https://"), ("https://in.example/webhooks/twilio", "before /webhooks")]
+    {
+        let rejected = init(url).await;
+        assert!(rejected.code == Some(2) && rejected.err.contains(problem), "{rejected:?}");
+    }
+
+    let written = init("https://in.example/").await;
+    let text = fs::read_to_string(node.path("ankusa.yml")).unwrap();
+    for output in [&written.out, &text] {
+        assert!(
+            output.contains("https://in.example/webhooks/twilio")
+                && !output.contains("hooks.example"),
+            "{output}"
+        );
+    }
+    assert!(text.contains(r#"public_url: "https://in.example""#), "{text}");
 }

@@ -262,12 +262,13 @@ async fn the_lines_of_the_production_check_turn_a_released_file_into_that_of_ini
             parent[key] = value.clone();
         }
     }
-    // `init` cannot invent Stripe's secret, a token for catch-up or the URLs for paging. The other two depend on the machine.
+    // `init` cannot invent Stripe's secret, a token for catch-up, or the public URL and those for paging. The other two depend on the machine.
     let allowed = [
         "advice: sources.stripe.verify.secret: is the placeholder",
         "advice: sources.github.catch_up:",
         "advice: health.notify:",
         "advice: health.heartbeat_url:",
+        "advice: http.public_url:",
         "advice: host:",
         "advice: node.data_dir:",
         "not checked:",

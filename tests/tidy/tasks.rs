@@ -33,7 +33,7 @@ const LISTED: &[&str] = &[
     "actors/src/catch_up/poller.rs",
     "actors/src/erase/state.rs",
     "actors/src/replay/redrive.rs",
-    "actors/src/replay/resend.rs",
+    "actors/src/replay/resend/job.rs",
     "blob/src/azure/blocks.rs",
     "blob/src/oci/multipart.rs",
     "core/src/ports/bucket_log/writer.rs",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
-use crate::health::{Health, Kind, Probe};
+use crate::health::{Health, Kind, Probe, entry_dismissal};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -101,7 +101,9 @@ impl Admin {
         for finding in &named {
             // A finding without an extent cannot be dismissed.
             let Some(seen) = finding.extent else { continue };
-            pending.add(finding.kind, &finding.key, Dismissal { seen, at_ms: health.now_ms });
+            let dismissal = Dismissal { seen, at_ms: health.now_ms };
+            pending.add(finding.kind, &finding.key, dismissal);
+            dismissal.write(&entry_dismissal(finding), &mut pending.batch);
             pending.ids.push(finding.id());
             pending.hooks = pending.hooks.saturating_add(finding.hooks);
         }

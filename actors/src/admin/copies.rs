@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Admin, AdminError};
-use crate::archive::FoundHook;
+use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::rows::sink_ref::is_of_sink;
 use crate::dispatch::rows::stored::{RowCursor, read_hook};
 use crate::history::HistoryEntry;
@@ -61,6 +61,34 @@ impl Admin {
             Some(entry) => entry.deliveries.len() > known,
             None => self.unrecorded_copy(id, hook.seq, Arc::new(|_, _| true)).await?.is_some(),
         })
+    }
+
+    /// Returns a hook's history. Without one, returns its rows in the queue, and those of its first waiting and its first
+    /// dead copy.
+    pub(super) async fn deliveries_now(
+        &self,
+        hook: &FoundHook,
+    ) -> Result<HistoryEntry, AdminError> {
+        let id = hook.envelope.id;
+        if let Some(entry) = self.history_of(id).await? {
+            return Ok(entry);
+        }
+
+        let mut seqs = Vec::from_iter(hook.seq.filter(|_| hook.location == HookLocation::Local));
+        for state in [RowState::Pending, RowState::Dead] {
+            let has_state: RowFilter = Arc::new(move |_, row| row.state == state);
+            seqs.extend(self.unrecorded_copy(id, None, has_state).await?.map(|(seq, _)| seq));
+        }
+
+        let hook = hook.envelope.clone();
+        let read = self.read_history(move |view, store| {
+            let mut rows = Vec::new();
+            for seq in seqs {
+                rows.extend(RowCursor::of_hook(seq).read(store)?.0);
+            }
+            Ok(view.unrecorded(&hook, &rows))
+        });
+        read.await
     }
 
     /// Searches the copies that history lists.

@@ -1,12 +1,16 @@
 //! The search of a replay job, which follows the pages of `GET /v1/history` to their end.
 
+use std::ops::Range;
+
 use async_trait::async_trait;
 
 use super::Admin;
+use crate::archive::FoundHook;
+use crate::history::queued::QueuedPage;
 use crate::history::{HistoryEntry, HistoryQuery};
 use crate::model::filter::HookFilter;
-use crate::model::ids::HookId;
-use crate::replay::HookSearch;
+use crate::model::ids::{HookId, Seq};
+use crate::replay::{HookSearch, MatchVisitor};
 
 /// The most hooks of one page.
 const PAGE_HOOKS: usize = 1_000;
@@ -17,15 +21,28 @@ impl HookSearch for Admin {
         &self,
         query: HistoryQuery,
         filter: Option<HookFilter>,
-        visit: &mut (dyn FnMut(HistoryEntry) + Send),
+        visit: &mut MatchVisitor<'_>,
     ) -> Result<bool, String> {
-        if filter.is_some() || query.text.is_some() {
-            self.each_in_payloads(query, filter, visit).await
-        } else if self.keeps_history() {
-            self.each_in_history(query, visit).await
-        } else {
-            Err("history is off".to_owned())
+        if filter.is_none() && query.text.is_none() && self.keeps_history() {
+            return self.each_in_history(query, visit).await;
         }
+        self.each_in_payloads(HistoryQuery { needs_queued_rows: true, ..query }, filter, visit)
+            .await
+    }
+
+    async fn queued_matches(
+        &self,
+        query: HistoryQuery,
+        seqs: Range<Seq>,
+        limit: usize,
+    ) -> Result<QueuedPage, String> {
+        let page =
+            self.read_history(move |view, store| view.queued_page(store, &query, seqs, limit));
+        page.await.map_err(|error| error.to_string())
+    }
+
+    async fn state_of(&self, hook: &FoundHook) -> Result<HistoryEntry, String> {
+        self.deliveries_now(hook).await.map_err(|error| error.to_string())
     }
 
     async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, String> {
@@ -37,7 +54,7 @@ impl Admin {
     async fn each_in_history(
         &self,
         query: HistoryQuery,
-        visit: &mut (dyn FnMut(HistoryEntry) + Send),
+        visit: &mut MatchVisitor<'_>,
     ) -> Result<bool, String> {
         let mut is_complete = true;
         let mut cursor = None;
@@ -45,7 +62,9 @@ impl Admin {
             let page = self.history(query.clone(), cursor, PAGE_HOOKS).await;
             let page = page.map_err(|error| error.to_string())?;
             is_complete &= page.unreadable.is_empty();
-            page.hooks.into_iter().for_each(&mut *visit);
+            if page.hooks.into_iter().try_for_each(&mut *visit).is_break() {
+                return Ok(is_complete);
+            }
 
             cursor = page.next_cursor;
             if cursor.is_none() {
@@ -66,7 +85,7 @@ impl Admin {
         &self,
         query: HistoryQuery,
         filter: Option<HookFilter>,
-        visit: &mut (dyn FnMut(HistoryEntry) + Send),
+        visit: &mut MatchVisitor<'_>,
     ) -> Result<bool, String> {
         let mut is_complete = true;
         let mut cursor = None;
@@ -75,8 +94,8 @@ impl Admin {
                 self.search_payloads(query.clone(), filter.clone(), cursor, PAGE_HOOKS).await;
             let page = page.map_err(|error| error.to_string())?;
             is_complete &= page.unreadable.is_empty() && page.undecided == 0;
-            for (entry, _) in page.hooks {
-                visit(entry);
+            if page.hooks.into_iter().try_for_each(|(entry, _)| visit(entry)).is_break() {
+                return Ok(is_complete);
             }
 
             cursor = page.next_cursor;

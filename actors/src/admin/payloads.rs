@@ -3,6 +3,8 @@
 //! A [`PayloadScan`] returns *hits*: the hooks that may match by their metadata and payload. This module checks each hit's
 //! event type and deliveries against history, and fills the page.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -17,6 +19,7 @@ use crate::history::{
 use crate::model::envelope::Envelope;
 use crate::model::filter::HookFilter;
 use crate::model::history::Summary;
+use crate::sources::SourceSet;
 
 /// The stored bytes of a page's hooks, after which it is full.
 const MAX_PAGE_BYTES: usize = 16 << 20;
@@ -53,15 +56,24 @@ impl Admin {
         }
 
         // A resend of the matches must not copy a hook that is still queued, even if history lacks it.
-        let reads_queue = query.wants_unfinished() || query.text.is_some() || filter.is_some();
+        let reads_payloads = query.text.is_some() || filter.is_some();
+        let reads_queue = query.needs_queued_rows || query.wants_unfinished() || reads_payloads;
 
         let warnings = filter.iter().flat_map(HookFilter::warnings).collect();
         let archive = &self.handles.archive;
-        let scan =
-            PayloadScan::start(archive, sources, query.clone(), filter, cursor, now_ms).await?;
+        let scan = PayloadScan::start(
+            archive,
+            Arc::clone(&sources),
+            query.clone(),
+            filter,
+            cursor,
+            now_ms,
+        )
+        .await?;
         let mut scan = scan.ok_or(AdminError::InvalidFilter("cursor"))?;
 
-        let mut checker = HitChecker { query: &query, history_since_ms, queued: None };
+        let mut checker =
+            HitChecker { query: &query, sources: &sources, history_since_ms, queued: None };
         let mut page = PageBuilder { limit: limit.max(1), ..PageBuilder::default() };
 
         // The event type and the outcome can reject hits, so a page can take several rounds.
@@ -195,6 +207,7 @@ enum UndecidedCause {
 /// Applies the parts of a query that depend on history.
 struct HitChecker<'a> {
     query: &'a HistoryQuery,
+    sources: &'a SourceSet,
     /// The start of the retention of history; `None` while history is off.
     history_since_ms: Option<u64>,
     /// The oldest delivery rows. They are read at most once, and only if a hit needs them.
@@ -215,7 +228,7 @@ impl HitChecker<'_> {
         let summary = Summary::of(&hit.hook, hit.event_type.as_deref());
         let mut entry = HistoryEntry::without_history(hit.id(), &summary);
         let rows = self.queued.as_ref().and_then(|queued| queued.by_hook.get(&entry.id));
-        entry.add_rows(rows.map_or(&[], Vec::as_slice));
+        entry.add_rows(rows.map_or(&[], Vec::as_slice), self.sources);
         Candidate { hit, entry, has_history: false }
     }
 

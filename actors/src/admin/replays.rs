@@ -18,7 +18,10 @@ use crate::model::replay::{
 };
 use crate::model::reply::ONLY_BY_ID;
 use crate::queue::{CommitAnswer, Refusal, ReplayEncoder};
-use crate::replay::{Created, Exclusion, JobView, ReplayError, SearchCriteria, copy_of, draft_job};
+use crate::replay::{
+    Created, Exclusion, JobView, RETRIED, ReplayError, SearchContext, SearchCriteria, copy_of,
+    draft_job,
+};
 use crate::sources::Found;
 
 /// The reason that a replay request failed.
@@ -38,7 +41,7 @@ pub enum ReplayRequestError {
 /// The longest payload filter, in bytes of JSON. It is rewritten with every step of the job.
 const MAX_FILTER_BYTES: usize = 8_192;
 
-type ReplayResult<T = Value> = Result<T, ReplayRequestError>;
+pub(super) type ReplayResult<T = Value> = Result<T, ReplayRequestError>;
 
 impl Admin {
     /// Creates a job from a JSON request. Returns it, and whether it is new: a live job with the same kind and filter is
@@ -73,9 +76,10 @@ impl Admin {
         Ok(self.handles.replays.check_room(&self.parse_job_request(request)?)?)
     }
 
-    fn parse_job_request(&self, request: &Value) -> ReplayResult<ReplayJob> {
+    pub(super) fn parse_job_request(&self, request: &Value) -> ReplayResult<ReplayJob> {
         self.must_dispatch()?;
-        if let Some(fields) = request.as_object().filter(|_| request["kind"] == JobKind::SEARCH) {
+        let is_search = request["kind"] == JobKind::SEARCH || request["kind"] == JobKind::RESEND;
+        if let Some(fields) = request.as_object().filter(|_| is_search) {
             return self.parse_search_request(fields.clone());
         }
         let delay_ms = self.archive_delay_ms();
@@ -107,11 +111,12 @@ impl Admin {
     fn parse_search_request(&self, mut request: Map<String, Value>) -> ReplayResult<ReplayJob> {
         let filter = request.shift_remove("filter").filter(|filter| !filter.is_null());
         let filter = filter.map(checked_payload_filter).transpose()?;
-        let (spec, criteria) = SearchCriteria::parse(request, self.handles.clock.now_ms())?;
-        if !self.keeps_history() && filter.is_none() && !criteria.has_text() {
-            let message = "search requires history, a text or a filter";
-            return Err(InvalidField::new("kind", message).into());
-        }
+        let context = SearchContext {
+            now_ms: self.handles.clock.now_ms(),
+            keeps_history: self.keeps_history(),
+            has_filter: filter.is_some(),
+        };
+        let (spec, criteria) = SearchCriteria::parse(request, context)?;
 
         let mut draft = draft_job(spec, filter, None);
         draft.set_search(&json!(criteria));
@@ -153,7 +158,7 @@ impl Admin {
     }
 
     /// Returns the index and the id of a source's sink, given either. An error is reported for the request's `field`.
-    fn find_sink(
+    pub(super) fn find_sink(
         &self,
         field: &str,
         source_id: &str,
@@ -341,7 +346,7 @@ fn job_id(text: &str) -> Result<HookId, ReplayError> {
     HookId::parse_typed(text).ok_or(ReplayError::NotFound)
 }
 
-fn excluded(why: Exclusion) -> ReplayRequestError {
+pub(super) fn excluded(why: Exclusion) -> ReplayRequestError {
     match why {
         Exclusion::Skipped(reason) => {
             ReplayRequestError::NotRedeliverable(reason.as_str(), reason.explanation())
@@ -368,6 +373,9 @@ pub struct JobReply {
     finished_at: Option<u64>,
     #[serde(flatten)]
     pub counts: JobCounts,
+    /// The waiting deliveries that a job of the kind `resend` has made due.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retried: Option<u64>,
     pub waiting: Option<String>,
     pub error: Option<String>,
     /// The gaps of the archive. Only the response to the job's creation has them.
@@ -379,7 +387,10 @@ pub struct JobReply {
 }
 
 fn describe(view: JobView) -> JobReply {
-    let JobView { job, waiting } = view;
+    let JobView { mut job, waiting } = view;
+    let retried = job.counts.skipped_by.remove(RETRIED).unwrap_or(0);
+    job.counts.skipped = job.counts.skipped.saturating_sub(retried);
+
     let waiting = waiting.map(|(wait, error)| match error {
         Some(error) => format!("{}: {error}", wait.as_str()),
         None => wait.as_str().to_owned(),
@@ -394,6 +405,7 @@ fn describe(view: JobView) -> JobReply {
         created_at: job.created_at_ms,
         updated_at: job.updated_at_ms,
         finished_at: job.finished_at_ms,
+        retried: (job.kind_name() == JobKind::RESEND).then_some(retried),
         counts: job.counts,
         waiting,
         error: job.error,

@@ -14,6 +14,7 @@ use super::rows::outcome::DeadLetter;
 use super::rows::stored::is_test_hook;
 use crate::model::failure_cause::FailureCause;
 use crate::model::ids::{HookId, Seq, TenantOrd};
+use crate::model::retry::Retries;
 use crate::spans;
 
 /// Fixed, because operators filter logs by it.
@@ -47,6 +48,8 @@ pub struct SinkHealth {
     pub pull: Option<QueueStatus>,
     /// The limit of concurrent attempts that protects an overloaded worker.
     pub(crate) reduced_concurrency: Option<usize>,
+    /// `None` in direct mode, which does not retry.
+    pub(crate) retries: Option<Retries>,
     pub(crate) recent: RecentAttempts,
     pub(crate) dropped_replies: DroppedReplies,
     /// No attempt has succeeded since this hook failed. Unlike the other fields, it survives a restart.

@@ -314,6 +314,12 @@ impl Ingest {
         self.conclude(&admitted, overload, None).answer
     }
 
+    /// Whether a path has the form of a source's URL.
+    #[doc(hidden)]
+    pub fn is_ingest_path(&self, path: &str) -> bool {
+        self.resolve(path).is_some_and(|url| !url.source_id.contains('/'))
+    }
+
     /// Parses the path of an ingest URL. One trailing slash is ignored.
     pub(super) fn resolve<'a>(&self, path: &'a str) -> Option<UrlNames<'a>> {
         let rest = path.strip_prefix(self.config.prefix.as_str())?.strip_prefix('/')?;

@@ -195,7 +195,9 @@ impl Ingest {
             let had_failures = tally.requests.accept(now_ms);
 
             // A test hook does not show that a silent provider sends again.
-            if traits.is_exempt && source.answers.expect_every_ms.is_some() {
+            if !traits.is_exempt {
+                tally.last_real_hook_ms = Some(now_ms);
+            } else if source.answers.expect_every_ms.is_some() {
                 tally.requests.last_accepted_ms = earlier_ms;
             }
             had_failures || is_news

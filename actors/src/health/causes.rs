@@ -50,6 +50,7 @@ pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
         rule(health, finder);
     }
     super::notify::find(health, finder);
+    super::public_url::find(health, finder);
 }
 
 fn readiness(health: &Health, finder: &mut Finder<'_>) {
@@ -66,7 +67,7 @@ fn readiness(health: &Health, finder: &mut Finder<'_>) {
         if let skipped @ 1.. = health.skipped_deliveries {
             let note = format!(
                 "{skipped}, which the latest backup shows as done. If the worker lacks them, run \
-                 `ankusa ctl replays start search --source ID --sink ID --since TIME`"
+                 `ankusa ctl resend --source ID --sink ID --since TIME`"
             );
             finding.note("Skipped deliveries", note);
         }
@@ -320,12 +321,10 @@ fn sinks(health: &Health, finder: &mut Finder<'_>) {
         } else if sink.is_unpolled() {
             health.count_waiting(finder.add(Kind::SinksUnpolled, Warning, subject), backlog);
         } else if sink.is_failing() {
-            let error = sink
-                .current_failure()
-                .map(|failure| LastError::other(shortened_error(&failure.error)));
+            let error = sink.current_error().map(|error| LastError::other(shortened_error(error)));
             let finding = finder.add(Kind::SinksFailing, Warning, subject).error(error.as_ref());
             health.count_waiting(finding, backlog);
-            sink.explain_waiting(finding);
+            sink.explain_waiting(finding, health.now_ms);
         }
     }
 
@@ -350,7 +349,7 @@ pub(super) fn source_missing(health: &Health, id: &str) -> Option<String> {
     is_missing.then(|| {
         format!(
             "the configuration lacks this source, so its URL returns 404: {remedy}, and run \
-             `ankusa ctl dlq replay --source {id}`"
+             `ankusa ctl resend --outcome dead --source {id}`"
         )
     })
 }

@@ -117,7 +117,7 @@ fn of_sink(health: &Health, sink: &SinkStatus, finder: &mut Finder<'_>) {
         finder.add(Kind::SinksUnknown, Warning, subject);
     }
     if let Some(finding) = late(health, subject, backlog, sink.paused_at_ms, finder) {
-        sink.explain_waiting(finding);
+        sink.explain_waiting(finding, health.now_ms);
         return;
     }
 
@@ -129,7 +129,7 @@ fn of_sink(health: &Health, sink: &SinkStatus, finder: &mut Finder<'_>) {
     if is_waiting && backlog.waited_ms >= STALLED_MS && !has_progress && !is_explained {
         let finding = finder.add(Kind::SinksStalled, Warning, subject);
         health.count_waiting(finding.detail(format!("{} waiting", backlog.undelivered())), backlog);
-        sink.explain_waiting(finding);
+        sink.explain_waiting(finding, health.now_ms);
     }
 }
 
@@ -138,9 +138,16 @@ fn copies(health: &Health, finder: &mut Finder<'_>) {
     if let Some(archive) = &health.archive
         && let Some((seq, roll)) = archive.oldest_seq.zip(archive.roll)
     {
-        let age = Duration::from_millis(health.unarchived_for_ms());
-        let age = age.max(finder.unchanged_for(Kind::ArchiveLate, Subject::Node, seq.0));
-        if age > roll + late_after {
+        let limit = roll + late_after;
+        let stuck = finder.unchanged_for(Kind::ArchiveLate, Subject::Node, seq.0);
+        let age = Duration::from_millis(health.unarchived_for_ms()).max(stuck);
+
+        // After a release from the quarantine, a restore or a long stop, a hook is old before the Compactor sees it. A healthy
+        // Compactor then still waits for its segment to fill.
+        let is_late = age > limit
+            && (finder.unchanged_for(Kind::ArchiveLate, Subject::Part("old"), 0) > roll
+                || stuck > limit);
+        if is_late {
             let hooks = count(archive.pending, "hook");
             let age = about(millis(age));
             finder

@@ -22,6 +22,7 @@ pub(crate) enum Dependency {
     Source,
     Config,
     Port,
+    Proxy,
     /// The kind is an incident by itself.
     Own,
 }
@@ -45,6 +46,7 @@ impl Health {
             Dependency::Restore => "the restore",
             Dependency::Config => "the configuration",
             Dependency::Port => "the ingest port",
+            Dependency::Proxy => "the public URL",
             Dependency::Worker | Dependency::Secret | Dependency::Source if id.is_empty() => {
                 finding.kind.name()
             }

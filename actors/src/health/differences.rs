@@ -103,8 +103,8 @@ fn mismatched(mismatch: &SourceMismatch, nodes: &NodeNames<'_>, finder: &mut Fin
             // The repair ends this finding, so it has to name the replay now.
             let repair = finding.step();
             finding.next(format!(
-                "{repair} Then send the hooks that the sink has missed: on {lacking}, run `ankusa ctl replays start archive \
-                 --source {} --sink {}` with the period of the difference as --from and --to. Do not repeat that on a node \
+                "{repair} Then send the hooks that the sink has missed: on {lacking}, run `ankusa ctl resend \
+                 --source {} --to-sink {}` with the period of the difference as --since and --until. Do not repeat that on a node \
                  that had the sink.",
                 quoted(source_id),
                 quoted(sink_id)

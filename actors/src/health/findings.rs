@@ -72,6 +72,14 @@ pub(super) struct Note {
     pub(super) text: String,
 }
 
+/// The hooks that a sink keeps retrying. Whether they are safe, and for how long, decides whether a person has to get up.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WaitingHooks {
+    pub(super) count: u64,
+    /// The earliest end of their retries, in Unix milliseconds. `None` if the number of attempts may end them first.
+    pub(super) retried_until_ms: Option<u64>,
+}
+
 /// One problem of one subject.
 #[derive(Clone, Debug)]
 pub(crate) struct Finding {
@@ -90,6 +98,7 @@ pub(crate) struct Finding {
     pub(super) error: Option<LastError>,
     pub(super) failing_ms: u64,
     next: Option<String>,
+    pub(super) waiting: Option<WaitingHooks>,
     /// The missing or undelivered hooks.
     pub(crate) hooks: u64,
     /// Those of them that are older than the delivery target.
@@ -142,17 +151,28 @@ impl Finding {
 
     /// Returns the next step that a rule has set, or else that of the kind.
     pub(super) fn step(&self) -> String {
-        self.next.clone().unwrap_or_else(|| self.usual_step(self.kind))
+        self.next.clone().unwrap_or_else(|| self.filled(self.kind.next_step()))
     }
 
     /// Sets the next step to that of another kind, which is the cause.
     pub(super) fn step_of(&mut self, cause: Kind) -> &mut Self {
-        self.next(self.usual_step(cause))
+        self.next(self.filled(cause.next_step()))
     }
 
-    fn usual_step(&self, kind: Kind) -> String {
-        let step = kind.next_step().replace("{source}", &quoted(&self.key.source_id));
+    /// Replaces the placeholders of a [step](Kind::next_step).
+    pub(super) fn filled(&self, step: &str) -> String {
+        let step = step.replace("{dismiss}", &self.dismissal());
+        let step = step.replace("{source}", &quoted(&self.key.source_id));
         step.replace("{name}", &quoted(&self.key.name))
+    }
+
+    /// Returns the end of a sentence that advises its dismissal. A chat shows nothing but the step, so it needs the command.
+    pub(super) fn dismissal(&self) -> String {
+        format!("run `ankusa ctl attention dismiss {}`", quoted(&self.id()))
+    }
+
+    pub(super) fn has_same_subject(&self, other: &Self) -> bool {
+        self.key.source_id == other.key.source_id && self.key.name == other.key.name
     }
 
     /// The sink's id, or an empty string if the subject is not a sink.
@@ -226,6 +246,7 @@ impl Finder<'_> {
             error: None,
             failing_ms: 0,
             next: None,
+            waiting: None,
             hooks: 0,
             overdue: 0,
             doubtful_requests: 0,

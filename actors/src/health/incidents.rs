@@ -6,13 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use super::Kind;
 use super::dependencies::Dependency;
-use super::findings::{Finding, Findings, Severity};
-use super::items::{Item, add_items, notes, steps};
-use super::words::{about, short_cause};
+use super::findings::{Finding, Findings, Severity, WaitingHooks};
+use super::items::{Item, add_items, notes, steps, with_sentences};
+use super::words::{about, count, short_cause, singular_or};
 use crate::last_error::ErrorCause;
+use crate::model::input::format_instant;
 
 /// The limit on the entries, and on the ids in one entry.
 const LISTED: usize = 10;
+
+/// The causes of one kind that get their own lines. One more line counts the others.
+const CAUSES_PER_KIND: usize = 3;
+
+const MINUTE_MS: u64 = 60_000;
 
 /// The findings of one dependency.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -82,6 +88,88 @@ fn cause(findings: &[Finding]) -> Option<String> {
     Some(if error.is_empty() { title } else { format!("{title} ({error})") })
 }
 
+/// An item without its notes, and the findings that have them.
+struct EffectLine {
+    item: Item,
+    causes: Vec<Finding>,
+}
+
+/// Gives the findings of each cause their own items, so that no response seems to explain the hooks of another.
+fn lines_of_kind(findings: &[Finding]) -> Vec<EffectLine> {
+    let mut by_cause = Vec::<Vec<Finding>>::new();
+    let mut others = Vec::new();
+    for mut finding in findings.iter().cloned() {
+        if let Some(same) = by_cause.iter_mut().find(|same| same[0].notes == finding.notes) {
+            same.push(finding);
+        } else if by_cause.len() < CAUSES_PER_KIND {
+            by_cause.push(vec![finding]);
+        } else {
+            finding.notes.clear();
+            others.push(finding);
+        }
+    }
+    by_cause.extend((!others.is_empty()).then_some(others));
+
+    let mut lines = Vec::new();
+    for mut same in by_cause {
+        let causes = same[..1].to_vec();
+        same.iter_mut().for_each(|finding| finding.notes.clear());
+        let mut items = Vec::new();
+        add_items(&same, &mut items);
+        lines.extend(items.into_iter().map(|item| EffectLine { item, causes: causes.clone() }));
+    }
+    lines
+}
+
+/// Returns the text of each line. A cause is stated once, and the fate of the `waiting` hooks follows their first line.
+fn effects(lines: &[EffectLine], title: &str, mut waiting: Option<WaitingHooks>) -> Vec<String> {
+    let mut effects = Vec::new();
+    let mut last_notes = Vec::new();
+    for EffectLine { item, causes } in lines {
+        let effect = match (item.title.as_str(), item.detail.as_str()) {
+            ("", detail) => detail.to_owned(),
+            (title, detail) => format!("{title}. {detail}").trim_end().to_owned(),
+        };
+        let own_notes = notes(causes, title);
+        let is_stated = own_notes == last_notes;
+        effects.push(if is_stated { effect } else { with_sentences(effect, &own_notes) });
+        last_notes = own_notes;
+
+        effects.extend(waiting.take_if(|_| causes[0].waiting.is_some()).map(describe_waiting));
+    }
+    effects.retain(|effect| !effect.is_empty());
+    effects
+}
+
+/// Adds up the waiting hooks of all sinks. Several findings can have those of one sink.
+fn waiting_hooks(findings: &[Finding]) -> Option<WaitingHooks> {
+    let of_sink = |finding: &Finding| {
+        Some(((finding.key.source_id.clone(), finding.key.name.clone()), finding.waiting?))
+    };
+    let by_sink: BTreeMap<_, _> = findings.iter().filter_map(of_sink).collect();
+    by_sink.into_values().reduce(|a, b| WaitingHooks {
+        count: a.count + b.count,
+        retried_until_ms: a.retried_until_ms.min(b.retried_until_ms),
+    })
+}
+
+fn describe_waiting(waiting: WaitingHooks) -> String {
+    let WaitingHooks { count: hooks, retried_until_ms } = waiting;
+    let end = match retried_until_ms {
+        Some(at_ms) => format!(
+            "at least {}",
+            format_instant(at_ms - at_ms % MINUTE_MS).replace(":00.000Z", "Z")
+        ),
+        None => "the attempts run out".to_owned(),
+    };
+    format!(
+        "{} {} safe on the node. It retries until {end}, and then keeps {} for a resend.",
+        count(hooks, "waiting hook"),
+        singular_or(hooks, "is", "are"),
+        singular_or(hooks, "the hook", "them")
+    )
+}
+
 /// `findings` is not empty, and is in the order of the kinds. Without a `cause`, the most serious item is the title.
 fn incident(findings: &[Finding], cause: Option<String>) -> Incident {
     let mut shown = findings.to_vec();
@@ -93,33 +181,31 @@ fn incident(findings: &[Finding], cause: Option<String>) -> Incident {
         }
     }
 
-    // Several items can have the same notes, so these follow the effects.
-    shown.iter_mut().for_each(|finding| finding.notes.clear());
-    let mut items = Vec::new();
-    for of_kind in shown.chunk_by(|a, b| a.kind == b.kind) {
-        add_items(of_kind, &mut items);
-    }
-    items.sort_by_key(|item| (item.severity, item.hooks == 0));
-
-    let title = cause.unwrap_or_else(|| std::mem::take(&mut items[0].title));
-    let effect = |Item { title, detail, .. }: &Item| match (title.as_str(), detail.as_str()) {
-        ("", "") => None,
-        ("", detail) => Some(detail.to_owned()),
-        (title, detail) => Some(format!("{title}. {detail}").trim_end().to_owned()),
+    // The line about a sink's late hooks also has its failure.
+    let is_late = |failing: &Finding| {
+        findings
+            .iter()
+            .any(|other| other.kind == Kind::SinksLate && other.has_same_subject(failing))
     };
-    let effects = items.iter().filter_map(effect).chain(notes(findings, &title)).collect();
+    shown.retain(|finding| finding.kind != Kind::SinksFailing || !is_late(finding));
+
+    let mut lines: Vec<_> =
+        shown.chunk_by(|a, b| a.kind == b.kind).flat_map(lines_of_kind).collect();
+    lines.sort_by_key(|line| (line.item.severity, line.item.hooks == 0));
+    let title = cause.unwrap_or_else(|| std::mem::take(&mut lines[0].item.title));
+    let effects = effects(&lines, &title, waiting_hooks(findings));
 
     // A failing sink without hooks of its own ends with the dismissal of its late hooks.
     let is_implied = |finding: &Finding| finding.kind == Kind::SinksFailing && finding.hooks == 0;
     let dismissible =
         findings.iter().filter(|finding| finding.extent.is_some() && !is_implied(finding));
     Incident {
-        severity: items[0].severity,
+        severity: lines[0].item.severity,
         thing: findings[0].dependency_name.clone(),
         title,
         effects,
         next: steps(findings),
-        view: items.iter().find_map(|item| item.view).map(str::to_owned),
+        view: lines.iter().find_map(|line| line.item.view).map(str::to_owned),
         items: findings.iter().take(LISTED).map(Finding::id).collect(),
         dismiss: dismissible.take(LISTED).map(Finding::id).collect(),
         all_kinds: findings.iter().map(|finding| finding.kind).collect(),

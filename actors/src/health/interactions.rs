@@ -26,9 +26,9 @@ pub(super) fn explain(backlog: Backlog, finding: &mut Finding) {
 
     let step = format!(
         "List the interactive hooks with `ankusa ctl dlq list --source {} --reason interactive`. If the handler has not run one, \
-         and it should still run, use `ankusa ctl dlq replay --id ID`. Then run `ankusa ctl attention dismiss {}`.",
+         and it should still run, use `ankusa ctl resend ID`. Then {}.",
         quoted(&finding.key.source_id),
-        quoted(&finding.id())
+        finding.dismissal()
     );
     if backlog.dead_owed() == 0 {
         finding.next(step);

@@ -126,8 +126,16 @@ pub(super) fn steps(findings: &[Finding]) -> String {
     let mut named: Vec<_> = kinds.flat_map(|kind| kind.iter().take(NAMED)).collect();
     named.sort_by_key(|finding| finding.error.is_none());
 
+    // One command retries the hooks of all sinks, including those that are not named.
+    let is_of_one_sink = findings.iter().all(|other| other.has_same_subject(&findings[0]));
+    let step_of = |finding: &Finding| {
+        let own_retry = finding.filled("--outcome retrying --source {source} --sink {name}");
+        let step = finding.step();
+        if is_of_one_sink { step } else { step.replace(&own_retry, "--outcome retrying") }
+    };
+
     let mut steps = String::new();
-    for step in named.into_iter().map(Finding::step) {
+    for step in named.into_iter().map(step_of) {
         for sentence in step.split_inclusive(". ").map(str::trim_end) {
             if !steps.contains(sentence) {
                 steps.extend([sentence, " "]);
@@ -152,14 +160,19 @@ pub(super) fn notes(findings: &[Finding], title: &str) -> Vec<String> {
     sentences
 }
 
-fn with_notes(mut detail: String, findings: &[Finding]) -> String {
-    for sentence in notes(findings, &detail) {
-        if !detail.is_empty() {
-            detail += if detail.ends_with('.') { " " } else { ". " };
+fn with_notes(detail: String, findings: &[Finding]) -> String {
+    let sentences = notes(findings, &detail);
+    with_sentences(detail, &sentences)
+}
+
+pub(super) fn with_sentences(mut text: String, sentences: &[String]) -> String {
+    for sentence in sentences {
+        if !text.is_empty() {
+            text += if text.ends_with('.') { " " } else { ". " };
         }
-        detail += &sentence;
+        text += sentence;
     }
-    detail
+    text
 }
 
 /// Names the first sinks, and ends with an ellipsis if there are more.

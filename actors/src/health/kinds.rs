@@ -46,7 +46,8 @@ macro_rules! kinds {
                 match self { $(Self::$variant => Dependency::$dependency),* }
             }
 
-            /// The next step, unless a rule sets another. `{source}` and `{name}` are replaced with the subject.
+            /// The next step, unless a rule sets another. `{source}` and `{name}` are replaced with the subject, and `{dismiss}` with
+            /// the [dismissal](super::findings::Finding::dismissal).
             pub(super) const fn next_step(self) -> &'static str {
                 match self { $(Self::$variant => $next),* }
             }
@@ -65,7 +66,9 @@ pub(super) const LOG: &str = "Check the intake log with `ankusa intake check`.";
 pub(super) const SPACE: &str = "Free space on the volume, or enlarge it.";
 pub(super) const DISK: &str = "Check the disk and the kernel's log.";
 const TREE: &str = "Read the log and `ankusa ctl tree`. If this continues, restart the node.";
-const RETRY: &str = "Repair the worker, and run `ankusa ctl retry`.";
+pub(super) const THEN_RETRY: &str =
+    "Then run `ankusa ctl resend --outcome retrying --source {source} --sink {name}`.";
+const RETRY: &str = "Repair the worker, and run `ankusa ctl resend --outcome retrying --source {source} --sink {name}`.";
 const RESEND: &str = "Have the providers resend the hooks of that period.";
 const RELOAD: &str = "Correct the source, and run `ankusa ctl reload`.";
 const REJECTIONS: &str = "Repair the cause that `ankusa ctl rejections {source}` shows.";
@@ -74,7 +77,8 @@ const GITHUB: &str = "Check the token of catch_up, and this host's access to Git
 const CATCH_UP: &str = "Fix the cause, then run `ankusa ctl catch-up {source} --since 7d`.";
 const DRAIN_PEER: &str =
     "Start the node, or run `ankusa drain --node {name}` with the service's variables.";
-const ARCHIVE: &str = "Replay the missing hooks from the archive.";
+const ARCHIVE: &str = "Once the worker accepts them, run `ankusa ctl resend --undelivered --source {source} --sink {name}` \
+    with their period as --since and --until. Then {dismiss}.";
 
 // The columns: name, scope, view, grouping, dependency, next step.
 kinds! {
@@ -96,6 +100,8 @@ kinds! {
     ProxyHeadersRejected "proxy_headers_rejected", "node", "", Own, Port,
         "Make the proxy agree with http.proxy_protocol and http.trusted_proxies.";
     ConnectionsFailing "connections_failing", "node", "", Own, Port, "Check the certificate, and that both sides agree on TLS.";
+    PublicUrlFailing "public_url_failing", "node", "", Own, Proxy,
+        "Check that the proxy runs, and check its certificate, its route to the node and the DNS name.";
     StoreCorrupt "store_corrupt", "node", "", Own, Own, "Salvage the store.";
     IntakeGap "intake_gap", "node", "", Own, Restore, RESEND;
     IntakeRetention "intake_retention", "node", "backups", Own, Backups, "Repair the backups, or raise the retention of the log.";
@@ -121,8 +127,9 @@ kinds! {
     SourceSilent "source_silent", "sinks", "sources", Sources("silent"), Source,
         "Check that the webhook is enabled at the provider, and its URL. If a pause this long is normal, raise expect_every_ms.";
     DedupeCollision "dedupe_collision", "sinks", "sources", Sources("dropping different hooks as duplicates"), Source,
-        "Set the source's dedupe key to the provider's event id, and set dedupe_per_endpoint: true. Run `ankusa ctl reload`, and have \
-         the provider resend the hooks. If the source already has both, these were retries and nothing is lost: dismiss this item.";
+        "If several bots, accounts or shops post to this source, give each its own source. Otherwise make the provider's event id the \
+         dedupe key, with dedupe_per_endpoint: true. The dropped hooks were not stored, so have the provider resend them, unless its \
+         log shows that they were retries. Then {dismiss}.";
     SourceMatchingNone "source_matching_none", "sinks", "sources", Sources("delivering no hooks"), Source, FILTER;
     SourceUnfiltered "source_unfiltered", "sinks", "sources", Sources("unable to evaluate its filters"), Source, FILTER;
     SinksLate "sinks_late", "sinks", "sources", Sinks("late"), Worker, RETRY;
@@ -168,16 +175,17 @@ kinds! {
         "Grant the permissions that `ankusa blob-check` names.";
     RestoreNeedsResend "restore_needs_resend", "backup", "backups", Own, Restore, RESEND;
     StoreReplaced "store_replaced", "backup", "", Own, Restore, RESEND;
-    RestoreUnsure "restore_unsure", "backup", "backups", Own, Restore, ARCHIVE;
+    RestoreUnsure "restore_unsure", "backup", "backups", Own, Restore,
+        "If a sink lacks hooks, run `ankusa ctl resend --source ID --to-sink ID --since TIME`. Then {dismiss}.";
     RestoreFellBack "restore_fell_back", "backup", "backups", Own, Restore, "Repeat the administrative changes of that period.";
     RestoreIncomplete "restore_incomplete", "backup", "backups", Own, Archive, BUCKET;
     RollbackCheckFailing "rollback_check_failing", "backup", "", Own, Backups, BUCKET;
     RestoreWaiting "restore_waiting", "backup", "", Own, Backups, BUCKET;
     DeadLetters "dead_letters", "queue", "dead-letters",
         Hooks("dead letter", "The retries have ended:"), Worker,
-        "Once the worker accepts them, run `ankusa ctl dlq replay --source {source} --sink {name}`.";
+        "Once the worker accepts them, run `ankusa ctl resend --outcome dead --source {source} --sink {name}`.";
     DeadLettersEvicted "dead_letters_evicted", "queue", "",
-        Hooks("evicted dead letter", "Only a replay from the archive can deliver an evicted hook."), Worker, ARCHIVE;
+        Hooks("evicted dead letter", "Only the archive still has an evicted hook."), Worker, ARCHIVE;
     HooksExpired "hooks_expired", "queue", "sources",
         Hooks("expired message", "A message is deleted undelivered after expire_after_ms."), Worker, ARCHIVE;
     HooksExpiredEarly "hooks_expired_early", "queue", "sources",

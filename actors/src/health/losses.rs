@@ -3,21 +3,17 @@
 use super::causes::source_missing;
 use super::dependencies::Dependency;
 use super::findings::Severity::{Critical, Warning};
-use super::findings::{CAUSE, Finder, Finding, Severity, Subject};
+use super::findings::{Finder, Finding, Severity, Subject};
 use super::interactions;
-use super::refusals::remedy;
 use super::words::{about, between, count, quoted};
 use super::{Health, Kind, ReadyChecks, SourceHealth};
 use crate::dispatch::inspect::backlog::Backlog;
-use crate::dispatch::inspect::quarantined::QuarantineCounts;
-use crate::last_error::LastError;
 use crate::model::input::format_instant;
 use crate::model::replay::JobStatus;
 use crate::model::units::millis;
 use crate::store::losses::{Extent, Loss, LossKey, Losses};
 use crate::store::uptime::{CRASH_LOOP, FailedCheck, Outage};
 use crate::tallies::ready_peer::ROUTINE_MS;
-use crate::tallies::reasons::explain;
 use crate::tallies::requests::{HookCount, MANY_UNMATCHED, MANY_UNSELECTED, SinkProblems};
 
 /// From this number on, the dead letters of one sink are an incident and not a few bad hooks.
@@ -34,7 +30,7 @@ const NAMED_PERIODS: usize = 3;
 
 pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
     dead_letters(health, finder);
-    quarantine(health, finder);
+    super::quarantine::find(health, finder);
     unavailable(health, finder);
     recorded(health, finder);
     restores(health, finder);
@@ -176,8 +172,8 @@ fn restores(health: &Health, finder: &mut Finder<'_>) {
             .detail(format!("{evidence} Hooks {} may be lost.", between(period.from_ms, until_ms)))
             .next(
                 "If the earlier volume exists, run `ankusa drain` on it. Otherwise have the providers resend \
-                 those hooks, run `ankusa ctl archive reconcile`, and replay the archived hooks that may be \
-                 undelivered. If two nodes have this name, give each its own intake.node_id.",
+                 those hooks, run `ankusa ctl archive reconcile`, and send the archived hooks that may be \
+                 undelivered with `ankusa ctl resend`. If two nodes have this name, give each its own intake.node_id.",
             )
             .dismissible(health.replaced.len() as u64, until_ms);
     }
@@ -225,7 +221,7 @@ fn dead_letters(health: &Health, finder: &mut Finder<'_>) {
         finder
             .add(Kind::DeadLetters, Severity::critical_if(dead >= MANY_DEAD), Subject::Node)
             .affects(dead, 0)
-            .next("Once the workers accept them, run `ankusa ctl dlq replay`.");
+            .next("Once the workers accept them, run `ankusa ctl resend --outcome dead`.");
     }
 }
 
@@ -245,59 +241,6 @@ fn add_dead_letters<'a>(
         .affects(hooks, backlog.dead_overdue)
         .dismissible(backlog.dead, backlog.last_dead_ms);
     Some(finding)
-}
-
-fn quarantine(health: &Health, finder: &mut Finder<'_>) {
-    for (id, quarantined) in &health.quarantined {
-        let QuarantineCounts {
-            undelivered: plausible,
-            overdue,
-            implausible,
-            commonest_reason: reason,
-            hooks_with_reason,
-            ..
-        } = quarantined;
-        let total = plausible + implausible;
-        let finding = finder.add(Kind::QuarantinedHooks, Warning, Subject::Source(id));
-        finding
-            .title(format!("{} of {id}", count(total, "quarantined hook")))
-            .affects(*plausible, *overdue)
-            .dismissible(total, 0);
-        if *implausible > 0 {
-            finding.detail(format!(
-                "{} may come from a scanner or a test.",
-                count(*implausible, "hook")
-            ));
-        }
-        if *plausible > 0 {
-            let label = if hooks_with_reason == plausible { CAUSE } else { "Commonest cause" };
-            finding.note(label, explain(reason)).error = Some(LastError::other(explain(reason)));
-        }
-
-        let command = |verb| format!("`ankusa ctl quarantine {verb} --source {}`", quoted(id));
-        if *plausible == 0 {
-            // Every scanner sends unsigned requests, so their number says little.
-            finding.doubtful_requests = quarantined.signed.count;
-            finding.next(format!(
-                "Check with {} that no provider sent them. If one did, repair the cause that the list shows, and run {}. Otherwise dismiss this item.",
-                command("list"),
-                command("release")
-            ));
-        } else if reason == "timestamp_out_of_tolerance" {
-            finding.next(format!(
-                "If the host's clock was wrong, correct it, and run {} with its error. Otherwise these may be replayed requests.",
-                command("release --clock-error 15m")
-            ));
-        } else {
-            let (_, repair) = remedy(health, reason);
-            let release = command("release");
-            let otherwise = match reason.as_str() {
-                "missing_signature" => "check that they are genuine, and add --force",
-                _ => "have the provider resend them if it can, and dismiss this item",
-            };
-            finding.next(format!("{repair}Then run {release}. If hooks remain, {otherwise}."));
-        }
-    }
 }
 
 /// A load balancer refused the hooks of these periods, so the node cannot count them.
@@ -399,23 +342,26 @@ impl Health {
     }
 }
 
-fn misfiltered(health: &Health, key: &LossKey, loss: Loss) -> String {
-    // A replay's range must end after it starts.
+fn misfiltered(health: &Health, finding: &Finding, loss: Loss) -> String {
     let from = format_instant(loss.first_ms);
-    let to = format_instant(loss.last_ms.saturating_add(1));
-    let LossKey { source_id, name, .. } = key;
+    let to = format_instant(loss.last_ms);
+    let LossKey { source_id, name, .. } = &finding.key;
+    let dismiss = finding.dismissal();
     let source = health.sources.iter().filter(|source| source.source_id == *source_id);
     let mut problems = source.flat_map(|source| &source.filter_problems);
     let advice = if !health.archive.as_ref().is_some_and(|archive| archive.is_enabled) {
         "This node has no archive, so get them from another sink or the provider.".to_owned()
     } else if problems.any(|(sink_id, problems)| sink_id == name && problems.mismatched > 0) {
         // The period still grows.
-        "Correct the filter; this item then shows the command that replays them.".to_owned()
+        "Correct the filter; this item then shows the command that sends them.".to_owned()
     } else {
+        // Only history knows which hooks of the period the sink has got.
+        let missed = if health.keeps_history { "--outcome filtered " } else { "" };
         format!(
-            "With the filter corrected and the sink enabled, run `ankusa ctl replays start archive --source {source_id} \
-             --sink {name} --from {from} --to {to} --watch` before the archive's retention ends. Dismiss this item after \
-             the replay has sent them."
+            "With the filter corrected and the sink enabled, run `ankusa ctl resend {missed}--source {} --sink {} \
+             --since {from} --until {to}` before their retention ends.",
+            quoted(source_id),
+            quoted(name)
         )
     };
 
@@ -429,9 +375,9 @@ fn misfiltered(health: &Health, key: &LossKey, loss: Loss) -> String {
     } else {
         ""
     };
-    advice
-        + discarded
-        + " If the filter was right, these hooks are other events: dismiss this item."
+    format!(
+        "{advice}{discarded} Afterwards, or if the filter was right and these are other events, {dismiss}."
+    )
 }
 
 fn recorded(health: &Health, finder: &mut Finder<'_>) {
@@ -472,7 +418,8 @@ fn recorded(health: &Health, finder: &mut Finder<'_>) {
         } else if kind == Kind::HooksMisfiltered {
             let hooks = count(hooks, "hook");
             finding.title(format!("A sink missed {hooks} that its filter did not fit ({place})"));
-            finding.detail(format!("They arrived {period}.")).next(misfiltered(health, &key, loss));
+            let step = misfiltered(health, finding, loss);
+            finding.detail(format!("They arrived {period}.")).next(step);
             finding.severity = Warning;
         } else {
             let is_many = kind == Kind::DeadLettersEvicted && hooks >= MANY_DEAD;
@@ -482,6 +429,9 @@ fn recorded(health: &Health, finder: &mut Finder<'_>) {
                 finding.next(format!(
                     "Have the provider of {id} resend the hooks that expired {period}."
                 ));
+            } else if !health.keeps_history {
+                // Only history shows which of the archived hooks the sink lacks.
+                finding.next(finding.step().replace("--undelivered ", ""));
             }
         }
     }

@@ -4,9 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::findings::{CAUSE, Finder, Finding, Findings, Severity, Subject};
 use super::{Health, Kind};
+use crate::store::losses::LossKey;
 
 /// Doubtful requests are a further problem at this number, and at each doubling of it.
 const MANY_DOUBTFUL_REQUESTS: u64 = 10;
+
+/// The kind of the rows that have the time of an entry's last dismissal. No finding uses them, so the monitor deletes them.
+const ENTRY: &str = "v1:entry";
+
+/// Returns the key under which a dismissal of this finding marks its entry.
+pub(crate) fn entry_dismissal(finding: &Finding) -> LossKey {
+    LossKey::new(&finding.key.source_id, ENTRY, &finding.dependency_name)
+}
+
+impl Health {
+    /// Returns the time of the last recent dismissal in each entry, by its `thing`.
+    pub(crate) fn dismissed_entries(&self) -> BTreeMap<String, u64> {
+        let mut times_ms = BTreeMap::<_, u64>::new();
+        for (key, dismissal) in self.dismissals.iter().filter(|(key, _)| key.kind == ENTRY) {
+            let at_ms = times_ms.entry(key.name.clone()).or_default();
+            *at_ms = dismissal.at_ms.max(*at_ms);
+        }
+        times_ms
+    }
+}
 
 /// A failing URL is only a warning. Its service is what would page, and no hook depends on it.
 pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {

@@ -297,13 +297,17 @@ fn check_first(finding: &Finding, repair: &str) -> String {
             quoted(id)
         ),
     };
-    let repair = if repair.is_empty() { "Repair the cause. " } else { repair };
-    let (initial, rest) = repair.split_at(1);
     format!(
-        "{check} If so, {}{rest}Have the provider resend any real hook, and run `ankusa ctl attention dismiss {}`.",
-        initial.to_lowercase(),
-        quoted(&finding.id())
+        "{check} If so, {}Have the provider resend any real hook, and {}.",
+        as_clause(repair),
+        finding.dismissal()
     )
+}
+
+/// Returns a repair of [`remedy`] in the form that continues a sentence.
+pub(super) fn as_clause(repair: &str) -> String {
+    let (initial, rest) = if repair.is_empty() { "Repair the cause. " } else { repair }.split_at(1);
+    initial.to_lowercase() + rest
 }
 
 fn explain_ready_peer(missing: &FailureCount, finding: &mut Finding) {
@@ -322,7 +326,8 @@ fn explain_ready_peer(missing: &FailureCount, finding: &mut Finding) {
     if missing.without_ready_peer() == 0 && finding.severity == Warning {
         let resend = finding.step().replacen("Have the", "Otherwise have the", 1);
         finding.next(format!(
-            "If the load balancer retries a 503 on another node, dismiss this item. {resend}"
+            "If the load balancer retries a 503 on another node, {}. {resend}",
+            finding.dismissal()
         ));
     }
 }
@@ -339,8 +344,10 @@ fn after_repair(finding: &Finding, ends_by_itself: bool) -> String {
     };
     match (ends_by_itself, finding.hooks) {
         (true, 0) => resend,
-        (true, _) => resend + "If the provider cannot resend them, dismiss this item.",
-        _ => format!("{resend}Then run `ankusa ctl attention dismiss {}`.", quoted(&finding.id())),
+        (true, _) => {
+            format!("{resend}If the provider cannot resend them, {}.", finding.dismissal())
+        }
+        _ => format!("{resend}Then {}.", finding.dismissal()),
     }
 }
 

@@ -3,8 +3,8 @@
 use crate::model::failure_cause::{FailureCause, Obstacle, RequestPart};
 
 pub(super) const UNSIGNED: &str = "The node does not sign a hook that the source's `verify` rejects, so a working handler fails it. If \
-    `verify` is wrong, correct it, and run `ankusa ctl reload` and `ankusa ctl retry`. Otherwise, or if the \
-    source checks a token, read the hook with `ankusa ctl hook ID --body`, handle it yourself, and dismiss this item.";
+    `verify` is wrong, correct it, and run `ankusa ctl reload` and `ankusa ctl resend ID`. Otherwise, or if the \
+    source checks a token, read the hook with `ankusa ctl hook ID --body`, handle it yourself, and {dismiss}.";
 
 const IGNORED: &str = "The worker has accepted other hooks since, so the sink's URL works. If it ignores these hooks on purpose, add \
     its response to the sink's accepted_responses, and run `ankusa ctl reload`. Otherwise add a handler for them.";

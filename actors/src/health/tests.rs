@@ -23,6 +23,8 @@ use crate::tallies::requests::{
     FilterSelections, HookCount, LastRejection, PathTally, RequestTally, SkippedHooks, SourceTally,
 };
 
+mod messages;
+
 const NOW_MS: u64 = 10 * DAY_MS;
 
 /// Returns the list of a reading as `severity kind` pairs.
@@ -441,45 +443,6 @@ fn a_path_is_not_in_doubt_while_it_accepts_other_hooks() {
         let next = incident_of(sink).next;
         assert!(next.contains(step), "{next}");
     }
-}
-
-#[test]
-fn an_incident_states_the_error_the_response_and_the_event_type_once() {
-    let sample = FailureSample {
-        rows: 1,
-        error: Some("worker answered 400".into()),
-        response: Some("unknown\nprice".into()),
-        event_type: Some("invoice.paid".into()),
-        received_ms: None,
-    };
-    let mut sink = late_sink();
-    sink.backlog = sink.backlog.map(|backlog| Backlog { dead: 1, ..backlog });
-    sink.failures.waiting = sample.clone();
-    sink.failures.dead = sample;
-
-    let Incident { title, effects, .. } = incident_of(sink);
-    let text = format!("{title} {}", effects.join(" "));
-    for part in ["worker answered 400", "\"unknown price\"", "Event type: invoice.paid"] {
-        assert_eq!(text.matches(part).count(), 1, "{text}");
-    }
-}
-
-#[test]
-fn an_incident_states_the_cause_of_quarantined_hooks_once() {
-    let mut health = Health { now_ms: NOW_MS, ..Health::default() };
-    send(&mut health, ("a", ""), "qqq", 0);
-    let held = health.quarantined.entry("a".into()).or_default();
-    held.undelivered = 3;
-    held.hooks_with_reason = 3;
-    held.commonest_reason = "no_match".into();
-
-    let incidents = health.evaluate().findings.incidents(|_| true);
-    let text = format!("{incidents:?}");
-    assert_eq!(
-        (incidents.len(), text.matches("does not match the secret").count()),
-        (1, 1),
-        "{text}"
-    );
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Explains the undelivered hooks of a sink: the worker's response, and the step that fits the class of the error.
 
-use super::findings::Finding;
+use super::findings::{Finding, WaitingHooks};
+use super::kinds::THEN_RETRY;
 use super::repairs::{SinkEvidence, UNSIGNED, repair};
-use super::words::quoted;
 use super::{Kind, SinkStatus};
 use crate::dispatch::SinkFailure;
-use crate::dispatch::inspect::failures::FailureSample;
+use crate::dispatch::inspect::failures::{FailureSample, SinkFailures};
 use crate::model::delivery::response_text;
 use crate::model::failure_cause::{FailureCause, RequestPart};
 
@@ -47,8 +47,8 @@ impl<'a> AttemptError<'a> {
         matches!(self.cause, FailureCause::Response { lacked: Some(RequestPart::Signature), .. })
     }
 
-    fn add_notes(self, finding: &mut Finding) {
-        finding.note("Error", shortened_error(self.error));
+    fn add_notes(self, finding: &mut Finding, label: &'static str) {
+        finding.note(label, shortened_error(self.error));
         if let Some(response) = self.response.and_then(excerpt) {
             finding.note("Response", format!("\"{response}\""));
         }
@@ -67,8 +67,8 @@ fn note_event_type(sample: &FailureSample, hooks: u64, finding: &mut Finding) {
 /// Returns the step for a finding whose hooks are all tests.
 fn dismiss_tests(finding: &Finding) -> String {
     format!(
-        "These are test hooks of `ankusa send`. If the worker need not accept them, run `ankusa ctl attention dismiss {}`.",
-        quoted(&finding.id())
+        "These are test hooks of `ankusa send`. If the worker need not accept them, {}.",
+        finding.dismissal()
     )
 }
 
@@ -91,8 +91,38 @@ impl SinkStatus {
         SinkEvidence { accepts_others, keeps_host: self.keeps_host }
     }
 
+    /// Returns the failure of the waiting hooks. That of the last attempt is more recent, but it may be a dead letter's.
+    fn failure_of_waiting(&self) -> Option<AttemptError<'_>> {
+        let SinkFailures { waiting, dead } = &self.failures;
+        let current = self.current_failure().map(AttemptError::of_attempt);
+        let is_of_dead =
+            current.is_some_and(|current| dead.error.as_deref() == Some(current.error));
+        let oldest = AttemptError::of_sample(waiting);
+        if is_of_dead { oldest.or(current) } else { current.or(oldest) }
+    }
+
+    /// Returns the error for the title of a failing sink's entry.
+    pub(super) fn current_error(&self) -> Option<&str> {
+        self.current_failure().and(self.failure_of_waiting()).map(|failure| failure.error)
+    }
+
+    /// Returns `None` if no real hook waits, or if the sink's hooks may expire.
+    fn waiting_hooks(&self, now_ms: u64) -> Option<WaitingHooks> {
+        let backlog = self.backlog.filter(|backlog| backlog.owed() > 0 && !self.expires)?;
+        let retries = self.health.as_ref()?.retries?;
+
+        // Jitter can halve each wait. The time limit counts from the first failure, which is not before the wait began.
+        let limit_ms = retries.max_elapsed_ms.filter(|ms| *ms <= retries.backoff.horizon_ms() / 2);
+        let until_ms =
+            limit_ms.map(|ms| now_ms.saturating_sub(backlog.owed_waited_ms).saturating_add(ms));
+        Some(WaitingHooks {
+            count: backlog.owed(),
+            retried_until_ms: until_ms.filter(|at| *at > now_ms),
+        })
+    }
+
     /// Adds the cause and the step to a finding about a failing sink or its waiting hooks.
-    pub(super) fn explain_waiting(&self, finding: &mut Finding) {
+    pub(super) fn explain_waiting(&self, finding: &mut Finding, now_ms: u64) {
         // No attempt is made, so an earlier error is not the cause.
         if self.paused_at_ms.is_some() {
             finding.step_of(Kind::SinksPaused);
@@ -105,18 +135,18 @@ impl SinkStatus {
 
         let backlog = self.backlog.unwrap_or_default();
         let sample = &self.failures.waiting;
-        let current = self.current_failure().map(AttemptError::of_attempt);
-        let Some(failure) = current.or_else(|| AttemptError::of_sample(sample)) else { return };
-        failure.add_notes(finding);
+        finding.waiting = self.waiting_hooks(now_ms);
+        let Some(failure) = self.failure_of_waiting() else { return };
+        failure.add_notes(finding, "Error");
         note_event_type(sample, backlog.owed(), finding);
 
         // Without waiting hooks there is nothing to retry, and dead letters have their own step.
         let has_only_dead = backlog.rows == 0 && backlog.dead > 0;
         let oldest = if has_only_dead { &self.failures.dead } else { sample };
         let step = match repair(failure.cause, self.evidence(oldest, failure)) {
-            _ if failure.is_unsigned() => UNSIGNED.to_owned(),
+            _ if failure.is_unsigned() => finding.filled(UNSIGNED),
             Some(repair) if has_only_dead => repair,
-            Some(repair) => format!("{repair} Then run `ankusa ctl retry`."),
+            Some(repair) => format!("{repair} {}", finding.filled(THEN_RETRY)),
             None if has_only_dead => "Repair the worker.".to_owned(),
             None => finding.step(),
         };
@@ -138,11 +168,14 @@ impl SinkStatus {
 
         let sample = &self.failures.dead;
         let Some(failure) = AttemptError::of_sample(sample) else { return };
-        failure.add_notes(finding);
+        failure.add_notes(
+            finding,
+            if sample.has_other_errors { "Error of the oldest" } else { "Error" },
+        );
         note_event_type(sample, real_hooks, finding);
 
         if let Some(repair) = repair(failure.cause, self.evidence(sample, failure)) {
-            finding.next(format!("{repair} {}", finding.step()));
+            finding.next(format!("{} {}", finding.filled(&repair), finding.step()));
         }
     }
 }

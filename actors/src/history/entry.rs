@@ -126,6 +126,9 @@ pub struct DeliveryEntry {
     /// For a sink without a name, the ids of all sinks at the commit. Among other sinks its position can be another's.
     #[serde(skip)]
     among: String,
+    /// For a delivery in the queue, the id of the sink that would get it now.
+    #[serde(skip)]
+    bound_to: Option<String>,
     pub(crate) seq: u64,
     replay_id: Option<String>,
     pub outcome: Outcome,
@@ -140,6 +143,39 @@ pub struct DeliveryEntry {
 impl DeliveryEntry {
     pub fn is_dead_interaction(&self) -> bool {
         self.last_error.as_deref().is_some_and(|reason| class_name(reason) == INTERACTIVE)
+    }
+
+    pub(crate) fn current_sink(&self) -> &str {
+        self.bound_to.as_ref().or(self.replayed_to.as_ref()).unwrap_or(&self.sink)
+    }
+
+    pub(crate) const fn is_waiting(&self) -> bool {
+        matches!(self.outcome, Outcome::Pending | Outcome::Retrying)
+    }
+
+    /// Whether it has a row in the queue.
+    pub(crate) fn is_queued(&self) -> bool {
+        self.is_waiting() || self.outcome == Outcome::Dead
+    }
+
+    /// Whether it is a copy, or has had more than one attempt.
+    pub(crate) const fn was_sent_again(&self) -> bool {
+        self.replay_id.is_some() || self.attempts.len() > 1
+    }
+
+    /// Applies the outcome and the statuses of a search. `pending` and `retrying` both select a waiting delivery.
+    pub(crate) fn matches(&self, query: &HistoryQuery) -> bool {
+        let has_outcome = |wanted| {
+            let wants_waiting = matches!(wanted, Outcome::Pending | Outcome::Retrying);
+            self.outcome == wanted || (wants_waiting && self.is_waiting())
+        };
+        let has_status = |wanted: &RangeInclusive<u16>| {
+            self.attempts
+                .iter()
+                .filter_map(|attempt| attempt.status)
+                .any(|status| wanted.contains(&status))
+        };
+        query.outcome.is_none_or(has_outcome) && query.statuses.as_ref().is_none_or(has_status)
     }
 
     /// Whether this replay has queued the delivery.
@@ -204,12 +240,18 @@ impl HistoryEntry {
         }
     }
 
+    /// Whether history has the hook. Otherwise only its deliveries in the queue are known.
+    pub(crate) const fn is_recorded(&self) -> bool {
+        self.seq.is_some()
+    }
+
     /// Adds the unfinished deliveries of a hook without history.
-    pub(crate) fn add_rows(&mut self, rows: &[(DeliveryKey, DeliveryRow)]) {
+    pub(crate) fn add_rows(&mut self, rows: &[(DeliveryKey, DeliveryRow)], sources: &SourceSet) {
         let mut all = DeliveryEntries::new();
         for (key, row) in rows {
-            let sink_id = stored_sink_id(RowSink::of(key.sink, row));
-            get_or_insert(&mut all, *key, &sink_id).apply_row(row.clone());
+            let stored = RowSink::of(key.sink, row);
+            let sink = SinkRef::of_row(sources, &self.source_id, stored);
+            get_or_insert(&mut all, *key, &stored_sink_id(stored)).apply_row(row.clone(), sink);
         }
         self.deliveries = all.into_values().collect();
         self.outcome = self.by_sink(None).max().unwrap_or(Outcome::Unknown);
@@ -235,7 +277,10 @@ impl HistoryEntry {
             if delivery.outcome == Outcome::Unknown
                 && let Some(row) = store.get(Cf::Deliveries, &key.encode())?
             {
-                delivery.apply_row(decode_row(&row));
+                let row = decode_row(&row);
+                let sink =
+                    SinkRef::of_row(sources, first_summary.source_id, RowSink::of(key.sink, &row));
+                delivery.apply_row(row, sink);
             }
         }
 
@@ -417,6 +462,7 @@ fn get_or_insert<'a>(
         sink: sink.to_owned(),
         replayed_to: None,
         among: String::new(),
+        bound_to: None,
         seq: key.seq.0,
         replay_id: None,
         outcome: Outcome::Unknown,
@@ -470,8 +516,9 @@ impl DeliveryEntry {
         self.replayed_to = (id != self.sink && !id.contains(':')).then(|| id.to_owned());
     }
 
-    /// Takes the state of an unfinished or dead delivery from its row in the queue.
-    fn apply_row(&mut self, row: DeliveryRow) {
+    /// Takes the state of an unfinished or dead delivery from its row in the queue, which `sink` would get now.
+    fn apply_row(&mut self, row: DeliveryRow, sink: Option<SinkRef<'_>>) {
+        self.bound_to = sink.map(|sink| sink.id());
         if row.replay.is_some()
             && let Some(name) = row.sink_name()
         {

@@ -9,6 +9,7 @@ mod entry;
 mod payloads;
 mod peers;
 mod query;
+pub(crate) mod queued;
 pub(crate) mod read;
 pub(crate) mod sweeper;
 

@@ -46,6 +46,8 @@ pub struct HistoryQuery {
     /// search in payloads applies it.
     #[doc(hidden)]
     pub inherited_only: bool,
+    /// A search in payloads adds the unfinished deliveries to each hook that history lacks, whatever it selects by.
+    pub(crate) needs_queued_rows: bool,
 }
 
 impl HistoryQuery {

@@ -1,6 +1,6 @@
-//! The notifier: reads the health, and sends the messages and the heartbeat. Each request runs in a task of its own.
+//! The notifier: reads the health, and sends the messages and the heartbeat, and checks the public URL. Each request runs in a task of its own.
 //!
-//! * **Owns:** the record of the reported entries, and the list of failing URLs that the health shows.
+//! * **Owns:** the record of the reported entries, the row `m:public_url`, and the failures of URLs that the health shows.
 //! * **Talks to:** the URLs, and everything that a reading of the health does.
 //! * **Supervised by:** `front`, one_for_one, so that it works while the core is down. It is the last child, so it sees no node
 //!   that is still starting.
@@ -18,6 +18,7 @@ use tracing::{info, warn};
 use super::entries::{DueMessage, EntryTracker, ListReading};
 use super::message::MessageContext;
 use super::periods::Periods;
+use super::public_url::{CheckResult, PublicUrlChecker};
 use super::recipient::{LISTED_FROM_FAILURES, Recipient};
 use super::record::{RecordFile, RecordWriter};
 use super::setup::{NotifyFailure, NotifySetup, request};
@@ -56,6 +57,7 @@ enum NotifierMsg {
         result: Result<(), NotifyFailure>,
     },
     HeartbeatSent(Result<(), NotifyFailure>),
+    UrlChecked(CheckResult),
     /// Panic, for a drill.
     Crash,
 }
@@ -86,6 +88,7 @@ struct NotifierState {
     /// By fingerprint.
     recipients: BTreeMap<String, Recipient>,
     heartbeat: HeartbeatState,
+    public_url: PublicUrlChecker,
     tasks: Tasks,
 }
 
@@ -115,6 +118,7 @@ impl Actor for Notifier {
             writer: RecordWriter::new(file),
             has_loaded: false,
             recipients: BTreeMap::new(),
+            public_url: PublicUrlChecker::new(),
             heartbeat: HeartbeatState {
                 due_at: Instant::now(),
                 is_sending: false,
@@ -135,6 +139,7 @@ impl Actor for Notifier {
         state.adopt_reload();
         match message {
             NotifierMsg::Tick => {
+                state.check_public_url().await;
                 state.tick().await;
                 state.schedule_tick(state.periods.read_every);
             }
@@ -142,6 +147,7 @@ impl Actor for Notifier {
                 state.sent(&fingerprint, &due, result)
             }
             NotifierMsg::HeartbeatSent(result) => state.heartbeat_sent(result),
+            NotifierMsg::UrlChecked(check) => state.url_checked(check).await,
             NotifierMsg::Crash => told_to_crash(),
         }
 
@@ -177,6 +183,31 @@ impl NotifierState {
 
         self.heartbeat.due_at = Instant::now();
         self.heartbeat.failures_in_a_row = 0;
+    }
+
+    async fn check_public_url(&mut self) {
+        let handles = &self.admin.handles;
+        let Some(url) = self.setup.public_url.as_ref().filter(|_| handles.has_role("edge")) else {
+            return;
+        };
+        self.public_url.save(handles).await;
+        let Some(check) = self.public_url.start(url, handles) else { return };
+
+        let myself = self.myself.clone();
+        self.tasks.spawn("public URL", async move {
+            let _ = myself.cast(NotifierMsg::UrlChecked(check.await));
+        });
+    }
+
+    async fn url_checked(&mut self, check: CheckResult) {
+        // A load balancer leaves out a node that is stopping.
+        let handles = &self.admin.handles;
+        if *handles.stopping.borrow() {
+            return;
+        }
+        self.public_url.note_hooks(handles, &check);
+        self.public_url.finish(check, handles.clock.now_ms(), &self.periods);
+        self.public_url.save(handles).await;
     }
 
     async fn tick(&mut self) {
@@ -222,6 +253,7 @@ impl NotifierState {
         let reading = ListReading {
             listed: health.findings.incidents(|_| true),
             states: health.findings.dependency_states(),
+            dismissed_ms: health.dismissed_entries(),
             is_complete: health.unknown.is_empty(),
         };
         let context = MessageContext {
@@ -279,7 +311,7 @@ impl NotifierState {
             let recipient =
                 self.recipients.entry(fingerprint.clone()).or_insert_with(Recipient::new);
             recipient.failures.retain(|key, _| self.tracker.concerns(&fingerprint, key));
-            let due = self.tracker.due(&fingerprint, &context);
+            let due = self.tracker.due(target, &context);
             let Some(due) = recipient.choose(due, &self.periods) else { continue };
 
             recipient.is_sending = true;
@@ -307,6 +339,9 @@ impl NotifierState {
             Ok(()) => {
                 info!(%key, event = ?due.message.event, id = %due.message.id, "message sent");
                 recipient.succeeded(&due.key, &self.periods);
+                if due.is_restart {
+                    recipient.wait_for_restart(&self.periods);
+                }
                 self.tracker.confirm(fingerprint, due, self.admin.handles.clock.now_ms());
             }
             Err(failure) => {
@@ -331,7 +366,11 @@ impl NotifierState {
         }
 
         let memory = &self.admin.handles.monitor.memory;
-        memory.send_modify(|memory| memory.notify_failures = failures);
+        let public_url = self.setup.public_url.as_deref().map(|url| self.public_url.health(url));
+        memory.send_modify(|memory| {
+            memory.notify_failures = failures;
+            memory.public_url = public_url;
+        });
     }
 }
 

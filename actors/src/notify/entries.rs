@@ -18,12 +18,17 @@ use crate::model::units::millis;
 /// From this many open entries on, a new warning waits. The rest of the record is for critical entries.
 const MAX_OPEN_FOR_WARNINGS: usize = MAX_ENTRIES / 2;
 
+/// A reading can still show an item for this long after its dismissal, in milliseconds, because the backlogs are counted again.
+const DISMISSAL_LAG_MS: u64 = 5_000;
+
 /// One reading of the attention list.
 #[derive(Default)]
 pub(super) struct ListReading {
     pub(super) listed: Vec<Incident>,
     /// The state of each dependency, including those that the list only counts.
     pub(super) states: BTreeMap<String, DependencyState>,
+    /// The time of each dependency's last dismissal, in Unix milliseconds.
+    pub(super) dismissed_ms: BTreeMap<String, u64>,
     /// Every check has run.
     pub(super) is_complete: bool,
 }
@@ -44,6 +49,8 @@ pub(super) struct DueMessage {
     pub(super) shows: Option<Severity>,
     /// The URL has confirmed an earlier message about the entry.
     pub(super) is_follow_up: bool,
+    /// It ends an alert only so that the next message opens a new one.
+    pub(super) is_restart: bool,
     pub(super) message: Message,
 }
 
@@ -57,6 +64,10 @@ pub(super) struct EntryTracker {
     problems: BTreeMap<String, ProblemHistory>,
     /// The open entries of an earlier process that this one has not seen with their severity yet.
     inherited: BTreeSet<String>,
+    /// The time of each entry's last reading with its reported severity, in Unix milliseconds.
+    seen_ms: BTreeMap<String, u64>,
+    /// The entries that a dismissal, and no repair, has ended or lowered.
+    dismissed: BTreeSet<String>,
 }
 
 /// Orders the states of an entry, the most severe last.
@@ -87,9 +98,10 @@ impl EntryTracker {
         }
     }
 
-    pub(super) fn observe(&mut self, reading: ListReading, context: &MessageContext<'_>) {
+    pub(super) fn observe(&mut self, mut reading: ListReading, context: &MessageContext<'_>) {
         let is_complete = reading.is_complete;
         self.report_further_problems(&reading.states, context);
+        let dismissed_ms = std::mem::take(&mut reading.dismissed_ms);
         self.set_current(reading);
 
         // Critical entries come first, so that they get the last places in the record.
@@ -99,6 +111,7 @@ impl EntryTracker {
             self.raise(&key, context);
         }
 
+        self.note_dismissals(&dismissed_ms, context.now_ms);
         for key in Vec::from_iter(self.record.entries.keys().cloned()) {
             self.lower(&key, is_complete, context);
         }
@@ -106,6 +119,32 @@ impl EntryTracker {
         self.record.entries.retain(|_, entry| {
             entry.is_open || !entry.notices.is_empty() || is_recently_lowered(entry, context)
         });
+    }
+
+    /// Finds the entries that have not been seen with their severity since their dismissal.
+    fn note_dismissals(&mut self, dismissed_ms: &BTreeMap<String, u64>, now_ms: u64) {
+        let entries = &self.record.entries;
+        self.seen_ms.retain(|key, _| entries.contains_key(key));
+        self.dismissed.retain(|key| entries.contains_key(key));
+
+        for (key, entry) in entries {
+            let severity = self.current.get(key).map(|current| current.severity);
+            let is_announced = entry.notices.values().all(|notice| notice.is_confirmed);
+            let is_unchanged = entry.is_open && severity == Some(entry.severity);
+            if is_unchanged && (is_announced || entry.lowered_ms.is_none()) {
+                self.seen_ms.insert(key.clone(), now_ms);
+                self.dismissed.remove(key);
+            }
+        }
+
+        for (thing, at_ms) in dismissed_ms {
+            let key = short_hash(thing);
+            let Some(entry) = entries.get(&key) else { continue };
+            let seen_ms = self.seen_ms.get(&key).copied().unwrap_or(entry.began_ms);
+            if at_ms.saturating_add(DISMISSAL_LAG_MS) >= seen_ms {
+                self.dismissed.insert(key);
+            }
+        }
     }
 
     /// Makes the message of an entry due again if a problem has joined the entry since that message.
@@ -264,10 +303,14 @@ impl EntryTracker {
     }
 
     /// Returns the messages that a URL lacks.
-    pub(super) fn due(&self, fingerprint: &str, context: &MessageContext<'_>) -> Vec<DueMessage> {
+    pub(super) fn due(
+        &self,
+        target: &NotifyTarget,
+        context: &MessageContext<'_>,
+    ) -> Vec<DueMessage> {
         let mut messages = Vec::new();
         for (key, entry) in &self.record.entries {
-            let Some(notice) = entry.notices.get(fingerprint) else { continue };
+            let Some(notice) = entry.notices.get(&target.fingerprint) else { continue };
             let current = self.current.get(key);
 
             // A clock that was set back must not postpone the reminder.
@@ -280,12 +323,18 @@ impl EntryTracker {
             }
 
             let incident = current.and_then(|current| current.incident.as_ref());
-            let message = Message::new(entry, notice, incident, context);
+            let message =
+                Message::new(entry, notice, incident, self.dismissed.contains(key), context);
+
+            // Once its end is confirmed, the URL shows nothing, and so gets the entry again.
+            let is_news = notice.due == Some(Severity::Critical) && !notice.is_confirmed;
+            let is_restart = target.merges_by_id && is_news && notice.shown.is_some();
             messages.push(DueMessage {
                 key: key.clone(),
-                shows: notice.due,
+                shows: notice.due.filter(|_| !is_restart),
+                is_restart,
                 is_follow_up: notice.shown.is_some(),
-                message,
+                message: if is_restart { message.into_restart() } else { message },
             });
         }
         messages

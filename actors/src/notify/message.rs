@@ -16,8 +16,11 @@ use crate::model::units::millis;
 pub(super) const MAX_TITLE_BYTES: usize = 300;
 pub(super) const MAX_NAME_BYTES: usize = 100;
 const MAX_EFFECTS: usize = 3;
-const MAX_EFFECT_BYTES: usize = 260;
+const MAX_EFFECTS_BYTES: usize = 780;
 const MAX_NEXT_BYTES: usize = 560;
+
+/// The part of [`MAX_EFFECTS_BYTES`] that is kept for each later effect.
+const RESERVED_EFFECT_BYTES: usize = 180;
 
 /// The length of an id, in hexadecimal digits.
 const ID_DIGITS: usize = 16;
@@ -67,6 +70,7 @@ impl Message {
         entry: &ReportedEntry,
         notice: &Notice,
         incident: Option<&Incident>,
+        is_dismissed: bool,
         context: &MessageContext<'_>,
     ) -> Self {
         let event = match notice.due {
@@ -91,7 +95,7 @@ impl Message {
             message.describe(incident);
         }
 
-        let mut lines = vec![message.heading(entry, notice, context.now_ms)];
+        let mut lines = vec![message.heading(entry, notice, is_dismissed, context.now_ms)];
         lines.extend(message.effects.iter().cloned());
         if !message.next.is_empty() {
             lines.push(format!("Next: {}", message.next));
@@ -117,21 +121,42 @@ impl Message {
         }
     }
 
+    /// Turns a critical message into the end of the alert that it would otherwise join.
+    pub(super) fn into_restart(self) -> Self {
+        let text = format!("Replaced by a new alert on {}: {}", self.node, self.title);
+        Self { text, event: MessageEvent::Resolved, ..self }
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         // Strings always serialize.
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
     fn describe(&mut self, incident: &Incident) {
-        let effects = incident.effects.iter().take(MAX_EFFECTS);
         self.title = plain(&incident.title, MAX_TITLE_BYTES);
-        self.effects = effects.map(|effect| plain(effect, MAX_EFFECT_BYTES)).collect();
+
+        // A short effect leaves its space to the others, because a worker's response is at the end of its line.
+        let effects = &incident.effects[..incident.effects.len().min(MAX_EFFECTS)];
+        let mut bytes_left = MAX_EFFECTS_BYTES;
+        for (index, effect) in effects.iter().enumerate() {
+            let reserved = RESERVED_EFFECT_BYTES * (effects.len() - index - 1);
+            let line = plain(effect, bytes_left - reserved);
+            bytes_left -= line.len();
+            self.effects.push(line);
+        }
+
         self.next = plain_step(&incident.next, MAX_NEXT_BYTES);
         self.kinds = incident.all_kinds.iter().map(|kind| kind.name()).collect();
     }
 
     /// Returns the first line, which is all that a phone may show.
-    fn heading(&self, entry: &ReportedEntry, notice: &Notice, now_ms: u64) -> String {
+    fn heading(
+        &self,
+        entry: &ReportedEntry,
+        notice: &Notice,
+        is_dismissed: bool,
+        now_ms: u64,
+    ) -> String {
         let Self { node, title, .. } = self;
         let lasted = |until_ms: u64| about(until_ms.saturating_sub(entry.began_ms));
         let was_critical = notice.shown == Some(Severity::Critical);
@@ -142,15 +167,19 @@ impl Message {
                 format!("Still CRITICAL on {node} after {}: {title}", lasted(now_ms))
             }
             MessageEvent::Resolved if !entry.is_open => {
-                let ended_ms = entry.lowered_ms.unwrap_or(now_ms);
-                format!(
-                    "Resolved on {node} after {}. It was reported as: {title}",
-                    lasted(ended_ms)
-                )
+                let lasted = lasted(entry.lowered_ms.unwrap_or(now_ms));
+                if is_dismissed {
+                    format!(
+                        "Dismissed on {node} after {lasted}, which repairs nothing. It was reported as: {title}"
+                    )
+                } else {
+                    format!("Resolved on {node} after {lasted}. It was reported as: {title}")
+                }
             }
             MessageEvent::Warning if !was_critical => format!("Warning on {node}: {title}"),
             MessageEvent::Warning | MessageEvent::Resolved => {
-                format!("No longer critical on {node}: {title}")
+                let cause = if is_dismissed { ", after a dismissal" } else { "" };
+                format!("No longer critical on {node}{cause}: {title}")
             }
             MessageEvent::Test => format!("Test on {node}: {title}"),
         }

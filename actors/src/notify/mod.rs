@@ -10,6 +10,7 @@
 //! | `record` | The file that keeps those decisions across a restart |
 //! | `recipient` | The retries and the rate limit of one URL |
 //! | `message`, `plain_text` | The body of a message |
+//! | `public_url` | The check that providers can reach the node |
 //!
 //! Invariants:
 //!
@@ -17,7 +18,7 @@
 //!    repeats at most one message for each URL, and loses none. If the record cannot be written, the message is sent anyway.
 //! 2. Only complete readings end an entry, because a fact that cannot be read may be the one that raised it.
 //! 3. No URL waits for another, and no message waits for one that its URL keeps rejecting.
-//! 4. No log line, item or stored byte contains a part of a URL.
+//! 4. No log line, item or stored byte contains a part of a service's URL.
 
 mod actor;
 mod entries;
@@ -25,6 +26,7 @@ mod message;
 mod periods;
 mod plain_text;
 mod problems;
+mod public_url;
 mod recipient;
 mod record;
 mod setup;
@@ -32,5 +34,6 @@ mod setup;
 mod tests;
 
 pub use self::actor::NotifierArgs;
+pub use self::public_url::PublicUrl;
 pub use self::record::{NotifyRecord, RecordFile};
 pub use self::setup::{NotifyEndpoint, NotifyFailure, NotifySetup, NotifyTarget};

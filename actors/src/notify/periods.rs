@@ -18,6 +18,8 @@ pub(super) struct Periods {
     /// The time between two readings of the health.
     pub(super) read_every: Duration,
     pub(super) heartbeat_every: Duration,
+    /// The time between two checks of the public URL. After a failure it is [`Self::max_retry`].
+    pub(super) check_url_every: Duration,
     /// A shorter warning is not reported.
     pub(super) warning_after: Duration,
     pub(super) remind_every: Duration,
@@ -44,6 +46,7 @@ impl Periods {
         Self {
             read_every: Duration::from_secs(10).mul_f64(scale).max(MIN_READ_EVERY),
             heartbeat_every: minutes(1),
+            check_url_every: minutes(5),
             warning_after: minutes(1),
             remind_every: minutes(24 * 60),
             min_quiet: minutes(1),

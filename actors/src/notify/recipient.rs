@@ -91,6 +91,11 @@ impl Recipient {
         self.rested_at = self.rested_at.max(Instant::now()) + periods.spacing;
     }
 
+    /// A pager processes its events in the background, so the end of an alert gets a head start over the new one.
+    pub(super) fn wait_for_restart(&mut self, periods: &Periods) {
+        self.retry_at = Instant::now() + periods.read_every;
+    }
+
     pub(super) fn failed(&mut self, key: &str, failure: NotifyFailure, periods: &Periods) {
         // A long wait delays the message as much as repeated failures do.
         let retry_after = failure.retry_after.min(MAX_RETRY_AFTER);

@@ -27,7 +27,7 @@ pub(super) const COPY_BYTES: usize = 64 << 10;
 pub(super) const MAX_ENTRIES: usize = 32;
 
 /// The longest wait for the file, so that a disk that hangs delays a message by no more than this.
-const FILE_WAIT: Duration = Duration::from_secs(1);
+pub(super) const FILE_WAIT: Duration = Duration::from_secs(1);
 
 /// The file of the record.
 #[async_trait]

@@ -1,4 +1,4 @@
-//! The URLs of `health.notify` and `health.heartbeat_url`, as the notifier sees them.
+//! The URLs of `health.notify`, `health.heartbeat_url` and `http.public_url`, as the notifier sees them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +8,11 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::message::Message;
+use super::public_url::PublicUrl;
 use crate::health::Severity;
 
 /// The time limit of one request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A URL that the node requests.
 #[async_trait]
@@ -43,6 +44,8 @@ pub struct NotifyTarget {
     /// Identifies the target in the record, whatever its position in the list. It has 16 characters.
     pub fingerprint: String,
     pub min_severity: Severity,
+    /// The service adds a message to the open alert with its id, and stays silent if that is acknowledged. PagerDuty does so.
+    pub merges_by_id: bool,
     pub endpoint: Arc<dyn NotifyEndpoint>,
 }
 
@@ -63,6 +66,7 @@ pub struct NotifySetup {
     pub node: String,
     pub targets: Vec<NotifyTarget>,
     pub heartbeat: Option<Arc<dyn NotifyEndpoint>>,
+    pub public_url: Option<Arc<dyn PublicUrl>>,
 }
 
 /// Sends one request, within the time limit.

@@ -42,6 +42,7 @@ struct Chat {
     periods: Periods,
     started: Instant,
     is_complete: bool,
+    dismissed_ms: BTreeMap<String, u64>,
     /// The URL rejects each message whose text has this.
     rejects: Option<&'static str>,
 }
@@ -73,12 +74,14 @@ impl Chat {
             target: NotifyTarget {
                 fingerprint: "chat".to_owned(),
                 min_severity,
+                merges_by_id: false,
                 endpoint: Arc::new(Unused),
             },
             recipient: Recipient::new(),
             periods: Periods::new(Duration::from_secs(900)),
             started: Instant::now(),
             is_complete: true,
+            dismissed_ms: BTreeMap::new(),
             rejects: None,
         }
     }
@@ -93,13 +96,14 @@ impl Chat {
             let reading = ListReading {
                 listed: list.iter().take(10).cloned().collect(),
                 states: list.iter().map(|entry| (entry.thing.clone(), state(entry))).collect(),
+                dismissed_ms: self.dismissed_ms.clone(),
                 is_complete: self.is_complete,
             };
             self.tracker.observe(reading, &context);
             self.tracker.address(std::slice::from_ref(&self.target));
 
             while let Some(due) =
-                self.recipient.choose(self.tracker.due("chat", &context), &self.periods)
+                self.recipient.choose(self.tracker.due(&self.target, &context), &self.periods)
             {
                 if self.rejects.is_some_and(|text| due.message.text.contains(text)) {
                     self.recipient.failed(&due.key, NotifyFailure::new("400"), &self.periods);
@@ -212,6 +216,46 @@ async fn an_open_entry_is_reported_again_for_each_later_fault() {
     let record = std::mem::take(&mut chat.tracker).record;
     chat.tracker.inherit(record);
     assert_eq!(chat.headings(3 * HOUR, &other_fault).await, NONE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pager_that_merges_by_id_gets_a_new_alert_for_a_further_problem() {
+    let with = |kinds: &[Kind]| {
+        [Incident { all_kinds: kinds.iter().copied().collect(), ..incident("W", Critical) }]
+    };
+    let mut pager = Chat::new(Critical);
+    pager.target.merges_by_id = true;
+    let mut events = async |seconds, kinds: &[Kind]| {
+        Vec::from_iter(pager.run(seconds, &with(kinds)).await.iter().map(|message| message.event))
+    };
+
+    use MessageEvent::{Critical as Page, Reminder, Resolved};
+    assert_eq!(events(25 * HOUR, &[Kind::DeadLetters]).await, [Page, Reminder]);
+    assert_eq!(events(3 * HOUR, &[Kind::DeadLetters, Kind::SinksLate]).await, [Resolved, Page]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_end_that_a_dismissal_has_caused_is_called_a_dismissal() {
+    let critical = [incident("W", Critical)];
+    let dismissed =
+        "Dismissed on a after 2 hours, which repairs nothing. It was reported as: W is failing";
+    let lowered = "No longer critical on a, after a dismissal: W is failing";
+    for (still_open_s, restarts, rest, heading) in [
+        (0, false, vec![], dismissed),
+        (0, true, vec![], dismissed),
+        (0, false, vec![incident("W", Warning)], lowered),
+        (HOUR, false, vec![], "Resolved on a after 3 hours. It was reported as: W is failing"),
+    ] {
+        let mut chat = Chat::new(Warning);
+        chat.run(2 * HOUR + MINUTE, &critical).await;
+        chat.dismissed_ms.insert("W".to_owned(), millis(chat.started.elapsed()));
+        chat.run(still_open_s, &critical).await;
+        if restarts {
+            let record = std::mem::take(&mut chat.tracker).record;
+            chat.tracker.inherit(record);
+        }
+        assert_eq!(chat.headings(HOUR, &rest).await, [heading]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -88,7 +88,7 @@ impl JobStep {
 }
 
 /// Returns the current source of a hook, if it accepts hooks of that tenant.
-pub(super) fn source_of<'a>(
+pub(crate) fn source_of<'a>(
     sources: &'a SourceSet,
     hook: &Envelope,
 ) -> Result<&'a Arc<Source>, Exclusion> {
@@ -126,6 +126,18 @@ pub(super) async fn commit<T: Send + 'static>(
     hooks: Vec<T>,
     prepare: impl Fn(ReplayEncoder, &SourceSet, T) -> Result<PreparedHook, Exclusion> + Send + 'static,
 ) -> Result<Vec<Result<HookOutcome, StepBlocked>>, StepBlocked> {
+    let is_by_hand = job.filter.id.is_some();
+    let encoder = ReplayEncoder { replay_id: job.id, version: args.version, is_by_hand };
+    commit_as(args, encoder, hooks, prepare).await
+}
+
+/// Like [`commit`], for a replay that need not be a job.
+pub(super) async fn commit_as<T: Send + 'static>(
+    args: &ReplayerArgs,
+    encoder: ReplayEncoder,
+    hooks: Vec<T>,
+    prepare: impl Fn(ReplayEncoder, &SourceSet, T) -> Result<PreparedHook, Exclusion> + Send + 'static,
+) -> Result<Vec<Result<HookOutcome, StepBlocked>>, StepBlocked> {
     if hooks.is_empty() {
         return Ok(Vec::new());
     }
@@ -133,8 +145,6 @@ pub(super) async fn commit<T: Send + 'static>(
         return Err(StepBlocked::waiting(ReplayWait::NotAccepting));
     }
 
-    let is_by_hand = job.filter.id.is_some();
-    let encoder = ReplayEncoder { replay_id: job.id, version: args.version, is_by_hand };
     let sources = args.sources.now();
     let encode = move || hooks.into_iter().map(|hook| prepare(encoder, &sources, hook)).collect();
     let prepared: Option<Vec<_>> = args.cpu.run_bulk(encode).await;

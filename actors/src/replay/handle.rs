@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::{ReplayerMsg, SearchCriteria};
+use super::{HookResend, ReplayerMsg, ResendReport, SearchCriteria};
 use crate::audit::AuditHandle;
 use crate::dispatch::DispatchError;
 use crate::model::ids::HookId;
@@ -109,7 +109,7 @@ pub(super) fn find_same<'a>(
     let mut live_jobs = 0;
     for job in jobs {
         if (job.state.is_live() || has_completed_search_of(job, new))
-            && job.kind == new.kind
+            && job.kind_name() == new.kind_name()
             && job.selection() == new.selection()
         {
             return Ok(Some(job));
@@ -179,6 +179,10 @@ impl ReplayHandle {
     /// See [`ReplayError`].
     pub async fn update(&self, id: HookId, patch: JobPatch) -> Result<ReplayJob, ReplayError> {
         self.call(|reply| ReplayerMsg::Update(id, patch, self.audit.clone(), reply)).await
+    }
+
+    pub(crate) async fn resend(&self, request: HookResend) -> Result<ResendReport, ReplayError> {
+        self.call(|reply| ReplayerMsg::Resend(Box::new(request), self.audit.clone(), reply)).await
     }
 
     /// Durably deletes the jobs that name this tenant or one of its sources, and returns their number.

@@ -6,7 +6,7 @@ use super::commit::{JobStep, StepBlocked};
 use super::jobs::JobTable;
 use super::redrive::SegmentReader;
 use super::republish::{self, Republisher};
-use super::resend::Resender;
+use super::resend::ResendJob;
 use super::search::SearchCriteria;
 use super::{ReplayerArgs, release, repair_dead_letters};
 use crate::dispatch::dlq::{DeadFilter, find};
@@ -21,7 +21,7 @@ use crate::store::scan;
 #[derive(Default)]
 pub(super) struct WorkInProgress {
     segments: SegmentReader,
-    matches: Resender,
+    matches: ResendJob,
     events: Republisher,
 }
 
@@ -43,6 +43,10 @@ pub(super) async fn prepare(args: &ReplayerArgs, job: &mut ReplayJob) -> Result<
         JobKind::Lifecycle => {
             job.cursor = republish::start(args)?;
             job.counts.total = args.audit.status().rows;
+        }
+        JobKind::Archive if SearchCriteria::of(job).is_some_and(|search| search.reads_queue()) => {
+            repair_dead_letters(&args.store, args.archive.archive()).await;
+            job.set_last_seq(args.archive.synced_through());
         }
         JobKind::Archive if job.is_search() => {
             // Without history, only the caller knows of hooks whose times are in the future.
@@ -121,7 +125,7 @@ fn stop(args: &ReplayerArgs, job: &mut ReplayJob, state: JobStatus, why: &str) {
 
 /// Whether no source of the job has one of the selected sinks, so that the job would skip all remaining hooks for it.
 fn has_lost_a_sink(args: &ReplayerArgs, job: &ReplayJob) -> bool {
-    let of_search = || SearchCriteria::of(job).map(|criteria| vec![criteria.to_sink]);
+    let of_search = || Some(vec![SearchCriteria::of(job)?.receiving_sink()?.to_owned()]);
     let Some(ids) = job.sink_ids().or_else(of_search) else { return false };
     let sources = args.sources.now();
 

@@ -34,13 +34,16 @@ use std::sync::Arc;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use serde_json::Value;
 
-pub(crate) use commit::Exclusion;
+pub(crate) use commit::{Exclusion, source_of};
 pub(crate) use handle::draft_job;
 pub use handle::{Created, JobView, ReplayError, ReplayHandle};
 pub(crate) use redrive::copy_of;
 pub(crate) use repair::repair_dead_letters;
+#[doc(hidden)]
+pub use resend::{HookResend, ResendOptions, ResendPlan, ResendReport, SinkResult};
+pub(crate) use resend::{RETRIED, plan_resend};
 pub use running::ReplayerState;
-pub(crate) use search::{HookSearch, SearchCriteria};
+pub(crate) use search::{HookSearch, MatchVisitor, SearchContext, SearchCriteria};
 
 use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;
@@ -73,6 +76,9 @@ pub enum ReplayerMsg {
     #[doc(hidden)]
     CreateLike(Box<ReplayJob>, Option<AuditHandle>, RpcReplyPort<Result<Created, ReplayError>>),
     Update(HookId, JobPatch, Option<AuditHandle>, RpcReplyPort<Result<ReplayJob, ReplayError>>),
+    /// Send one hook again.
+    #[doc(hidden)]
+    Resend(Box<HookResend>, Option<AuditHandle>, RpcReplyPort<Result<ResendReport, ReplayError>>),
     /// Delete the jobs that name this tenant or one of its sources. Replies with their number.
     Forget(String, RpcReplyPort<Result<u64, ReplayError>>),
     /// Panic, for a drill.
@@ -150,6 +156,9 @@ impl Actor for Replayer {
             }
             ReplayerMsg::Update(id, patch, audit, reply) => {
                 drop(reply.send(state.update(id, patch, audit.as_ref()).await))
+            }
+            ReplayerMsg::Resend(request, audit, reply) => {
+                drop(reply.send(state.resend(*request, audit.as_ref()).await));
             }
             ReplayerMsg::Forget(tenant, reply) => drop(reply.send(state.forget(&tenant).await)),
             ReplayerMsg::Crash => told_to_crash(),

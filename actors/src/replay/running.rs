@@ -13,6 +13,7 @@ use super::handle::{Created, ReplayError, find_same};
 use super::jobs::{JobTable, SaveMode, recorded_selection};
 use super::kinds::WorkInProgress;
 use super::pace::{Pace, WindowLimits};
+use super::resend::{HookResend, ResendReport, resend_hook};
 use super::search::SearchCriteria;
 use super::{ReplayerArgs, ReplayerMsg, kinds};
 use crate::audit::AuditHandle;
@@ -165,6 +166,14 @@ impl ReplayerState {
         job.rate = patch.rate.unwrap_or(job.rate);
         job.max_lag_ms = patch.max_lag_ms.unwrap_or(job.max_lag_ms);
         self.save(job, SaveMode::Synced { audit }).await
+    }
+
+    pub(super) async fn resend(
+        &self,
+        request: HookResend,
+        audit: Option<&AuditHandle>,
+    ) -> Result<ResendReport, ReplayError> {
+        resend_hook(&self.args, request, audit).await
     }
 
     pub(super) async fn forget(&mut self, tenant: &str) -> Result<u64, ReplayError> {

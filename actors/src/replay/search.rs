@@ -1,23 +1,30 @@
-//! The selection of a search job: the criteria of `GET /v1/history`, and the sink that gets the matches.
+//! The selection of a job of the kind `resend` or `search`: the criteria of `GET /v1/history`, and the sink that gets the matches.
 //!
-//! [`JobKind`] is released and cannot grow, so a search job is stored as an archive job with a [search](ReplayJob::search).
+//! [`JobKind`] is released and cannot grow, so such a job is stored as an archive job with a [search](ReplayJob::search).
 //! Like an archive job, it keeps the segments of its range from being deleted.
+
+use std::ops::{ControlFlow, Range};
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::archive::FoundHook;
+use crate::history::queued::QueuedPage;
 use crate::history::{HistoryEntry, HistoryQuery, Outcome, parse_statuses};
 use crate::model::filter::HookFilter;
-use crate::model::ids::{HookId, is_name};
-use crate::model::replay::{InvalidField, JobKind, JobSpec, ReplayJob};
+use crate::model::ids::{HookId, Seq, is_name};
+use crate::model::replay::{InvalidField, JobFilter, JobKind, JobSpec, ReplayJob};
 
 /// The fields of a request that other kinds have too.
 const COMMON_FIELDS: [&str; 6] = ["kind", "source_id", "since", "until", "rate", "max_lag_ms"];
 
 /// The longest criterion, in bytes, and the most ids. Both are rewritten with every step of the job.
 const MAX_TEXT_BYTES: usize = 1_024;
-const MAX_IDS: usize = 100;
+const MAX_IDS: usize = 1_000;
+
+/// Gets each match of a search, and can end the search.
+pub(crate) type MatchVisitor<'a> = dyn FnMut(HistoryEntry) -> ControlFlow<()> + Send + 'a;
 
 /// The node's search, which the admin API implements.
 #[async_trait]
@@ -27,8 +34,19 @@ pub(crate) trait HookSearch: Send + Sync {
         &self,
         query: HistoryQuery,
         filter: Option<HookFilter>,
-        visit: &mut (dyn FnMut(HistoryEntry) + Send),
+        visit: &mut MatchVisitor<'_>,
     ) -> Result<bool, String>;
+
+    /// Returns up to `limit` matches that have a waiting delivery or a dead letter, among the hooks with these seqs.
+    async fn queued_matches(
+        &self,
+        query: HistoryQuery,
+        seqs: Range<Seq>,
+        limit: usize,
+    ) -> Result<QueuedPage, String>;
+
+    /// Returns the current deliveries of a hook, from history or else from the queue.
+    async fn state_of(&self, hook: &FoundHook) -> Result<HistoryEntry, String>;
 
     /// Returns `None` if history is off, or does not have the hook.
     async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, String>;
@@ -55,26 +73,72 @@ pub(crate) struct SearchCriteria {
     /// Restricts the job to these matches. Ascending.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ids: Vec<String>,
-    /// Restricts the job to the matches that are still meant for `to_sink`, and that it has never received.
+    /// No sink gets a copy of a hook that it may have received.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) undelivered_only: bool,
     /// The id of the sink, in each hook's own source, that gets the hook.
-    pub(super) to_sink: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) to_sink: Option<String>,
     /// The node's time of the search whose result the caller has confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) searched_at: Option<u64>,
+    /// `None` for the kind `search`. Release 0.5.0 rejects this field, and so never runs such a job by its own rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resend: Option<MatchOrigin>,
+}
+
+/// The place in which a job of the kind `resend` finds its hooks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum MatchOrigin {
+    Search,
+    Queue,
+}
+
+/// The facts outside of its fields that decide how a request is read.
+#[derive(Clone, Copy)]
+pub(crate) struct SearchContext {
+    pub(crate) now_ms: u64,
+    pub(crate) keeps_history: bool,
+    /// The request had a payload filter.
+    pub(crate) has_filter: bool,
+}
+
+/// Everything that a job selects by.
+pub(super) struct JobSearch {
+    pub(super) criteria: SearchCriteria,
+    /// With the source and the times of the job's filter.
+    pub(super) query: HistoryQuery,
+    pub(super) filter: Option<HookFilter>,
+}
+
+impl JobSearch {
+    pub(super) fn of(job: &ReplayJob) -> Result<Self, String> {
+        let criteria = SearchCriteria::of(job).ok_or("the stored search is invalid")?;
+        let mut query = criteria.query().map_err(|error| error.to_string())?;
+        query.source_id.clone_from(&job.filter.source_id);
+        query.since_ms = query.since_ms.max(job.filter.from);
+        query.until_ms = [query.until_ms, job.filter.to, job.upto_ms].into_iter().flatten().min();
+
+        let filter = job.payload_filter().map(|filter| HookFilter::parse(&filter));
+        Ok(Self { criteria, query, filter: filter.transpose().map_err(|error| error.to_string())? })
+    }
 }
 
 impl SearchCriteria {
-    /// Parses a request of the kind `search`, from which the payload filter has been removed.
+    /// Parses a request from which the payload filter has been removed.
     pub(crate) fn parse(
         mut request: Map<String, Value>,
-        now_ms: u64,
+        context: SearchContext,
     ) -> Result<(JobSpec, Self), InvalidField> {
+        let now_ms = context.now_ms;
+        let is_resend = request.get("kind").is_some_and(|kind| kind == JobKind::RESEND);
+        let kind = if is_resend { JobKind::RESEND } else { JobKind::SEARCH };
+
         let fields = &mut request;
-        let sink = take_text(fields, "sink")?;
-        let to_sink = take_text(fields, "to_sink")?.or_else(|| sink.clone());
-        let criteria = Self {
+        let mut criteria = Self {
+            sink: take_text(fields, "sink")?,
+            to_sink: take_text(fields, "to_sink")?,
             tenant_id: take_text(fields, "tenant_id")?,
             event_type: take_text(fields, "event_type")?,
             key: take_text(fields, "key")?,
@@ -86,14 +150,12 @@ impl SearchCriteria {
                 .unwrap_or(false),
             searched_at: take_as(fields, "searched_at", "a non-negative integer", Value::as_u64)?
                 .map(|at_ms| at_ms.min(now_ms)),
-            to_sink: to_sink
-                .ok_or_else(|| InvalidField::new("to_sink", "is required, unless sink is given"))?,
-            sink,
+            resend: None,
         };
         criteria.query()?;
 
         if let Some(name) = request.keys().find(|name| !COMMON_FIELDS.contains(&name.as_str())) {
-            return Err(InvalidField::new(name, "is not a field of the kind search"));
+            return Err(InvalidField::new(name, format!("is not a field of the kind {kind}")));
         }
 
         // The rest has the form of a request for dead letters, whose range is optional too.
@@ -102,7 +164,63 @@ impl SearchCriteria {
         spec.kind = JobKind::Archive;
         spec.filter.from = spec.filter.since.take();
         spec.filter.to = spec.filter.until.take();
+
+        if is_resend {
+            criteria.complete_resend(&spec, context)?;
+        } else {
+            criteria.complete_search(context)?;
+        }
         Ok((spec, criteria))
+    }
+
+    fn complete_search(&mut self, context: SearchContext) -> Result<(), InvalidField> {
+        self.to_sink = self.to_sink.take().or_else(|| self.sink.clone());
+        if self.to_sink.is_none() {
+            return Err(InvalidField::new("to_sink", "is required, unless sink is given"));
+        }
+        if !context.keeps_history && !context.has_filter && self.text.is_none() {
+            return Err(InvalidField::new("kind", "search requires history, a text or a filter"));
+        }
+        Ok(())
+    }
+
+    fn complete_resend(
+        &mut self,
+        spec: &JobSpec,
+        context: SearchContext,
+    ) -> Result<(), InvalidField> {
+        let query = self.query()?;
+        let selects_all = query == HistoryQuery::default()
+            && spec.filter == JobFilter::default()
+            && !(context.has_filter || self.undelivered_only);
+        if selects_all {
+            return Err(InvalidField::new(
+                "kind",
+                "resend needs a selection, such as since or outcome",
+            ));
+        }
+
+        // Without history, only the queue knows which hooks are undelivered.
+        let needs_queue =
+            query.wants_unfinished() || (self.undelivered_only && !context.keeps_history);
+        if needs_queue && !context.has_filter && self.text.is_none() {
+            self.resend = Some(MatchOrigin::Queue);
+            return Ok(());
+        }
+
+        self.resend = Some(MatchOrigin::Search);
+        if !context.keeps_history && !query.wants_unfinished() {
+            if query.outcome.is_some() || query.statuses.is_some() {
+                let field = if query.outcome.is_some() { "outcome" } else { "status" };
+                return Err(InvalidField::new(
+                    field,
+                    "requires history, except for the outcomes dead and retrying",
+                ));
+            }
+            // No record shows which sinks had a hook, so the sink's current filter decides.
+            self.to_sink = self.to_sink.take().or(self.sink.take());
+        }
+        Ok(())
     }
 
     /// Returns `None` for a job of another kind, or if the stored search is invalid.
@@ -110,8 +228,25 @@ impl SearchCriteria {
         serde_json::from_value(job.search()?).ok()
     }
 
-    pub(crate) const fn has_text(&self) -> bool {
-        self.text.is_some()
+    pub(super) const fn is_resend(&self) -> bool {
+        self.resend.is_some()
+    }
+
+    pub(super) fn reads_queue(&self) -> bool {
+        self.resend == Some(MatchOrigin::Queue)
+    }
+
+    /// Returns the sink without which the job would skip its remaining hooks.
+    pub(super) fn receiving_sink(&self) -> Option<&str> {
+        self.to_sink.as_deref().or(self.sink.as_deref().filter(|_| !self.reads_queue()))
+    }
+
+    pub(super) const fn has_ids(&self) -> bool {
+        !self.ids.is_empty()
+    }
+
+    pub(super) const fn has_id_count(&self, count: u64) -> bool {
+        self.has_ids() && self.ids.len() as u64 == count
     }
 
     pub(super) fn names_tenant(&self, tenant: &str) -> bool {
@@ -127,18 +262,13 @@ impl SearchCriteria {
         self.ids.iter().chain(&self.key).any(|named| named == id.as_str())
     }
 
-    /// Whether the request has no other id than that of this match.
-    pub(super) fn names_only(&self, id: HookId) -> bool {
-        self.names(id) && self.ids.len() <= 1
-    }
-
     /// Whether the job has a list of ids, and each of them passes `test`.
     pub(super) fn lists_only(&self, test: impl Fn(HookId) -> bool) -> bool {
         !self.ids.is_empty() && self.ids.iter().all(|id| HookId::parse(id).is_some_and(&test))
     }
 
     /// Returns the query, without the source and the times of the job's filter.
-    pub(super) fn query(&self) -> Result<HistoryQuery, InvalidField> {
+    fn query(&self) -> Result<HistoryQuery, InvalidField> {
         if self.tenant_id.as_deref().is_some_and(|tenant| !is_name(tenant)) {
             return Err(InvalidField::new("tenant_id", "must be 1 to 64 of A-Z a-z 0-9 _ -"));
         }

@@ -75,7 +75,7 @@ impl NewStore {
     /// Returns the evidence and the way to the earlier store's backups; `None` without evidence.
     pub(crate) fn advice(&self) -> Option<String> {
         Some(format!(
-            "{}, but {}. If that is a separate node with the same id, dismiss this item. Otherwise stop \
+            "{}, but {}. If that is a separate node with the same id, run `ankusa ctl attention dismiss store_replaced`. Otherwise stop \
              the node, run `ankusa drain`, move the contents of the data \
              directory away, correct storage.key_prefix or the backup store, and start the node.",
             self.evidence.as_ref()?,

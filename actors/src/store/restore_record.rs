@@ -360,7 +360,7 @@ impl RestoreRecord {
         if let unsure @ 1.. = self.unsure_deliveries + log.unsure_deliveries {
             advice.push_str(&format!(
                 " Up to {unsure} deliveries may be missing: an earlier release did not record the sinks of their hooks, so the \
-                 present filters chose them. If a filter has changed since the backup, correct it and replay the archive."
+                 present filters chose them. If a filter has changed since the backup, correct it and resend the hooks."
             ));
         }
 

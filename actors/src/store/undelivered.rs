@@ -113,10 +113,13 @@ pub(crate) struct SignedRequests {
     pub(crate) count: u64,
     /// Their keys, unless they are [many](Self::are_many).
     pub(crate) keys: Vec<HeldKey>,
+    /// The reason that the newest of them failed verification.
+    pub(crate) last_reason: String,
 }
 
 impl SignedRequests {
-    pub(crate) fn add(&mut self, key: HeldKey) {
+    pub(crate) fn add(&mut self, key: HeldKey, reason: String) {
+        self.last_reason = reason;
         self.count += 1;
         if !self.are_many() {
             self.keys.push(key);

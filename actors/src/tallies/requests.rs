@@ -383,6 +383,9 @@ pub(crate) struct SourceTally {
     /// The time since which hooks are expected. Its row is an [`Expectation`](crate::model::expectation::Expectation).
     #[serde(skip)]
     pub(crate) expected_since_ms: Option<u64>,
+    /// The time of the last hook in this process that was accepted and is not a test.
+    #[serde(skip)]
+    pub(crate) last_real_hook_ms: Option<u64>,
     #[serde(skip)]
     pub(crate) totals: SourceTotals,
     /// The public networks that have sent verified hooks, newest first.

@@ -84,8 +84,8 @@ impl Unevictable {
             }
         };
         format!(
-            "Only archived dead letters can be evicted, and {cause}. To free space now, redeliver them with `ankusa ctl \
-             dlq replay` or delete them permanently with `ankusa ctl purge TENANT --state dead`. The limits are under \
+            "Only archived dead letters can be evicted, and {cause}. To free space now, send them with `ankusa ctl \
+             resend --outcome dead` or delete them permanently with `ankusa ctl purge TENANT --state dead`. The limits are under \
              queue.dlq."
         )
     }

@@ -21,12 +21,12 @@ pub use outgoing::{
     token_response, transform,
 };
 use request::header_name;
-#[doc(hidden)]
-pub use request::subpath;
 pub use request::{
     certificate, client_ip, conventions, dedupe, filter, gcra, handshake, network, ordering,
     peer_identity, proxy_protocol, rate_limit, route, stored_headers, trace, verify,
 };
+#[doc(hidden)]
+pub use request::{subpath, url_check};
 pub use sources::catch_up;
 #[doc(hidden)]
 pub use sources::compared_settings;

@@ -175,6 +175,9 @@ pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
     let headers = hook.shift_remove("headers").unwrap_or_default();
     let deliveries = hook.shift_remove("deliveries").unwrap_or_default();
     let history = hook.shift_remove("history").unwrap_or_default();
+    if let Some(key) = hook.get("dedupe_key").filter(|key| !key.is_null()) {
+        hook.insert("event_id".to_owned(), super::search::provider_event_id(key));
+    }
     for name in ["idempotency_key", "outcome"] {
         if let Some(value) = history.get(name) {
             hook.insert(name.to_owned(), value.clone());
@@ -266,7 +269,7 @@ fn warn_after_prune(report: &Map<String, Value>) {
         super::warn_of_no_effect("", "segment");
     } else if let Some(kept) = kept_segments(report) {
         print_error(format_args!(
-            "warning: deliveries or replays still need {kept}; `ankusa ctl dlq replay` and `dlq purge` end dead letters"
+            "warning: deliveries or replays still need {kept}; `ankusa ctl resend --outcome dead` and `dlq purge` end dead letters"
         ));
     }
 }

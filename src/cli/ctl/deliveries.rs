@@ -432,7 +432,7 @@ pub(super) async fn retry_totals(
     }
     if !json && number(&totals, "dead") > 0 {
         print_error(format_args!(
-            "{label}dead letters are not retried; deliver them with `ankusa ctl dlq replay`"
+            "{label}dead letters are not retried; deliver them with `ankusa ctl resend --outcome dead`"
         ));
     }
     Ok(Some(totals))

@@ -237,7 +237,7 @@ async fn purge(
     if unarchived > 0 {
         print_error(format_args!(
             "kept {unarchived} dead letters whose hooks are not archived. Archive them with `ankusa ctl archive flush`, \
-             redeliver them with `ankusa ctl dlq replay`, or delete them permanently with `ankusa ctl purge TENANT \
+             send them with `ankusa ctl resend --outcome dead`, or delete them permanently with `ankusa ctl purge TENANT \
              --state dead`"
         ));
     }

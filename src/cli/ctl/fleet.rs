@@ -22,6 +22,7 @@ use super::deliveries::{self, RetryArgs};
 use super::dlq::{DlqVerb, ReplayArgs};
 use super::render::{self, OutputShape};
 use super::replays::{self, ReplaysVerb, StartArgs};
+use super::resend::{self, ResendArgs, ResendTarget};
 use super::status::{self, StatusArgs};
 use super::verbs::CtlVerb;
 use super::{attention, chunked, count, jobs, other_nodes, peers, search, usage};
@@ -52,6 +53,7 @@ pub(super) async fn run(
         CtlVerb::Search(args) => search::run(nodes, args, json).await,
         CtlVerb::Export(args) => super::export::run(nodes, args).await,
         CtlVerb::Hook(args) => hook(nodes, args, json).await,
+        CtlVerb::Resend(args) => resend_on_all(nodes, args, json).await,
         CtlVerb::Retry(args) => Ok(retry(nodes, args, json).await),
         CtlVerb::Sinks(args) => {
             let responses = NodeResponses::of_call(nodes, &args.call()?).await;
@@ -73,7 +75,7 @@ pub(super) async fn run(
         }
         CtlVerb::Replays(ReplaysVerb::Start(args)) => start_replays(nodes, args, json).await,
         _ => Ok(usage(
-            "this command takes one --url; only status, search, export, hook, sinks, retry, dlq list, dlq replay, \
+            "this command takes one --url; only status, search, export, hook, resend, sinks, retry, dlq list, dlq replay, \
              replays start and replays list take several",
         )),
     }
@@ -87,6 +89,33 @@ async fn statuses(nodes: &[NodeClient], args: &StatusArgs, json: bool) -> ExitCo
     let responses = NodeResponses::of(nodes, read).await;
     let shown = responses.show(json, |all| all.statuses(args));
     args.exit_code(responses.results().map(|(_, status)| status), shown)
+}
+
+async fn resend_on_all(
+    nodes: &[NodeClient],
+    args: &ResendArgs,
+    json: bool,
+) -> Result<ExitCode, String> {
+    let Ok(ResendTarget::Matches(parameters)) = args.target() else {
+        return resend::run(nodes, args, json).await;
+    };
+
+    if args.confirm.is_dry_run() {
+        let plan = async |node: &NodeClient| {
+            let plan = resend::plan_job(node, args, &parameters).await?;
+            Ok(json!(plan).as_object().cloned().unwrap_or_default())
+        };
+        return Ok(NodeResponses::of(nodes, plan).await.show(json, NodeResponses::sections));
+    }
+
+    // One after the other, because each node can have a question.
+    let mut responses = Vec::new();
+    for node in nodes {
+        let start =
+            async |node: &NodeClient| resend::start_unwatched(node, args, &parameters).await;
+        responses.extend(NodeResponses::of(std::slice::from_ref(node), start).await.0);
+    }
+    Ok(NodeResponses(responses).show(json, NodeResponses::sections))
 }
 
 async fn replay_dead_letters(nodes: &[NodeClient], args: &ReplayArgs, json: bool) -> ExitCode {

@@ -28,6 +28,7 @@ mod peers;
 mod purge;
 mod remote;
 mod render;
+mod replay_search;
 mod replays;
 pub(super) mod reply;
 mod resend;
@@ -77,7 +78,7 @@ struct NodeArgs {
     #[arg(long, global = true, value_name = "PATH")]
     socket: Option<PathBuf>,
     /// Use this admin port instead of the control socket, such as https://node1:4002. Repeat it to run status, search,
-    /// export, hook, sinks, retry, dlq list, dlq replay, replays start or replays list on several nodes
+    /// export, hook, resend, sinks, retry, dlq list, dlq replay, replays start or replays list on several nodes
     #[arg(long, global = true, value_name = "URL")]
     url: Vec<String>,
     #[command(flatten)]

@@ -23,8 +23,8 @@ use super::jobs::show;
 use super::limits::hook_rate;
 use super::named::{SelectedNames, look_up};
 use super::render::{self, OutputShape};
+use super::replay_search::{SearchJob, SearchReplay};
 use super::reply::{self, Reply, elements};
-use super::resend::{ResendCommand, SearchJob};
 use super::search::SearchCriteria;
 use super::time::TimeArg;
 use super::{count, gaps, other_nodes, usage};
@@ -34,6 +34,22 @@ const POLL: Duration = Duration::from_millis(200);
 
 /// The kind that sends the result of a search. It is a job only with `--job`.
 const SEARCH: &str = JobKind::SEARCH;
+
+/// The names in `skipped_by` that are no [`SkipReason`], and their explanations.
+const OTHER_SKIPS: [(&str, &str); 6] = [
+    (
+        "delivered",
+        "another sink lacks them, so the sinks that have them got no copy; name such a sink with --sink",
+    ),
+    ("still_queued", "still queued for the sink, or just delivered"),
+    ("purged", "purged since the search"),
+    ("interactive", "interactive, and sent only by id"),
+    ("paused", "the sink is paused, and gets them after `ankusa ctl sinks resume`"),
+    (
+        "filtered",
+        "no sink has selected them; after the correction of a filter, add --outcome filtered",
+    ),
+];
 
 /// The fields that `replays list` shows without `--json`.
 pub(super) const COLUMNS: [&str; 9] =
@@ -164,7 +180,7 @@ fn index_or_id(text: &str) -> Result<Value, String> {
     }
 }
 
-fn whole_rate(text: &str) -> Result<u64, String> {
+pub(super) fn whole_rate(text: &str) -> Result<u64, String> {
     let rate = hook_rate(text)?;
     // Only a whole number is printed without a fraction.
     rate.to_string()
@@ -183,8 +199,8 @@ pub(super) async fn run(
     };
 
     match verb {
-        ReplaysVerb::Start(args) if args.is_search() => match args.resend() {
-            Ok(resend) => resend.run(client, json).await,
+        ReplaysVerb::Start(args) if args.is_search() => match args.search_replay() {
+            Ok(replay) => replay.run(client, json).await,
             Err(why) => Ok(usage(why)),
         },
         ReplaysVerb::Start(args) => {
@@ -238,7 +254,7 @@ impl StartArgs {
     }
 
     /// Returns the command for the kind `search`, or a usage error.
-    fn resend(&self) -> Result<ResendCommand<'_>, &'static str> {
+    fn search_replay(&self) -> Result<SearchReplay<'_>, &'static str> {
         let JobArgs { source, id, since, until, force, clock_error, pace, confirm } = &self.job;
         if self.kind != SEARCH {
             return Err(
@@ -269,7 +285,7 @@ impl StartArgs {
         parameters.extend(self.criteria.parameters());
         let job =
             self.as_job.then_some(SearchJob { max_lag_ms: pace.max_lag, watch: self.watch.watch });
-        Ok(ResendCommand { parameters, sink, rate: pace.rate, job, confirm })
+        Ok(SearchReplay { parameters, sink, rate: pace.rate, job, confirm })
     }
 
     pub(super) fn request(&self) -> Map<String, Value> {
@@ -509,7 +525,7 @@ pub(super) async fn follow(
 }
 
 /// Polls a job until it no longer runs. Draws a bar if standard error is a terminal.
-async fn wait_for_job(
+pub(super) async fn wait_for_job(
     client: &NodeClient,
     mut job: Reply<JobReply>,
     id: &str,
@@ -551,7 +567,7 @@ fn label_unfinished(counts: &JobCounts, id: &str) -> Option<String> {
 }
 
 /// Reports on standard error why a stopped job did not send everything.
-fn explain(job: &JobReply, id: &str) {
+pub(super) fn explain(job: &JobReply, id: &str) {
     let noun = if job.kind == JobKind::Lifecycle.as_str() { "event" } else { "hook" };
     for reason in SkipReason::ALL {
         if let hooks @ 1.. = job.counts.skipped_for(reason) {
@@ -564,16 +580,10 @@ fn explain(job: &JobReply, id: &str) {
              hook with an old timestamp may be a replayed request",
         );
     }
-    if let Some(&hooks) = job.counts.skipped_by.get("still_queued") {
-        let hooks = counted(hooks, noun);
-        print_error(format_args!("skipped {hooks}: still queued for the sink, or just delivered"));
-    }
-    if let Some(&hooks) = job.counts.skipped_by.get("purged") {
-        print_error(format_args!("skipped {}: purged since the search", counted(hooks, noun)));
-    }
-    if let Some(&hooks) = job.counts.skipped_by.get("interactive") {
-        let hooks = counted(hooks, noun);
-        print_error(format_args!("skipped {hooks}: interactive, and sent only by id"));
+    for (reason, explanation) in OTHER_SKIPS {
+        if let Some(&hooks) = job.counts.skipped_by.get(reason) {
+            print_error(format_args!("skipped {}: {explanation}", counted(hooks, noun)));
+        }
     }
     gaps::report_undecided(job.counts.skipped_by.get("undecided").copied().unwrap_or(0));
 
@@ -581,10 +591,18 @@ fn explain(job: &JobReply, id: &str) {
         print_error(format_args!(
             "the job is paused; continue it with: ankusa ctl replays resume {id}"
         ));
-    } else if job.state == JobStatus::Done && job.counts.moved == 0 && job.counts.skipped == 0 {
-        print_error(format_args!("no {noun} matched the filter"));
-    } else if job.state == JobStatus::Done && job.counts.moved == 0 {
-        print_error(format_args!("warning: every {noun} was skipped, so nothing was sent"));
+    }
+
+    // A resend prints its own counts, and a search job has retried the hooks that were still queued.
+    let has_retried =
+        job.kind == JobKind::RESEND || job.counts.skipped_by.contains_key("still_queued");
+    if job.state == JobStatus::Done && job.counts.moved == 0 && !has_retried {
+        match job.counts.skipped {
+            0 => print_error(format_args!("no {noun} matched the filter")),
+            _ => {
+                print_error(format_args!("warning: every {noun} was skipped, so nothing was sent"))
+            }
+        }
     }
 }
 

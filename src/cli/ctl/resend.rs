@@ -1,296 +1,89 @@
-//! `ankusa ctl replays start search`: sends the result of a search to one sink, with one request per hook or as a job.
+//! `ankusa ctl resend`: sends one hook, or the matches of a search, again. The node decides what that means for each hook.
 //!
-//! A job follows the same rules. The requests remain the default, because a job needs other scopes and a node after 0.4.0.
+//! Both forms first request the node's plan, and ask before they send a copy. The real request carries the time of that plan,
+//! so a sink that has received the hook meanwhile gets nothing.
+
+mod job;
+mod single;
 
 use std::process::ExitCode;
-use std::time::Duration;
 
-use ankusa_actors::history::{DeliveryEntry, HistoryEntry, Outcome};
-use ankusa_actors::model::replay::JobKind;
-use ankusa_actors::model::reply::{ONLY_BY_ID, SKIP_INTERACTIVE};
-use serde::Deserialize;
-use serde_json::json;
-use tokio::time::{Instant, sleep_until};
+use clap::Args;
 
-use super::super::{print, print_error};
-use super::call::{ApiCall, LONG_TIMEOUT, in_path, with_query};
 use super::client::NodeClient;
-use super::confirm::{ActionPlan, ConfirmArgs, counted};
-use super::export::Page;
-use super::search::{self, FoundHook, MatchingHooks};
-use super::sources::render_value;
-use super::{replays, warn_of_no_effect};
+use super::confirm::ConfirmArgs;
+use super::replays::whole_rate;
+use super::search::HookSelection;
+use super::usage;
+use crate::cli::print_error;
 
-/// The most hooks of a command without `--job`, which does not continue after an interruption.
-const MAX_RESENT: usize = 10_000;
+pub(super) use job::{plan as plan_job, start_unwatched};
 
-/// The error codes that concern one hook. Any other error ends the command.
-const OF_ONE_HOOK: [&str; 4] = ["hook_not_found", "gone", "not_redeliverable", "invalid_filter"];
-
-pub(super) struct ResendCommand<'a> {
-    pub(super) parameters: Vec<(&'static str, String)>,
-    pub(super) sink: &'a str,
-    /// Hooks per second.
-    pub(super) rate: Option<u64>,
-    pub(super) job: Option<SearchJob>,
-    pub(super) confirm: &'a ConfirmArgs,
+#[derive(Debug, Args)]
+pub(super) struct ResendArgs {
+    /// Any id of one hook: the provider's event id, the idempotency key, or the hook's id or 6 or more characters of it
+    #[arg(conflicts_with = "key")]
+    id: Option<String>,
+    #[command(flatten)]
+    pub(super) selection: HookSelection,
+    /// Send no copy of a hook that the sink has, or may have
+    #[arg(long)]
+    undelivered: bool,
+    /// Send the hooks to this sink of their source. It also takes over the dead letters of --sink
+    #[arg(long, value_name = "ID")]
+    to_sink: Option<String>,
+    /// Maximum hooks per second, from 1 to 100000, or such as 600/min. Default: 1000
+    #[arg(long, value_name = "N", value_parser = whole_rate)]
+    rate: Option<u64>,
+    #[command(flatten)]
+    pub(super) confirm: ConfirmArgs,
 }
 
-/// The options of `--job`.
-pub(super) struct SearchJob {
-    pub(super) max_lag_ms: Option<u64>,
-    pub(super) watch: bool,
+/// The hooks that the arguments select.
+pub(super) enum ResendTarget<'a> {
+    One {
+        typed_id: &'a str,
+        sink: Option<String>,
+    },
+    /// The parameters of a search.
+    Matches(Vec<(&'static str, String)>),
 }
 
-/// A response to `POST /v1/dlq/replay`.
-#[derive(Deserialize)]
-struct Step {
-    replayed: Replayed,
-    next_cursor: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Replayed {
-    moved: u64,
-}
-
-/// The result for a hook that was not skipped.
-enum SendOutcome {
-    Queued,
-    /// It had an unfinished delivery to the sink, and got no other.
-    StillQueued,
-}
-
-#[derive(Default)]
-struct ResendTotals {
-    queued: u64,
-    still_queued: u64,
-    skipped: u64,
-}
-
-/// Returns a hook's deliveries to `sink` that have this outcome.
-fn deliveries<'a>(hook: &'a HistoryEntry, sink: &str, outcome: Outcome) -> Vec<&'a DeliveryEntry> {
-    let all = hook.deliveries.iter().filter(|delivery| delivery.outcome == outcome);
-    all.filter(|delivery| delivery.replayed_to.as_ref().unwrap_or(&delivery.sink) == sink).collect()
-}
-
-fn has_delivery(hook: &HistoryEntry, sink: &str, outcome: Outcome) -> bool {
-    !deliveries(hook, sink, outcome).is_empty()
-}
-
-fn is_queued(hook: &HistoryEntry, sink: &str) -> bool {
-    has_delivery(hook, sink, Outcome::Pending) || has_delivery(hook, sink, Outcome::Retrying)
-}
-
-/// Whether a sink is named by its type and position, such as `http:0`.
-fn is_position(sink: &str) -> bool {
-    sink.contains(':')
-}
-
-impl ResendCommand<'_> {
-    /// Exits 1 if a hook could not be sent, or the search left some out.
-    pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
-        // One hook more than the limit shows that there are too many.
-        let MatchingHooks { hooks, is_partial, searched_at } =
-            search::matching(client, self.parameters.clone(), MAX_RESENT + 1).await?;
-        if hooks.len() > MAX_RESENT && self.job.is_none() {
-            return Err(format!(
-                "more than {MAX_RESENT} hooks match, so nothing was sent; narrow the search, or add --job"
-            ));
-        }
-
-        if is_position(self.sink) {
-            print_error(format_args!(
-                "warning: {} is the sink that has this position now, which can be another than when the hooks arrived",
-                self.sink
-            ));
-        }
-        let plan = async || Ok(self.plan(&hooks, is_partial));
-        if let Some(code) = self.confirm.check(client, json, plan).await? {
-            return Ok(code);
-        }
-
-        if let Some(job) = &self.job
-            && let Some(newest) = hooks.last()
-        {
-            let code = self.start_job(client, job, newest.id.at_ms(), searched_at, json).await?;
-            return Ok(if is_partial { ExitCode::FAILURE } else { code });
-        }
-
-        let ResendTotals { queued, still_queued, skipped } = self.send_all(client, &hooks).await?;
-        if hooks.is_empty() {
-            warn_of_no_effect("", "hook");
-        }
-        let totals = json!({
-            "matched": hooks.len(),
-            "queued": queued,
-            "skipped": skipped,
-            "still_queued": still_queued,
-            "incomplete": is_partial,
-        });
-        let printed = print(&render_value(&totals, json));
-        Ok(if is_partial || skipped > 0 { ExitCode::FAILURE } else { printed })
-    }
-
-    /// The job ends at `until_ms`, the newest match, so that it sends no hook that arrived after the confirmation.
-    /// With `searched_at`, it sends none that the sink has received while the question was open.
-    async fn start_job(
-        &self,
-        client: &NodeClient,
-        job: &SearchJob,
-        until_ms: u64,
-        searched_at: Option<u64>,
-        json: bool,
-    ) -> Result<ExitCode, String> {
-        let mut request = json!({
-            "kind": JobKind::SEARCH, "to_sink": self.sink, "rate": self.rate, "max_lag_ms": job.max_lag_ms,
-        });
-        for (name, value) in &self.parameters {
-            request[name] = json!(value);
-        }
-        request["until"] = json!(until_ms);
-        request["searched_at"] = json!(searched_at);
-
-        let call = replays::create(request);
-        if job.watch {
-            replays::follow(client, call, json).await
-        } else {
-            call.show(client, json).await
-        }
-    }
-
-    fn plan(&self, hooks: &[FoundHook], is_partial: bool) -> ActionPlan {
-        let matched = hooks.len() as u64;
-        let delivered =
-            hooks.iter().filter(|hook| has_delivery(hook, self.sink, Outcome::Delivered)).count();
-        let waiting = hooks.iter().filter(|hook| is_queued(hook, self.sink)).count();
-
-        let action = format!(
-            "send {}{} to the sink {}, which already has {delivered} of them; {waiting} are still queued for it, and get no copy",
-            if hooks.len() > MAX_RESENT { "at least " } else { "" },
-            counted(matched, "hook"),
-            self.sink
-        );
-        let facts = json!({
-            "matched": matched, "already_delivered": delivered, "still_queued": waiting, "incomplete": is_partial,
-        });
-        ActionPlan::new(action, facts)
-    }
-
-    /// Sends the hooks one after the other, at no more than the rate.
-    async fn send_all(
-        &self,
-        client: &NodeClient,
-        hooks: &[FoundHook],
-    ) -> Result<ResendTotals, String> {
-        let interval = match self.rate {
-            Some(rate) => Duration::from_micros(1_000_000 / rate.max(1)),
-            None => Duration::ZERO,
-        };
-
-        let mut totals = ResendTotals::default();
-        for (done, hook) in hooks.iter().enumerate() {
-            let id = hook.id;
-            let next_at = Instant::now() + interval;
-            let is_named = self.parameters.iter().any(|(_, value)| value == id.as_str());
-            match send(client, hook, self.sink, is_named).await {
-                Ok(SendOutcome::Queued) => totals.queued += 1,
-                Ok(SendOutcome::StillQueued) => totals.still_queued += 1,
-                Err(why) if OF_ONE_HOOK.iter().any(|code| why.starts_with(code)) => {
-                    print_error(format_args!("skipped {id}: {why}"));
-                    totals.skipped += 1;
-                }
-                Err(why) => {
-                    let matched = hooks.len();
-                    return Err(format!("{why}; stopped at hook {id}, after {done} of {matched}"));
-                }
+impl ResendArgs {
+    /// Returns a usage error if the arguments select every hook.
+    pub(super) fn target(&self) -> Result<ResendTarget<'_>, String> {
+        let mut parameters = self.selection.parameters()?;
+        match &self.id {
+            Some(typed_id) if parameters.iter().all(|(name, _)| *name == "sink") => {
+                Ok(ResendTarget::One { typed_id, sink: parameters.pop().map(|(_, sink)| sink) })
             }
-            sleep_until(next_at).await;
+            None if parameters.is_empty() && !self.undelivered => Err(
+                "name a hook, or select hooks with the options of search, such as --outcome dead"
+                    .to_owned(),
+            ),
+            id => {
+                parameters.extend(id.clone().map(|id| ("key", id)));
+                Ok(ResendTarget::Matches(parameters))
+            }
         }
-        Ok(totals)
     }
 }
 
-/// Sends nothing while a delivery to `sink` is unfinished. Otherwise replays the hook's newest dead letter for it, or else queues
-/// a copy. An interactive or a superseded hook is sent only if it `is_named`.
-async fn send(
-    client: &NodeClient,
-    found: &HistoryEntry,
-    sink: &str,
-    is_named: bool,
-) -> Result<SendOutcome, String> {
-    let id = found.id.to_string();
-
-    // An unfinished delivery may have ended since the search. It is sent again only if it has become a dead letter.
-    let current;
-    let mut hook = found;
-    if is_queued(found, sink) {
-        current = read_history(client, &id).await?;
-        hook = current.as_ref().unwrap_or(found);
-        if is_queued(hook, sink) || !has_delivery(hook, sink, Outcome::Dead) {
-            return Ok(SendOutcome::StillQueued);
-        }
-    }
-
-    let known = &hook.deliveries;
-    if is_position(sink) && !known.is_empty() && known.iter().all(|delivery| delivery.sink != sink)
-    {
-        return Err(format!(
-            "not_redeliverable: the hook had no sink {sink}; write the sink's name"
-        ));
-    }
-
-    let dead = deliveries(hook, sink, Outcome::Dead);
-    if dead.is_empty() {
-        let path = format!("/v1/hooks/{}/redeliver", in_path(&id));
-        let call = ApiCall::post(with_query(&path, [("sink", Some(sink.to_owned()))]));
-        let call = if is_named { call } else { call.prefer(SKIP_INTERACTIVE) };
-        call.timeout(LONG_TIMEOUT).object(client).await?;
-    } else if !is_named && dead.iter().any(|delivery| delivery.is_dead_interaction()) {
-        return Err(format!("not_redeliverable: {ONLY_BY_ID}"));
-    } else {
-        let newest_ms = dead.iter().filter_map(|delivery| delivery.ended_at).max();
-        replay_dead_letter(client, &id, sink, newest_ms, is_named).await?;
-    }
-    Ok(SendOutcome::Queued)
+fn warn_of_pause() {
+    print_error("warning: a paused sink gets nothing until `ankusa ctl sinks resume`");
 }
 
-async fn read_history(client: &NodeClient, id: &str) -> Result<Option<HistoryEntry>, String> {
-    let query = [("key", Some(id.to_owned())), ("limit", Some("1".to_owned()))];
-    let page: Page<HistoryEntry> =
-        ApiCall::get(with_query("/v1/history", query)).fetch(client).await?;
-    Ok(page.hooks.into_iter().next())
-}
-
-/// The time `ended_at_ms` selects one dead letter, and spares the node a scan of the others.
-async fn replay_dead_letter(
-    client: &NodeClient,
-    id: &str,
-    sink: &str,
-    ended_at_ms: Option<u64>,
-    is_named: bool,
-) -> Result<(), String> {
-    let ended_at = ended_at_ms.map(|ms| ms.to_string());
-    let mut cursor = None;
-    loop {
-        let query = [
-            ("id", Some(id.to_owned())),
-            ("sink", Some(sink.to_owned())),
-            ("since", ended_at.clone()),
-            ("until", ended_at.clone()),
-            ("cursor", cursor),
-        ];
-        let call = ApiCall::post(with_query("/v1/dlq/replay", query));
-        let call = if is_named { call } else { call.prefer(SKIP_INTERACTIVE) };
-        let step: Step = call.timeout(LONG_TIMEOUT).fetch(client).await?;
-        if step.replayed.moved != 0 {
-            return Ok(());
+/// With several `nodes`, the arguments must name one hook.
+pub(super) async fn run(
+    nodes: &[NodeClient],
+    args: &ResendArgs,
+    json: bool,
+) -> Result<ExitCode, String> {
+    match args.target() {
+        Ok(ResendTarget::One { typed_id, sink }) => {
+            single::run(nodes, args, typed_id, sink, json).await
         }
-
-        cursor = step.next_cursor;
-        if cursor.is_none() {
-            return Err("not_redeliverable: its dead letter is gone or unreadable, or has no sink"
-                .to_owned());
-        }
+        Ok(ResendTarget::Matches(parameters)) => job::run(&nodes[0], args, &parameters, json).await,
+        Err(why) => Ok(usage(&why)),
     }
 }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use ankusa_actors::history::{CoveredNodes, HistoryEntry, Outcome, Unreadable};
+use ankusa_actors::model::dedupe::event_id;
 use ankusa_actors::model::ids::{DEFAULT_TENANT, HookId};
 use ankusa_actors::model::input::format_instant;
 use clap::Args;
@@ -508,12 +509,19 @@ fn row(hook: &FoundHook, has_tenants: bool, has_subpaths: bool) -> Value {
         }
     }
 
+    row["event_id"] = provider_event_id(&hook.json["dedupe_key"]);
+
     let deliveries = hook.deliveries.iter().map(|delivery| {
         let to = delivery.replayed_to.as_ref().map(|to| format!("→{to}")).unwrap_or_default();
         format!("{}{to}={}", delivery.sink, delivery.outcome.as_str())
     });
     row["deliveries"] = deliveries.collect();
     row
+}
+
+/// Returns the provider's part of a dedupe key, which can end with the digest of its endpoint.
+pub(super) fn provider_event_id(dedupe_key: &Value) -> Value {
+    json!(dedupe_key.as_str().map(|key| String::from_utf8_lossy(event_id(key.as_bytes()))))
 }
 
 /// Exits 1 if the search is incomplete, or if it finds nothing and a gap may hide a match.

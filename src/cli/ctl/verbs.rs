@@ -26,6 +26,7 @@ use super::peers::{self, PeersArgs};
 use super::purge::{self, PurgeArgs};
 use super::render::OutputShape;
 use super::replays::{self, ReplaysVerb};
+use super::resend::{self, ResendArgs};
 use super::routes::{self, RoutesVerb};
 use super::search::{self, SearchArgs};
 use super::secrets::{self, SecretsVerb};
@@ -69,6 +70,9 @@ pub(super) enum CtlVerb {
     Search(SearchArgs),
     /// Show one hook and its deliveries, from the local store, the quarantine pen, the archive or history
     Hook(HookArgs),
+    /// Send hooks again: retry a waiting delivery now, else replay its dead letter, else send a copy. Takes any id of one
+    /// hook, or the options of search, and then runs as a job on the node
+    Resend(Box<ResendArgs>),
     /// Run a source's filters and templates on a stored hook, and send nothing. Exits 1 if a template fails
     Try(TryArgs),
     /// Show, flush, prune, reconcile or verify the archive
@@ -181,6 +185,7 @@ impl CtlVerb {
             Self::Search(SearchArgs { selection, .. }) | Self::Export(ExportArgs { selection }) => {
                 selection.named()
             }
+            Self::Resend(args) => args.selection.named(),
             Self::Rejections { source } => SelectedNames::of(Some(source), None, None),
             Self::Audit(args) => args.named(),
             Self::Stats { tenant } => SelectedNames::of(None, tenant.as_deref(), None),
@@ -248,6 +253,7 @@ impl CtlVerb {
             Self::Tenants(args) => return tenants::run(client, args, json).await,
             Self::Search(args) => return search::run(from_ref(client), args, json).await,
             Self::Hook(hook) => return archive::hook(client, hook, json).await,
+            Self::Resend(args) => return resend::run(from_ref(client), args, json).await,
             Self::Try(args) => return trial::run(client, args, json).await,
             Self::Rejections { source } => return sources::rejections(client, source, json).await,
             Self::Archive(verb) => return archive::run(client, verb, json).await,

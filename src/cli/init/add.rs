@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use ankusa_actors::model::sink_spec::SinkKind;
 
 use super::layout::{DIRECTORY_MODE, FILE_MODE, check_nameable, exists};
+use super::notify::with_public_address;
 use super::replace::{FileAccess, NewPaths, ReplaceableFile};
 use super::{MAY_BE_COMMITTED, MUST_STAY_SECRET, provider_steps, row, secrets};
 use crate::cli::output::shell_word;
@@ -50,6 +51,9 @@ pub(super) fn run(path: &Path, sources: &[ProviderSource]) -> io::Result<String>
     let secrets = SecretFiles::choose(path, text.as_str(), &entries)?;
     for (variable, secret) in &secrets.by_variable {
         entries = with_file(&entries, variable, secret);
+    }
+    if let Some(address) = config.notify.public_address() {
+        entries = with_public_address(&entries, address);
     }
     text.add_sources(&entries).map_err(io::Error::other)?;
     let egress = add_egress(&mut text, &config, sources)?;

@@ -2,6 +2,7 @@
 
 use super::InitArgs;
 use super::layout::FileLayout;
+use super::notify::{HEARTBEAT_VARIABLE, NotifyUrls};
 use super::store::StoreArg;
 use crate::config::Environment;
 use crate::sources::provider_block::quoted;
@@ -22,8 +23,10 @@ const STORAGE_COMMENT: &str = "\
 
 /// Returns the variables with which the new file is checked.
 pub(super) fn environment() -> Environment {
-    let others = std::env::vars_os().filter(|(name, _)| name != VARIABLE);
-    others.chain([(VARIABLE.into(), "node-a".into())]).collect()
+    let examples = [(VARIABLE, "node-a"), (HEARTBEAT_VARIABLE, "https://heartbeat.example/")];
+    let others =
+        std::env::vars_os().filter(|(name, _)| examples.iter().all(|(own, _)| name != own));
+    others.chain(examples.map(|(name, value)| (name.into(), value.into()))).collect()
 }
 
 /// Returns the section `storage`, and the recommended `settings` that depend on it.
@@ -34,7 +37,7 @@ pub(super) fn storage(store: &StoreArg, settings: &str) -> String {
 }
 
 /// Returns the instructions up to the commands that each host runs.
-pub(super) fn steps(args: &InitArgs, layout: &FileLayout) -> String {
+pub(super) fn steps(args: &InitArgs, notify: &NotifyUrls, layout: &FileLayout) -> String {
     let mut steps = vec![
         "Set up a load balancer that retries (docs/operate/proxy.md), and add its addresses to http.trusted_proxies.",
     ];
@@ -49,15 +52,18 @@ pub(super) fn steps(args: &InitArgs, layout: &FileLayout) -> String {
         steps.push("Mount the store's directory on every host.");
     }
 
-    let service = if layout.is_of_service() {
-        format!(
-            "  echo {VARIABLE}=${VARIABLE} >>/etc/ankusa/environment    # for the service, and for --env-file\n"
-        )
-    } else {
-        String::new()
-    };
-    format!(
-        "\nNext:\n  {}\n\nThen, on each host:\n  export {VARIABLE}=node-a    # node-b on the second host\n{service}",
-        steps.join("\n  ")
-    )
+    let mut variables = vec![(VARIABLE, "node-a    # node-b on the second host")];
+    if notify.has_heartbeat_variable() {
+        variables.push((HEARTBEAT_VARIABLE, "'URL'    # of this node's own check"));
+    }
+    let mut text = format!("\nNext:\n  {}\n\nThen, on each host:\n", steps.join("\n  "));
+    for (name, value) in variables {
+        text += &format!("  export {name}={value}\n");
+        if layout.is_of_service() {
+            text += &format!(
+                "  echo {name}=${name} >>/etc/ankusa/environment    # for the service, and for --env-file\n"
+            );
+        }
+    }
+    text
 }

@@ -37,7 +37,7 @@ impl Default for HealthConfig {
     }
 }
 
-/// The keys `health.notify` and `health.heartbeat_url`.
+/// The keys of the notifier: `health.notify`, `health.heartbeat_url` and `http.public_url`.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
@@ -45,6 +45,15 @@ pub struct NotifyConfig {
     #[serde(rename = "notify")]
     pub(crate) targets: Vec<NotifyTargetConfig>,
     pub(crate) heartbeat_url: Option<Secret>,
+    #[serde(skip)]
+    pub(crate) public_url: Option<String>,
+}
+
+impl NotifyConfig {
+    /// Returns `http.public_url` in the form that the path of a source follows.
+    pub(crate) fn public_address(&self) -> Option<&str> {
+        self.public_url.as_deref().map(|url| url.trim().trim_end_matches('/'))
+    }
 }
 
 /// An element of `health.notify`.
@@ -94,6 +103,13 @@ impl NotifyTargetConfig {
         }
     }
 
+    /// Whether the template is for PagerDuty's Events API, which other pagers serve too.
+    pub(crate) fn has_dedup_key(&self) -> bool {
+        self.transform
+            .as_ref()
+            .is_some_and(|transform| transform.body.reveal().contains("dedup_key"))
+    }
+
     /// Identifies the recipient. A header or the template can select it too, as for several PagerDuty services at one URL.
     pub(crate) fn fingerprint(&self) -> String {
         let sink = self.sink();
@@ -118,7 +134,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
 
 /// Removes a key of `health` from a valid tree, and returns it. See [`crate::config::Config::late_after_ms`].
 pub(in crate::config) fn take(root: &mut Value, key: &str) -> Option<u64> {
-    u64::try_from(remove(root, key)?.to_u128()?).ok()
+    u64::try_from(remove(root, "health", key)?.to_u128()?).ok()
 }
 
 /// Like [`take`], for the keys of [`NotifyConfig`]. After an error, the tree is unchanged.
@@ -133,15 +149,16 @@ pub(in crate::config) fn take_notify(
     }
 
     let sections = Sections::deserialize(&*root)?;
-    remove(root, "notify");
-    remove(root, "heartbeat_url");
-    Ok(sections.health)
+    remove(root, "health", "notify");
+    remove(root, "health", "heartbeat_url");
+    let public_url = remove(root, "http", "public_url").and_then(Value::into_string);
+    Ok(NotifyConfig { public_url, ..sections.health })
 }
 
-fn remove(root: &mut Value, key: &str) -> Option<Value> {
+fn remove(root: &mut Value, section: &str, key: &str) -> Option<Value> {
     let Value::Dict(_, root) = root else { return None };
-    let Value::Dict(_, health) = root.get_mut("health")? else { return None };
-    health.remove(key)
+    let Value::Dict(_, section) = root.get_mut(section)? else { return None };
+    section.remove(key)
 }
 
 pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {

@@ -7,11 +7,14 @@ use ankusa_actors::edge::{IngestConfig, Routing};
 use ankusa_actors::model::network::Network;
 use ankusa_actors::model::stored_headers::{StoreHeadersConfig, StoreHeadersError};
 use serde::{Deserialize, Serialize};
+use url::Url;
 
 use super::at_least;
 use crate::config::key::{child, element};
 use crate::config::schema::{Kind, MANY, MAX_BUDGET_BYTES, MIB, MS, over_zero};
 use crate::config::{Config, ConfigError, TlsConfig};
+
+pub(crate) const PUBLIC_URL: &str = "http.public_url";
 
 /// Section `http`: the ingest listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,6 +147,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("max_body_bytes", over_zero(256 * MIB)),
     ("routing", Kind::Word(&["path", "tenant_path"])),
     ("prefix", Kind::Text),
+    ("public_url", Kind::TextOrNull),
     ("header_timeout_ms", MS),
     ("body_timeout_ms", MS),
     ("idle_timeout_ms", MS),
@@ -165,7 +169,26 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("http2.max_resets", over_zero(MANY)),
 ];
 
+/// Returns the mistake in a value of `http.public_url`. It may have a password, so the text does not quote it.
+pub(crate) fn public_url_problem(text: &str, prefix: &str) -> Option<String> {
+    let url = Url::parse(text.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let Some(url) = url else { return Some("must start with https:// or http://".to_owned()) };
+
+    let prefix = prefix.trim_end_matches('/');
+    if url.query().or(url.fragment()).or(url.password()).is_some() || !url.username().is_empty() {
+        Some("must have no query, fragment or credentials".to_owned())
+    } else if !prefix.is_empty() && format!("{}/", url.path()).contains(&format!("{prefix}/")) {
+        Some(format!("must end before {prefix}, because the node adds that and the source's id"))
+    } else {
+        None
+    }
+}
+
 pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
+    let problem =
+        config.notify.public_address().and_then(|url| public_url_problem(url, &config.http.prefix));
+    errors.extend(problem.map(|problem| ConfigError::at(PUBLIC_URL, problem)));
+
     let prefix = &config.http.prefix;
     let segments_are_plain = prefix.trim_matches('/').split('/').all(is_plain_segment);
     if prefix != "/" && !(prefix.starts_with('/') && segments_are_plain) {

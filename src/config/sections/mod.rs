@@ -15,7 +15,7 @@ pub(super) mod dispatch;
 pub(super) mod egress;
 pub(crate) mod health;
 mod history;
-pub(super) mod http;
+pub(crate) mod http;
 pub(super) mod intake;
 pub(super) mod lifecycle;
 pub(super) mod log;

@@ -1,4 +1,4 @@
-//! Admin routes for replay jobs, and for redelivering one hook.
+//! Admin routes for replay jobs, and for sending one hook again.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use ankusa_actors::admin::{Admin, ReplayRequestError};
 use ankusa_actors::archive::FoundHook;
 use ankusa_actors::model::replay::{InvalidField, JobKind, MAX_LIVE_JOBS};
 use ankusa_actors::model::reply::SKIP_INTERACTIVE;
-use ankusa_actors::replay::ReplayError;
+use ankusa_actors::replay::{ReplayError, ResendOptions};
 use axum::Json;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::rejection::PathRejection;
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use super::archive::find;
 use super::payloads;
-use super::query::{Fields, InvalidFilter};
+use super::query::{Fields, InvalidFilter, not_empty};
 use super::refusal::Refusal;
 use super::router::{Api, failed, refuse, unavailable};
 use super::table::{GET, PATCH, POST, Table};
@@ -39,7 +39,9 @@ type IdInPath = Result<Path<String>, PathRejection>;
 pub(super) fn routes() -> Table<Api> {
     let job = "/v1/replays/{id}";
     let hook = "/v1/hooks/{id}/redeliver";
+    let resent = [200, 202, 400, 404, 409, 410, 500, 502, 503];
     Table::new()
+        .row(POST, "/v1/hooks/{id}/resend", resend, "replays:write", &resent)
         .row(POST, "/v1/replays", create, "replays:write", &[200, 202, 204, 400, 409, 503])
         .row(GET, "/v1/replays", list, "replays:read", &[200, 400, 409, 503])
         .row(GET, job, show, "replays:read", &[200, 400, 404, 409, 503])
@@ -52,7 +54,8 @@ async fn create(State(api): State<Api>, parts: Parts, body: Body) -> Result<Resp
     let mut request = read_json(body).await?;
 
     // The job's counts reveal what a search finds.
-    if request["kind"] == JobKind::SEARCH {
+    let is_resend = request["kind"] == JobKind::RESEND;
+    if is_resend || request["kind"] == JobKind::SEARCH {
         api.authorizer.admit(&parts.uri, &parts.headers, "history:read")?;
     }
     if !request["text"].is_null() {
@@ -67,6 +70,10 @@ async fn create(State(api): State<Api>, parts: Parts, body: Body) -> Result<Resp
         }
     }
 
+    if is_dry_run && is_resend {
+        let plan = api.admin.plan_resend(&request).await.map_err(rejected)?;
+        return Ok(Json(plan).into_response());
+    }
     if is_dry_run {
         api.admin.check_replay(&request).map_err(rejected)?;
         return Ok(StatusCode::NO_CONTENT.into_response());
@@ -100,6 +107,31 @@ async fn update(
     Fields::read(query.as_deref(), &[])?;
     let change = read_json(body).await?;
     Ok(Json(api.admin.update_replay(&job_id(id), &change).await.map_err(rejected)?))
+}
+
+async fn resend(
+    State(api): State<Api>,
+    id: IdInPath,
+    RawQuery(query): RawQuery,
+    body: Body,
+) -> Result<Response, Refusal> {
+    // The lookup can take seconds, during which a retry can succeed.
+    let arrived_at_ms = api.admin.handles.ingest.clock.now_ms();
+
+    let names = ["sink", "to_sink", "undelivered_only", "searched_at", "dry_run"];
+    let fields = Fields::read_without_body(query.as_deref(), &body, &names)?;
+    let options = ResendOptions {
+        sink: fields.parsed("sink", not_empty)?,
+        to_sink: fields.parsed("to_sink", not_empty)?,
+        undelivered_only: fields.flag("undelivered_only")?,
+        searched_at_ms: fields.read_as("searched_at")?.unwrap_or(arrived_at_ms),
+        is_dry_run: fields.flag("dry_run")?,
+    };
+    let status = if options.is_dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
+
+    let hook = find(&api, id, None).await?;
+    let report = api.admin.resend(hook, options).await.map_err(rejected)?;
+    Ok((status, Json(report)).into_response())
 }
 
 async fn redeliver(

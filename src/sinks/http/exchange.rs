@@ -19,7 +19,7 @@ use crate::sinks::connection::Outgoing;
 use crate::sinks::failure::RequestFailure;
 use crate::sinks::public_host::{is_without_site, lacked_for_redirect};
 use crate::sinks::reply;
-use crate::sinks::response::READ_BYTES;
+use crate::sinks::response::{READ_BYTES, wanted_bytes};
 
 /// The longest wait for the start of a response's body.
 const BODY_WAIT: Duration = Duration::from_millis(500);
@@ -65,7 +65,7 @@ impl HttpSink {
         // Read the start of the response for operators, or all of it for the provider.
         let mut received = Vec::new();
         let mut reply = None;
-        let wanted = self.max_response_bytes.min(READ_BYTES);
+        let wanted = self.max_response_bytes.min(wanted_bytes(&head.headers));
         if is_success && let ReadResponse::Reply(terms) = attempt.read_response {
             let until = deadline.min(terms.until.max(Instant::now() + BODY_WAIT));
             let reading = reply::read(&mut connection, &head, &mut body, until, &mut received);
@@ -80,6 +80,7 @@ impl HttpSink {
 
         let start = &received[..received.len().min(wanted)];
         let response = self.secrets.text(&head.headers, start, secrets);
+        let start = &start[..start.len().min(READ_BYTES)];
         let result = SendResult { response, reply, ..self.judge(&head, start, build) };
         if is_early && result.outcome != Outcome::Ok {
             return result;

@@ -16,6 +16,7 @@ pub(crate) struct FailureSample {
     pub(crate) rows: u64,
     pub(crate) error: Option<String>,
     pub(crate) response: Option<String>,
+    pub(crate) has_other_errors: bool,
     /// The time at which its hook was received, if that hook was read.
     pub(crate) received_ms: Option<u64>,
     /// The event type, if the worker has responded to each of these hooks and all have the same.
@@ -59,6 +60,7 @@ impl FailureSample {
         } else if self.event_type != event_type {
             self.event_type = None;
         }
+        self.has_other_errors |= self.error != row.error;
         self.rows += 1;
     }
 }

@@ -73,8 +73,11 @@ pub(super) fn count(
                 .entry(group_key)
                 .or_insert_with_key(|key| UndeliveredGroup::new(key.clone(), dismissed));
             let is_dismissed = group.add(mark, Some(received_at_ms));
-            if !is_dismissed && group.key.name == IMPLAUSIBLE && is_signed(summary) {
-                group.signed.add(held_key);
+            if !is_dismissed
+                && group.key.name == IMPLAUSIBLE
+                && let Some(reason) = reason_if_signed(summary)
+            {
+                group.signed.add(held_key, reason);
             }
         }
 
@@ -83,7 +86,8 @@ pub(super) fn count(
     }
 }
 
-fn is_signed(summary: &[u8]) -> bool {
-    StoredSummary::decode_judged(summary)
-        .is_ok_and(|(summary, _)| summary.reason.trim_start_matches(':') != "missing_signature")
+fn reason_if_signed(summary: &[u8]) -> Option<String> {
+    let (summary, _) = StoredSummary::decode_judged(summary).ok()?;
+    let reason = summary.reason.trim_start_matches(':');
+    (reason != "missing_signature").then(|| reason.to_owned())
 }

@@ -41,6 +41,11 @@ impl RowCursor {
         Self::over(seq..seq.plus(1))
     }
 
+    /// The seq of the next row.
+    pub(crate) const fn seq(self) -> Seq {
+        self.from.seq
+    }
+
     /// The cursor that resumes at this row.
     pub(crate) const fn at(self, from: DeliveryKey) -> Self {
         Self { from, ..self }

@@ -104,6 +104,7 @@ impl DispatchState {
             breaker: governor.breaker,
             reduced_concurrency: governor.reduced_concurrency,
             pull: target.queue.and_then(|id| self.pull.status(id)),
+            retries: Some(target.policy.retries(self.rules.retry)),
             failing_from: self.recoveries.failing_from(target),
             ..recorded
         }

@@ -311,7 +311,7 @@ impl<'a> LogReplay<'a> {
         warn!(
             hooks = self.summary.unroutable,
             ?sources,
-            "replayed hooks have no usable source; repair it, or create it and run `ankusa ctl dlq replay --source ID`"
+            "replayed hooks have no usable source; repair it, or create it and run `ankusa ctl resend --outcome dead --source ID`"
         );
     }
 }

@@ -197,7 +197,7 @@ async fn without_an_archive_the_queue_stays_full_across_restarts_until_an_operat
     let admin = admin(&world, &node);
     let (is_ready, ready) = admin.ready().await;
     assert_eq!((is_ready, &ready["reasons"]), (false, &json!({"dlq": "archive_disabled"})));
-    for remedy in ["node.roles", "ctl dlq replay", "ctl purge"] {
+    for remedy in ["node.roles", "ctl resend --outcome dead", "ctl purge"] {
         assert!(ready["advice"].as_str().unwrap().contains(remedy), "{ready}");
     }
     admin.purge("acme", &[Purgeable::Dead].into(), None).await.unwrap();

@@ -6,6 +6,7 @@
 //! `ANKUSA_SEEDS=0..500` runs a range of seeds, and `ANKUSA_SEED=7` runs one.
 #![allow(clippy::print_stdout)]
 
+mod public_url;
 mod week;
 mod world;
 

@@ -1,11 +1,11 @@
-//! A week of the typical user: three hooks an hour, junk every day, two deploys of the worker, and one real outage.
+//! A week of the typical user: three hooks an hour, junk every day, two deploys of the worker, one outage of the worker and one of the proxy.
 //!
 //! `--nocapture` prints the messages, as the person on call reads them.
 
 use ankusa_actors::model::units::DAY_MS;
 use ankusa_actors::ports::Clock;
 
-use super::world::{SOURCES, World};
+use super::world::{ProxyState, SOURCES, World};
 use crate::common::secs;
 
 const SOURCE: &str = SOURCES[0];
@@ -24,6 +24,9 @@ const DEPLOYS_S: [u64; 2] = [20, 180];
 
 /// The slots of the outage, which lasts for two hours of the fifth night.
 const OUTAGE: std::ops::Range<u64> = 4 * SLOTS_PER_DAY + 9..4 * SLOTS_PER_DAY + 15;
+
+/// The slots in which the proxy is dead: an hour of the sixth afternoon.
+const DEAD_PROXY: std::ops::Range<u64> = 5 * SLOTS_PER_DAY + 45..5 * SLOTS_PER_DAY + 48;
 
 /// A scanner tries well-known paths, and the source's URL without a signature and with a made-up one.
 async fn junk(world: &World, day: u8) {
@@ -48,6 +51,7 @@ async fn run_slot(world: &mut World, slot: u64) -> u64 {
     };
 
     world.workers[0].set_down(deploy_s > 0 || OUTAGE.contains(&slot));
+    world.proxy.set(if DEAD_PROXY.contains(&slot) { ProxyState::Dead } else { ProxyState::Up });
     world.send(SOURCE).await;
 
     if deploy_s > 0 {
@@ -55,7 +59,7 @@ async fn run_slot(world: &mut World, slot: u64) -> u64 {
         world.workers[0].set_down(false);
         secs(EVENTFUL_S).await;
         deploy_s + EVENTFUL_S
-    } else if OUTAGE.contains(&slot) || slot == OUTAGE.end {
+    } else if [OUTAGE, DEAD_PROXY].iter().any(|slots| (slots.start..=slots.end).contains(&slot)) {
         secs(SLOT_S).await;
         SLOT_S
     } else if hour == 6 && is_on_the_hour {
@@ -69,7 +73,7 @@ async fn run_slot(world: &mut World, slot: u64) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_typical_week_has_one_page_and_at_most_five_other_messages() {
+async fn a_typical_week_has_one_page_for_each_outage_and_at_most_six_other_messages() {
     let mut world = World::start().await;
     let began_ms = world.bench.clock.now_ms();
     for slot in 0..7 * SLOTS_PER_DAY {
@@ -90,10 +94,10 @@ async fn a_typical_week_has_one_page_and_at_most_five_other_messages() {
     }
 
     let pages = world.pager.texts();
-    assert!(
-        pages.len() == 2 && pages[0].starts_with("CRITICAL on node-a: The worker at"),
-        "{pages:#?}"
-    );
+    assert_eq!(pages.len(), 4, "{pages:#?}");
+    assert!(pages[0].starts_with("CRITICAL on node-a: The worker at"), "{pages:#?}");
+    assert!(pages[0].contains("safe on the node. It retries until at least 20"), "{pages:#?}");
+    assert!(pages[2].starts_with("CRITICAL on node-a: The public URL"), "{pages:#?}");
     assert!(world.pager.open_entries().is_empty(), "{pages:#?}");
-    assert!(messages.len() <= 1 + 5, "{} messages", messages.len());
+    assert!(messages.len() <= 2 + 6, "{} messages", messages.len());
 }

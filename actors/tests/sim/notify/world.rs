@@ -15,7 +15,7 @@ use ankusa_actors::model::units::DAY_MS;
 use ankusa_actors::model::verify::VerifySpec;
 use ankusa_actors::node::Handles;
 use ankusa_actors::notify::{
-    NotifierArgs, NotifyEndpoint, NotifyFailure, NotifySetup, NotifyTarget, RecordFile,
+    NotifierArgs, NotifyEndpoint, NotifyFailure, NotifySetup, NotifyTarget, PublicUrl, RecordFile,
 };
 use ankusa_actors::ports::sim::{SimBlob, SimClock, SimDisk};
 use ankusa_actors::ports::{Clock, Delivery, Outcome, Sink};
@@ -171,6 +171,38 @@ impl Sink for Worker {
     }
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ProxyState {
+    #[default]
+    Up,
+    Dead,
+    /// Providers reach it, but the node's own host does not.
+    WithoutHairpin,
+}
+
+#[derive(Default)]
+pub struct Proxy {
+    state: Mutex<ProxyState>,
+}
+
+impl Proxy {
+    pub fn set(&self, state: ProxyState) {
+        *self.state.lock().unwrap() = state;
+    }
+}
+
+#[async_trait]
+impl PublicUrl for Proxy {
+    fn address(&self) -> &'static str {
+        "https://hooks.example.com"
+    }
+
+    async fn check(&self, _tenant: &str, _source_id: &str) -> Result<(), String> {
+        let is_up = *self.state.lock().unwrap() == ProxyState::Up;
+        if is_up { Ok(()) } else { Err("connection refused by hooks.example.com:443".to_owned()) }
+    }
+}
+
 pub struct World {
     pub bench: Bench,
     pub workers: [Arc<Worker>; 2],
@@ -178,6 +210,7 @@ pub struct World {
     pub chat: Arc<Service>,
     pub pager: Arc<Service>,
     pub heartbeat: Arc<Service>,
+    pub proxy: Arc<Proxy>,
     pub file: Arc<MemoryFile>,
     process: Process,
     sent: usize,
@@ -228,8 +261,10 @@ impl World {
         let target = |name: &str, min_severity, service: &Arc<Service>| NotifyTarget {
             fingerprint: name.to_owned(),
             min_severity,
+            merges_by_id: false,
             endpoint: Arc::clone(service) as _,
         };
+        let proxy = Arc::<Proxy>::default();
         let setup = watch::Sender::new(NotifySetup {
             node: "node-a".to_owned(),
             targets: vec![
@@ -237,6 +272,7 @@ impl World {
                 target("pager", Severity::Critical, &pager),
             ],
             heartbeat: Some(Arc::clone(&heartbeat) as _),
+            public_url: Some(Arc::clone(&proxy) as _),
         });
 
         let file = Arc::<MemoryFile>::default();
@@ -253,7 +289,7 @@ impl World {
 
         let mut process = Process::new(&bench);
         process.boot(&bench).await;
-        Self { bench, workers, chat, pager, heartbeat, file, process, sent: 0 }
+        Self { bench, workers, chat, pager, heartbeat, proxy, file, process, sent: 0 }
     }
 
     pub fn admin(&self) -> Admin {
@@ -264,8 +300,11 @@ impl World {
         self.admin().check(Probe::Skip).await.findings.incidents(|_| true)
     }
 
-    /// Sends a hook as the source's provider.
+    /// Sends a hook as the source's provider, which never retries.
     pub async fn send(&mut self, source: &str) {
+        if *self.proxy.state.lock().unwrap() == ProxyState::Dead {
+            return;
+        }
         self.sent += 1;
         let body = format!("hook-{}", self.sent);
         let mac = Hmac::<Sha256>::new_from_slice(SECRET.as_bytes()).unwrap().chain_update(&body);

@@ -18,4 +18,6 @@ pub mod stored_headers;
 #[doc(hidden)]
 pub mod subpath;
 pub mod trace;
+#[doc(hidden)]
+pub mod url_check;
 pub mod verify;

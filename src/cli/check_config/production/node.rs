@@ -11,6 +11,7 @@ use crate::cli::check_config::{file_access, sandbox};
 use crate::config::key::child;
 use crate::config::sections::backup::on_store_disk;
 use crate::config::sections::health::{HEARTBEAT_URL, NOTIFY};
+use crate::config::sections::http::PUBLIC_URL;
 use crate::config::{Config, EDITION, Role, SourceStoreType, WalType};
 use crate::node::{limits, memory};
 use crate::sources::recommended;
@@ -301,17 +302,33 @@ pub(super) fn check_paging(config: &Config, text: &str, findings: &mut Findings)
         );
     }
 
+    if !is_scraped && config.has_role(Role::Edge) && config.notify.public_url.is_none() {
+        findings.advice(
+            PUBLIC_URL,
+            "a dead proxy loses every hook while the node looks healthy; under http, write public_url with the address that \
+             providers use, such as https://hooks.example.com",
+        );
+    }
+
     // Peers share their file and their secrets, so only a variable can give each its own URL.
     let file: Value = serde_saphyr::from_str(text).unwrap_or_default();
     if config.has_peers
         && let Some(url) = file["health"]["heartbeat_url"].as_str()
-        && !url.replace("${file:", "").contains("${")
+        && (!url.replace("${file:", "").contains("${") || has_name_only_in_query(config))
     {
         findings.advice(
             HEARTBEAT_URL,
-            "if the nodes share this URL, a healthy node hides a failed one; give each node its own, such as one that ends with ${NODE}",
+            "if the nodes share this URL, a healthy node hides a failed one; give each node its own check, with heartbeat_url: \"${HEARTBEAT_URL}\"",
         );
     }
+}
+
+/// Uptime Kuma identifies a monitor by the path, so a node's name at the end of its URL only changes an ignored parameter.
+fn has_name_only_in_query(config: &Config) -> bool {
+    let parts = config.notify.heartbeat_url.as_ref().and_then(|url| url.reveal().split_once('?'));
+    parts.zip(config.intake.node_id.as_deref()).is_some_and(|((path, query), name)| {
+        path.contains("/api/push/") && !path.ends_with(name) && query.ends_with(name)
+    })
 }
 
 /// Checks the node's network access and its secrets. `text` is the file.

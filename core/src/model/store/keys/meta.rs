@@ -131,6 +131,9 @@ table! {
     pub const META_LOST = b"m:lost:", "health", Needed, Kept, Deleted;
     /// Followed by the same. JSON: the extent of a problem when an operator dismissed it.
     pub const META_DISMISSED = b"m:dismissed:", "health", Needed, Kept, Deleted;
+    /// JSON: whether a check of `http.public_url` has succeeded, and the outages since.
+    #[doc(hidden)]
+    pub const META_PUBLIC_URL = b"m:public_url", "health", Housekeeping, Kept, Kept;
     /// Followed by `v1:` and a number below 168. JSON: the node's requests and delivery attempts in one hour.
     #[doc(hidden)]
     pub const META_TRAFFIC = b"m:traffic:", "gauges", Housekeeping, Kept, Kept;

@@ -42,6 +42,10 @@ impl JobKind {
     #[doc(hidden)]
     pub const SEARCH: &str = "search";
 
+    /// The same, if its search has a member of this name.
+    #[doc(hidden)]
+    pub const RESEND: &str = "resend";
+
     pub const ALL: [Self; 4] = [Self::Dlq, Self::Archive, Self::Quarantine, Self::Lifecycle];
 
     pub const fn as_str(self) -> &'static str {
@@ -172,6 +176,19 @@ impl JobCursor {
         HookId::parse(std::str::from_utf8(id).ok()?)
     }
 
+    /// The cursor of a job that walks the queue: the seq of the last hook that it has handled, as a big-endian u64.
+    #[doc(hidden)]
+    pub fn after_seq(seq: Seq) -> Self {
+        Self::After(seq.0.to_be_bytes().to_vec())
+    }
+
+    /// The inverse of [`Self::after_seq`].
+    #[doc(hidden)]
+    pub fn last_seq(&self) -> Option<Seq> {
+        let Self::After(bytes) = self else { return None };
+        Some(Seq(u64::from_be_bytes(bytes.as_slice().try_into().ok()?)))
+    }
+
     /// The inverse of [`Self::in_audit_trail`].
     pub fn audit_seqs(&self) -> Option<(u64, u64)> {
         let Self::After(bytes) = self else { return None };
@@ -284,10 +301,10 @@ impl JobCounts {
         self.add_skipped("still_queued", 1);
     }
 
-    /// Counts a hook that a search job leaves alone, because an operator has purged its delivery since the search.
+    /// Counts a hook under a name that [`SkipReason`] may lack.
     #[doc(hidden)]
-    pub fn skip_purged(&mut self) {
-        self.add_skipped("purged", 1);
+    pub fn skip_as(&mut self, reason: &str) {
+        self.add_skipped(reason, 1);
     }
 
     /// Counts an interactive hook that the job does not name.
@@ -405,7 +422,11 @@ impl ReplayJob {
     /// Returns the kind that the job was requested with.
     #[doc(hidden)]
     pub fn kind_name(&self) -> &'static str {
-        if self.is_search() { JobKind::SEARCH } else { self.kind.as_str() }
+        match self.search() {
+            Some(search) if search.get(JobKind::RESEND).is_some() => JobKind::RESEND,
+            Some(_) => JobKind::SEARCH,
+            None => self.kind.as_str(),
+        }
     }
 
     fn set_entry(&mut self, entry: &[u8], value: &Value) {
@@ -425,7 +446,8 @@ impl ReplayJob {
             selection =
                 json!(JobFilter { since, until, from: None, to: None, ..self.filter.clone() });
             // Two requests for the same hooks are the same job, whenever their callers searched.
-            for (name, value) in criteria.into_iter().filter(|(name, _)| name != "searched_at") {
+            let is_selecting = |name: &str| name != "searched_at" && name != JobKind::RESEND;
+            for (name, value) in criteria.into_iter().filter(|(name, _)| is_selecting(name)) {
                 selection[name] = value;
             }
         }
@@ -456,7 +478,8 @@ impl ReplayJob {
         match (&self.cursor, self.kind) {
             (JobCursor::Start, _) | (JobCursor::Segment { .. }, JobKind::Archive) => true,
             (JobCursor::After(_), JobKind::Archive) => {
-                self.is_search() && self.cursor.last_hook().is_some()
+                self.is_search()
+                    && (self.cursor.last_hook().is_some() || self.cursor.last_seq().is_some())
             }
             (JobCursor::After(key), JobKind::Dlq) => DeadKey::decode(key).is_some(),
             (JobCursor::After(key), JobKind::Quarantine) => QuarantineKey::decode(key).is_some(),

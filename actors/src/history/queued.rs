@@ -1,0 +1,131 @@
+//! Finds the hooks that have waiting deliveries or dead letters. The queue has them even if history does not.
+
+use std::ops::Range;
+
+use super::read::HistoryView;
+use super::{HistoryEntry, HistoryQuery, Outcome};
+use crate::dispatch::rows::sink_ref::is_of_sink;
+use crate::dispatch::rows::stored::{RowCursor, read_hook, source_of};
+use crate::model::delivery::{DeliveryRow, RowState};
+use crate::model::envelope::Envelope;
+use crate::model::history::Summary;
+use crate::model::ids::Seq;
+use crate::model::keys::DeliveryKey;
+use crate::model::sink_binding::RowSink;
+use crate::ports::{KvError, Moment};
+
+/// The bytes of bodies after which a page ends.
+const PAGE_BYTES: usize = 2 << 20;
+
+pub(crate) struct QueuedMatch {
+    pub(crate) seq: Seq,
+    pub(crate) entry: HistoryEntry,
+    pub(crate) hook: Envelope,
+}
+
+/// It can be empty and still have a successor.
+#[derive(Default)]
+pub(crate) struct QueuedPage {
+    pub(crate) matches: Vec<QueuedMatch>,
+    pub(crate) next: Option<Seq>,
+    /// A hook that may match is unreadable, or lacks the history that the query tests.
+    pub(crate) is_incomplete: bool,
+}
+
+impl HistoryView {
+    /// Returns up to `limit` matches among the hooks with these seqs. `pending` and `retrying` both select every waiting
+    /// delivery, and without an outcome the query selects dead letters too.
+    pub(crate) fn queued_page(
+        &self,
+        store: &dyn Moment,
+        query: &HistoryQuery,
+        seqs: Range<Seq>,
+        limit: usize,
+    ) -> Result<QueuedPage, KvError> {
+        let start = seqs.start;
+        let (rows, rest) =
+            RowCursor::over(seqs).before(self.mark.plus(1)).read_past_damage(store)?;
+        let next = rest.map(|rest| rest.seq().max(start.plus(1)));
+        let mut page = QueuedPage { next, ..QueuedPage::default() };
+
+        let mut bytes = 0;
+        for rows in rows.chunk_by(|(a, _), (b, _)| a.seq == b.seq) {
+            // The chunk can end within the rows of its last hook, which the next page then reads again.
+            let seq = rows[0].0.seq;
+            if page.matches.len() >= limit || bytes >= PAGE_BYTES || next == Some(seq) {
+                return Ok(QueuedPage { next: Some(seq), ..page });
+            }
+            if !self.selects_a_row(store, query, rows)? {
+                continue;
+            }
+
+            let Some(hook) = read_hook(store, seq)? else {
+                page.is_incomplete = true;
+                continue;
+            };
+            bytes += hook.body.len();
+            self.add_if_matching(store, query, hook, rows, &mut page)?;
+        }
+        Ok(page)
+    }
+
+    /// Applies the parts of the query that need no read of the hook. `rows` are those of one hook.
+    fn selects_a_row(
+        &self,
+        store: &dyn Moment,
+        query: &HistoryQuery,
+        rows: &[(DeliveryKey, DeliveryRow)],
+    ) -> Result<bool, KvError> {
+        let (key, row) = &rows[0];
+        let source_id = source_of(store, key.seq, row)?;
+        let sink = query.sink.as_deref().unwrap_or_default();
+        let is_selected = |(key, row): &(DeliveryKey, DeliveryRow)| {
+            let is_dead = row.state == RowState::Dead;
+            query.outcome.is_none_or(|wanted| (wanted == Outcome::Dead) == is_dead)
+                && is_of_sink(&self.sources, &source_id, RowSink::of(key.sink, row), sink)
+        };
+        Ok(query.source_id.as_ref().is_none_or(|id| *id == source_id)
+            && rows.iter().any(is_selected))
+    }
+
+    fn add_if_matching(
+        &self,
+        store: &dyn Moment,
+        query: &HistoryQuery,
+        hook: Envelope,
+        rows: &[(DeliveryKey, DeliveryRow)],
+        page: &mut QueuedPage,
+    ) -> Result<(), KvError> {
+        let entry = match self.hook(store, hook.id)? {
+            Some(entry) => entry,
+            None => self.unrecorded(&hook, rows),
+        };
+        let is_erased = self.erased.covers(hook.tenant(), hook.received_at_ms);
+        if is_erased || !query.admits(hook.id, &Summary::of(&hook, entry.event_type.as_deref())) {
+            return Ok(());
+        }
+
+        // Only history has the statuses of the attempts.
+        let has_status = entry.deliveries.iter().any(|delivery| delivery.matches(query));
+        if query.statuses.is_none() || has_status {
+            page.matches.push(QueuedMatch { seq: rows[0].0.seq, entry, hook });
+        } else if !entry.is_recorded() {
+            page.is_incomplete = true;
+        }
+        Ok(())
+    }
+
+    /// Returns the entry of a hook that history lacks, with these rows of the queue as its deliveries.
+    pub(crate) fn unrecorded(
+        &self,
+        hook: &Envelope,
+        rows: &[(DeliveryKey, DeliveryRow)],
+    ) -> HistoryEntry {
+        let source = self.sources.sources.get(&hook.source_id);
+        let event_type = source.and_then(|source| source.selector().event_type(hook));
+        let mut entry =
+            HistoryEntry::without_history(hook.id, &Summary::of(hook, event_type.as_deref()));
+        entry.add_rows(rows, &self.sources);
+        entry
+    }
+}

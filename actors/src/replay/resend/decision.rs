@@ -1,0 +1,413 @@
+//! Decides what a resend does at each sink of a hook: retry its waiting delivery now, else replay its dead letter, else
+//! send a copy.
+
+use std::ops::RangeInclusive;
+
+use crate::dispatch::{Pauses, SinkRef};
+use crate::history::{DeliveryEntry, HistoryEntry, HistoryQuery, Outcome};
+use crate::model::envelope::Envelope;
+use crate::model::ids::{HookId, Seq};
+use crate::model::reason::INTERACTIVE;
+use crate::model::replay::SkipReason;
+use crate::model::reply::ONLY_BY_ID;
+use crate::sources::Source;
+
+/// A delivery whose end is further in the future than this ended before the clock was set back, and so before the search.
+const MAX_CLOCK_STEP_MS: u64 = 5_000;
+
+/// Two resends "at once" never start at the same instant, and a handler can finish between them. So a retry or a resend
+/// that has succeeded this recently before a request counts as the result of that request.
+const SAME_RESEND_MS: u64 = 2_000;
+
+/// The sink of a delivery whose source was unknown. It is meant for every sink that selects the hook.
+pub(super) const EVERY_SINK: &str = "*";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ResendAction {
+    /// Attempt the waiting delivery of this sink and seq now.
+    Retry {
+        from_sink: String,
+        seq: Seq,
+    },
+    /// Replay the dead letter of this sink and time.
+    Replay {
+        from_sink: String,
+        dead_at_ms: Option<u64>,
+    },
+    Copy(CopyReason),
+    Leave(LeaveReason),
+}
+
+/// What is known of a sink that gets a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CopyReason {
+    /// A limit has deleted its dead letter.
+    Evicted,
+    /// Its queue has deleted the hook, which the queue's owner accepts.
+    Expired,
+    /// It has the hook, or may have it.
+    Repeat,
+    /// It never had a delivery of the hook.
+    Unselected,
+}
+
+/// The reason that a sink gets nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaveReason {
+    /// An interrupted step of this job has queued the hook.
+    SentByThisJob,
+    /// The sink has got the hook since the search, or from a job that this one repeats.
+    AlreadySent,
+    /// The sink has the hook or may have it, and the request is only for the sinks that lack it, or another sink does.
+    Delivered,
+    /// The sink does not select the hook, and the request does not name that sink.
+    Filtered,
+    /// An operator has cancelled the delivery since the search.
+    Purged,
+    /// The delivery waits for the end of a pause.
+    Paused,
+    Interactive,
+    Skipped(SkipReason),
+}
+
+impl LeaveReason {
+    /// The name in responses.
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::SentByThisJob | Self::AlreadySent => "already_sent",
+            Self::Delivered => "delivered",
+            Self::Filtered => "filtered",
+            Self::Purged => "purged",
+            Self::Paused => "paused",
+            Self::Interactive => INTERACTIVE,
+            Self::Skipped(reason) => reason.as_str(),
+        }
+    }
+
+    pub(super) const fn explanation(self) -> &'static str {
+        match self {
+            Self::SentByThisJob | Self::AlreadySent => "the sink has just received the hook",
+            Self::Delivered => {
+                "the sink has the hook, or may have it, or its delivery was cancelled; --sink without --undelivered sends it a copy"
+            }
+            Self::Filtered => "the sink does not select the hook",
+            Self::Purged => "an operator has just purged the delivery",
+            Self::Paused => "the delivery waits for the end of the sink's pause",
+            Self::Interactive => ONLY_BY_ID,
+            Self::Skipped(SkipReason::NoSink) => {
+                "the sink is disabled or gone, or its filter does not select the hook"
+            }
+            Self::Skipped(reason) => reason.explanation(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SinkDecision {
+    pub(super) sink: String,
+    pub(super) action: ResendAction,
+}
+
+/// How much a sink needs a resend, most first. A request that names no sink serves only those of the greatest need.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    LacksHook,
+    HadHook,
+    NeverSelected,
+}
+
+impl ResendAction {
+    pub(super) const fn sends(&self) -> bool {
+        !matches!(self, Self::Leave(_))
+    }
+
+    /// A sink that has just been served still counts as lacking the hook. Otherwise a repeated request would reach the others.
+    const fn need(&self) -> Need {
+        match self {
+            Self::Copy(CopyReason::Repeat | CopyReason::Expired) => Need::HadHook,
+            Self::Copy(CopyReason::Unselected) => Need::NeverSelected,
+            Self::Copy(CopyReason::Evicted)
+            | Self::Retry { .. }
+            | Self::Replay { .. }
+            | Self::Leave(_) => Need::LacksHook,
+        }
+    }
+}
+
+/// The parts of a request that apply to each of its hooks.
+pub(super) struct ResendRules {
+    /// Its sink, outcome and statuses select the deliveries.
+    pub(super) query: HistoryQuery,
+    pub(super) to_sink: Option<String>,
+    /// No sink gets a copy of a hook that it may have.
+    pub(super) undelivered_only: bool,
+    /// The request lists its hooks, instead of searching for them.
+    pub(super) lists_hooks: bool,
+    /// A job of the kind `search` moves no dead letter to another sink, and repeats a resend however recent it is.
+    pub(super) is_search_job: bool,
+    pub(super) replay_id: HookId,
+    pub(super) repeated_jobs: Vec<HookId>,
+    /// The time at which the caller saw the hooks, and the current time, in Unix milliseconds.
+    pub(super) searched_at_ms: u64,
+    pub(super) now_ms: u64,
+    pub(super) pauses: Pauses,
+}
+
+/// A hook's deliveries, and its source as it is now.
+#[derive(Clone, Copy)]
+pub(super) struct HookState<'a> {
+    pub(super) entry: &'a HistoryEntry,
+    pub(super) source: &'a Source,
+}
+
+impl<'a> HookState<'a> {
+    pub(super) fn sink(self, id: &str) -> Option<SinkRef<'a>> {
+        SinkRef::all(self.source).find(|sink| sink.matches(id))
+    }
+
+    /// Returns the id that a sink has now. It may have gained a name.
+    fn current_id(self, id: &str) -> String {
+        self.sink(id).map_or_else(|| id.to_owned(), |sink| sink.id())
+    }
+
+    fn sink_of(self, delivery: &DeliveryEntry) -> String {
+        self.current_id(delivery.current_sink())
+    }
+
+    fn deliveries_to(self, sink: &str) -> Vec<&'a DeliveryEntry> {
+        self.entry.deliveries.iter().filter(|delivery| self.sink_of(delivery) == sink).collect()
+    }
+
+    fn retry(self, waiting: &DeliveryEntry) -> ResendAction {
+        ResendAction::Retry { from_sink: self.sink_of(waiting), seq: Seq(waiting.seq) }
+    }
+
+    /// Whether a delivery to this sink could succeed.
+    fn can_receive(self, id: &str) -> bool {
+        let is_on = |sink: SinkRef<'_>| !self.source.switches.sinks_off.contains(&sink.index);
+        id == EVERY_SINK || self.sink(id).is_some_and(is_on)
+    }
+}
+
+impl ResendRules {
+    /// Returns a decision for each sink that the request concerns.
+    pub(super) fn decide(&self, hook: HookState<'_>) -> Vec<SinkDecision> {
+        let decide = |sink: String| SinkDecision { action: self.action(hook, &sink), sink };
+        let mut decisions: Vec<_> = self.sinks(hook).into_iter().map(decide).collect();
+
+        let greatest_need = decisions.iter().map(|decision| decision.action.need()).min();
+        for SinkDecision { action, .. } in &mut decisions {
+            let is_needed = Some(action.need()) == greatest_need;
+            if let ResendAction::Copy(reason) = *action
+                && !(is_needed && self.allows_copy(reason))
+            {
+                let is_unselected = reason == CopyReason::Unselected;
+                let why =
+                    if is_unselected { LeaveReason::Filtered } else { LeaveReason::Delivered };
+                *action = ResendAction::Leave(why);
+            }
+        }
+        decisions
+    }
+
+    fn named_sink(&self) -> Option<&str> {
+        self.to_sink.as_deref().or(self.query.sink.as_deref())
+    }
+
+    /// Returns the sink that the request names, or else those whose deliveries it selects, or else all.
+    fn sinks(&self, hook: HookState<'_>) -> Vec<String> {
+        if let Some(id) = self.named_sink() {
+            return vec![hook.current_id(id)];
+        }
+
+        let selects_deliveries = self.query.tests_deliveries();
+        let mut ids = Vec::new();
+        if !selects_deliveries {
+            ids.extend(SinkRef::all(hook.source).map(|sink| sink.id()));
+        }
+        for delivery in &hook.entry.deliveries {
+            let is_wanted = if selects_deliveries {
+                delivery.matches(&self.query)
+            } else {
+                delivery.is_queued()
+            };
+            let id = hook.sink_of(delivery);
+            if is_wanted && !ids.contains(&id) {
+                ids.push(id);
+            }
+        }
+        ids
+    }
+
+    /// Whether the sink should get the hook, and is paused.
+    pub(super) fn is_held_by_pause(&self, hook: HookState<'_>, decision: &SinkDecision) -> bool {
+        let is_wanted =
+            decision.action.sends() || decision.action == ResendAction::Leave(LeaveReason::Paused);
+        is_wanted && self.is_paused(hook, &decision.sink)
+    }
+
+    fn is_paused(&self, hook: HookState<'_>, sink: &str) -> bool {
+        hook.sink(sink).is_some_and(|sink| self.pauses.paused_at(sink).is_some())
+    }
+
+    pub(super) fn allows_copy(&self, reason: CopyReason) -> bool {
+        match reason {
+            CopyReason::Evicted | CopyReason::Expired => true,
+            CopyReason::Repeat => !self.undelivered_only && !self.query.wants_unfinished(),
+            CopyReason::Unselected => {
+                self.lists_hooks
+                    || self.named_sink().is_some()
+                    || self.query.outcome == Some(Outcome::Filtered)
+            }
+        }
+    }
+
+    fn action(&self, hook: HookState<'_>, sink: &str) -> ResendAction {
+        use ResendAction::Leave;
+        let deliveries = hook.deliveries_to(sink);
+        let has_become = |outcome| {
+            deliveries.iter().any(|own| own.outcome == outcome && self.has_just_ended(own))
+        };
+
+        if deliveries.iter().any(|delivery| delivery.is_of_replay(self.replay_id)) {
+            Leave(LeaveReason::SentByThisJob)
+        } else if let Some(waiting) = deliveries.iter().find(|delivery| delivery.is_waiting()) {
+            if self.is_paused(hook, sink) {
+                Leave(LeaveReason::Paused)
+            } else {
+                hook.retry(waiting)
+            }
+        } else if has_become(Outcome::Delivered) || self.is_sent_by_repeated_job(&deliveries) {
+            Leave(LeaveReason::AlreadySent)
+        } else if has_become(Outcome::Purged) {
+            Leave(LeaveReason::Purged)
+        } else {
+            self.action_after_end(hook, sink, &deliveries)
+        }
+    }
+
+    /// Returns the action for a sink whose `deliveries` had all ended before the request.
+    fn action_after_end(
+        &self,
+        hook: HookState<'_>,
+        sink: &str,
+        deliveries: &[&DeliveryEntry],
+    ) -> ResendAction {
+        let skip = |reason| ResendAction::Leave(LeaveReason::Skipped(reason));
+        let moved = self.moved_deliveries(hook, sink);
+        let dead = deliveries.iter().chain(&moved).filter(|own| own.outcome == Outcome::Dead);
+        let newest_dead = dead.max_by_key(|delivery| delivery.ended_at);
+
+        // A position that the hook did not have may be another sink's.
+        let has_only_other_sinks = deliveries.is_empty() && !hook.entry.deliveries.is_empty();
+        let is_unknown_position =
+            self.named_sink().is_some_and(|id| id.contains(':')) && has_only_other_sinks;
+
+        if let Some(waiting) = moved.iter().find(|delivery| delivery.is_waiting()) {
+            // It can move only as a dead letter, which its next attempt makes it if its sink is gone.
+            hook.retry(waiting)
+        } else if hook.source.switches.is_off {
+            skip(SkipReason::SourceDisabled)
+        } else if newest_dead.is_none() && self.named_sink().is_none() && !hook.can_receive(sink) {
+            ResendAction::Copy(CopyReason::Unselected)
+        } else if !hook.can_receive(sink) || is_unknown_position {
+            skip(SkipReason::NoSink)
+        } else if let Some(dead) = newest_dead {
+            ResendAction::Replay { from_sink: hook.sink_of(dead), dead_at_ms: dead.ended_at }
+        } else {
+            ResendAction::Copy(copy_reason(hook, deliveries))
+        }
+    }
+
+    /// Returns the deliveries of other sinks that the request moves to `sink`. Only a durable sink with a name can take them.
+    fn moved_deliveries<'a>(&self, hook: HookState<'a>, sink: &str) -> Vec<&'a DeliveryEntry> {
+        let can_take = |to: SinkRef<'_>| to.sink.name().is_some() && to.sink.is_durable();
+        if self.is_search_job || self.to_sink.is_none() || !hook.sink(sink).is_some_and(can_take) {
+            return Vec::new();
+        }
+
+        match &self.query.sink {
+            Some(from) => hook.deliveries_to(&hook.current_id(from)),
+            None if self.query.outcome == Some(Outcome::Dead) => {
+                hook.entry.deliveries.iter().filter(|own| own.outcome == Outcome::Dead).collect()
+            }
+            None => Vec::new(),
+        }
+    }
+
+    fn has_just_ended(&self, delivery: &DeliveryEntry) -> bool {
+        let is_repeat = delivery.outcome == Outcome::Delivered && delivery.was_sent_again();
+        let margin_ms = if is_repeat && !self.is_search_job { SAME_RESEND_MS } else { 0 };
+        let recent: RangeInclusive<u64> = self.searched_at_ms.saturating_sub(margin_ms)
+            ..=self.now_ms.saturating_add(MAX_CLOCK_STEP_MS);
+        delivery.ended_at.is_some_and(|at_ms| recent.contains(&at_ms))
+    }
+
+    fn is_sent_by_repeated_job(&self, deliveries: &[&DeliveryEntry]) -> bool {
+        let mut delivered = deliveries.iter().filter(|own| own.outcome == Outcome::Delivered);
+        delivered.any(|delivery| self.repeated_jobs.iter().any(|id| delivery.is_of_replay(*id)))
+    }
+
+    /// Applies what only the hook's request shows: whether it can be copied, whether the filters select it, and whether it
+    /// is interactive. An interactive hook is sent only if the request `names_hook`.
+    pub(super) fn check_request(
+        &self,
+        decisions: &mut [SinkDecision],
+        state: HookState<'_>,
+        hook: Result<&Envelope, SkipReason>,
+        names_hook: bool,
+    ) {
+        let source = state.source;
+        let interactive = hook.ok().and_then(|hook| source.interactive_sink(hook));
+        let selected = hook.map(|hook| source.selected(&source.selector().select(hook)));
+
+        for SinkDecision { sink, action } in decisions {
+            let index = state.sink(sink).filter(|_| state.can_receive(sink)).map(|sink| sink.index);
+            let is_withheld = index.is_some() && index == interactive && !names_hook;
+            let why = match (&*action, &selected) {
+                (ResendAction::Replay { .. } | ResendAction::Copy(_), _) if is_withheld => {
+                    LeaveReason::Interactive
+                }
+                (ResendAction::Copy(_), Err(reason)) => LeaveReason::Skipped(*reason),
+                (ResendAction::Copy(_), Ok(selected))
+                    if selected.iter().all(|(own, _)| Some(usize::from(*own)) != index) =>
+                {
+                    match self.named_sink() {
+                        Some(_) => LeaveReason::Skipped(SkipReason::NoSink),
+                        None => LeaveReason::Filtered,
+                    }
+                }
+                (_, _) => continue,
+            };
+            *action = ResendAction::Leave(why);
+        }
+    }
+}
+
+/// `deliveries` are those to one sink, and none of them is in the queue.
+fn copy_reason(hook: HookState<'_>, deliveries: &[&DeliveryEntry]) -> CopyReason {
+    let has = |outcome| deliveries.iter().any(|delivery| delivery.outcome == outcome);
+
+    // A sink without a delivery may have received the hook under its former name.
+    let is_of_former_sink = |other: &DeliveryEntry| {
+        other.outcome == Outcome::Delivered && hook.sink(other.current_sink()).is_none()
+    };
+    let may_be_renamed =
+        deliveries.is_empty() && hook.entry.deliveries.iter().any(is_of_former_sink);
+
+    if has(Outcome::Delivered) || may_be_renamed || !hook.entry.is_recorded() {
+        CopyReason::Repeat
+    } else if has(Outcome::Evicted) {
+        CopyReason::Evicted
+    } else if has(Outcome::Expired) {
+        CopyReason::Expired
+    } else if deliveries.iter().all(|delivery| delivery.outcome == Outcome::Filtered) {
+        CopyReason::Unselected
+    } else {
+        // The last attempt of a purged delivery may have succeeded, and a superseded hook would undo its successor.
+        CopyReason::Repeat
+    }
+}
+
+#[cfg(test)]
+mod tests;

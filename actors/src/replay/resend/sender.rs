@@ -1,0 +1,194 @@
+//! Carries out the decisions for one hook, through Dispatch and the Writer.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::decision::{EVERY_SINK, HookState, LeaveReason, ResendAction, SinkDecision};
+use crate::audit::AuditHandle;
+use crate::dispatch::{
+    DispatchHandle, ReplayStep, RetryStep, RowCursor, SinkChoice, SinkSelection,
+};
+use crate::model::audit::Entry;
+use crate::model::envelope::Envelope;
+use crate::model::ids::{HookId, Seq};
+use crate::model::replay::SkipReason;
+use crate::queue::ReplayEncoder;
+use crate::replay::ReplayerArgs;
+use crate::replay::commit::{HookOutcome, PreparedHook, StepBlocked, commit_as};
+use crate::replay::redrive::copy_of;
+
+/// The source ids and sink ids whose circuit breakers a resend has closed.
+pub(super) type ClosedBreakers = BTreeSet<(String, String)>;
+
+pub(super) struct ResendSender<'a> {
+    pub(super) args: &'a ReplayerArgs,
+    /// The trail of a request for one hook. A job has the audit row of its start instead.
+    pub(super) audit: Option<&'a AuditHandle>,
+    pub(super) replay_id: HookId,
+    /// An operator has named the hook, so it runs even if it is interactive or superseded.
+    pub(super) is_by_hand: bool,
+    pub(super) state: HookState<'a>,
+}
+
+impl ResendSender<'_> {
+    /// Afterwards, `decisions` have what was done. A copy needs `hook`.
+    pub(super) async fn send(
+        &self,
+        decisions: &mut [SinkDecision],
+        hook: Option<&Envelope>,
+        closed: &mut ClosedBreakers,
+    ) -> Result<(), StepBlocked> {
+        for decision in decisions.iter_mut().filter(|decision| decision.action.sends()) {
+            // Only once: a breaker that opens again shows that the worker is still down.
+            if closed.insert((self.state.source.id.clone(), decision.sink.clone())) {
+                self.close_breaker(&decision.sink).await?;
+            }
+            self.move_row(decision).await?;
+        }
+
+        // The copies share one commit, so that a crash cannot leave some of them out.
+        let is_copy =
+            |decision: &&mut SinkDecision| matches!(decision.action, ResendAction::Copy(_));
+        let copies: Vec<_> = decisions.iter_mut().filter(is_copy).collect();
+        let Some(hook) = hook.filter(|_| !copies.is_empty()) else { return Ok(()) };
+        let sinks = copies.iter().map(|decision| decision.sink.clone()).collect();
+        let why = match self.copy(hook, SinkChoice::Ids(sinks)).await? {
+            HookOutcome::Moved { .. } => return Ok(()),
+            HookOutcome::Skipped(reason) => LeaveReason::Skipped(reason),
+            HookOutcome::Interactive => LeaveReason::Interactive,
+        };
+        for decision in copies {
+            decision.action = ResendAction::Leave(why);
+        }
+        Ok(())
+    }
+
+    /// Retries or replays the delivery of a decision, if it has one.
+    async fn move_row(&self, decision: &mut SinkDecision) -> Result<(), StepBlocked> {
+        let SinkDecision { sink, action } = decision;
+        if let ResendAction::Retry { from_sink, seq } = action
+            && self.retry(*seq, from_sink).await? == RetryResult::HasDied
+        {
+            *action = ResendAction::Replay { from_sink: from_sink.clone(), dead_at_ms: None };
+        }
+
+        if let ResendAction::Replay { from_sink, dead_at_ms } = action {
+            let step = ReplayStep::of_job(self.replay_id, *dead_at_ms);
+            if let Some(reason) = self.replay(step, from_sink, sink).await? {
+                *action = ResendAction::Leave(LeaveReason::Skipped(reason));
+            }
+        }
+        Ok(())
+    }
+
+    fn dispatch(&self) -> DispatchHandle {
+        let dispatch = &self.args.dispatch;
+        self.audit.map_or_else(|| dispatch.clone(), |audit| dispatch.on_behalf_of(audit))
+    }
+
+    fn selection(&self, sink_id: &str) -> SinkSelection {
+        SinkSelection { source_id: self.state.source.id.clone(), sink_id: sink_id.to_owned() }
+    }
+
+    /// The first chunk of a retry closes the breaker. No hook has the seq 0, so this one moves no row.
+    async fn close_breaker(&self, sink: &str) -> Result<(), StepBlocked> {
+        let step = RetryStep { sinks: self.selection(sink), hook: Some(Seq(0)), cursor: None };
+        self.args.dispatch.retry(step).await.map(drop).map_err(StepBlocked::by)
+    }
+
+    async fn retry(&self, seq: Seq, sink: &str) -> Result<RetryResult, StepBlocked> {
+        // Only the empty id selects the row of a sink that is gone.
+        let is_gone = self.state.sink(sink).is_none();
+        let sinks = self.selection(if is_gone { "" } else { sink });
+        let step = RetryStep { sinks, hook: Some(seq), cursor: Some(RowCursor::of_hook(seq)) };
+
+        let chunk = self.dispatch().retry(step).await.map_err(StepBlocked::by)?;
+        Ok(if chunk.dead > 0 && !is_gone { RetryResult::HasDied } else { RetryResult::IsDue })
+    }
+
+    /// Makes a dead letter of `from_sink` pending for `to_sink`. Returns the reason if that is impossible.
+    async fn replay(
+        &self,
+        mut step: ReplayStep,
+        from_sink: &str,
+        to_sink: &str,
+    ) -> Result<Option<SkipReason>, StepBlocked> {
+        let id = self.state.entry.id;
+        let from = (from_sink != EVERY_SINK).then(|| from_sink.to_owned());
+        let to = (to_sink != from_sink).then(|| to_sink.to_owned());
+        let dispatch = self.dispatch();
+        loop {
+            let chunk = match (self.is_by_hand, from.clone(), to.clone()) {
+                (false, from, to) => dispatch.replay_match(step.clone(), id, from, to).await,
+                (true, from, Some(to)) => dispatch.redirect(step.clone(), Some(id), from, to).await,
+                (true, Some(from), None) => {
+                    dispatch.replay_sink(step.clone(), Some(id), from).await
+                }
+                (true, None, None) => dispatch.replay_hook(step.clone(), id).await,
+            };
+            let chunk = chunk.map_err(StepBlocked::by)?;
+            if chunk.moved > 0 {
+                return Ok(None);
+            }
+            if chunk.next.is_none() {
+                let is_without_sink = chunk.skipped > 0;
+                return Ok(Some(if is_without_sink {
+                    SkipReason::NoSink
+                } else {
+                    SkipReason::Unreadable
+                }));
+            }
+            step.cursor = chunk.next;
+        }
+    }
+
+    /// Commits a copy, between the two halves of its audit row.
+    async fn copy(&self, hook: &Envelope, sinks: SinkChoice) -> Result<HookOutcome, StepBlocked> {
+        let Some(audit) = self.audit else { return self.commit_copy(hook, sinks).await };
+
+        let detail = json!({"replay_id": self.replay_id.as_str(), "source_id": hook.source_id});
+        let entry = Entry::new("hook.redeliver", hook.id.to_string()).tenant(hook.tenant());
+        let pending = audit.begin(entry.detail(detail)).await;
+        if !pending.is_stored() {
+            pending.discard().await;
+            return Err(StepBlocked::by("the audit trail cannot be written; no copy was queued"));
+        }
+
+        // After an error the copy may be stored, so the dropped row records the action as interrupted.
+        let outcome = self.commit_copy(hook, sinks).await?;
+        match outcome {
+            HookOutcome::Moved { .. } => pending.finish(true, Value::Null).await,
+            HookOutcome::Skipped(_) | HookOutcome::Interactive => pending.discard().await,
+        }
+        Ok(outcome)
+    }
+
+    async fn commit_copy(
+        &self,
+        hook: &Envelope,
+        sinks: SinkChoice,
+    ) -> Result<HookOutcome, StepBlocked> {
+        let Self { args, replay_id, is_by_hand, .. } = *self;
+        let encoder = ReplayEncoder { replay_id, version: args.version, is_by_hand };
+        let outcomes = commit_as(
+            args,
+            encoder,
+            vec![hook.clone()],
+            move |encoder, sources, hook: Envelope| {
+                let value = hook.encode(encoder.version).into();
+                let encoded = copy_of(encoder, sources, &hook, value, Some(&sinks))?;
+                Ok(PreparedHook { id: hook.id, encoded })
+            },
+        );
+        let outcome = outcomes.await?.pop();
+        outcome.unwrap_or_else(|| Err(StepBlocked::by("the store did not confirm the commit")))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RetryResult {
+    IsDue,
+    /// Its last attempt has made it a dead letter since the decision.
+    HasDied,
+}

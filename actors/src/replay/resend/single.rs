@@ -1,0 +1,131 @@
+//! `POST /v1/hooks/{id}/resend`: sends one hook again.
+
+use serde::{Deserialize, Serialize};
+
+use super::decision::{CopyReason, HookState, ResendAction, ResendRules, SinkDecision};
+use super::sender::{ClosedBreakers, ResendSender};
+use crate::archive::FoundHook;
+use crate::audit::AuditHandle;
+use crate::dispatch::Pauses;
+use crate::history::HistoryQuery;
+use crate::model::ids::HookId;
+use crate::replay::commit::StepBlocked;
+use crate::replay::{ReplayError, ReplayerArgs};
+
+#[derive(Debug, Default)]
+pub struct ResendOptions {
+    pub sink: Option<String>,
+    pub to_sink: Option<String>,
+    pub undelivered_only: bool,
+    /// The node's time at which the caller saw the hook. A sink that has received it since gets nothing.
+    pub searched_at_ms: u64,
+    pub is_dry_run: bool,
+}
+
+pub struct HookResend {
+    pub(crate) hook: FoundHook,
+    pub(crate) options: ResendOptions,
+}
+
+/// The response: what was done, or in a dry run what would be done.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ResendReport {
+    pub id: String,
+    pub searched_at: u64,
+    pub sinks: Vec<SinkResult>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SinkResult {
+    pub sink: String,
+    /// `retry`, `replay`, `copy` or `none`.
+    pub action: String,
+    /// It is a copy for a sink that has the hook, or may have it.
+    pub repeats: bool,
+    /// The sink should get the hook, and is paused.
+    pub paused: bool,
+    /// The cause of `none`.
+    pub reason: Option<String>,
+    pub message: String,
+}
+
+impl SinkResult {
+    fn new(decision: SinkDecision, rules: &ResendRules, hook: HookState<'_>) -> Self {
+        let paused = rules.is_held_by_pause(hook, &decision);
+        let is_ordered = hook
+            .sink(&decision.sink)
+            .and_then(|sink| hook.source.lanes.of_sink(sink.index))
+            .is_some();
+        let repeats = decision.action == ResendAction::Copy(CopyReason::Repeat);
+        let (action, reason, message) = match decision.action {
+            ResendAction::Retry { .. } if is_ordered => (
+                "retry",
+                None,
+                "its waiting delivery is attempted now, unless an earlier hook of its lane still waits",
+            ),
+            ResendAction::Retry { .. } => ("retry", None, "its waiting delivery is attempted now"),
+            ResendAction::Replay { .. } => ("replay", None, "its dead letter is queued again"),
+            ResendAction::Copy(_) if repeats => {
+                ("copy", None, "it gets a copy, although it has the hook or may have it")
+            }
+            ResendAction::Copy(_) => ("copy", None, "it gets a copy"),
+            ResendAction::Leave(why) => ("none", Some(why.as_str()), why.explanation()),
+        };
+        Self {
+            sink: decision.sink,
+            action: action.to_owned(),
+            repeats,
+            paused,
+            reason: reason.map(str::to_owned),
+            message: message.to_owned(),
+        }
+    }
+}
+
+pub(in crate::replay) async fn resend_hook(
+    args: &ReplayerArgs,
+    request: HookResend,
+    audit: Option<&AuditHandle>,
+) -> Result<ResendReport, ReplayError> {
+    let HookResend { hook, options } = request;
+    let entry = args.search.state_of(&hook).await.map_err(ReplayError::Unavailable)?;
+    let hook = &hook.envelope;
+    let sources = args.sources.now();
+    let source = sources.sources.get(&hook.source_id);
+    let source =
+        source.ok_or_else(|| ReplayError::Unavailable("the source has changed".to_owned()))?;
+    let state = HookState { entry: &entry, source };
+
+    let now_ms = args.clock.now_ms();
+    let rules = ResendRules {
+        query: HistoryQuery { sink: options.sink, ..HistoryQuery::default() },
+        to_sink: options.to_sink,
+        undelivered_only: options.undelivered_only,
+        lists_hooks: true,
+        is_search_job: false,
+        replay_id: HookId::v7(now_ms, args.entropy.bits()),
+        repeated_jobs: Vec::new(),
+        searched_at_ms: options.searched_at_ms.min(now_ms),
+        now_ms,
+        pauses: Pauses::read(&args.store).await?,
+    };
+    let mut decisions = rules.decide(state);
+    rules.check_request(&mut decisions, state, Ok(hook), true);
+
+    if !options.is_dry_run {
+        let sender =
+            ResendSender { args, audit, replay_id: rules.replay_id, is_by_hand: true, state };
+        let sent = sender.send(&mut decisions, Some(hook), &mut ClosedBreakers::new()).await;
+        sent.map_err(|StepBlocked { error, .. }| {
+            let is_full = || "the node cannot store a copy now; see `ankusa ctl status`".to_owned();
+            ReplayError::Unavailable(error.unwrap_or_else(is_full))
+        })?;
+    }
+
+    let result = |decision| SinkResult::new(decision, &rules, state);
+    Ok(ResendReport {
+        id: hook.id.to_string(),
+        searched_at: rules.searched_at_ms,
+        sinks: decisions.into_iter().map(result).collect(),
+    })
+}
