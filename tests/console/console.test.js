@@ -43,7 +43,7 @@ test('signing in needs a valid token, and a new node shows its empty states', as
   const { page, see, go, click, signIn } = await open(t, node, '', 'a-wrong-token');
   await see('The node rejected this token.');
   await signIn(OPERATOR);
-  await see('Ack rate');
+  await see('Hooks per second');
   for (const [view, text] of [['Hooks', 'No unfinished deliveries'], ['Dead letters', 'No dead letters'], ['Quarantine', 'The quarantine is empty'], ['Audit trail', 'No changes found']]) {
     await go(view);
     await see(text);
@@ -243,18 +243,23 @@ test('the tree counts a restart, backups are listed, and the charts show traffic
   await see((await node.api('/v1/backup')).last.id);
   await go('Overview');
   await see('scrubber restarted');
-  await until(async () => {
+  const shows = (values) => until(async () => {
     await node.send('shop');
-    const [rate, , latency] = await page.locator('.values').allTextContents();
-    return parseFloat(rate) > 0 && /^[\d.]+ m?sp50[\d.]+ m?sp99$/.test(latency);
+    return values.test((await page.locator('.values').allTextContents())[0]);
   });
+  await shows(/[1-9].*accepted$/);
+  await page.locator('.card', { hasText: /^Failed4 dead letters/ }).waitFor();
+  assert.doesNotMatch(await page.locator('main').textContent(), /Ack latency|Archive lag/);
+  await go('Performance');
+  await see('Archive lag');
+  await shows(/^[\d.]+ m?sp50[\d.]+ m?sp99$/);
 });
 
 test('every view fits a narrow screen, and follows the colour scheme', async (t) => {
   const [{ id }] = (await deadLetters('hostile')).sort((a, b) => b.size - a.size);
   const { page, click } = await open(t, node, '', OPERATOR);
   await page.setViewportSize({ width: 375, height: 740 });
-  for (const view of ['hooks', `hooks/${id}`, 'dead-letters', 'quarantine', 'sinks', 'sources', 'sources/github', 'tail', 'tree', 'backups', 'audit', '']) {
+  for (const view of ['hooks', `hooks/${id}`, 'dead-letters', 'quarantine', 'sinks', 'sources', 'sources/github', 'tail', 'performance', 'tree', 'backups', 'audit', '']) {
     await page.evaluate((hash) => new Promise((resolve) => {
       addEventListener('hashchange', () => resolve(), { once: true });
       location.hash = hash;
@@ -298,7 +303,7 @@ test('a source that rejects its hooks needs attention, and filters show their co
 
 test('a node that is not ready is shown even without its attention list', async (t) => {
   const { page, see } = await open(t, await startNode({ sources: { shop: source('/s') } }), '');
-  await see('Ack rate');
+  await see('Hooks per second');
   await page.route('**/v1/attention', (route) => route.fulfill({ status: 503, json: { error: 'store_unavailable' } }));
   const ready = { status: 'unavailable', reasons: { store: 'not_running' }, startup: { phase: 'restoring' } };
   await page.route('**/ready', (route) => route.fulfill({ status: 503, json: ready }));

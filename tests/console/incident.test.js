@@ -155,7 +155,7 @@ test('refused hooks are in the charts of a day and a week, and their source list
   await click('Week');
   for (const text of ['last 7 days', '41accepted', 'The shaded hours may lack hooks']) await see(text);
   await click('Hour');
-  await see('Ack rate');
+  await see('Hooks per second');
   await page.getByRole('link', { name: /^Review: .*github/ }).click();
   await see('203.0.113.7 via 127.0.0.1');
   await click('Copy all event ids');

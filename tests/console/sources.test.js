@@ -179,7 +179,7 @@ test('the charts show the traffic from before the page opened', async (t) => {
   const own = await startNode({ sources: { shop: { sinks: [{ type: 'log' }] } } });
   for (let sent = 0; sent < 20; sent++) await own.send('shop');
   const { page, see } = await open(t, own, '');
-  await see('Ack rate');
-  const line = await page.getByRole('img', { name: /^Ack rate/ }).locator('.line').getAttribute('d');
+  await see('Hooks per second');
+  const line = await page.getByRole('img', { name: /^Hooks per second/ }).locator('.line').getAttribute('d');
   assert.ok([...line.matchAll(/,([\d.]+)/g)].some(([, y]) => Number(y) < 100), line);
 });

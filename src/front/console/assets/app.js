@@ -8,7 +8,7 @@ import { backups } from './views/backups.js';
 import { deadLetters } from './views/dead-letters.js';
 import { find, hooks, searched } from './views/hooks.js';
 import { newSource } from './views/new-source.js';
-import { overview } from './views/overview.js';
+import { overview, performance } from './views/overview.js';
 import { quarantine } from './views/quarantine.js';
 import { signIn } from './views/sign-in.js';
 import { sinks } from './views/sinks.js';
@@ -31,6 +31,7 @@ const VIEWS = [
   ['sources', 'Sources', (page, isDirect) => (page.id ? source : page.query.new ? newSource : sources)(page, isDirect), 'M2 10h10M9 7l3 3-3 3M12 3h5v14h-5'],
   ['sinks', 'Sinks', sinks, 'M2 10h6l4-5h6M8 10l4 5h6M16 3l2 2-2 2M16 13l2 2-2 2'],
   ['tail', 'Live tail', liveTail, 'M3 5l5 5-5 5M10 15h7'],
+  ['performance', 'Performance', performance, 'M4 16a8 8 0 1 1 12 0M10 11l4-4'],
   ['backups', 'Backups', backups, 'M2 4h16v4H2zM4 8v8h12V8M8 11h4'],
   ['audit', 'Audit trail', audit, 'M5 2h10v16H5zM8 6h4M8 10h4M8 14h2'],
   ['tree', 'Supervision tree', tree, 'M7 3h6v4H7zM2 13h6v4H2zM12 13h6v4h-6zM10 7v3M5 13v-3h10v3'],

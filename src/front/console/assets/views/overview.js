@@ -1,11 +1,11 @@
-// The overview: what needs attention, then traffic and storage.
+// The overview: what needs attention, then whether hooks arrive, are delivered, wait or have failed. The node's speed has its own view.
 
 import { ApiError, get, send } from '../api.js';
 import { bars, chart } from '../chart.js';
 import { h } from '../dom.js';
 import { bytes, count, duration, explain, number, prose, words } from '../format.js';
 import { incidentEntry } from '../incident.js';
-import { badge, card, heading, notice, region, stat, table, time } from '../widgets.js';
+import { badge, card, heading, notice, region, route, stat, table, time } from '../widgets.js';
 
 const UNKNOWN = 'Not available';
 const NODES_SHOWN = 10;
@@ -73,6 +73,15 @@ function disk(metrics, queue) {
     `of ${bytes(total)}`, queue && `; the store uses ${bytes(queue.disk_bytes)}`]);
 }
 
+/** @param {Queue | null} queue */
+function unfinished(queue) {
+  if (!queue) return [stat('Waiting', '–', UNKNOWN), stat('Failed', '–', UNKNOWN)];
+  const { pending, scheduled, inflight, dead } = queue.queue;
+  return [
+    stat('Waiting', count(pending + scheduled + inflight, 'delivery', 'deliveries'), h('a', { href: route('hooks/unfinished') }, `${number(scheduled)} for a retry`)),
+    stat('Failed', count(dead, 'dead letter'), h('a', { href: route('dead-letters') }, 'No longer retried'))];
+}
+
 /** @param {Archive | null} archive */
 function archiveLag(archive) {
   if (!archive) return stat('Archive lag', '–', UNKNOWN);
@@ -89,7 +98,7 @@ function backupAge(backup) {
 
 /** @param {Interval[]} intervals */
 const rates = (intervals) => [
-  chart('Ack rate', intervals, number, [[perSecond('acks'), 'per second']]),
+  chart('Hooks per second', intervals, number, [[perSecond('acks'), 'accepted']]),
   chart('Delivery attempts per second', intervals, number, [[perSecond('delivered'), 'succeeded'], [perSecond('failed'), 'failed']], 'outcomes')];
 
 /** @param {Hour[]} hours */
@@ -111,9 +120,9 @@ export function overview(page, isDirect) {
       return null;
     });
     // A node that does not respond to `ready` replaces the view with that error.
-    const [ready, queue, metrics, list, archive, backup, traffic, week] = await Promise.all([get('ready'), get('v1/queue').catch(() => null),
+    const [ready, queue, metrics, list, backup, traffic, week] = await Promise.all([get('ready'), get('v1/queue').catch(() => null),
       read(send('GET', 'metrics').then((response) => response.text())),
-      ...['attention', 'archive', 'backup', 'traffic', 'traffic/hours'].map((name) => read(get(`v1/${name}`)))]);
+      ...['attention', 'backup', 'traffic', 'traffic/hours'].map((name) => read(get(`v1/${name}`)))]);
     const [intervals, period] = [traffic?.intervals ?? [], page.kept.period ?? 24];
     /** @type {Hour[] | undefined} */
     const hours = period > 1 ? week?.hours.slice(-period) : undefined;
@@ -125,11 +134,23 @@ export function overview(page, isDirect) {
       week && h('div.actions.periods', { role: 'group', 'aria-label': 'Period of the charts' },
         hours?.some((own) => own.partial) && h('span.muted', {}, 'The shaded hours may lack hooks: they precede an upgrade, a crash or a restore, history was off, or the clock was wrong.'),
         PERIODS.map(([name, own]) => h('button', { 'aria-pressed': String(own === period), onclick: () => choose(own) }, name))),
-      h('div.grid.wide.charts', {}, hours ? counts(hours) : rates(intervals),
-        chart('Ack latency', intervals, duration, [[(own) => own.p50_ms, 'p50'], [(own) => own.p99_ms, 'p99']]),
-        chart(isDirect ? 'In flight' : 'Backlog', intervals, number, [[(own) => own.backlog, isDirect ? 'hooks' : 'deliveries']])),
-      h('div.grid', {}, disk(metrics, queue), isDirect ? stat('Archive lag', 'Off', 'Direct mode stores no hooks') : archiveLag(archive), backupAge(backup)),
+      h('div.grid.wide.charts', {}, hours ? counts(hours) : rates(intervals)),
+      h('div.grid.figures', {}, isDirect ? stat('In flight', number(intervals.at(-1)?.backlog), 'Hooks whose providers wait for the response') : unfinished(queue),
+        disk(metrics, queue), backupAge(backup)),
     ];
   }, 2000);
   return [heading('Overview', isDirect ? 'This node has no queue: in direct mode, an ack means that every sink has the hook.' : null), view.element];
+}
+
+/** @param {Page} page @param {boolean} isDirect */
+export function performance(page, isDirect) {
+  const view = region(page, async () => {
+    /** @type {[{intervals: Interval[]}, Archive | null]} */
+    const [{ intervals }, archive] = await Promise.all([get('v1/traffic'), get('v1/archive').catch(() => null)]);
+    return h('div.grid.wide.charts', {},
+      chart('Ack latency', intervals, duration, [[(own) => own.p50_ms, 'p50'], [(own) => own.p99_ms, 'p99']]),
+      chart(isDirect ? 'In flight' : 'Backlog', intervals, number, [[(own) => own.backlog, isDirect ? 'hooks' : 'deliveries']]),
+      isDirect ? stat('Archive lag', 'Off', 'Direct mode stores no hooks') : archiveLag(archive));
+  }, 2000);
+  return [heading('Performance', 'The time that the node needs to acknowledge a hook, and the work that it has yet to do.'), view.element];
 }
