@@ -154,7 +154,11 @@ test('filters offer the existing values, and they and the page live in the addre
   await click('Filters');
   const offers = (label) => page.getByLabel(label, { exact: true }).evaluate((input) => [...input.list.options].map(({ value }) => value));
   assert((await offers('Source')).includes('bulk') && (await offers('Event type')).includes('tick'));
-  await filter({ Source: 'bulk', Since: '1h' });
+  await page.getByLabel('Source', { exact: true }).fill('bulk');
+  await click('Yesterday');
+  await see('Until: ');
+  await click('Filters');
+  await click('Last hour');
   await lists(page, ids.slice(0, 50));
   await page.getByRole('link', { name: 'Older' }).click();
   await page.reload();

@@ -18,3 +18,22 @@ test('the times of a sentence are converted, but not those of a key or an option
   const kept = 'a/2020-01-01T23:30:00Z --from 2020-01-01T23:30:00Z 2020-13-01T23:30:00Z';
   assert.equal(inZone(kept), kept);
 });
+
+test('a time of day never means the future, and a range can span midnight', async () => {
+  process.env.TZ = 'Europe/Berlin';
+  const { toInstants, toLocal } = await import('./assets/zone.js');
+  // The night before has only 23 hours.
+  const now = new Date('2026-03-29T09:00:30').getTime();
+  for (const [since, until, wanted] of [
+    ['23:00', '', '03-28 23:00:00 to '],
+    ['9:00', '09:00', '03-29 09:00:00 to 03-29 09:00:59'],
+    ['23:00', '01:00', '03-28 23:00:00 to 03-29 01:00:59'],
+    ['08:00', '10:00', '03-28 08:00:00 to 03-28 10:00:59'],
+    ['23:00', '22:00', '03-27 23:00:00 to 03-28 22:00:59'],
+    ['23:00', '2026-03-20 01:00', '03-19 23:00:00 to 03-20 01:00:59'],
+    ['23:00', '2026-03-29', '03-28 23:00:00 to 03-29'],
+  ]) {
+    const range = Object.entries(toInstants({ since, until }, now)).map(([name, at]) => toLocal(name, at).slice('2026-'.length));
+    assert.equal(range.join(' to '), wanted);
+  }
+});

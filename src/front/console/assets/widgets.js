@@ -4,7 +4,7 @@ import { toast } from './actions.js';
 import { ApiError, search, sleep } from './api.js';
 import { h, patch } from './dom.js';
 import { explain, prose, readable, words } from './format.js';
-import { clock, offset, toInstant, toLocal, toShort } from './zone.js';
+import { clock, offset, presets, toInstants, toLocal, toShort } from './zone.js';
 
 const TONES = {
   good: ['ok', 'ready', 'running', 'accepted', 'delivered', 'done', 'live', 'latest'],
@@ -115,24 +115,30 @@ export function table(rows, columns, isMarked) {
 }
 
 /** @type {Field[]} */
-export const RANGE = [['since', 'Since', '2h, 14:30, date', ['15m', '1h', '24h', '7d']], ['until', 'Until', 'now']];
+export const RANGE = [['since', 'Since', '2h, 14:30, date'], ['until', 'Until', 'now']];
 
 /**
  * A folded form whose values are the query of the view's address, and a link for each value that removes it.
  * @param {string} view @param {Page} page @param {Field[]} fields @param {Query} [kept] the part of the query that has no field
  */
 export function filters(view, { query }, fields, kept = {}) {
-  const onsubmit = (/** @type {SubmitEvent & {target: HTMLFormElement}} */ event) => {
-    event.preventDefault();
-    const values = [...new FormData(event.target)].map(([name, value]) => [name, toInstant(name, String(value).trim())]);
-    go(route(view, { ...kept, ...Object.fromEntries(values) }));
+  /** Opens the view with the form's values. @param {Record<string, string>} [range] replaces its times */
+  const apply = (range) => {
+    const entered = [...new FormData(/** @type {HTMLFormElement} */ (form))].map(([name, value]) => [name, String(value).trim()]);
+    go(route(view, { ...kept, ...toInstants({ ...Object.fromEntries(entered), ...range }) }));
   };
+  const onsubmit = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    apply();
+  };
+  const ranges = fields.includes(RANGE[0]) && h('div.presets', { role: 'group', 'aria-label': 'Time range' },
+    presets().map(([label, since, until = '']) => h('button', { type: 'button', onclick: () => apply({ since, until }) }, label)));
   const offered = fields.filter(([name]) => tenants.exist || query[name] || !name.startsWith('tenant'));
   const controls = offered.map(([name, label, hint, known]) => h('label', {}, label, ['since', 'until'].includes(name) && ` (${offset()})`, Array.isArray(hint)
     ? h('select', { name }, ['', ...hint].map((value) => h('option', { value, selected: value === query[name] }, words(value) || 'any')))
     : h('input', { name, value: toLocal(name, query[name]), placeholder: hint, list: known && `known-${name}`, autocomplete: 'off', spellcheck: 'false' }),
   known && h('datalist', { id: `known-${name}` }, known.map((value) => h('option', { value })))));
-  const form = h('form.card.filters', { onsubmit, hidden: true }, controls, h('button.primary', {}, 'Apply'));
+  const form = h('form.card.filters', { onsubmit, hidden: true }, ranges, controls, h('button.primary', {}, 'Apply'));
 
   const onclick = () => {
     form.hidden = !form.hidden;
@@ -152,7 +158,7 @@ export function filters(view, { query }, fields, kept = {}) {
 export const filteredHeading = (title, summary, folded, ...actions) => [heading(title, summary, folded.toggle, actions), folded.element];
 
 /** Returns the values of these fields in the page's address. @param {Page} page @param {[string, ...unknown[]][]} fields */
-export const filterOf = ({ query }, fields) => Object.fromEntries(fields.filter(([name]) => query[name]).map(([name]) => [name, toInstant(name, query[name])]));
+export const filterOf = ({ query }, fields) => toInstants(Object.fromEntries(fields.filter(([name]) => query[name]).map(([name]) => [name, query[name]])));
 
 /** Opens an address, or reloads the view if it is the current one. @param {string} hash */
 export function go(hash) {

@@ -22,15 +22,35 @@ export const clock = (date) => (day(date) === day(new Date()) ? timeOfDay(date) 
 /** Converts the times within a text. @param {string} text */
 export const inZone = (text) => text.replace(RFC_3339, (at) => (Number.isNaN(Date.parse(at)) ? at : clock(new Date(at))));
 
+/** Returns the date of the day before. @param {Date} date */
+const dayBefore = (date) => day(new Date(date.getFullYear(), date.getMonth(), date.getDate() - 1));
+
+/** The ranges that a filter offers: a label, `since` and `until`. @returns {[string, string, string?][]} */
+export const presets = (now = new Date()) => [
+  ['Last hour', '1h'], ['Today', day(now)], ['Yesterday', dayBefore(now), dayBefore(now)], ['Last 24 hours', '24h'], ['Last 7 days', '7d']];
+
+/**
+ * Converts the local times of a filter. A time of day means its last occurrence: for `until` before now, and for `since`
+ * also before `until`, so that a range can span midnight.
+ * @param {Record<string, string>} filter
+ */
+export function toInstants(filter, now = Date.now()) {
+  const until = toInstant('until', filter.until ?? '', now);
+  const end = /^\d{13}$/.test(until) ? Math.min(Number(until), now) : now;
+  return Object.fromEntries(Object.entries(filter).map(([name, text]) => [name, toInstant(name, text, name === 'since' ? end : now)]));
+}
+
 /**
  * Converts a local time in a field to Unix milliseconds. `until` means the end of its day, minute or second. The node
  * reads or rejects any other text.
- * @param {string} name @param {string} text
+ * @param {string} name @param {string} text @param {number} latest the latest instant that a time of day can mean
  */
-export function toInstant(name, text) {
+export function toInstant(name, text, latest = Date.now()) {
   const match = text && BOUNDS.includes(name) && LOCAL.exec(text);
   if (!match) return text;
-  const [isEnd, date] = [name === 'until', match[1] ?? day(new Date())];
+  const last = new Date(latest);
+  const isLater = `${match[2]?.padStart(2, '0')}:${match[3]}:${match[4] ?? '00'}` > timeOfDay(last);
+  const [isEnd, date] = [name === 'until', match[1] ?? (isLater ? dayBefore(last) : day(last))];
   const parts = (isEnd ? ['23', '59', '59'] : ['0', '0', '0']).map((otherwise, at) => (match[at + 2] ?? otherwise).padStart(2, '0'));
   const parsed = new Date(`${date}T${parts.join(':')}.${isEnd ? '999' : '000'}`);
   // A browser would read 30 February as a day of March.
