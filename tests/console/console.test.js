@@ -40,7 +40,7 @@ async function kill(id, failure, ...requests) {
 }
 
 test('signing in needs a valid token, and a new node shows its empty states', async (t) => {
-  const { page, see, go, click, signIn } = await open(t, node, '', 'a-wrong-token');
+  const { see, go, signIn } = await open(t, node, '', 'a-wrong-token');
   await see('The node rejected this token.');
   await signIn(OPERATOR);
   await see('Hooks per second');
@@ -48,11 +48,24 @@ test('signing in needs a valid token, and a new node shows its empty states', as
     await go(view);
     await see(text);
   }
-  assert.deepEqual(await page.context().cookies(), []);
-  await page.getByText('More', { exact: true }).click();
-  await click('Sign out');
-  await page.getByLabel('Token').waitFor();
-  assert.equal(await page.evaluate(() => sessionStorage.length + localStorage.length), 0);
+});
+
+test('a new tab is signed in without a stored token, and signing out ends the session of every tab', async (t) => {
+  const first = await open(t, node, 'quarantine', OPERATOR);
+  await first.see('The quarantine is empty');
+  const [second, away] = [await first.newTab('dead-letters'), await first.newTab('dead-letters')];
+  for (const { see } of [second, away]) await see('No dead letters');
+  assert.doesNotMatch(JSON.stringify(await first.page.context().storageState()), new RegExp(OPERATOR));
+  await away.page.goto(`${node.url}/health`);
+
+  await second.page.getByText('More', { exact: true }).click();
+  await second.click('Sign out');
+  for (const { page } of [first, second]) await page.getByLabel('Token').waitFor();
+  await away.page.goBack();
+  for (const { page } of [away, first, second, await first.newTab('')]) {
+    await page.getByLabel('Token').waitFor();
+    assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+  }
 });
 
 test("a hook's body, headers and worker response are shown only as text", async (t) => {

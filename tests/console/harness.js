@@ -107,7 +107,7 @@ export async function startFile(file, { ingest, admin, token, env = {} }) {
 let browser;
 
 /**
- * Opens a view in a new browser context, whose time zone is far from UTC by default. When the test ends, it fails if the page threw an error, violated its
+ * Opens a view in a new browser context, whose time zone is far from UTC by default. When the test ends, it fails if a tab threw an error, violated its
  * Content-Security-Policy, opened a native dialog or requested another origin.
  */
 export async function open(t, node, view, token, timezoneId = ZONE) {
@@ -115,28 +115,36 @@ export async function open(t, node, view, token, timezoneId = ZONE) {
     browser = await chromium.launch({ executablePath: CHROMIUM, args: ['--disable-gpu', '--disable-quic', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'] });
     cleanups.push(() => browser.close());
   }
-  const page = await browser.newPage({ viewport: SCREENS.desktop, timezoneId, permissions: ['clipboard-read', 'clipboard-write'] });
-  page.setDefaultTimeout(PATIENCE_MS);
+  const context = await browser.newContext({ viewport: SCREENS.desktop, timezoneId, permissions: ['clipboard-read', 'clipboard-write'] });
+  context.setDefaultTimeout(PATIENCE_MS);
   const faults = [];
-  await page.exposeFunction('reportViolation', (directive) => faults.push(directive));
-  await page.addInitScript(() => addEventListener('securitypolicyviolation', (event) => window.reportViolation(event.effectiveDirective)));
-  page.on('pageerror', (error) => faults.push(error.stack));
-  page.on('dialog', (dialog) => faults.push(dialog.message()) && dialog.dismiss());
-  page.on('request', (request) => new URL(request.url()).origin === node.url || faults.push(request.url()));
+  await context.exposeFunction('reportViolation', (directive) => faults.push(directive));
+  await context.addInitScript(() => addEventListener('securitypolicyviolation', (event) => window.reportViolation(event.effectiveDirective)));
+  context.on('weberror', (fault) => faults.push(fault.error().stack));
+  context.on('dialog', (dialog) => faults.push(dialog.message()) && dialog.dismiss());
+  context.on('request', (request) => new URL(request.url()).origin === node.url || faults.push(request.url()));
   t.after(async () => {
-    await page.close();
+    await context.close();
     assert.deepEqual(faults, []);
   });
   if (ANKUSA_CONSOLE_SOURCES) {
-    await page.route(/\/ui(\/[\w/.-]+)?$/, async (route) => {
+    await context.route(/\/ui(\/[\w/.-]+)?$/, async (route) => {
       const path = `assets${new URL(route.request().url()).pathname.slice('/ui'.length) || '/index.html'}`;
       const { headers } = await fetch(`${node.url}/ui`);
       await route.fulfill({ path, headers: { 'content-security-policy': headers.get('content-security-policy') } });
     });
   }
+  const ui = await openTab(context, node, view, faults);
+  if (token) await ui.signIn(token);
+  return ui;
+}
+
+async function openTab(context, node, view, faults) {
+  const page = await context.newPage();
   await page.goto(`${node.url}/ui#/${view}`);
   const ui = {
     page, faults,
+    newTab: (other) => openTab(context, node, other, faults),
     see: (words) => page.getByText(words).first().waitFor(),
     click: (name) => page.getByRole('button', { name, exact: true }).click(),
     async go(name) {
@@ -182,6 +190,5 @@ export async function open(t, node, view, token, timezoneId = ZONE) {
       await page.keyboard.press('Enter');
     },
   };
-  if (token) await ui.signIn(token);
   return ui;
 }

@@ -1,18 +1,48 @@
 // The client of the admin API.
 //
-// The token is kept for this tab only and is sent as a header, never as a cookie, so another site cannot make the browser
+// The token is kept only in open tabs and is sent as a header, never as a cookie, so another site cannot make the browser
 // use it. Without tokens, the node rejects another site's requests by their Origin and Host headers.
 
 const ROOT = new URL('../', import.meta.url);
-const TOKEN = 'ankusa.token';
+// A proxy can serve the consoles of several nodes under one origin.
+const SESSION = `ankusa.session ${ROOT.pathname}`;
+const SIGN_OUT = `ankusa.sign-out ${ROOT.pathname}`;
 /** Time after which a GET fails, so that a hung node does not leave old data on the page. */
 const READ_TIMEOUT_MS = 30_000;
 
+/** A session records the last sign-out before it. A later one ends it, even in a tab that was suspended or on another site then. */
 export const token = {
-  get: () => sessionStorage.getItem(TOKEN),
-  set: (/** @type {string} */ value) => sessionStorage.setItem(TOKEN, value),
-  clear: () => sessionStorage.removeItem(TOKEN),
+  /** @returns {string | null} */
+  get() {
+    const session = JSON.parse(sessionStorage.getItem(SESSION) ?? 'null');
+    if (session && session.lastSignOut === localStorage.getItem(SIGN_OUT)) return session.value;
+    token.clear();
+    return null;
+  },
+  set: (/** @type {string} */ value) => sessionStorage.setItem(SESSION, JSON.stringify({ value, lastSignOut: localStorage.getItem(SIGN_OUT) })),
+  clear: () => sessionStorage.removeItem(SESSION),
 };
+
+/** Ends the session of every tab. */
+export function signOut() {
+  localStorage.setItem(SIGN_OUT, String(Math.random()));
+  location.reload();
+}
+
+/** Shares the session among the open tabs, and requests theirs if this tab has none. @param {() => void} onReceived */
+export function shareSession(onReceived) {
+  const tabs = new BroadcastChannel(SESSION);
+  let isRequesting = !token.get();
+  tabs.onmessage = ({ data: { session } }) => {
+    if (!session && token.get()) tabs.postMessage({ session: sessionStorage.getItem(SESSION) });
+    if (!session || !isRequesting || token.get()) return;
+    isRequesting = false;
+    sessionStorage.setItem(SESSION, session);
+    onReceived();
+  };
+  if (isRequesting) tabs.postMessage({});
+  addEventListener('storage', ({ key }) => key === SIGN_OUT && location.reload());
+}
 
 let clockOffsetMs = 0;
 

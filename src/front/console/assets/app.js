@@ -1,6 +1,6 @@
 // The frame of the console: navigation, theme, session, and the view that the address selects.
 
-import { get, sleep, token } from './api.js';
+import { get, shareSession, signOut, sleep, token } from './api.js';
 import { h, patch } from './dom.js';
 import { count } from './format.js';
 import { audit } from './views/audit.js';
@@ -144,10 +144,7 @@ function askForToken() {
   isSignedOut = true;
   const wasRejected = token.get() !== null;
   token.clear();
-  mount('Sign in', () => signIn(wasRejected, () => {
-    isSignedOut = false;
-    begin();
-  }));
+  mount('Sign in', () => signIn(wasRejected, begin));
   part('main').querySelector('input')?.focus();
 }
 
@@ -162,6 +159,7 @@ async function findTenants() {
 
 /** Shows the first view of a session. */
 async function begin() {
+  isSignedOut = false;
   await Promise.race([findTenants(), sleep(TENANTS_WAIT_MS)]);
   show();
 }
@@ -195,10 +193,7 @@ part('find').onsubmit = (event) => {
   go(find(finder.value.trim(), isList ? query : {}));
 };
 part('skip').onclick = () => part('main').focus();
-part('sign-out').onclick = () => {
-  token.clear();
-  location.reload();
-};
+part('sign-out').onclick = signOut;
 addEventListener('keydown', (event) => {
   if (event.key !== '/' || event.ctrlKey || event.metaKey || document.activeElement?.matches('input:not([type=checkbox]), select, textarea')) return;
   event.preventDefault();
@@ -217,7 +212,11 @@ addEventListener('hashchange', (event) => {
   restoreScroll(visit.top);
 });
 
+let hasBegun = false;
+// Another tab's session usually arrives during the probe.
+shareSession(() => hasBegun && begin());
 await probe();
+hasBegun = true;
 await begin();
 for (;;) {
   await sleep(PROBE_MS);

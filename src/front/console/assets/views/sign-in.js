@@ -12,7 +12,7 @@ export function signIn(wasRejected, done) {
   };
   return h('form.card.stack.sign-in', { onsubmit },
     h('h1', {}, 'Sign in'),
-    h('p.muted', {}, "Enter a token from admin.tokens in the node's configuration. It is kept in this tab until you close it or sign out."),
+    h('p.muted', {}, "Enter a token from admin.tokens in the node's configuration. It is kept until you close the console's last tab or sign out."),
     wasRejected && h('div.notice.bad', { role: 'alert' }, 'The node rejected this token.'),
     h('label', {}, 'Token', h('input', { name: 'token', type: 'password', required: true, pattern: '[ -~]+', autocomplete: 'current-password' })),
     h('button.primary', {}, 'Sign in'));
