@@ -22,6 +22,7 @@ const sources = {
   flaky: source(sink('flaky', { retry: { base_ms: 1, max_ms: 1, max_attempts: 12 } })),
   github: signed('quarantine'),
   shop: source(sink('orders'), sink('mail')),
+  slack: { dedupe: { header: 'x-id' }, dedupe_per_endpoint: true, event_type: 'slack', sinks: [sink('slack')] },
   stripe: source(sink('billing', { retry: NEVER }), sink('refunds', { filter: { event_type: 'charge.refunded' } })),
 };
 const node = await startNode({ history: true, node: { roles: ['edge', 'dispatch', 'storage'] }, sources });
@@ -82,6 +83,28 @@ test('an event id in the form of a hook id finds its hook', async (t) => {
   const { page } = await open(t, node, '');
   await search(page, key);
   await lists(page, [id]);
+});
+
+test("an event id is shown, copied and found without its endpoint's suffix", async (t) => {
+  const key = '01890a5d-ac96-774b-bcce-b302099a8059';
+  const id = await node.send('slack?app=1', '{}', event(key));
+  assert.match((await node.api(`/v1/hooks/${id}`)).dedupe_key, /@[\da-f]{16}$/);
+  const { page, see, click } = await open(t, node, '');
+  await search(page, key);
+  await lists(page, [id]);
+  assert.equal(await page.locator('[data-label=Id]').textContent(), key);
+  await page.getByTitle(id).click();
+  assert.equal(await fact(page, 'Event id'), key);
+  await click(`Copy ${key}`);
+  await see('Copied');
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), key);
+});
+
+test('a Slack command has its name as the title', async (t) => {
+  const id = await node.send('slack', new URLSearchParams({ command: '/deploy', text: 'production' }));
+  const { page } = await open(t, node, `hooks/${id}`);
+  await page.getByRole('heading', { name: '/deploy', exact: true }).waitFor();
+  assert.equal(await page.title(), '/deploy · Ankusa');
 });
 
 test('a body is found by text that it escapes, or that has the form of a hook id', async (t) => {

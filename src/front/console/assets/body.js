@@ -101,6 +101,12 @@ export async function decoded(data, encoding) {
     () => [data, `The browser cannot decompress this body as ${name}. It is shown as it was received.`]);
 }
 
+/** Returns null unless the body is a form of a moderate size. @param {string} text @param {string | null} contentType */
+export function formOf(text, contentType) {
+  const isForm = /^application\/x-www-form-urlencoded/i.test(contentType ?? '') && text.length <= PORTION_COST && /^[^\s=]+=\S*$/.test(text);
+  return isForm ? new URLSearchParams(text) : null;
+}
+
 /** @param {Uint8Array} data @param {string | null} contentType @param {boolean} isRaw */
 export function body(data, contentType, isRaw) {
   if (data.length === 0) return h('p.muted', {}, 'The body is empty.');
@@ -112,9 +118,8 @@ export function body(data, contentType, isRaw) {
   if (text === null) return [h('pre.hex', { tabindex: 0 }, hex(data.subarray(0, MAX_HEX_BYTES))), note(MAX_HEX_BYTES)];
   if (isRaw || isCut) return [listing([[text]]), note(MAX_TEXT_BYTES)];
   if (attempt(() => [JSON.parse(text)])) return listing(json(text));
-  const isForm = /^application\/x-www-form-urlencoded/i.test(contentType ?? '') && text.length <= PORTION_COST && /^[^\s=]+=\S*$/.test(text);
-  const fields = isForm ? [...new URLSearchParams(text)] : [];
-  return isForm && fields.length <= MAX_FORM_FIELDS ? facts(fields) : listing([[text]]);
+  const form = formOf(text, contentType);
+  return form && form.size <= MAX_FORM_FIELDS ? facts([...form]) : listing([[text]]);
 }
 
 /** Returns null if the body is not text, or may have been cut. @param {Uint8Array} data */

@@ -39,22 +39,8 @@ export const CAUSES = {
   'inflated body too large': 'The decompressed body exceeds max_body_bytes.',
 };
 
-const HTML_PAGE = /^\s*<(?:!doctype html|html|head|body|title|h[12]|div|p|pre|br)\b/i;
-/** The node keeps only the start of a response, so each of these may lack its end. */
-const NOT_TEXT = /<(script|style)\b.*?(?:<\/\1>|$)|<!--.*?(?:-->|$)|<\/?(?:a|b|i|em|strong|span|code)\b[^>]*>/gis;
-const TAG = /<[^>]*(?:>|$)/;
-/** @type {Record<string, string | undefined>} */
-const ENTITIES = { amp: '&', lt: '<', gt: '>', quot: '"', apos: "'", nbsp: ' ', '#39': "'", '#x27': "'", mdash: '—', ndash: '–', rsquo: '’' };
-
-/** Returns the text of a response that is an HTML page, and any other response as it is. @param {string} response */
-export function readable(response) {
-  if (!HTML_PAGE.test(response)) return response;
-  const parts = response.replace(NOT_TEXT, '').split(TAG).map((part) => part.replace(/&(#?\w+);/g, (entity, name) => (Object.hasOwn(ENTITIES, name) && ENTITIES[name]) || entity).trim());
-  // A page's heading often repeats its title.
-  const text = [...new Set(parts.filter((part) => part && part !== '...'))].join(' · ');
-  if (!text) return 'An HTML page that begins without text';
-  return response.endsWith('...') ? `${text.replace(/\.{3}$/, '')}…` : text;
-}
+/** Removes the suffix that distinguishes a source's endpoints. The provider does not know it. @param {string} dedupeKey */
+export const eventId = (dedupeKey) => dedupeKey.replace(/@[0-9a-f]{16}$/i, '');
 
 /** @param {string} error */
 export const shortError = (error) => error.replace(/^worker answered /, 'HTTP ');

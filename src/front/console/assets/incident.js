@@ -3,17 +3,15 @@
 import { action } from './actions.js';
 import { change } from './api.js';
 import { h } from './dom.js';
-import { prose, readable } from './format.js';
+import { prose } from './format.js';
 import { releaseAll, resendDead, retryNow } from './resend.js';
 import { sourceRoute } from './views/sources.js';
 import { route } from './widgets.js';
 
 /** A command in a step. The list of a node names only options with plain values. */
 const COMMAND = /\b[Rr]un `ankusa ctl ([^`]+)`/g;
-/** The effects that can repeat the title or another effect. */
-const FAILING_SINKS = /^\d+ sinks? (?:is|are) failing\. (.+)/;
-const QUARANTINED = /^(\d+) quarantined hooks of \S+\.$/;
-const NOTE = /^(?:Error|Response|Event type[\w ]*): /;
+/** A worker's response within an effect. It may contain quotes, so the match extends to the last one. */
+const RESPONSE = /(?<=Response: )(".*")/s;
 
 /**
  * The commands that the console can run: the words that replace each in its sentence, and its button.
@@ -60,21 +58,8 @@ function nextStep(next, after) {
   };
 }
 
-/** Whether the title or another effect already says this. @param {string} effect @param {Incident} incident */
-function isRepeat(effect, { title, effects }) {
-  const isElsewhere = (/** @type {string} */ text) => effects.some((other) => other !== effect && other.includes(text));
-  const [, quarantined] = QUARANTINED.exec(effect) ?? [];
-  if (quarantined) return isElsewhere(`. ${quarantined} hooks in a row were quarantined`);
-  return / failing\b/.test(title) && FAILING_SINKS.exec(effect)?.[1].match(/[\w.-]+ → [\w.:-]+/g)?.every(isElsewhere);
-}
-
-/** Shows the effects, and then the notes on the cause in one paragraph. @param {Incident} incident */
-function effectsOf(incident) {
-  const { effects = [], notes = [] } = Object.fromEntries(Map.groupBy(incident.effects, (effect) => (NOTE.test(effect) ? 'notes' : 'effects')));
-  const plain = notes.map((note) => note.replace(/^Response: "(.*)"\.$/, (_, response) => `Response: “${readable(response)}”.`));
-  // A response is the worker's text, and is not formatted like the node's.
-  return [effects.filter((effect) => !isRepeat(effect, incident)).map((effect) => h('p', {}, prose(effect))), h('p', {}, plain.join(' '))];
-}
+/** A response is the worker's text, and is not formatted like the node's. @param {string} effect */
+const effectLine = (effect) => h('p', {}, effect.split(RESPONSE).map((part, at) => (at % 2 ? part : prose(part))));
 
 /** Returns the address that has more about an incident. For sinks, that is their rows. @param {Incident} incident @param {Attention[]} all */
 function review({ view, items }, all) {
@@ -105,7 +90,7 @@ export function incidentEntry(incident, items, isLocal, after) {
   const { text, buttons } = isLocal ? nextStep(incident.next, after) : { text: incident.next, buttons: [] };
   return h(`li.notice.incident.${incident.severity === 'critical' ? 'bad' : 'warn'}`, {},
     h('div', {}, h('p', {}, h('span.badge', {}, incident.severity), h('strong', {}, prose(incident.title))),
-      effectsOf(incident),
+      incident.effects.map(effectLine),
       text && h('p.next', {}, h('b', {}, 'Next: '), prose(text))),
     h('div.actions', {}, buttons, dismissal(incident, after), href && h('a', { href, 'aria-label': `Review: ${incident.title}` }, 'Review →')));
 }

@@ -4,7 +4,7 @@
 // a node without history knows.
 
 import { h } from './dom.js';
-import { count, duration, readable } from './format.js';
+import { count, duration } from './format.js';
 import { badge, failure, hookLink, time, tone } from './widgets.js';
 
 /** The meaning of each outcome of a delivery, unless the page's verdict has it. @type {Record<string, string | undefined>} */
@@ -43,7 +43,7 @@ const remark = (text) => h('li.muted', {}, text);
 const isNewRun = (attempt, before) => attempt.number <= before.number || attempt.replay_id !== before.replay_id;
 
 /** @param {Attempt} attempt */
-const resultOf = ({ is_delivered, status, error, response, reply }) => JSON.stringify([is_delivered, status, error, readable(response ?? '').replace(VARYING, ''), reply]);
+const resultOf = ({ is_delivered, status, error, response, reply }) => JSON.stringify([is_delivered, status, error, response?.replace(VARYING, ''), reply]);
 
 /** Groups consecutive attempts that have the same result. @param {Attempt[]} all */
 function equalAttempts(all) {

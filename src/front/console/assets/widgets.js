@@ -3,7 +3,7 @@
 import { toast } from './actions.js';
 import { ApiError, search, sleep } from './api.js';
 import { h, patch } from './dom.js';
-import { explain, prose, readable, words } from './format.js';
+import { eventId, explain, prose, words } from './format.js';
 import { clock, offset, presets, toInstants, toLocal, toShort } from './zone.js';
 
 const TONES = {
@@ -61,7 +61,10 @@ const breakable = (name) => name.split(/(?<=[./])/).map((part, at) => [at > 0 &&
 export const eventLink = (hook) => (hook.id ? h('a.main.event', { href: route(`hooks/${encodeURIComponent(hook.id)}`), title: hook.id }, breakable(eventName(hook))) : 'Unreadable hook');
 
 /** The provider's event id, or else the random end of the hook's own. @param {{id: string | null, dedupe_key?: string | null}} hook */
-export const anyId = ({ id, dedupe_key: key }) => (key ? copyable(key, h('span.mono.muted.clipped', { title: key }, key)) : id && copyable(id, h('span.mono.muted.id', {}, `…${id.slice(-12)}`)));
+export function anyId({ id, dedupe_key }) {
+  const key = dedupe_key && eventId(dedupe_key);
+  return key ? copyable(key, h('span.mono.muted.clipped', { title: key }, key)) : id && copyable(id, h('span.mono.muted.id', {}, `…${id.slice(-12)}`));
+}
 
 /** @param {{source_id: string | null, tenant_id?: string | null, subpath?: string}} hook */
 export const origin = ({ source_id, tenant_id, subpath }) => [source_id, subpath && h('span.muted', {}, subpath), tenant_id && tenant_id !== 'default' && h('span.muted', {}, ` (${tenant_id})`)];
@@ -96,7 +99,7 @@ export function problem(error) {
 }
 
 /** An error, and the start of the worker's response. @param {string | null} error @param {string | null} response */
-export const failure = (error, response) => [error && h('div.wrap', {}, prose(error)), response && h('samp', { title: response }, readable(response))];
+export const failure = (error, response) => [error && h('div.wrap', {}, prose(error)), response && h('samp', {}, response)];
 
 /** @param {[string, Child][]} pairs */
 export const facts = (pairs) => h('dl', {}, pairs.map(([name, value]) => value !== null && [h('dt', {}, name), h('dd', {}, value)]));

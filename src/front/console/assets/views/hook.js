@@ -2,9 +2,9 @@
 
 import { action } from '../actions.js';
 import { change, get, send, tail } from '../api.js';
-import { body, decoded, download, wholeText } from '../body.js';
+import { body, decoded, download, formOf, wholeText } from '../body.js';
 import { h, patch } from '../dom.js';
-import { CAUSES, bytes, count, explain, words } from '../format.js';
+import { CAUSES, bytes, count, eventId, explain, words } from '../format.js';
 import { retryEach, reviveDead } from '../resend.js';
 import { tryOn, verdicts } from '../source-trial.js';
 import { timeline } from '../timeline.js';
@@ -13,6 +13,7 @@ import { definitionOf, load } from './source.js';
 import { sourceRoute } from './sources.js';
 
 const MAX_EVENTS = 50;
+const SLACK_COMMAND = /^\/\S{1,32}$/u;
 
 /** The title and the meaning of each outcome of a hook. @type {Record<string, [string, string] | undefined>} */
 const OUTCOMES = {
@@ -84,7 +85,7 @@ function resend(found, after) {
 async function otherSearch(id) {
   /** @param {Query} query @returns {Promise<HistoryPage | null>} */
   const first = (query) => get('v1/history', { ...query, limit: 1 }).catch(() => null);
-  if ((await first({ key: id }))?.hooks.some((own) => own.dedupe_key === id)) return { key: id };
+  if ((await first({ key: id }))?.hooks.some((own) => eventId(own.dedupe_key ?? '') === id)) return { key: id };
   const inBodies = await first({ text: id });
   return inBodies?.hooks.length || inBodies?.next_cursor ? { text: id } : null;
 }
@@ -93,7 +94,7 @@ async function otherSearch(id) {
 const request = (found) => facts([
   ['Tenant', tenants.exist || found.tenant_id !== 'default' ? found.tenant_id : null],
   ['Hook id', copyable(found.id)],
-  ['Event id', found.dedupe_key && copyable(found.dedupe_key)],
+  ['Event id', found.dedupe_key && copyable(eventId(found.dedupe_key))],
   ['Idempotency key', found.history && copyable(found.history.idempotency_key)],
   ['Verification', found.verification && (found.verification.status === 'ok' ? 'passed' : found.verification.status)],
   ['Target', found.path && h('span.mono', {}, `${found.method} ${found.path}${found.query ? `?${found.query}` : ''}`)],
@@ -103,13 +104,15 @@ const request = (found) => facts([
   ['Location', LOCATIONS[found.location]],
 ]);
 
-/** Loads the body once. @param {Page} page @param {Hook} found */
-const bodyCard = (page, { id, content_type, headers }) => region(page, async () => {
+/** Loads the body once. @param {Page} page @param {Hook} found @param {(command: string) => void} onCommand called if it is a Slack command */
+const bodyCard = (page, { id, content_type, headers }, onCommand) => region(page, async () => {
   const loaded = await send('GET', `v1/hooks/${encodeURIComponent(id)}/body`).then((response) => response.arrayBuffer()).catch((error) => explain(error));
   if (Array.isArray(loaded)) return card('Body', empty(...loaded));
   const data = new Uint8Array(loaded);
   const [content, note] = await decoded(data, headers.find(({ name }) => name.toLowerCase() === 'content-encoding')?.value ?? '');
   const text = wholeText(content);
+  const command = formOf(text ?? '', content_type)?.get('command') ?? '';
+  if (SLACK_COMMAND.test(command)) onCommand(command);
   const draw = (/** @type {boolean} */ isRaw) => h('div', {}, body(content, content_type, isRaw));
   const view = h('div', {}, draw(false));
   const toggle = () => {
@@ -141,10 +144,10 @@ async function sent({ id, source_id }) {
   }
 }
 
-/** @param {Page} page @param {Hook} found @returns {HTMLElement[]} */
-const payload = (page, found) => (found.location === 'history'
+/** @param {Page} page @param {Hook} found @param {(command: string) => void} onCommand @returns {HTMLElement[]} */
+const payload = (page, found, onCommand) => (found.location === 'history'
   ? [card(null, empty('The body and the headers are no longer stored', 'History keeps only this summary. To read or resend a finished hook, the node must archive it.'))]
-  : [bodyCard(page, found), h('details.card', {}, h('summary', {}, 'Headers'), h('div.mono', {}, facts(found.headers.map(({ name, value }) => [name, value]))))]);
+  : [bodyCard(page, found, onCommand), h('details.card', {}, h('summary', {}, 'Headers'), h('div.mono', {}, facts(found.headers.map(({ name, value }) => [name, value]))))]);
 
 /** @param {Hook} found */
 const canChange = ({ deliveries, history }) => deliveries.length > 0 || history?.deliveries.some(({ outcome }) => ['pending', 'retrying', 'dead'].includes(outcome));
@@ -156,6 +159,8 @@ export function hook(page) {
   /** @type {Hook | null} */
   let found = null;
   let isStale = false;
+  /** @type {string | null} */
+  let command = null;
   // The body is loaded once, so it is outside of the parts that a refresh replaces.
   const [deliveries, details, results] = [h('div.stack'), h('div.stack'), h('div.stack.sent')];
   const content = h('div.hook', {}, deliveries);
@@ -175,9 +180,11 @@ export function hook(page) {
   const path = `v1/hooks/${encodeURIComponent(page.id)}`;
   /** @type {Promise<Hook>} */
   const first = get(path).then((/** @type {Hook} */ own) => {
-    const [shownBody, headers] = payload(page, own);
+    const [shownBody, headers] = payload(page, own, (name) => {
+      command = name;
+      view.refresh();
+    });
     content.append(shownBody, h('div.stack', {}, results, details, headers));
-    if (!page.signal.aborted) document.title = `${eventName(own)} · Ankusa`;
     if (own.location !== 'history') sent(own).then((element) => element && results.append(element));
     follow(own);
     return own;
@@ -194,10 +201,12 @@ export function hook(page) {
     const isDue = isStale || (found && canChange(found));
     isStale = false;
     const own = (found = found && isDue ? await reread(found) : found ?? await first);
+    const title = eventName({ ...own, event_type: own.event_type ?? command });
+    if (!page.signal.aborted) document.title = `${title} · Ankusa`;
     patch(deliveries, card('Deliveries', timeline(own, events)));
     patch(details, card('Request', request(own)));
     return [
-      heading(eventName(own), ['From ', h('a', { href: sourceRoute(own.source_id) }, own.source_id), ' at ', time(own.received_at)], resend(own, refresh)),
+      heading(title, ['From ', h('a', { href: sourceRoute(own.source_id) }, own.source_id), ' at ', time(own.received_at)], resend(own, refresh)),
       h('div.attention', {}, verdict(own)),
     ];
   }, 2000);

@@ -3,7 +3,7 @@
 import { action } from '../actions.js';
 import { change, get } from '../api.js';
 import { h } from '../dom.js';
-import { count, duration, number, readable, shortError, words } from '../format.js';
+import { count, duration, number, shortError, words } from '../format.js';
 import { retryNow } from '../resend.js';
 import { badge, card, empty, filterOf, filteredHeading, filters, region, route, table, time } from '../widgets.js';
 
@@ -59,7 +59,7 @@ function sinkTable(rows, isDirect, isMarked, after) {
     ['Oldest', (own) => h('span.id', {}, duration(own.oldest_age_ms))],
     ['Dead', ({ dead, source_id }) => (dead ? h('a', { href: route('dead-letters', { source_id }), 'aria-label': count(dead, 'dead letter') }, number(dead)) : number(dead))],
     ['Last error', ({ last_error, last_error_at, last_response }) => last_error && [h('div.clipped', { title: last_error }, shortError(last_error)),
-      h('div.clipped.muted', { title: last_response }, time(last_error_at), last_response && ` · ${readable(last_response)}`)]],
+      h('div.clipped.muted', { title: last_response }, time(last_error_at), last_response && ` · ${last_response}`)]],
     ...buttons,
   ], isMarked));
 }

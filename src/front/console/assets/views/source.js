@@ -3,7 +3,7 @@
 import { toast } from '../actions.js';
 import { ApiError, get, send } from '../api.js';
 import { h, patch } from '../dom.js';
-import { count, explain } from '../format.js';
+import { count, eventId, explain } from '../format.js';
 import { editor, parseExact, pretty } from '../source-editor.js';
 import { trial } from '../source-trial.js';
 import { badge, card, copyable, go, heading, once, region, route, table, tenants, time } from '../widgets.js';
@@ -114,11 +114,11 @@ export function workbench(stored, hookId) {
 
 /** The refused hooks that have not come again. @param {Owed[]} owed */
 function toResend(owed) {
-  const ids = owed.flatMap((own) => own.event_id ?? []);
+  const ids = owed.flatMap((own) => own.event_id ?? []).map(eventId);
   return card(['Refused hooks that are still missing', ids.length > 1 && h('span.actions.muted', {}, copyable(ids.join('\n'), 'All event ids', 'all event ids'))],
     h('p.muted', {}, 'The node does not have these hooks. Have the provider send them again.'),
     h('div.owed', { tabindex: 0 }, table(owed, [
-      ['Event id', (own) => (own.event_id ? copyable(own.event_id, h('span.mono.wrap', {}, own.event_id)) : `${count(own.hooks, 'hook')}, id not available`)],
+      ['Event id', (own) => (own.event_id ? copyable(eventId(own.event_id), h('span.mono.wrap', {}, eventId(own.event_id))) : `${count(own.hooks, 'hook')}, id not available`)],
       ['Time', (own) => [time(own.first_at), own.last_at > own.first_at && [' to ', time(own.last_at)]]],
       ['Reason', (own) => [own.message, own.path && h('div.mono.muted.wrap', {}, own.path)]],
     ])));
