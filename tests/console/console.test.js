@@ -135,11 +135,11 @@ test('another site can neither act nor frame the console, with or without tokens
 
 test('a missing scope is named, and the rest of the view works', async (t) => {
   const [{ id }] = await deadLetters('hostile');
-  const { see, go, confirm } = await open(t, node, `hooks/${id}`, READER);
+  const { see, go, click } = await open(t, node, `hooks/${id}`, READER);
   await see('Missing scope payloads:read');
   await see('Attempt 1 failed');
-  await confirm(`Resend: ${id}`);
-  await see('Missing scope dlq:write');
+  await click(`Resend: ${id}`);
+  await see('Missing scope replays:write');
   for (const [view, text] of [['Overview', 'Missing scope metrics:read'], ['Dead letters', 'Missing scope dlq:read'], ['Supervision tree', 'Missing scope node:read'], ['Backups', 'Missing scope backup:read']]) {
     await go(view);
     await see(text);
@@ -147,7 +147,7 @@ test('a missing scope is named, and the rest of the view works', async (t) => {
   assert.equal(worker.deliveries(id), 0);
 });
 
-test('dead letters are filtered, grouped, selected and replayed', async (t) => {
+test('dead letters are filtered, grouped, selected and resent', async (t) => {
   const gone = await kill('orders', [410, 'order was deleted'], [], []);
   const invalid = await kill('orders', [422, 'unknown currency'], [], [], []);
   const { page, see, filter, confirm } = await open(t, node, 'dead-letters', OPERATOR);
@@ -157,7 +157,7 @@ test('dead letters are filtered, grouped, selected and replayed', async (t) => {
   await page.getByLabel(/^Select all: .*410/).press('Space');
   // The dialog opens on Cancel, so a second Enter changes nothing.
   await page.getByLabel('Resend: selected').press('Enter');
-  await see('Resend 2 dead letters?');
+  await see('Resend 2 hooks?');
   await page.keyboard.press('Enter');
   await page.getByRole('dialog').waitFor({ state: 'detached' });
   assert.equal((await deadLetters('orders')).length, 5);
@@ -191,6 +191,21 @@ test('quarantined hooks are released, forced or deleted', async (t) => {
   assert.equal(worker.deliveries(deleted), 0);
 });
 
+test("a quarantined hook's page releases only that hook, once it verifies", async (t) => {
+  const own = await startNode({ history: true, sources: { github: signed('old-secret') } });
+  for (let sent = 0; sent < 2; sent++) await own.send('github', '{}', sign('new-secret'));
+  const ids = (await own.api('/v1/quarantine')).entries.map(({ id }) => id);
+  const { page, see, confirm } = await open(t, own, `hooks/${ids[0]}`);
+  await confirm(`Release: ${ids[0]}`);
+  await see('1 still failing verification');
+
+  await own.reload({ history: true, sources: { github: signed('new-secret') } });
+  await confirm(`Release: ${ids[0]}`);
+  await see('Every sink that selected this hook has received it.');
+  assert.doesNotMatch(await page.locator('main').textContent(), /Verification failed/);
+  assert.deepEqual(ids.map(worker.deliveries), [1, 0]);
+});
+
 test('leaving the quarantine stops a deletion', async (t) => {
   const own = await startNode({ sources: { github: signed('secret') } });
   for (const secret of ['first', 'second', 'third']) await own.send('github', '{}', sign(secret));
@@ -217,19 +232,20 @@ test('a view does not look healthy if the incidents cannot be read', async (t) =
 test('a failing sink is retried, and the audit trail names the token', async (t) => {
   worker.failures['/b'] = [500, 'database is down'];
   const id = await node.send('billing');
-  const { page, see, go, filter } = await open(t, node, '', OPERATOR);
+  const { page, see, go, filter, accept } = await open(t, node, '', OPERATOR);
   await page.locator('.incident', { hasText: 'billing' }).getByRole('link', { name: /^Review: .* failing/ }).click();
   await page.locator('tr[aria-current]', { hasText: 'database is down' }).getByRole('link', { name: 'billing' }).click();
   await see(`${node.ingest}/webhooks/billing`);
   // A refresh keeps the focus.
-  const retry = page.getByLabel('Retry now: billing → http:0');
+  const retry = page.getByLabel('Resend: waiting hooks of billing → http:0');
   await retry.focus();
   await node.send('billing');
   await page.locator('.source', { hasText: 'billing' }).getByRole('link', { name: '2', exact: true }).waitFor();
   await until(async () => (await node.api('/v1/deliveries?source_id=billing&state=scheduled')).deliveries.length === 2);
   delete worker.failures['/b'];
   await page.keyboard.press('Enter');
-  await see('Retrying 2 deliveries');
+  await accept();
+  await see('2 waiting deliveries resent');
   await until(() => worker.deliveries(id));
   await go('Audit trail');
   await filter({ Action: 'sinks.pause' });
@@ -237,7 +253,7 @@ test('a failing sink is retried, and the audit trail names the token', async (t)
   assert.match(await page.locator('tbody tr').textContent(), /operator127\.0\.0\.1sinks\.pause.*shop/);
 });
 
-test('the live tail links to a hook, whose redelivery joins its timeline', async (t) => {
+test('the live tail links to a hook, whose copy joins its timeline', async (t) => {
   const { page, see, confirm } = await open(t, node, 'tail?source_id=shop&event=delivered', OPERATOR);
   await page.getByText('live', { exact: true }).waitFor();
   const id = await node.send('shop');

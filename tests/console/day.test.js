@@ -30,7 +30,7 @@ test('the overview states each cause once, and offers its next step', async (t) 
   await inspect('0-overview');
   const text = await page.locator('body').innerText();
   assert.equal(text.match(/worker answered 500/g).length, 1);
-  assert.doesNotMatch(text, /<html|ankusa ctl (dlq|quarantine)|\bready\b|Supervision tree|tenant/i);
+  assert.doesNotMatch(text, /<html|ankusa ctl (resend|quarantine|attention)|\bready\b|Supervision tree|tenant/i);
   await page.getByText('More', { exact: true }).click();
   await see('Supervision tree');
   await inspect('0-more');
@@ -80,10 +80,11 @@ test('see why an event failed', async (t) => {
 
 test('resend the event', async (t) => {
   handler.isRepaired = true;
-  const { page, see, click, inspect } = await open(t, node, `hooks/${failed.id}`, token);
+  const { page, see, click, accept, inspect } = await open(t, node, `hooks/${failed.id}`, token);
   await click(`Resend: ${failed.id}`);
+  await see('Resend this hook?');
   await inspect('3-resend');
-  await page.getByRole('dialog').getByRole('button', { name: 'Resend' }).click();
+  await accept();
   await see('Attempt 1 succeeded');
   assert.match(await page.locator('.attempts').textContent(), /^Attempt 1 succeeded.*ResentAttempts 1–4 failed/);
   assert.equal(handler.handled.get(failed.id), 1);
@@ -94,17 +95,19 @@ test('resend everything since a time, and close the tab', async (t) => {
   const before = new Map(handler.handled);
   const isWanted = ({ age }) => age < 20 * 3600;
   const wanted = sent.filter(isWanted);
-  const { page, see, click, filter, inspect } = await open(t, node, 'hooks', token);
+  const { page, see, click, filter, accept, inspect, newTab } = await open(t, node, 'hooks', token);
   await filter({ Since: '20h' });
-  await click('Resend all matches');
+  await click('Resend all matches: hooks');
   await see('Resend 2 hooks?');
   await inspect('4-resend-since');
   await page.getByLabel(/^All: /).check();
   await see(`Resend ${wanted.length} hooks?`);
-  await Promise.all([page.waitForResponse((response) => response.request().method() === 'POST'), page.getByRole('dialog').getByRole('button', { name: 'Resend' }).click()]);
+  await accept();
+  await page.locator('.job').waitFor();
   await page.close();
 
-  const later = await open(t, node, 'hooks', token);
+  const later = await newTab('hooks?since=20h');
+  await later.signIn(token);
   await later.see(`${wanted.length} hooks resent · ${wanted.length} delivered`);
   assert.deepEqual(sent.map(({ id }) => handler.handled.get(id) - (before.get(id) ?? 0)), sent.map((hook) => Number(isWanted(hook))));
   assert.equal((await node.api('/v1/dlq')).total, 0);

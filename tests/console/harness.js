@@ -185,6 +185,8 @@ async function openTab(context, node, view, faults) {
       await ui.click(name);
       await page.getByRole('dialog').getByRole('button', { name: name.split(':')[0] }).click();
     },
+    /** Confirms the dialog of a resend. */
+    accept: () => page.getByRole('dialog').getByRole('button', { name: 'Resend' }).click(),
     async signIn(secret) {
       await page.getByLabel('Token').fill(secret);
       await page.keyboard.press('Enter');

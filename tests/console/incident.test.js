@@ -14,7 +14,7 @@ const rows = (page) => page.locator('tbody a.main').evaluateAll((links) => links
 const lists = (page, ids) => until(async () => String((await rows(page)).sort()) === String(ids.toSorted()));
 const deadLetters = async (node) => (await node.api('/v1/dlq')).total;
 
-test('a failing sink leads to its hooks, a corrected template, a replay and an empty attention list', async (t) => {
+test('a failing sink leads to its hooks, a corrected template, a resend and an empty attention list', async (t) => {
   const node = await start({ billing: { sinks: [sink('ledger')] } });
   const transform = { body: '{"text": "{{ json.custmer.name }} paid"}', headers: { 'x-key': 'secret-of-the-chat' } };
   const sinks = [sink('audit'), sink('chat', { transform }), sink('refunds', { filter: { 'json.type': 'refund' } })];
@@ -25,7 +25,7 @@ test('a failing sink leads to its hooks, a corrected template, a replay and an e
   await until(async () => (await deadLetters(node)) === 3 && ids.every(worker.deliveries));
 
   // Which sink is hurting?
-  const { page, see, go, click, filter, search } = await open(t, node, '');
+  const { page, see, go, click, accept, filter, search } = await open(t, node, '');
   await page.getByText('More', { exact: true }).click();
   await see(`Times in ${ZONE}`);
   await page.getByRole('img', { name: /^Delivery attempts/ }).hover();
@@ -73,11 +73,11 @@ test('a failing sink leads to its hooks, a corrected template, a replay and an e
   await filter({ Outcome: 'dead' });
   await see('Outcome: dead');
   await page.getByLabel(`Select ${ids[0]}`).check();
-  for (const [button, hooks, left] of [['Resend selected', '1 hook', ids.slice(1)], ['Resend all matches', '2 hooks', []]]) {
+  for (const [button, hooks, left] of [['Resend selected: hooks', '1 hook', ids.slice(1)], ['Resend all matches: hooks', '2 hooks', []]]) {
     await click(button);
     await see(`Resend ${hooks}?`);
-    assert.equal(await page.getByLabel('To the sink').inputValue(), 'chat');
-    await page.getByRole('dialog').getByRole('button', { name: 'Resend' }).click();
+    assert.equal(await page.getByLabel('Send to').inputValue(), '');
+    await accept();
     await see(`${hooks} resent`);
     await lists(page, left);
   }
@@ -126,18 +126,36 @@ test("a source's page lists its rejected requests, and an event id finds a quara
   assert.equal(await page.locator('tbody .clipped').textContent(), HOSTILE);
 });
 
-test('dead letters are replayed to another sink', async (t) => {
+test('dead letters are resent to another sink', async (t) => {
   const node = await start({ shop: { event_type: 'github', sinks: [sink('old'), sink('new', { filter: { 'json.never': true } })] } });
   worker.failures['/old'] = [422, 'moved'];
   await node.send('shop', '{"n":1}', { 'x-github-event': 'push' });
   await until(() => deadLetters(node));
-  const { page, click } = await open(t, node, 'dead-letters?source_id=shop');
+  const { page, click, accept } = await open(t, node, 'dead-letters?source_id=shop');
   assert.equal(await page.locator('a.event').textContent(), 'push');
   await page.getByLabel('Select all', { exact: true }).check();
   await click('Resend: selected');
   await page.getByLabel('Send to').selectOption('new');
-  await page.getByRole('dialog').getByRole('button', { name: 'Resend' }).click();
+  await accept();
   assert.deepEqual(await until(() => worker.bodies['/new']), ['{"n":1}']);
+});
+
+test("one button resends an incident's waiting hooks and its dead letters", async (t) => {
+  const node = await start({ shop: { sinks: [sink('both', { retry: { base_ms: 3_600_000, max_ms: 3_600_000, jitter: false } })] } });
+  const ids = [];
+  for (const [status, outcome] of [[422, 'dead'], [500, 'retrying']]) {
+    worker.failures['/both'] = [status, ''];
+    ids.push(await node.send('shop'));
+    await until(async () => (await node.api(`/v1/hooks/${ids.at(-1)}`)).history?.outcome === outcome);
+  }
+  delete worker.failures['/both'];
+
+  const { page, see, accept } = await open(t, node, '');
+  await page.getByRole('button', { name: /^Resend: (?=.*waiting hooks)(?=.*dead letters)/ }).click();
+  await see('Resend 2 hooks?');
+  assert.doesNotMatch(await page.locator('main').textContent(), /ctl resend/);
+  await accept();
+  await until(() => ids.every(worker.deliveries));
 });
 
 test('refused hooks are in the charts of a day and a week, and their source lists the client and the event ids', async (t) => {
@@ -166,12 +184,14 @@ test('refused hooks are in the charts of a day and a week, and their source list
 test("an incident shows local times, keeps its command's, and dismisses all of its items", async (t) => {
   const { page, see, confirm } = await open(t, await start({ shop: { sinks: [sink('shop')] } }), '');
   const [at, dismissed] = ['2020-03-04T11:30:00Z', []];
-  const incident = { severity: 'critical', title: 'The disk is full', effects: [`Refused since ${at}.`, HOSTILE], next: `Run \`echo ${at}\``, view: null, items: ['a', 'b', 'c'], dismiss: ['a', 'b'] };
+  const response = `Response: "a "b". \`c\` ${at}".`;
+  const effects = [`Refused since ${at}.`, `1 dead letter. ${response} Event type: push.`, HOSTILE];
+  const incident = { severity: 'critical', title: 'The disk is full', effects, next: `Run \`echo ${at}\`. Then run \`ankusa ctl attention dismiss a\`.`, view: null, items: ['a', 'b', 'c'], dismiss: ['a', 'b'] };
   await page.route('**/v1/attention', (route) => route.fulfill({ json: { items: [], incidents: [incident] } }));
   page.on('request', (request) => request.method() === 'POST' && dismissed.push(new URL(request.url()).searchParams.get('id')));
   await see(`Refused since ${new Date(at).toLocaleString('sv', { timeZone: ZONE })}.`);
   await see(HOSTILE);
-  assert.equal(await page.locator('.next code').textContent(), `echo ${at}`);
+  assert.deepEqual((await page.locator('.incident p').allTextContents()).slice(2), [...effects.slice(1), `Next: Run echo ${at}. Then dismiss this entry.`]);
   await confirm('Dismiss: The disk is full');
   await see('Dismissed: The disk is full');
   assert.deepEqual(dismissed, ['a', 'b']);
@@ -179,7 +199,7 @@ test("an incident shows local times, keeps its command's, and dismisses all of i
 
 test('the overview shows the incidents and the first nodes of a fleet as text, and that its view is partial', async (t) => {
   const { page, see, click } = await open(t, await start({ shop: { sinks: [sink('shop')] } }), '');
-  const incident = { severity: 'critical', title: `n1: ${HOSTILE}`, effects: [], next: 'Run `ankusa ctl retry`.', view: null, items: [], dismiss: [] };
+  const incident = { severity: 'critical', title: `n1: ${HOSTILE}`, effects: [], next: 'Run `ankusa ctl resend --outcome dead`.', view: null, items: [], dismiss: [] };
   const nodes = Array.from({ length: 50 }, (_, at) => ({ node: `${HOSTILE}${at}`, state: at ? 'ready' : 'unknown', backlog: null, incidents: [] }));
   const fleet = { nodes, incidents: [incident], unchecked: ['n2 has no current status of n0'] };
   await page.route('**/v1/attention', (route) => route.fulfill({ json: { items: [], incidents: [], fleet } }));

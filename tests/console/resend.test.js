@@ -1,20 +1,24 @@
 // A worker that is not idempotent gets only the deliveries that the operator meant, and gets all of those.
 
 import assert from 'node:assert/strict';
+import { readFile } from 'node:fs/promises';
 import { after, test } from 'node:test';
 import { open, startNode, startWorker, stopAll, until } from './harness.js';
 
 const NEVER = { base_ms: 3_600_000, max_ms: 3_600_000, jitter: false };
-const SOURCES = ['copied', 'repeated', 'mixed', 'waiting', 'selected', 'paused'];
+const SOURCES = ['repeated', 'mixed', 'waiting', 'selected', 'paused'];
 
 after(stopAll);
 const worker = await startWorker();
-const source = (id) => ({ sinks: [worker.sink(`/${id}`, { name: 'worker', permanent_statuses: [422], retry: NEVER })] });
-const node = await startNode({ history: true, storage: { type: 'local' }, sources: Object.fromEntries(SOURCES.map((id) => [id, source(id)])) });
+const sink = (path, name, more) => worker.sink(path, { name, permanent_statuses: [422], retry: NEVER, ...more });
+const source = (id) => ({ sinks: [sink(`/${id}`, 'worker')] });
+const start = (sources) => startNode({ history: true, storage: { type: 'local' }, sources });
+const node = await start(Object.fromEntries(SOURCES.map((id) => [id, source(id)])));
 
 const outcomes = async (id) => (await node.api(`/v1/hooks/${id}`)).history.deliveries.map(({ outcome }) => outcome);
 const reaches = (id, ...wanted) => until(async () => String(await outcomes(id)) === String(wanted));
-const accept = (page) => page.getByRole('dialog').getByRole('button', { name: 'Resend' }).click();
+const jobsOf = async (own, id) => (await own.api('/v1/replays')).replays.filter(({ filter }) => filter.source_id === id);
+const unfinished = async (own, id) => (await own.api(`/v1/deliveries?source_id=${id}`)).deliveries;
 
 /** Sends a hook whose first attempt has this outcome. The worker then works again. */
 async function send(sourceId, outcome) {
@@ -25,81 +29,169 @@ async function send(sourceId, outcome) {
   return id;
 }
 
-test('a copy that has failed is retried, and not copied again', async (t) => {
-  const id = await send('copied', 'delivered');
-  worker.failures['/copied'] = [500, ''];
-  const { see, confirm } = await open(t, node, `hooks/${id}`);
-  await confirm(`Resend: ${id}`);
-  await see('A delivery has failed, and will be retried.');
+test('each state of a hook has the same effect from its page and from a search, also in two tabs at once', async (t) => {
+  const { states } = JSON.parse(await readFile(process.env.RESEND_STATES, 'utf8'));
+  const cases = states.flatMap((state) => ['page', 'search'].flatMap((way) => [1, 2].map((tabs) => ({ ...state, way, tabs }))))
+    .map((own, at) => ({ ...own, id: `case${at}` }));
+  const unverified = { verify: { type: 'github', secret: 'a-secret' }, on_verify_failure: 'quarantine' };
+  const own = await start(Object.fromEntries(cases.map(({ id, answers, is_quarantined }) =>
+    [id, { ...is_quarantined && unverified, sinks: Object.keys(answers).map((name) => sink(`/${id}/${name}`, name)) }])));
+  const { newTab } = await open(t, own, 'tree');
 
-  delete worker.failures['/copied'];
-  await confirm(`Resend: ${id}`);
-  await reaches(id, 'delivered', 'delivered');
-  assert.equal(worker.deliveries(id), 2);
+  /** Brings a hook into its state, repairs the handlers, and returns the hook's id. */
+  async function prepare({ id, answers, is_quarantined }) {
+    for (const [name, status] of Object.entries(answers)) worker.failures[`/${id}/${name}`] = [status, ''];
+    const hook = await own.send(id);
+    if (is_quarantined) return (await own.api(`/v1/quarantine?source_id=${id}`)).entries[0].id;
+    await until(async () => (await own.api(`/v1/hooks/${hook}`)).history?.deliveries.every(({ outcome }) => outcome !== 'pending'));
+    for (const name of Object.keys(answers)) delete worker.failures[`/${id}/${name}`];
+    return hook;
+  }
+
+  async function fromPage(tabs, hook, { actions, is_quarantined }) {
+    for (const { page, click, see } of tabs) {
+      if (is_quarantined) {
+        await see('Not delivered: quarantined');
+        assert.deepEqual(await page.locator('header button').allTextContents(), ['Release']);
+        return;
+      }
+      const [plan] = await Promise.all([page.waitForResponse(/dry_run/), click(`Resend: ${hook}`)]);
+      assert.deepEqual(Object.fromEntries((await plan.json()).sinks.map(({ sink, action }) => [sink, action])), actions);
+      await see('Resend this hook?');
+      assert.equal(await page.locator('dialog .warn').count(), Object.values(actions).filter((action) => action === 'copy').length);
+    }
+    await Promise.all(tabs.map(({ accept, see }) => accept().then(() => see(/^(Queued for|Nothing was resent)/))));
+  }
+
+  async function fromSearch(tabs, _, { id, actions, is_quarantined }) {
+    for (const { page, click, see } of tabs) {
+      if (is_quarantined) return see('No hooks match');
+      await click('Resend all matches: hooks');
+      if (Object.values(actions).includes('copy')) await page.getByLabel('All: 1 hook').check();
+      await see('Resend 1 hook?');
+    }
+    // A single tab closes without waiting for the response.
+    const event = tabs.length === 1 ? 'waitForRequest' : 'waitForResponse';
+    await Promise.all(tabs.map(({ page, accept }) => Promise.all([page[event]((sent) => sent.url().endsWith('/v1/replays') && (sent.request?.() ?? sent).method() === 'POST'), accept()]).then(() => page.close())));
+    await until(async () => (await jobsOf(own, id)).length > 0 && (await jobsOf(own, id)).every(({ state }) => state === 'done'));
+  }
+
+  for (const one of cases) {
+    await t.test(`${one.state}, from the ${one.way}, in ${one.tabs === 1 ? 'one tab' : 'two tabs'}`, async () => {
+      const hook = await prepare(one);
+      const tabs = await Promise.all(Array.from({ length: one.tabs }, () => newTab(one.way === 'page' ? `hooks/${hook}` : `hooks?source_id=${one.id}`)));
+      await (one.way === 'page' ? fromPage : fromSearch)(tabs, hook, one);
+      for (const { page } of tabs) await page.close();
+
+      await until(async () => (await unfinished(own, one.id)).length === 0);
+      assert.deepEqual(Object.fromEntries(Object.keys(one.answers).map((name) => [name, worker.bodies[`/${one.id}/${name}`]?.length ?? 0])), one.runs);
+    });
+  }
+});
+
+test('a resend of many hooks does not roll back a sink that wants the latest', async (t) => {
+  const own = await start({ deploy: { sinks: [sink('/deploy', 'worker', { ordered: { by: { json: 'ref' }, latest: true } })] } });
+  const push = async (n, outcome) => {
+    worker.failures['/deploy'] = [outcome === 'dead' ? 422 : 200, ''];
+    const id = await own.send('deploy', JSON.stringify({ ref: 'main', n }), { 'content-type': 'application/json' });
+    await until(async () => (await own.api(`/v1/hooks/${id}`)).history?.outcome === outcome);
+    return id;
+  };
+  const [delivered, dead] = [await push(1, 'delivered'), await push(2, 'dead'), await push(3, 'delivered')];
+  const search = 'hooks?source_id=deploy';
+
+  for (const [view, selected, button] of [['dead-letters', dead, 'Resend: selected'], [search, delivered, 'Resend selected: hooks'], [search, null, 'Resend all matches: hooks']]) {
+    const { page, click, accept } = await open(t, own, view);
+    if (selected) await page.getByLabel(`Select ${selected}`).check();
+    await click(button);
+    if (view === search) await page.getByLabel(/^All: /).check();
+    await accept();
+    await page.locator('.job .close').waitFor();
+    await until(async () => (await unfinished(own, 'deploy')).length === 0);
+    assert.deepEqual(new Set(worker.bodies['/deploy'].slice(1).map((body) => JSON.parse(body).n)), new Set([3]), button);
+  }
 });
 
 test('a request that the browser repeats queues one copy', async (t) => {
   const id = await send('repeated', 'delivered');
   const { page, see, confirm } = await open(t, node, `hooks/${id}`);
-  await page.route(/\/redeliver/, async (route) => {
+  await page.route(/\/resend\?searched_at/, async (route) => {
     await fetch(route.request().url(), { method: 'POST' });
+    await reaches(id, 'delivered', 'delivered');
     await route.continue();
   });
   await confirm(`Resend: ${id}`);
-  await see('No further copy was queued');
+  await see('Nothing was resent');
   assert.equal((await outcomes(id)).length, 2);
 });
 
-test('by default, a resend leaves out a purged hook and one that is older than history', async (t) => {
-  const old = await send('mixed', 'delivered');
-  const purged = await send('mixed', 'dead');
-  const dead = await send('mixed', 'dead');
-  await node.ctl('purge', '--id', purged);
-  const { page, see, click } = await open(t, node, 'hooks?source_id=mixed');
-  await page.route('**/v1/history?*', async (route) => {
-    const found = await (await fetch(route.request().url())).json();
-    Object.assign(found.hooks.find(({ id }) => id === old), { seq: null, deliveries: [] });
-    await route.fulfill({ json: found });
-  });
-
-  await click('Resend all matches');
+test('by default, a resend leaves out delivered hooks, and its banner stays with its search until it is closed', async (t) => {
+  const ids = [await send('mixed', 'delivered'), await send('mixed', 'dead')];
+  const { page, see, click, accept, filter } = await open(t, node, 'hooks?source_id=mixed');
+  await click('Resend all matches: hooks');
   await see('Resend 1 hook?');
-  await page.getByLabel('All: 3 hooks').check();
-  await see('worker may already have received 1 hook');
-  await see('1 hook that an operator has purged');
-  await page.unrouteAll({ behavior: 'wait' });
+  assert.equal(await page.locator('dialog :is(select, .warn)').count(), 0);
+  await page.getByLabel('All: 2 hooks').check();
+  await see('A sink already has, or may have, 1 of them');
   await page.getByLabel('Only those not delivered').check();
-  await accept(page);
+  await accept();
   await see('1 hook resent · 1 delivered');
-  assert.deepEqual([old, purged, dead].map(worker.deliveries), [1, 0, 1]);
+  assert.deepEqual(ids.map(worker.deliveries), [1, 1]);
+
+  // The second poll follows the drawing of the first.
+  const banners = async () => {
+    for (let polls = 0; polls < 2; polls++) await page.waitForRequest(/v1\/replays$/);
+    return page.locator('.job').count();
+  };
+  await filter({ Since: '1h' });
+  assert.equal(await banners(), 0);
+  await page.goBack();
+  await page.getByRole('button', { name: /^Close: job/ }).click();
+  await page.reload();
+  assert.equal(await banners(), 0);
 });
 
-test('a resend retries the matches that wait for a retry', async (t) => {
+test('a job that only retries claims no delivery, and the same clicks then send no duplicate', async (t) => {
   const ids = [await send('waiting', 'retrying'), await send('waiting', 'retrying')];
-  const { page, see, click } = await open(t, node, 'hooks?source_id=waiting');
-  await click('Resend all matches');
+  const { page, see, click, accept } = await open(t, node, 'hooks?source_id=waiting');
+  await click('Resend all matches: hooks');
   await see('2 waiting hooks are retried now');
-  await accept(page);
+  await accept();
+  assert.doesNotMatch(await page.locator('.job.plain', { hasText: '2 waiting deliveries resent' }).locator('p').first().textContent(), /delivered/);
   for (const id of ids) await reaches(id, 'delivered');
 
-  // The same clicks then send no duplicate.
-  await see(/^(Retrying|Each attempt)/);
-  await click('Resend all matches');
-  await accept(page);
-  await see('No match is known to be undelivered');
-  assert.deepEqual(ids.map(worker.deliveries), [1, 1]);
+  await click('Resend all matches: hooks');
+  await see('Resend 0 hooks?');
+  assert.ok(await page.locator('dialog .primary').isDisabled());
 });
 
-test('selecting every dead letter starts one job, which leaves out a later one', async (t) => {
-  const shown = [await send('selected', 'dead'), await send('selected', 'dead')];
-  const { page, see, click } = await open(t, node, 'dead-letters?source_id=selected');
-  await page.getByRole('link', { name: /^\d+ incidents?$/ }).waitFor();
-  await page.getByLabel('Select all', { exact: true }).check();
-  await click('Resend: selected');
-  const later = await send('selected', 'dead');
-  await accept(page);
-  await see('2 hooks resent · 2 delivered');
-  assert.deepEqual([...shown, later].map(worker.deliveries), [1, 1, 0]);
+test('selected dead letters become a job for each sink, which leaves out the others', async (t) => {
+  const own = await start({ shop: { sinks: [sink('/first', 'first'), sink('/second', 'second')] } });
+  Object.assign(worker.failures, { '/first': [422, ''], '/second': [422, ''] });
+  const [selected, other] = [await own.send('shop'), await own.send('shop')];
+  await until(async () => (await own.api('/v1/dlq')).total === 4);
+  for (const path of ['/first', '/second']) delete worker.failures[path];
+
+  const { page, see, confirm } = await open(t, own, 'dead-letters');
+  await see('4 dead letters');
+  for (const checkbox of await page.getByLabel(`Select ${selected}`).all()) await checkbox.check();
+  await confirm('Resend: selected');
+  await until(async () => (await page.locator('.job.good').count()) === 2);
+  assert.deepEqual([selected, other].map(worker.deliveries), [2, 0]);
+});
+
+test('dead letters are resent by their reason or their time, and a later one is left out', async (t) => {
+  for (const query of ['reason=sink', 'since=1h', 'tenant_id=default']) {
+    const id = await send('selected', 'dead');
+    const { see, click, accept } = await open(t, node, `dead-letters?source_id=selected&${query}`);
+    await click('Resend all: matching dead letters');
+    await see(/^Resend .*\?$/);
+    const later = query.startsWith('tenant') && await send('selected', 'dead');
+    await accept();
+    await see('1 hook resent');
+    await reaches(id, 'delivered');
+    if (later) assert.deepEqual(await outcomes(later), ['dead']);
+  }
 });
 
 test('a resend reports that the source of its hooks was removed', async (t) => {
@@ -110,7 +202,7 @@ test('a resend reports that the source of its hooks was removed', async (t) => {
 
   for (const view of ['hooks?source_id=removed', 'hooks?outcome=delivered']) {
     const { see, click } = await open(t, own, view);
-    await click('Resend all matches');
+    await click('Resend all matches: hooks');
     await see('No source of these hooks has a sink any more');
   }
   assert.deepEqual((await own.api('/v1/replays')).replays, []);

@@ -13,7 +13,7 @@ ANKUSA=$(realpath "${1:-${CARGO_TARGET_DIR:-$here/../../target}/debug/ankusa}")
 [ -x "$ANKUSA" ] || { echo "no node at $ANKUSA: build it first (cargo build)" >&2; exit 1; }
 CHROMIUM=${CHROMIUM:-$(command -v chromium || command -v chromium-browser || command -v google-chrome)} ||
   { echo 'no chromium on the PATH: install it, or set CHROMIUM' >&2; exit 1; }
-export ANKUSA CHROMIUM FREE_PORTS=$here/../../scripts/free_ports.py
+export ANKUSA CHROMIUM FREE_PORTS=$here/../../scripts/free_ports.py RESEND_STATES=$here/../golden/resend.json
 
 files=() options=()
 for argument in "${@:2}"; do

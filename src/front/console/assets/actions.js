@@ -16,7 +16,7 @@ const running = new Set();
 export function toast(tone, title, text) {
   const close = () => element.remove();
   const element = h(`div.notice.${tone}`, {}, h('div', {}, h('strong', {}, prose(title)), text && h('p', {}, prose(text))),
-    h('button', { onclick: close, 'aria-label': 'Dismiss' }, '×'));
+    h('button.close', { onclick: close, 'aria-label': 'Dismiss' }, '×'));
   document.getElementById('toasts')?.append(element);
   if (tone === 'good' || tone === 'plain') setTimeout(close, TOAST_MS);
 }

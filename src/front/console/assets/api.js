@@ -90,15 +90,8 @@ export const get = async (path, query) => (await send('GET', path, query)).json(
 /** @param {string} method @param {string} path @param {Query} [query] @param {object} [body] @returns {Promise<any>} */
 export const change = async (method, path, query, body) => (await send(method, path, query, { body: JSON.stringify(body) })).json();
 
-/** Repeats a POST until its cursor ends, and yields each response. @param {string} path @param {Query} query @param {HeadersInit} headers */
-export async function* steps(path, query, headers = {}) {
-  let cursor = null;
-  do {
-    const step = await (await send('POST', path, { ...query, cursor }, { headers })).json();
-    yield step;
-    cursor = step.next_cursor;
-  } while (cursor);
-}
+/** Sends a POST that the browser completes even if the tab closes. @param {string} path @param {Query} query @param {object} [body] @returns {Promise<any>} */
+export const submit = async (path, query, body) => (await send('POST', path, query, { body: JSON.stringify(body), keepalive: true })).json();
 
 /**
  * Reads up to `limit` rows of a listing, whose pages can be short or empty before the end.

@@ -4,27 +4,24 @@ import { action } from './actions.js';
 import { change } from './api.js';
 import { h } from './dom.js';
 import { prose } from './format.js';
-import { releaseAll, resendDead, retryNow } from './resend.js';
+import { startJobs } from './jobs.js';
+import { resendAll } from './resend.js';
 import { sourceRoute } from './views/sources.js';
 import { route } from './widgets.js';
 
 /** A command in a step. The list of a node names only options with plain values. */
 const COMMAND = /\b[Rr]un `ankusa ctl ([^`]+)`/g;
+const RESEND = /^resend --outcome (retrying|dead)(?: --source ([\w.-]+))?(?: --sink ([\w.:-]+))?$/;
 /** A worker's response within an effect. It may contain quotes, so the match extends to the last one. */
 const RESPONSE = /(?<=Response: )(".*")/s;
 
 /**
- * The commands that the console can run: the words that replace each in its sentence, and its button.
+ * The other commands that the console can run: the words that replace each in its sentence, and its button.
  * @type {[RegExp, string, (values: string[]) => import('./actions.js').Action][]}
  */
 const STEPS = [
-  [/^retry$/, 'retry', () => ({ label: 'Retry now', target: 'waiting hooks', run: () => retryNow({}) })],
-  [/^dlq replay(?: --source ([\w.-]+) --sink ([\w.:-]+))?$/, 'resend them', ([source_id, sink]) => ({
-    label: 'Resend', target: source_id ? `dead letters of ${source_id} → ${sink}` : 'all dead letters', run: () => resendDead({ source_id, sinks: sink && [sink] }),
-    question: [source_id ? `Resend the dead letters of ${source_id} → ${sink}?` : 'Resend all dead letters?', 'Each goes to the sink that failed, with a full set of attempts.'],
-  })],
   [/^quarantine release --source ([\w.-]+)$/, 'release them', ([source_id]) => ({
-    label: 'Release', target: `hooks of ${source_id}`, run: () => releaseAll({ source_id }),
+    label: 'Release', target: `hooks of ${source_id}`, run: () => startJobs({ kind: 'quarantine', source_id }),
     question: [`Release the quarantined hooks of ${source_id}?`, 'Each is verified again. Those that pass are delivered, and the others stay in the quarantine.'],
   })],
   [/^sinks resume --source ([\w.-]+) --sink ([\w.:-]+)$/, 'resume the sink', ([source_id, sink]) => ({
@@ -39,17 +36,34 @@ const STEPS = [
   })],
 ];
 
-/** Replaces the commands that the console can run with words, and returns their buttons. @param {string} next @param {() => void} after */
-function nextStep(next, after) {
+/** @param {Record<string, string | undefined>} selection */
+const nameOf = ({ outcome, source_id, sink }) => `${outcome === 'dead' ? 'dead letters' : 'waiting hooks'}${source_id ? ` of ${source_id}` : ''}${sink ? ` → ${sink}` : ''}`;
+
+/** Replaces the commands that the console can run with words, and returns their buttons. @param {Page} page @param {Incident} incident @param {() => void} after */
+function nextStep(page, { next, dismiss }, after) {
   /** @type {Map<string, import('./actions.js').Action>} */
   const buttons = new Map();
-  const text = next.replace(COMMAND, (sentence, command) => {
+  /** The hooks of all resend commands, which share one button. @type {Map<string, Record<string, string | undefined>>} */
+  const resent = new Map();
+  const inWords = (/** @type {string} */ command) => {
+    if (command.startsWith('attention dismiss ')) return dismiss.length > 0 && 'dismiss this entry';
+    const [, outcome, source_id, sink] = RESEND.exec(command) ?? [];
+    if (outcome) {
+      resent.set(command, { outcome, source_id, sink });
+      return `resend the ${nameOf({ outcome })}`;
+    }
     const [pattern, words, button] = STEPS.find(([own]) => own.test(command)) ?? [];
-    if (!pattern || !words || !button) return sentence;
-    buttons.set(command, button(pattern.exec(command)?.slice(1) ?? []));
+    if (pattern && button) buttons.set(command, button(pattern.exec(command)?.slice(1) ?? []));
+    return words;
+  };
+  const text = next.replace(COMMAND, (sentence, command) => {
+    const words = inWords(command);
+    if (!words) return sentence;
     return sentence.startsWith('R') ? words[0].toUpperCase() + words.slice(1) : words;
   });
-  const all = [...buttons.values()];
+
+  const [all, selections] = [[...buttons.values()], [...resent.values()]];
+  if (selections.length > 0) all.push({ label: 'Resend', target: selections.map(nameOf).join(', '), run: () => resendAll(page, selections) });
   const isAmbiguous = (/** @type {string} */ label) => all.filter((own) => own.label === label).length > 1;
   return {
     // The steps of several sinks have become the same sentence.
@@ -82,12 +96,12 @@ const dismissal = ({ dismiss, title }, after) => dismiss.length > 0 && action({
 });
 
 /**
- * @param {Incident} incident @param {Attention[]} items @param {() => void} after
+ * @param {Page} page @param {Incident} incident @param {Attention[]} items @param {() => void} after
  * @param {boolean} isLocal whether it concerns only this node. A button cannot act on another one
  */
-export function incidentEntry(incident, items, isLocal, after) {
+export function incidentEntry(page, incident, items, isLocal, after) {
   const href = review(incident, items);
-  const { text, buttons } = isLocal ? nextStep(incident.next, after) : { text: incident.next, buttons: [] };
+  const { text, buttons } = isLocal ? nextStep(page, incident, after) : { text: incident.next, buttons: [] };
   return h(`li.notice.incident.${incident.severity === 'critical' ? 'bad' : 'warn'}`, {},
     h('div', {}, h('p', {}, h('span.badge', {}, incident.severity), h('strong', {}, prose(incident.title))),
       incident.effects.map(effectLine),

@@ -1,17 +1,19 @@
 // Replay jobs: their start, and their progress.
 
 import { action } from './actions.js';
-import { change, get, nodeNow, sleep } from './api.js';
+import { change, get, nodeNow, sleep, submit } from './api.js';
 import { h } from './dom.js';
 import { count, number, prose, words } from './format.js';
-import { region, time } from './widgets.js';
+import { region, route, time } from './widgets.js';
 import { described } from './zone.js';
 
-/** The time for which the last finished job stays in view. */
+/** The time for which a finished job stays in view, unless it is closed. */
 const FINISHED_SHOWN_MS = 3_600_000;
 /** The time for which a button waits for the result of its job. */
 const RESULT_WAIT_MS = 3000;
 const POLL_MS = 100;
+const ORIGINS = 'ankusa.jobs';
+const KEPT_ORIGINS = 50;
 
 /** @type {import('./actions.js').Result} */
 const CONTINUES = ['plain', 'The job continues on the node', 'You can close this tab.'];
@@ -19,7 +21,8 @@ const CONTINUES = ['plain', 'The job continues on the node', 'You can close this
 /** @type {Record<string, string | undefined>} */
 const SKIPPED = {
   still_queued: 'already queued or just delivered',
-  purged: 'purged since the search',
+  purged: 'purged',
+  paused: 'waiting for a paused sink',
   interactive: 'interactive, and sent only if selected',
   no_sink: 'not for this sink, or it is disabled or removed',
   unreadable: 'no longer stored, or unreadable',
@@ -27,26 +30,39 @@ const SKIPPED = {
   duplicate: 'already accepted',
 };
 
+/** The address at which this browser started each job. It is null once the job's banner is closed. @returns {Map<string, string | null>} */
+const origins = () => new Map(JSON.parse(localStorage.getItem(ORIGINS) ?? '[]'));
+
+/** @param {string[]} ids @param {string | null} address */
+const setOrigin = (ids, address) => localStorage.setItem(ORIGINS, JSON.stringify([...origins(), ...ids.map((id) => [id, address])].slice(-KEPT_ORIGINS)));
+
+/** The address of the view and its search, which is the same on each page of the results. */
+const currentAddress = () => location.hash.replace(/[?&]cursor=[^&]*/, '');
+
 /** @param {Job} job */
-const isLive = (job) => job.state === 'running' || job.state === 'paused';
+export const isLive = (job) => job.state === 'running' || job.state === 'paused';
 
 /** @param {Job} job */
 const skips = (job) => Object.entries(job.skipped_by).filter(([, n]) => n).map(([reason, n]) => `${number(n)} ${SKIPPED[reason] ?? `skipped (${words(reason)})`}`);
 
-/** A job that sent nothing, or not everything, is no success. Nor is one whose hooks are still waiting. @param {Job} job @returns {['good' | 'plain' | 'warn', string]} */
-function verdict({ kind, state, moved, delivered, skipped_by, dead, error }) {
+/**
+ * A job that sent nothing, or not everything, is no success. Nor is one whose hooks are still waiting, or one that has retried some: it does
+ * not follow those.
+ * @param {Job} job @returns {['good' | 'plain' | 'warn', string]}
+ */
+function verdict({ kind, state, moved, retried = 0, delivered, skipped_by, dead, error }) {
   const [verb, doing] = kind === 'quarantine' ? ['released', 'Releasing'] : ['resent', 'Resending'];
   if (state === 'running') return ['plain', `${doing}…`];
-  const done = moved > 0 ? `${count(moved, kind === 'lifecycle' ? 'event' : 'hook')} ${verb}` : `Nothing was ${verb}`;
+  const sent = [moved > 0 && count(moved, kind === 'lifecycle' ? 'event' : 'hook'), retried > 0 && count(retried, 'waiting delivery', 'waiting deliveries')].filter(Boolean);
+  const done = `${sent.join(' and ') || 'Nothing was'} ${verb}`;
   if (state !== 'done') return ['warn', `${words(state).replace(/^./, (first) => first.toUpperCase())}: ${done.toLowerCase()}`];
   const hasLeftSome = Object.entries(skipped_by).some(([reason, n]) => n && reason !== 'still_queued');
-  if (moved === 0 || hasLeftSome || dead || error) return ['warn', done];
-  return [delivered >= moved ? 'good' : 'plain', done];
+  if (sent.length === 0 || hasLeftSome || dead || error) return ['warn', done];
+  return [delivered >= moved && retried === 0 ? 'good' : 'plain', done];
 }
 
-/** Creates a job, and returns it once it has ended, or is waiting, or has run for a while. @param {object} request @returns {Promise<Job>} */
-export async function runJob(request) {
-  let job = await change('POST', 'v1/replays', {}, request);
+/** Returns a job once it has ended, or is waiting, or has run for a while. @param {Job} job @returns {Promise<Job>} */
+export async function settled(job) {
   for (const end = Date.now() + RESULT_WAIT_MS; job.state === 'running' && !job.waiting && Date.now() < end;) {
     await sleep(POLL_MS);
     // A token may start jobs without being allowed to read them.
@@ -57,13 +73,23 @@ export async function runJob(request) {
   return job;
 }
 
-/** @param {object} request @returns {Promise<import('./actions.js').Result>} */
-export async function startJob(request) {
-  const job = await runJob(request);
-  return job.state === 'running' ? CONTINUES : [...verdict(job), skips(job).join(', ')];
+/** Starts jobs, whose banners replace the earlier ones of the current address. @param {object[]} requests @returns {Promise<import('./actions.js').Result>} */
+export async function startJobs(...requests) {
+  const address = currentAddress();
+  setOrigin([...origins()].filter(([, origin]) => origin === address).map(([id]) => id), null);
+  const started = await Promise.all(requests.map(async (request) => {
+    const job = await submit('v1/replays', {}, request);
+    setOrigin([job.id], address);
+    return settled(job);
+  }));
+  if (started.some((job) => job.state === 'running')) return CONTINUES;
+
+  const verdicts = started.map(verdict);
+  const [tone] = verdicts.find(([own]) => own === 'warn') ?? verdicts.find(([own]) => own === 'plain') ?? verdicts[0];
+  return [tone, verdicts.map(([, title]) => title).join(', '), started.flatMap(skips).join(', ')];
 }
 
-/** Drops the result of a job that has ended, for a page that shows it with `jobs`. @param {import('./actions.js').Result} result */
+/** Drops the result of a job that has ended, for a page that shows it with `jobs`. @param {import('./actions.js').Result | null} result */
 export const unlessEnded = (result) => (result === CONTINUES ? result : null);
 
 /** @param {Job} job @param {() => void} after */
@@ -71,7 +97,12 @@ function controls(job, after) {
   /** @param {string} label @param {string} state @param {[string, string]} [question] */
   const set = (label, state, question) => action({ label, target: `job ${job.id}`, question, after,
     run: () => change('PATCH', `v1/replays/${encodeURIComponent(job.id)}`, {}, { state }).then(() => `The job is ${state}`) });
-  return isLive(job) && h('div.actions', {}, job.state === 'paused' ? set('Resume', 'running') : set('Pause', 'paused'),
+  const close = () => {
+    setOrigin([job.id], null);
+    after();
+  };
+  if (!isLive(job)) return h('button.close', { onclick: close, 'aria-label': `Close: job ${job.id}` }, '×');
+  return h('div.actions', {}, job.state === 'paused' ? set('Resume', 'running') : set('Pause', 'paused'),
     set('Cancel job', 'cancelled', ['Cancel this job?', 'It cannot be resumed. Deliveries that it has queued continue.']));
 }
 
@@ -84,26 +115,30 @@ function entry(job, after) {
     h('div', {}, h('p', {}, h('strong', {}, title), counts.filter(Boolean).map((text) => ` · ${text}`)),
       isLive(job) && h('progress', { max: Math.max(job.total, 1), value: job.scanned, 'aria-label': 'Progress' }),
       h('p.muted', {}, 'Started at ', time(job.created_at), Boolean(to_sink) && ` · to ${to_sink}`, Boolean(undelivered_only) && ' · only those not delivered', ids ? ' · selected hooks' : described(filter) && ` · ${described(filter)}`),
+      Boolean(job.retried) && h('p', {}, 'A waiting delivery can fail again, and then stays among the ', h('a', { href: route('hooks/unfinished') }, 'unfinished deliveries'), '.'),
       h('p', {}, prose(job.error) ?? (job.waiting && `Waiting: ${words(job.waiting)}`))),
     controls(job, after));
 }
 
 /**
- * Shows the live jobs, and the last one if it has finished recently. It stays empty if they cannot be read.
- * @param {Page} page @param {(job: Job) => boolean} isShown @param {() => void} onChange called when a job ends, and when its deliveries do
+ * Shows the jobs that were started at this address. It stays empty if they cannot be read.
+ * @param {Page} page @param {(job: Job) => boolean} isAlsoShown selects jobs that were started elsewhere
+ * @param {() => void} onChange called when a job ends, and when its deliveries do
  */
-export function jobs(page, isShown, onChange) {
+export function jobs(page, isAlsoShown, onChange) {
+  const address = currentAddress();
   /** @type {string | undefined} */
   let known;
   const view = region(page, async () => {
     /** @type {{replays: Job[]}} */
     const { replays } = await get('v1/replays').catch(() => ({ replays: [] }));
-    const own = replays.filter(isShown);
+    const started = origins();
+    const isClosed = (/** @type {Job} */ job) => !isLive(job) && (started.get(job.id) === null || nodeNow() - Number(job.finished_at) >= FINISHED_SHOWN_MS);
+    const own = replays.filter((job) => started.get(job.id) === address || isAlsoShown(job));
     const states = own.map((job) => [job.id, job.state, !isLive(job) && job.delivered + job.dead >= job.moved]).join();
     if (known !== undefined && known !== states) onChange();
     known = states;
-    const isRecent = (/** @type {Job} */ job) => job === own[0] && nodeNow() - Number(job.finished_at) < FINISHED_SHOWN_MS;
-    return own.filter((job) => isLive(job) || isRecent(job)).map((job) => entry(job, view.refresh));
+    return own.filter((job) => !isClosed(job)).map((job) => entry(job, view.refresh));
   }, 1000);
   // Most pages have no job, and their rows must not move.
   view.element.replaceChildren();

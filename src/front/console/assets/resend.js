@@ -1,211 +1,145 @@
-// The ways of sending hooks again. A job on the node sends several hooks, so that it continues when the tab is closed.
+// Resending. The node decides what it means for each hook and sink: the console shows that plan, and has it confirmed.
 
-import { confirm, keepingTabOpen, toast } from './actions.js';
-import { ApiError, change, get, steps } from './api.js';
+import { confirm, toast } from './actions.js';
+import { change, submit } from './api.js';
 import { h, patch } from './dom.js';
-import { count, explain, number } from './format.js';
-import { startJob } from './jobs.js';
+import { count, explain, number, prose } from './format.js';
+import { startJobs } from './jobs.js';
 
-/** The most matches that are counted before the confirmation. The job has no limit. */
-const MAX_COUNTED = 10_000;
-const PAGE_HOOKS = 1000;
+/** @typedef {import('./actions.js').Result} Result */
+/** The fields of a resend job that select its hooks. @typedef {Record<string, unknown> & {sink?: string, outcome?: string}} Selection */
 
-/** Makes waiting deliveries due. @param {Query} query @returns {Promise<import('./actions.js').Result>} */
-export async function retryNow(query) {
-  let due = 0;
-  for await (const { made_due } of steps('v1/deliveries/retry', query)) due += made_due;
-  return due > 0 ? `Retrying ${count(due, 'delivery', 'deliveries')}` : ['warn', 'No delivery was waiting for a retry'];
+/** The reasons for leaving out a sink that are no failure. */
+const HARMLESS = ['already_sent', 'delivered'];
+
+/** @param {Child} text */
+const warning = (text) => h('p.notice.warn', {}, h('span', {}, text));
+
+/** @param {SinkPlan} plan */
+const isSent = ({ action }) => action !== 'none';
+
+/** @param {SinkPlan} plan */
+const line = ({ sink, message }) => [h('b', {}, sink), ': ', prose(message)];
+
+/** @param {SinkPlan[]} sinks @returns {Result} */
+function report(sinks) {
+  const [sent, problems] = [sinks.filter(isSent), sinks.filter((own) => own.paused || !(isSent(own) || HARMLESS.includes(own.reason ?? '')))];
+  const title = sent.length > 0 ? `Queued for ${sent.map((own) => own.sink).join(', ')}` : 'Nothing was resent';
+  return [problems.length > 0 || sinks.length === 0 ? 'warn' : 'plain', title, (sent.length > 0 ? problems : sinks).map((own) => h('div', {}, line(own)))];
+}
+
+/** Resends one hook, if the user confirms. @param {Page} page @param {string} id @returns {Promise<Result | null>} */
+export async function resendHook({ signal }, id) {
+  const path = `v1/hooks/${encodeURIComponent(id)}/resend`;
+  /** @type {{searched_at: number, sinks: SinkPlan[]}} */
+  const { searched_at, sinks } = await change('POST', path, { dry_run: true });
+  if (signal.aborted) return null;
+  if (!sinks.some(isSent)) return report(sinks);
+
+  const effect = sinks.map((own) => (own.repeats ? warning(line(own)) : h('p', {}, line(own))));
+  if (!await confirm('Resend', ['Resend this hook?', effect], 'primary')) return null;
+
+  // The hook may have been delivered meanwhile. These two parameters keep the node from repeating it then.
+  return report((await submit(path, { searched_at, undelivered_only: !sinks.some((own) => own.repeats) })).sinks);
+}
+
+/** The node's plans for some selections, and the jobs that carry them out. */
+class Plan {
+  /** @param {{request: Selection, counts: ResendCounts}[]} parts */
+  constructor(parts) {
+    this.parts = parts;
+  }
+
+  /** @param {Selection[]} selections @param {string} [to_sink] */
+  static async load(selections, to_sink) {
+    return new Plan(await Promise.all(selections.map(async (selection) => {
+      const request = { kind: 'resend', ...selection, to_sink };
+      return { request, counts: await change('POST', 'v1/replays', { dry_run: true }, request) };
+    })));
+  }
+
+  /** @param {'matched' | 'retry' | 'replay' | 'copy' | 'repeats'} name */
+  sum = (name) => this.parts.reduce((sum, { counts }) => sum + counts[name], 0);
+
+  /** Returns the number of hooks that it sends. @param {boolean} hasRepeats */
+  size = (hasRepeats) => this.sum('retry') + this.sum('replay') + this.sum('copy') - (hasRepeats ? 0 : this.sum('repeats'));
+
+  /** The times keep a job from sending a hook that arrived, or was delivered, after the count. @param {boolean} hasRepeats */
+  jobs = (hasRepeats) => this.parts.filter(({ counts }) => counts.matched > 0)
+    .map(({ request, counts: { searched_at, since, until } }) => ({ ...request, searched_at, since, until, undelivered_only: !hasRepeats }));
+}
+
+/** @param {Plan} plan @param {boolean} hasRepeats */
+function effects(plan, hasRepeats) {
+  const [retry, replay, repeats] = [plan.sum('retry'), plan.sum('replay'), plan.sum('repeats')];
+  const [copies, unsent] = [plan.sum('copy') - repeats, plan.sum('matched') - plan.size(true)];
+  return [
+    hasRepeats && repeats > 0 && warning(`A sink already has, or may have, ${number(repeats)} of them, and gets ${repeats === 1 ? 'it' : 'them'} again.`),
+    plan.parts.some(({ counts }) => counts.incomplete) && warning('The search could not cover or decide every hook, so others may match too.'),
+    h('p', {}, retry > 0 && `${count(retry, 'waiting hook is', 'waiting hooks are')} retried now. `,
+      replay > 0 && `${count(replay, 'hook leaves', 'hooks leave')} the dead-letter queue. `,
+      copies > 0 && `${count(copies, 'hook goes to a sink that lacks it', 'hooks go to a sink that lacks them')}. `,
+      unsent > 0 && `${count(unsent, 'match', 'matches')} cannot be sent. `,
+      plan.size(hasRepeats) > 0 && 'You can close this tab afterwards.')];
+}
+
+/** Returns the sinks to choose from, or none if there is no choice. A waiting delivery keeps its sink. @param {Plan} plan */
+function choices({ parts }) {
+  const current = [...new Set(parts.flatMap(({ counts }) => counts.sinks))];
+  const named = parts.flatMap(({ request }) => request.sink ?? []);
+  const isWaiting = parts.some(({ request }) => ['retrying', 'pending'].includes(request.outcome ?? ''));
+  return new Set([...current, ...named]).size > 1 && !isWaiting ? current : [];
+}
+
+/** Shows a plan with its choices, and returns its jobs if the user confirms. @param {Selection[]} selections @param {Plan} first */
+async function ask(selections, first) {
+  const [title, scope, effect] = [h('span'), h('div', { role: 'radiogroup', 'aria-label': 'Which hooks' }), h('div.stack', { 'aria-live': 'polite' })];
+  /** Null while the node plans for another sink. @type {Plan | null} */
+  let plan = null;
+  let hasRepeats = false;
+  const allow = (/** @type {boolean} */ isAllowed) => title.closest('dialog')?.querySelector('.primary')?.toggleAttribute('disabled', !isAllowed);
+
+  /** A handler may not be idempotent, so each plan starts without repeats. @param {Plan} own */
+  function show(own, withRepeats = false) {
+    [plan, hasRepeats] = [own, withRepeats];
+    const radio = (/** @type {boolean} */ value, /** @type {string} */ label) => h('label.choice', {},
+      h('input', { type: 'radio', name: 'scope', checked: value === hasRepeats, onchange: () => show(own, value) }), `${label}: ${count(own.size(value), 'hook')}`);
+    patch(title, `Resend ${count(own.size(hasRepeats), 'hook')}?`);
+    patch(scope, own.sum('repeats') > 0 && [radio(false, 'Only those not delivered'), radio(true, 'All')]);
+    patch(effect, effects(own, hasRepeats));
+    allow(own.size(hasRepeats) > 0);
+  }
+
+  async function onchange() {
+    const { value } = select;
+    plan = null;
+    allow(false);
+    patch(scope);
+    patch(effect, h('p', {}, 'Counting…'));
+    await Plan.load(selections, value || undefined).then((own) => select.value === value && show(own),
+      (error) => select.value === value && patch(effect, warning(prose(explain(error).join('. ')))));
+  }
+
+  const sinks = choices(first);
+  const select = /** @type {HTMLSelectElement} */ (h('select', { onchange },
+    h('option', { value: '' }, selections.length === 1 && selections[0].sink ? `As selected: ${selections[0].sink}` : "Each hook's own sinks"), sinks.map((name) => h('option', {}, name))));
+  const isConfirmed = confirm('Resend', [title, [sinks.length > 0 && h('label', {}, 'Send to', select), scope, effect]], 'primary');
+  show(first);
+  return await isConfirmed && /** @type {Plan | null} */ (plan)?.jobs(hasRepeats);
 }
 
 /**
- * Queues dead letters without a job, and returns their number.
- * @param {Query} filter @param {{isOneOfMany?: boolean}} options One of many hooks does not roll back a sink with `latest`.
+ * Starts a job for each selection, if the user confirms. Returns null if it has started none.
+ * @param {Page} page @param {Selection[]} selections @returns {Promise<Result | null>}
  */
-export async function reviveDead(filter, { isOneOfMany = false } = {}) {
-  let moved = 0;
-  for await (const { replayed } of steps('v1/dlq/replay', filter, isOneOfMany ? { prefer: 'skip-interactive' } : {})) moved += replayed.moved;
-  return moved;
-}
-
-/** @param {object} filter */
-export const resendDead = (filter) => startJob({ kind: 'dlq', ...filter });
-
-/** @param {object} filter */
-export const releaseAll = (filter) => startJob({ kind: 'quarantine', ...filter });
-
-/** @param {HistoryEntry} hook @param {string} sink @param {string[]} outcomes */
-const has = (hook, sink, ...outcomes) => hook.deliveries.some((own) => (own.replayed_to ?? own.sink) === sink && outcomes.includes(own.outcome));
-
-/** Whether the hook is still meant for the sink, and is known not to have reached it. @param {HistoryEntry} hook @param {string} sink */
-const isUndelivered = (hook, sink) => !has(hook, sink, 'delivered') && has(hook, sink, 'pending', 'retrying', 'dead', 'evicted', 'expired');
-
-/** A hook that history lacks has no seq, and only its unfinished deliveries are known. @param {HistoryEntry} hook @param {string} sink */
-const isUnrecorded = (hook, sink) => hook.seq === null || has(hook, sink, 'unknown');
-
-/** Describes what a resend does with these hooks. @param {HistoryEntry[]} hooks @param {string} sink */
-function effects(hooks, sink) {
-  const stateOf = (/** @type {HistoryEntry} */ hook) => ['retrying', 'pending', 'delivered', 'dead', 'purged'].find((outcome) => has(hook, sink, outcome)) ?? 'other';
-  const { retrying, pending, delivered, dead, purged } = Object.fromEntries(Map.groupBy(hooks, stateOf));
-  const unrecorded = hooks.filter((hook) => isUnrecorded(hook, sink));
-  const warning = (/** @type {string} */ text) => h('p.notice.warn', {}, text);
-  return [
-    delivered && warning(`${sink} has already received ${number(delivered.length)} of them, and gets ${delivered.length === 1 ? 'it' : 'them'} again.`),
-    unrecorded.length > 0 && warning(`${sink} may already have received ${count(unrecorded.length, 'hook')} whose outcome is not in history.`),
-    purged && warning(`This also sends ${count(purged.length, 'hook')} that an operator has purged.`),
-    h('p', {}, dead && `${count(dead.length, 'dead letter leaves', 'dead letters leave')} the dead-letter queue. `,
-      retrying && `${count(retrying.length, 'waiting hook is', 'waiting hooks are')} retried now. `,
-      pending && `${count(pending.length, 'hook is', 'hooks are')} still queued, and not sent twice. `,
-      !retrying && 'You can close this tab afterwards.')];
-}
-
-/** Returns the sinks to offer, and the likely one. @param {HistoryEntry[]} hooks @param {Query} selection */
-async function sinksFor(hooks, selection) {
-  /** A token may resend without being allowed to list sinks. @type {{sinks: Sink[]} | null} */
-  const listed = await get('v1/sinks', { source_id: selection.source_id }).catch((error) => (error.body?.error === 'source_not_found' ? { sinks: [] } : null));
-  const sources = new Set(hooks.map((hook) => hook.source_id));
-  const sinks = listed ? listed.sinks.filter((own) => sources.has(own.source_id)) : hooks.flatMap((hook) => hook.deliveries);
-  const names = [...new Set(sinks.map((own) => own.sink))];
-
-  const failed = names.find((name) => hooks.some((hook) => has(hook, name, 'dead')));
-  const likely = names.find((name) => name === (selection.sink ?? failed ?? (names.length === 1 ? names[0] : null)));
-  return { names, likely, hasSeveralSources: sources.size > 1 };
-}
-
-/** The choice between all matches and the undelivered ones. Its title and its fields show the effect. @param {Matches} matches */
-function scopeChoice({ hooks, hasMore }) {
-  const title = h('span');
-  const radios = h('div', { role: 'radiogroup', 'aria-label': 'Which hooks' });
-  const effect = h('div.stack', { 'aria-live': 'polite' });
-  const amount = (/** @type {HistoryEntry[]} */ some) => `${hasMore ? 'at least ' : ''}${count(some.length, 'hook')}`;
-  const undelivered = (/** @type {string} */ sink) => hooks.filter((hook) => isUndelivered(hook, sink));
-  const chosen = { isUndeliveredOnly: false, isEmpty: false };
-
-  /** @param {string} sink @param {boolean} isUndeliveredOnly */
-  function choose(sink, isUndeliveredOnly) {
-    const sent = isUndeliveredOnly ? undelivered(sink) : hooks;
-    Object.assign(chosen, { isUndeliveredOnly, isEmpty: sent.length === 0 && !hasMore });
-
-    const leftOut = isUndeliveredOnly ? hooks.filter((hook) => isUnrecorded(hook, sink) && !isUndelivered(hook, sink)) : [];
-    title.textContent = `Resend ${amount(sent)}?`;
-    patch(effect, sink && sent.length > 0 && effects(sent, sink),
-      leftOut.length > 0 && h('p', {}, `This leaves out ${count(leftOut.length, 'hook')} whose outcome is not in history.`));
-  }
-
-  /** A worker may not be idempotent, so the choice without duplicates is the default. @param {string} sink */
-  function resetFor(sink) {
-    const radio = (/** @type {boolean} */ isUndeliveredOnly, /** @type {string} */ label) => h('label.choice', {},
-      h('input', { type: 'radio', name: 'scope', checked: isUndeliveredOnly, onchange: () => choose(sink, isUndeliveredOnly) }), label);
-    radios.replaceChildren(radio(true, `Only those not delivered: ${amount(undelivered(sink))}`), radio(false, `All: ${amount(hooks)}`));
-    radios.hidden = !sink || (undelivered(sink).length === hooks.length && !hasMore);
-    choose(sink, Boolean(sink));
-  }
-
-  return { title, fields: [radios, effect], chosen, resetFor };
-}
-
-/** Asks for the sink and the hooks, and returns them as fields of the job if the user confirms. @param {Matches} matches @param {Query} selection */
-async function ask(matches, selection) {
-  const { names, likely, hasSeveralSources } = await sinksFor(matches.hooks, selection);
-  if (names.length === 0) {
-    toast('warn', 'Nothing can be resent', 'No source of these hooks has a sink any more.');
+export async function resendAll({ signal }, selections) {
+  const plan = await Plan.load(selections);
+  if (signal.aborted) return null;
+  if (plan.parts.every(({ counts }) => counts.matched === 0 || counts.sinks.length === 0)) {
+    toast('warn', 'Nothing can be resent', plan.sum('matched') === 0 ? 'No hook matches any more.' : 'No source of these hooks has a sink any more.');
     return null;
   }
 
-  const scope = scopeChoice(matches);
-  const select = /** @type {HTMLSelectElement} */ (h('select', { onchange: () => scope.resetFor(select.value) },
-    !likely && h('option', { value: '' }, 'Choose a sink'), names.map((value) => h('option', { value, selected: value === likely }, value))));
-  scope.resetFor(select.value);
-
-  const isConfirmed = await confirm('Resend', [scope.title, [
-    h('label', { hidden: Boolean(likely) && names.length === 1 }, hasSeveralSources ? 'To the sink of this name in each source' : 'To the sink', select), ...scope.fields,
-    Boolean(selection.sink) && !likely && h('p.notice.warn', {}, `These sources no longer have the sink ${selection.sink}.`),
-    matches.isPartial && h('p.notice.warn', {}, 'The search could not cover or decide every hook, so others may match too.')]], 'primary');
-  if (!isConfirmed) return null;
-
-  if (!select.value) toast('warn', 'Nothing was sent, because no sink was chosen');
-  else if (scope.chosen.isEmpty) toast('plain', 'Nothing was resent', 'No match is known to be undelivered. To send copies, choose All.');
-  else return { to_sink: select.value, undelivered_only: scope.chosen.isUndeliveredOnly };
-  return null;
-}
-
-/** @typedef {{hooks: HistoryEntry[], isPartial?: boolean, hasMore?: boolean, searched_at?: number}} Matches */
-
-/** Whether a page of a search left out hooks that may match. @param {HistoryPage} found @param {Query} selection */
-const isIncomplete = ({ unreadable, undecided, next_cursor, missing = [] }, selection) => unreadable.length > 0 || Boolean(undecided)
-  || (!next_cursor && missing.some(({ from, lost, retained_since, hooks_remain }) => (!retained_since || hooks_remain) && (from || lost || selection.filter || selection.text)));
-
-/** Counts the matches for the confirmation. @param {Query} selection @param {AbortSignal} signal @returns {Promise<Matches>} */
-async function collect(selection, signal) {
-  /** A payload search can repeat an id. @type {Map<string, HistoryEntry>} */
-  const all = new Map();
-  let cursor = null;
-  let isPartial = false;
-  let searched_at;
-  do {
-    /** @type {HistoryPage} */
-    const found = await get('v1/history', { ...selection, cursor, limit: PAGE_HOOKS });
-    for (const hook of found.hooks) all.set(hook.id, hook);
-    cursor = found.next_cursor;
-    searched_at ??= found.searched_at;
-    isPartial ||= isIncomplete(found, selection);
-  } while (cursor && all.size <= MAX_COUNTED && !signal.aborted);
-  return { hooks: [...all.values()].slice(0, MAX_COUNTED), isPartial, hasMore: all.size > MAX_COUNTED, searched_at };
-}
-
-/**
- * Makes single deliveries due. One that cannot be retried, for example because its sink is paused, does not stop the others.
- * @param {{id: string, sink: string}[]} deliveries @returns {Promise<[import('./actions.js').Tone, string, string?]>}
- */
-export async function retryEach(deliveries) {
-  let due = 0;
-  const problems = new Set();
-  for (const delivery of deliveries) {
-    try {
-      const { made_due, dead } = await change('POST', 'v1/deliveries/retry', delivery);
-      due += made_due;
-      if (dead > 0) problems.add('A delivery has become a dead letter. Resend it again');
-    } catch (error) {
-      // A hook that is not found has been delivered meanwhile.
-      if (!(error instanceof ApiError && error.body?.error === 'hook_not_found')) problems.add(explain(error)[0]);
-    }
-  }
-  if (problems.size > 0) return ['warn', 'Not every delivery was retried', `${[...problems].join('. ')}.`];
-  return ['plain', due > 0 ? `Retrying ${count(due, 'delivery', 'deliveries')}` : 'Each attempt is already due or running'];
-}
-
-/** @param {Matches} matches @param {Query} selection @param {object} choice */
-function startSearchJob({ hooks, hasMore, searched_at }, selection, choice) {
-  // The job sends no hook that arrived, or was delivered, after the count. A start such as `2h` would also move while the dialog is open.
-  const times = hooks.map((hook) => hook.received_at);
-  const since = selection.since && !hasMore ? Math.min(...times) : selection.since;
-  return change('POST', 'v1/replays', {}, { kind: 'search', ...selection, since, until: Math.max(...times), ...choice, searched_at });
-}
-
-/**
- * Resends the matches of a search, if the user confirms. Returns whether it has.
- * @param {Page} page @param {Query} selection @param {Matches} chosen without hooks for every match
- */
-export async function resendMatches({ signal }, selection, chosen) {
-  try {
-    const matches = chosen.hooks.length > 0 ? chosen : await collect(selection, signal);
-    if (signal.aborted) return false;
-    if (matches.hooks.length === 0) toast('warn', 'No hook matches any more');
-    const choice = matches.hooks.length > 0 && await ask(matches, selection);
-    if (!choice) return false;
-
-    // A job leaves queued hooks alone, and their next attempts can be hours away.
-    const sink = choice.to_sink;
-    const sent = matches.hooks.filter((hook) => !choice.undelivered_only || isUndelivered(hook, sink));
-    const queued = sent.filter((hook) => has(hook, sink, 'pending', 'retrying')).reverse();
-    const ids = chosen.hooks.length > 0 ? chosen.hooks.map((hook) => hook.id) : null;
-    if (queued.length < sent.length || matches.hasMore) await startSearchJob(matches, selection, { ids, ...choice });
-
-    // Pending hooks wait only for the circuit breaker, which any retry closes.
-    const retried = queued.filter((hook, at) => at === 0 || has(hook, sink, 'retrying'));
-    if (retried.length > 0) toast(...await keepingTabOpen(() => retryEach(retried.map(({ id }) => ({ id, sink })))));
-    return true;
-  } catch (error) {
-    toast('bad', ...explain(error));
-    return false;
-  }
+  const requests = await ask(selections, plan);
+  return requests ? startJobs(...requests) : null;
 }

@@ -8,7 +8,7 @@ import { card, facts, hookLink } from './widgets.js';
 import { clock } from './zone.js';
 
 const RECENT = 25;
-const UNMATCHED = { archived: 'archived, and a replay can deliver it', discarded: 'discarded', kept: 'kept, because a path does not fit it' };
+const UNMATCHED = { archived: 'archived, and a resend can deliver it', discarded: 'discarded', kept: 'kept, because a path does not fit it' };
 
 /** @param {string} id @param {Definition} source @returns {Promise<Trial>} */
 export const tryOn = async (id, source) => (await send('POST', `v1/hooks/${encodeURIComponent(id)}/try-filters`, {}, { body: JSON.stringify(source) })).json();

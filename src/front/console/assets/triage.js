@@ -36,7 +36,7 @@ function summary(outcomes, success) {
  * @param {(row: Row) => string} options.reason
  * @param {(row: Row) => string | null} [options.response] the worker's response, which a group shows once if its rows share it
  * @param {[Child, (row: Row) => Child][]} options.columns
- * @param {Bulk<Row>[]} options.bulk
+ * @param {(Bulk<Row> | ((rows: Row[]) => import('./actions.js').Action))[]} options.bulk a function builds one action for all selected rows
  * @param {import('./actions.js').Action | false} options.all the action while no row is selected
  * @param {[string, string]} options.nothing the title and the advice of the empty state
  */
@@ -99,7 +99,7 @@ export function triage(page, { noun, load, reason, response, columns, bulk, all,
     const isEveryRow = rows.length === loaded.rows.length && !loaded.more;
     const total = `${loaded.more ? 'the newest ' : ''}${count(loaded.rows.length, noun)}`;
     return h('div.toolbar', {}, h('label', {}, checkbox(loaded.rows, 'Select all'), rows.length > 0 ? `${number(rows.length)} of ${total} selected` : total),
-      h('div.actions', {}, rows.length === 0 ? all && action(all) : bulk.map((own) => action({
+      h('div.actions', {}, rows.length === 0 ? all && action(all) : bulk.map((own) => action(typeof own === 'function' ? own(rows) : {
         label: own.label, style: own.style, target: 'selected', question: [`${own.label} ${count(rows.length, noun)}?`, own.effect],
         run: () => (isEveryRow && own.asJob?.(rows)) || keepingTabOpen(() => run(rows, own)), after: view.refresh,
       }))));

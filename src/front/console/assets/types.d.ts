@@ -74,7 +74,7 @@ interface HistoryEntry {
 interface HistoryPage {
   hooks: HistoryEntry[]; undecided?: number; warnings?: string[]; next_cursor: string | null; unreadable: { from: number; to: number; reason: string }[];
   missing?: { from: number; to: number; reason: string; retained_since?: number; hooks_remain?: boolean; lost?: boolean }[];
-  discarding_sources?: string[]; oldest_at: number | null; searched_at?: number; scanned_bytes?: number;
+  discarding_sources?: string[]; oldest_at: number | null; scanned_bytes?: number;
   fleet?: { node: string; inherited: string[]; elsewhere: Record<string, string>; silent_since?: Record<string, number> };
 }
 interface HistoryValues { sources?: string[]; tenants?: string[]; event_types?: string[]; sinks?: string[] }
@@ -93,8 +93,12 @@ interface Quarantined extends Stuck {
 }
 interface Job {
   id: string; kind: string; state: string; filter: Record<string, unknown>; created_at: number; finished_at: number | null; moved: number;
-  scanned: number; total: number; skipped_by: Record<string, number>; delivered: number; dead: number;
+  retried?: number; scanned: number; total: number; skipped_by: Record<string, number>; delivered: number; dead: number;
   waiting: string | null; error: string | null;
+}
+interface SinkPlan { sink: string; action: 'retry' | 'replay' | 'copy' | 'none'; repeats: boolean; paused: boolean; reason: string | null; message: string }
+interface ResendCounts extends Record<'matched' | 'retry' | 'replay' | 'copy' | 'repeats', number> {
+  searched_at: number; since: number | null; until: number | null; sinks: string[]; incomplete: boolean;
 }
 interface Sink {
   source_id: string; tenant_id: string; sink: string; type: string; destination: string | null; state: string;

@@ -1,11 +1,12 @@
 // One hook: its outcome, its request, its body, and the timeline of its deliveries.
 
 import { action } from '../actions.js';
-import { change, get, send, tail } from '../api.js';
+import { get, send, tail } from '../api.js';
 import { body, decoded, download, formOf, wholeText } from '../body.js';
 import { h, patch } from '../dom.js';
-import { CAUSES, bytes, count, eventId, explain, words } from '../format.js';
-import { retryEach, reviveDead } from '../resend.js';
+import { CAUSES, bytes, eventId, explain, words } from '../format.js';
+import { startJobs } from '../jobs.js';
+import { resendHook } from '../resend.js';
 import { tryOn, verdicts } from '../source-trial.js';
 import { timeline } from '../timeline.js';
 import { card, copyButton, copyable, empty, eventName, facts, heading, notice, region, route, tenants, time, tone } from '../widgets.js';
@@ -48,37 +49,15 @@ function verdict({ history, deliveries, location, source_id, verification }) {
   return [notice(tone(outcome), ...OUTCOMES[outcome] ?? [words(outcome), '']), unverified];
 }
 
-/** Queues a copy, unless there is one that the page has not shown. @param {Hook} found @returns {Promise<import('../actions.js').Result>} */
-const redeliver = ({ id, history }) => change('POST', `v1/hooks/${encodeURIComponent(id)}/redeliver`, { known_deliveries: history?.deliveries.length ?? 0 }).then(
-  (sent) => `Queued for ${count(sent.deliveries, 'sink')}`,
-  (error) => (error.body?.reason === 'already_resent' ? ['plain', 'The hook has been resent', 'No further copy was queued. If the last one has not arrived, see the unfinished deliveries and the dead letters.'] : Promise.reject(error)));
-
-/** Sends the hook to the sinks that lack it. If none does, all get a copy. @param {Hook} found @param {() => void} after */
-function resend(found, after) {
-  // The queue's deliveries are those of one copy of the hook. History also has those of its redeliveries.
-  const { id, location, deliveries, history } = found;
-  const sinksIn = (/** @type {string} */ state, /** @type {string} */ outcome) => [
-    ...deliveries.filter((own) => own.state === state).map((own) => own.sink),
-    ...(history?.deliveries ?? []).filter((own) => own.outcome === outcome).map((own) => own.replayed_to ?? own.sink)];
-  const dead = sinksIn('dead', 'dead');
-  const waiting = sinksIn('scheduled', 'retrying');
-  const sinks = [...new Set([...dead, ...waiting])].join(', ');
-  const button = { label: 'Resend', target: id, after };
-
-  if (sinks) {
-    /** @returns {Promise<import('../actions.js').Result>} */
-    const run = async () => {
-      const moved = dead.length > 0 ? await reviveDead({ id }) : 0;
-      const retried = waiting.length > 0 && await retryEach([...new Set(waiting)].map((sink) => ({ id, sink })));
-      if (dead.length > 0 && moved === 0) return ['warn', 'The dead letter was not resent', 'The delivery has changed, or its sink is gone.'];
-      return retried || `Queued for ${sinks}`;
-    };
-    return action({ ...button, style: 'primary', run, question: [`Resend this hook to ${sinks}?`, 'No other sink gets it again.'] });
+/** Returns Release for a quarantined hook, and Resend for any other that is stored. @param {Page} page @param {Hook} found @param {() => void} after */
+function mainAction(page, found, after) {
+  const { id, location, received_at: at } = found;
+  if (location === 'quarantine') {
+    // The time spares the job a scan of the entire quarantine.
+    return action({ label: 'Release', target: id, style: 'primary', after, run: () => startJobs({ kind: 'quarantine', id, since: at, until: at }),
+      question: ['Release this hook?', "It is verified with its source's current settings. If it passes, it is delivered. Otherwise it stays in the quarantine."] });
   }
-
-  // A delivery that is pending or in flight would get a second one.
-  return !canChange(found) && (location === 'local' || location === 'archive') && action({ ...button, run: () => redeliver(found),
-    question: ['Resend this hook?', h('p.notice.warn', {}, 'Every sink of its source that selects the hook gets it, including those that already have it.')] });
+  return (location === 'local' || location === 'archive') && action({ label: 'Resend', target: id, style: canChange(found) ? 'primary' : undefined, after, run: () => resendHook(page, id) });
 }
 
 /** Returns the search that finds `id` as an event's id or in a body. Either can have the form of a hook id. @param {string} id */
@@ -152,8 +131,8 @@ const payload = (page, found, onCommand) => (found.location === 'history'
 /** @param {Hook} found */
 const canChange = ({ deliveries, history }) => deliveries.length > 0 || history?.deliveries.some(({ outcome }) => ['pending', 'retrying', 'dead'].includes(outcome));
 
-/** @param {Page} page */
-export function hook(page) {
+/** @param {Page} page @param {boolean} isDirect */
+export function hook(page, isDirect) {
   /** @type {TailEvent[]} */
   const events = [];
   /** @type {Hook | null} */
@@ -194,7 +173,7 @@ export function hook(page) {
     throw error;
   });
   /** A hook that is not archived is deleted with its last delivery. @param {Hook} known @returns {Promise<Hook>} */
-  const reread = (known) => get(path).then(({ location, deliveries, history }) => ({ ...known, location, deliveries, history }),
+  const reread = (known) => get(path).then(({ location, verification, deliveries, history }) => ({ ...known, location, verification, deliveries, history }),
     (error) => (error.status === 404 ? { ...known, location: 'deleted', deliveries: [], history: null } : Promise.reject(error)));
   const view = region(page, async () => {
     // A lookup can read the archive, so it is repeated only while its result can change.
@@ -206,7 +185,7 @@ export function hook(page) {
     patch(deliveries, card('Deliveries', timeline(own, events)));
     patch(details, card('Request', request(own)));
     return [
-      heading(title, ['From ', h('a', { href: sourceRoute(own.source_id) }, own.source_id), ' at ', time(own.received_at)], resend(own, refresh)),
+      heading(title, ['From ', h('a', { href: sourceRoute(own.source_id) }, own.source_id), ' at ', time(own.received_at)], !isDirect && mainAction(page, own, refresh)),
       h('div.attention', {}, verdict(own)),
     ];
   }, 2000);

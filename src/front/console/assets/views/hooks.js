@@ -1,10 +1,12 @@
 // The recent hooks, from history, their search, and the resending of its result.
 
+import { action } from '../actions.js';
 import { get, sleep } from '../api.js';
 import { h, patch } from '../dom.js';
 import { bytes, explain, number, shortError } from '../format.js';
-import { jobs } from '../jobs.js';
-import { resendMatches } from '../resend.js';
+import { isLive, jobs, unlessEnded } from '../jobs.js';
+import { resendAll } from '../resend.js';
+import { rangeOf } from '../triage.js';
 import { RANGE, anyId, badge, card, empty, eventLink, filterOf, filteredHeading, filters, notice, once, origin, region, route, table, time } from '../widgets.js';
 import { PAYLOAD, deliveries } from './deliveries.js';
 import { hook } from './hook.js';
@@ -53,9 +55,8 @@ async function load({ query, signal }, selection) {
   const all = { hooks: [], unreadable: [], next_cursor: query.cursor, oldest_at: null };
   for (let requests = 0; requests < PAGE_REQUESTS && !signal.aborted; requests++) {
     /** @type {HistoryPage} */
-    const { hooks, unreadable, missing, fleet, discarding_sources, next_cursor, oldest_at, searched_at, scanned_bytes, undecided, warnings } = await get('v1/history', { ...selection, cursor: all.next_cursor, limit: PAGE_ROWS - all.hooks.length });
+    const { hooks, unreadable, missing, fleet, discarding_sources, next_cursor, oldest_at, scanned_bytes, undecided, warnings } = await get('v1/history', { ...selection, cursor: all.next_cursor, limit: PAGE_ROWS - all.hooks.length });
     all.hooks.push(...hooks);
-    all.searched_at ??= searched_at;
     all.unreadable.push(...unreadable);
     all.warnings = [...new Set([...all.warnings ?? [], ...warnings ?? []])];
     all.undecided = (all.undecided ?? 0) + (undecided ?? 0);
@@ -115,7 +116,6 @@ function outcomeCell(entry, selection) {
 function listing(page, draw, onStart) {
   /** @type {Set<string>} */
   const selected = (page.kept.selected ??= new Set());
-  let isStarting = false;
   /** @param {HistoryEntry[]} rows @param {string} label */
   const checkbox = (rows, label) => {
     const checked = rows.every(({ id }) => selected.has(id));
@@ -125,25 +125,24 @@ function listing(page, draw, onStart) {
     };
     return h('input', { type: 'checkbox', checked, onchange, 'aria-label': label });
   };
-  /** @param {Query} selection @param {import('../resend.js').Matches} chosen */
+  /** @param {Query} selection @param {HistoryEntry[]} chosen */
   const resend = async (selection, chosen) => {
-    if (isStarting) return;
-    isStarting = true;
-    draw();
-    if (await resendMatches(page, selection, chosen)) {
+    const only = chosen.length > 0 && { ids: chosen.map(({ id }) => id), ...rangeOf(chosen.map((own) => own.received_at)) };
+    // A job needs at least one selecting field.
+    const result = await resendAll(page, [{ since: 0, ...selection, ...only }]);
+    if (result) {
       selected.clear();
       onStart();
     }
-    isStarting = false;
-    draw();
+    return unlessEnded(result);
   };
 
-  return (/** @type {SearchResult} */ { selection, found: { hooks: rows, next_cursor, searched_at } }) => {
+  return (/** @type {SearchResult} */ { selection, found: { hooks: rows, next_cursor } }) => {
     const chosen = rows.filter(({ id }) => selected.has(id));
     const total = `${number(rows.length)}${next_cursor && rows.length >= PAGE_ROWS ? '+' : ''} ${rows.length === 1 ? 'hook' : 'hooks'}${selection.text ? ' with this text' : ''}`;
     return [
       h('div.toolbar', {}, h('label', {}, checkbox(rows, 'Select all on this page'), chosen.length > 0 ? `${chosen.length} selected` : total),
-        h('div.actions', {}, h('button', { 'aria-busy': isStarting && 'true', onclick: () => resend(selection, { hooks: chosen, searched_at }) }, chosen.length > 0 ? 'Resend selected' : 'Resend all matches'))),
+        h('div.actions', {}, action({ label: chosen.length > 0 ? 'Resend selected' : 'Resend all matches', target: 'hooks', run: () => resend(selection, chosen) }))),
       h('section.card.events.recent', {}, table(rows, [
         ['Event', (row) => h('span.pick', {}, h('label', {}, checkbox([row], `Select ${row.id}`)), eventLink(row))],
         ['Outcome', (row) => outcomeCell(row, selection)],
@@ -235,7 +234,7 @@ function recent(page, values) {
     result = await (q ? lookUp(page, selection, values) : list());
     return content();
   });
-  const progress = jobs(page, (job) => job.kind === 'search', view.refresh);
+  const progress = jobs(page, (job) => ['resend', 'search'].includes(job.kind) && isLive(job), view.refresh);
   const followUp = async () => {
     progress.refresh();
     for (const waitMs of FOLLOW_UP_MS) {
@@ -260,9 +259,9 @@ function recent(page, values) {
 const withoutHistory = (page, error) => deliveries(page, error.status === 403 ? notice('plain', ...explain(error)) : notice('plain', 'History is off',
   ['To list finished hooks and find them by any id, add ', h('code.mono', {}, 'history: true'), ' to the configuration and restart the node.']));
 
-/** @param {Page} page */
-export function hooks(page) {
-  if (page.id) return page.id === 'unfinished' ? deliveries(page) : hook(page);
+/** @param {Page} page @param {boolean} isDirect */
+export function hooks(page, isDirect) {
+  if (page.id) return page.id === 'unfinished' ? deliveries(page) : hook(page, isDirect);
   return once(get('v1/history/values').then((values) => recent(page, values), (error) => {
     if (!['history_disabled', 'forbidden'].includes(error.body?.error)) return recent(page, {});
     return page.query.filter || searched(page.query) ? recent(page, null) : h('div.stack', {}, withoutHistory(page, error));

@@ -39,14 +39,14 @@ function nodes(all, { kept }, after) {
 
 /**
  * Shows one entry for each incident.
- * @param {Incident[]} incidents @param {{incidents: Incident[], items: Attention[], fleet?: {nodes: FleetNode[]}} | null} list the node's response
+ * @param {Page} page @param {Incident[]} incidents @param {{incidents: Incident[], items: Attention[], fleet?: {nodes: FleetNode[]}} | null} list the node's response
  * @param {string[]} reasons the reasons that some checks did not run @param {() => void} after
  */
-function attention(incidents, list, reasons, after) {
+function attention(page, incidents, list, reasons, after) {
   const unchecked = reasons.filter((reason) => !incidents.some(({ effects }) => effects.join().includes(reason)));
   const isLocal = (/** @type {Incident} */ { thing }) => !list?.fleet
     || (list.incidents.some((own) => own.thing === thing) && !list.fleet.nodes.some((node) => !node.is_self && node.incidents.some((own) => own.thing === thing)));
-  return h('ul.attention', { 'aria-label': 'Needs attention' }, incidents.map((own) => incidentEntry(own, list?.items ?? [], isLocal(own), after)),
+  return h('ul.attention', { 'aria-label': 'Needs attention' }, incidents.map((own) => incidentEntry(page, own, list?.items ?? [], isLocal(own), after)),
     unchecked.length > 0 && h('li', {}, notice('plain', 'Some checks did not run', unchecked.join(' · '))),
     incidents.length + unchecked.length === 0 && h('li', {}, notice('good', 'Nothing needs attention', 'No hook is being rejected, is late or has ended undelivered.')));
 }
@@ -128,7 +128,7 @@ export function overview(page, isDirect) {
     const hours = period > 1 ? week?.hours.slice(-period) : undefined;
     for (const reason of [...list?.unchecked ?? [], ...list?.fleet?.unchecked ?? []]) unchecked.add(reason);
     return [
-      attention((list?.fleet ?? list)?.incidents ?? notReady(ready), list, [...unchecked].sort(), view.refresh),
+      attention(page, (list?.fleet ?? list)?.incidents ?? notReady(ready), list, [...unchecked].sort(), view.refresh),
       backup?.new_store && notice('plain', 'New store', backup.new_store.message),
       list?.fleet && nodes(list.fleet.nodes, page, view.refresh),
       week && h('div.actions.periods', { role: 'group', 'aria-label': 'Period of the charts' },

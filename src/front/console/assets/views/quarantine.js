@@ -3,8 +3,7 @@
 import { change, get } from '../api.js';
 import { h, patch } from '../dom.js';
 import { words } from '../format.js';
-import { jobs, runJob, unlessEnded } from '../jobs.js';
-import { releaseAll } from '../resend.js';
+import { isLive, jobs, settled, startJobs, unlessEnded } from '../jobs.js';
 import { LOADED, rangeOf, triage } from '../triage.js';
 import { RANGE, anyId, filterOf, filteredHeading, filters, notice, origin, route, time } from '../widgets.js';
 import { described } from '../zone.js';
@@ -18,7 +17,7 @@ const MAX_ADDRESS_CHARS = 45;
 /** Releases one hook through a job, and returns the outcome. @param {Quarantined} row @param {boolean} force */
 async function release({ id, received_at: at }, force) {
   // The time spares the job a scan of the entire quarantine.
-  const job = await runJob({ kind: 'quarantine', id, since: at, until: at, force });
+  const job = await settled(await change('POST', 'v1/replays', {}, { kind: 'quarantine', id, since: at, until: at, force }));
   if (job.state !== 'done') return `left to a job that is ${job.state}`;
   const [skipped] = Object.entries(job.skipped_by).find(([, n]) => n) ?? ['not found'];
   return job.moved ? 'released' : `not released (${words(skipped)})`;
@@ -36,7 +35,7 @@ export function quarantine(page, isDirect) {
   const releases = [
     { label: 'Force release', effect: 'Verification is skipped. Anyone can put a hook into the quarantine, so read the bodies first. A sink with as_provider signs only those that verify.', style: 'danger', success: 'released', each: (row) => release(row, true) },
     { label: 'Release', effect: EFFECT, style: 'primary', success: 'released', each: (row) => release(row, false),
-      asJob: (rows) => !filter.key && releaseAll({ ...filter, ...rangeOf(rows.map((row) => Number(row.received_at))) }) },
+      asJob: (rows) => !filter.key && startJobs({ kind: 'quarantine', ...filter, ...rangeOf(rows.map((row) => Number(row.received_at))) }) },
   ];
   /** @type {ReturnType<typeof triage>} */
   const view = triage(page, {
@@ -55,13 +54,13 @@ export function quarantine(page, isDirect) {
     ...(isDirect ? [] : releases)],
     // A job cannot select by event id.
     all: !isDirect && !filter.key && {
-      label: 'Release all', target: 'matching hooks', style: 'primary', run: () => releaseAll(filter).then(unlessEnded), after: () => progress.refresh(),
+      label: 'Release all', target: 'matching hooks', style: 'primary', run: () => startJobs({ kind: 'quarantine', ...filter }).then(unlessEnded), after: () => progress.refresh(),
       question: [text ? `Release all hooks with ${text}?` : 'Release all quarantined hooks?', EFFECT],
     },
     nothing: text ? ['No quarantined hooks match', 'Change or clear the filters.']
       : ['The quarantine is empty', 'A hook that fails verification appears here if its source has on_verify_failure: quarantine.'],
   });
-  const progress = jobs(page, (job) => job.kind === 'quarantine' && (!job.filter.id || job.state === 'paused' || job.waiting !== null), view.refresh);
+  const progress = jobs(page, (job) => job.kind === 'quarantine' && isLive(job) && (!job.filter.id || job.state === 'paused' || job.waiting !== null), view.refresh);
   const summary = isDirect ? 'Hooks that failed verification. A node in direct mode cannot release them.' : "Hooks that failed verification. Correct the source's secret, then release them.";
   return [filteredHeading('Quarantine', summary, filters('quarantine', page, FIELDS), h('button', { onclick: view.refresh }, 'Refresh')), partial, progress.element, view.element];
 }

@@ -4,7 +4,7 @@ import { action } from '../actions.js';
 import { change, get } from '../api.js';
 import { h } from '../dom.js';
 import { count, duration, number, shortError, words } from '../format.js';
-import { retryNow } from '../resend.js';
+import { resendAll } from '../resend.js';
 import { badge, card, empty, filterOf, filteredHeading, filters, region, route, table, time } from '../widgets.js';
 
 const SHOWN = 200;
@@ -30,11 +30,11 @@ function worstFirst(all) {
 export const sinkLink = ({ source_id, sink }, isDirect) =>
   h('a.main', { href: isDirect ? route(`sources/${encodeURIComponent(source_id)}`) : route('hooks', { source_id, sink }) }, sink);
 
-/** @param {Sink} own @param {() => void} after */
-export function controls({ source_id, sink, state, backlog }, after) {
+/** @param {Page} page @param {Sink} own @param {() => void} after */
+export function controls(page, { source_id, sink, state, backlog }, after) {
   const [query, target] = [{ source_id, sink }, `${source_id} → ${sink}`];
   return state !== 'disabled' && h('div.actions', {},
-    state !== 'paused' && backlog !== 0 && action({ label: 'Retry now', target, after, run: () => retryNow(query) }),
+    state !== 'paused' && backlog !== 0 && action({ label: 'Resend', target: `waiting hooks of ${target}`, after, run: () => resendAll(page, [{ outcome: 'retrying', ...query }]) }),
     state === 'paused'
       ? action({ label: 'Resume', target, after, style: 'primary', run: () => change('POST', 'v1/sinks/resume', query).then(() => `Resumed ${target}`) })
       : action({ label: 'Pause', target, after, run: () => change('POST', 'v1/sinks/pause', query).then(() => ['plain', `Paused ${target}`]),
@@ -45,10 +45,10 @@ export function controls({ source_id, sink, state, backlog }, after) {
 const success = ({ recent }) => (recent
   ? [h(`div.rate.${recent.succeeded < 0.9 * recent.attempts ? 'bad' : recent.succeeded < recent.attempts ? 'warn' : 'good'}`, {}, `${Math.floor((100 * recent.succeeded) / recent.attempts)}%`), h('div.muted', {}, `of ${recent.attempts}`)] : '–');
 
-/** @param {Sink[]} rows @param {boolean} isDirect @param {(sink: Sink) => boolean} isMarked @param {() => void} after runs after each button */
-function sinkTable(rows, isDirect, isMarked, after) {
+/** @param {Page} page @param {Sink[]} rows @param {boolean} isDirect @param {(sink: Sink) => boolean} isMarked @param {() => void} after runs after each button */
+function sinkTable(page, rows, isDirect, isMarked, after) {
   /** @type {[Child, (own: Sink) => Child][]} */
-  const buttons = isDirect ? [] : [['', (own) => controls(own, after)]];
+  const buttons = isDirect ? [] : [['', (own) => controls(page, own, after)]];
   return h('div.sinks', {}, table(rows, [
     ['Sink', (own) => [h('a', { href: route(`sources/${encodeURIComponent(own.source_id)}`) }, own.source_id), h('span.muted', {}, ' → '), sinkLink(own, isDirect)]],
     ['State', (own) => [badge(own.state), own.breaker && own.breaker !== 'closed' && h('div.muted', {}, `breaker ${words(own.breaker)}`),
@@ -73,7 +73,7 @@ export function sinks(page, isDirect) {
     if (all.length === 0) return card(null, empty('No sinks', 'Add a source with a sink, or change the filters.'));
     // Once, after the rows are drawn. Back restores the user's own position.
     page.kept.scrolled ??= setTimeout(() => view.element.querySelector('[aria-current]')?.scrollIntoView({ block: 'nearest' }));
-    return [card(null, sinkTable(all.slice(0, SHOWN), isDirect, isMarked, view.refresh)),
+    return [card(null, sinkTable(page, all.slice(0, SHOWN), isDirect, isMarked, view.refresh)),
       all.length > SHOWN && h('p.muted', {}, `Showing the worst ${SHOWN} of ${number(all.length)} sinks. Use the filters to find others.`)];
   }, 2000);
   return [filteredHeading('Sinks', "The worst first. Success and latency (the median) are those of each sink's last 100 attempts.", filters('sinks', page, FIELDS)), view.element];

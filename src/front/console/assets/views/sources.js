@@ -91,7 +91,7 @@ export function sourceCards(page, query, isDirect) {
           ? [h('a', { href: route('hooks/unfinished', { source_id: id, sink: own.sink }) }, number(own.backlog)), h('div.muted', {}, `oldest ${duration(own.oldest_age_ms)}`)] : number(own.backlog))],
         ['Last success', (own) => time(own.last_success_at)],
         ['Last error', (own) => [failure(own.last_error, own.last_response), h('div.muted', {}, time(own.last_error_at))]],
-        ['', (own) => !isDirect && controls(own, view.refresh)],
+        ['', (own) => !isDirect && controls(page, own, view.refresh)],
       ]));
   };
   const view = region(page, async () => {
@@ -112,7 +112,7 @@ export function sourceCards(page, query, isDirect) {
 
 /** @param {Page} page @param {boolean} isDirect */
 export function sources(page, isDirect) {
-  return [filteredHeading('Sources', isDirect ? 'In direct mode the provider retries, so a sink cannot be paused or retried here.' : 'The health of each source and of its sinks. Counts start when the node starts.',
+  return [filteredHeading('Sources', isDirect ? 'In direct mode the provider retries, so you cannot pause a sink or resend a hook here.' : 'The health of each source and of its sinks. Counts start when the node starts.',
     filters('sources', page, FIELDS), h('button.primary', { onclick: () => go(route('sources', { new: true })) }, 'New source')),
   sourceCards(page, filterOf(page, FIELDS), isDirect)];
 }
