@@ -92,6 +92,7 @@ test('resend the event', async (t) => {
 });
 
 test('resend everything since a time, and close the tab', async (t) => {
+  await node.canRepeat(failed.id);
   const before = new Map(handler.handled);
   const isWanted = ({ age }) => age < 20 * 3600;
   const wanted = sent.filter(isWanted);

@@ -97,6 +97,8 @@ export async function startFile(file, { ingest, admin, token, env = {} }) {
     url, api, stop,
     ingest: `http://127.0.0.1:${ingest}`,
     ctl: (...verb) => once(spawn(ANKUSA, ['ctl', '--config', file, ...verb], { env: {}, stdio: 'ignore' }), 'exit'),
+    /** Waits until a resend would repeat a hook. Shortly after a resend has succeeded, the node takes another for the same one. */
+    canRepeat: (id) => until(async () => (await api(`/v1/hooks/${id}/resend?dry_run=true`, 'POST')).sinks.some(({ repeats }) => repeats)),
     /** Returns the hook's id. */
     async send(source, body = '{}', headers = {}) {
       return (await (await fetch(`${this.ingest}/webhooks/${source}`, { method: 'POST', body, headers })).json()).id;

@@ -136,6 +136,7 @@ test('the main action of a dead hook resends only the dead delivery', async (t) 
   assert.match(await delivery(page, 'orders').textContent(), /HTTP 200.*Resent.*HTTP 422/);
   assert.equal(worker.deliveries(id), 2);
   assert.deepEqual((await node.api('/v1/dlq')).entries.map((row) => row.id), [other]);
+  await node.canRepeat(id);
   await confirm(`Resend: ${id}`);
   await until(async () => (await page.locator('.timeline .badge:text-is("delivered")').count()) === 4);
   assert.equal(worker.deliveries(id), 4);

@@ -10,7 +10,7 @@ import { startJobs } from './jobs.js';
 /** The fields of a resend job that select its hooks. @typedef {Record<string, unknown> & {sink?: string, outcome?: string}} Selection */
 
 /** The reasons for leaving out a sink that are no failure. */
-const HARMLESS = ['already_sent', 'delivered'];
+const HARMLESS = ['already_sent', 'delivered', 'filtered'];
 
 /** @param {Child} text */
 const warning = (text) => h('p.notice.warn', {}, h('span', {}, text));
@@ -19,7 +19,7 @@ const warning = (text) => h('p.notice.warn', {}, h('span', {}, text));
 const isSent = ({ action }) => action !== 'none';
 
 /** @param {SinkPlan} plan */
-const line = ({ sink, message }) => [h('b', {}, sink), ': ', prose(message)];
+const line = (plan) => [h('b', {}, plan.sink), plan.paused && isSent(plan) && ' (paused)', ': ', prose(plan.message)];
 
 /** @param {SinkPlan[]} sinks @returns {Result} */
 function report(sinks) {
@@ -61,8 +61,14 @@ class Plan {
   /** @param {'matched' | 'retry' | 'replay' | 'copy' | 'repeats'} name */
   sum = (name) => this.parts.reduce((sum, { counts }) => sum + counts[name], 0);
 
-  /** Returns the number of hooks that it sends. @param {boolean} hasRepeats */
-  size = (hasRepeats) => this.sum('retry') + this.sum('replay') + this.sum('copy') - (hasRepeats ? 0 : this.sum('repeats'));
+  /** Returns the number of hooks that it sends at most. A hook with several sinks can be in several counts. @param {boolean} hasRepeats */
+  size = (hasRepeats) => Math.min(this.sum('matched'), this.sum('retry') + this.sum('replay') + this.sum('copy')) - (hasRepeats ? 0 : this.sum('repeats'));
+
+  /** Whether the node has stopped counting at its limit. A job has none. */
+  hasMore = () => this.parts.some(({ counts }) => counts.more);
+
+  /** @param {boolean} hasRepeats */
+  amount = (hasRepeats) => `${this.hasMore() ? 'at least ' : ''}${count(this.size(hasRepeats), 'hook')}`;
 
   /** The times keep a job from sending a hook that arrived, or was delivered, after the count. @param {boolean} hasRepeats */
   jobs = (hasRepeats) => this.parts.filter(({ counts }) => counts.matched > 0)
@@ -79,7 +85,7 @@ function effects(plan, hasRepeats) {
     h('p', {}, retry > 0 && `${count(retry, 'waiting hook is', 'waiting hooks are')} retried now. `,
       replay > 0 && `${count(replay, 'hook leaves', 'hooks leave')} the dead-letter queue. `,
       copies > 0 && `${count(copies, 'hook goes to a sink that lacks it', 'hooks go to a sink that lacks them')}. `,
-      unsent > 0 && `${count(unsent, 'match', 'matches')} cannot be sent. `,
+      unsent > 0 && `${count(unsent, 'match is', 'matches are')} left out: just delivered, filtered, or for a sink that is paused or gone. `,
       plan.size(hasRepeats) > 0 && 'You can close this tab afterwards.')];
 }
 
@@ -103,11 +109,11 @@ async function ask(selections, first) {
   function show(own, withRepeats = false) {
     [plan, hasRepeats] = [own, withRepeats];
     const radio = (/** @type {boolean} */ value, /** @type {string} */ label) => h('label.choice', {},
-      h('input', { type: 'radio', name: 'scope', checked: value === hasRepeats, onchange: () => show(own, value) }), `${label}: ${count(own.size(value), 'hook')}`);
-    patch(title, `Resend ${count(own.size(hasRepeats), 'hook')}?`);
+      h('input', { type: 'radio', name: 'scope', checked: value === hasRepeats, onchange: () => show(own, value) }), `${label}: ${own.amount(value)}`);
+    patch(title, `Resend ${own.amount(hasRepeats)}?`);
     patch(scope, own.sum('repeats') > 0 && [radio(false, 'Only those not delivered'), radio(true, 'All')]);
     patch(effect, effects(own, hasRepeats));
-    allow(own.size(hasRepeats) > 0);
+    allow(own.size(hasRepeats) > 0 || own.hasMore());
   }
 
   async function onchange() {

@@ -98,7 +98,7 @@ interface Job {
 }
 interface SinkPlan { sink: string; action: 'retry' | 'replay' | 'copy' | 'none'; repeats: boolean; paused: boolean; reason: string | null; message: string }
 interface ResendCounts extends Record<'matched' | 'retry' | 'replay' | 'copy' | 'repeats', number> {
-  searched_at: number; since: number | null; until: number | null; sinks: string[]; incomplete: boolean;
+  searched_at: number; since: number | null; until: number | null; sinks: string[]; incomplete: boolean; more: boolean;
 }
 interface Sink {
   source_id: string; tenant_id: string; sink: string; type: string; destination: string | null; state: string;
