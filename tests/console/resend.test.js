@@ -90,26 +90,40 @@ test('each state of a hook has the same effect from its page and from a search, 
 });
 
 test('a resend of many hooks does not roll back a sink that wants the latest', async (t) => {
-  const own = await start({ deploy: { sinks: [sink('/deploy', 'worker', { ordered: { by: { json: 'ref' }, latest: true } })] } });
-  const push = async (n, outcome) => {
-    worker.failures['/deploy'] = [outcome === 'dead' ? 422 : 200, ''];
-    const id = await own.send('deploy', JSON.stringify({ ref: 'main', n }), { 'content-type': 'application/json' });
-    await until(async () => (await own.api(`/v1/hooks/${id}`)).history?.outcome === outcome);
-    return id;
+  const latest = (id) => ({ sinks: [sink(`/${id}`, id, { ordered: { by: { json: 'ref' }, latest: true } })] });
+  const own = await start(Object.fromEntries(['dead', 'ticked', 'matched', 'left', 'right'].map((id) => [id, latest(id)])));
+  /** Sends a hook for each outcome, and then the newest, which is delivered. Returns the ids of the older ones. */
+  const push = async (id, ...outcomes) => {
+    const ids = [];
+    for (const [at, outcome] of [...outcomes, 'delivered'].entries()) {
+      worker.failures[`/${id}`] = [outcome === 'dead' ? 422 : 200, ''];
+      ids.push(await own.send(id, JSON.stringify({ ref: 'main', isNewest: at === outcomes.length }), { 'content-type': 'application/json' }));
+      await until(async () => (await own.api(`/v1/hooks/${ids[at]}`)).history?.outcome === outcome);
+    }
+    worker.bodies[`/${id}`] = [];
+    return ids.slice(0, -1);
   };
-  const [delivered, dead] = [await push(1, 'delivered'), await push(2, 'dead'), await push(3, 'delivered')];
-  const search = 'hooks?source_id=deploy';
-
-  for (const [view, selected, button] of [['dead-letters', dead, 'Resend: selected'], [search, delivered, 'Resend selected: hooks'], [search, null, 'Resend all matches: hooks']]) {
+  const check = async (t, sources, view, selected, button) => {
     const { page, click, accept } = await open(t, own, view);
-    if (selected) await page.getByLabel(`Select ${selected}`).check();
+    for (const id of selected) await page.getByLabel(`Select ${id}`).check();
     await click(button);
-    if (view === search) await page.getByLabel(/^All: /).check();
+    if (view !== 'dead-letters') await page.getByLabel(/^All: /).check();
     await accept();
-    await page.locator('.job .close').waitFor();
-    await until(async () => (await unfinished(own, 'deploy')).length === 0);
-    assert.deepEqual(new Set(worker.bodies['/deploy'].slice(1).map((body) => JSON.parse(body).n)), new Set([3]), button);
-  }
+    await until(async () => (await page.locator('.job .close').count()) === sources.length);
+    for (const id of sources) {
+      await until(async () => (await unfinished(own, id)).length === 0);
+      assert.ok(worker.bodies[`/${id}`].every((body) => JSON.parse(body).isNewest), id);
+    }
+  };
+
+  await t.test('selected dead letters', async (t) => check(t, ['dead'], 'dead-letters', await push('dead', 'dead', 'dead'), 'Resend: selected'));
+  await t.test('selected hooks', async (t) => check(t, ['ticked'], 'hooks?source_id=ticked', await push('ticked', 'delivered', 'dead'), 'Resend selected: hooks'));
+  await t.test('all matches', async (t) => {
+    await push('matched', 'delivered', 'dead');
+    await check(t, ['matched'], 'hooks?source_id=matched', [], 'Resend all matches: hooks');
+  });
+  await t.test('one dead letter at each of two sinks', { todo: 'the node takes a job with one id for a rollback' }, async (t) =>
+    check(t, ['left', 'right'], 'dead-letters', [...await push('left', 'dead'), ...await push('right', 'dead')], 'Resend: selected'));
 });
 
 test('a request that the browser repeats queues one copy', async (t) => {
