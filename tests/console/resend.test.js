@@ -48,8 +48,12 @@ test('each state of a hook has the same effect from its page and from a search, 
     return hook;
   }
 
+  // A real click would wait for the frames of a background tab, so the two would not coincide.
+  const accept = (page) => page.locator('dialog .primary').dispatchEvent('click');
+
   async function fromPage(tabs, hook, { actions, is_quarantined }) {
     for (const { page, click, see } of tabs) {
+      await page.bringToFront();
       if (is_quarantined) {
         await see('Not delivered: quarantined');
         assert.deepEqual(await page.locator('header button').allTextContents(), ['Release']);
@@ -60,11 +64,12 @@ test('each state of a hook has the same effect from its page and from a search, 
       await see('Resend this hook?');
       assert.equal(await page.locator('dialog .warn').count(), Object.values(actions).filter((action) => action === 'copy').length);
     }
-    await Promise.all(tabs.map(({ accept, see }) => accept().then(() => see(/^(Queued for|Nothing was resent)/))));
+    await Promise.all(tabs.map(({ page, see }) => accept(page).then(() => see(/^(Queued for|Nothing was resent)/))));
   }
 
   async function fromSearch(tabs, _, { id, actions, is_quarantined }) {
     for (const { page, click, see } of tabs) {
+      await page.bringToFront();
       if (is_quarantined) return see('No hooks match');
       await click('Resend all matches: hooks');
       if (Object.values(actions).includes('copy')) await page.getByLabel('All: 1 hook').check();
@@ -72,7 +77,7 @@ test('each state of a hook has the same effect from its page and from a search, 
     }
     // A single tab closes without waiting for the response.
     const event = tabs.length === 1 ? 'waitForRequest' : 'waitForResponse';
-    await Promise.all(tabs.map(({ page, accept }) => Promise.all([page[event]((sent) => sent.url().endsWith('/v1/replays') && (sent.request?.() ?? sent).method() === 'POST'), accept()]).then(() => page.close())));
+    await Promise.all(tabs.map(({ page }) => Promise.all([page[event]((sent) => sent.url().endsWith('/v1/replays') && (sent.request?.() ?? sent).method() === 'POST'), accept(page)]).then(() => page.close())));
     await until(async () => (await jobsOf(own, id)).length > 0 && (await jobsOf(own, id)).every(({ state }) => state === 'done'));
   }
 

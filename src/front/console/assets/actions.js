@@ -29,17 +29,24 @@ const isSecondClick = (event) => event.detail > 1;
  * @param {string} verb @param {[string | HTMLElement, Child]} question @param {string} style @returns {Promise<boolean>}
  */
 export function confirm(verb, [title, effect], style) {
+  const { promise, resolve } = /** @type {PromiseWithResolvers<boolean>} */ (Promise.withResolvers());
+  // The event `close` waits for the next frame, which a tab that is being left may not draw.
+  const accept = () => {
+    resolve(true);
+    dialog.close();
+  };
   const dialog = /** @type {HTMLDialogElement} */ (h('dialog', { 'aria-labelledby': 'question' },
     h('h2', { id: 'question' }, typeof title === 'string' ? prose(title) : title), h('div.effect', {}, effect),
     h('div.actions', {},
       h('button', { autofocus: true, onclick: () => dialog.close() }, 'Cancel'),
-      h(`button.${style}`, { onclick: (event) => isSecondClick(event) || dialog.close('confirmed') }, verb))));
+      h(`button.${style}`, { onclick: (event) => isSecondClick(event) || accept() }, verb))));
   document.body.append(dialog);
   dialog.showModal();
-  return new Promise((resolve) => dialog.addEventListener('close', () => {
+  dialog.addEventListener('close', () => {
     dialog.remove();
-    resolve(dialog.returnValue === 'confirmed');
-  }));
+    resolve(false);
+  });
+  return promise;
 }
 
 /**
