@@ -150,7 +150,7 @@ test('a missing scope is named, and the rest of the view works', async (t) => {
 test('dead letters are filtered, grouped, selected and resent', async (t) => {
   const gone = await kill('orders', [410, 'order was deleted'], [], []);
   const invalid = await kill('orders', [422, 'unknown currency'], [], [], []);
-  const { page, see, filter, confirm } = await open(t, node, 'dead-letters', OPERATOR);
+  const { page, see, filter, click, accept, confirm } = await open(t, node, 'dead-letters', OPERATOR);
   await filter({ Source: 'orders' });
   await see('5 dead letters');
   assert.deepEqual(await page.locator('.group h2 .badge').allTextContents(), ['3', '2']);
@@ -165,7 +165,8 @@ test('dead letters are filtered, grouped, selected and resent', async (t) => {
   await see(/^3 dead letters$/);
   await until(() => gone.every(worker.deliveries));
   assert.deepEqual(invalid.map(worker.deliveries), [0, 0, 0]);
-  await confirm('Resend all: matching dead letters');
+  await click('Resend all: matching dead letters');
+  await accept();
   await see('3 hooks resent · 3 delivered');
   await see('No dead letters match');
   assert.equal((await deadLetters('hostile')).length, 4);
