@@ -127,7 +127,7 @@ test('a resend of many hooks does not roll back a sink that wants the latest', a
     await push('matched', 'delivered', 'dead');
     await check(t, ['matched'], 'hooks?source_id=matched', [], 'Resend all matches: hooks');
   });
-  await t.test('one dead letter at each of two sinks', { todo: 'the node takes a job with one id for a rollback' }, async (t) =>
+  await t.test('one dead letter at each of two sinks', async (t) =>
     check(t, ['left', 'right'], 'dead-letters', [...await push('left', 'dead'), ...await push('right', 'dead')], 'Resend: selected'));
 });
 

@@ -21,6 +21,7 @@ const CONTINUES = ['plain', 'The job continues on the node', 'You can close this
 /** @type {Record<string, string | undefined>} */
 const SKIPPED = {
   still_queued: 'already queued or just delivered',
+  delivered: 'not copied to a sink that has them, because another sink lacks them',
   purged: 'purged',
   paused: 'waiting for a paused sink',
   interactive: 'interactive, and sent only if selected',
