@@ -158,7 +158,6 @@ async fn resend(node: &TestNode, way: Way, state: &HookState, id: &str) -> Optio
     )
 }
 
-#[expect(clippy::await_holding_lock, reason = "the lock holds up the handlers")]
 async fn check_table(way: Way, second_way: Option<Way>) {
     let table: Vec<HookState> =
         serde_json::from_value(serde_json::from_str::<Value>(TABLE).unwrap()["states"].take())
