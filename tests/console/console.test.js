@@ -135,10 +135,10 @@ test('another site can neither act nor frame the console, with or without tokens
 
 test('a missing scope is named, and the rest of the view works', async (t) => {
   const [{ id }] = await deadLetters('hostile');
-  const { see, go, click } = await open(t, node, `hooks/${id}`, READER);
+  const { see, go, confirm } = await open(t, node, `hooks/${id}`, READER);
   await see('Missing scope payloads:read');
   await see('Attempt 1 failed');
-  await click(`Resend: ${id}`);
+  await confirm(`Resend: ${id}`);
   await see('Missing scope replays:write');
   for (const [view, text] of [['Overview', 'Missing scope metrics:read'], ['Dead letters', 'Missing scope dlq:read'], ['Supervision tree', 'Missing scope node:read'], ['Backups', 'Missing scope backup:read']]) {
     await go(view);

@@ -234,3 +234,40 @@ test('the second click of a double click starts no action', async (t) => {
     assert.equal(await page.getByRole('dialog').count(), dialogs);
   }
 });
+
+test('a token without replays:write resends dead letters and waiting hooks, and sends no copy', async (t) => {
+  const token = 'token-of-the-support';
+  const scopes = ['hooks:read', 'history:read', 'sinks:read', 'dlq:read', 'deliveries:read', 'dlq:write', 'deliveries:write'];
+  const tokens = [{ name: 'operator', token: 'token-of-the-operator', scopes: ['*'] }, { name: 'support', token, scopes }];
+  const own = await startNode({ history: true, storage: { type: 'local' }, admin: { tokens }, sources: { scoped: source('scoped') } });
+  const outcomeOf = async (id) => (await own.api(`/v1/hooks/${id}`)).history?.deliveries.at(-1).outcome;
+  const ids = [];
+  for (const status of [422, 500, 422, 500, 422]) {
+    worker.failures['/scoped'] = [status, ''];
+    ids.push(await own.send('scoped'));
+    await until(async () => await outcomeOf(ids.at(-1)) === (status === 422 ? 'dead' : 'retrying'));
+  }
+  delete worker.failures['/scoped'];
+  const [dead, waiting] = ids;
+  const { newTab } = await open(t, own, 'tree', token);
+
+  const steps = [
+    [`hooks/${dead}`, `Resend: ${dead}`, '1 hook', [1, 0, 0, 0, 0]],
+    [`hooks/${waiting}`, `Resend: ${waiting}`, '1 hook', [1, 1, 0, 0, 0]],
+    ['sources?source_id=scoped', 'Resend: waiting hooks of scoped → worker', '1 hook', [1, 1, 0, 1, 0]],
+    ['dead-letters', 'Resend all: matching dead letters', '2 hooks', [1, 1, 1, 1, 1]],
+  ];
+  const runs = () => ids.map((id) => worker.deliveries(id));
+  for (const [view, button, amount, expectedRuns] of steps) {
+    const { click, accept, see } = await newTab(view);
+    await click(button);
+    await accept();
+    await see(`${amount} resent`);
+    await until(() => String(runs()) === String(expectedRuns));
+  }
+
+  const { click, see } = await newTab(`hooks/${dead}`);
+  await click(`Resend: ${dead}`);
+  await see('Missing scope replays:write');
+  assert.deepEqual(runs(), [1, 1, 1, 1, 1]);
+});

@@ -45,6 +45,7 @@ const SCRIPTS: &[(&str, &str)] = assets![
     "incident.js",
     "inflate.js",
     "jobs.js",
+    "resend-without-job.js",
     "resend.js",
     "source-editor.js",
     "source-trial.js",

@@ -5,9 +5,10 @@ import { change, submit } from './api.js';
 import { h, patch } from './dom.js';
 import { count, explain, number, prose } from './format.js';
 import { startJobs } from './jobs.js';
+import { resendWithoutPlan } from './resend-without-job.js';
 
 /** @typedef {import('./actions.js').Result} Result */
-/** The fields of a resend job that select its hooks. @typedef {Record<string, unknown> & {sink?: string, outcome?: string}} Selection */
+/** The fields of a resend job that select its hooks. @typedef {Record<string, unknown> & {sink?: string, outcome?: string, ids?: (string | null)[]}} Selection */
 
 /** The reasons for leaving out a sink that are no failure. */
 const HARMLESS = ['already_sent', 'delivered', 'filtered'];
@@ -28,11 +29,20 @@ function report(sinks) {
   return [problems.length > 0 || sinks.length === 0 ? 'warn' : 'plain', title, (sent.length > 0 ? problems : sinks).map((own) => h('div', {}, line(own)))];
 }
 
-/** Resends one hook, if the user confirms. @param {Page} page @param {string} id @returns {Promise<Result | null>} */
-export async function resendHook({ signal }, id) {
-  const path = `v1/hooks/${encodeURIComponent(id)}/resend`;
-  /** @type {{searched_at: number, sinks: SinkPlan[]}} */
-  const { searched_at, sinks } = await change('POST', path, { dry_run: true });
+/** Selects the dead and the retrying deliveries of a hook. History also has those of its copies. @param {Hook} hook @returns {Selection[]} */
+function failedDeliveries({ id, deliveries, history }) {
+  const outcomes = [...deliveries.map(({ state }) => (state === 'scheduled' ? 'retrying' : state)), ...(history?.deliveries ?? []).map(({ outcome }) => outcome)];
+  return ['retrying', 'dead'].filter((outcome) => outcomes.includes(outcome)).map((outcome) => ({ outcome, ids: [id] }));
+}
+
+/** Resends one hook, if the user confirms. @param {Page} page @param {Hook} hook @returns {Promise<Result | null>} */
+export function resendHook(page, hook) {
+  const path = `v1/hooks/${encodeURIComponent(hook.id)}/resend`;
+  return change('POST', path, { dry_run: true }).then((plan) => confirmHook(page, path, plan), (error) => resendWithoutPlan(page, error, failedDeliveries(hook)));
+}
+
+/** @param {Page} page @param {string} path @param {{searched_at: number, sinks: SinkPlan[]}} plan @returns {Promise<Result | null>} */
+async function confirmHook({ signal }, path, { searched_at, sinks }) {
   if (signal.aborted) return null;
   if (!sinks.some(isSent)) return report(sinks);
 
@@ -138,8 +148,12 @@ async function ask(selections, first) {
  * Starts a job for each selection, if the user confirms. Returns null if it has started none.
  * @param {Page} page @param {Selection[]} selections @returns {Promise<Result | null>}
  */
-export async function resendAll({ signal }, selections) {
-  const plan = await Plan.load(selections);
+export function resendAll(page, selections) {
+  return Plan.load(selections).then((plan) => confirmJobs(page, selections, plan), (error) => resendWithoutPlan(page, error, selections));
+}
+
+/** @param {Page} page @param {Selection[]} selections @param {Plan} plan @returns {Promise<Result | null>} */
+async function confirmJobs({ signal }, selections, plan) {
   if (signal.aborted) return null;
   if (plan.parts.every(({ counts }) => counts.matched === 0 || counts.sinks.length === 0)) {
     toast('warn', 'Nothing can be resent', plan.sum('matched') === 0 ? 'No hook matches any more.' : 'No source of these hooks has a sink any more.');

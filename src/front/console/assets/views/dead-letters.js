@@ -1,10 +1,10 @@
 // Dead letters, and their resending.
 
-import { keepingTabOpen } from '../actions.js';
-import { change, list } from '../api.js';
+import { list } from '../api.js';
 import { h } from '../dom.js';
-import { count, shortError } from '../format.js';
+import { shortError } from '../format.js';
 import { jobs, startJobs, unlessEnded } from '../jobs.js';
+import { resendWithoutJob } from '../resend-without-job.js';
 import { resendAll } from '../resend.js';
 import { LOADED, triage } from '../triage.js';
 import { RANGE, anyId, filterOf, filteredHeading, filters, origin, time } from '../widgets.js';
@@ -17,17 +17,6 @@ const FIELDS = [
   ...RANGE,
 ];
 
-/** @param {Query} filter @returns {Promise<import('../actions.js').Result>} */
-async function resendWithoutJob(filter) {
-  let [moved, cursor] = [0, null];
-  do {
-    const step = await change('POST', 'v1/dlq/replay', { ...filter, cursor });
-    moved += step.replayed.moved;
-    cursor = step.next_cursor;
-  } while (cursor);
-  return moved > 0 ? ['plain', `${count(moved, 'hook')} resent`] : ['warn', 'Nothing was resent'];
-}
-
 /** A resend job cannot select by the reason or the time of death. A `dlq` job can by the time, but not by a tenant. @param {Page} page @param {Query} filter */
 function resendMatching(page, filter) {
   if (!filter.reason && !filter.since && !filter.until) return { run: () => resendAll(page, [{ outcome: 'dead', ...filter }]).then(unlessEnded) };
@@ -35,7 +24,7 @@ function resendMatching(page, filter) {
   return {
     /** @type {[string, string]} */
     question: [`Resend all dead letters with ${described(filter)}?`, `Each goes to the sink that failed. ${isJob ? 'You can close this tab afterwards.' : 'Keep this tab open until the result appears.'}`],
-    run: () => (isJob ? startJobs({ kind: 'dlq', ...filter }).then(unlessEnded) : keepingTabOpen(() => resendWithoutJob(filter))),
+    run: () => (isJob ? startJobs({ kind: 'dlq', ...filter }).then(unlessEnded) : resendWithoutJob([{ outcome: 'dead', ...filter }])),
   };
 }
 

@@ -57,7 +57,7 @@ function mainAction(page, found, after) {
     return action({ label: 'Release', target: id, style: 'primary', after, run: () => startJobs({ kind: 'quarantine', id, since: at, until: at }),
       question: ['Release this hook?', "It is verified with its source's current settings. If it passes, it is delivered. Otherwise it stays in the quarantine."] });
   }
-  return (location === 'local' || location === 'archive') && action({ label: 'Resend', target: id, style: canChange(found) ? 'primary' : undefined, after, run: () => resendHook(page, id) });
+  return (location === 'local' || location === 'archive') && action({ label: 'Resend', target: id, style: canChange(found) ? 'primary' : undefined, after, run: () => resendHook(page, found) });
 }
 
 /** Returns the search that finds `id` as an event's id or in a body. Either can have the form of a hook id. @param {string} id */
