@@ -98,7 +98,7 @@ async fn both_nodes_name_a_source_and_a_pause_that_only_one_has_but_no_rotation_
 }
 
 #[tokio::test]
-async fn a_single_node_gains_a_peer_without_a_gap_and_only_an_operator_retires_it() {
+async fn a_single_node_gains_a_peer_without_a_gap_and_only_an_operator_confirms_its_removal() {
     let bucket = tempfile::tempdir().unwrap();
     let worker = Worker::start(Answer::status(200)).await;
     let mut a = single("node-a", bucket.path(), &worker);
@@ -122,12 +122,12 @@ async fn a_single_node_gains_a_peer_without_a_gap_and_only_an_operator_retires_i
     let has_left = |row: &Value| {
         row["note"].as_str().is_some_and(|note| note.contains("without access to the bucket"))
     };
-    assert_eq!(await_row(&b, "node-a", has_left).await["state"], "stopped");
+    await_row(&b, "node-a", |row| has_left(row) && row["state"] == "retired").await;
     let is_named = async || b.ctl(&["export"]).await.err.contains("node-a has been silent since");
     assert!(is_named().await);
 
     ctl(&b, "peers retire node-a").await;
-    await_row(&b, "node-a", |row| row["state"] == "retired").await;
+    await_row(&b, "node-a", |row| !has_left(row) && row["state"] == "retired").await;
     assert!(!is_named().await);
 }
 

@@ -5,6 +5,7 @@ mod tests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -22,6 +23,14 @@ const MAX_LISTED: usize = 10;
 /// The view is stale once this node's own status is this many intervals old, but no sooner than [`MIN_STALE_MS`].
 const STALE_INTERVALS: u64 = 6;
 const MIN_STALE_MS: u64 = 5_000;
+
+/// What a report measures the age of a status against.
+#[derive(Clone, Copy)]
+struct ReportTime {
+    now_ms: u64,
+    /// The delivery target.
+    target: Duration,
+}
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct FleetReport {
@@ -81,7 +90,8 @@ impl Admin {
     pub fn fleet(&self, health: &Health, is_shown: impl Fn(Kind) -> bool) -> Option<FleetReport> {
         let view = health.fleet.as_ref()?;
         let own = health.findings.incidents(&is_shown);
-        let report = FleetReport::new(view, &own, health.now_ms, &is_shown);
+        let time = ReportTime { now_ms: health.now_ms, target: health.settings.late_after };
+        let report = FleetReport::new(view, &own, time, &is_shown);
         Some(FleetReport { id: self.handles.fleet_id.to_string(), ..report })
     }
 
@@ -157,18 +167,23 @@ impl Incident {
 
 impl FleetReport {
     /// Builds the report of one node from its view of the fleet and its `own` incidents.
-    fn new(view: &Fleet, own: &[Incident], now_ms: u64, is_shown: &dyn Fn(Kind) -> bool) -> Self {
+    fn new(
+        view: &Fleet,
+        own: &[Incident],
+        time: ReportTime,
+        is_shown: &dyn Fn(Kind) -> bool,
+    ) -> Self {
         let me = view.nodes.iter().find(|member| member.is_self);
         let own_name = me.map_or("This node", |me| &me.node);
         let age_ms = match me {
-            Some(me) if me.written_ms > 0 => now_ms.saturating_sub(me.written_ms),
+            Some(me) if me.written_ms > 0 => time.now_ms.saturating_sub(me.written_ms),
             Some(_) | None => 0,
         };
         let is_stale = age_ms > MIN_STALE_MS.max(STALE_INTERVALS * view.every_ms);
 
         let mut report = Self::default();
         for member in &view.nodes {
-            let mut node = NodeReport::new(member, now_ms, is_shown);
+            let mut node = NodeReport::new(member, time, is_shown);
             // `own` replaces the incidents of this node's status. One about a silent peer goes to that peer's row.
             if member.is_self {
                 node.incidents.clear();
@@ -366,13 +381,18 @@ impl NodeReport {
         self.incidents.extend(worst);
     }
 
-    fn new(member: &Member, now_ms: u64, is_shown: &dyn Fn(Kind) -> bool) -> Self {
+    fn new(member: &Member, time: ReportTime, is_shown: &dyn Fn(Kind) -> bool) -> Self {
+        // A script may wait for `retired` and then delete the volume. A node that has only restarted without access to the
+        // bucket gets one delivery target to appear again.
+        let may_return =
+            member.has_left_unconfirmed() && Duration::from_millis(member.silent_ms) < time.target;
+
         let state = match member.state {
             State::Alive if member.is_ready => NodeState::Ready,
             State::Alive => NodeState::Unready,
             State::Stopped => NodeState::Stopped,
             State::Silent => NodeState::Silent,
-            State::Retired if member.has_left_unconfirmed() => NodeState::Stopped,
+            State::Retired if may_return => NodeState::Stopped,
             State::Retired => NodeState::Retired,
             State::Unknown => NodeState::Unknown,
         };
@@ -380,7 +400,7 @@ impl NodeReport {
         let is_retired = member.state == State::Retired;
 
         // The incident about a lost node replaces that node's own. But a node whose store is down is silent, and still writes.
-        let is_lost = is_silent && now_ms.abs_diff(member.written_ms) >= member.silent_ms / 2;
+        let is_lost = is_silent && time.now_ms.abs_diff(member.written_ms) >= member.silent_ms / 2;
         let incidents =
             if is_retired || is_lost { Vec::new() } else { shown_incidents(member, is_shown) };
 
