@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -12,6 +11,7 @@ use crate::common::node::{demo, run, sink};
 use crate::common::store::copy_files;
 use crate::common::worker::{Answer, Worker};
 use crate::common::{TestNode, until};
+use crate::monitoring::MonitoringFiles;
 
 /// Returns the ids of the critical items.
 async fn critical(node: &TestNode) -> Vec<String> {
@@ -20,8 +20,8 @@ async fn critical(node: &TestNode) -> Vec<String> {
     items.map(|item| item["id"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Waits until `ankusa_attention` has these critical kinds. Then asserts that the shipped rules page once for each, and for
-/// nothing else, if the node's series keep their values for half an hour.
+/// Waits until `ankusa_attention` has these critical kinds. Then asserts that the rules of this release and of the earlier
+/// ones page once for each, and for nothing else, if the node's series keep their values for half an hour.
 async fn assert_pages(node: &TestNode, kinds: &[&str]) {
     let series = until("the gauges are sampled", async || {
         let text = node.ctl(&["metrics"]).await.out;
@@ -43,15 +43,34 @@ async fn assert_pages(node: &TestNode, kinds: &[&str]) {
         "eval_time": "30m",
         "exp_samples": kinds.iter().map(page).collect::<Value>(),
     });
-    let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/monitoring/alerts.yml");
     let test = json!({"interval": "1m", "input_series": input.collect::<Value>(), "promql_expr_test": [check]});
-    let file = node.file("test.yml", &json!({"rule_files": [rules], "tests": [test]}).to_string());
-    let output = Command::new("promtool").args(["test", "rules"]).arg(file).output().unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
-    );
+
+    for files in MonitoringFiles::of_each_release(node) {
+        let tests = json!({"rule_files": [files.rules], "tests": [test]});
+        let file = node.file("test.yml", &tests.to_string());
+        let output = Command::new("promtool").args(["test", "rules"]).arg(file).output().unwrap();
+        assert!(
+            output.status.success(),
+            "{}: {}",
+            files.rules.display(),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_idle_standby_fails_the_check_but_has_no_series_that_pages() {
+    let node = TestNode::start(json!({
+        "admin": {"gauge_interval_ms": 200},
+        "sources": {"shop": {"expect_every_ms": "1s", "sinks": [{"type": "log"}]}},
+    }))
+    .await;
+    let series = r#"kind="source_silent",severity="warning"} 1"#;
+    until(series, async || node.ctl(&["metrics"]).await.out.contains(series).then_some(())).await;
+
+    assert_eq!(critical(&node).await, ["source_silent:shop"]);
+    assert_eq!(node.ctl(&["status", "--check"]).await.code, Some(1));
+    assert_pages(&node, &[]).await;
 }
 
 #[tokio::test]

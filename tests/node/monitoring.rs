@@ -1,4 +1,4 @@
-//! Runs the shipped alert rules and dashboard in a real Prometheus that scrapes a loaded node.
+//! Runs the alert rules and the dashboard, of this release and of earlier ones, in a real Prometheus that scrapes a loaded node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -29,6 +29,9 @@ const NOT_ON_THIS_NODE: [&str; 15] = [
     "ankusa_instance_",
 ];
 
+/// The commits of the releases whose files users may still have loaded.
+const RELEASES: [&str; 2] = ["97b1fa59", "e324e27b"];
+
 /// The label names of each metric.
 type Labels = BTreeMap<String, BTreeSet<String>>;
 
@@ -40,6 +43,32 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(path(name)).unwrap()
 }
 
+pub struct MonitoringFiles {
+    pub rules: PathBuf,
+    dashboard: PathBuf,
+}
+
+impl MonitoringFiles {
+    fn below(root: &Path) -> Self {
+        let directory = root.join("deploy/monitoring");
+        Self { rules: directory.join("alerts.yml"), dashboard: directory.join("dashboard.json") }
+    }
+
+    /// Returns today's files, and then those of [`RELEASES`], which it unpacks into the node's directory.
+    pub fn of_each_release(node: &TestNode) -> Vec<Self> {
+        let mut all = vec![Self::below(&path(""))];
+        for commit in RELEASES {
+            let archive = path(&format!("tests/fixtures/interfaces-{commit}.tar.gz"));
+            let root = node.path(commit);
+            std::fs::create_dir_all(&root).unwrap();
+            let tar = Command::new("tar").arg("xzf").arg(archive).current_dir(&root).status();
+            assert!(tar.unwrap().success());
+            all.push(Self::below(&root));
+        }
+        all
+    }
+}
+
 struct Prometheus {
     child: Child,
     /// Never started; it provides a directory and a free port.
@@ -47,11 +76,11 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    fn start(target_port: u16) -> Self {
+    fn start(target_port: u16, files: &[MonitoringFiles]) -> Self {
         let home = TestNode::new(json!({}));
         let config = json!({
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": [path("deploy/monitoring/alerts.yml")],
+            "rule_files": Vec::from_iter(files.iter().map(|files| &files.rules)),
             "scrape_configs": [{"job_name": "ankusa", "static_configs": [{"targets": [format!("127.0.0.1:{target_port}")]}]}],
         });
         std::fs::write(home.path("prometheus.yml"), config.to_string()).unwrap();
@@ -155,19 +184,28 @@ fn assert_names_exist(query: &str, shown: &[&str], known: &Labels) {
     }
 }
 
-async fn check_rules(prometheus: &Prometheus, known: &Labels) {
+/// Runs the query of each rule in `file`, and returns the rules.
+async fn check_rules(prometheus: &Prometheus, file: &Path, known: &Labels) -> Vec<Value> {
     let groups = prometheus.get("rules", &[]).await.unwrap()["data"]["groups"].take();
-    let rules = groups.as_array().unwrap().iter().flat_map(|it| it["rules"].as_array().unwrap());
-    let rules: Vec<&Value> = rules.collect();
-    assert_eq!(rules.len(), read("deploy/monitoring/alerts.yml").matches("- alert:").count());
+    let groups = groups.as_array().unwrap().iter().filter(|group| group["file"] == json!(file));
+    let rules: Vec<Value> =
+        groups.flat_map(|group| group["rules"].as_array().unwrap()).cloned().collect();
+    assert_eq!(rules.len(), std::fs::read_to_string(file).unwrap().matches("- alert:").count());
+
+    for rule in &rules {
+        let query = rule["query"].as_str().unwrap();
+        prometheus.query(query).await;
+        let annotations = rule["annotations"].to_string();
+        assert_names_exist(query, &names_after(&annotations, "$labels."), known);
+    }
+    rules
+}
+
+fn assert_documented_and_tested(rules: &[Value]) {
     let page = read("docs/reference/alerts.md");
     let tests = read("deploy/monitoring/alerts_test.yml");
     for rule in rules {
-        let (name, query) = (rule["name"].as_str().unwrap(), rule["query"].as_str().unwrap());
-        prometheus.query(query).await;
-        let annotations = rule["annotations"].to_string();
-        let shown = names_after(&annotations, "$labels.");
-        assert_names_exist(query, &shown, known);
+        let name = rule["name"].as_str().unwrap();
         assert_eq!(
             rule["annotations"]["runbook"],
             format!("docs/reference/alerts.md#{}", name.to_lowercase())
@@ -178,15 +216,15 @@ async fn check_rules(prometheus: &Prometheus, known: &Labels) {
         let sample = format!("labels: 'ALERTS{{alertname=\"{name}\",");
         let samples: Vec<&str> = tests.lines().filter(|line| line.contains(&sample)).collect();
         assert!(!samples.is_empty(), "{name} has no unit test");
-        for label in shown {
+        for label in names_after(&rule["annotations"].to_string(), "$labels.") {
             let pair = format!(" {label}=");
             assert!(samples.iter().all(|it| it.contains(&pair)), "{name} has no label {label}");
         }
     }
 }
 
-async fn check_dashboard(prometheus: &Prometheus, known: &Labels) {
-    let dashboard: Value = serde_json::from_str(&read("deploy/monitoring/dashboard.json")).unwrap();
+async fn check_dashboard(prometheus: &Prometheus, file: &Path, known: &Labels) {
+    let dashboard: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
     let variable = dashboard["templating"]["list"][1]["query"].as_str().unwrap();
     let (selector, label) =
         variable.strip_prefix("label_values(").unwrap().rsplit_once(", ").unwrap();
@@ -223,7 +261,8 @@ async fn every_query_of_the_rules_and_the_dashboard_works_on_a_loaded_node() {
             "signed": {"verify": {"type": "github", "secret": "a-secret"}, "sinks": [{"type": "log"}]},
         },
     }));
-    let prometheus = Prometheus::start(node.admin_port);
+    let releases = MonitoringFiles::of_each_release(&node);
+    let prometheus = Prometheus::start(node.admin_port, &releases);
     node.boot().await;
     assert_eq!(node.post("/webhooks/signed", b"{}").await.status, 401);
     let load = Load::start(node.http_port, "/webhooks/demo", 1, 1);
@@ -240,6 +279,12 @@ async fn every_query_of_the_rules_and_the_dashboard_works_on_a_loaded_node() {
     }
     load.stop().await;
     let known = prometheus.labels().await;
-    check_rules(&prometheus, &known).await;
-    check_dashboard(&prometheus, &known).await;
+
+    for (index, files) in releases.iter().enumerate() {
+        check_dashboard(&prometheus, &files.dashboard, &known).await;
+        let rules = check_rules(&prometheus, &files.rules, &known).await;
+        if index == 0 {
+            assert_documented_and_tested(&rules);
+        }
+    }
 }

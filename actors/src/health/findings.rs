@@ -211,7 +211,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Returns the number of findings, which is the value of `ankusa_attention`.
+    /// Returns the number of findings of one kind and severity.
     pub fn count(&self, kind: Kind, severity: Severity) -> u64 {
         let first = self.open.partition_point(|finding| finding.kind < kind);
         let of_kind = self.open[first..].iter().take_while(|finding| finding.kind == kind);

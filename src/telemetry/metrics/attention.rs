@@ -1,5 +1,6 @@
 //! The series `ankusa_attention`: the number of problems of each kind and severity.
 
+use std::mem;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -43,9 +44,17 @@ impl AttentionSeries {
     /// Sets every series, so that an alert rule can distinguish a healthy node from one of an earlier release.
     pub(crate) fn set(&self, findings: &Findings) {
         for &kind in Kind::ALL {
-            for severity in [Severity::Critical, Severity::Warning] {
-                self.set_one(kind, severity, findings.count(kind, severity));
+            let mut critical = findings.count(kind, Severity::Critical);
+            let mut warnings = findings.count(kind, Severity::Warning);
+
+            // A standby behind a load balancer is always silent, and older alert rules page for every critical series.
+            // `AnkusaSourceSilent` pages instead, because it compares the nodes.
+            if kind == Kind::SourceSilent {
+                warnings += mem::take(&mut critical);
             }
+
+            self.set_one(kind, Severity::Critical, critical);
+            self.set_one(kind, Severity::Warning, warnings);
         }
         *lock(&self.sampled_at) = Some(Instant::now());
     }
