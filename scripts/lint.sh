@@ -17,14 +17,14 @@ lint_python() {
   local venv directory width
   venv=$(scripts/test-tools.sh python)/python
 
-  for directory in scripts tests/{hosts,github,manual,oracles} tests/clients/{auth,differential,sqs} examples/workers/python; do
+  for directory in scripts tests/{hosts,github,manual,oracles} tests/clients/{auth,differential,schemas,sqs} examples/workers/python; do
     case $directory in tests/oracles | examples/*) width=88 ;; *) width=120 ;; esac
     # Ruff recognizes a program's own modules only in the working directory.
     env --chdir "$directory" "$venv/bin/ruff" check --quiet --no-cache --line-length "$width" || { echo "in $directory"; return 1; }
     "$venv/bin/ruff" format --quiet --no-cache --diff --line-length "$width" "$directory"
   done
   "$venv/bin/mypy" --strict --no-error-summary --cache-dir "$venv/mypy/lint" \
-    scripts tests/{hosts,github,oracles,clients/differential} examples/workers/python
+    scripts tests/{hosts,github,oracles,clients/differential,clients/schemas} examples/workers/python
 }
 
 # The tools run on a copy, so that node_modules stays out of the checkout.

@@ -1,4 +1,4 @@
-//! Ankusa node: a self-hosted webhook receiver that never returns 2xx for a hook it could still lose.
+//! Ankusa node: a self-hosted webhook receiver that acknowledges a hook only once it is durable.
 //!
 //! This package contains the node's I/O: configuration, disk, network and clock. Its logic is in `ankusa-actors`.
 

@@ -1,5 +1,5 @@
 # The node that the clients are run against. run.sh fills the names in @ in.
-node: {data_dir: "@DATA@", roles: [edge, dispatch, claim_check]}
+node: {data_dir: "@DATA@", roles: [edge, dispatch, storage, claim_check]}
 log: {level: warning}
 http: {ip: 127.0.0.1, port: @INGEST@, max_body_bytes: 100000}
 admin: {ip: 127.0.0.1, port: @ADMIN@}
@@ -14,6 +14,9 @@ claim_check:
   store: {type: local, root: "@DATA@-claims"}
   auth:
     tokens: [{id: clients, token: token-for-the-clients, scopes: [claims:read, tenant:acme]}]
+history: true
+storage: {type: local, local: {root: "@DATA@-bucket"}}
+backup: {enabled: true}
 source_store: {type: persistent, max_sources: 500}
 egress: {allow_http: true, allow_private: true}
 sources:

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs third-party clients against a node: the published Python client, and schemathesis, which reads each OpenAPI
-# document and searches for undocumented responses. Needs python3 with venv and pip, and a built `ankusa`.
+# document, of this release and of earlier ones, and searches for undocumented responses. Needs python3 with venv and pip, curl,
+# and a built `ankusa`.
 #
 #   tests/clients/run.sh [PATH OF THE BINARY]
 #
@@ -54,18 +55,42 @@ echo '== the Python client'
 "$venv/bin/python" python_sdk.py
 ANKUSA_CLAIMS_ROOT=$work/data-claims "$venv/bin/python" python_claims.py "http://127.0.0.1:$claims" "http://127.0.0.1:$alone"
 
-# schemathesis keeps its findings in its working directory.
-cd "$work"
+declare -A urls=([ingest]=$ANKUSA_INGEST [admin]=$ANKUSA_ADMIN [routes]=$ANKUSA_ROUTES [claim_check]=http://127.0.0.1:$alone)
+ports=(ingest admin routes claim_check)
+
+# Checks the port $1 against the document on standard input. The other arguments are options of schemathesis.
 check() {
-  local name=$1 url=$2
-  shift 2
-  echo "== schemathesis: $name"
-  "$venv/bin/st" --config-file "$OLDPWD/schemathesis.toml" run "$url/openapi.json" \
+  local port=$1 clients=$PWD
+  shift
+  [ "$port" != claim_check ] || set -- "$@" --header 'authorization: Bearer token-for-the-clients'
+  cat >"$work/openapi.json"
+
+  # schemathesis keeps its findings in its working directory.
+  env --chdir "$work" "$venv/bin/st" --config-file "$clients/schemathesis.toml" run openapi.json --url "${urls[$port]}" \
     --generation-deterministic --no-color "$@"
 }
-check ingest "$ANKUSA_INGEST"
-check admin "$ANKUSA_ADMIN"
-check routes "$ANKUSA_ROUTES"
-check claims "http://127.0.0.1:$alone" --header 'authorization: Bearer token-for-the-clients'
+
+# Checks only the responses, because a later release may accept more requests. Only a node's own document has its catch URLs.
+check_released() {
+  check "$1" --phases coverage --mode positive --exclude-path '/webhooks/{tenant_id}/{source_id}' \
+    --checks status_code_conformance,content_type_conformance,response_headers_conformance,response_schema_conformance
+}
+
+released_document() { tar --extract --gzip --to-stdout --file "../fixtures/interfaces-$1.tar.gz" "openapi/$2.v1.json"; }
+responses() { "$venv/bin/python" schemas/responses.py "$1"; }
+
+for port in "${ports[@]}"; do
+  echo "== schemathesis: $port"
+  curl --fail --silent --show-error "${urls[$port]}/openapi.json" | responses close | check "$port"
+done
+
+# The node now has hooks, dead letters, sources and routes. It uses no feature since 0.5.0, so that release's closed document must
+# still hold. 0.5.0 itself added fields to the responses of 0.4.0.
+for port in "${ports[@]}"; do
+  echo "== schemathesis: $port of 0.5.0"
+  released_document e324e27b "$port" | check_released "$port"
+  echo "== schemathesis: $port of 0.4.0"
+  released_document 97b1fa59 "$port" | responses open | check_released "$port"
+done
 
 kill -0 "$node" || { echo 'the node ended' >&2; exit 1; }

@@ -11,6 +11,13 @@ use serde_json::{Value, json};
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
+const DOCUMENTS: [&str; 4] = [
+    ingest::OPENAPI,
+    routes::OPENAPI,
+    routes_admin::OPENAPI,
+    include_str!("../../openapi/claim_check.v1.json"),
+];
+
 /// Every method and status of a document, by path.
 fn documented(document: &Value) -> BTreeSet<(String, String, Vec<u16>)> {
     let mut found = BTreeSet::new();
@@ -89,8 +96,7 @@ fn the_words_a_source_may_say_are_those_of_the_configuration() {
 
 #[test]
 fn every_reference_of_a_document_resolves_and_every_component_is_used() {
-    let claims = include_str!("../../openapi/claim_check.v1.json");
-    for text in [ingest::OPENAPI, routes::OPENAPI, routes_admin::OPENAPI, claims] {
+    for text in DOCUMENTS {
         let document = read(text);
         let mut found = BTreeSet::new();
         references(&document, &mut found);
@@ -106,6 +112,34 @@ fn every_reference_of_a_document_resolves_and_every_component_is_used() {
         });
         let ids: Vec<String> = operations.collect();
         assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len(), "{ids:?}");
+    }
+}
+
+/// Whether `schema`, or a schema that it refers to, forbids fields that it does not name.
+fn is_closed(schema: &Value, document: &Value) -> bool {
+    match schema {
+        Value::Object(fields) => fields.iter().any(|(name, value)| match (name.as_str(), value) {
+            ("$ref", Value::String(target)) => {
+                is_closed(document.pointer(&target[1..]).unwrap(), document)
+            }
+            ("additionalProperties" | "unevaluatedProperties", Value::Bool(false)) => true,
+            _ => is_closed(value, document),
+        }),
+        Value::Array(values) => values.iter().any(|value| is_closed(value, document)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+    }
+}
+
+/// A generated client would reject the fields of a later release. `tests/clients/run.sh` finds undocumented fields.
+#[test]
+fn every_response_allows_further_fields() {
+    for text in DOCUMENTS {
+        let document = read(text);
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            for (method, operation) in methods.as_object().unwrap() {
+                assert!(!is_closed(&operation["responses"], &document), "{method} {path}");
+            }
+        }
     }
 }
 

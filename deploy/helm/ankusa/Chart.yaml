@@ -1,7 +1,7 @@
 apiVersion: v2
 name: ankusa
-description: A webhook receiver that never returns 2xx for a hook it could still lose
+description: A webhook receiver that acknowledges a hook only once it is durable
 type: application
-version: 0.5.0
-appVersion: 0.5.0
+version: 0.6.0
+appVersion: 0.6.0
 kubeVersion: ">=1.23.0-0"
