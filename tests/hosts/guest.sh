@@ -72,18 +72,14 @@ END
 
 install_package() { guest 'cat >/tmp/ankusa.deb; apt-get install --yes --quiet /tmp/ankusa.deb' <"$1"; }
 
-# Steps 1 and 2 of the production page.
-configure() {
-  follow operate/production 'ankusa init'
-  manual operate/production AWS_ACCESS_KEY_ID | guest 'cat - /etc/environment >>/etc/ankusa/environment'
-  follow operate/production 'ankusa blob-check'
-}
+add_credentials() { manual operate/production AWS_ACCESS_KEY_ID | guest 'cat - /etc/environment >>/etc/ankusa/environment'; }
 
-# Steps 3 and 4.
+# Starts the node and its proxy, as the production page does. Any response shows that Caddy has its certificate.
 serve() {
   follow operate/production 'systemctl enable'
+  guest 'await ankusa ctl ready'
   follow operate/production 'apt install caddy'
-  guest 'await curl --fail --insecure https://hooks.localhost/health
+  guest 'await curl --insecure https://hooks.localhost/
     cat /var/lib/caddy/.local/share/caddy/pki/authorities/local/root.crt >>/etc/ssl/certs/ca-certificates.crt'
 }
 

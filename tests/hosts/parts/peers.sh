@@ -9,7 +9,7 @@ step 'set up the first node'
 new_host
 install_package "$package"
 follow operate/several-nodes 'ankusa init'
-manual operate/production AWS_ACCESS_KEY_ID | guest 'cat - /etc/environment >>/etc/ankusa/environment'
+add_credentials
 # The rescue begins after a third of the delivery target.
 guest 'echo "health: {late_after_ms: 3m}" >>/etc/ankusa/ankusa.yml'
 follow operate/several-nodes 'systemctl enable'

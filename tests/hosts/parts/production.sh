@@ -7,15 +7,30 @@ package=$(scripts/package.sh "$binary" "$work" | grep '\.deb$')
 step 'set up the host'
 new_host
 install_package "$package"
-configure
+follow operate/production 'ankusa init'
 serve
 follow operate/production 'ankusa send'
 guest 'await test -s /world/worker'
-follow operate/production 'ankusa ctl reload'
+follow operate/production 'ankusa ctl search'
+
+step 'adding the bucket keeps the backlog and the archive'
+guest 'ankusa send stripe --key archived; ankusa ctl archive flush'
+start_backlog
+guest 'systemctl stop "sender*"'
+add_credentials
+manual operate/production 'wal: {type: dual}' | sed "s#region: eu-west-1#&, endpoint: '$world'#" |
+  guest 'sed --in-place "/^storage:/d" /etc/ankusa/ankusa.yml; cat >>/etc/ankusa/ankusa.yml'
+follow operate/production 'ankusa blob-check'
+follow operate/production 'archive reconcile'
+audit
+guest 'rm -r /var/lib/ankusa/default/segments/archive; ankusa ctl hook archived --body
+  ankusa check-config --production --env-file /etc/ankusa/environment'
+
+step 'copy the secrets, and test the paging'
 # The reader runs this block on another machine.
 follow operate/production 'tar -czf' 'cd /world; ssh() { "${@:2}"; }'
 follow operate/production 'backup rehearse'
-follow operate/production 'test-notify'
+follow operate/production 'test-notify' 'rm -f /world/chat'
 guest 'test -s /world/chat; await grep ankusa /world/heartbeat'
 
 step 'a reload and a restart reject no hook'
@@ -30,6 +45,7 @@ audit
 step 'the service starts after root has drained its store'
 guest 'systemctl stop ankusa; ankusa drain --env-file /etc/ankusa/environment'
 follow operate/production 'systemctl enable'
+guest 'await ankusa ctl ready'
 kept_its_store
 
 step 'a new host delivers the backlog of a lost host'

@@ -22,7 +22,10 @@ step 'set up the last release'
 processor+=,+pclmulqdq
 new_host
 install_package "$released"
-docs=$work/released/docs configure
+# The `init` of that manual already names the bucket.
+docs=$work/released/docs follow operate/production 'ankusa init'
+docs=$work/released/docs add_credentials
+docs=$work/released/docs follow operate/production 'ankusa blob-check'
 docs=$work/released/docs serve
 guest 'cat >ankusa_new.deb' <"$package"
 guest 'install /dev/stdin ankusa' < <(tar --extract --to-stdout --file "$work"/*.tar.gz --wildcards '*/bin/ankusa')
