@@ -95,7 +95,7 @@ def admin_views():
     with AdminClient(ADMIN) as admin:
         health = admin.health()
         assert (health["status"], health["instance"]) == ("ok", "default"), health
-        assert health["roles"] == ["claim_check", "dispatch", "edge"], health
+        assert health["roles"] == ["claim_check", "dispatch", "edge", "storage"], health
         assert "ankusa_ingest_requests_total" in admin.metrics()
         config = admin.config()
         assert config["sources"]["signed"]["verify"] == {"type": "github", "secret": "[REDACTED]"}, config

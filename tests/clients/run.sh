@@ -32,6 +32,7 @@ trap finish EXIT
 read -r ingest admin routes claims alone alone_admin < <(../../scripts/free_ports.py 6 $$)
 sed "s|@INGEST@|$ingest|; s|@ADMIN@|$admin|; s|@ROUTES@|$routes|; s|@CLAIMS@|$claims|; s|@DATA@|$work/data|" node.yml >"$work/ankusa.yml"
 
+mkdir "$work/data-bucket"
 "$ankusa" start --config "$work/ankusa.yml" 2>>"$work/log" &
 node=$!
 # A second process with the same file serves only the claims.
@@ -72,7 +73,7 @@ check() {
 
 # Checks only the responses, because a later release may accept more requests. Only a node's own document has its catch URLs.
 check_released() {
-  check "$1" --phases coverage --mode positive --exclude-path '/webhooks/{tenant_id}/{source_id}' \
+  check "$@" --phases coverage --mode positive --exclude-path '/webhooks/{tenant_id}/{source_id}' \
     --checks status_code_conformance,content_type_conformance,response_headers_conformance,response_schema_conformance
 }
 
@@ -84,11 +85,11 @@ for port in "${ports[@]}"; do
   curl --fail --silent --show-error "${urls[$port]}/openapi.json" | responses close | check "$port"
 done
 
-# The node now has hooks, dead letters, sources and routes. It uses no feature since 0.5.0, so that release's closed document must
-# still hold. 0.5.0 itself added fields to the responses of 0.4.0.
+# The node now has hooks, sources and routes. It uses no feature that is newer than 0.5.0, so that release's closed document must
+# still hold, except for the list of backups, whose `kept_as` it omitted. 0.5.0 itself added fields to the responses of 0.4.0.
 for port in "${ports[@]}"; do
   echo "== schemathesis: $port of 0.5.0"
-  released_document e324e27b "$port" | check_released "$port"
+  released_document e324e27b "$port" | check_released "$port" --exclude-path /v1/backup/list
   echo "== schemathesis: $port of 0.4.0"
   released_document 97b1fa59 "$port" | responses open | check_released "$port"
 done
