@@ -165,7 +165,7 @@ semver: ## compare the libraries with the last release, and list the new public 
 	@$(with_dev_rocksdb) scripts/semver.sh
 
 drills-gate: ## run the short form of the twelve crash drills of .ci/run (SEED=)
-	@scripts/setup.sh --brokers --test
+	@scripts/setup.sh --servers --test
 	@$(with_dev_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" ci --seed $(SEED) $(gate_drills)
 
