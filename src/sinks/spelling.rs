@@ -4,6 +4,7 @@
 //! the case in the encoded head. No length changes, and no other byte.
 
 use bytes::Bytes;
+use memchr::{memchr, memchr2};
 
 /// The prefix of the node's own headers, whose spelling a sender must not change: a worker could overlook one.
 const OWN_PREFIX: &[u8] = b"x-ankusa-";
@@ -15,14 +16,20 @@ pub(super) struct SpelledNames(pub(super) Bytes);
 impl SpelledNames {
     /// Changes the case of the header names in `request`, which starts with a request line.
     pub(super) fn apply(&self, request: &mut [u8]) {
-        for line in request.split_mut(|byte| *byte == b'\n').skip(1) {
-            // The empty line ends the head.
-            let Some(colon) = line.iter().position(|byte| *byte == b':') else { return };
-            let name = &mut line[..colon];
+        let names: Vec<&[u8]> = self.0.split(|byte| *byte == b',').collect();
 
-            let mut names = self.0.split(|byte| *byte == b',');
+        let mut rest = request;
+        while let Some(end_of_line) = memchr(b'\n', rest) {
+            rest = &mut rest[end_of_line + 1..];
+
+            // The empty line ends the head.
+            let name_end = memchr2(b':', b'\n', rest);
+            let Some(colon) = name_end.filter(|end| rest[*end] == b':') else { return };
+            let name = &mut rest[..colon];
+
             if !name.starts_with(OWN_PREFIX)
-                && let Some(spelled) = names.find(|spelled| spelled.eq_ignore_ascii_case(name))
+                && let Some(spelled) =
+                    names.iter().find(|spelled| spelled.eq_ignore_ascii_case(name))
             {
                 name.copy_from_slice(spelled);
             }

@@ -183,8 +183,7 @@ impl AsyncWrite for TrackedStream {
         if let Some(names) = names {
             self.spelled_head = head.to_vec();
             names.apply(&mut self.spelled_head);
-        }
-        if self.spelled_head.is_empty() || !self.spelled_head.eq_ignore_ascii_case(head) {
+        } else if self.spelled_head.is_empty() || !self.spelled_head.eq_ignore_ascii_case(head) {
             self.spelled_head.clear();
             return self.poll_write_slices(context, slices);
         }

@@ -2,6 +2,7 @@
 
 mod paths;
 
+use memchr::memmem;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -30,6 +31,11 @@ impl Lookup {
         body: &'b [u8],
         path: &[impl AsRef<str>],
     ) -> Option<&'b str> {
+        // Many paths name an optional member, and a search for its name is many times faster than a parse.
+        if path.iter().any(|step| lacks_member(body, step.as_ref())) {
+            return None;
+        }
+
         let mut json = serde_json::Deserializer::from_slice(body);
         let Ok(Some(found)) = (PathWalk { lookup: self, path }).deserialize(&mut json) else {
             return None;
@@ -49,6 +55,13 @@ impl Lookup {
         }
         serde_json::from_str(raw).ok()
     }
+}
+
+/// Returns true only if `body` has no member called `name` at any depth.
+fn lacks_member(body: &[u8], name: &str) -> bool {
+    // A word is no array index, and only `\u00` can escape one of its characters.
+    let is_word = name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_');
+    is_word && [name.as_bytes(), br"\u00"].iter().all(|text| memmem::find(body, text).is_none())
 }
 
 /// Finds the value at the remaining steps of a path.

@@ -126,6 +126,7 @@ fn a_key_of_more_than_200_bytes_is_its_digest() {
 fn a_text_is_taken_as_it_is_and_a_whole_number_in_decimal() {
     assert_eq!(at("id", r#"{"id":"evt_1"}"#).as_deref(), Some("evt_1"));
     assert_eq!(at("id", r#" { "id" : "a\u0041\n\"" } "#).as_deref(), Some("aA\n\""));
+    assert_eq!(at("id", r#"{"\u0069d":"escaped"}"#).as_deref(), Some("escaped"));
     assert_eq!(at("id", r#"{"id":"007"}"#).as_deref(), Some("007"));
     for (number, expected) in [
         ("0", "0"),
