@@ -52,6 +52,7 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
         "flate2",
         "hex",
         "humantime",
+        "memchr",
         "minijinja",
         "regex_automata",
         "percent_encoding",
