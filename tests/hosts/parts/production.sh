@@ -18,6 +18,7 @@ guest 'ankusa send stripe --key archived; ankusa ctl archive flush'
 start_backlog
 guest 'systemctl stop "sender*"'
 add_credentials
+follow operate/production 'ankusa secret new'
 manual operate/production 'wal: {type: dual}' | sed "s#region: eu-west-1#&, endpoint: '$world'#" |
   guest 'sed --in-place "/^storage:/d" /etc/ankusa/ankusa.yml; cat >>/etc/ankusa/ankusa.yml'
 follow operate/production 'ankusa blob-check'
