@@ -93,6 +93,8 @@ impl World {
     async fn reboot(self, batches: u64, change: impl FnOnce(&mut Bench)) -> Self {
         let Self { mut bench, blob, failing, node } = self;
         bench.disk.cut_power_keeping(batches);
+        // No process survives a power cut, so this one must not reopen the store and write to it while it stops.
+        bench.disk.fail(Fault::refuse(SimOp::Open, IoError).until_healed());
         node.stop(Duration::from_secs(60)).await;
         bench.disk.heal();
         change(&mut bench);
