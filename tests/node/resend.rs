@@ -55,13 +55,14 @@ impl Handlers {
         Self { worker: worker.await, statuses, runs }
     }
 
-    /// A failed delivery waits for an hour, so only a resend repeats it.
+    /// A failed delivery waits for an hour, so only a resend repeats it. An attempt outlasts the closed gate.
     fn sink(&self, source_id: &str, name: &str, status: u16) -> Value {
         let path = format!("/{source_id}/{name}");
         self.statuses.lock().unwrap().insert(path.clone(), status);
         json!({
             "type": "http", "name": name, "url": self.worker.url(&path), "allow_unsigned": true,
             "permanent_statuses": [422], "retry": {"base_ms": 3_600_000, "max_ms": 3_600_000},
+            "timeout_ms": 120_000,
         })
     }
 
