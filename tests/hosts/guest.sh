@@ -32,7 +32,7 @@ guest() { connect "set -euo pipefail; $(declare -f fail await); $1" || fail "fai
 follow() {
   local commands
   commands=$(manual "$1" "$2" | sed -E "
-    s#https://(worker|chat|heartbeat).example#$world/\1#
+    s#https://(worker|chat|heartbeat).example#$world/\1#g
     s#hooks.example.com#hooks.localhost#
     s#'?s3://hooks/node-a[^ ]*#'s3://hooks/node-a?region=eu-west-1\&endpoint=$world'#
     s#s3://hooks\?region=eu-west-1#&\&endpoint=$world#
