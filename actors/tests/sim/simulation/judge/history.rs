@@ -32,14 +32,7 @@ impl Judge {
                 wrong.push(format!("{body} was {:?} and is in history", sent.fate));
             }
             for delivery in entry["deliveries"].as_array().unwrap() {
-                let sink: usize = delivery["sink"]
-                    .as_str()
-                    .unwrap()
-                    .rsplit([':', '-'])
-                    .next()
-                    .unwrap()
-                    .parse()
-                    .unwrap();
+                let sink = position_of(delivery["sink"].as_str().unwrap());
                 if delivery["outcome"] == "delivered" && !sent.taken.contains(&sink) {
                     wrong
                         .push(format!("{body} never reached sink {sink}, and history has {entry}"));
@@ -89,6 +82,13 @@ impl Judge {
     pub fn summarized(&self) -> usize {
         self.record.lock().unwrap().summarized
     }
+}
+
+/// The number that ends a sink's id, such as `http:1` or `queue-1`. A hook that did not pass through the edge has no sinks in
+/// its summary, so history shows `sink 1` for a delivery that was purged before its first attempt.
+fn position_of(sink_id: &str) -> usize {
+    let position = sink_id.rsplit([':', '-', ' ']).next().and_then(|last| last.parse().ok());
+    position.unwrap_or_else(|| panic!("the sink id {sink_id:?} does not end with a position"))
 }
 
 /// Whether the hook was acked and stored. One without a sink or an archive obligation leaves no row.
