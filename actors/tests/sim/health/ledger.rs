@@ -16,9 +16,10 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(300);
 
 /// The kinds that report a refusal, and those that report an undelivered hook.
 const OF_REFUSALS: &[&str] = &["source_accepting_none", "source_rejecting", "path_rejecting"];
-pub const OF_LOSSES: [&str; 3] = ["dead_letters", "dead_letters_evicted", "hooks_expired"];
+pub const OF_LOSSES: [&str; 4] =
+    ["dead_letters", "dead_letters_evicted", "hooks_expired", "hooks_expired_early"];
 const OF_DELIVERIES: &[&str] =
-    &["sinks_late", "sinks_unknown", OF_LOSSES[0], OF_LOSSES[1], OF_LOSSES[2]];
+    &["sinks_late", "sinks_unknown", OF_LOSSES[0], OF_LOSSES[1], OF_LOSSES[2], OF_LOSSES[3]];
 
 /// The beginnings of the bodies of test hooks that every worker rejects, or fails again and again.
 pub const DEAD_TEST: &str = "dead-test";
