@@ -57,7 +57,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
-use ankusa_actors::ports::{Clock, DeliveryResult, Event, Events, HookEvent, RefusedReason};
+use ankusa_actors::ports::{
+    Clock, DeliveryResult, Event, Events, HookDetails, HookEvent, RefusedReason,
+};
 
 use super::tail::Tail;
 use crate::config::schema::{KEYS, Kind};
@@ -370,7 +372,15 @@ impl Events for Metrics {
     }
 
     fn hook(&self, event: &HookEvent<'_>) {
-        self.tail.send(event, || HostClock.now_ms());
+        self.hook_with_details(event, None);
+    }
+
+    fn wants_hook_details(&self) -> bool {
+        self.tail.wants_details()
+    }
+
+    fn hook_with_details(&self, event: &HookEvent<'_>, details: Option<&HookDetails>) {
+        self.tail.send(event, details, || HostClock.now_ms());
     }
 
     fn follows_source_changes(&self) -> bool {

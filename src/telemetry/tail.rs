@@ -1,12 +1,12 @@
 //! The live stream of hook events behind `GET /v1/tail`.
 //!
-//! Without a reader, an event costs one atomic load. With readers, it goes into a ring buffer that never blocks the
+//! Without a reader, an event costs two atomic loads. With readers, it goes into a ring buffer that never blocks the
 //! sender: a reader that falls behind loses the oldest events and receives their number instead.
 
 use std::sync::Arc;
 
 use ankusa_actors::model::ids::HookId;
-use ankusa_actors::ports::HookEvent;
+use ankusa_actors::ports::{HookDetails, HookEvent};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use serde::Serialize;
@@ -19,14 +19,16 @@ pub const MAX_READERS: i64 = 16;
 /// The number of events by which a reader can fall behind without losing any.
 const BUFFER_EVENTS: usize = 4_096;
 
-/// The most characters kept of a reason, which bounds the buffer's memory.
-const MAX_REASON_CHARS: usize = 300;
+/// The most characters kept of a reason, an event type or an event id, which bounds the buffer's memory.
+const MAX_TEXT_CHARS: usize = 300;
 
 /// The sending side of the stream.
 #[derive(Debug)]
 pub struct Tail {
     sender: broadcast::Sender<Arc<TailEntry>>,
     readers: Gauge,
+    /// The readers that want details. It is not a metric.
+    detail_readers: Gauge,
     dropped: Counter,
 }
 
@@ -43,14 +45,52 @@ struct TailEntry {
     attempt: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
+    /// Only a reader that wants them receives them.
+    #[serde(skip)]
+    details: Option<EntryDetails>,
+}
+
+#[derive(Debug, Serialize)]
+struct EntryDetails {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    event_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    event_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    duration_ms: Option<u64>,
+}
+
+/// An entry as one reader receives it.
+#[derive(Serialize)]
+struct ShownEntry<'a> {
+    #[serde(flatten)]
+    entry: &'a TailEntry,
+    #[serde(flatten)]
+    details: Option<&'a EntryDetails>,
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARS).collect()
 }
 
 impl Tail {
     pub(super) fn new(readers: Gauge, dropped: Counter) -> Self {
-        Self { sender: broadcast::Sender::new(BUFFER_EVENTS), readers, dropped }
+        let sender = broadcast::Sender::new(BUFFER_EVENTS);
+        Self { sender, readers, detail_readers: Gauge::default(), dropped }
     }
 
-    pub(super) fn send(&self, event: &HookEvent<'_>, now_ms: impl FnOnce() -> u64) {
+    pub(super) fn wants_details(&self) -> bool {
+        self.detail_readers.get() > 0
+    }
+
+    pub(super) fn send(
+        &self,
+        event: &HookEvent<'_>,
+        details: Option<&HookDetails>,
+        now_ms: impl FnOnce() -> u64,
+    ) {
         if self.readers.get() == 0 {
             return;
         }
@@ -62,7 +102,13 @@ impl Tail {
             id: event.id.as_ref().map(HookId::to_string),
             sink: event.attempt.map(|(sink, _)| sink.to_owned()),
             attempt: event.attempt.map(|(_, number)| number),
-            reason: event.reason.map(|reason| reason.chars().take(MAX_REASON_CHARS).collect()),
+            reason: event.reason.map(shortened),
+            details: details.map(|details| EntryDetails {
+                event_type: details.event_type.as_deref().map(shortened),
+                event_id: details.event_id.as_deref().map(shortened),
+                status: details.status,
+                duration_ms: details.duration_ms,
+            }),
         }));
     }
 
@@ -72,12 +118,21 @@ impl Tail {
             receiver: self.sender.subscribe(),
             source_id,
             readers: self.readers.clone(),
+            detail_readers: None,
             dropped: self.dropped.clone(),
         };
 
         // A reader over the limit is counted too, and dropping it undoes that.
         let readers_before = self.readers.inc();
         if readers_before < MAX_READERS { Some(reader) } else { None }
+    }
+
+    /// Like [`Self::read`], and the events also have `event_type`, `event_id`, `status` and `duration_ms`.
+    pub(crate) fn read_with_details(&self, source_id: Option<String>) -> Option<TailReader> {
+        let mut reader = self.read(source_id)?;
+        self.detail_readers.inc();
+        reader.detail_readers = Some(self.detail_readers.clone());
+        Some(reader)
     }
 }
 
@@ -87,6 +142,8 @@ pub struct TailReader {
     receiver: broadcast::Receiver<Arc<TailEntry>>,
     source_id: Option<String>,
     readers: Gauge,
+    /// Set if this reader is one of them.
+    detail_readers: Option<Gauge>,
     dropped: Counter,
 }
 
@@ -98,7 +155,8 @@ impl TailReader {
                 Ok(entry) => {
                     let is_wanted = self.source_id.as_ref().is_none_or(|id| *id == entry.source_id);
                     if is_wanted {
-                        return Some(json!(*entry));
+                        let details = self.detail_readers.as_ref().and(entry.details.as_ref());
+                        return Some(json!(ShownEntry { entry: &entry, details }));
                     }
                 }
                 Err(RecvError::Lagged(events)) => {
@@ -114,6 +172,9 @@ impl TailReader {
 impl Drop for TailReader {
     fn drop(&mut self) {
         self.readers.dec();
+        if let Some(detail_readers) = &self.detail_readers {
+            detail_readers.dec();
+        }
     }
 }
 
@@ -137,17 +198,36 @@ mod tests {
     fn no_event_is_built_after_the_last_reader_has_left() {
         let tail = tail();
         drop(tail.read(None));
-        tail.send(&rejected("a"), || panic!("the clock was read"));
+        tail.send(&rejected("a"), None, || panic!("the clock was read"));
     }
 
     #[tokio::test]
     async fn a_slow_reader_loses_the_oldest_events_and_receives_their_number() {
         let tail = tail();
         let mut reader = tail.read(None).unwrap();
-        (0..BUFFER_EVENTS as u64 + 3).for_each(|at| tail.send(&rejected("a"), || at));
+        (0..BUFFER_EVENTS as u64 + 3).for_each(|at| tail.send(&rejected("a"), None, || at));
         assert_eq!(reader.next().await.unwrap(), json!({"event": "dropped", "events": 3}));
         assert_eq!(reader.next().await.unwrap()["at"], 3);
         assert_eq!(tail.dropped.get(), 3);
+    }
+
+    #[tokio::test]
+    async fn details_are_built_for_and_sent_to_only_a_reader_that_wants_them() {
+        let tail = tail();
+        let mut plain = tail.read(None).unwrap();
+        assert!(!tail.wants_details());
+        let mut detailed = tail.read_with_details(None).unwrap();
+        assert!(tail.wants_details());
+
+        let details = HookDetails { event_type: Some("x".repeat(1_000)), ..HookDetails::default() };
+        tail.send(&rejected("a"), Some(&details), || 7);
+        let mut event = json!({"at": 7, "event": "rejected", "source_id": "a"});
+        assert_eq!(plain.next().await.unwrap(), event);
+        event["event_type"] = json!("x".repeat(MAX_TEXT_CHARS));
+        assert_eq!(detailed.next().await.unwrap(), event);
+
+        drop(detailed);
+        assert!(!tail.wants_details());
     }
 
     #[test]

@@ -18,7 +18,7 @@ async fn tail_streams_each_step_of_a_hook_and_ends_when_the_node_stops() {
     })
     .await;
     let mut node = TestNode::start(json!({"sources": {
-        "demo": {"sinks": [sink(&worker)]},
+        "demo": {"event_type": {"json": "type"}, "dedupe": {"json": "id"}, "sinks": [sink(&worker)]},
         "signed": {"verify": {"type": "github", "secret": "secret"}, "sinks": [{"type": "log"}]},
     }}))
     .await;
@@ -41,7 +41,7 @@ async fn tail_streams_each_step_of_a_hook_and_ends_when_the_node_stops() {
     })
     .await;
 
-    let id = node.accepted(b"{}").await;
+    let id = node.accepted(br#"{"id": "evt_1", "type": "paid"}"#).await;
     lines("all", 3).await;
     assert_eq!(node.post("/webhooks/signed", b"{}").await.status, 401);
 
@@ -50,9 +50,16 @@ async fn tail_streams_each_step_of_a_hook_and_ends_when_the_node_stops() {
     let event = |step: &str| events.iter().find(|event| event["event"] == step).expect(step);
     for step in ["accepted", "failed", "delivered"] {
         assert_eq!((&event(step)["id"], &event(step)["source_id"]), (&json!(id), &json!("demo")));
+        let named = (&event(step)["event_type"], &event(step)["event_id"]);
+        assert_eq!(named, (&json!("paid"), &json!("evt_1")), "{all}");
     }
     assert!(event("failed")["reason"].as_str().unwrap().contains("500"), "{all}");
     assert_eq!(event("delivered")["attempt"], 2);
+    assert_eq!(
+        (&event("failed")["status"], &event("delivered")["status"]),
+        (&json!(500), &json!(200))
+    );
+    assert!(event("delivered")["duration_ms"].is_u64(), "{all}");
     let signed = lines("signed", 1).await;
     assert!(signed.ends_with("Z  rejected     signed  missing_signature\n"), "{signed}");
     assert_eq!(signed.lines().count(), 1, "{signed}");

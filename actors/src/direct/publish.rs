@@ -19,9 +19,10 @@ use crate::dispatch::replies::ReplyReport;
 use crate::model::delivery::response_text;
 use crate::model::failure_cause::FailureCause;
 use crate::model::ids::HookId;
+use crate::model::units::millis;
 use crate::ports::{
-    Attempted, Delivery, DeliveryResult, DirectEvent, DirectFailure, Event, Events, Outcome,
-    ReplyTerms, Sink,
+    Attempted, Delivery, DeliveryResult, DirectEvent, DirectFailure, Event, Events, HookDetails,
+    Outcome, ReplyTerms, Sink,
 };
 use crate::spans;
 
@@ -42,6 +43,8 @@ pub(crate) struct SinkAttempt {
     /// The hook's trace, for the log of a failure.
     pub(super) trace: Option<SpanContext>,
     pub(super) reply: Option<ReplyReport>,
+    /// `None` unless a live reader wants them.
+    pub(super) details: Option<Box<HookDetails>>,
 }
 
 impl SinkAttempt {
@@ -248,8 +251,10 @@ impl Publish {
 
         let is_timeout = ended.is_err();
         let mut reply = None;
+        let mut status = None;
         let failure = match ended {
             Ok(Ok(mut attempted)) => {
+                status = attempted.status;
                 reply =
                     attempted.reply.take().map(|reply| ReplyReport::of_passing(*reply, waiting));
                 PublishFailure::of(sink, attempted)
@@ -265,7 +270,12 @@ impl Publish {
         let took = started.elapsed();
         self.events.emit(&Event::Delivered { sink: sink.kind(), result, took });
 
-        let trace = if failure.is_some() { spans::stored(&delivery.envelope) } else { None };
-        SinkAttempt { hook: delivery.envelope.id, started, took, failure, trace, reply }
+        let hook = &delivery.envelope;
+        let trace = if failure.is_some() { spans::stored(hook) } else { None };
+        let details = self.events.wants_hook_details().then(|| {
+            let details = HookDetails::of(hook, self.request.source.selector());
+            Box::new(details.attempted(status, millis(took)))
+        });
+        SinkAttempt { hook: hook.id, started, took, failure, trace, reply, details }
     }
 }

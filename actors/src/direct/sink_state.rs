@@ -148,19 +148,20 @@ impl SinkState {
 
     /// Updates the health, the log and the live events.
     fn record(&mut self, attempt: SinkAttempt, args: &DirectArgs) {
-        let SinkAttempt { hook, failure, trace, took, reply, .. } = attempt;
+        let SinkAttempt { hook, failure, trace, took, reply, details, .. } = attempt;
         let _trace = spans::resume(trace.as_ref());
         let source = self.source_id.as_str();
         let sink_id = self.id.as_str();
         let now = Instant::now();
 
-        args.events.hook(&HookEvent {
+        let event = HookEvent {
             step: if failure.is_some() { HookStep::Failed } else { HookStep::Delivered },
             source_id: source,
             id: Some(hook),
             attempt: Some((sink_id, 1)),
             reason: failure.as_ref().map(|failure| failure.error.as_str()),
-        });
+        };
+        args.events.hook_with_details(&event, details.as_deref());
 
         let health = &mut self.health;
         let at_ms = args.clock.now_ms();

@@ -27,20 +27,20 @@ impl Ingest {
         flagged: Option<Unverified>,
         reply: Option<ReplyRequest>,
     ) -> Decision {
-        let id = envelope.id;
         if selection.is_unmatched() && selection.is_discarded() {
-            return self.discarded(source, id, &selection, flagged.as_ref());
+            return self.discarded(source, &envelope, &selection, flagged.as_ref());
         }
 
+        let traced = self.traced(source, &envelope);
         let publishing = direct.publish(Arc::clone(source), envelope, selection.clone(), reply);
         if let Err(error) = publishing.instrument(spans::commit("none")).await {
             return self.not_published(source, &selection, error);
         }
 
         let failure = flagged.map(Unverified::consume_token);
-        self.count_misfiltered(source, &selection, id.at_ms());
+        self.count_misfiltered(source, &selection, traced.id.at_ms());
         let is_kept = has_durable_sink(source, &selection);
-        self.accepted(source, id, &selection, is_kept, failure)
+        self.accepted(source, &traced, &selection, is_kept, failure)
     }
 
     /// Reports a failed publish, and returns its 503.

@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use super::answer::Answer;
 use super::ingest::{Decision, Ingest};
 use super::limited::Unverified;
+use super::report::TracedHook;
 use crate::dispatch::SinkRef;
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
-use crate::model::ids::HookId;
 use crate::model::verify::Reason;
 use crate::ports::{Event, FilterEvent, HookStep, IngestOutcome};
 use crate::sources::Source;
@@ -46,24 +46,25 @@ impl Ingest {
     pub(super) fn discarded(
         &self,
         source: &Source,
-        id: HookId,
+        hook: &Envelope,
         selection: &Selection,
         flagged: Option<&Unverified>,
     ) -> Decision {
         let failure = flagged.map(|flagged| flagged.reason);
-        self.accepted(source, id, selection, false, failure)
+        self.accepted(source, &self.traced(source, hook), selection, false, failure)
     }
 
     /// Returns the response to a new hook that is stored or published. `is_kept` is false if nothing durable has it.
     pub(super) fn accepted(
         &self,
         source: &Source,
-        id: HookId,
+        hook: &TracedHook,
         selection: &Selection,
         is_kept: bool,
         failure: Option<Reason>,
     ) -> Decision {
-        self.trace(HookStep::Accepted, source, id, failure);
+        let id = hook.id;
+        self.trace(HookStep::Accepted, source, hook, failure);
         if source.selector().has_filters() {
             self.count_filter_results(source, selection, id.at_ms());
         }

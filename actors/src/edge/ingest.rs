@@ -22,6 +22,7 @@ use super::quarantine_handle::QuarantineHandle;
 use super::recheck::evidence;
 use super::remote::RemoteCheck;
 use super::reply::ReplyWait;
+use super::report::TracedHook;
 use super::request_head::RequestHead;
 use crate::direct::DirectHandle;
 use crate::model::envelope::Envelope;
@@ -252,7 +253,8 @@ impl Ingest {
                 let storing = Box::pin(self.quarantine_hook(path, admitted, &envelope, unverified));
                 let decision = storing.instrument(spans::commit("quarantine")).await;
                 if decision.outcome == IngestOutcome::Quarantined {
-                    self.trace(HookStep::Quarantined, source, envelope.id, failure);
+                    let traced = self.traced(source, &envelope);
+                    self.trace(HookStep::Quarantined, source, &traced, failure);
                 }
 
                 let needs_401 = !source.answers.has_response_body
@@ -269,7 +271,7 @@ impl Ingest {
             (flagged, AckPath::Store | AckPath::StoreAndLog(..)) => {
                 let selection = self.select(source, &envelope, is_of_provider);
                 if selection.is_unmatched() && selection.is_discarded() {
-                    return self.discarded(source, envelope.id, &selection, flagged.as_ref());
+                    return self.discarded(source, &envelope, &selection, flagged.as_ref());
                 }
 
                 // A `log` sink may get a discarded hook, but the provider must be able to send it again.
@@ -384,6 +386,7 @@ impl Ingest {
     ) -> Decision {
         // The batcher takes the hook, so keep what is needed afterwards. The body is compared with others of its key.
         let id = hook.envelope.id;
+        let traced = self.traced(source, &hook.envelope);
         let Envelope { headers, body, query, dedupe_key, .. } = &hook.envelope;
         let rule = source.dedupe.as_ref().filter(|_| dedupe_key.is_some());
         let body = rule.map(|rule| ComparedBody::of(body, headers, query.as_deref(), rule));
@@ -419,12 +422,17 @@ impl Ingest {
             CommitAnswer::Committed(_) => {
                 self.compare_body(source, id, id, body.as_ref());
                 let failure = flagged.map(Unverified::consume_token);
-                self.accepted(source, id, &selection, !selection.is_discarded(), failure)
+                self.accepted(source, &traced, &selection, !selection.is_discarded(), failure)
             }
             CommitAnswer::Duplicate(original) => {
                 // A test hook that is dropped is no loss.
                 self.compare_body(source, id, original, body.as_ref().filter(|_| !is_test));
-                self.trace(HookStep::Duplicate, source, original, None);
+                self.trace(
+                    HookStep::Duplicate,
+                    source,
+                    &TracedHook { id: original, ..traced },
+                    None,
+                );
                 Decision::new(IngestOutcome::Duplicate, Answer::duplicate(original))
             }
             CommitAnswer::Refused(refusal) => self.refused(refusal),

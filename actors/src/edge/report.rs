@@ -4,12 +4,22 @@ use super::admit::{Admitted, EarlyRefusal};
 use super::answer::{Answer, Outgoing};
 use super::ingest::{Decision, Ingest};
 use super::request_head::RequestHead;
+use crate::model::envelope::Envelope;
 use crate::model::forward::TEST_RESULT_HEADER;
 use crate::model::ids::HookId;
 use crate::model::verify::Reason;
-use crate::ports::{Event, HookEvent, HookStep, IngestOutcome, RefusedReason, Rejection};
+use crate::ports::{
+    Event, HookDetails, HookEvent, HookStep, IngestOutcome, RefusedReason, Rejection,
+};
 use crate::sources::Source;
 use crate::spans;
+
+/// A hook as live readers see it. It outlasts the envelope, which the commit consumes.
+pub(super) struct TracedHook {
+    pub(super) id: HookId,
+    /// `None` unless a reader wants them. Boxed, so that they do not enlarge the future of every hook.
+    pub(super) details: Option<Box<HookDetails>>,
+}
 
 impl Ingest {
     /// Reports the outcome of a hook, and returns its response. `failure` is the reason that it failed verification.
@@ -134,18 +144,24 @@ impl Ingest {
         self.events.hook(&HookEvent { step, source_id, id: None, attempt: None, reason });
     }
 
+    pub(super) fn traced(&self, source: &Source, hook: &Envelope) -> TracedHook {
+        let details = || Box::new(HookDetails::of(hook, source.selector()));
+        TracedHook { id: hook.id, details: self.events.wants_hook_details().then(details) }
+    }
+
     /// Reports a stored hook or a duplicate to live readers.
     pub(super) fn trace(
         &self,
         step: HookStep,
         source: &Source,
-        id: HookId,
+        hook: &TracedHook,
         failure: Option<Reason>,
     ) {
-        spans::describe(|span| span.text("ankusa.hook.id", id));
+        spans::describe(|span| span.text("ankusa.hook.id", hook.id));
         let source_id = &source.id;
         let reason = failure.map(Reason::as_str);
-        self.events.hook(&HookEvent { step, source_id, id: Some(id), attempt: None, reason });
+        let event = HookEvent { step, source_id, id: Some(hook.id), attempt: None, reason };
+        self.events.hook_with_details(&event, hook.details.as_deref());
     }
 }
 

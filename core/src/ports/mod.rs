@@ -45,6 +45,8 @@ pub use entropy::Entropy;
 pub use events::BrokerEvent;
 pub use events::ClaimEvent;
 pub use events::ClaimReadEvent;
+#[doc(hidden)]
+pub use events::HookDetails;
 pub use events::KeysEvent;
 pub use events::SharedSourcesEvent;
 pub use events::{

@@ -39,7 +39,7 @@ pub(super) mod socket;
 mod sources;
 mod status;
 mod stop;
-mod tail;
+pub(super) mod tail;
 mod tenants;
 mod time;
 mod trial;

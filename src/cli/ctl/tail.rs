@@ -4,11 +4,11 @@ use std::process::ExitCode;
 
 use clap::Args;
 use http_body_util::BodyExt;
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use serde_json::Value;
 
 use super::super::{print, print_error};
-use super::call::with_query;
+use super::call::{DEFAULT_TIMEOUT, with_query};
 use super::client::NodeClient;
 use super::named::SelectedNames;
 use super::{jobs, render};
@@ -26,8 +26,17 @@ pub(super) async fn run(
     args: &TailArgs,
     json: bool,
 ) -> Result<ExitCode, String> {
-    let target = with_query("/v1/tail", [("source_id", args.source.clone())]);
-    let Some(response) = jobs::request(client, Method::GET, &target, json).await? else {
+    let open = async |details: Option<String>| {
+        let target =
+            with_query("/v1/tail", [("source_id", args.source.clone()), ("details", details)]);
+        client.send_empty(Method::GET, &target, DEFAULT_TIMEOUT).await
+    };
+    let mut response = open(Some("true".to_owned())).await?;
+    // An older node rejects the parameter.
+    if response.status() == StatusCode::BAD_REQUEST {
+        response = open(None).await?;
+    }
+    let Some(response) = jobs::successful(response, json).await? else {
         return Ok(ExitCode::FAILURE);
     };
     // Other commands check their names at the end, which this one may never reach.
@@ -58,13 +67,14 @@ fn format_events(lines: &[u8], json: bool) -> Result<String, String> {
     let mut text = String::new();
     for event in serde_json::Deserializer::from_slice(lines).into_iter::<Value>() {
         let event = event.map_err(|error| format!("cannot read an event: {error}"))?;
-        text += &if json { event.to_string() } else { line(&event) };
+        text += &if json { event.to_string() } else { event_line(&event) };
         text.push('\n');
     }
     Ok(text)
 }
 
-fn line(event: &Value) -> String {
+/// Formats one event of the tail as a line without its line feed. Control characters are escaped.
+pub(in crate::cli) fn event_line(event: &Value) -> String {
     if let Some(events) = event["events"].as_u64() {
         return format!("{events} events were dropped because this reader was too slow");
     }
@@ -72,10 +82,45 @@ fn line(event: &Value) -> String {
     let at = render::field("at", &event["at"]);
     let step = render::cell(&event["event"]);
     let mut line = format!("{at}  {step:<11}  {}", render::cell(&event["source_id"]));
-    for (name, label) in [("id", ""), ("sink", "sink="), ("attempt", "attempt="), ("reason", "")] {
-        if let Some(value) = event.get(name) {
-            line += &format!("  {label}{}", render::cell(value));
-        }
+    let labels = [
+        ("id", ""),
+        ("event_type", ""),
+        ("event_id", ""),
+        ("sink", "sink="),
+        ("attempt", "attempt="),
+    ];
+    let labelled = labels
+        .into_iter()
+        .filter_map(|(name, label)| Some(format!("{label}{}", render::cell(event.get(name)?))));
+    let reason = event.get("reason").map(render::cell);
+
+    for part in labelled.chain(status_and_duration(event)).chain(reason) {
+        line.extend(["  ", &part]);
     }
     line
+}
+
+/// Returns a text such as `200 in 12 ms`. Only an HTTP response has a status.
+fn status_and_duration(event: &Value) -> Option<String> {
+    let duration_ms = event["duration_ms"].as_u64()?;
+    let status = event["status"].as_u64().map(|status| format!("{status} ")).unwrap_or_default();
+    Some(format!("{status}in {duration_ms} ms"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_attempt_is_one_line_with_its_event_status_and_duration() {
+        let event = json!({
+            "at": 1_000, "event": "failed", "source_id": "shop", "id": "ID", "event_type": "a\nb", "event_id": "evt_1",
+            "sink": "worker", "attempt": 2, "status": 500, "duration_ms": 7, "reason": "why",
+        });
+        let expected =
+            r"failed       shop  ID  a\nb  evt_1  sink=worker  attempt=2  500 in 7 ms  why";
+        assert_eq!(event_line(&event).split_once("  ").map(|(_at, rest)| rest), Some(expected));
+    }
 }

@@ -24,8 +24,14 @@ pub(super) fn routes() -> Table<Api> {
 
 /// The stream ends when the node begins to stop, so that it does not delay the drain.
 async fn tail(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Response, Response> {
-    let fields = Fields::read(query.as_deref(), &["source_id"])?;
-    let reader = api.metrics.tail.read(fields.text("source_id").map(str::to_owned));
+    let fields = Fields::read(query.as_deref(), &["source_id", "details"])?;
+    let source_id = fields.text("source_id").map(str::to_owned);
+    let tail = &api.metrics.tail;
+    let reader = if fields.flag("details")? {
+        tail.read_with_details(source_id)
+    } else {
+        tail.read(source_id)
+    };
     let reader = reader.ok_or_else(|| {
         let message = format!("the node already streams to {MAX_READERS} readers");
         unavailable(&json!({"error": "too_many_readers", "message": message}))

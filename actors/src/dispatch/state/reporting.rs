@@ -13,7 +13,7 @@ use crate::dispatch::rows::outcome::DeadLetter;
 use crate::dispatch::rows::targets::SinkTarget;
 use crate::model::ids::HookId;
 use crate::model::retry::Next;
-use crate::ports::{Event, HookEvent, HookStep};
+use crate::ports::{Event, HookDetails, HookEvent, HookStep};
 
 impl DispatchState {
     /// Records results, given in the order in which their attempts ended.
@@ -28,8 +28,12 @@ impl DispatchState {
                 attempt: Some((&done.job.target.id, done.job.row.attempts.saturating_add(1))),
                 reason: None,
             };
+            let details = self.args.events.wants_hook_details().then(|| {
+                let details = HookDetails::of(hook, done.job.target.source.selector());
+                details.attempted(done.response.status, done.took_ms)
+            });
             if done.result.is_success() {
-                self.args.events.hook(&event);
+                self.args.events.hook_with_details(&event, details.as_ref());
                 self.health.succeeded(done);
                 if let Some(report) = done.response.reply {
                     self.args.events.emit(&Event::Replied(report.outcome));
@@ -42,7 +46,8 @@ impl DispatchState {
             // A dead letter is reported once it is written.
             if matches!(failure.next, Next::RetryIn(_)) {
                 let reason = Some(failure.reason.as_str());
-                self.args.events.hook(&HookEvent { step: HookStep::Failed, reason, ..event });
+                let event = HookEvent { step: HookStep::Failed, reason, ..event };
+                self.args.events.hook_with_details(&event, details.as_ref());
             }
             self.health.failed(done, failure.reason);
         }

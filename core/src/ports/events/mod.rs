@@ -38,6 +38,8 @@ pub use dispatch::{BrokerEvent, DeliveryResult, DispatchEvent, DlqEviction};
 pub use erase::EraseEvent;
 pub use filter::FilterEvent;
 pub use history::HistoryEvent;
+#[doc(hidden)]
+pub use hook::HookDetails;
 pub use hook::{HookEvent, HookStep};
 pub use ingest::{IngestOutcome, QuarantineDeletion, RefusedReason, Rejection};
 pub use intake::{IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
@@ -199,6 +201,18 @@ pub trait Events: Send + Sync + 'static {
 
     /// Reports a step of one hook to live readers. Must not block.
     fn hook(&self, _event: &HookEvent<'_>) {}
+
+    /// Whether a live reader wants [`HookDetails`] now. Called for every hook and every attempt.
+    #[doc(hidden)]
+    fn wants_hook_details(&self) -> bool {
+        false
+    }
+
+    /// Like [`Self::hook`], with the details if they were wanted.
+    #[doc(hidden)]
+    fn hook_with_details(&self, event: &HookEvent<'_>, _details: Option<&HookDetails>) {
+        self.hook(event);
+    }
 
     /// Whether [`Event::SourceChanged`] is enough to follow the sources. [`Event::Sources`], which lists all of them, is
     /// then omitted after the change of one readable source.
