@@ -126,18 +126,20 @@ test("a source's page lists its rejected requests, and an event id finds a quara
   assert.equal(await page.locator('tbody .clipped').textContent(), HOSTILE);
 });
 
-test('dead letters are resent to another sink', async (t) => {
-  const node = await start({ shop: { event_type: 'github', sinks: [sink('old'), sink('new', { filter: { 'json.never': true } })] } });
+test('another sink gets a copy of a dead letter, and the sink that failed keeps it', async (t) => {
+  const node = await start({ shop: { event_type: 'github', sinks: [sink('old'), sink('new')] } });
   worker.failures['/old'] = [422, 'moved'];
   await node.send('shop', '{"n":1}', { 'x-github-event': 'push' });
-  await until(() => deadLetters(node));
+  await until(async () => await deadLetters(node) && worker.bodies['/new']);
   const { page, click, accept } = await open(t, node, 'dead-letters?source_id=shop');
   assert.equal(await page.locator('a.event').textContent(), 'push');
   await page.getByLabel('Select all', { exact: true }).check();
   await click('Resend: selected');
   await page.getByLabel('Send to').selectOption('new');
+  await page.getByLabel('All: 1 hook').check();
   await accept();
-  assert.deepEqual(await until(() => worker.bodies['/new']), ['{"n":1}']);
+  await until(() => worker.bodies['/new'].length === 2);
+  assert.deepEqual((await node.api('/v1/dlq')).entries.map((entry) => entry.sink), ['old']);
 });
 
 test("one button resends an incident's waiting hooks and its dead letters", async (t) => {

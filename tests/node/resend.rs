@@ -222,6 +222,131 @@ async fn two_resends_at_once_run_a_handler_as_often_as_one() {
     }
 }
 
+/// The state of a hook's delivery to the sink `old`. The sink `new` was added afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OldDelivery {
+    Delivered,
+    Waiting,
+    Dead,
+    WaitingAndRemoved,
+    DeadAndRemoved,
+    /// The filter of `old` does not fit the hook, which is therefore a dead letter of the sink `*`.
+    DeadForEverySink,
+}
+
+/// The exit code of a resend, the sinks that it ran, and the state that stays in the queue.
+type ResendEffect = (i32, &'static str, &'static str);
+
+const SINK_OPTIONS: [&str; 4] = ["", " --sink old", " --to-sink new", " --sink old --to-sink new"];
+
+/// The effect of each of [`SINK_OPTIONS`].
+#[rustfmt::skip]
+const SINK_OPTION_EFFECTS: [(OldDelivery, [ResendEffect; 4]); 6] = [
+    (OldDelivery::Delivered,         [(0, "old", ""),  (0, "old", ""),     (0, "new", ""),          (0, "new", "")]),
+    (OldDelivery::Waiting,           [(0, "old", ""),  (0, "old", ""),     (0, "new", "scheduled"), (1, "", "scheduled")]),
+    (OldDelivery::Dead,              [(0, "old", ""),  (0, "old", ""),     (0, "new", "dead"),      (0, "new", "")]),
+    (OldDelivery::WaitingAndRemoved, [(0, "", "dead"), (1, "", "scheduled"), (0, "new", "scheduled"), (1, "", "dead")]),
+    (OldDelivery::DeadAndRemoved,    [(1, "", "dead"), (1, "", "dead"),    (0, "new", ""),          (0, "new", "")]),
+    (OldDelivery::DeadForEverySink,  [(0, "", "dead"), (1, "", "dead"),    (0, "new", ""),          (0, "new", "dead")]),
+];
+
+impl OldDelivery {
+    /// Returns the sinks of the source when the hook arrives, and at the resend.
+    fn sinks(self, handlers: &Handlers, source_id: &str) -> [Value; 2] {
+        let status = match self {
+            Self::Delivered | Self::DeadForEverySink => 200,
+            Self::Waiting | Self::WaitingAndRemoved => 500,
+            Self::Dead | Self::DeadAndRemoved => 422,
+        };
+        let mut old = handlers.sink(source_id, "old", status);
+        if self == Self::DeadForEverySink {
+            old["filter"] = json!({"json.items.name": "tea"});
+        }
+
+        let new = handlers.sink(source_id, "new", 200);
+        let is_removed = matches!(self, Self::WaitingAndRemoved | Self::DeadAndRemoved);
+        [json!([old]), if is_removed { json!([new]) } else { json!([old, new]) }]
+    }
+}
+
+/// Returns a line for each option and way whose effect differs from the expected one.
+async fn wrong_effects(state: OldDelivery, effects: [ResendEffect; 4]) -> Vec<String> {
+    let handlers = Handlers::start(Arc::default()).await;
+    let mut cases = Vec::new();
+    let (mut first_sources, mut later_sources) = (json!({}), json!({}));
+    for (options, expected) in SINK_OPTIONS.into_iter().zip(effects) {
+        for way in [Way::Command, Way::Job] {
+            let source_id = format!("s{}", cases.len());
+            let [first, later] = state.sinks(&handlers, &source_id);
+            first_sources[&source_id] = json!({"sinks": first, "unmatched": "discard"});
+            later_sources[&source_id] = json!({"sinks": later, "unmatched": "discard"});
+            cases.push((source_id, options, way, expected));
+        }
+    }
+
+    // With an archive, a hook that a filter does not fit would be no dead letter.
+    let mut node = if state == OldDelivery::DeadForEverySink {
+        TestNode::start(json!({"history": true, "sources": first_sources})).await
+    } else {
+        start(first_sources, true).await
+    };
+    let mut ids = Vec::new();
+    for (source_id, ..) in &cases {
+        let path = format!("/webhooks/{source_id}");
+        let headers = [("content-type", "application/json")];
+        let hook = request("POST", &path, &headers, br#"{"items":[{"name":"tea"}]}"#);
+        ids.push(node.ask(&hook).await.unwrap().value()["id"].as_str().unwrap().to_owned());
+    }
+    settle(&node).await;
+    node.configure(json!({"sources": later_sources}));
+    node.config_file();
+    assert_eq!(ctl(&node, "reload").await.code, Some(0));
+    handlers.repair();
+    handlers.runs.lock().unwrap().clear();
+
+    let mut wrong = Vec::new();
+    for ((source_id, options, way, expected), id) in cases.into_iter().zip(ids) {
+        let hook = if way == Way::Job { format!("--source {source_id}") } else { id.clone() };
+        let told = ctl(&node, &format!("resend {hook}{options}")).await;
+        settle(&node).await;
+
+        let ran = ["old", "new"].map(|sink| sink.repeat(handlers.runs(&source_id, sink))).concat();
+        let found = node.admin_with("GET", &format!("/v1/hooks/{id}"), &[]).await.value();
+        let queued = found["deliveries"].as_array().into_iter().flatten();
+        let queued: String = queued.filter_map(|delivery| delivery["state"].as_str()).collect();
+        let effect = (told.code.unwrap(), ran.as_str(), queued.as_str());
+        if effect != expected {
+            wrong.push(format!("{state:?} by {way:?}{options}: {effect:?}, {told:?}"));
+        }
+    }
+    wrong
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn each_state_is_resent_with_and_without_sink_and_to_sink() {
+    let mut wrong = Vec::new();
+    for (state, effects) in SINK_OPTION_EFFECTS {
+        wrong.extend(wrong_effects(state, effects).await);
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_laptop_gets_the_failed_hooks_again_and_the_worker_keeps_its_dead_letters() {
+    let handlers = Handlers::start(Arc::default()).await;
+    let sinks = [handlers.sink("shop", "worker", 422), handlers.sink("shop", "laptop", 200)];
+    let node = start(json!({"shop": {"sinks": sinks}}), true).await;
+    post(&node, "shop").await;
+    settle(&node).await;
+    handlers.repair();
+
+    for (options, runs) in [(" --to-sink laptop", [0, 2]), ("", [1, 2])] {
+        assert_eq!(ctl(&node, &format!("resend --outcome dead{options}")).await.code, Some(0));
+        settle(&node).await;
+        assert_eq!(["worker", "laptop"].map(|sink| handlers.runs("shop", sink)), runs);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_steps_of_an_incident_work_without_history_and_after_a_rename() {
     let handlers = Handlers::start(Arc::default()).await;

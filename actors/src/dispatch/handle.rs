@@ -198,6 +198,15 @@ impl DispatchHandle {
         self.call(|reply| DispatchMsg::ReplayMatch(step, hook_id, (sink_id, to_sink), reply)).await
     }
 
+    /// Replays the dead letter that a resend has chosen.
+    pub(crate) async fn resend(
+        &self,
+        step: ReplayStep,
+        scope: super::ResendScope,
+    ) -> Result<ReplayChunk, DispatchError> {
+        self.call(|reply| DispatchMsg::Resend(step, scope, reply)).await
+    }
+
     /// Like [`Self::replay_sink`], and sends the dead letters to `to_sink`.
     pub(crate) async fn redirect(
         &self,

@@ -77,6 +77,8 @@ pub(crate) use operator::purge::purge_without_dispatch;
 pub use operator::purge::{PurgeChunk, PurgeStep, Purged};
 pub(crate) use operator::purge_cursor::SelectedHook;
 pub use operator::purge_cursor::{NoCursor, PurgeCursor, Purgeable};
+#[doc(hidden)]
+pub use operator::replay::ResendScope;
 pub use operator::replay::{ReplayChunk, ReplayCursor, ReplayRequest, ReplayStep};
 pub use operator::retry::{RetryChunk, RetryStep, SinkSelection};
 pub use operator::tally::{ReplayOutcomes, ReplayReport};
@@ -131,6 +133,9 @@ pub enum DispatchMsg {
         (Option<String>, String),
         RpcReplyPort<Result<ReplayChunk, KvError>>,
     ),
+    /// Replay the dead letter that a resend has chosen.
+    #[doc(hidden)]
+    Resend(ReplayStep, ResendScope, RpcReplyPort<Result<ReplayChunk, KvError>>),
     /// Like `Redirect`, for one of many hooks, which therefore does not count as replayed by hand. Both sinks are optional.
     #[doc(hidden)]
     ReplayMatch(
@@ -273,6 +278,10 @@ impl Actor for Dispatch {
             DispatchMsg::Redirect(step, hook_id, (from_sink_id, to_sink), reply) => {
                 let scope = ReplayScope::redirect(hook_id, from_sink_id.as_deref(), &to_sink);
                 let _ = reply.send(state.replay(&step, scope).await);
+                state.turn().await;
+            }
+            DispatchMsg::Resend(step, scope, reply) => {
+                let _ = reply.send(state.replay(&step, ReplayScope::of_resend(&scope)).await);
                 state.turn().await;
             }
             DispatchMsg::ForReplay(request) => state.serve_replay(request).await,

@@ -79,6 +79,9 @@ pub(crate) struct SearchCriteria {
     /// The id of the sink, in each hook's own source, that gets the hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) to_sink: Option<String>,
+    /// `to_sink` gets copies, and takes over the dead letters of `sink` only if that sink has been removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) keep_dead_letters: bool,
     /// The node's time of the search whose result the caller has confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) searched_at: Option<u64>,
@@ -147,6 +150,8 @@ impl SearchCriteria {
             text: take_text(fields, "text")?,
             ids: take_ids(fields)?,
             undelivered_only: take_as(fields, "undelivered_only", "a boolean", Value::as_bool)?
+                .unwrap_or(false),
+            keep_dead_letters: take_as(fields, "keep_dead_letters", "a boolean", Value::as_bool)?
                 .unwrap_or(false),
             searched_at: take_as(fields, "searched_at", "a non-negative integer", Value::as_u64)?
                 .map(|at_ms| at_ms.min(now_ms)),

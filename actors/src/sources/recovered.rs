@@ -27,6 +27,11 @@ impl Source {
         SelectedSinks::new(&selected.collect::<Vec<_>>())
     }
 
+    /// Returns the record of a selection that has only the sink at `index`.
+    pub(crate) fn record_only(&self, index: usize) -> SelectedSinks {
+        SelectedSinks::new(self.present().nth(index).as_slice())
+    }
+
     /// Returns the ids of the durable sinks that a mismatched filter leaves out. They are stored with the hook too.
     pub(crate) fn misfiltered(&self, selection: &Selection) -> Vec<String> {
         let id = |index: usize| {

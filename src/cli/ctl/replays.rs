@@ -36,7 +36,7 @@ const POLL: Duration = Duration::from_millis(200);
 const SEARCH: &str = JobKind::SEARCH;
 
 /// The names in `skipped_by` that are no [`SkipReason`], and their explanations.
-const OTHER_SKIPS: [(&str, &str); 6] = [
+const OTHER_SKIPS: [(&str, &str); 7] = [
     (
         "delivered",
         "another sink lacks them, so the sinks that have them got no copy; name such a sink with --sink",
@@ -45,6 +45,10 @@ const OTHER_SKIPS: [(&str, &str); 6] = [
     ("purged", "purged since the search"),
     ("interactive", "interactive, and sent only by id"),
     ("paused", "the sink is paused, and gets them after `ankusa ctl sinks resume`"),
+    (
+        "waits_for_other_sink",
+        "still waiting for --sink, and only a dead letter can be taken over; repeat the command with --outcome dead, or leave out --sink to send copies",
+    ),
     (
         "filtered",
         "no sink has selected them; after the correction of a filter, add --outcome filtered",

@@ -29,7 +29,8 @@ pub(super) struct ResendArgs {
     /// Send no copy of a hook that the sink has, or may have
     #[arg(long)]
     undelivered: bool,
-    /// Send the hooks to this sink of their source. It also takes over the dead letters of --sink
+    /// Send the hooks to this sink of their source. It takes over the dead letters of --sink or of a removed sink, and gets
+    /// a copy of any other hook
     #[arg(long, value_name = "ID")]
     to_sink: Option<String>,
     /// Maximum hooks per second, from 1 to 100000, or such as 600/min. Default: 1000

@@ -54,6 +54,19 @@ impl ReplayStep {
     }
 }
 
+/// The dead letter that a resend replays.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct ResendScope {
+    pub(crate) hook_id: HookId,
+    /// The id of the sink that failed. `None` selects every dead letter of the hook.
+    pub(crate) sink_id: Option<String>,
+    /// The name of the sink that takes the dead letter over.
+    pub(crate) to_sink: Option<String>,
+    /// An operator has named the hook.
+    pub(crate) is_by_hand: bool,
+}
+
 /// The parts of a replay request that are not in its [`ReplayStep`].
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ReplayScope<'a> {
@@ -65,9 +78,21 @@ pub(crate) struct ReplayScope<'a> {
     pub(crate) to_sink: Option<&'a str>,
     /// A search or a selection has found the hook, so no operator has named it.
     pub(crate) is_one_of_many: bool,
+    /// `to_sink` can also take over a dead letter that is meant for every sink.
+    pub(crate) moves_unrouted: bool,
 }
 
 impl<'a> ReplayScope<'a> {
+    pub(crate) fn of_resend(resend: &'a ResendScope) -> Self {
+        Self {
+            hook_id: Some(resend.hook_id),
+            sink_id: resend.sink_id.as_deref(),
+            to_sink: resend.to_sink.as_deref(),
+            is_one_of_many: !resend.is_by_hand,
+            moves_unrouted: true,
+        }
+    }
+
     /// The dead letters of one sink.
     pub(crate) fn of_sink(hook_id: Option<HookId>, sink_id: &'a str) -> Self {
         Self { hook_id, sink_id: Some(sink_id), ..Self::default() }
@@ -78,7 +103,13 @@ impl<'a> ReplayScope<'a> {
         sink_id: Option<&'a str>,
         to_sink: Option<&'a str>,
     ) -> Self {
-        Self { hook_id: Some(hook_id), sink_id, to_sink, is_one_of_many: true }
+        Self {
+            hook_id: Some(hook_id),
+            sink_id,
+            to_sink,
+            is_one_of_many: true,
+            moves_unrouted: false,
+        }
     }
 
     /// Dead letters that go to `to_sink` instead of their own sink.
@@ -87,7 +118,13 @@ impl<'a> ReplayScope<'a> {
         sink_id: Option<&'a str>,
         to_sink: &'a str,
     ) -> Self {
-        Self { hook_id, sink_id, to_sink: Some(to_sink), is_one_of_many: false }
+        Self {
+            hook_id,
+            sink_id,
+            to_sink: Some(to_sink),
+            is_one_of_many: false,
+            moves_unrouted: false,
+        }
     }
 }
 
@@ -161,6 +198,8 @@ pub(crate) struct ReplayBuilder<'a> {
     pub(crate) shown_ms: u64,
     /// The name of the sink that gets the rows instead of their own.
     pub(crate) to_sink: Option<&'a str>,
+    /// See [`ReplayScope::moves_unrouted`].
+    pub(crate) moves_unrouted: bool,
     /// The request names its hook, or the reason `interactive`. No other replay runs an interactive or a superseded
     /// hook.
     pub(crate) is_by_hand: bool,
@@ -388,14 +427,17 @@ impl ReplayBuilder<'_> {
         row: DeliveryRow,
     ) -> Result<Option<DeliveryRow>, KvError> {
         let Some(name) = self.to_sink else { return Ok(Some(row)) };
-        if dead.key.sink == UNROUTED_SINK {
-            return Ok(None);
-        }
         let sources = self.sources.now();
         let Some(source) = sources.sources.get(&dead.source_id) else { return Ok(None) };
         let Some(to) = SinkRef::all(source).find(|other| other.sink.name() == Some(name)) else {
             return Ok(None);
         };
+
+        // The claim of an unrouted row replaces it by a row for each sink that it records.
+        if dead.key.sink == UNROUTED_SINK {
+            let sinks = source.record_only(to.index);
+            return Ok(self.moves_unrouted.then(|| row.with_selected_sinks(&sinks)));
+        }
 
         // The hook is read only if the sink has lanes, because the hook's content selects the lane.
         let mut lane = None;

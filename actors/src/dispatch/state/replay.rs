@@ -40,8 +40,9 @@ impl DispatchState {
         let (_, class) = step.filter.source_and_class();
         let is_named = scope.hook_id.is_some() && !scope.is_one_of_many;
         let is_by_hand = is_named || class == Some(INTERACTIVE);
+        let ReplayScope { to_sink, moves_unrouted, .. } = scope;
         let builder =
-            ReplayBuilder { to_sink: scope.to_sink, is_by_hand, ..self.replay_builder(now_ms) };
+            ReplayBuilder { to_sink, moves_unrouted, is_by_hand, ..self.replay_builder(now_ms) };
         let revived = builder.step(step, scope.hook_id, scope.sink_id, new_id).await?;
 
         // The audit trail gets the first chunk of a replay, and each later one that has found rows.
@@ -78,6 +79,7 @@ impl DispatchState {
             now_ms,
             shown_ms: self.clock.shown_ms(now_ms),
             to_sink: None,
+            moves_unrouted: false,
             is_by_hand: false,
         }
     }

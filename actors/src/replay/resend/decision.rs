@@ -1,5 +1,5 @@
 //! Decides what a resend does at each sink of a hook: retry its waiting delivery now, else replay its dead letter, else
-//! send a copy.
+//! send a copy. With `to_sink`, that sink can take over the dead letter of another.
 
 use std::ops::RangeInclusive;
 
@@ -24,15 +24,14 @@ pub(super) const EVERY_SINK: &str = "*";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ResendAction {
-    /// Attempt the waiting delivery of this sink and seq now.
-    Retry {
-        from_sink: String,
-        seq: Seq,
-    },
+    /// Attempt the sink's waiting delivery of this seq now.
+    Retry(Seq),
     /// Replay the dead letter of this sink and time.
     Replay {
         from_sink: String,
         dead_at_ms: Option<u64>,
+        /// The sink takes over the dead letter of another, although it has the hook.
+        is_repeat: bool,
     },
     Copy(CopyReason),
     Leave(LeaveReason),
@@ -66,6 +65,8 @@ pub(super) enum LeaveReason {
     Purged,
     /// The delivery waits for the end of a pause.
     Paused,
+    /// The delivery that the sink is to take over is not a dead letter yet.
+    WaitsForOtherSink,
     Interactive,
     Skipped(SkipReason),
 }
@@ -79,6 +80,7 @@ impl LeaveReason {
             Self::Filtered => "filtered",
             Self::Purged => "purged",
             Self::Paused => "paused",
+            Self::WaitsForOtherSink => "waits_for_other_sink",
             Self::Interactive => INTERACTIVE,
             Self::Skipped(reason) => reason.as_str(),
         }
@@ -93,6 +95,9 @@ impl LeaveReason {
             Self::Filtered => "the sink does not select the hook",
             Self::Purged => "an operator has just purged the delivery",
             Self::Paused => "the delivery waits for the end of the sink's pause",
+            Self::WaitsForOtherSink => {
+                "the delivery still waits for --sink, and only a dead letter can be taken over; repeat the command once it is one, or leave out --sink to send a copy"
+            }
             Self::Interactive => ONLY_BY_ID,
             Self::Skipped(SkipReason::NoSink) => {
                 "the sink is disabled or gone, or its filter does not select the hook"
@@ -121,13 +126,18 @@ impl ResendAction {
         !matches!(self, Self::Leave(_))
     }
 
+    /// Whether it sends the hook to a sink that has it, or may have it.
+    pub(super) const fn is_repeat(&self) -> bool {
+        matches!(self, Self::Copy(CopyReason::Repeat) | Self::Replay { is_repeat: true, .. })
+    }
+
     /// A sink that has just been served still counts as lacking the hook. Otherwise a repeated request would reach the others.
     const fn need(&self) -> Need {
         match self {
             Self::Copy(CopyReason::Repeat | CopyReason::Expired) => Need::HadHook,
             Self::Copy(CopyReason::Unselected) => Need::NeverSelected,
             Self::Copy(CopyReason::Evicted)
-            | Self::Retry { .. }
+            | Self::Retry(_)
             | Self::Replay { .. }
             | Self::Leave(_) => Need::LacksHook,
         }
@@ -139,6 +149,8 @@ pub(super) struct ResendRules {
     /// Its sink, outcome and statuses select the deliveries.
     pub(super) query: HistoryQuery,
     pub(super) to_sink: Option<String>,
+    /// The query's sink only selects the hooks, and keeps its dead letters unless it has been removed.
+    pub(super) keeps_dead_letters: bool,
     /// No sink gets a copy of a hook that it may have.
     pub(super) undelivered_only: bool,
     /// The request lists its hooks, instead of searching for them.
@@ -178,12 +190,8 @@ impl<'a> HookState<'a> {
         self.entry.deliveries.iter().filter(|delivery| self.sink_of(delivery) == sink).collect()
     }
 
-    fn retry(self, waiting: &DeliveryEntry) -> ResendAction {
-        ResendAction::Retry { from_sink: self.sink_of(waiting), seq: Seq(waiting.seq) }
-    }
-
     /// Whether a delivery to this sink could succeed.
-    fn can_receive(self, id: &str) -> bool {
+    pub(super) fn can_receive(self, id: &str) -> bool {
         let is_on = |sink: SinkRef<'_>| !self.source.switches.sinks_off.contains(&sink.index);
         id == EVERY_SINK || self.sink(id).is_some_and(is_on)
     }
@@ -207,7 +215,22 @@ impl ResendRules {
                 *action = ResendAction::Leave(why);
             }
         }
+
+        let hastened = decisions.first().and_then(|decision| self.hasten_death(hook, decision));
+        decisions.extend(hastened);
         decisions
+    }
+
+    /// If `decision` waits for the delivery of a sink that is gone or disabled, returns the retry that makes it a dead letter.
+    fn hasten_death(&self, hook: HookState<'_>, decision: &SinkDecision) -> Option<SinkDecision> {
+        if decision.action != ResendAction::Leave(LeaveReason::WaitsForOtherSink) {
+            return None;
+        }
+        let taken_over = self.taken_over(hook, &decision.sink);
+        let waiting = taken_over.into_iter().find(|delivery| delivery.is_waiting())?;
+        let sink = hook.sink_of(waiting);
+        let action = ResendAction::Retry(Seq(waiting.seq));
+        (!hook.can_receive(&sink)).then_some(SinkDecision { sink, action })
     }
 
     fn named_sink(&self) -> Option<&str> {
@@ -253,7 +276,12 @@ impl ResendRules {
     pub(super) fn allows_copy(&self, reason: CopyReason) -> bool {
         match reason {
             CopyReason::Evicted | CopyReason::Expired => true,
-            CopyReason::Repeat => !self.undelivered_only && !self.query.wants_unfinished(),
+            CopyReason::Repeat => {
+                // A search for unfinished deliveries is for the sinks that lack the hook, unless it shows failures to another.
+                let copies_failures =
+                    self.to_sink.is_some() && self.query.outcome == Some(Outcome::Dead);
+                !self.undelivered_only && (copies_failures || !self.query.wants_unfinished())
+            }
             CopyReason::Unselected => {
                 self.lists_hooks
                     || self.named_sink().is_some()
@@ -275,7 +303,7 @@ impl ResendRules {
             if self.is_paused(hook, sink) {
                 Leave(LeaveReason::Paused)
             } else {
-                hook.retry(waiting)
+                ResendAction::Retry(Seq(waiting.seq))
             }
         } else if has_become(Outcome::Delivered) || self.is_sent_by_repeated_job(&deliveries) {
             Leave(LeaveReason::AlreadySent)
@@ -294,8 +322,8 @@ impl ResendRules {
         deliveries: &[&DeliveryEntry],
     ) -> ResendAction {
         let skip = |reason| ResendAction::Leave(LeaveReason::Skipped(reason));
-        let moved = self.moved_deliveries(hook, sink);
-        let dead = deliveries.iter().chain(&moved).filter(|own| own.outcome == Outcome::Dead);
+        let taken_over = self.taken_over(hook, sink);
+        let dead = deliveries.iter().chain(&taken_over).filter(|own| own.outcome == Outcome::Dead);
         let newest_dead = dead.max_by_key(|delivery| delivery.ended_at);
 
         // A position that the hook did not have may be another sink's.
@@ -303,9 +331,8 @@ impl ResendRules {
         let is_unknown_position =
             self.named_sink().is_some_and(|id| id.contains(':')) && has_only_other_sinks;
 
-        if let Some(waiting) = moved.iter().find(|delivery| delivery.is_waiting()) {
-            // It can move only as a dead letter, which its next attempt makes it if its sink is gone.
-            hook.retry(waiting)
+        if taken_over.iter().any(|delivery| delivery.is_waiting()) {
+            ResendAction::Leave(LeaveReason::WaitsForOtherSink)
         } else if hook.source.switches.is_off {
             skip(SkipReason::SourceDisabled)
         } else if newest_dead.is_none() && self.named_sink().is_none() && !hook.can_receive(sink) {
@@ -313,26 +340,37 @@ impl ResendRules {
         } else if !hook.can_receive(sink) || is_unknown_position {
             skip(SkipReason::NoSink)
         } else if let Some(dead) = newest_dead {
-            ResendAction::Replay { from_sink: hook.sink_of(dead), dead_at_ms: dead.ended_at }
+            let from_sink = hook.sink_of(dead);
+            let is_repeat =
+                from_sink != sink && deliveries.iter().any(|own| own.outcome == Outcome::Delivered);
+            if is_repeat && self.undelivered_only {
+                return ResendAction::Leave(LeaveReason::Delivered);
+            }
+            ResendAction::Replay { from_sink, dead_at_ms: dead.ended_at, is_repeat }
         } else {
             ResendAction::Copy(copy_reason(hook, deliveries))
         }
     }
 
-    /// Returns the deliveries of other sinks that the request moves to `sink`. Only a durable sink with a name can take them.
-    fn moved_deliveries<'a>(&self, hook: HookState<'a>, sink: &str) -> Vec<&'a DeliveryEntry> {
+    /// Returns the deliveries of other sinks that `sink` is to take over. Only a durable sink with a name can do that.
+    ///
+    /// A sink that exists still needs its dead letters, so it loses them only if the request names it.
+    fn taken_over<'a>(&self, hook: HookState<'a>, sink: &str) -> Vec<&'a DeliveryEntry> {
         let can_take = |to: SinkRef<'_>| to.sink.name().is_some() && to.sink.is_durable();
         if self.is_search_job || self.to_sink.is_none() || !hook.sink(sink).is_some_and(can_take) {
             return Vec::new();
         }
 
-        match &self.query.sink {
+        let mut deliveries = match &self.query.sink {
             Some(from) => hook.deliveries_to(&hook.current_id(from)),
-            None if self.query.outcome == Some(Outcome::Dead) => {
-                hook.entry.deliveries.iter().filter(|own| own.outcome == Outcome::Dead).collect()
-            }
-            None => Vec::new(),
+            None => hook.entry.deliveries.iter().collect(),
+        };
+        if self.query.sink.is_none() || self.keeps_dead_letters {
+            deliveries.retain(|delivery| {
+                delivery.outcome == Outcome::Dead && hook.sink(delivery.current_sink()).is_none()
+            });
         }
+        deliveries
     }
 
     fn has_just_ended(&self, delivery: &DeliveryEntry) -> bool {

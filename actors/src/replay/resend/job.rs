@@ -86,6 +86,7 @@ impl ResendRules {
         Self {
             query,
             to_sink: criteria.to_sink.clone(),
+            keeps_dead_letters: criteria.keep_dead_letters,
             undelivered_only: criteria.undelivered_only && !is_search_job,
             lists_hooks: criteria.has_ids(),
             is_search_job,
@@ -164,10 +165,10 @@ fn count(decisions: &[SinkDecision], rules: &ResendRules, step: &mut JobStep) {
         match decision.action {
             Action::Replay { .. } | Action::Copy(_) => *moved.get_or_insert(0) += 1,
             Action::Leave(Why::SentByThisJob) => drop(moved.get_or_insert(0)),
-            Action::Retry { .. } | Action::Leave(Why::Paused) if rules.is_search_job => {
+            Action::Retry(_) | Action::Leave(Why::Paused) if rules.is_search_job => {
                 counts.skip_still_queued()
             }
-            Action::Retry { .. } => counts.skip_as(RETRIED),
+            Action::Retry(_) => counts.skip_as(RETRIED),
             Action::Leave(Why::AlreadySent) => counts.skip_still_queued(),
             // The request allows this copy, but another sink has the greater need.
             Action::Leave(why @ Why::Delivered) if rules.allows_copy(CopyReason::Repeat) => {
@@ -175,7 +176,11 @@ fn count(decisions: &[SinkDecision], rules: &ResendRules, step: &mut JobStep) {
             }
             Action::Leave(Why::Delivered | Why::Filtered) => {}
             Action::Leave(
-                why @ (Why::Purged | Why::Paused | Why::Interactive | Why::Skipped(_)),
+                why @ (Why::Purged
+                | Why::Paused
+                | Why::WaitsForOtherSink
+                | Why::Interactive
+                | Why::Skipped(_)),
             ) => {
                 counts.skip_as(why.as_str());
             }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
 
-use super::decision::{CopyReason, HookState, ResendAction, ResendRules};
+use super::decision::{HookState, ResendAction, ResendRules};
 use crate::dispatch::{Pauses, SinkRef};
 use crate::history::{CoveredNodes, HistoryEntry};
 use crate::model::ids::Seq;
@@ -33,7 +33,7 @@ pub struct ResendPlan {
     pub retry: u64,
     pub replay: u64,
     pub copy: u64,
-    /// Those of `copy` that a sink has, or may have.
+    /// Those of `copy` and `replay` that their sink has, or may have.
     pub repeats: u64,
     /// A sink that should get one of the hooks is paused.
     pub paused: bool,
@@ -63,10 +63,10 @@ impl ResendPlan {
         let has = |test: fn(&ResendAction) -> bool| {
             u64::from(decisions.iter().any(|decision| test(&decision.action)))
         };
-        self.retry += has(|action| matches!(action, ResendAction::Retry { .. }));
+        self.retry += has(|action| matches!(action, ResendAction::Retry(_)));
         self.replay += has(|action| matches!(action, ResendAction::Replay { .. }));
         self.copy += has(|action| matches!(action, ResendAction::Copy(_)));
-        self.repeats += has(|action| *action == ResendAction::Copy(CopyReason::Repeat));
+        self.repeats += has(ResendAction::is_repeat);
     }
 }
 

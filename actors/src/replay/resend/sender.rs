@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::decision::{EVERY_SINK, HookState, LeaveReason, ResendAction, SinkDecision};
 use crate::audit::AuditHandle;
 use crate::dispatch::{
-    DispatchHandle, ReplayStep, RetryStep, RowCursor, SinkChoice, SinkSelection,
+    DispatchHandle, ReplayStep, ResendScope, RetryStep, RowCursor, SinkChoice, SinkSelection,
 };
 use crate::model::audit::Entry;
 use crate::model::envelope::Envelope;
@@ -67,13 +67,19 @@ impl ResendSender<'_> {
     /// Retries or replays the delivery of a decision, if it has one.
     async fn move_row(&self, decision: &mut SinkDecision) -> Result<(), StepBlocked> {
         let SinkDecision { sink, action } = decision;
-        if let ResendAction::Retry { from_sink, seq } = action
-            && self.retry(*seq, from_sink).await? == RetryResult::HasDied
+        // A sink that cannot receive the hook would only get another dead letter.
+        if let ResendAction::Retry(seq) = action
+            && self.retry(*seq, sink).await? == RetryResult::HasDied
+            && self.state.can_receive(sink)
         {
-            *action = ResendAction::Replay { from_sink: from_sink.clone(), dead_at_ms: None };
+            *action = ResendAction::Replay {
+                from_sink: sink.clone(),
+                dead_at_ms: None,
+                is_repeat: false,
+            };
         }
 
-        if let ResendAction::Replay { from_sink, dead_at_ms } = action {
+        if let ResendAction::Replay { from_sink, dead_at_ms, .. } = action {
             let step = ReplayStep::of_job(self.replay_id, *dead_at_ms);
             if let Some(reason) = self.replay(step, from_sink, sink).await? {
                 *action = ResendAction::Leave(LeaveReason::Skipped(reason));
@@ -114,19 +120,15 @@ impl ResendSender<'_> {
         from_sink: &str,
         to_sink: &str,
     ) -> Result<Option<SkipReason>, StepBlocked> {
-        let id = self.state.entry.id;
-        let from = (from_sink != EVERY_SINK).then(|| from_sink.to_owned());
-        let to = (to_sink != from_sink).then(|| to_sink.to_owned());
+        let scope = ResendScope {
+            hook_id: self.state.entry.id,
+            sink_id: (to_sink != EVERY_SINK).then(|| from_sink.to_owned()),
+            to_sink: (to_sink != from_sink).then(|| to_sink.to_owned()),
+            is_by_hand: self.is_by_hand,
+        };
         let dispatch = self.dispatch();
         loop {
-            let chunk = match (self.is_by_hand, from.clone(), to.clone()) {
-                (false, from, to) => dispatch.replay_match(step.clone(), id, from, to).await,
-                (true, from, Some(to)) => dispatch.redirect(step.clone(), Some(id), from, to).await,
-                (true, Some(from), None) => {
-                    dispatch.replay_sink(step.clone(), Some(id), from).await
-                }
-                (true, None, None) => dispatch.replay_hook(step.clone(), id).await,
-            };
+            let chunk = dispatch.resend(step.clone(), scope.clone()).await;
             let chunk = chunk.map_err(StepBlocked::by)?;
             if chunk.moved > 0 {
                 return Ok(None);

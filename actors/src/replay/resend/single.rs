@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::decision::{CopyReason, HookState, ResendAction, ResendRules, SinkDecision};
+use super::decision::{HookState, ResendAction, ResendRules, SinkDecision};
 use super::sender::{ClosedBreakers, ResendSender};
 use crate::archive::FoundHook;
 use crate::audit::AuditHandle;
@@ -40,7 +40,7 @@ pub struct SinkResult {
     pub sink: String,
     /// `retry`, `replay`, `copy` or `none`.
     pub action: String,
-    /// It is a copy for a sink that has the hook, or may have it.
+    /// The sink gets the hook, although it has it or may have it.
     pub repeats: bool,
     /// The sink should get the hook, and is paused.
     pub paused: bool,
@@ -56,14 +56,27 @@ impl SinkResult {
             .sink(&decision.sink)
             .and_then(|sink| hook.source.lanes.of_sink(sink.index))
             .is_some();
-        let repeats = decision.action == ResendAction::Copy(CopyReason::Repeat);
-        let (action, reason, message) = match decision.action {
-            ResendAction::Retry { .. } if is_ordered => (
+        let repeats = decision.action.is_repeat();
+        let (action, reason, message) = match &decision.action {
+            ResendAction::Retry(_) if !hook.can_receive(&decision.sink) => (
+                "retry",
+                None,
+                "its waiting delivery becomes a dead letter now, because the sink is disabled or gone",
+            ),
+            ResendAction::Retry(_) if is_ordered => (
                 "retry",
                 None,
                 "its waiting delivery is attempted now, unless an earlier hook of its lane still waits",
             ),
-            ResendAction::Retry { .. } => ("retry", None, "its waiting delivery is attempted now"),
+            ResendAction::Retry(_) => ("retry", None, "its waiting delivery is attempted now"),
+            ResendAction::Replay { .. } if repeats => (
+                "replay",
+                None,
+                "it takes over another sink's dead letter, although it has the hook",
+            ),
+            ResendAction::Replay { from_sink, .. } if *from_sink != decision.sink => {
+                ("replay", None, "it takes over another sink's dead letter")
+            }
             ResendAction::Replay { .. } => ("replay", None, "its dead letter is queued again"),
             ResendAction::Copy(_) if repeats => {
                 ("copy", None, "it gets a copy, although it has the hook or may have it")
@@ -100,6 +113,7 @@ pub(in crate::replay) async fn resend_hook(
     let rules = ResendRules {
         query: HistoryQuery { sink: options.sink, ..HistoryQuery::default() },
         to_sink: options.to_sink,
+        keeps_dead_letters: false,
         undelivered_only: options.undelivered_only,
         lists_hooks: true,
         is_search_job: false,

@@ -18,6 +18,9 @@ use crate::cli::ctl::reply::{Reply, elements};
 use crate::cli::ctl::{other_nodes, replays};
 use crate::cli::{print, print_error};
 
+/// The reasons for which a sink lacks a hook until somebody acts.
+const HELD_REASONS: [&str; 2] = ["paused", "waits_for_other_sink"];
+
 type SearchParameters = [(&'static str, String)];
 
 fn request(args: &ResendArgs, parameters: &SearchParameters) -> Value {
@@ -83,7 +86,7 @@ fn question(plan: &ResendPlan) -> ActionPlan {
     );
     if repeats > 0 {
         action += &format!(
-            " (a sink has, or may have, {repeats} of the copies; --undelivered leaves those out)"
+            " (a sink has, or may have, {repeats} of them; --undelivered leaves those out)"
         );
     }
     ActionPlan::new(action, json!(plan))
@@ -96,7 +99,8 @@ fn confirm(
     plan: &ResendPlan,
     json: bool,
 ) -> Option<ExitCode> {
-    let asks = args.confirm.is_dry_run() || (plan.copy > 0 && args.confirm.needs_plan());
+    let may_repeat = plan.copy > 0 || plan.repeats > 0;
+    let asks = args.confirm.is_dry_run() || (may_repeat && args.confirm.needs_plan());
     asks.then(|| args.confirm.decide(node, json, question(plan))).flatten()
 }
 
@@ -152,7 +156,8 @@ pub(super) async fn run(
     let printed = print(&if json { format!("{}\n", job.json) } else { result_text(&job) });
 
     let has_skipped = SkipReason::ALL.into_iter().any(|reason| job.counts.skipped_for(reason) > 0);
-    let is_held = plan.paused || job.counts.skipped_by.contains_key("paused");
+    let is_held =
+        plan.paused || HELD_REASONS.iter().any(|why| job.counts.skipped_by.contains_key(*why));
     let is_done = job.state == JobStatus::Done && job.error.is_none();
     Ok(if is_done && !has_skipped && !is_held { printed } else { ExitCode::FAILURE })
 }

@@ -24,6 +24,7 @@ const SKIPPED = {
   delivered: 'not copied to a sink that has them, because another sink lacks them',
   purged: 'purged',
   paused: 'waiting for a paused sink',
+  waits_for_other_sink: 'still waiting for their own sink',
   interactive: 'interactive, and sent only if selected',
   no_sink: 'not for this sink, or it is disabled or removed',
   unreadable: 'no longer stored, or unreadable',
@@ -110,12 +111,12 @@ function controls(job, after) {
 /** @param {Job} job @param {() => void} after */
 function entry(job, after) {
   const [tone, title] = verdict(job);
-  const { ids, to_sink, undelivered_only, ...filter } = job.filter;
+  const { ids, to_sink, keep_dead_letters, undelivered_only, ...filter } = job.filter;
   const counts = [job.state === 'running' && `${number(job.moved)} queued`, job.moved && `${number(job.delivered)} delivered`, job.dead && `${number(job.dead)} failed again`, ...skips(job)];
   return h(`div.notice.job.${tone}`, {},
     h('div', {}, h('p', {}, h('strong', {}, title), counts.filter(Boolean).map((text) => ` · ${text}`)),
       isLive(job) && h('progress', { max: Math.max(job.total, 1), value: job.scanned, 'aria-label': 'Progress' }),
-      h('p.muted', {}, 'Started at ', time(job.created_at), Boolean(to_sink) && ` · to ${to_sink}`, Boolean(undelivered_only) && ' · only those not delivered', ids ? ' · selected hooks' : described(filter) && ` · ${described(filter)}`),
+      h('p.muted', {}, 'Started at ', time(job.created_at), Boolean(to_sink) && ` · ${keep_dead_letters ? 'copies ' : ''}to ${to_sink}`, Boolean(undelivered_only) && ' · only those not delivered', ids ? ' · selected hooks' : described(filter) && ` · ${described(filter)}`),
       Boolean(job.retried) && h('p', {}, 'A waiting delivery can fail again, and then stays among the ', h('a', { href: route('hooks/unfinished') }, 'unfinished deliveries'), '.'),
       h('p', {}, prose(job.error) ?? (job.waiting && `Waiting: ${words(job.waiting)}`))),
     controls(job, after));

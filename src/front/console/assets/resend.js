@@ -63,7 +63,8 @@ class Plan {
   /** @param {Selection[]} selections @param {string} [to_sink] */
   static async load(selections, to_sink) {
     return new Plan(await Promise.all(selections.map(async (selection) => {
-      const request = { kind: 'resend', ...selection, to_sink };
+      // The sink of a selection is only a filter of the page. Choosing another sink does not give up its dead letters.
+      const request = { kind: 'resend', ...selection, to_sink, keep_dead_letters: to_sink && selection.sink ? true : undefined };
       return { request, counts: await change('POST', 'v1/replays', { dry_run: true }, request) };
     })));
   }

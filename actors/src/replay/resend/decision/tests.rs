@@ -44,6 +44,7 @@ fn rules() -> ResendRules {
     ResendRules {
         query: HistoryQuery::default(),
         to_sink: None,
+        keeps_dead_letters: false,
         undelivered_only: false,
         lists_hooks: false,
         is_search_job: false,
@@ -57,6 +58,10 @@ fn rules() -> ResendRules {
 
 fn ended(sink: &str, outcome: &str, at_ms: u64) -> Value {
     json!({"sink": sink, "seq": 1, "outcome": outcome, "ended_at": at_ms, "attempts": []})
+}
+
+fn replay(from_sink: &str, is_repeat: bool) -> ResendAction {
+    ResendAction::Replay { from_sink: from_sink.to_owned(), dead_at_ms: Some(5), is_repeat }
 }
 
 /// Returns the actions for the sinks `worker` and `audit`.
@@ -122,6 +127,33 @@ fn a_renamed_sink_may_have_the_hooks_of_its_former_name() {
 fn an_outcome_selects_its_sinks_and_a_sink_that_has_gained_a_name_keeps_its_deliveries() {
     let query = HistoryQuery { outcome: Some(Outcome::Dead), ..HistoryQuery::default() };
     let deliveries = [ended("http:0", "dead", 5), ended("audit", "retrying", 5)];
-    let replay = ResendAction::Replay { from_sink: "worker".to_owned(), dead_at_ms: Some(5) };
-    assert_eq!(actions(&ResendRules { query, ..rules() }, &deliveries), [replay]);
+    assert_eq!(actions(&ResendRules { query, ..rules() }, &deliveries), [replay("worker", false)]);
+}
+
+#[test]
+fn a_take_over_by_a_sink_that_has_the_hook_is_a_repeat() {
+    let deliveries = [ended("removed", "dead", 5), ended("worker", "delivered", 5)];
+    let to_worker = ResendRules { to_sink: Some("worker".to_owned()), ..rules() };
+    assert_eq!(actions(&to_worker, &deliveries), [replay("removed", true)]);
+    assert_eq!(
+        actions(&ResendRules { undelivered_only: true, ..to_worker }, &deliveries),
+        [HAS_IT]
+    );
+}
+
+#[test]
+fn a_sink_that_only_selects_the_hooks_keeps_its_dead_letter_unless_it_is_removed() {
+    let deliveries = [ended("worker", "dead", 5), ended("removed", "dead", 5)];
+    for (sink, expected) in [
+        ("worker", ResendAction::Copy(CopyReason::Unselected)),
+        ("removed", replay("removed", false)),
+    ] {
+        let rules = ResendRules {
+            query: HistoryQuery { sink: Some(sink.to_owned()), ..HistoryQuery::default() },
+            to_sink: Some("audit".to_owned()),
+            keeps_dead_letters: true,
+            ..rules()
+        };
+        assert_eq!(actions(&rules, &deliveries), [expected], "{sink}");
+    }
 }

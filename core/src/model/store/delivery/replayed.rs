@@ -23,6 +23,12 @@ impl DeliveryRow {
         SelectedSinks::of_term(self.extra_value(SINKS)?)
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_selected_sinks(self, selected: &SelectedSinks) -> Self {
+        self.with_extra(SINKS, Some(encode_pair(SINKS, |value| value.raw(&selected.0))))
+    }
+
     pub fn unmark_copy(&mut self) {
         self.remove_extra(COPY);
     }
@@ -58,7 +64,7 @@ impl PendingRow {
     ) -> Self {
         let mut row = DeliveryRow { module: None, ..DeliveryRow::pending("", source_id, size, 0) };
         if let Some(selected) = selected {
-            row.unknown.push(encode_pair(SINKS, |value| value.raw(&selected.0)));
+            row = row.with_selected_sinks(selected);
         }
         Self::of(row, version)
     }

@@ -46,6 +46,8 @@ function verdict({ history, deliveries, location, source_id, verification }) {
     return [notice('plain', 'No unfinished deliveries', 'History does not have this hook, so it may have been delivered, filtered or purged.'), unverified];
   }
   const outcome = history?.outcome ?? (has('dead') ? 'dead' : deliveries.some((own) => own.attempts) ? 'retrying' : 'pending');
+  const moved = outcome === 'delivered' && history?.deliveries.find((own) => own.replayed_to);
+  if (moved) return [notice(tone(outcome), 'Delivered to another sink', `${moved.replayed_to} took over the failed delivery to ${moved.sink}.`), unverified];
   return [notice(tone(outcome), ...OUTCOMES[outcome] ?? [words(outcome), '']), unverified];
 }
 
