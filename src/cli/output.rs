@@ -1,12 +1,55 @@
 //! Standard output and standard error. Every command writes through this module, which escapes control characters: text
 //! from a hook, a worker, a file or an argument must not move the cursor, retitle the window or hide other output.
 
+mod detached;
+
 use std::borrow::Cow;
 use std::fmt::{Display, Write as _};
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
+use std::sync::OnceLock;
+use std::time::Duration;
 
 use console::{Color, style};
+
+use detached::DetachedStream;
+
+/// The longest that a detached stream delays a line of standard output, and the exit.
+const FLUSH_BRIEFLY: Duration = Duration::from_millis(100);
+const FLUSH_AT_EXIT: Duration = Duration::from_secs(2);
+
+/// Set by [`detach`].
+static DETACHED: OnceLock<DetachedStreams> = OnceLock::new();
+
+struct DetachedStreams {
+    out: DetachedStream,
+    error: DetachedStream,
+}
+
+/// Moves the writes of [`print()`] and [`print_error`] to threads, so that a stalled reader loses text instead of blocking the
+/// command. Call [`flush`] before the exit.
+pub(super) fn detach() -> io::Result<()> {
+    let streams = DetachedStreams {
+        out: DetachedStream::start(io::stdout(), || report_gap("standard output"))?,
+        error: DetachedStream::start(io::stderr(), || report_gap("standard error"))?,
+    };
+    DETACHED.get_or_init(|| streams);
+    Ok(())
+}
+
+fn report_gap(stream: &str) {
+    print_error(format_args!(
+        "warning: lines were dropped, because {stream} was blocked or failed"
+    ));
+}
+
+/// Waits for the text that [`detach`] has queued, unless its reader has stalled.
+pub(super) fn flush() {
+    if let Some(streams) = DETACHED.get() {
+        streams.out.flush(FLUSH_AT_EXIT);
+        streams.error.flush(FLUSH_AT_EXIT);
+    }
+}
 
 /// Returns whether a terminal would interpret `c`: a control character, or one that reorders the text around it.
 pub(super) fn is_control(c: char) -> bool {
@@ -52,6 +95,14 @@ pub(super) fn print_coloured(text: &str, labels: &[(&str, Color)]) -> ExitCode {
 }
 
 fn write_out(text: &str) -> ExitCode {
+    // The waits keep the order of the two streams, and detect a closed pipe, as long as the readers keep up.
+    if let Some(streams) = DETACHED.get() {
+        streams.error.flush(FLUSH_BRIEFLY);
+        streams.out.push(text);
+        streams.out.flush(FLUSH_BRIEFLY);
+        return if streams.out.has_failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+    }
+
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -66,8 +117,13 @@ pub(super) fn print_error(what: impl Display) {
 
 /// Writes `text` to standard error without ending the line.
 pub(super) fn prompt(text: &str) {
-    // A failure to write to standard error cannot be reported anywhere.
-    let _ = io::stderr().write_all(escaped(text).as_bytes());
+    let text = escaped(text);
+    if let Some(streams) = DETACHED.get() {
+        streams.error.push(&text);
+    } else {
+        // A failure to write to standard error cannot be reported anywhere.
+        let _ = io::stderr().write_all(text.as_bytes());
+    }
 }
 
 /// Standard output for arbitrary bytes. A file or a pipe receives them unchanged; a terminal receives them escaped.

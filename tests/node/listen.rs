@@ -66,7 +66,7 @@ impl Listener {
     }
 
     fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.output.path().join(name)).unwrap()
+        std::fs::read_to_string(self.output.path().join(name)).unwrap_or_default()
     }
 
     async fn logged(&self, text: &str) {
@@ -357,4 +357,30 @@ async fn a_program_gets_the_hook_as_data_and_no_secret() {
         assert!(environment.lines().any(|other| other == line), "{line}");
     }
     assert!(!environment.contains(TOKEN) && !environment.contains(SECRET));
+}
+
+#[tokio::test]
+async fn a_programs_output_is_passed_on_and_a_stalled_reader_delays_no_run() {
+    let node = start(json!({})).await;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ankusa"));
+    command.env("ANKUSA_PULL_TOKEN", format!("me:{TOKEN}"));
+    command.args(["listen", "demo/dev", "--url", &url(&node), "--", "sh"]);
+
+    let listener = Listener::spawn(&mut command);
+    let id = node.accepted(br"echo first; printf 'la\033st' >&2").await;
+    listener.logged(&format!("{id}: first\n{id}: la\\u001bst\n")).await;
+    node.drained().await;
+    assert!(!listener.read("out").contains("first"));
+    assert_eq!(listener.interrupt().await, Some(0));
+
+    // Both streams share a pipe that is never read, as with a stalled journal. Each run prints more than the buffer holds.
+    let (_unread, pipe) = std::io::pipe().unwrap();
+    let child = command.stdout(pipe.try_clone().unwrap()).stderr(pipe).spawn().unwrap();
+    let listener = Listener { child, output: tempfile::tempdir().unwrap() };
+    for _ in 0..2 {
+        node.accepted(b"head -c 5000000 /dev/zero | tr '\\0' x").await;
+        node.drained().await;
+    }
+    assert_eq!(node.counter("dead").await, 0);
+    assert_eq!(listener.interrupt().await, Some(0));
 }

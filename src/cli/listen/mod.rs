@@ -20,7 +20,7 @@ pub(super) use self::args::ListenArgs;
 use self::client::QueueClient;
 use self::handler::Handler;
 use self::relay::Relay;
-use super::{EXIT_USAGE, print_error};
+use super::{EXIT_USAGE, output, print_error};
 use crate::host::signals::StopSignals;
 
 /// The time from a stop to the exit, if a node does not respond. A running program gets its time in addition.
@@ -42,10 +42,12 @@ pub(super) fn run(args: &ListenArgs) -> ExitCode {
         runtime.shutdown_background();
         ended
     });
-    ended.unwrap_or_else(|error| {
+    let code = ended.unwrap_or_else(|error| {
         print_error(format_args!("cannot listen: {error}"));
         ExitCode::FAILURE
-    })
+    });
+    output::flush();
+    code
 }
 
 /// Runs one relay for each node, until a signal or one of the relays stops them all.
@@ -55,6 +57,12 @@ async fn listen(
     handler: &Handler,
 ) -> std::io::Result<ExitCode> {
     let mut signals = StopSignals::listen()?;
+
+    // A program's output can fill the pipe of a stalled reader. A blocked write would then stop every run, and its lease.
+    if matches!(handler, Handler::Program(_)) {
+        output::detach()?;
+    }
+
     let (stop, _) = watch::channel(false);
     let has_delivered = &Cell::new(false);
     let relays =

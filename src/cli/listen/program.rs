@@ -3,6 +3,9 @@
 //! * No shell is involved, and the hook's text is only on standard input and in the values of [`VARIABLES`].
 //! * The program has its own process group. A Ctrl-C therefore does not reach it, and a timeout reaches its children.
 //! * The run ends when the program exits. A daemon that it has started continues.
+//! * Its output goes to standard error, which the command has [detached](crate::cli::output::detach).
+
+mod output;
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -17,12 +20,14 @@ use ankusa_actors::model::delivery::MAX_RESPONSE_TEXT_BYTES;
 use ankusa_actors::model::failure_cause::{FailureCause, PROGRAM_FAILED};
 use ankusa_actors::ports::{Attempted, Delivery, Outcome};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::{sleep, timeout};
 
+use self::output::ProgramOutput;
 use super::args::SECRET_VARIABLES;
+use crate::cli::output::prompt;
 
 /// The names have no `ANKUSA_`, because an `ankusa` that the program calls would read them as configuration keys.
 const VARIABLES: [&str; 4] = ["HOOK_ID", "HOOK_SOURCE", "HOOK_EVENT_TYPE", "HOOK_ATTEMPT"];
@@ -34,15 +39,14 @@ const KILL_POLL: Duration = Duration::from_millis(50);
 /// The longest wait for the end of the output after the exit. A daemon may keep the pipe open.
 const OUTPUT_GRACE: Duration = Duration::from_millis(200);
 
-/// The bytes of output that are read at a time, and that are kept.
-const OUTPUT_BYTES: usize = 16 << 10;
-
 const ELLIPSIS: &str = "...";
 
 pub(super) struct Program {
     path: OsString,
     arguments: Vec<OsString>,
     timeout: Duration,
+    /// Receives the lines of the output.
+    pass_on: fn(&str),
 }
 
 /// Kills the processes of a run if it is dropped, as at a second signal.
@@ -104,7 +108,7 @@ impl Program {
                 "{shown} is not in PATH; write ./{shown} for a file here, and each argument as a word of its own"
             ));
         }
-        Ok(Self { path: path.to_owned(), arguments: arguments.to_vec(), timeout })
+        Ok(Self { path: path.to_owned(), arguments: arguments.to_vec(), timeout, pass_on: prompt })
     }
 
     /// The longest duration of [`Self::run`].
@@ -124,12 +128,8 @@ impl Program {
         let input = child.stdin.take();
 
         // The pipes are served during the whole run, so that neither can block the program.
-        let mut tail = Vec::new();
         let serve_pipes = async {
-            tokio::join!(
-                write_body(input, &delivery.envelope.body),
-                read_tail(&mut output, &mut tail)
-            );
+            tokio::join!(write_body(input, &delivery.envelope.body), output.read_to_end());
             pending::<Infallible>().await
         };
         let status = tokio::select! {
@@ -138,9 +138,11 @@ impl Program {
             never = serve_pipes => match never {},
         };
 
-        // A daemon that writes to a closed pipe gets SIGPIPE, so its later output is discarded instead.
-        let _ = timeout(OUTPUT_GRACE, read_tail(&mut output, &mut tail)).await;
-        tokio::spawn(async move { tokio::io::copy(&mut output, &mut tokio::io::sink()).await });
+        let _ = timeout(OUTPUT_GRACE, output.read_to_end()).await;
+        let tail = output.end_run();
+
+        // A daemon that writes to a closed pipe gets SIGPIPE, so its later output is read too.
+        tokio::spawn(async move { output.read_to_end().await });
 
         match status {
             Some(Ok(status)) if status.success() => (Outcome::Ok, None).into(),
@@ -153,9 +155,9 @@ impl Program {
         }
     }
 
-    /// Returns the process, and the pipe with its standard output and standard error.
-    fn spawn(&self, delivery: &Delivery) -> io::Result<(Child, pipe::Receiver)> {
-        let (sender, output) = pipe::pipe()?;
+    /// Returns the process, and the reader of its standard output and standard error.
+    fn spawn(&self, delivery: &Delivery) -> io::Result<(Child, ProgramOutput)> {
+        let (sender, receiver) = pipe::pipe()?;
         let sender = sender.into_blocking_fd()?;
 
         let hook = &delivery.envelope;
@@ -169,7 +171,7 @@ impl Program {
         for variable in SECRET_VARIABLES {
             command.env_remove(variable);
         }
-        Ok((command.spawn()?, output))
+        Ok((command.spawn()?, ProgramOutput::new(receiver, hook.id, self.pass_on)))
     }
 
     /// Returns `None` after a timeout.
@@ -203,15 +205,6 @@ async fn write_body(input: Option<ChildStdin>, body: &[u8]) {
     }
 }
 
-/// Reads to the end, and keeps the last [`OUTPUT_BYTES`].
-async fn read_tail(output: &mut pipe::Receiver, tail: &mut Vec<u8>) {
-    let mut chunk = vec![0; OUTPUT_BYTES];
-    while let Ok(bytes @ 1..) = output.read(&mut chunk).await {
-        tail.extend_from_slice(&chunk[..bytes]);
-        tail.drain(..tail.len().saturating_sub(OUTPUT_BYTES));
-    }
-}
-
 /// Returns the end of the output as one line that history stores completely.
 fn last_words(output: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(output);
@@ -238,7 +231,7 @@ mod tests {
         let arguments = ["-c".into(), script.into()];
         let program = Program::new("sh".as_ref(), &arguments, Duration::from_secs(timeout_secs));
         let hook = Envelope::new(HookId::v7(1, 2), "demo", vec![b'x'; 1 << 20]);
-        program.unwrap().run(&Delivery::new(hook)).await
+        Program { pass_on: |_| {}, ..program.unwrap() }.run(&Delivery::new(hook)).await
     }
 
     /// Whether the process with this id, which the output of a run ends with, is alive.

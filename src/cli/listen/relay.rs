@@ -274,10 +274,6 @@ impl Relay<'_> {
         if print(&format!("{text}\n")) != ExitCode::SUCCESS {
             self.stop.send_replace(true);
         }
-
-        if let (Handler::Program(_), Some(output)) = (self.handler, &attempted.response) {
-            print_error(format_args!("{}: the output ends with: {output}", line.id));
-        }
     }
 
     /// Makes one attempt, and extends the message's lease meanwhile.

@@ -17,7 +17,7 @@ use ankusa_actors::ports::lock;
 const POLL: Duration = Duration::from_millis(2);
 
 /// The lines that wait for the reader.
-pub(super) struct LineBuffer {
+pub(crate) struct LineBuffer {
     state: Mutex<BufferState>,
     has_lines: Condvar,
     max_bytes: usize,
@@ -36,12 +36,12 @@ struct BufferState {
 }
 
 impl LineBuffer {
-    pub(super) fn new(max_bytes: usize, dropped: Counter) -> Self {
+    pub(crate) fn new(max_bytes: usize, dropped: Counter) -> Self {
         Self { state: Mutex::default(), has_lines: Condvar::new(), max_bytes, dropped }
     }
 
     /// Queues a line or drops it. Never waits for the reader.
-    pub(super) fn push(&self, line: &[u8]) {
+    pub(crate) fn push(&self, line: &[u8]) {
         let line = Box::<[u8]>::from(line);
         let mut state = lock(&self.state);
         if state.bytes + line.len() > self.max_bytes {
@@ -60,7 +60,7 @@ impl LineBuffer {
 
     /// Waits until every line is written, for at most `limit`. The time for which the current write has already been
     /// blocked counts, so a stalled reader does not delay one caller after another.
-    pub(super) fn flush(&self, limit: Duration) {
+    pub(crate) fn flush(&self, limit: Duration) {
         let since = lock(&self.state).writing_since.unwrap_or_else(Instant::now);
         let is_pending =
             |state: &BufferState| state.writing_since.is_some() || !state.lines.is_empty();
@@ -70,7 +70,7 @@ impl LineBuffer {
     }
 
     /// Waits for a line and writes it. Passes the number of dropped lines to `report` once there is space for that.
-    pub(super) fn write_next(&self, output: &mut impl Write, report: impl FnOnce(u64)) {
+    pub(crate) fn write_next(&self, output: &mut impl Write, report: impl FnOnce(u64)) {
         let waited = self.has_lines.wait_while(lock(&self.state), |state| state.lines.is_empty());
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
         let Some(line) = state.lines.pop_front() else { return };
