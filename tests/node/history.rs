@@ -108,6 +108,7 @@ async fn each_delivery_shows_its_attempts_and_how_it_ended() {
     assert_eq!(attempts, json!([[500, "no database"], [200, "thanks"]]));
     let text = node.ctl(&["hook", "flaky"]).await.out;
     assert!(["no database", "thanks", "filtered"].iter().all(|it| text.contains(it)), "{text}");
+    assert!(text.starts_with("outcome ") && text.find("thanks") < text.find("\nseq "), "{text}");
 
     let broken = post(&node, "demo", "broken", "refund").await;
     let hook = reaches(&node, &broken, "dead").await;

@@ -23,6 +23,10 @@ use super::render::OutputShape;
 use super::reply::{elements, number};
 use super::time::TimeArg;
 
+/// The facts that `ctl hook` prints first, in this order.
+const LEADING_FACTS: [&str; 7] =
+    ["outcome", "event_type", "event_id", "source_id", "received_at", "verification", "id"];
+
 #[derive(Clone, Debug, Args)]
 pub(super) struct HookArgs {
     /// The id returned when the hook was accepted. With history, also a short id, an event id or an idempotency key
@@ -170,7 +174,7 @@ async fn show_with_body(
     Ok(show(hook, true))
 }
 
-/// Formats a hook's facts, its deliveries and its headers.
+/// Formats what happened to a hook and its deliveries, followed by its other facts and its headers.
 pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
     let headers = hook.shift_remove("headers").unwrap_or_default();
     let deliveries = hook.shift_remove("deliveries").unwrap_or_default();
@@ -184,8 +188,11 @@ pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
         }
     }
 
-    let mut text = render::response(OutputShape::Facts, &hook.into()) + "\n";
+    let leading: Map<String, Value> =
+        LEADING_FACTS.into_iter().filter_map(|name| hook.shift_remove_entry(name)).collect();
+    let mut text = render::response(OutputShape::Facts, &leading.into()) + "\n";
     text += &super::deliveries::of_hook(&deliveries, &history);
+    text += &(render::response(OutputShape::Facts, &hook.into()) + "\n");
     for header in elements(&headers) {
         let _ =
             writeln!(text, "{}: {}", render::cell(&header["name"]), render::cell(&header["value"]));

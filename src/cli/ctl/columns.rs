@@ -16,6 +16,10 @@ const MIN_COLUMNS: usize = 2;
 /// The last words of the headings of ids and times. These are never cut, because they are copied into other commands.
 const NEVER_CUT: [&str; 5] = ["ID", "KEY", "NODE", "SINK", "AT"];
 
+/// The characters at the end of a hook's id that a search keeps, after an ellipsis. The console shows the same form, and
+/// history finds a hook by it.
+const SHORT_ID_CHARS: usize = 12;
+
 /// The columns that a narrow terminal omits first, in this order.
 const OMITTED_FIRST: [&str; 23] = [
     "CONTENT TYPE",
@@ -47,8 +51,8 @@ const OMITTED_FIRST: [&str; 23] = [
 const OMITTED_LAST: [&str; 4] = ["DEAD", "QUARANTINED", "REJECTED", "BACKLOG"];
 
 /// Replaces [`OMITTED_FIRST`] for a list of hooks with their outcomes, which keeps the time and the outcome.
-const OMITTED_FIRST_OF_SEARCH: [&str; 6] =
-    ["EVENT ID", "TENANT", "DELIVERIES", "TYPE", "SOURCE", "NODE"];
+const OMITTED_FIRST_OF_SEARCH: [&str; 7] =
+    ["TENANT", "DELIVERIES", "SUBPATH", "TYPE", "SOURCE", "NODE", "EVENT ID"];
 
 /// Pads each column to the width of its widest cell.
 pub(super) fn aligned(table: &[Vec<String>]) -> String {
@@ -88,6 +92,8 @@ struct TableColumn<'a> {
     width: usize,
     /// The width to which it may be cut.
     min_width: usize,
+    /// It has the ids of a search, which are either complete or short.
+    has_short_form: bool,
 }
 
 impl<'a> TableColumn<'a> {
@@ -95,7 +101,22 @@ impl<'a> TableColumn<'a> {
         let last_word = heading.rsplit(' ').next().unwrap_or_default();
         let is_exact = index == 0 || NEVER_CUT.contains(&last_word);
         let min_width = if is_exact { width } else { width.min(MIN_TEXT_WIDTH) };
-        Self { index, heading, width, min_width }
+        Self { index, heading, width, min_width, has_short_form: false }
+    }
+
+    fn allow_short_ids(&mut self) {
+        self.has_short_form = true;
+        self.min_width = self.width.min(SHORT_ID_CHARS + 1);
+    }
+
+    /// Returns `cell` within the column's width.
+    fn cut(&self, cell: &str) -> String {
+        if self.has_short_form && measure_text_width(cell) > self.width {
+            let start = cell.floor_char_boundary(cell.len().saturating_sub(SHORT_ID_CHARS));
+            format!("…{}", &cell[start..])
+        } else {
+            truncate_str(cell, self.width, "...").into_owned()
+        }
     }
 
     fn is_omitted_last(&self) -> bool {
@@ -103,7 +124,8 @@ impl<'a> TableColumn<'a> {
     }
 }
 
-/// Cuts text and omits columns until the table fits `limit`. The first column, ids and times are never cut.
+/// Cuts text and omits columns until the table fits `limit`. The first column, ids and times are never cut, except that
+/// a search shortens its hooks' ids.
 fn within(table: &[Vec<String>], limit: usize) -> String {
     let widths = widths(table);
     if widths.iter().sum::<usize>() + gaps_width(widths.len()) <= limit {
@@ -116,20 +138,22 @@ fn within(table: &[Vec<String>], limit: usize) -> String {
         columns.push(TableColumn::new(index, heading, width));
     }
 
-    // Omit columns until the others fit with their text cut.
-    let is_search = columns.iter().any(|column| column.heading == "OUTCOME");
-    let first: &[&str] = if is_search { &OMITTED_FIRST_OF_SEARCH } else { &OMITTED_FIRST };
-    while columns.len() > MIN_COLUMNS && min_width(&columns) > limit {
-        columns.remove(next_to_omit(&columns, first));
+    let has_heading = |heading| columns.iter().any(|column| column.heading == heading);
+    let is_search = has_heading("OUTCOME");
+    if is_search && has_heading("EVENT ID") {
+        columns[0].allow_short_ids();
     }
+    omit_columns(
+        &mut columns,
+        if is_search { &OMITTED_FIRST_OF_SEARCH } else { &OMITTED_FIRST },
+        limit,
+    );
 
     let spare = limit.saturating_sub(min_width(&columns));
     share_spare_width(&mut columns, spare);
 
     let cut = |row: &Vec<String>| -> Vec<String> {
-        let cells =
-            columns.iter().filter_map(|column| Some((row.get(column.index)?, column.width)));
-        cells.map(|(cell, width)| truncate_str(cell, width, "...").into_owned()).collect()
+        columns.iter().filter_map(|column| Some(column.cut(row.get(column.index)?))).collect()
     };
     let rows: Vec<Vec<String>> = table.iter().map(cut).collect();
     aligned(&rows) + "(cut to fit; use --json or a pipe to see everything)\n"
@@ -142,6 +166,22 @@ fn gaps_width(columns: usize) -> usize {
 
 fn min_width(columns: &[TableColumn<'_>]) -> usize {
     columns.iter().map(|column| column.min_width).sum::<usize>() + gaps_width(columns.len())
+}
+
+/// Omits columns until the others fit `limit` with their text cut. `first` has the headings to try first.
+fn omit_columns(columns: &mut Vec<TableColumn<'_>>, first: &[&str], limit: usize) {
+    let mut omitted = Vec::new();
+    while columns.len() > MIN_COLUMNS && min_width(columns) > limit {
+        omitted.push(columns.remove(next_to_omit(columns, first)));
+    }
+
+    // A wide column can leave room for narrower ones that were omitted before it.
+    for column in omitted.into_iter().rev() {
+        if min_width(columns) + GAP.len() + column.min_width <= limit {
+            columns.push(column);
+        }
+    }
+    columns.sort_by_key(|column| column.index);
 }
 
 /// Returns the position of the column to omit next, which is never the first. `first` has the headings to try first.
@@ -165,7 +205,8 @@ fn next_to_omit(columns: &[TableColumn<'_>], first: &[&str]) -> usize {
 fn share_spare_width(columns: &mut [TableColumn<'_>], mut spare: usize) {
     columns.sort_by_key(|column| column.width);
     for column in columns.iter_mut() {
-        let extra = (column.width - column.min_width).min(spare);
+        let missing = column.width - column.min_width;
+        let extra = if column.has_short_form && missing > spare { 0 } else { missing.min(spare) };
         column.width = column.min_width + extra;
         spare -= extra;
     }
@@ -198,13 +239,27 @@ mod tests {
     }
 
     #[test]
-    fn a_search_keeps_the_time_and_the_outcome() {
-        let (id, at) = ("i".repeat(36), "t".repeat(24));
-        let headings = ["ID", "RECEIVED AT", "SOURCE", "EVENT ID", "OUTCOME", "DELIVERIES"];
-        let table = table(&[&headings, &[&id, &at, "github", &id, "delivered", "ci=dead"]]);
-        for limit in [80, 120] {
-            let text = within(&table, limit);
-            assert!(text.contains(&at) && text.contains("delivered"), "{text}");
+    fn a_search_shortens_the_hooks_id_before_it_omits_the_providers() {
+        let (id, short, at) =
+            ("01a2b948-f639-79b7-949a-697fc6428086", "…697fc6428086", "t".repeat(24));
+        let (event, long_event) = ("evt_1QtXk29LmZp04RtYu77aBcDe", "e".repeat(200));
+        let headings = ["ID", "RECEIVED AT", "SOURCE", "TYPE", "EVENT ID", "OUTCOME", "DELIVERIES"];
+        for (limit, event_id, expected) in [
+            (
+                120,
+                event,
+                format!("{short} {at} stripe invoice.paid {event} delivered worker=delivered"),
+            ),
+            (110, event, format!("{short} {at} stripe invoice.paid {event} delivered")),
+            (80, event, format!("{short} {at} {event} delivered")),
+            (120, &long_event, format!("{id} {at} stripe invoice.paid delivered worker=delivered")),
+        ] {
+            let row =
+                [id, &at, "stripe", "invoice.paid", event_id, "delivered", "worker=delivered"];
+            let text = within(&table(&[&headings, &row]), limit);
+            let row = text.lines().nth(1).unwrap();
+            assert_eq!(row.split_whitespace().collect::<Vec<_>>().join(" "), expected);
+            assert!(measure_text_width(row) <= limit, "{text}");
         }
     }
 

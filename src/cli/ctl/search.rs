@@ -639,7 +639,7 @@ pub(super) async fn identify(
         }
         1 => Ok(matches.hooks.into_keys().next()),
         _ => Err(format!(
-            "ambiguous_id: {typed} names several hooks; use the full id of one:\n{}",
+            "ambiguous_id: {typed} names several hooks; use the id of one:\n{}",
             matches.table().trim_end()
         )),
     }
