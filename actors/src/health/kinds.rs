@@ -144,7 +144,7 @@ kinds! {
     SinksPaused "sinks_paused", "sinks", "sources", Sinks("paused"), Worker,
         "Run `ankusa ctl sinks resume --source {source} --sink {name}`.";
     SinksUnpolled "sinks_unpolled", "sinks", "sources", Sinks("waiting for a consumer"), Worker,
-        "Start the consumer, and check its token.";
+        "Start the consumer of {source}/{name}, and check its token.";
     SinksUnselected "sinks_unselected", "sinks", "sources", Sinks("not being selected"), Source, FILTER;
     SinksMisfiltered "sinks_misfiltered", "sinks", "sources", Sinks("filtered by a test that does not fit the hooks"), Source, FILTER;
     RepliesDropped "replies_dropped", "sinks", "sources", Sinks("losing replies"), Own,

@@ -406,6 +406,34 @@ fn hooks_that_may_be_lost_or_are_behind_a_short_pause_do_not_page() {
 }
 
 #[test]
+fn the_step_for_a_late_queue_names_its_consumer_and_no_worker() {
+    let check =
+        "Check that the consumer of a/w and its handler are running, and that they keep up.";
+    let start = "Start the consumer of a/w, and check its token.";
+    let remove = "If that consumer will not return, remove its sink.";
+    for (expires, idle_ms, error, expected) in [
+        (false, 0, None, check.to_owned()),
+        (true, 0, None, format!("{check} {remove}")),
+        (true, 0, Some("connection refused by w:80"), format!("{check} {remove}")),
+        (true, 60_000, None, format!("{start} {remove}")),
+    ] {
+        let pull = Some(QueueStatus {
+            policy: PullPolicy { visibility_timeout_ms: 1, expire_after_ms: expires.then_some(1) },
+            leases: 0,
+            waiting_requests: 0,
+            last_poll_ms: None,
+            idle_ms,
+            expired: 0,
+        });
+        let health = Some(SinkHealth { pull, ..SinkHealth::default() });
+        let mut sink = SinkStatus { expires, health, ..late_sink() };
+        sink.failures.waiting =
+            FailureSample { rows: 1, error: error.map(Into::into), ..FailureSample::default() };
+        assert_eq!(incident_of(sink).next, expected);
+    }
+}
+
+#[test]
 fn the_step_fits_the_class_of_the_error() {
     for (error, step) in [
         ("connection refused by w:80", "Repair the worker"),

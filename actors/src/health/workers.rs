@@ -13,6 +13,12 @@ use crate::model::failure_cause::{FailureCause, RequestPart};
 const ERROR_CHARS: usize = 120;
 const RESPONSE_CHARS: usize = 200;
 
+/// The step for a queue whose consumer may be absent or slow.
+const CHECK_CONSUMER: &str = "Check that the consumer of {source}/{name} and its handler are running, and that they keep up.";
+
+/// The further step for a queue with `expire_after_ms`, which is often that of a developer's machine.
+const REMOVE_QUEUE: &str = "If that consumer will not return, remove its sink.";
+
 pub(super) fn shortened_error(error: &str) -> String {
     error.chars().take(ERROR_CHARS).collect()
 }
@@ -121,6 +127,12 @@ impl SinkStatus {
         })
     }
 
+    /// Completes a `step` that names the consumer of this queue.
+    fn consumer_step(&self, finding: &Finding, step: &str) -> String {
+        let step = finding.filled(step);
+        if self.expires { format!("{step} {REMOVE_QUEUE}") } else { step }
+    }
+
     /// Adds the cause and the step to a finding about a failing sink or its waiting hooks.
     pub(super) fn explain_waiting(&self, finding: &mut Finding, now_ms: u64) {
         // No attempt is made, so an earlier error is not the cause.
@@ -129,14 +141,20 @@ impl SinkStatus {
             return;
         }
         if self.is_unpolled() {
-            finding.step_of(Kind::SinksUnpolled);
+            finding.next(self.consumer_step(finding, Kind::SinksUnpolled.next_step()));
             return;
         }
 
         let backlog = self.backlog.unwrap_or_default();
         let sample = &self.failures.waiting;
         finding.waiting = self.waiting_hooks(now_ms);
-        let Some(failure) = self.failure_of_waiting() else { return };
+        let Some(failure) = self.failure_of_waiting() else {
+            // The node makes no attempts of its own for a queue, so there is nothing to retry.
+            if self.expires || self.queue().is_some() {
+                finding.next(self.consumer_step(finding, CHECK_CONSUMER));
+            }
+            return;
+        };
         failure.add_notes(finding, "Error");
         note_event_type(sample, backlog.owed(), finding);
 
@@ -147,6 +165,7 @@ impl SinkStatus {
             _ if failure.is_unsigned() => finding.filled(UNSIGNED),
             Some(repair) if has_only_dead => repair,
             Some(repair) => format!("{repair} {}", finding.filled(THEN_RETRY)),
+            None if self.expires => self.consumer_step(finding, CHECK_CONSUMER),
             None if has_only_dead => "Repair the worker.".to_owned(),
             None => finding.step(),
         };
