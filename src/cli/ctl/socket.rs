@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::net::UnixStream;
 
-use super::super::{ConfigFile, print_error};
+use super::super::{ConfigFile, demo, print_error};
 use crate::config::{Config, ConfigErrors, Environment};
 use crate::node::boot::origin::{self, Origin};
 
@@ -13,8 +13,10 @@ use crate::node::boot::origin::{self, Origin};
 ///
 /// Without a named or a default file, the first of these applies:
 /// 1. The socket of `./ankusa.yml`, if it exists.
-/// 2. The socket of the defaults and the environment, as for `ankusa demo`, if it exists or there is no `./ankusa.yml`.
+/// 2. The socket of the defaults and the environment, if it exists or there is no `./ankusa.yml`.
 /// 3. The socket of `./ankusa.yml`.
+///
+/// If no node runs at that socket, a running `ankusa demo` takes its place.
 pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, String> {
     let locate = |path: &Path| Config::locate_socket(path, &Environment::of_the_process());
     let exists = |socket: &Result<PathBuf, _>| socket.as_ref().is_ok_and(|path| path.exists());
@@ -29,9 +31,21 @@ pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, String> {
         }
     }
 
+    if file.lacks_default()
+        && let Some(of_demo) = demo::control_socket().filter(|path| is_served(path))
+        && !socket.as_deref().is_ok_and(is_served)
+    {
+        return Ok(of_demo);
+    }
+
     socket.map_err(|errors| {
         format!("cannot determine the control socket's path; specify it with --socket\n{errors}")
     })
+}
+
+/// The file of a socket remains after its node was killed.
+fn is_served(socket: &Path) -> bool {
+    std::os::unix::net::UnixStream::connect(socket).is_ok()
 }
 
 /// Returns the node that was started from a file that is now invalid, and prints the errors as a warning.

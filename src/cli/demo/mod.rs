@@ -1,11 +1,13 @@
 //! `ankusa demo`: runs a complete node with no setup. It uses a built-in configuration, starts a loopback worker that
 //! prints each delivery, and prints requests to try.
 
+mod environment;
 mod worker;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
+pub(super) use self::environment::control_socket;
 use super::output::shell_word;
 use super::{print, print_error};
 use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
@@ -23,7 +25,7 @@ pub(super) fn run(commit: Option<&str>) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let config = match config(worker, &Environment::of_the_process()) {
+    let config = match config(worker, &environment::isolated(std::env::var_os)) {
         Ok(config) => config,
         Err(errors) => {
             print_error(errors);
@@ -134,18 +136,42 @@ mod tests {
         assert_eq!(config.warnings(), Vec::<String>::new());
     }
 
+    fn config_with(variables: &[(&str, &str)]) -> Config {
+        let lookup = |wanted: &str| {
+            variables.iter().find(|(name, _)| *name == wanted).map(|(_, value)| (*value).into())
+        };
+        config(SocketAddr::from(([127, 0, 0, 1], 9)), &environment::isolated(lookup)).unwrap()
+    }
+
+    #[test]
+    fn the_variables_of_a_real_node_select_none_of_its_data() {
+        let config = config_with(&[
+            ("ANKUSA_STORAGE_TYPE", "s3"),
+            ("ANKUSA_S3_BUCKET", "production"),
+            ("ANKUSA_SOURCE_STORE_URL", "redis://production"),
+            ("ANKUSA_BACKUP_ENABLED", "true"),
+        ]);
+        assert_eq!(config, config_with(&[]));
+        assert_eq!(config.node.data_dir.to_str(), Some("ankusa-demo"));
+    }
+
     #[test]
     fn what_to_try_names_the_ports_and_the_socket_in_force() {
         let moved = [("ANKUSA_HTTP_PORT", "5000"), ("ANKUSA_DATA_DIR", "/tmp/d e")];
-        let worker = SocketAddr::from(([127, 0, 0, 1], 9));
-        let text = instructions(&config(worker, &moved.into_iter().collect()).unwrap(), "ankusa");
+        let text = instructions(&config_with(&moved), "ankusa");
         assert!(
             text.contains(
                 "curl -i http://127.0.0.1:5000/webhooks/demo -d '{\"hello\":\"world\"}'\n"
             )
         );
-        assert!(text.contains("ankusa ctl --socket '/tmp/d e/default/control.sock' tree\n"));
-        assert!(text.contains("ankusa send github --socket '/tmp/d e/default/control.sock'\n"));
+        assert!(
+            text.contains("ankusa ctl --socket '/tmp/d e/ankusa-demo/default/control.sock' tree\n")
+        );
+        assert!(
+            text.contains(
+                "ankusa send github --socket '/tmp/d e/ankusa-demo/default/control.sock'\n"
+            )
+        );
         assert!(text.contains("Open the console: http://127.0.0.1:4002/ui\n"));
         assert!(text.contains("-hmac only-a-demo |"));
     }
