@@ -27,7 +27,7 @@ async fn send_command(node: &TestNode) -> Told {
 
 #[tokio::test]
 async fn a_command_that_has_failed_runs_only_if_a_replay_names_it() {
-    let status = Arc::new(AtomicU16::new(401));
+    let status = Arc::new(AtomicU16::new(500));
     let current = Arc::clone(&status);
     let worker = Worker::deciding(move |_| Answer::status(current.load(Ordering::SeqCst))).await;
     let node = slack_node(&worker).await;

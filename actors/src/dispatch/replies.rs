@@ -48,9 +48,9 @@ const ACKNOWLEDGEMENTS: [&str; 9] = [
 /// What a request knows about the attempt of its hook.
 #[derive(Debug)]
 pub(crate) enum AttemptNews {
-    /// The attempt has not started, or has ended without running the handler.
-    NotRun,
-    /// The handler may have run.
+    /// The attempt has not started, or has ended without a 2xx.
+    NotHandled,
+    /// The attempt is running, or has got a 2xx without a reply to pass on.
     Started,
     Replied(ReplyContent),
 }
@@ -86,7 +86,7 @@ impl ReplyRequest {
         let request = Self { source_id, hook: hook.id, until, is_interactive, port: sender };
         (
             request,
-            PendingReply { hook: hook.id, until, port: receiver, latest: AttemptNews::NotRun },
+            PendingReply { hook: hook.id, until, port: receiver, latest: AttemptNews::NotHandled },
         )
     }
 }
@@ -273,10 +273,10 @@ impl WaitingRequests {
         Some(waiter.request.until)
     }
 
-    /// Records that the hook's attempt has not run the handler after all.
-    pub(crate) fn report_not_run(&mut self, hook: &Envelope) {
+    /// Records that the hook's attempt has ended without a 2xx.
+    pub(crate) fn report_not_handled(&mut self, hook: &Envelope) {
         if let Some(waiter) = self.waiter(hook) {
-            let _ = waiter.request.port.try_send(AttemptNews::NotRun);
+            let _ = waiter.request.port.try_send(AttemptNews::NotHandled);
         }
     }
 

@@ -103,7 +103,7 @@ impl Answer {
         Self::Send { status: 201, body, retry_after_s: None, durable: true }
     }
 
-    /// 502, as from a proxy: the interactive hook is stored, but its handler has not run and will not run by itself.
+    /// 502, as from a proxy: the interactive hook is stored, but its handler has returned no 2xx, and the node does not retry.
     pub(super) fn not_handled(id: HookId) -> Self {
         let body = format!(r#"{{"error":"not_handled","id":"{id}"}}"#);
         Self::Send { status: 502, body, retry_after_s: None, durable: true }

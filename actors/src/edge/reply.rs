@@ -26,7 +26,7 @@ pub(crate) struct ReplyWait<'a> {
     passes_cookies: bool,
     /// The sender of a flagged hook may be anyone, and must not read the reply.
     is_flagged: bool,
-    /// The provider gets 502 if the handler has not run.
+    /// The provider gets 502 if the attempt does not start, or ends without a 2xx.
     reports_failure: bool,
 }
 
@@ -84,7 +84,7 @@ impl<'a> ReplyWait<'a> {
         decision
     }
 
-    /// Returns the worker's reply if it comes in time, 502 if an interactive hook has not run, and otherwise `usual`.
+    /// Returns the worker's reply if it comes in time, 502 if an interactive hook was not handled, and otherwise `usual`.
     pub(crate) async fn respond(self, usual: Outgoing) -> Outgoing {
         let Some(mut pending) = self.pending else { return usual };
         Box::pin(pending.wait()).await;
@@ -92,10 +92,12 @@ impl<'a> ReplyWait<'a> {
         let hook = pending.hook;
         let reply = match Box::pin(pending.take()).await {
             AttemptNews::Replied(reply) if !self.is_flagged => reply,
-            AttemptNews::NotRun if self.reports_failure => {
+            AttemptNews::NotHandled if self.reports_failure => {
                 return Outgoing { answer: Answer::not_handled(hook), ..usual };
             }
-            AttemptNews::Replied(_) | AttemptNews::NotRun | AttemptNews::Started => return usual,
+            AttemptNews::Replied(_) | AttemptNews::NotHandled | AttemptNews::Started => {
+                return usual;
+            }
         };
 
         let mut headers = vec![(REPLY_HEADER, hook.to_string())];

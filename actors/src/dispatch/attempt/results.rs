@@ -9,9 +9,6 @@ use crate::model::failure_cause::FailureCause;
 use crate::model::sink_spec::FAILURE_STATUSES;
 use crate::ports::{DeliveryResult, Outcome, Sink};
 
-/// The statuses with which a framework turns a request away, for its host, its signature, its path or its method.
-const TURNED_AWAY: [u16; 5] = [400, 401, 403, 404, 405];
-
 impl AttemptResult {
     pub(super) fn of(sink: &dyn Sink, outcome: Outcome) -> Self {
         if let Outcome::RetryAfter { ms, .. } = outcome
@@ -56,17 +53,10 @@ impl AttemptResult {
         }
     }
 
-    /// Whether the handler cannot have acted on the hook.
-    pub(super) fn rules_out_run(&self, response: &WorkerResponse, took: Duration) -> bool {
-        if self.is_success() {
-            // With one of the sink's `accepted_responses`, the handler has declined the hook.
-            return response.status.is_some_and(|status| FAILURE_STATUSES.contains(&status));
-        }
-
-        let is_turned_away = response.status.is_some_and(|status| TURNED_AWAY.contains(&status));
-        is_turned_away
-            || response.cause == FailureCause::Template
-            || FailureKind::of(response.cause, took).is_of_sink()
+    /// Whether the handler has returned a 2xx. One of the sink's `accepted_responses` is a success too, but declines the hook.
+    pub(super) fn is_handled(&self, response: &WorkerResponse) -> bool {
+        let is_declined = response.status.is_some_and(|status| FAILURE_STATUSES.contains(&status));
+        self.is_success() && !is_declined
     }
 
     /// The result for the metrics; `None` if no attempt was used.

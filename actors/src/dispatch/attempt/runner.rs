@@ -541,6 +541,10 @@ impl SharedRunner {
 
     /// Buffers the result of an attempt whose task was aborted. No other attempt follows, so the scheduler needs no update.
     fn record_cancelled(&self, job: DeliveryJob, began: Instant) {
+        if job.timing == Timing::Interactive {
+            self.inner().waiting.report_not_handled(&job.envelope);
+        }
+
         // The sink's own timeout ends the attempt if it is the shorter one.
         let policy = job.target.policy;
         let timeout_ms =

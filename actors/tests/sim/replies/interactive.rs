@@ -80,10 +80,10 @@ impl World {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_provider_gets_502_only_if_the_handler_cannot_have_run() {
+async fn the_provider_gets_502_for_every_timely_result_other_than_a_2xx() {
     let world = World::new().await;
     assert_eq!(world.post("app", "/slow:4000").await.status, Some(201));
-    assert_eq!(world.post("app", "/fail:0").await.status, Some(201));
+    assert_eq!(world.post("app", "/fail:0").await.status, Some(502));
 
     world.set_down(true);
     assert_eq!(world.post("app", "/down:0").await.status, Some(502));
@@ -97,8 +97,18 @@ async fn the_provider_gets_502_only_if_the_handler_cannot_have_run() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_provider_gets_502_if_a_restart_of_dispatch_cancels_the_attempt() {
+    let world = World::new().await;
+    let request = world.posting("app", "/cancelled:2000");
+    millis(500).await;
+    world.process.node().handles().dispatch.slot().cast(DispatchMsg::Crash);
+    assert_eq!(request.await.unwrap().status, Some(502));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_written_body_replaces_the_502() {
     let world = World::of(Worker::default(), json!({"response": {"body": "sorry"}}), |_| {}).await;
+    assert_eq!(world.post("app", "/fail:0").await.reply.as_deref(), Some("sorry"));
     world.set_down(true);
     assert_eq!(world.post("app", "/down:0").await.reply.as_deref(), Some("sorry"));
 }
@@ -299,7 +309,7 @@ async fn violations_of(seed: u64) -> Vec<String> {
         let starts = world.starts(&body);
         let is_late = starts.iter().any(|at| *at > sent_at + Duration::from_millis(WITHIN_MS));
         let is_wrong = match (body.starts_with('/'), exchange.status) {
-            (true, Some(502)) => !starts.is_empty(),
+            (true, Some(502)) if !world.accepted(&body).is_empty() => true,
             (true, _) => is_late || starts.len() > 1,
             (false, Some(502)) => true,
             (false, _) => exchange.is_success && world.accepted(&body).is_empty(),

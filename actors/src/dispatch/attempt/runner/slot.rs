@@ -157,8 +157,8 @@ async fn attempt(shared: &SharedRunner, started: StartedItem<DeliveryJob>, timer
     };
     let took = began.elapsed();
 
-    if is_interactive && result.rules_out_run(&response, took) {
-        shared.inner().waiting.report_not_run(&job.envelope);
+    if is_interactive && !result.is_handled(&response) {
+        shared.inner().waiting.report_not_handled(&job.envelope);
     }
     response.reply = shared.end_reply(&job, reply.filter(|_| result.is_success()));
 
