@@ -3,7 +3,9 @@
 //! The input is a header's value, a zero byte and the body. The value is tried as `Content-Encoding` and as `Set-Cookie`.
 #![no_main]
 
-use ankusa_actors::model::reply::{MAX_REPLY_BYTES, decompressed, scoped_to_node};
+use ankusa_actors::model::reply::{
+    MAX_REPLY_BYTES, decompressed, decompressed_start, scoped_to_node,
+};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -14,6 +16,7 @@ fuzz_target!(|bytes: &[u8]| {
     if let Ok(plain) = decompressed(Some(header), body) {
         assert!(plain.len() <= MAX_REPLY_BYTES);
     }
+    assert!(decompressed_start(Some(header), body, 100).is_none_or(|start| start.len() <= 100));
     check_cookie(&String::from_utf8_lossy(header));
 });
 

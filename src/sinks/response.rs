@@ -5,7 +5,6 @@
 use std::cmp::Reverse;
 
 use http::HeaderMap;
-use http::header::CONTENT_ENCODING;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -64,18 +63,9 @@ impl SinkSecrets {
     }
 
     /// Returns `None` for an empty body. `of_request` are the secrets that only this request had.
-    pub(super) fn text(
-        &self,
-        headers: &HeaderMap,
-        start: &[u8],
-        of_request: &[&str],
-    ) -> Option<String> {
+    pub(super) fn text(&self, start: &[u8], of_request: &[&str]) -> Option<String> {
         if start.is_empty() {
             return None;
-        }
-        // A worker may compress its response if the provider's `accept-encoding` is forwarded.
-        if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-            return Some("(compressed body)".to_owned());
         }
 
         let mut text = String::from_utf8_lossy(start).into_owned();
@@ -185,7 +175,7 @@ mod tests {
         let headers = json!({"x-key": "0123/456789abcdef"});
         let spec = from_value(json!({"url": url.as_str(), "headers": headers})).unwrap();
         let body = br"0123\/456789abcdef, 0123/456789abc";
-        let text = SinkSecrets::of(&spec, &url, None).text(&HeaderMap::new(), body, &[]);
+        let text = SinkSecrets::of(&spec, &url, None).text(body, &[]);
         assert_eq!(text.unwrap(), "[REDACTED], [REDACTED]");
     }
 
@@ -202,8 +192,7 @@ mod tests {
         ] {
             let url = Url::parse(&format!("https://worker.example{path}")).unwrap();
             let spec = from_value(json!({"url": url.as_str()})).unwrap();
-            let text =
-                SinkSecrets::of(&spec, &url, None).text(&HeaderMap::new(), path.as_bytes(), &[]);
+            let text = SinkSecrets::of(&spec, &url, None).text(path.as_bytes(), &[]);
             assert_eq!(text.unwrap(), if is_shown { path } else { REDACTED });
         }
     }
@@ -218,8 +207,7 @@ mod tests {
         ] {
             let transform = json!({"body": "1", "headers": {"x-key": template}});
             let spec = from_value(json!({"url": url.as_str(), "transform": transform})).unwrap();
-            let text =
-                SinkSecrets::of(&spec, &url, None).text(&HeaderMap::new(), b"0123456789ab:7", &[]);
+            let text = SinkSecrets::of(&spec, &url, None).text(b"0123456789ab:7", &[]);
             assert_eq!(text.unwrap(), "[REDACTED]7", "{template}");
         }
     }

@@ -3,6 +3,7 @@
 mod auth;
 mod early_response;
 mod proxy;
+mod response_body;
 mod tls;
 
 use std::collections::BTreeMap;

@@ -9,8 +9,9 @@ use ankusa_actors::model::failure_cause::{
 use ankusa_actors::model::http_answer::{
     LOOP_BODY, LOOP_STATUS, NO_ANSWER, Verdict, status_reason,
 };
+use ankusa_actors::model::reply::decompressed_start;
 use ankusa_actors::ports::Outcome;
-use http::header::{HOST, HeaderValue, RETRY_AFTER};
+use http::header::{CONTENT_ENCODING, HOST, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
 use tokio::time::{Instant, timeout_at};
 
@@ -23,6 +24,13 @@ use crate::sinks::response::{READ_BYTES, wanted_bytes};
 
 /// The longest wait for the start of a response's body.
 const BODY_WAIT: Duration = Duration::from_millis(500);
+
+/// The text that is stored for a body that the node cannot decompress.
+const COMPRESSED_BODY: &str = "(compressed body)";
+
+/// The end of the reason, if such a body may have been one of the sink's `accepted_responses`.
+const NOT_COMPARED: &str = "; accepted_responses cannot match, because the node decompresses only gzip and deflate: \
+    add accept-encoding: identity to the sink's headers";
 
 impl HttpSink {
     /// Sends one request. `secrets` are removed from the response, in addition to the sink's own.
@@ -62,25 +70,34 @@ impl HttpSink {
         let progress = Arc::clone(connection.progress());
         let is_early = !progress.is_written();
 
-        // Read the start of the response for operators, or all of it for the provider.
+        // `max_response_bytes` limits what operators see, and never changes the outcome.
+        let shown_bytes = self.max_response_bytes.min(wanted_bytes(&head.headers));
+        let is_body_decisive = status == LOOP_STATUS || self.may_accept(status);
+        let wanted = if is_body_decisive { shown_bytes.max(READ_BYTES) } else { shown_bytes };
+
+        // Read the start of the response, or all of it for the provider.
         let mut received = Vec::new();
         let mut reply = None;
-        let wanted = self.max_response_bytes.min(wanted_bytes(&head.headers));
         if is_success && let ReadResponse::Reply(terms) = attempt.read_response {
             let until = deadline.min(terms.until.max(Instant::now() + BODY_WAIT));
             let reading = reply::read(&mut connection, &head, &mut body, until, &mut received);
             reply = Some(Box::new(Box::pin(reading).await));
         } else if !is_success || attempt.read_response == ReadResponse::Always {
             // A worker that has rejected the hook does not need the rest of it, so take only what has arrived.
-            let wait = if is_early { Duration::ZERO } else { BODY_WAIT };
+            let wait = if is_early && !is_body_decisive { Duration::ZERO } else { BODY_WAIT };
             let until = deadline.min(Instant::now() + wait);
             let _ =
                 timeout_at(until, connection.read_start(&mut body, wanted, &mut received)).await;
         }
 
-        let start = &received[..received.len().min(wanted)];
-        let response = self.secrets.text(&head.headers, start, secrets);
-        let start = &start[..start.len().min(READ_BYTES)];
+        // A worker may compress its response, because the provider's `Accept-Encoding` is forwarded.
+        let encoding = head.headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes);
+        let start = decompressed_start(encoding, &received, wanted);
+        let response = match &start {
+            Some(start) => self.secrets.text(first(shown_bytes, start), secrets),
+            None => (shown_bytes > 0).then(|| COMPRESSED_BODY.to_owned()),
+        };
+        let start = start.as_deref().map(|start| first(READ_BYTES, start));
         let result = SendResult { response, reply, ..self.judge(&head, start, build) };
         if is_early && result.outcome != Outcome::Ok {
             return result;
@@ -104,10 +121,21 @@ impl HttpSink {
         result
     }
 
-    /// Derives the result from the response's head and the start of its body. `build` returns the request again.
-    fn judge(&self, head: &Parts, start: &[u8], build: impl Fn() -> Outgoing) -> SendResult {
+    /// Whether one of the sink's `accepted_responses` has this status.
+    fn may_accept(&self, status: u16) -> bool {
+        self.accepted_responses.iter().any(|entry| entry.status() == status)
+    }
+
+    /// Derives the result from the response's head and the start of its body, which is `None` if it cannot be decompressed.
+    /// `build` returns the request again.
+    fn judge(
+        &self,
+        head: &Parts,
+        start: Option<&[u8]>,
+        build: impl Fn() -> Outgoing,
+    ) -> SendResult {
         let status = head.status.as_u16();
-        if status == LOOP_STATUS && start == LOOP_BODY.as_bytes() {
+        if status == LOOP_STATUS && start == Some(LOOP_BODY.as_bytes()) {
             return SendResult::retry(LOOP.to_owned(), FailureCause::Unreachable(Obstacle::Loop));
         }
 
@@ -123,8 +151,11 @@ impl HttpSink {
             return result;
         }
 
-        let is_accepted = self.accepted_responses.iter().any(|entry| entry.matches(status, start));
-        let outcome = if is_accepted { Outcome::Ok } else { self.outcome_of_status(head) };
+        let is_accepted = start.is_some_and(|start| {
+            self.accepted_responses.iter().any(|entry| entry.matches(status, start))
+        });
+        let note = if start.is_none() && self.may_accept(status) { NOT_COMPARED } else { "" };
+        let outcome = if is_accepted { Outcome::Ok } else { self.outcome_of_status(head, note) };
         let mut result = SendResult::new(outcome, FailureCause::of_status(status));
 
         // An existing handler may insist on its public URL, and that URL leads to the node.
@@ -138,16 +169,22 @@ impl HttpSink {
         result
     }
 
-    fn outcome_of_status(&self, head: &Parts) -> Outcome {
+    /// `note` is appended to the reason of a failure.
+    fn outcome_of_status(&self, head: &Parts, note: &str) -> Outcome {
         let status = head.status.as_u16();
+        let reason = || status_reason(status) + note;
         let retry_after = head.headers.get(RETRY_AFTER).map(HeaderValue::as_bytes);
         // Only `Retry-After` is compared with the time.
         let now_ms = if retry_after.is_some() { self.clock.now_ms() } else { 0 };
         match Verdict::with_permanent(&self.permanent_statuses, status, retry_after, now_ms) {
             Verdict::Delivered => Outcome::Ok,
-            Verdict::Permanent => Outcome::Permanent(status_reason(status)),
-            Verdict::RetryAfter { ms } => Outcome::RetryAfter { ms, reason: status_reason(status) },
-            Verdict::Retry => Outcome::Retry(status_reason(status)),
+            Verdict::Permanent => Outcome::Permanent(reason()),
+            Verdict::RetryAfter { ms } => Outcome::RetryAfter { ms, reason: reason() },
+            Verdict::Retry => Outcome::Retry(reason()),
         }
     }
+}
+
+fn first(max_bytes: usize, body: &[u8]) -> &[u8] {
+    &body[..body.len().min(max_bytes)]
 }

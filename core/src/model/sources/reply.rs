@@ -1,5 +1,6 @@
 //! A source's `reply`: the provider gets the worker's response to its hook, instead of the node's own.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use serde_json::Value;
 use super::sink_spec::{SinkKind, SinkSpec};
 use crate::model::envelope::Envelope;
 use crate::model::handshake::Response;
-use crate::model::verify::{Reason, VerifySpecError, inflated, invalid_key};
+use crate::model::verify::{Reason, VerifySpecError, inflated, inflated_start, invalid_key};
 
 /// The header that marks a response as a worker's reply. Its value is the hook's id.
 pub const REPLY_HEADER: &str = "x-ankusa-reply";
@@ -159,16 +160,30 @@ pub fn cookie_header(hook: &Envelope) -> Option<(Bytes, Bytes)> {
 /// # Errors
 /// The result is too large, or the body is not in a supported coding.
 pub fn decompressed(encoding: Option<&[u8]>, body: &[u8]) -> Result<Bytes, DropCause> {
-    // Some frameworks send these for a body without a coding.
-    let is_plain = |label: &[u8]| {
-        [&b"none"[..], b"utf-8"].iter().any(|plain| label.eq_ignore_ascii_case(plain))
-    };
-    let encoding = encoding.filter(|label| !body.is_empty() && !is_plain(label));
-    match inflated(encoding, body, MAX_REPLY_BYTES) {
+    match inflated(coding_of(encoding, body), body, MAX_REPLY_BYTES) {
         Ok(plain) => Ok(plain.into_owned().into()),
         Err(Reason::InflatedBodyTooLarge) => Err(DropCause::TooLarge),
         Err(_) => Err(DropCause::Unreadable),
     }
+}
+
+/// Returns up to `max_bytes` of a worker's response, from the `start` that has arrived. Returns `None` if that cannot be
+/// decompressed.
+#[doc(hidden)]
+pub fn decompressed_start<'a>(
+    encoding: Option<&[u8]>,
+    start: &'a [u8],
+    max_bytes: usize,
+) -> Option<Cow<'a, [u8]>> {
+    inflated_start(coding_of(encoding, start), start, max_bytes)
+}
+
+/// Returns the value of `Content-Encoding`, unless it is one that some frameworks send for a body without a coding.
+fn coding_of<'a>(encoding: Option<&'a [u8]>, body: &[u8]) -> Option<&'a [u8]> {
+    let is_plain = |label: &[u8]| {
+        [&b"none"[..], b"utf-8"].iter().any(|plain| label.eq_ignore_ascii_case(plain))
+    };
+    encoding.filter(|label| !body.is_empty() && !is_plain(label))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Decompresses a body, for providers that sign it before compression.
+//! Decompresses a body: that of a provider who signs it before compression, or a worker's response.
 //!
 //! A few bytes can expand to gigabytes, and the sender is not yet authenticated. The output is therefore capped during
 //! decompression, and no more memory than the cap is reserved.
@@ -30,16 +30,43 @@ pub(in crate::model) fn inflated<'a>(
     body: &'a [u8],
     max_bytes: usize,
 ) -> Result<Cow<'a, [u8]>, Reason> {
-    let encoding = encoding.unwrap_or_default().trim_ascii().to_ascii_lowercase();
-    let inflated = match encoding.as_slice() {
-        b"" | b"identity" => return Ok(Cow::Borrowed(body)),
-        b"gzip" | b"x-gzip" => read_capped(MultiGzDecoder::new(body), max_bytes),
-        // `deflate` means zlib, but some senders omit the zlib wrapper.
-        b"deflate" if is_zlib(body) => read_capped(ZlibDecoder::new(body), max_bytes),
-        b"deflate" => read_capped(DeflateDecoder::new(body), max_bytes),
-        _other => Err(Reason::MalformedBody),
+    match decoder(encoding, body)? {
+        Some(decoder) => read_capped(decoder, max_bytes).map(Cow::Owned),
+        None => Ok(Cow::Borrowed(body)),
+    }
+}
+
+/// Like [`inflated`], for the start of a body, which may end anywhere. Returns up to `max_bytes`, or `None` if the coding is
+/// unsupported or yields nothing.
+pub(in crate::model) fn inflated_start<'a>(
+    encoding: Option<&[u8]>,
+    start: &'a [u8],
+    max_bytes: usize,
+) -> Option<Cow<'a, [u8]>> {
+    let Some(decoder) = decoder(encoding, start).ok()? else {
+        return Some(Cow::Borrowed(&start[..start.len().min(max_bytes)]));
     };
-    inflated.map(Cow::Owned)
+
+    // A body that is cut off ends with an error, which leaves the bytes before it in `output`.
+    let mut output = Vec::new();
+    let is_valid = decoder.take(max_bytes as u64).read_to_end(&mut output).is_ok();
+    (is_valid || !output.is_empty()).then_some(Cow::Owned(output))
+}
+
+/// Returns `None` for a body without a coding.
+fn decoder<'a>(
+    encoding: Option<&[u8]>,
+    body: &'a [u8],
+) -> Result<Option<Box<dyn Read + 'a>>, Reason> {
+    let encoding = encoding.unwrap_or_default().trim_ascii().to_ascii_lowercase();
+    match encoding.as_slice() {
+        b"" | b"identity" => Ok(None),
+        b"gzip" | b"x-gzip" => Ok(Some(Box::new(MultiGzDecoder::new(body)))),
+        // `deflate` means zlib, but some senders omit the zlib wrapper.
+        b"deflate" if is_zlib(body) => Ok(Some(Box::new(ZlibDecoder::new(body)))),
+        b"deflate" => Ok(Some(Box::new(DeflateDecoder::new(body)))),
+        _other => Err(Reason::MalformedBody),
+    }
 }
 
 /// Returns the coding of a JSON body, recognizing gzip by its first bytes. A proxy may remove `Content-Encoding`, or
@@ -133,6 +160,21 @@ mod tests {
         assert_eq!(read("gzip", &bomb, 0), Err(Reason::InflatedBodyTooLarge));
         let whole = read("gzip", &bomb, 8 << 20).unwrap();
         assert_eq!((whole.len(), whole.capacity()), (8 << 20, 8 << 20));
+    }
+
+    #[test]
+    fn the_start_of_a_body_is_decoded_up_to_its_cut_or_the_cap() {
+        let start = |encoding: &str, body: &[u8], max_bytes| {
+            inflated_start(Some(encoding.as_bytes()), body, max_bytes).map(Cow::into_owned)
+        };
+        let bomb = gzip(&vec![0; 8 << 20]);
+        assert_eq!(start("gzip", &bomb, 4_096), Some(vec![0; 4_096]));
+        assert_eq!(start("gzip", &bomb[..1_000], 4_096), Some(vec![0; 4_096]));
+
+        let sent = gzip(b"ignored");
+        assert_eq!(start("gzip", &sent[..sent.len() - 8], 100).unwrap(), b"ignored");
+        assert_eq!(start("identity", b"ignored", 3).unwrap(), b"ign");
+        assert_eq!([start("gzip", b"ignored", 100), start("br", &sent, 100)], [None, None]);
     }
 
     #[test]

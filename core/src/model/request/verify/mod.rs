@@ -51,7 +51,7 @@ pub use descriptor::{
 };
 pub use form::MAX_FORM_FIELDS;
 pub(in crate::model) use form::{fields, is_form_type};
-pub(in crate::model) use inflate::{detected, inflated};
+pub(in crate::model) use inflate::{detected, inflated, inflated_start};
 pub(in crate::model) use mailgun::token as mailgun_token;
 pub use public_key::{
     Algorithm, MAX_PUBLIC_KEYS, MAX_SIGNATURES, PublicKeyError, PublicKeys, RsaPadding,

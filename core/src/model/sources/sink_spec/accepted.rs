@@ -26,6 +26,11 @@ impl AcceptedResponse {
         status == self.status && String::from_utf8_lossy(body_start).contains(&self.contains)
     }
 
+    #[doc(hidden)]
+    pub const fn status(&self) -> u16 {
+        self.status
+    }
+
     pub(super) fn check_all(entries: &[Self]) -> Result<(), SinkSpecError> {
         if entries.len() > MAX_ENTRIES {
             let problem = format!("must have at most {MAX_ENTRIES} entries");
