@@ -55,12 +55,25 @@ pub struct RetryChunk {
 /// The sinks whose rows become due.
 pub(crate) enum SelectedSinks {
     Requested(SinkSelection),
-    /// A sink that works again. Only its rows that wait for a slow repeat become due.
+    /// A sink that works again. Its rows that wait for a slow repeat get their early run, unless they have had it.
     Recovered(SinkSelection),
     /// Those whose pauses have ended.
     Resumed,
     /// These queues, by source id and sink id, also if they are paused.
     Expiring(BTreeSet<(String, String)>),
+}
+
+impl SelectedSinks {
+    /// Whether the rows get an additional attempt. Otherwise their next regular attempt becomes due.
+    pub(crate) const fn run_early(&self) -> bool {
+        matches!(self, Self::Recovered(_))
+    }
+}
+
+/// A row that waits for its retry.
+pub(crate) struct WaitingRow {
+    pub(crate) due: DueRow,
+    pub(crate) row: DeliveryRow,
 }
 
 /// The inputs of a chunk.
@@ -72,12 +85,12 @@ pub(crate) struct RetryFinder {
 }
 
 impl RetryFinder {
-    /// Returns the due keys to move. Without a cursor it starts at the first row.
+    /// Returns the rows to make due. Without a cursor it starts at the first row.
     pub(crate) fn find(
         &self,
         store: &dyn Moment,
         cursor: Option<RowCursor>,
-    ) -> Result<(Vec<DueRow>, RetryChunk), KvError> {
+    ) -> Result<(Vec<WaitingRow>, RetryChunk), KvError> {
         let cursor = cursor.unwrap_or(RowCursor::over(Seq::FIRST..next_seq(store)?));
         let (rows, next) = cursor.read_past_damage(store)?;
 
@@ -91,8 +104,8 @@ impl RetryFinder {
             }
             let source_id = source_of(store, key.seq, &row)?;
             let sink = SinkRef::of_row(&self.sources, &source_id, RowSink::of(key.sink, &row));
-            let needs_run = matches!(self.sinks, SelectedSinks::Recovered(_));
-            if !self.selects(&source_id, sink) || (needs_run && row.runs() == 0) {
+            let may_run_early = row.runs() > 0 && row.regular_run_ms().is_none();
+            if !self.selects(&source_id, sink) || (self.sinks.run_early() && !may_run_early) {
                 continue;
             }
 
@@ -104,7 +117,7 @@ impl RetryFinder {
                 chunk.paused += 1;
             } else if waits_for_retry && let Some(due) = keys.find(store, key, &row)? {
                 chunk.made_due += 1;
-                found.push(due);
+                found.push(WaitingRow { due, row });
             }
         }
         Ok((found, chunk))

@@ -170,6 +170,8 @@ impl OutcomeRules {
     }
 
     fn retry_or_dead_letter(&self, done: FinishedAttempt, failure: AttemptFailure) -> RowChange {
+        let retries = done.job.target.policy.retries(self.retry);
+        let is_early = wait_for_regular_run_ms(&done, retries).is_some();
         let FinishedAttempt { mut job, response, plan, at_ms, shown_ms, .. } = done;
         let AttemptFailure { next, reason } = failure;
         let attempts = job.row.attempts.saturating_add(1);
@@ -177,14 +179,15 @@ impl OutcomeRules {
 
         // The time of the first failure is stored only for its two readers: `max_elapsed_ms`, and the health, which takes the
         // age of a replayed row from it.
-        let retries = job.target.policy.retries(self.retry);
         let is_timed = retries.max_elapsed_ms.is_some() || job.row.replay.is_some();
         let first_failure_ms = is_timed.then(|| self.first_failure_ms(&job.row, shown_ms));
         job.row = job.row.with_first_failure_ms(first_failure_ms);
 
-        let is_run = retries.slow_repeats && plan == RetryPlan::Repeat;
-        let runs = job.row.runs().saturating_add(is_run.into());
-        job.row = job.row.with_runs(runs);
+        // Both keys are always rewritten, so that a replayed row loses those of its earlier attempts.
+        let uses_step = retries.slow_repeats && plan == RetryPlan::Repeat && !is_early;
+        let runs = job.row.runs().saturating_add(uses_step.into());
+        let regular_run_ms = job.row.regular_run_ms();
+        job.row = job.row.with_runs(runs).with_regular_run_ms(regular_run_ms);
 
         match next {
             Next::RetryIn(wait_ms) => {
@@ -238,6 +241,9 @@ impl OutcomeRules {
         let mut retries = done.job.target.policy.retries(self.retry);
         if done.plan == RetryPlan::QueueWithoutAttempt {
             retries.backoff.max_attempts = u32::MAX;
+        } else if row.regular_run_ms().is_some() {
+            // The early run is an additional attempt.
+            retries.backoff.max_attempts = retries.backoff.max_attempts.saturating_add(1);
         }
 
         // A cancelled attempt waits as if it had run until its timeout.
@@ -249,8 +255,10 @@ impl OutcomeRules {
         let wait_ms =
             match retries.after(row.attempts.saturating_add(1), unit, requested_ms, elapsed_ms) {
                 Next::RetryIn(_) if retries.slow_repeats && done.plan == RetryPlan::Repeat => {
+                    let step_ms = retries.repeat_wait_ms(row.runs().saturating_add(1), elapsed_ms);
+                    let wait_ms = wait_for_regular_run_ms(done, retries).unwrap_or(step_ms);
+
                     // After a timeout the handler may still be running, so it gets as long again.
-                    let wait_ms = retries.repeat_wait_ms(row.runs().saturating_add(1), elapsed_ms);
                     wait_ms.max(took_ms).max(requested_ms.min(RETRY_AFTER_MAX_MS))
                 }
                 Next::RetryIn(wait_ms) => wait_ms,
@@ -314,6 +322,16 @@ impl OutcomeRules {
             reason,
         }
     }
+}
+
+/// Returns the time from the end of an early run to the row's regular run, or `None` after any other attempt.
+fn wait_for_regular_run_ms(done: &FinishedAttempt, retries: Retries) -> Option<u64> {
+    let regular_run_ms = done.job.row.regular_run_ms()?;
+    let began_ms = done.at_ms.saturating_sub(done.took_ms);
+    let wait_ms = regular_run_ms.saturating_sub(done.at_ms);
+
+    // A time beyond the longest wait is from a clock that was ahead.
+    (began_ms < regular_run_ms && wait_ms <= retries.longest_wait_ms()).then_some(wait_ms)
 }
 
 fn history_record(done: &FinishedAttempt, error: Option<&str>) -> Record {

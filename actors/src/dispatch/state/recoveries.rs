@@ -1,7 +1,7 @@
 //! Ends the long waits of `retry.slow_repeats` when a handler works again.
 //!
 //! If every attempt of a sink has failed for a while, the cause was probably the handler and not the hooks. So its next success
-//! makes those hooks due. That happens at most once for a hook: only for the period in which its first run failed.
+//! gives those hooks an *early run*, which leaves their schedule as it is. The row records that run, so a hook gets at most one.
 //!
 //! The periods are stored, because the deploy that repairs a handler often restarts the node too. An undelivered interactive
 //! hook also begins a period, which shows the health that its sink has not succeeded since.

@@ -6,13 +6,13 @@ use serde_json::json;
 
 use super::DispatchState;
 use crate::dispatch::operator::retry::{
-    RetryChunk, RetryFinder, RetryStep, SelectedSinks, SinkSelection,
+    RetryChunk, RetryFinder, RetryStep, SelectedSinks, SinkSelection, WaitingRow,
 };
-use crate::dispatch::rows::due::DueRow;
 use crate::dispatch::rows::pauses::Pauses;
 use crate::dispatch::rows::stored::RowCursor;
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
+use crate::model::cf::Cf;
 use crate::model::ops::Ops;
 use crate::model::pause::PauseKey;
 use crate::ports::KvError;
@@ -154,24 +154,31 @@ impl DispatchState {
         sinks: SelectedSinks,
         cursor: Option<RowCursor>,
     ) -> Result<(RetryChunk, Batch), KvError> {
+        let is_early_run = sinks.run_early();
         let (found, chunk) = self.waiting_for_retry(sinks, cursor).await?;
+        let tenants = found.iter().map(|waiting| waiting.due.key.tenant).collect();
+
         let now_ms = self.clock.now_ms();
         let mut ops = Ops::default();
-        for due in &found {
+        for WaitingRow { due, row } in found {
             ops.move_due(&due.key, due.value, now_ms);
+            if is_early_run {
+                let row = row.with_regular_run_ms(Some(due.key.at_ms)).encode(self.rules.version);
+                ops.batch_mut().put(Cf::Deliveries, &due.key.row().encode(), &row);
+            }
         }
 
         // Record this before the write: a write that fails may still have been applied.
-        self.record_due_now(found.iter().map(|due| due.key.tenant).collect(), now_ms);
+        self.record_due_now(tenants, now_ms);
         Ok((chunk, ops.finish()))
     }
 
-    /// Returns the due keys of a chunk of the rows that wait for a retry.
+    /// Returns a chunk of the rows that wait for a retry.
     pub(super) async fn waiting_for_retry(
         &self,
         sinks: SelectedSinks,
         cursor: Option<RowCursor>,
-    ) -> Result<(Vec<DueRow>, RetryChunk), KvError> {
+    ) -> Result<(Vec<WaitingRow>, RetryChunk), KvError> {
         let finder = RetryFinder {
             sinks,
             now_ms: self.clock.now_ms(),

@@ -30,6 +30,8 @@ struct HandlerState {
     /// Every run fails with 500.
     is_broken: bool,
     run_ms: u64,
+    /// The `Retry-After` of each failed run.
+    retry_after_ms: Option<u64>,
     /// The body and the start of each run.
     runs: Vec<(String, Instant)>,
 }
@@ -57,6 +59,12 @@ impl Handler {
     fn starts_of(&self, body: &str) -> Vec<Instant> {
         self.state().runs.iter().filter(|run| run.0 == body).map(|run| run.1).collect()
     }
+
+    /// The start of each run, in seconds after the first.
+    fn schedule_of(&self, body: &str) -> Vec<u64> {
+        let starts = self.starts_of(body);
+        starts.iter().map(|start| (*start - starts[0]).as_secs()).collect()
+    }
 }
 
 #[async_trait]
@@ -76,6 +84,11 @@ impl Sink for Handler {
         policy
     }
 
+    /// As for an HTTP sink, a 500 or a 502 with `Retry-After` is a failure.
+    fn is_throttle(&self, _outcome: &Outcome) -> bool {
+        false
+    }
+
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
         // Requests that begin together arrive out of order.
         let body = String::from_utf8_lossy(&delivery.envelope.body).into_owned();
@@ -87,8 +100,12 @@ impl Sink for Handler {
         self.state().runs.push((body.clone(), Instant::now()));
         let run_ms = self.state().run_ms;
         millis(run_ms).await;
+        let retry_after_ms = self.state().retry_after_ms;
         match body[..3].parse() {
-            Ok(status) => retry(&status_reason(status)),
+            Ok(status) => match retry_after_ms {
+                Some(ms) => Outcome::RetryAfter { ms, reason: status_reason(status) },
+                None => retry(&status_reason(status)),
+            },
             Err(_) if self.state().is_broken => retry(&status_reason(500)),
             Err(_) => Outcome::Ok,
         }
@@ -105,11 +122,15 @@ struct Rig {
 
 impl Rig {
     async fn new() -> Self {
+        Self::with_max_attempts(MAX_COUNT).await
+    }
+
+    async fn with_max_attempts(max_attempts: u32) -> Self {
         let mut world = World::new(&[1]);
         world.options.slow_repeats = true;
         world.options.longest_attempt_ms = Some(TIMEOUT_MS);
         world.options.retry_max_elapsed_ms = Some(72 * HOUR_S * 1_000);
-        world.dispatch.retry.max_attempts = MAX_COUNT;
+        world.dispatch.retry.max_attempts = max_attempts;
 
         let handler = Arc::new(Handler::default());
         let source = Source::new("s0", vec![Arc::clone(&handler) as Arc<dyn Sink>]);
@@ -207,6 +228,60 @@ async fn a_failing_period_outlasts_a_restart_and_its_end_does_too() {
         assert_eq!(rig.handler.starts_of("500 a 0").len(), 5);
     }
     rig.world.is_sound();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_early_run_uses_neither_a_step_nor_an_attempt_even_across_a_restart() {
+    let mut rig = Rig::with_max_attempts(5).await;
+    rig.send_bad(500, "a", 1).await;
+    secs(100).await;
+    rig.send_good().await;
+    secs(10).await;
+
+    let rig = rig.restart_after(10).await;
+    secs(900).await;
+    assert_eq!(rig.handler.schedule_of("500 a 0"), [0, 5, 35, 100, 155, 755]);
+    assert_eq!(rig.world.count(Field::Dead), 1);
+    rig.world.is_sound();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_run_after_an_early_one_waits_for_its_duration_and_its_retry_after() {
+    for (run_ms, retry_after_ms, next_run_s) in [(20_000, None, 180), (0, Some(90_000), 230)] {
+        let mut rig = Rig::new().await;
+        rig.send_bad(500, "a", 1).await;
+        millis(140_000 - run_ms).await;
+
+        rig.handler.state().run_ms = run_ms;
+        rig.handler.state().retry_after_ms = retry_after_ms;
+        rig.send_good().await;
+        secs(200).await;
+        assert_eq!(rig.handler.schedule_of("500 a 0"), [0, 5, 35, 140, next_run_s]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_gets_no_second_early_run_in_the_failing_period_of_an_older_hook() {
+    // The handler does not run the older hook until its `Retry-After` has passed.
+    let mut rig = Rig::new().await;
+    rig.handler.state().retry_after_ms = Some(300_000);
+    rig.send_bad(502, "older", 1).await;
+    secs(10).await;
+    rig.handler.state().retry_after_ms = None;
+    rig.send_bad(500, "a", 1).await;
+    secs(100).await;
+    rig.send_good().await;
+    secs(100).await;
+
+    // A slow 502 counts as a run.
+    let mut rig = rig.restart_after(10).await;
+    rig.handler.state().run_ms = 2_000;
+    secs(180).await;
+    let older_runs = rig.handler.starts_of("502 older 0").len();
+    rig.send_good().await;
+    secs(10).await;
+    assert_eq!(rig.handler.starts_of("502 older 0").len(), older_runs + 1);
+    assert_eq!(rig.handler.schedule_of("500 a 0"), [0, 5, 35, 100, 155]);
 }
 
 #[tokio::test(start_paused = true)]
