@@ -63,6 +63,12 @@ impl SinkAddresses {
         self.sinks.get(&key(source_id, sink_id)).is_none_or(|sink| at_ms >= sink.since_ms)
     }
 
+    /// Whether every sink of a source has had its latest address since `at_ms`.
+    pub(crate) fn are_all_latest_at(&self, source_id: &str, at_ms: u64) -> bool {
+        let prefix = key(source_id, "");
+        !self.moved_after(at_ms).any(|sink| sink.starts_with(&prefix))
+    }
+
     /// Returns each `SOURCE/SINK` that has had another address after `at_ms`.
     pub(crate) fn moved_after(&self, at_ms: u64) -> impl Iterator<Item = &str> {
         let moved = self.sinks.iter().filter(move |(_, sink)| sink.since_ms > at_ms);
@@ -88,4 +94,5 @@ fn the_format_is_stable_and_an_attempt_before_a_move_does_not_count() {
 
     assert_eq!([4, 5].map(|at_ms| stored.is_latest_at("a", "moved", at_ms)), [false, true]);
     assert!(stored.is_latest_at("a", "of_the_api", 0));
+    assert_eq!(["a", "b"].map(|source| stored.are_all_latest_at(source, 4)), [false, true]);
 }

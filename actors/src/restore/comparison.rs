@@ -18,7 +18,8 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::failure::FailureClass;
-use crate::model::history::{self, Attempt, HistoryKey, Part};
+use crate::model::history::{self, Attempt, HistoryKey, Part, Summary};
+use crate::model::ids::HookId;
 use crate::model::keys::meta::{
     META_ADDRESSES, META_COMPARED, META_DELIVERED, META_NEWEST, rows_under,
 };
@@ -30,7 +31,7 @@ use crate::ports::{Kv, KvError, Lane, Moment, Pair};
 use crate::sources::Sources;
 use crate::store::damage::or_empty;
 use crate::store::delivered::{ComparisonRecord, LocalDelivery};
-use crate::store::newest::SeriesPosition;
+use crate::store::newest::{SeriesPosition, source_of_series};
 use crate::store::{Demand, StoreHandle, scan, undisturbed};
 
 /// The rows that are read at a time.
@@ -128,7 +129,7 @@ impl BackupComparison<'_> {
             let mut batch = Batch::default();
             for (key, value) in &page.pairs {
                 if let Some(newest) = SeriesPosition::decode(value)
-                    && addresses.moved_after(newest.at_ms).next().is_none()
+                    && is_for_same_worker(backup, key, &newest, addresses)?
                     && backup.get(Cf::Deliveries, &newest.row().encode())?.is_none()
                     && SeriesPosition::read(self.store, key)?
                         .is_none_or(|own| own.at_ms < newest.at_ms)
@@ -182,6 +183,28 @@ pub(crate) async fn delete_proofs(store: &StoreHandle) -> Result<(), KvError> {
     let mut batch = Batch::default();
     batch.delete(Cf::Default, META_COMPARED);
     store.apply(batch, Lane::Background).await
+}
+
+/// Whether the newest hook of the series `key` was meant for the address that its sink has on this node.
+fn is_for_same_worker(
+    backup: &dyn Kv,
+    key: &[u8],
+    newest: &SeriesPosition,
+    addresses: &SinkAddresses,
+) -> Result<bool, KvError> {
+    let (Some(source_id), Some(id)) = (source_of_series(key), HookId::parse(&newest.id)) else {
+        return Ok(false);
+    };
+
+    // The record has only the sink's position, which the files may not share. History has its id, but expires earlier.
+    let DeliveryKey { seq, sink } = newest.row();
+    let summary_key = HistoryKey { id, seq, part: Part::Summary }.encode();
+    let value = or_empty(backup.get(history::FAMILY, &summary_key))?;
+    let sinks = value.as_deref().and_then(Summary::decode).map(|summary| summary.sinks);
+    Ok(match sinks.iter().flatten().find(|known| known.index == sink) {
+        Some(known) => addresses.is_latest_at(source_id, &known.id, newest.at_ms),
+        None => addresses.are_all_latest_at(source_id, newest.at_ms),
+    })
 }
 
 /// Decodes a row of history, if it is a successful attempt.

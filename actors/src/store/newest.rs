@@ -1,6 +1,9 @@
 //! The newest hook of each [series](crate::model::ordering::LaneRules::series), for the sinks with `latest`.
 //!
 //! Its record outlives the delivery, so that a replay or a recovery of an older hook cannot undo that delivery.
+//!
+//! Release 0.6.0 kept one record for all queries, under the key that now belongs to the hooks without a query. That record
+//! still supersedes the older hooks of a query that has no record of its own.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +23,13 @@ pub(crate) fn series_key(source_id: &str, series: u128) -> Vec<u8> {
     [META_NEWEST, format!("{source_id}\0{series:032x}").as_bytes()].concat()
 }
 
+/// Returns the source id in the key of a series' record.
+pub(crate) fn source_of_series(key: &[u8]) -> Option<&str> {
+    let (source_id, _hash) =
+        str::from_utf8(key.strip_prefix(META_NEWEST)?).ok()?.split_once('\0')?;
+    Some(source_id)
+}
+
 /// The position of a delivery in its series.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SeriesPosition {
@@ -28,16 +38,39 @@ pub(crate) struct SeriesPosition {
     pub(crate) id: String,
     /// The hook's arrival or, for a hook that an operator has named, its resend. Unix milliseconds.
     pub(crate) at_ms: u64,
-    /// False for a replay, whose seq says nothing about the order of arrival.
-    live: bool,
+    /// False for a bulk replay, whose seq says nothing about the order of arrival.
+    pub(crate) live: bool,
     /// 0 if the delivery was made by another copy of the store.
     seq: u64,
     sink: u16,
+    /// The latest time of the hooks that this one has replaced, if the clock was set back in between.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ahead_ms: Option<u64>,
+    /// The time of the last record that release 0.6.0 wrote under this key, or 0. `None` in such a record itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    any_query_ms: Option<u64>,
 }
 
 impl SeriesPosition {
     pub(crate) fn new(id: HookId, at_ms: u64, live: bool, row: DeliveryKey) -> Self {
-        Self { v: VERSION, id: id.to_string(), at_ms, live, seq: row.seq.0, sink: row.sink }
+        let (id, seq, sink) = (id.to_string(), row.seq.0, row.sink);
+        Self { v: VERSION, id, at_ms, live, seq, sink, ahead_ms: None, any_query_ms: None }
+    }
+
+    /// Returns the record with which this delivery replaces `previous`.
+    pub(crate) fn replacing(self, previous: Option<&Self>) -> Self {
+        let latest_ms = previous.map(|previous| previous.at_ms.max(previous.ahead_ms.unwrap_or(0)));
+        let any_query_ms = previous.map(|previous| previous.any_query_ms.unwrap_or(previous.at_ms));
+        Self {
+            ahead_ms: latest_ms.filter(|latest_ms| *latest_ms > self.at_ms),
+            any_query_ms: Some(any_query_ms.unwrap_or(0)),
+            ..self
+        }
+    }
+
+    /// Whether this record of the hooks without a query also stands for a hook with a query that arrived at `at_ms`.
+    pub(crate) fn covers_any_query_at(&self, at_ms: u64) -> bool {
+        self.any_query_ms.is_none_or(|any_query_ms| at_ms < any_query_ms)
     }
 
     pub(crate) const fn row(&self) -> DeliveryKey {
@@ -49,13 +82,15 @@ impl SeriesPosition {
         Self { seq: 0, ..self }
     }
 
-    /// Whether this delivery is the newer one. `now_ms` is the wall clock.
-    pub(crate) fn is_after(&self, other: &Self, now_ms: u64) -> bool {
-        // The clock has been set back. Comparing times would discard every new hook until it has caught up.
-        if self.at_ms.max(other.at_ms) > now_ms {
-            return self.seq > other.seq;
-        }
-        (self.at_ms, self.live, self.seq) > (other.at_ms, other.live, other.seq)
+    /// Whether this delivery is newer than `record` by their times. `None` if the clock has been set back, and one of the
+    /// times may be from before that. `now_ms` is the wall clock.
+    pub(crate) fn is_later_than(&self, record: &Self, now_ms: u64) -> Option<bool> {
+        let is_in_future = self.at_ms.max(record.at_ms) > now_ms;
+        // The clock shows these times twice, so they stay ambiguous after it has caught up.
+        let is_repeated = record.at_ms < self.at_ms && Some(self.at_ms) <= record.ahead_ms;
+
+        let order = |position: &Self| (position.at_ms, position.live, position.seq);
+        (!is_in_future && !is_repeated).then(|| order(self) > order(record))
     }
 
     pub(crate) fn decode(value: &[u8]) -> Option<Self> {
@@ -84,4 +119,23 @@ fn the_format_is_stable() {
     assert_eq!(serde_json::to_string(&record).unwrap(), golden);
     assert_eq!(SeriesPosition::decode(golden.as_bytes()), Some(record));
     assert_eq!(series_key("s", 0xab), [&b"m:newest:s\0"[..], &[b'0'; 30], b"ab"].concat());
+}
+
+#[cfg(test)]
+#[test]
+fn a_record_keeps_the_times_of_those_that_it_has_replaced() {
+    const ID: &str = "018bcfe5-6800-7000-8000-000000000001";
+    let row = DeliveryKey { seq: Seq(7), sink: 1 };
+    let at = |at_ms| SeriesPosition::new(HookId::parse(ID).unwrap(), at_ms, true, row);
+
+    // `at(9)` is a record of release 0.6.0.
+    let record = at(5).replacing(Some(&at(4).replacing(Some(&at(9)))));
+    let golden = format!(
+        r#"{{"v":1,"id":"{ID}","at_ms":5,"live":true,"seq":7,"sink":1,"ahead_ms":9,"any_query_ms":9}}"#
+    );
+    assert_eq!(serde_json::to_string(&record).unwrap(), golden);
+    assert_eq!(SeriesPosition::decode(golden.as_bytes()).as_ref(), Some(&record));
+
+    assert_eq!([8, 9].map(|at_ms| record.covers_any_query_at(at_ms)), [true, false]);
+    assert!(at(9).covers_any_query_at(8) && !at(9).replacing(None).covers_any_query_at(8));
 }

@@ -7,18 +7,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::archive::{Fetched, LocalSearch};
+use ankusa_actors::archive::{Fetched, FoundHook, LocalSearch};
 use ankusa_actors::dispatch::{ReplayStep, RetryConfig, SinkSelection};
 use ankusa_actors::edge::{Answer, RequestHead, Routing};
 use ankusa_actors::health::Severity;
 use ankusa_actors::history::HistoryConfig;
+use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::pull::{PullPolicy, QueueName};
 use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::ports::sim::{SimDisk, SimSink};
-use ankusa_actors::ports::{Delivery, Outcome, Sink};
+use ankusa_actors::ports::{Delivery, Lane, Outcome, Sink};
 use ankusa_actors::sources::{LaneRules, Source, Sources};
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -151,12 +152,13 @@ impl World {
             .reconfigure(&sources(self.worker.clone(), keys), &self.bench.settings.rate_limits);
     }
 
+    /// The request has the `query` of `body`.
     fn posting(&self, tenant: &str, body: &Value) -> JoinHandle<Response> {
         let handles = self.process.node().handles().clone();
         let head = RequestHead {
             method: "POST".to_owned(),
             path: format!("/webhooks/{tenant}/git"),
-            query: None,
+            query: body["query"].as_str().map(str::to_owned),
             headers: Vec::new(),
             content_length: None,
             remote: None,
@@ -204,6 +206,30 @@ impl World {
     async fn replay(&self, id: Option<HookId>) {
         self.admin().replay_matching(ReplayStep::default(), id).await.unwrap();
         secs(1).await;
+    }
+
+    async fn stored_copy(&self, id: HookId) -> FoundHook {
+        let fetched = self.process.node().handles().archive.fetch(id, LocalSearch::All).await;
+        let Ok(Fetched::Found(copy)) = fetched else { panic!("a dead letter is stored") };
+        *copy
+    }
+
+    async fn resend_in_bulk(&self, id: HookId) {
+        self.admin().redeliver_as(&self.stored_copy(id).await, None, false).await.unwrap();
+        secs(1).await;
+    }
+
+    /// Removes the field from the records that release 0.6.0 did not write.
+    async fn store_records_as_released(&self) {
+        let mut batch = Batch::default();
+        for (key, value) in self.bench.disk.rows(Cf::Default) {
+            if key.starts_with(b"m:newest:") {
+                let mut record: serde_json::Map<_, _> = from_slice(&value).unwrap();
+                record.remove("any_query_ms").unwrap();
+                batch.put(Cf::Default, &key, json!(record).to_string().as_bytes());
+            }
+        }
+        self.process.node().handles().store.apply(batch, Lane::Background).await.unwrap();
     }
 
     fn records(&self) -> usize {
@@ -333,9 +359,7 @@ async fn only_a_resend_by_id_rolls_back() {
     world.post(push("delivered")).await;
     world.restart(SimDisk::kill).await;
 
-    let fetched = world.process.node().handles().archive.fetch(first, LocalSearch::All).await;
-    let Ok(Fetched::Found(copy)) = fetched else { panic!("a dead letter is stored") };
-    world.admin().redeliver_as(&copy, None, false).await.unwrap();
+    world.resend_in_bulk(first).await;
     world
         .admin()
         .replay_as(ReplayStep::default(), Some(selected), None, None, false)
@@ -348,7 +372,7 @@ async fn only_a_resend_by_id_rolls_back() {
     let broken = world.post(push("broken")).await;
     world.replay(Some(second)).await;
     assert_eq!(world.successor_of(broken).await, Some(second));
-    world.admin().redeliver(&copy).await.unwrap();
+    world.admin().redeliver(&world.stored_copy(first).await).await.unwrap();
     secs(1).await;
     assert_eq!(world.runs()[4..], ["broken", "invalid second", "invalid first"]);
 
@@ -365,6 +389,69 @@ async fn a_clock_that_is_set_back_discards_no_new_hook() {
     world.bench.clock.step_ms(-3_600_000);
     world.post(push("repair")).await;
     assert_eq!(world.runs(), ["broken", "repair"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_from_before_a_correction_of_the_clock_returns_only_as_a_rollback() {
+    // The second resend happens when the clock has passed the time of the old hook again.
+    for wait_ms in [0, HOUR_MS] {
+        let world = World::new().await;
+        let old = world.post(push("invalid old")).await;
+        world.bench.clock.step_ms(-600_000);
+        world.post(push("delivered")).await;
+        world.set_paused(true).await;
+        world.post(push("newest")).await;
+
+        millis(wait_ms).await;
+        world.resend_in_bulk(old).await;
+        world.set_paused(false).await;
+        secs(5).await;
+        assert_eq!(world.runs(), ["invalid old", "delivered", "newest"], "{wait_ms}");
+    }
+
+    let world = World::new().await;
+    let old = world.post(push("invalid old")).await;
+    world.post(push("delivered")).await;
+    world.bench.clock.step_ms(-600_000);
+    world.replay(Some(old)).await;
+    assert_eq!(world.runs(), ["invalid old", "delivered", "invalid old"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_query_has_its_own_newest_hook() {
+    let world = World::new().await;
+    world.set_paused(true).await;
+    for (commit, query) in [
+        ("older", "site=shop&retry=1"),
+        ("admin", "site=admin"),
+        ("shop", "site=shop"),
+        ("plain", "retry=1"),
+    ] {
+        world.post(with(push(commit), "query", query)).await;
+    }
+
+    world.set_paused(false).await;
+    secs(5).await;
+    assert_eq!(world.runs(), ["admin", "shop", "plain"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_record_of_0_6_0_stands_for_every_query() {
+    for is_released in [true, false] {
+        // Without `latest`, the dead letter gets no record of its own.
+        let world = World::new().await;
+        world.reload(json!({"sinks": [{"type": "log", "ordered": {"by": {"json": "ref"}}}]}));
+        let dead = world.post(with(push("invalid"), "query", "site=shop")).await;
+        world.reload(json!({}));
+        world.post(push("delivered")).await;
+        if is_released {
+            world.store_records_as_released().await;
+        }
+
+        let newest = world.post(push("newest")).await;
+        world.replay(None).await;
+        assert_eq!(world.successor_of(dead).await, is_released.then_some(newest));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
 use crate::model::ids::HookId;
 use crate::model::keys::DeliveryKey;
+use crate::model::ordering::LaneRules;
 use crate::ports::KvError;
 use crate::store::StoreHandle;
 use crate::store::newest::{SeriesPosition, series_key};
@@ -14,7 +15,11 @@ use crate::store::newest::{SeriesPosition, series_key};
 pub(crate) struct SeriesRow {
     /// The key of the series' record.
     pub(crate) key: Vec<u8>,
+    /// For a hook with a query, the key that its series has in release 0.6.0.
+    key_without_query: Option<Vec<u8>>,
     pub(crate) position: SeriesPosition,
+    /// An operator has resent the hook by its id.
+    is_rollback: bool,
     /// False for a test hook, and for one that anybody may have sent.
     pub(crate) can_supersede: bool,
 }
@@ -42,17 +47,49 @@ impl SeriesRow {
         }
         let event_type = source.selector().event_type(hook).unwrap_or_default();
         let series = source.lanes.series(index, hook, &event_type)?;
+        let of_query = LaneRules::series_of_query(series, hook);
 
         // A resend by id is a rollback. It supersedes what has arrived before it, and gives way to what arrives afterwards.
         let resend = row.replay.as_deref().filter(|_| row.is_by_hand()).and_then(HookId::parse);
         let at_ms = resend.map_or(hook.received_at_ms, |replay_id| replay_id.at_ms());
+        let is_live = row.replay.is_none() || resend.is_some();
 
         Some(Self {
-            key: series_key(&source.id, series),
-            position: SeriesPosition::new(hook.id, at_ms, row.replay.is_none(), key),
+            key: series_key(&source.id, of_query.unwrap_or(series)),
+            key_without_query: of_query.map(|_| series_key(&source.id, series)),
+            position: SeriesPosition::new(hook.id, at_ms, is_live, key),
+            is_rollback: resend.is_some(),
             can_supersede: resend.is_some()
                 || !(is_test_hook(hook) || has_failed_verification(hook)),
         })
+    }
+
+    /// Reads the record of the series, or else the one that release 0.6.0 kept for all queries.
+    pub(crate) fn newest(&self, store: &StoreHandle) -> Result<Option<SeriesPosition>, KvError> {
+        match (SeriesPosition::read(store, &self.key)?, &self.key_without_query) {
+            (None, Some(key)) => {
+                let record = SeriesPosition::read(store, key)?;
+                Ok(record.filter(|record| record.covers_any_query_at(self.position.at_ms)))
+            }
+            (own, _) => Ok(own),
+        }
+    }
+
+    /// Whether this row is newer than the record of its series. `now_ms` is the wall clock.
+    pub(crate) fn is_after(&self, newest: &SeriesPosition, now_ms: u64) -> bool {
+        let position = &self.position;
+        if let Some(is_later) = position.is_later_than(newest, now_ms) {
+            return is_later;
+        }
+
+        // The clock has been set back. A resent dead letter keeps its old seq, so a rollback wins unless it was requested
+        // before the correction.
+        if self.is_rollback {
+            return position.at_ms <= now_ms;
+        }
+
+        // Seqs give the order of arrival. A bulk replay gives old hooks new seqs, which compare only with those of replays.
+        (position.live || !newest.live) && position.row().seq > newest.row().seq
     }
 
     /// Returns the newer hook of the series, if there is one. `now_ms` is the wall clock.
@@ -61,10 +98,8 @@ impl SeriesRow {
         store: &StoreHandle,
         now_ms: u64,
     ) -> Result<Option<SeriesPosition>, KvError> {
-        let newest = SeriesPosition::read(store, &self.key)?;
-        Ok(newest.filter(|newest| {
-            newest.id != self.position.id && newest.is_after(&self.position, now_ms)
-        }))
+        let newest = self.newest(store)?;
+        Ok(newest.filter(|newest| newest.id != self.position.id && !self.is_after(newest, now_ms)))
     }
 }
 

@@ -141,14 +141,13 @@ impl DispatchState {
         for row in rows.iter().filter_map(|loaded| loaded.series_row(&self.targets)) {
             let newest = match changed.get(&row.key) {
                 Some(newest) => Some(newest.clone()),
-                None => SeriesPosition::read(self.writer.store(), &row.key)?,
+                None => row.newest(self.writer.store())?,
             };
-            let is_newer =
-                newest.as_ref().is_none_or(|newest| row.position.is_after(newest, now_ms));
+            let is_newer = newest.as_ref().is_none_or(|newest| row.is_after(newest, now_ms));
 
             if is_newer && row.can_supersede {
-                candidates.extend(newest.map(|newest| newest.row()));
-                changed.insert(row.key, row.position);
+                candidates.extend(newest.as_ref().map(SeriesPosition::row));
+                changed.insert(row.key, row.position.replacing(newest.as_ref()));
             } else {
                 candidates.insert(row.position.row());
             }

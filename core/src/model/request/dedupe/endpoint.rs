@@ -3,7 +3,8 @@
 //! Many providers send an event to each of several endpoints, with one id. The copies are different hooks, because a handler
 //! can tell them apart: by the subpath or the query of the URL, by a header, or by a field of the body. A retry repeats all of these.
 //!
-//! Dedupe keys and the samples of collisions store digests of endpoints, so their computation must not change.
+//! Dedupe keys and the samples of collisions store digests of endpoints, and the series of a sink with `latest` store hashes of
+//! queries, so their computation must not change.
 
 use bytes::Bytes;
 
@@ -26,7 +27,7 @@ const HEADER_CHARS: usize = 8;
 const ATTEMPT_PARAMETERS: [&str; 3] = ["attempt", "retry", "timestamp"];
 
 /// Returns the sorted parameters of a query, without those of the attempt.
-fn query_content(query: &str) -> Vec<u8> {
+pub(crate) fn query_content(query: &str) -> Vec<u8> {
     let is_of_attempt = |parameter: &str| {
         parameter.split_once('=').is_some_and(|(name, _)| ATTEMPT_PARAMETERS.contains(&name))
     };

@@ -14,6 +14,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub(crate) use endpoint::query_content;
 #[doc(hidden)]
 pub use endpoint::{ENDPOINT_SEPARATOR, endpoint_prefix, event_id};
 pub use json_path::{JsonPath, PATH_EXPECTED};

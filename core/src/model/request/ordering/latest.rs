@@ -1,6 +1,7 @@
 //! Finds the hooks that supersede each other at a sink with `latest`.
 
 use super::{LaneRules, OrderBy, hash};
+use crate::model::dedupe::query_content;
 use crate::model::envelope::Envelope;
 use crate::model::subpath::Subpath;
 
@@ -18,7 +19,8 @@ impl LaneRules {
     }
 
     /// Returns the hook's *series*: a hash that it shares with the hooks that it can supersede. They have the same lane, tenant,
-    /// event type and subpath. `None` if the hook lacks a value of its lane, or the sink lacks `latest`.
+    /// event type and subpath. `None` if the hook lacks a value of its lane, or the sink lacks `latest`. A query
+    /// [divides](Self::series_of_query) the series further.
     ///
     /// This applies the current rule, and not the lane of a stored row: an earlier rule may have put several branches in one lane.
     #[doc(hidden)]
@@ -33,6 +35,15 @@ impl LaneRules {
         let subpath = Subpath::of_hook(hook).map_or("", Subpath::as_str);
         let texts = [hook.tenant(), subpath, event_type].join("\0");
         Some(hash(&[&lane.to_be_bytes(), texts.as_bytes()]))
+    }
+
+    /// Returns the part of `series` that has the hook's query, or `None` if the hook has no query that names an endpoint.
+    ///
+    /// The provider's id of the webhook does not count: a webhook that is created again still updates the same state.
+    #[doc(hidden)]
+    pub fn series_of_query(series: u128, hook: &Envelope) -> Option<u128> {
+        let query = query_content(hook.query.as_deref()?);
+        (!query.is_empty()).then(|| hash(&[&series.to_be_bytes(), &query]))
     }
 }
 
@@ -80,6 +91,21 @@ mod tests {
         ] {
             assert!(other.is_some() && other != main);
         }
+    }
+
+    #[test]
+    fn the_hash_of_a_query_is_stable_and_ignores_its_order_and_the_attempt() {
+        let series = |query: Option<&str>| {
+            let hook = Envelope { query: query.map(str::to_owned), ..hook("") };
+            LaneRules::series_of_query(0x23c0_45c0_b7a6_8510_8780_e15d_56b0_1475, &hook)
+        };
+
+        // The series' 16 bytes, then `env=live&site=shop`.
+        let shop = Some(0x2676_c0e4_d3ec_f1a9_aaec_f80c_ee8c_adf0);
+        assert_eq!(series(Some("env=live&site=shop")), shop);
+        assert_eq!(series(Some("site=shop&attempt=2&env=live")), shop);
+        assert_ne!(series(Some("env=live&site=admin")), shop);
+        assert_eq!([None, Some(""), Some("timestamp=1")].map(series), [None; 3]);
     }
 
     #[test]
