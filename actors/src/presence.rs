@@ -4,7 +4,8 @@
 //! each record regularly, and writes only if it has changed:
 //!
 //! 1. A node that starts and finds another holder's record replaces it with its own, marked `starting`.
-//! 2. A live holder writes its record back. The starting node sees that, and exits.
+//! 2. A live holder writes its record back. The starting node sees that, and exits. If the record is marked `stopping`, it
+//!    repeats step 1 instead. A holder that is killed during its stop therefore delays it no longer than any lost one.
 //! 3. Without that response the holder counts as lost, and the new node marks its record `running`.
 //! 4. A holder that finds another `running` record was paused or cut off. It tries a backup. If that succeeds, its store is
 //!    still the current one and it writes its record back, which stops the other node. Otherwise it stops.
@@ -22,6 +23,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -68,6 +70,9 @@ pub struct Record {
     /// Identifies the holder's instance directory until its host reboots. Only one process can use that directory.
     pub holder: String,
     pub running: bool,
+    /// The holder has begun to stop. `running` stays true, so a node of release 0.6.0 still leaves its keys alone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stopping: bool,
     pub node: String,
     pub host: String,
     /// Identifies the topic of the intake log, in dual mode.
@@ -91,6 +96,8 @@ pub struct Presence {
     pub has_exited: fn(&Record, &Record) -> bool,
     /// Receives the reason that the node must stop.
     pub found: Arc<watch::Sender<Option<String>>>,
+    /// Raised when this node begins to stop.
+    pub stop: watch::Receiver<bool>,
     pub is_held: bool,
 }
 
@@ -129,15 +136,69 @@ pub async fn read(
     }
 }
 
+/// Acquires the records at a boot, and waits for a holder that is stopping. Calls `on_wait` when that wait begins. Returns
+/// `None` if this node is asked to stop during the wait.
+///
+/// # Errors
+/// A node that is not stopping holds one of them.
+pub async fn acquire_all(
+    records: &[Presence],
+    timeout: Duration,
+    on_wait: impl Fn(),
+) -> Result<Option<Vec<Presence>>, String> {
+    let mut is_waiting = false;
+    let mut failures = 0;
+    loop {
+        // Each round covers all records, so that this node holds none while the other one still needs it.
+        let round = records.iter().map(|record| record.clone().try_at_boot(timeout, is_waiting));
+        match try_join_all(round).await {
+            Err(Collision { other, .. }) if other.stopping => {
+                if !is_waiting {
+                    info!(node = ?other.node, host = ?other.host, "waiting for the previous node to finish its stop");
+                    on_wait();
+                }
+                (is_waiting, failures) = (true, 0);
+            }
+            Err(collision) => return Err(collision.message),
+            Ok(acquired) => {
+                // A failed request does not show that the holder has exited, and its final backup may be still to come.
+                let has_failed = acquired.iter().any(|record| !record.is_held);
+                if !(is_waiting && has_failed && failures < PROMPT_RETRIES) {
+                    return Ok(Some(acquired));
+                }
+                failures += 1;
+                sleep(PROMPT_RETRY).await;
+            }
+        }
+
+        if records.iter().any(|record| *record.stop.borrow()) {
+            return Ok(None);
+        }
+    }
+}
+
+/// Another live node has responded to a boot.
+struct Collision {
+    other: Record,
+    message: String,
+}
+
 impl Presence {
-    /// Acquires the record at a boot. A store that fails is left to the later checks.
+    /// Acquires the record late in a boot, when a restored store would be outdated by the end of the holder's stop.
     ///
     /// # Errors
-    /// Another live node holds it.
+    /// Another live node holds it, even one that is stopping.
     pub async fn at_boot(self, timeout: Duration) -> Result<Self, String> {
-        match self.acquire(Some(timeout)).await {
+        self.try_at_boot(timeout, false).await.map_err(|collision| collision.message)
+    }
+
+    /// A store that fails is left to the later checks.
+    async fn try_at_boot(self, timeout: Duration, is_repeat: bool) -> Result<Self, Collision> {
+        match self.acquire(Some(timeout), is_repeat).await {
             Ok(()) => Ok(Self { is_held: true, ..self }),
-            Err(PresenceFailure::Collision(other)) => Err(self.describe(&other)),
+            Err(PresenceFailure::Collision(other)) => {
+                Err(Collision { message: self.describe(&other), other })
+            }
             Err(PresenceFailure::Store(error)) => {
                 warn!(%error, key = self.key.as_str(), "cannot check for another node with the same keys; retrying");
                 Ok(self)
@@ -156,19 +217,28 @@ impl Presence {
         }
     }
 
+    fn record(&self, running: bool) -> Record {
+        Record { running, stopping: *self.stop.borrow(), ..self.own.clone() }
+    }
+
     async fn write(&self, running: bool, timeout: Option<Duration>) -> Result<(), BlobError> {
-        let object =
-            serde_json::to_vec(&Record { running, ..self.own.clone() }).unwrap_or_default();
+        let object = serde_json::to_vec(&self.record(running)).unwrap_or_default();
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
         self.store.put(&self.key, object.into(), deadline).await
     }
 
-    /// Steps 1 to 3 of the module's description.
-    async fn acquire(&self, timeout: Option<Duration>) -> Result<(), PresenceFailure> {
+    /// Steps 1 to 3 of the module's description. A repeat is not logged.
+    async fn acquire(
+        &self,
+        timeout: Option<Duration>,
+        is_repeat: bool,
+    ) -> Result<(), PresenceFailure> {
         if let Some(other) = read(&self.store, &self.key, timeout).await?
             && !(self.has_exited)(&other, &self.own)
         {
-            info!(key = self.key.as_str(), host = ?other.host, "checking whether the previous holder of these keys is running");
+            if !is_repeat {
+                info!(key = self.key.as_str(), host = ?other.host, "checking whether the previous holder of these keys is running");
+            }
             self.write(false, timeout).await?;
             self.expect_no_response(timeout).await?;
         }
@@ -189,13 +259,13 @@ impl Presence {
         Ok(())
     }
 
-    /// Responds to starting nodes, unless this one `yields`.
+    /// Responds to starting nodes and reports a stop, unless this node `yields`.
     async fn renew(&self, yields: bool, timeout: Option<Duration>) -> Result<(), PresenceFailure> {
         match read(&self.store, &self.key, timeout).await? {
             Some(other) if other.running && other.holder != self.own.holder => {
                 Err(PresenceFailure::Collision(other))
             }
-            record if yields || record.as_ref() == Some(&self.own) => Ok(()),
+            record if yields || record == Some(self.record(true)) => Ok(()),
             Some(_) | None => Ok(self.write(true, timeout).await?),
         }
     }
@@ -239,7 +309,7 @@ impl PresenceChecks {
             let timeout = if self.failures == 0 { Some(RENEW_TIMEOUT) } else { None };
             self.presence.renew(yields, timeout).await
         } else {
-            self.presence.acquire(None).await
+            self.presence.acquire(None, false).await
         };
 
         let interval = match result {
@@ -334,12 +404,14 @@ impl Actor for PresenceHolder {
 
 #[cfg(test)]
 mod tests {
+    use tokio::task::JoinHandle;
+
     use super::*;
     use crate::ports::BlobVerb;
     use crate::ports::sim::{BlobFault, SimBlob};
 
-    async fn boot(bucket: &Arc<SimBlob>, holder: &str) -> Result<Presence, String> {
-        let presence = Presence {
+    fn presence(bucket: &Arc<SimBlob>, holder: &str, stop: &watch::Sender<bool>) -> Presence {
+        Presence {
             id: "presence",
             store: bucket.clone(),
             key: BlobKey::new("record").unwrap(),
@@ -347,9 +419,78 @@ mod tests {
             conflict: "keys",
             has_exited: |_, _| false,
             found: Arc::default(),
+            stop: stop.subscribe(),
             is_held: false,
-        };
-        presence.at_boot(RENEW_TIMEOUT).await
+        }
+    }
+
+    async fn boot(bucket: &Arc<SimBlob>, holder: &str) -> Result<Presence, String> {
+        let records = [presence(bucket, holder, &watch::Sender::default())];
+        Ok(acquire_all(&records, RENEW_TIMEOUT, || ()).await?.unwrap().remove(0))
+    }
+
+    /// Starts the node `a`, which is stopping until its task is aborted.
+    async fn stopping_holder(bucket: &Arc<SimBlob>) -> JoinHandle<()> {
+        let stop = watch::Sender::default();
+        let holder = presence(bucket, "a", &stop).at_boot(RENEW_TIMEOUT).await.unwrap();
+        stop.send_replace(true);
+        tokio::spawn(holder.hold_during_boot())
+    }
+
+    fn spawn_boot(bucket: &Arc<SimBlob>) -> JoinHandle<Result<Presence, String>> {
+        let bucket = Arc::clone(bucket);
+        tokio::spawn(async move { boot(&bucket, "b").await })
+    }
+
+    #[test]
+    fn only_the_record_of_a_stopping_node_differs_from_the_released_one() {
+        let released = r#"{"holder":"a","running":true,"node":"n","host":"h","log":null,"kernel":"k","pid":7}"#;
+        let record: Record = serde_json::from_str(released).unwrap();
+        assert_eq!(serde_json::to_string(&record).unwrap(), released);
+
+        assert_eq!(
+            serde_json::to_string(&Record { stopping: true, ..record }).unwrap(),
+            r#"{"holder":"a","running":true,"stopping":true,"node":"n","host":"h","log":null,"kernel":"k","pid":7}"#
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_boot_waits_through_failed_requests_until_the_stopping_holder_is_gone() {
+        let bucket = SimBlob::empty();
+        let holder = stopping_holder(&bucket).await;
+        let replacement = spawn_boot(&bucket);
+
+        for _ in 0..20 {
+            sleep(Duration::from_millis(10_100)).await;
+            bucket.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::Deadline));
+        }
+        assert!(!replacement.is_finished());
+
+        holder.abort();
+        assert!(replacement.await.unwrap().unwrap().is_held);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_boot_is_refused_if_the_holder_only_restarts() {
+        let bucket = SimBlob::empty();
+        let holder = stopping_holder(&bucket).await;
+        let copy = spawn_boot(&bucket);
+        sleep(Duration::from_secs(11)).await;
+
+        holder.abort();
+        assert!(boot(&bucket, "a").await.unwrap().is_held);
+        assert!(copy.await.unwrap().unwrap_err().starts_with("node_collision"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_ends_the_wait() {
+        let bucket = SimBlob::empty();
+        let _holder = stopping_holder(&bucket).await;
+
+        let stop = watch::Sender::default();
+        let records = [presence(&bucket, "b", &stop)];
+        let acquired = acquire_all(&records, RENEW_TIMEOUT, || _ = stop.send_replace(true)).await;
+        assert!(acquired.unwrap().is_none());
     }
 
     #[tokio::test(start_paused = true)]

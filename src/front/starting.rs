@@ -45,6 +45,8 @@ const DRAIN: Duration = Duration::from_secs(1);
 pub(crate) enum BootPhase {
     /// Checking the configuration's object stores.
     Preparing,
+    /// Another node with the same name or backups is stopping.
+    WaitingForPreviousNode,
     Restoring(watch::Receiver<Progress>),
     Reconciling(watch::Receiver<ReconcileReport>),
     /// Waiting for the intake log, or replaying it.
@@ -59,6 +61,9 @@ impl BootPhase {
     pub(crate) fn to_json(&self) -> Value {
         match self {
             Self::Preparing => json!({"phase": "preparing"}),
+            Self::WaitingForPreviousNode => {
+                json!({"phase": "preparing", "waiting_for_previous_node": true})
+            }
             Self::Restoring(progress) => {
                 let Progress { bytes_done, bytes_total } = *progress.borrow();
                 json!({"phase": "restoring", "bytes_done": bytes_done, "bytes_total": bytes_total})

@@ -110,10 +110,9 @@ async fn run(launch: Launch<'_>, signals: io::Result<NodeSignals>) -> ExitCode {
     };
     log_banner(&launch.config);
 
-    let (stop, stop_requested) = watch::channel(false);
     let (found_unsafe, unsafe_reason) = watch::channel(None);
     let channels = BootChannels {
-        stop: Arc::new(stop),
+        stop: Arc::default(),
         found_unsafe: Arc::new(found_unsafe),
         phase: watch::Sender::new(BootPhase::Preparing),
     };
@@ -126,7 +125,7 @@ async fn run(launch: Launch<'_>, signals: io::Result<NodeSignals>) -> ExitCode {
     let started = match result {
         Ok(BootOutcome::Started(started)) => *started,
         Ok(BootOutcome::Interrupted) => {
-            info!("stopped during the restore or the recovery; the next start resumes it");
+            info!("stopped during the start; the next start resumes any restore or recovery");
             return ExitCode::SUCCESS;
         }
         Err(error) => {
@@ -142,7 +141,7 @@ async fn run(launch: Launch<'_>, signals: io::Result<NodeSignals>) -> ExitCode {
         await_deliveries(started.node.end_long_deliveries(), &mut signals).await;
         return stop_node(started.node, signals, &started.config.now()).await;
     }
-    serve(started, signals, hangups, stop_requested, unsafe_reason).await
+    serve(started, signals, hangups, &channels.stop, unsafe_reason).await
 }
 
 struct BootAttempt {
@@ -184,7 +183,7 @@ async fn serve(
     started: StartedNode,
     mut signals: StopSignals,
     hangups: Hangups,
-    mut stop_requested: watch::Receiver<bool>,
+    stop: &watch::Sender<bool>,
     mut unsafe_reason: watch::Receiver<UnsafeReason>,
 ) -> ExitCode {
     let StartedNode { mut node, config } = started;
@@ -192,11 +191,11 @@ async fn serve(
     let reports = systemd::report(node.liveness(), admin);
 
     // The node spends its life in this wait, which also drives the reloads and the reports to systemd.
+    let mut stop_requested = stop.subscribe();
     let mut is_unsafe = false;
     tokio::select! {
         biased;
         () = signals.received() => info!("shutdown requested by a signal"),
-        // An error is not a stop request: it means that the senders were dropped with the tree.
         Ok(_) = stop_requested.wait_for(|requested| *requested) => info!("shutdown requested by ctl"),
         () = hangups.serve(&config) => info!("shutdown requested by closing the terminal"),
         Ok(why) = unsafe_reason.wait_for(Option::is_some) => {
@@ -207,6 +206,9 @@ async fn serve(
         () = reports => {}
     }
     systemd::stopping();
+
+    // From now on, the presence records make a replacement wait for this node.
+    stop.send_replace(true);
 
     // A node that must not run stops without a wind-down, and fails even if that stop is clean.
     if is_unsafe {

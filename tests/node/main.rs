@@ -27,6 +27,7 @@ mod erase;
 mod exposure;
 mod filters;
 mod fleet;
+mod handover;
 mod history;
 mod host;
 mod hostile;

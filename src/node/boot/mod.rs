@@ -6,7 +6,7 @@
 //! 3. Open the object stores, and check the store's [`volume`].
 //! 4. Open the intake log, and begin to serve health checks.
 //! 5. Check the conditional writes of the object stores: [`probing`].
-//! 6. Make sure that no live node has the same name or backups: [`presence`].
+//! 6. Make sure that no live node has the same name or backups, and wait for one that is stopping: [`presence`].
 //! 7. Look for traces of an earlier store: [`predecessor`].
 //! 8. [`restore`] the store from a backup if it is missing, or complete a restore.
 //! 9. In dual mode, run the [`recovery`] from the intake log. Compare an [`old_store`] with the latest backup.
@@ -30,6 +30,7 @@ pub(crate) mod restore;
 pub(crate) mod upgrade;
 mod volume;
 
+use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -80,7 +81,7 @@ pub(super) struct Launch<'a> {
 
 /// The channels between a boot and its caller. The first two also serve the running node.
 pub(super) struct BootChannels {
-    /// Raised to request a stop.
+    /// Raised to request a stop, and when a stop begins for any other reason.
     pub(super) stop: Arc<watch::Sender<bool>>,
     /// Set by a check that finds an unsafe object store or a second node.
     pub(super) found_unsafe: Arc<watch::Sender<UnsafeReason>>,
@@ -89,7 +90,7 @@ pub(super) struct BootChannels {
 
 pub(super) enum BootOutcome {
     Started(Box<StartedNode>),
-    /// A stop was requested during a restore or a recovery.
+    /// A stop was requested during the wait for another node, a restore or a recovery.
     Interrupted,
 }
 
@@ -128,7 +129,9 @@ pub(super) async fn start(
     boot.probe_object_stores().await?;
 
     // 6. Only one node may use this name and these backups. Find out before restoring them, and keep checking meanwhile.
-    boot.check_for_second_node(&mut early_tasks).await?;
+    if boot.check_for_second_node(&mut early_tasks).await?.is_break() {
+        return Ok(BootOutcome::Interrupted);
+    }
 
     // 7. The traces of an earlier store count only while there is no store, so look before step 8 creates one.
     boot.options.has_predecessor = predecessor::earlier_store(boot.config()).is_some();
@@ -316,26 +319,26 @@ impl<'a> Boot<'a> {
         Ok(())
     }
 
-    /// Acquires the presence records, and holds them in `early_tasks` until their actors run.
+    /// Acquires the presence records, and holds them in `early_tasks` until their actors run. Breaks after a stop request.
     async fn check_for_second_node(
         &mut self,
         early_tasks: &mut JoinSet<()>,
-    ) -> Result<(), BootError> {
+    ) -> Result<ControlFlow<()>, BootError> {
         if self.is_first_boot {
             presence::check_log_at_boot(self.config(), &self.front.stores).await?;
         }
-        let found_unsafe = &self.channels.found_unsafe;
         let records =
-            presence::at_boot(self.config(), &self.front.stores, self.is_first_boot, found_unsafe);
+            presence::at_boot(self.config(), &self.front.stores, self.is_first_boot, self.channels);
         self.options.presence = match records.await {
-            Ok(records) => records,
+            Ok(Some(records)) => records,
+            Ok(None) => return Ok(ControlFlow::Break(())),
             Err(collision) => return Err(self.refused(collision).await),
         };
 
         for record in &self.options.presence {
             early_tasks.spawn(record.clone().hold_during_boot());
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Repeats the checks of step 6 that the bucket has failed. If the bucket was back in time for the restore, a copy of a

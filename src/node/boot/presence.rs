@@ -9,15 +9,15 @@ use std::time::Duration;
 use ankusa_actors::archive::sibling_prefixes;
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::ports::{Blob, BlobKey, BlobScope, BlobStores};
-use ankusa_actors::presence::{BACKUP_RECORD, Presence, Record, read};
+use ankusa_actors::presence::{BACKUP_RECORD, Presence, Record, acquire_all, read};
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
-use tokio::sync::watch;
 
-use super::probing::UnsafeReason;
+use super::BootChannels;
 use crate::config::{Config, Role, WalType};
+use crate::front::starting::BootPhase;
 
 /// The timeout of each request during a boot. A new store waits longer, because it may restore the holder's backup.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,6 +44,7 @@ fn own_record(config: &Config, node: &str) -> Record {
         log: log_identity(config),
         holder: identify(&config.instance_dir()),
         running: true,
+        stopping: false,
         node: node.to_owned(),
         kernel: identify("/proc/self/ns/pid".as_ref()),
         pid: rustix::process::getpid().as_raw_nonzero().get(),
@@ -84,7 +85,8 @@ pub(super) async fn check_log_at_boot(config: &Config, stores: &BlobStores) -> R
     checked.unwrap_or(Ok(()))
 }
 
-/// Acquires the node's records. A collision that is found later is sent to `found`.
+/// Acquires the node's records, after the exit of a holder that is stopping. Returns `None` if a stop interrupts that wait.
+/// A collision that is found later is sent to `channels`.
 ///
 /// # Errors
 /// Another live node holds one of them.
@@ -92,11 +94,14 @@ pub(super) async fn at_boot(
     config: &Config,
     stores: &BlobStores,
     is_first_boot: bool,
-    found: &Arc<watch::Sender<UnsafeReason>>,
-) -> Result<Vec<Presence>, String> {
+    channels: &BootChannels,
+) -> Result<Option<Vec<Presence>>, String> {
     let timeout = if is_first_boot { FIRST_BOOT_TIMEOUT } else { BOOT_TIMEOUT };
-    let records = records(config, stores, found);
-    try_join_all(records.into_iter().map(|record| record.at_boot(timeout))).await
+    let report_wait = || drop(channels.phase.send_replace(BootPhase::WaitingForPreviousNode));
+
+    let acquired = acquire_all(&records(config, stores, channels), timeout, report_wait).await;
+    channels.phase.send_replace(BootPhase::Preparing);
+    acquired
 }
 
 /// Tries again to acquire the records that a first boot does not hold.
@@ -146,11 +151,7 @@ pub(crate) async fn check_name_in_log(
 }
 
 /// Returns the records that the node needs: one for its archive and one for its backups, if another node can reach them.
-fn records(
-    config: &Config,
-    stores: &BlobStores,
-    found: &Arc<watch::Sender<UnsafeReason>>,
-) -> Vec<Presence> {
+fn records(config: &Config, stores: &BlobStores, channels: &BootChannels) -> Vec<Presence> {
     // Nodes on one host share its name, and such a setup must keep working. Their segments go to alternate directories.
     let Some(node) = &config.intake.node_id else { return Vec::new() };
     let own = own_record(config, node);
@@ -163,7 +164,8 @@ fn records(
             own: own.clone(),
             conflict,
             has_exited,
-            found: Arc::clone(found),
+            found: Arc::clone(&channels.found_unsafe),
+            stop: channels.stop.subscribe(),
             is_held: false,
         })
     };

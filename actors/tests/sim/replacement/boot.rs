@@ -17,6 +17,7 @@ use ankusa_actors::node::{
 };
 use ankusa_actors::ports::sim::{SimDisk, SimEngine};
 use ankusa_actors::ports::{Engine, KvError, RestoreDir, RestoreFile};
+use ankusa_actors::presence::acquire_all;
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::{Front, MakeFront};
 use ankusa_drills_replacement::Program;
@@ -96,7 +97,11 @@ impl Boot {
                 };
             }
             Program::Drain(backup) => return self.drain(backup.as_deref()).await,
-            Program::Node => self.check_for_second_node().await?,
+            Program::Node => {
+                if !self.check_for_second_node().await? {
+                    return Ok(());
+                }
+            }
             Program::Salvage => panic!("a simulated disk has no files to salvage"),
         }
         let has_store = !matches!(self.volume.contents(), Contents::Empty);
@@ -120,20 +125,22 @@ impl Boot {
         Ok(())
     }
 
-    async fn check_for_second_node(&mut self) -> Result<(), String> {
+    /// Returns false if a stop interrupted it.
+    async fn check_for_second_node(&mut self) -> Result<bool, String> {
         for record in &mut self.options.presence {
             let refusal = NameRefusal::of([record.key.to_string()]);
             if self.volume.refusal.get().is_some_and(|stored| refusal.repeats(stored)) {
                 return Err("replacement_unconfirmed".to_owned());
             }
 
-            let acquired = record.clone().at_boot(PATIENCE).await;
+            let acquired = acquire_all(std::slice::from_ref(record), PATIENCE, || ()).await;
             if acquired.is_err() && matches!(self.volume.contents(), Contents::Empty) {
                 self.volume.refusal.get_or_init(|| refusal.encode());
             }
-            *record = acquired?;
+            let Some(mut acquired) = acquired? else { return Ok(false) };
+            *record = acquired.remove(0);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Compares the store with the latest backup. Returns false if a stop interrupted it.

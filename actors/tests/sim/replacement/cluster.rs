@@ -65,7 +65,7 @@ struct SimHost {
 }
 
 impl SimHost {
-    fn presence(&self) -> Presence {
+    fn presence(&self, stop: watch::Receiver<bool>) -> Presence {
         let [primary, _] = &self.buckets;
         Presence {
             id: "backup_presence",
@@ -80,6 +80,7 @@ impl SimHost {
             conflict: "backups",
             has_exited: |other, own| other.running && other.holder == own.holder,
             found: Arc::default(),
+            stop,
             is_held: false,
         }
     }
@@ -240,7 +241,6 @@ impl SimCluster {
             backup: Some(BackupSetup { primary, secondary: Some(secondary), settings }),
             accepts_without_log: self.setup.accepts_without_log,
             history: self.setup.skips_delivered.then(HistoryConfig::default),
-            presence: self.has_copy.then(|| host.presence()).into_iter().collect(),
             ..NodeOptions::default()
         }
     }
@@ -314,7 +314,10 @@ impl Cluster for SimCluster {
         };
         let (stop, admin, ledger) = (watch::Sender::new(false), Arc::default(), self.ledger());
         let boot = Boot {
-            options: self.options(host, &ports, SigningKeys::new(config.signing_keys())),
+            options: NodeOptions {
+                presence: Vec::from_iter(self.has_copy.then(|| host.presence(stop.subscribe()))),
+                ..self.options(host, &ports, SigningKeys::new(config.signing_keys()))
+            },
             ports,
             settings: self.settings(),
             sources: sources::of_host(index, config, &self.ledger),
