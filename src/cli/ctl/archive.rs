@@ -17,6 +17,7 @@ use super::super::{print, print_error};
 use super::call::{in_path, stream, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
+use super::export::line_options;
 use super::jobs::{JOB_TIMEOUT, last_line, object, request, show, successful};
 use super::render;
 use super::render::OutputShape;
@@ -34,7 +35,7 @@ pub(super) struct HookArgs {
     /// Print the exact bytes of the body and nothing else
     #[arg(long)]
     pub(super) body: bool,
-    /// Print the hook as JSON with its body, for `ankusa check-config --hook`
+    /// Print the hook as JSON with its body, for `ankusa send` and `ankusa check-config --hook`
     #[arg(long, conflicts_with_all = ["body", "redeliver"])]
     pub(super) with_body: bool,
     /// Send the hook again, to the current sinks of its source
@@ -110,6 +111,15 @@ impl HookArgs {
     }
 
     async fn send(&self, client: &NodeClient) -> Result<Response<Incoming>, String> {
+        if self.with_body {
+            let target = line_options::of_one_hook(&self.target(""));
+            let response = client.send_empty(Method::GET, &target, JOB_TIMEOUT).await?;
+            // An older node rejects the parameter.
+            if response.status() != StatusCode::BAD_REQUEST {
+                return Ok(response);
+            }
+        }
+
         let (method, part) = if self.redeliver {
             (Method::POST, "/redeliver")
         } else if self.body {

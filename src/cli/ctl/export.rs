@@ -1,5 +1,7 @@
 //! `ankusa ctl export`, and the request for one page of a scan.
 
+pub(super) mod line_options;
+
 use std::collections::{BTreeSet, HashSet};
 use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
@@ -48,6 +50,18 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct ExportArgs {
     #[command(flatten)]
     pub(super) selection: HookSelection,
+    /// Remove signatures, tokens and a secret source id, for a file that others can read. The bodies stay
+    #[arg(long)]
+    redact: bool,
+}
+
+impl ExportArgs {
+    /// Returns the query parameters that select the hooks, and the members of their lines.
+    pub(super) fn parameters(&self) -> Result<Vec<(&'static str, String)>, String> {
+        let mut parameters = self.selection.parameters()?;
+        parameters.extend(line_options::parameters(self.redact));
+        Ok(parameters)
+    }
 }
 
 /// A page of an export or a search. A search of history, and an older node, lack the members that have defaults.
@@ -115,10 +129,16 @@ pub(super) async fn page(
     target: &str,
     progress: ScanProgress<'_>,
 ) -> Result<(StatusCode, Bytes), String> {
+    let mut target = target.to_owned();
     let mut attempts = 0;
     loop {
-        let response = progress.during(node.send_empty(Method::GET, target, LONG_TIMEOUT)).await?;
+        let response = progress.during(node.send_empty(Method::GET, &target, LONG_TIMEOUT)).await?;
         let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
+        if let Some(plain) = line_options::target_for_older_node(&target, status, &body)? {
+            target = plain;
+            continue;
+        }
+
         let is_busy = status == StatusCode::SERVICE_UNAVAILABLE
             && serde_json::from_slice::<Value>(&body)
                 .is_ok_and(|body| body["error"] == "too_many_scans");
@@ -176,7 +196,7 @@ pub(super) async fn count(
 
 /// Exports the nodes one after the other. One that fails does not stop the others.
 pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitCode, String> {
-    let mut export = ExportState::new(args.selection.parameters()?);
+    let mut export = ExportState::new(args.parameters()?);
     for node in nodes {
         let prefix = if nodes.len() > 1 { format!("{node}: ") } else { String::new() };
         match export.add_node(node, &prefix).await {

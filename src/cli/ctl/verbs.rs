@@ -182,9 +182,8 @@ impl CtlVerb {
     #[allow(clippy::wildcard_enum_match_arm, reason = "most verbs select nothing")]
     pub(super) fn named(&self) -> SelectedNames<'_> {
         match self {
-            Self::Search(SearchArgs { selection, .. }) | Self::Export(ExportArgs { selection }) => {
-                selection.named()
-            }
+            Self::Search(SearchArgs { selection, .. })
+            | Self::Export(ExportArgs { selection, .. }) => selection.named(),
             Self::Resend(args) => args.selection.named(),
             Self::Rejections { source } => SelectedNames::of(Some(source), None, None),
             Self::Audit(args) => args.named(),

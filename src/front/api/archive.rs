@@ -26,6 +26,7 @@ use tracing::warn;
 
 use super::caller::acting;
 use super::jobs;
+use super::lines::{LineEditor, LineOptions};
 use super::query::{Fields, InvalidFilter};
 use super::queue::Answer;
 use super::refusal::Refusal;
@@ -63,8 +64,12 @@ pub(super) async fn find(
     id: IdInPath,
     query: Option<String>,
 ) -> Result<FoundHook, Refusal> {
-    let all_local = Fields::read(query.as_deref(), &["all_local"])?.flag("all_local")?;
-    let search = if all_local { LocalSearch::All } else { LocalSearch::Nearby };
+    find_with(api, id, &Fields::read(query.as_deref(), &["all_local"])?).await
+}
+
+/// Like [`find`], for a route that has further parameters.
+async fn find_with(api: &Api, id: IdInPath, fields: &Fields) -> Result<FoundHook, Refusal> {
+    let search = if fields.flag("all_local")? { LocalSearch::All } else { LocalSearch::Nearby };
     let Some(id) = hook_id(&id) else {
         let message = "a hook id is the UUIDv7 returned when the hook was accepted";
         let body = json!({"error": "invalid_id", "message": message});
@@ -122,8 +127,10 @@ async fn hook(
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Refusal> {
     let hook_id = hook_id(&id);
-    let refusal = match find(&api, id, query).await {
-        Ok(found) => return describe(&api, found).await.map(Json),
+    let fields = Fields::read(query.as_deref(), &["all_local", "as_provider"])?;
+    let options = LineOptions::read(&fields)?;
+    let refusal = match find_with(&api, id, &fields).await {
+        Ok(found) => return describe(&api, found, options).await.map(Json),
         Err(refusal) => refusal,
     };
 
@@ -141,6 +148,7 @@ async fn hook(
 async fn describe(
     api: &Api,
     FoundHook { envelope, seq, location }: FoundHook,
+    options: LineOptions,
 ) -> Result<Value, Refusal> {
     let mut hook = api.admin.describe_hook(&envelope, seq);
 
@@ -178,6 +186,7 @@ async fn describe(
     hook["location"] = json!(location);
     hook["segment"] = json!(segment);
     hook["history"] = history;
+    LineEditor::new(api, options).edit(&mut hook, &envelope);
     Ok(hook)
 }
 

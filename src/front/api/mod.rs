@@ -17,6 +17,7 @@ mod history;
 pub(crate) mod hosts;
 mod jobs;
 mod limits;
+mod lines;
 mod payloads;
 mod providers;
 mod query;

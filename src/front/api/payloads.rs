@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 
 use super::history::{PARAMETERS, read_query};
+use super::lines::{LineEditor, LineOptions};
 use super::query::{Fields, InvalidFilter};
 use super::refusal::Refusal;
 use super::router::{Api, failed, unavailable};
@@ -61,13 +62,16 @@ async fn export(State(api): State<Api>, parts: Parts) -> Result<Response, Refusa
     // An export also has each hook's headers and history.
     api.authorizer.admit(&parts.uri, &parts.headers, "hooks:read")?;
 
-    let fields = Fields::read(parts.uri.query(), &[PARAMETERS, &["archived_only"][..]].concat())?;
+    let names = [PARAMETERS, &["archived_only", "as_provider", "redact"][..]].concat();
+    let fields = Fields::read(parts.uri.query(), &names)?;
+    let options = LineOptions::read(&fields)?;
     let mut query = read_query(&fields)?;
     let limit = fields.limit(LIMIT, MAX_LIMIT)?;
     query.archived_only = fields.flag("archived_only")?;
 
     let admin = api.admin.clone();
-    let render = move |page: PayloadPage| render_export(&admin, &page);
+    let editor = LineEditor::new(&api, options);
+    let render = move |page: PayloadPage| render_export(&admin, editor, page);
     let body = scan(&api, ScanRequest::new(query, &fields, limit), render).await?;
 
     let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
@@ -75,17 +79,20 @@ async fn export(State(api): State<Api>, parts: Parts) -> Result<Response, Refusa
 }
 
 /// Writes the JSON text one hook at a time: a tree of the entire page would be many times its size.
-fn render_export(admin: &Admin, page: &PayloadPage) -> String {
+fn render_export(admin: &Admin, mut editor: LineEditor, mut page: PayloadPage) -> String {
     let mut body = String::from(r#"{"hooks":["#);
     for (index, (entry, hook)) in page.hooks.iter().enumerate() {
         if index > 0 {
             body.push(',');
         }
-        body += &admin.export_hook(entry, hook).to_string();
+        let mut line = admin.export_hook(entry, hook);
+        editor.edit(&mut line, hook);
+        body += &line.to_string();
     }
+    page.warnings.extend(editor.warnings);
 
     // The other members continue the same object.
-    body + "]," + progress(page).to_string().trim_start_matches('{')
+    body + "]," + progress(&page).to_string().trim_start_matches('{')
 }
 
 /// Returns the members of a response other than `hooks`.

@@ -25,7 +25,7 @@ use super::refusal::Refusal;
 use super::reload::LiveConfig;
 use super::router::{self, Api, unavailable};
 use super::table::{DELETE, GET, POST, PUT, Table};
-use crate::config::{ConfigErrors, NAME, json_object, keep_secrets};
+use crate::config::{Config, ConfigErrors, NAME, json_object, keep_secrets};
 use crate::sources::SourceRules;
 
 /// Maximum size of a request body, in bytes.
@@ -85,6 +85,18 @@ async fn list(State(api): State<Api>, path: TenantInPath, RawQuery(query): RawQu
 
     let body = json!({"tenant": tenant, "entries": entries, "unreadable": unreadable});
     Ok(Json(body).into_response())
+}
+
+/// Returns the settings of a configured or a runtime source.
+pub(super) fn spec_of<'a>(
+    config: &'a Config,
+    set: &'a SourceSet,
+    id: &str,
+) -> Option<&'a SourceSpec> {
+    let stored = id.split_once('.').and_then(|(tenant, name)| {
+        set.stored.get(&SourceName { tenant: tenant.to_owned(), name: name.to_owned() })
+    });
+    stored.map(|stored| &stored.spec).or_else(|| config.sources.get(id))
 }
 
 fn of_tenant<'a>(

@@ -3,7 +3,6 @@
 use std::panic::resume_unwind;
 
 use ankusa_actors::model::envelope::Envelope;
-use ankusa_actors::model::stored_source::SourceName;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
@@ -14,7 +13,7 @@ use tokio::task::spawn_blocking;
 use super::archive;
 use super::refusal::Refusal;
 use super::router::Api;
-use super::sources::{not_a_source, read_object};
+use super::sources::{not_a_source, read_object, spec_of};
 use super::table::{POST, Table};
 use crate::config::{ConfigErrors, keep_secrets};
 use crate::sources::preview::with_previews;
@@ -66,13 +65,7 @@ fn try_on_hook(
 fn with_secrets(api: &Api, mut source: Map<String, Value>, source_id: &str) -> Map<String, Value> {
     let config = api.sources.config.now();
     let set = api.admin.handles.sources.table().now();
-    let stored = source_id.split_once('.').and_then(|(tenant, name)| {
-        set.stored.get(&SourceName { tenant: tenant.to_owned(), name: name.to_owned() })
-    });
-
-    if let Some(stored) = stored {
-        keep_secrets(&mut source, &stored.spec);
-    } else if let Some(spec) = config.sources.get(source_id) {
+    if let Some(spec) = spec_of(&config, &set, source_id) {
         keep_secrets(&mut source, spec);
     }
     source

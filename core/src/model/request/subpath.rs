@@ -82,9 +82,6 @@ impl<'a> Subpath<'a> {
 
     /// Returns a short form for errors and history, with `*` for each segment that may be a token.
     pub fn redacted(self) -> String {
-        let may_be_token = |segment: &str| {
-            segment.len() >= TOKEN_MIN_BYTES && segment.bytes().any(|byte| byte.is_ascii_digit())
-        };
         let segments = self.0.split('/');
         let shown: Vec<&str> =
             segments.map(|segment| if may_be_token(segment) { "*" } else { segment }).collect();
@@ -96,6 +93,12 @@ impl<'a> Subpath<'a> {
         }
         text
     }
+}
+
+/// Whether a part of a URL looks random enough to be a credential.
+#[doc(hidden)]
+pub fn may_be_token(text: &str) -> bool {
+    text.len() >= TOKEN_MIN_BYTES && text.bytes().any(|byte| byte.is_ascii_digit())
 }
 
 fn check_segment(segment: &str) -> Result<(), &'static str> {

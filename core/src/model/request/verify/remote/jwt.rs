@@ -76,7 +76,7 @@ impl ClaimRules {
     }
 
     /// Whether the claims have the hash of `body`. True if no claim must have it.
-    fn has_body_hash(&self, sent: &Map<String, Value>, body: &[u8]) -> bool {
+    pub(super) fn has_body_hash(&self, sent: &Map<String, Value>, body: &[u8]) -> bool {
         let Some(name) = &self.body_hash_claim else { return true };
         let Some(hash) = sent.get(name).and_then(Value::as_str) else { return false };
         digest(hash) == Ok(sha256(body))

@@ -6,7 +6,7 @@
 use aws_lc_rs::hmac::{self, HMAC_SHA256, HMAC_SHA384, HMAC_SHA512};
 use aws_lc_rs::signature::ParsedPublicKey;
 use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use serde_json::{Map, Value, json};
 
 use super::super::build::invalid_key;
@@ -15,7 +15,7 @@ use super::super::spec::{SecretSpec, VerifySpec, VerifySpecError};
 use super::jwt::ClaimRules;
 use super::key_set::{algorithm, configured_key};
 use super::{Reason, ToleranceWindow};
-use crate::model::digest::sha256_hex;
+use crate::model::digest::{sha256, sha256_hex};
 
 /// The lifetime of a token that the node issues, in seconds.
 const LIFETIME_S: u64 = 300;
@@ -96,6 +96,16 @@ impl StaticJwt {
         // Renew the times that the token has. `nbf` stays: it has passed, also for a handler whose clock is behind.
         for (name, at) in [("iat", now_unix_s), ("exp", now_unix_s + LIFETIME_S)] {
             claims.entry(name).and_modify(|time| *time = json!(at));
+        }
+
+        // Only the body of a recorded hook that a developer has edited differs from its token's hash.
+        if !self.rules.has_body_hash(&claims, body)
+            && let Some(name) = &self.rules.body_hash_claim
+            && let Some(Value::String(hash)) = claims.get_mut(name)
+        {
+            let in_hex = sha256_hex(body);
+            let is_hex = hash.len() == in_hex.len();
+            *hash = if is_hex { in_hex } else { BASE64_STANDARD.encode(sha256(body)) };
         }
 
         let hash = hmac_algorithm(header.get("alg")?.as_str()?)?;

@@ -1,0 +1,124 @@
+//! The optional parts of a hook's JSON in `GET /v1/export` and `GET /v1/hooks/{id}`: the member `as_provider`, with which
+//! `ankusa send --to` repeats the provider's request, and the removal of credentials.
+
+mod redact;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use ankusa_actors::model::envelope::Envelope;
+use ankusa_actors::model::forward::spelled_names;
+use ankusa_actors::model::secret_fields::REDACTED;
+use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::model::verify::Resigner;
+use ankusa_actors::sources::SourceSet;
+use serde_json::{Value, json};
+
+use super::query::{Fields, InvalidFilter};
+use super::router::Api;
+use super::sources::spec_of;
+use crate::config::Config;
+
+/// The query parameters that change a hook's JSON.
+#[derive(Clone, Copy)]
+pub(super) struct LineOptions {
+    as_provider: bool,
+    redact: bool,
+}
+
+impl LineOptions {
+    pub(super) fn read(fields: &Fields) -> Result<Self, InvalidFilter> {
+        Ok(Self { as_provider: fields.flag("as_provider")?, redact: fields.flag("redact")? })
+    }
+}
+
+/// The current settings of a hook's source.
+struct LineSource {
+    spec: SourceSpec,
+    signer: Resigner,
+}
+
+impl LineSource {
+    /// Builds a signer, because a source has none unless one of its sinks needs it.
+    fn find(config: &Config, sources: &SourceSet, id: &str) -> Option<Self> {
+        let spec = spec_of(config, sources, id)?.clone();
+        let own_limit = sources.sources.get(id)?.answers.conventions.max_body_bytes;
+
+        let signer = Resigner::new(&spec.verify, &spec.remote_keys).ok()?.for_instructions();
+        Some(Self {
+            spec,
+            signer: signer.with_body_limit(own_limit.unwrap_or(config.http.max_body_bytes)),
+        })
+    }
+
+    /// Returns the scheme without its secret, or `null` if the hook must not be signed.
+    fn scheme(&self, hook: &Envelope) -> Value {
+        serde_json::from_str(&self.signer.instructions(hook, &[])).unwrap_or_default()
+    }
+
+    /// Returns the member `as_provider` of a line with these `headers`.
+    fn as_provider(&self, hook: &Envelope, mut scheme: Value, headers: &Value) -> Value {
+        // A second copy of a header would outlive an edit of the line.
+        if let Some(Value::Object(signed)) = scheme.get_mut("headers") {
+            signed.retain(|name, _| !shows(headers, name));
+        }
+
+        let names = spelled_names(hook).filter(|_| self.spec.keep_header_case == Some(true));
+        json!({
+            "scheme": scheme,
+            "header_names": names.map(|names| String::from_utf8_lossy(names)),
+            "forward_headers": self.spec.forward_headers,
+        })
+    }
+}
+
+/// Whether a line's `headers` have the value of the header `name`.
+fn shows(headers: &Value, name: &str) -> bool {
+    headers.as_array().into_iter().flatten().any(|header| {
+        header["name"].as_str().is_some_and(|shown| shown.eq_ignore_ascii_case(name))
+            && header["value"] != REDACTED
+    })
+}
+
+/// Applies the options of one request to each of its hooks.
+pub(super) struct LineEditor {
+    options: LineOptions,
+    config: Arc<Config>,
+    sources: Arc<SourceSet>,
+    /// The sources of the hooks so far. `None` stands for one that no longer exists.
+    found: HashMap<String, Option<LineSource>>,
+    /// The credentials that could not be removed.
+    pub(super) warnings: BTreeSet<String>,
+}
+
+impl LineEditor {
+    pub(super) fn new(api: &Api, options: LineOptions) -> Self {
+        Self {
+            options,
+            config: api.sources.config.now(),
+            sources: api.admin.handles.sources.table().now(),
+            found: HashMap::new(),
+            warnings: BTreeSet::new(),
+        }
+    }
+
+    /// Edits `line`, which describes `hook`. It may have to verify the hook's body.
+    pub(super) fn edit(&mut self, line: &mut Value, hook: &Envelope) {
+        if !self.options.as_provider && !self.options.redact {
+            return;
+        }
+        let find = || LineSource::find(&self.config, &self.sources, &hook.source_id);
+        let source = self.found.entry(hook.source_id.clone()).or_insert_with(find).as_ref();
+        let scheme = source.map(|source| source.scheme(hook)).unwrap_or_default();
+
+        if self.options.redact {
+            redact::remove_credentials(line, hook, source, &scheme);
+            self.warnings.extend(source.and_then(|source| redact::warning(source, hook)));
+        }
+        if self.options.as_provider
+            && let Some(source) = source
+        {
+            line["as_provider"] = source.as_provider(hook, scheme, &line["headers"]);
+        }
+    }
+}
