@@ -275,7 +275,9 @@ async fn wrong_effects(state: OldDelivery, effects: [ResendEffect; 4]) -> Vec<St
     let mut cases = Vec::new();
     let (mut first_sources, mut later_sources) = (json!({}), json!({}));
     for (options, expected) in SINK_OPTIONS.into_iter().zip(effects) {
-        for way in [Way::Command, Way::Job] {
+        // A search for the hooks of `old` does not find a dead letter of `*`.
+        let is_found = state != OldDelivery::DeadForEverySink || !options.contains("--sink old");
+        for way in [Some(Way::Command), is_found.then_some(Way::Job)].into_iter().flatten() {
             let source_id = format!("s{}", cases.len());
             let [first, later] = state.sinks(&handlers, &source_id);
             first_sources[&source_id] = json!({"sinks": first, "unmatched": "discard"});
