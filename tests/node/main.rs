@@ -95,3 +95,4 @@ mod templates;
 mod tls;
 mod traces;
 mod traffic;
+mod undelivered;
