@@ -262,27 +262,22 @@ impl Actor for Dispatch {
                 state.turn().await;
             }
             DispatchMsg::Replay(step, reply) => {
-                let _ = reply.send(state.replay(&step, ReplayScope::default()).await);
-                state.turn().await;
+                state.serve_chunk(&step, ReplayScope::default(), reply).await;
             }
             DispatchMsg::ReplaySink(step, hook_id, sink_id, reply) => {
                 let scope = ReplayScope::of_sink(hook_id, &sink_id);
-                let _ = reply.send(state.replay(&step, scope).await);
-                state.turn().await;
+                state.serve_chunk(&step, scope, reply).await;
             }
             DispatchMsg::ReplayMatch(step, id, (sink_id, to_sink), reply) => {
                 let scope = ReplayScope::one_of_many(id, sink_id.as_deref(), to_sink.as_deref());
-                let _ = reply.send(state.replay(&step, scope).await);
-                state.turn().await;
+                state.serve_chunk(&step, scope, reply).await;
             }
             DispatchMsg::Redirect(step, hook_id, (from_sink_id, to_sink), reply) => {
                 let scope = ReplayScope::redirect(hook_id, from_sink_id.as_deref(), &to_sink);
-                let _ = reply.send(state.replay(&step, scope).await);
-                state.turn().await;
+                state.serve_chunk(&step, scope, reply).await;
             }
             DispatchMsg::Resend(step, scope, reply) => {
-                let _ = reply.send(state.replay(&step, ReplayScope::of_resend(&scope)).await);
-                state.turn().await;
+                state.serve_chunk(&step, ReplayScope::of_resend(&scope), reply).await;
             }
             DispatchMsg::ForReplay(request) => state.serve_replay(request).await,
             DispatchMsg::Evict(step, reply) => {

@@ -1,5 +1,6 @@
 //! Serves the requests of replays between the other turns of dispatch.
 
+use ractor::RpcReplyPort;
 use serde_json::json;
 
 use super::DispatchState;
@@ -16,8 +17,7 @@ impl DispatchState {
         match request {
             ReplayRequest::Hook(step, hook_id, reply) => {
                 let scope = ReplayScope { hook_id: Some(hook_id), ..ReplayScope::default() };
-                let _ = reply.send(self.replay(&step, scope).await);
-                self.turn().await;
+                self.serve_chunk(&step, scope, reply).await;
             }
             ReplayRequest::Job(job, limit, reply) => {
                 let _ = reply.send(self.advance_job(*job, limit).await);
@@ -29,8 +29,19 @@ impl DispatchState {
         }
     }
 
+    /// Replays a chunk, responds, and starts the deliveries that are then due.
+    pub(in crate::dispatch) async fn serve_chunk(
+        &mut self,
+        step: &ReplayStep,
+        scope: ReplayScope<'_>,
+        reply: RpcReplyPort<Result<ReplayChunk, KvError>>,
+    ) {
+        let _ = reply.send(self.replay(step, scope).await);
+        self.turn().await;
+    }
+
     /// Makes a chunk of dead letters pending again.
-    pub(in crate::dispatch) async fn replay(
+    async fn replay(
         &mut self,
         step: &ReplayStep,
         scope: ReplayScope<'_>,
