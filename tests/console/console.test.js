@@ -1,6 +1,7 @@
 // The console in Chromium, against real nodes. Each test has its own source.
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { after, test } from 'node:test';
@@ -24,7 +25,7 @@ const config = {
     github: signed('old-secret'),
     hostile: source('/h', { permanent_statuses: [422] }),
     orders: source('/o', { permanent_statuses: [410, 422] }),
-    shop: source('/s'),
+    shop: { event_type: { header: 'x-type' }, dedupe: { header: 'x-id' }, ...source('/s') },
   },
 };
 const node = await startNode(config);
@@ -257,12 +258,32 @@ test('a failing sink is retried, and the audit trail names the token', async (t)
 test('the live tail links to a hook, whose copy joins its timeline', async (t) => {
   const { page, see, confirm } = await open(t, node, 'tail?source_id=shop&event=delivered', OPERATOR);
   await page.getByText('live', { exact: true }).waitFor();
-  const id = await node.send('shop');
+  const id = await node.send('shop', '{}', { 'x-type': HOSTILE, 'x-id': 'evt_live' });
+  const row = page.locator('tbody tr', { hasText: 'evt_live' });
+  await row.getByText(HOSTILE).waitFor();
+  assert.match(await row.textContent(), /20\d in [\d.]+ m?s/);
   await page.getByTitle(id).click();
   await see('No unfinished deliveries');
   await confirm(`Resend: ${id}`);
   await page.locator('.timeline .badge', { hasText: 'delivered' }).waitFor();
   assert.equal(worker.deliveries(id), 2);
+});
+
+test("a hook's page offers the command for a local handler, and a shell passes the URL on unchanged", async (t) => {
+  const id = await node.send('shop');
+  await node.send('shop');
+  const { page } = await open(t, node, `hooks/${id}`, OPERATOR);
+  const url = "http://localhost:3000/a?b='c'&d=$HOME e";
+  await page.getByText('Send to a local handler').click();
+  await page.getByLabel("Your handler's URL").fill(url);
+  await page.getByRole('button', { name: 'Copy the command' }).click();
+  const command = await page.evaluate(() => navigator.clipboard.readText());
+
+  // This function prints the arguments of both commands.
+  const words = execFileSync('sh', ['-c', `ankusa() { cat; printf '%s\\n' "$@"; }; ${command}`], { input: '', encoding: 'utf8' }).trim().split('\n');
+  assert.deepEqual([words[0], ...words.slice(-3)], ['ctl', 'send', '--to', url]);
+  const exported = execFileSync(process.env.ANKUSA, [...words.slice(0, -3), '--url', node.url], { env: { ANKUSA_TOKEN: OPERATOR }, encoding: 'utf8' });
+  assert.equal(JSON.parse(exported).id, id);
 });
 
 test('the tree counts a restart, backups are listed, and the charts show traffic', async (t) => {

@@ -142,6 +142,7 @@ interface TreeChild {
 }
 interface TailEvent {
   at: number; event: string; source_id?: string; id?: string; sink?: string; attempt?: number; reason?: string; events?: number;
+  event_type?: string; event_id?: string; status?: number; duration_ms?: number;
 }
 interface AuditEntry {
   at: string; actor: string; remote_ip: string; action: string; tenant: string | null; resource: string; result: string;

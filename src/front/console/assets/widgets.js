@@ -43,6 +43,9 @@ const copyAndReport = (text, name) => copy(text).then(() => toast('good', 'Copie
 /** @param {string} text @param {string} name */
 export const copyButton = (text, name) => h('button', { type: 'button', 'aria-label': `Copy ${name}`, onclick: () => copyAndReport(text, name) }, 'Copy');
 
+/** Quotes `text` as one word of a command that the user copies. @param {string} text */
+export const shellWord = (text) => (/^[\w/.+:@,=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+
 /** Shows `content` with a button that copies `text`. @param {string} text @param {Child} content @param {string} name */
 export const copyable = (text, content = h('span.mono', {}, text), name = text) => h('span.copyable', {}, content,
   h('button.copy', { type: 'button', 'aria-label': `Copy ${name}`, onclick: () => copyAndReport(text, name) },

@@ -9,7 +9,7 @@ import { startJobs } from '../jobs.js';
 import { resendHook } from '../resend.js';
 import { tryOn, verdicts } from '../source-trial.js';
 import { timeline } from '../timeline.js';
-import { card, copyButton, copyable, empty, eventName, facts, heading, notice, region, route, tenants, time, tone } from '../widgets.js';
+import { card, copyButton, copyable, empty, eventName, facts, heading, notice, region, route, shellWord, tenants, time, tone } from '../widgets.js';
 import { definitionOf, load } from './source.js';
 import { sourceRoute } from './sources.js';
 
@@ -130,6 +130,23 @@ const payload = (page, found, onCommand) => (found.location === 'history'
   ? [card(null, empty('The body and the headers are no longer stored', 'History keeps only this summary. To read or resend a finished hook, the node must archive it.'))]
   : [bodyCard(page, found, onCommand), h('details.card', {}, h('summary', {}, 'Headers'), h('div.mono', {}, facts(found.headers.map(({ name, value }) => [name, value]))))]);
 
+/** Offers the command that sends a stored or archived hook to a handler on the user's machine. @param {Hook} found */
+function localCommand({ id, location, received_at }) {
+  if (location !== 'local' && location !== 'archive') return null;
+  // The time spares the export a scan of every newer segment.
+  const until = new Date(received_at + 1000).toISOString().replace(/\.\d+/, '');
+  const shown = h('div');
+  const url = /** @type {HTMLInputElement} */ (h('input', { placeholder: 'http://localhost:3000/webhooks', autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' }));
+  const draw = () => {
+    const command = `ankusa ctl export --key ${shellWord(id)} --until ${until} | ankusa send --to ${shellWord(url.value.trim() || 'URL')}`;
+    patch(shown, h('pre.command', {}, command), copyButton(command, 'the command'));
+  };
+  return h('details.card', { ontoggle: draw, oninput: draw }, h('summary', {}, 'Send to a local handler'), h('div.stack', {},
+    h('p.muted', {}, 'Run this on your own machine, with ', h('code', {}, 'ssh HOST'), " in front of it and your handler's secret in ",
+      h('code', {}, 'ANKUSA_PROVIDER_SECRET'), '. It changes nothing on the node.'),
+    h('label', {}, "Your handler's URL", url), shown));
+}
+
 /** @param {Hook} found */
 const canChange = ({ deliveries, history }) => deliveries.length > 0 || history?.deliveries.some(({ outcome }) => ['pending', 'retrying', 'dead'].includes(outcome));
 
@@ -165,7 +182,7 @@ export function hook(page, isDirect) {
       command = name;
       view.refresh();
     });
-    content.append(shownBody, h('div.stack', {}, results, details, headers));
+    content.append(shownBody, h('div.stack', {}, results, details, headers, localCommand(own)));
     if (own.location !== 'history') sent(own).then((element) => element && results.append(element));
     follow(own);
     return own;

@@ -3,7 +3,7 @@
 import { action } from '../actions.js';
 import { ApiError, change, get } from '../api.js';
 import { h, patch } from '../dom.js';
-import { card, copyButton, heading, notice, once, problem, route } from '../widgets.js';
+import { card, copyButton, heading, notice, once, problem, route, shellWord } from '../widgets.js';
 import { workbench } from './source.js';
 
 /** The pause in typing after which the source is shown. */
@@ -12,9 +12,6 @@ const TYPING_MS = 250;
 const RANDOM_SUFFIX = /_[\da-f]{32}$/;
 
 /** @typedef {{provider: string, id: string, worker: string}} Choice */
-
-/** @param {string} text */
-const shellWord = (text) => (/^[\w/.+:@,=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 /** @param {Choice} choice @param {string | null} file @param {{text: string, instructions: string[], egress?: string}} source */
 function steps({ provider, id, worker }, file, { text, instructions, egress }) {

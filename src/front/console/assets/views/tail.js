@@ -2,14 +2,21 @@
 
 import { sleep, tail } from '../api.js';
 import { h, patch } from '../dom.js';
-import { count, reasonOf } from '../format.js';
-import { badge, card, empty, failure, filterOf, filteredHeading, filters, hookLink, problem, table, time } from '../widgets.js';
+import { count, duration, reasonOf } from '../format.js';
+import { badge, card, copyable, empty, failure, filterOf, filteredHeading, filters, hookLink, problem, table, time } from '../widgets.js';
 
 const SHOWN = 200;
 const DRAW_MS = 250;
 const RECONNECT_MS = 2000;
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [['source_id', 'Source', 'any'], ['event', 'Event', ['accepted', 'duplicate', 'quarantined', 'rejected', 'delivered', 'failed', 'dead']]];
+
+/** The provider's type and id of the event. @param {TailEvent} event */
+const providerEvent = ({ event_type, event_id }) => [event_type && h('div', {}, event_type),
+  event_id && copyable(event_id, h('span.mono.muted.clipped', { title: event_id }, event_id))];
+
+/** The handler's status and time. Only an HTTP response has a status. @param {TailEvent} event */
+const response = ({ status, duration_ms }) => duration_ms !== undefined && h('div', {}, `${status ?? ''} in ${duration(duration_ms)}`.trim());
 
 /** @param {Page} page */
 export function liveTail(page) {
@@ -32,15 +39,16 @@ export function liveTail(page) {
       ['Time', (own) => time(own.at)],
       ['Event', (own) => badge(own.event)],
       ['Source', (own) => own.source_id],
+      ['Type', providerEvent],
       ['Hook', (own) => hookLink(own.id)],
       ['Sink', (own) => own.sink && `${own.sink}, attempt ${own.attempt}`],
-      ['Detail', (own) => failure(own.events ? `${count(own.events, 'event')} skipped: the browser fell behind` : reasonOf(own), null)],
+      ['Detail', (own) => [response(own), failure(own.events ? `${count(own.events, 'event')} skipped: the browser fell behind` : reasonOf(own), null)]],
     ])) : error === null && card(null, empty('Waiting for hooks', 'Events appear here as they happen. Earlier ones are not stored.')));
   }
   (async () => {
     while (!page.signal.aborted) {
       try {
-        const batches = await tail({ source_id }, page.signal);
+        const batches = await tail({ source_id, details: 'true' }, page.signal);
         [isConnected, error, isStale] = [true, null, true];
         for await (const batch of batches) {
           const own = batch.filter(({ event }) => !wanted || event === wanted || event === 'dropped');
