@@ -1,12 +1,14 @@
 //! `ankusa start`: runs the node.
 
+pub(super) mod terminal;
+
 use std::process::ExitCode;
 
 use clap::Args;
 
 use super::ConfigFile;
 use crate::host::signals;
-use crate::node;
+use crate::node::{self, ShowOverview};
 use crate::telemetry::logs;
 use crate::telemetry::trace::Tracing;
 
@@ -34,13 +36,15 @@ pub(super) fn run(args: &StartArgs, commit: Option<&str>) -> ExitCode {
     // Only threads that start after the switch inherit the user.
     super::node_user::switch_for_node(&config);
     let signals = hangups.and_then(node::NodeSignals::listen);
+    let show: ShowOverview = |overview| terminal::show(overview, "");
+    let show = terminal::select(&config).then_some(show);
     logs::detach();
     let traces = Tracing::start(&config);
     for warning in of_file.into_iter().chain(super::check_config::warnings(&config)) {
         tracing::warn!("{warning}");
     }
 
-    let code = node::start_with(config, Some(file.path().to_owned()), signals, commit);
+    let code = node::start_with(config, Some(file.path().to_owned()), signals, commit, show);
 
     // The runtimes have stopped, so every span has ended.
     if let Some(traces) = traces {

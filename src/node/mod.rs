@@ -12,6 +12,7 @@ pub(crate) mod limits;
 pub(crate) mod listeners;
 pub(crate) mod memory;
 mod notified_file;
+mod overview;
 pub(crate) mod parts;
 mod reloader;
 pub(crate) mod rescue;
@@ -50,8 +51,10 @@ use runtimes::Runtimes;
 use stop_report::StopReport;
 
 pub(crate) use hangups::Hangups;
+pub(crate) use overview::{NodeOverview, ShowOverview, describe_store};
 pub(crate) use parts::rocks_options;
 pub use parts::settings;
+pub(crate) use sockets::BoundPorts;
 
 /// Exit code when the supervision tree has failed permanently. The process manager should restart the node.
 const EXIT_GAVE_UP: u8 = 70;
@@ -65,17 +68,19 @@ const REJECT_HELD_WITHIN: Duration = Duration::from_secs(1);
 pub fn start(config: Config) -> ExitCode {
     let signals = Hangups::listen().and_then(NodeSignals::listen);
     logs::detach();
-    let code = start_with(config, None, signals, None);
+    let code = start_with(config, None, signals, None, None);
     logs::flush();
     code
 }
 
-/// Like [`start`], for a node that can reload its configuration from `file`, and knows the commit of its binary.
+/// Like [`start`], for a node that can reload its configuration from `file`, and knows the commit of its binary. With
+/// `show_overview`, the node does not log its banner.
 pub(crate) fn start_with(
     config: Config,
     file: Option<PathBuf>,
     signals: io::Result<NodeSignals>,
     commit: Option<&str>,
+    show_overview: Option<ShowOverview>,
 ) -> ExitCode {
     if let Err(error) = limits::raise(&config) {
         error!("{error}");
@@ -90,7 +95,7 @@ pub(crate) fn start_with(
         }
     };
 
-    let launch = Launch { config, file, commit, cpu: runtimes.cpu() };
+    let launch = Launch { config, file, commit, show_overview, cpu: runtimes.cpu() };
     let code = runtimes.main.block_on(run(launch, signals));
 
     // No RocksDB thread runs any more: the store was closed when the tree stopped.
@@ -108,7 +113,9 @@ async fn run(launch: Launch<'_>, signals: io::Result<NodeSignals>) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    log_banner(&launch.config);
+    if launch.show_overview.is_none() {
+        log_banner(&launch.config);
+    }
 
     let (found_unsafe, unsafe_reason) = watch::channel(None);
     let channels = BootChannels {
@@ -134,7 +141,9 @@ async fn run(launch: Launch<'_>, signals: io::Result<NodeSignals>) -> ExitCode {
             return if needs_person { ExitCode::from(EXIT_CONFIG) } else { ExitCode::FAILURE };
         }
     };
-    info!(took_ms = began.elapsed().as_millis(), "started");
+    if launch.show_overview.is_none() {
+        info!(took_ms = began.elapsed().as_millis(), "started");
+    }
 
     if was_signalled {
         systemd::stopping();
@@ -295,21 +304,8 @@ fn log_banner(config: &Config) {
         config.http.port,
         config.node.data_dir.display()
     );
-    if !config.has_store() {
-        return;
-    }
-
-    let store = config.instance_dir().join("store");
-    let store = std::path::absolute(&store).unwrap_or(store);
-    let durability = match config.wal.kind {
-        WalType::Disk => "Durable to power loss on THIS host only.",
-        WalType::Dual if config.accepts_without_log => {
-            "Each ack also waits for the intake log, unless that is down."
-        }
-        WalType::Dual => "Each ack also waits for the intake log.",
-        WalType::None => "It holds no accepted hooks: each ack waits for the sinks.",
-    };
-    info!("store at {}. {durability}", store.display());
+    let Some(store) = describe_store(config) else { return };
+    info!("store at {store}");
 
     if config.backup.enabled {
         log_backup_targets(config);

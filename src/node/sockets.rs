@@ -28,7 +28,15 @@ const STORED_NAME: &str = "ankusa-ingest";
 const RELEASED_WITHIN: Duration = Duration::from_secs(2);
 const RETRY_BIND: Duration = Duration::from_millis(20);
 
+/// The ports that the kernel has assigned, which differ from a configured port 0. `None` for a listener that is off.
+#[derive(Clone, Copy)]
+pub(crate) struct BoundPorts {
+    pub(crate) ingest: Option<u16>,
+    pub(crate) admin: Option<u16>,
+}
+
 pub(super) struct Sockets {
+    pub(super) ports: BoundPorts,
     /// `None` without the role edge.
     pub(super) ingest: Option<IngestSocket>,
     /// The ingest socket has queued the connections of a restart.
@@ -104,6 +112,7 @@ impl Sockets {
         }
 
         Ok(Self {
+            ports: BoundPorts { ingest: port(ingest.as_deref()), admin: port(admin.as_deref()) },
             ingest: ingest.map(IngestSocket::new),
             is_inherited,
             unused,
@@ -119,6 +128,10 @@ impl Sockets {
 
 fn local_address(socket: Option<&TcpListener>) -> Option<SocketAddr> {
     socket?.local_addr().ok()
+}
+
+fn port(socket: Option<&TcpListener>) -> Option<u16> {
+    local_address(socket).map(|address| address.port())
 }
 
 /// Binds the pull port, if the node serves it.

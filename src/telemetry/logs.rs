@@ -34,6 +34,16 @@ const FLUSH_AT_EXIT: Duration = Duration::from_secs(2);
 /// The same for a panic or a second signal, which must not wait long.
 const FLUSH_BRIEFLY: Duration = Duration::from_millis(100);
 
+/// The targets whose `info` lines [`omit_routine_lines`] omits. None of them logs progress, or the end of a fault.
+const ROUTINE_TARGETS: [&str; 6] = [
+    "ankusa::sink",
+    "ankusa_actors::audit::trail",
+    "ankusa_node::node::boot::keys",
+    "ankusa_node::node::limits",
+    "ankusa_node::node::sockets",
+    "ankusa_node::rocks::guard",
+];
+
 type FilterHandle = reload::Handle<Targets, Registry>;
 
 type OutputLayer = Box<dyn Layer<Registry> + Send + Sync>;
@@ -46,6 +56,14 @@ static FILTER: OnceLock<FilterHandle> = OnceLock::new();
 
 /// Set by [`detach`]. `None` if its thread could not start.
 static BUFFER: OnceLock<Option<&'static LineBuffer>> = OnceLock::new();
+
+/// Set by [`omit_routine_lines`].
+static OMITS_ROUTINE_LINES: OnceLock<()> = OnceLock::new();
+
+/// Shortens the log at the level `info`, for a node that prints a summary and its hooks. Call it before [`start`].
+pub(crate) fn omit_routine_lines() {
+    OMITS_ROUTINE_LINES.get_or_init(|| ());
+}
 
 /// Installs the global subscriber. Later calls have no effect.
 pub fn start(config: &LogConfig) {
@@ -170,10 +188,13 @@ fn targets(level: LogLevel) -> Targets {
 
     // The sinks report these clients' errors themselves, and lapin would log the body of each unroutable message.
     let silenced = ["async_nats", "lapin"].map(|client| (client, LevelFilter::OFF));
+    let omits_routine = level == LevelFilter::INFO && OMITS_ROUTINE_LINES.get().is_some();
+    let routine = ROUTINE_TARGETS.into_iter().filter(|_| omits_routine);
     Targets::new()
         .with_default(level.min(LevelFilter::WARN))
         .with_target("ankusa", level)
         .with_targets(silenced)
+        .with_targets(routine.map(|target| (target, LevelFilter::WARN)))
 }
 
 /// Builds the output layer, and the handle to its filter.

@@ -6,6 +6,7 @@ mod offline;
 mod progress;
 mod remote;
 mod selection;
+mod terminal;
 
 use std::process::Stdio;
 

@@ -320,3 +320,46 @@ async fn the_manual_page_covers_nested_commands() {
         assert!(page.contains(text), "{text}");
     }
 }
+
+#[tokio::test]
+async fn the_demo_has_its_own_directory_and_ctl_and_send_find_it() {
+    let mut node = TestNode::new(json!({}));
+    assert_eq!(ankusa(&node, &["init"]).await.code, Some(0));
+    let mut command = node.command();
+    command.arg("demo").current_dir(node.path("")).env("ANKUSA_CONFIG", "ankusa.yml");
+    command.env("ANKUSA_HTTP_PORT", node.http_port.to_string());
+    command.env("ANKUSA_ADMIN_PORT", node.admin_port.to_string());
+    node.spawn_exactly(command);
+
+    let is_ready = async |node: &TestNode| ankusa(node, &["ctl", "ready"]).await.code == Some(0);
+    until("the demo is ready", async || is_ready(&node).await.then_some(())).await;
+    let sent = ankusa(&node, &["send", "github"]).await;
+    assert_eq!(sent.code, Some(0), "{sent:?}");
+    assert!(node.path("ankusa-demo/default/store").exists() && !node.path("data").exists());
+
+    // Neither a named file nor the socket of a killed demo leads to the demo.
+    let named = ankusa(&node, &["ctl", "status", "--config", "ankusa.yml"]).await;
+    node.kill();
+    for failed in [named, ankusa(&node, &["ctl", "status"]).await] {
+        assert!(failed.err.contains("/data/default/control.sock"), "{failed:?}");
+    }
+}
+
+#[tokio::test]
+async fn git_ignores_the_data_and_a_local_object_store_and_an_edited_rule_stays() {
+    let mut node =
+        TestNode::start(json!({"sources": {"demo": {"sinks": [{"type": "log"}]}}})).await;
+    let bucket = node.path("bucket").display().to_string();
+    let written = ankusa(&node, &["init", "--config", "other.yml", "--store", &bucket]).await;
+    assert_eq!(written.code, Some(0), "{written:?}");
+    let (of_data, of_bucket) =
+        (node.path("data/default/.gitignore"), node.path("bucket/.gitignore"));
+    for file in [&of_data, &of_bucket] {
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "*\n");
+    }
+
+    node.kill();
+    std::fs::write(&of_data, "store\n").unwrap();
+    node.boot().await;
+    assert_eq!(std::fs::read_to_string(&of_data).unwrap(), "store\n");
+}

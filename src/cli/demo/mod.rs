@@ -1,5 +1,5 @@
-//! `ankusa demo`: runs a complete node with no setup. It uses a built-in configuration, starts a loopback worker that
-//! prints each delivery, and prints requests to try.
+//! `ankusa demo`: runs a complete node with no setup. It uses a built-in configuration, starts a loopback worker, and
+//! prints requests to try. A terminal then gets the output of `ankusa start`, and a pipe a line from the worker for each delivery.
 
 mod environment;
 mod worker;
@@ -9,23 +9,25 @@ use std::process::ExitCode;
 
 pub(super) use self::environment::control_socket;
 use super::output::shell_word;
+use super::start::terminal;
 use super::{print, print_error};
 use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
-use crate::{node, telemetry};
+use crate::node::{self, NodeOverview};
+use crate::telemetry;
 
 /// Signs the hooks of the source `github`. It is printed, so it is not a real secret; the node listens only on loopback.
 const GITHUB_SECRET: &str = "only-a-demo";
 
 pub(super) fn run(commit: Option<&str>) -> ExitCode {
     let signals = node::Hangups::listen().and_then(node::NodeSignals::listen);
-    let worker = match worker::start() {
-        Ok(address) => address,
+    let worker = match worker::DemoWorker::start() {
+        Ok(worker) => worker,
         Err(error) => {
             print_error(format_args!("cannot start the demo's worker: {error}"));
             return ExitCode::FAILURE;
         }
     };
-    let config = match config(worker, &environment::isolated(std::env::var_os)) {
+    let config = match config(worker.address, &environment::isolated(std::env::var_os)) {
         Ok(config) => config,
         Err(errors) => {
             print_error(errors);
@@ -34,14 +36,31 @@ pub(super) fn run(commit: Option<&str>) -> ExitCode {
     };
 
     super::node_user::switch_for_node(&config);
+    let is_on_terminal = terminal::select(&config);
     telemetry::logs::start(&config.log);
 
     // Print this first: `node::start_with` returns only after the node has stopped.
-    let program = std::env::args().next().unwrap_or_else(|| "ankusa".to_owned());
-    let _ = print(&instructions(&config, &program));
+    if !is_on_terminal {
+        worker.print_deliveries();
+        let requests = instructions(&config, config.http.port, config.admin.port, &program());
+        let _ = print(&(introduction(&config) + &requests));
+    }
 
     telemetry::logs::detach();
-    node::start_with(config, None, signals, commit)
+    node::start_with(config, None, signals, commit, is_on_terminal.then_some(show_on_terminal))
+}
+
+fn show_on_terminal(overview: NodeOverview) {
+    let NodeOverview { config, ports, .. } = &overview;
+    let hooks = ports.ingest.unwrap_or(config.http.port);
+    let admin = ports.admin.unwrap_or(config.admin.port);
+    let requests = instructions(config, hooks, admin, &program());
+    terminal::show(overview, &requests);
+}
+
+/// Returns the path that started this binary, because after `make run` it is not on the PATH.
+fn program() -> String {
+    std::env::args().next().unwrap_or_else(|| "ankusa".to_owned())
 }
 
 /// Builds the configuration: a node on loopback with two sources that deliver to the worker.
@@ -62,11 +81,23 @@ fn config(worker: SocketAddr, environment: &Environment) -> Result<Config, Confi
     Config::parse(&text, "the demo's configuration", environment)
 }
 
-/// Returns the instructions. `program` is the path that started this binary, because after `make run` it is not on the
-/// PATH.
-fn instructions(config: &Config, program: &str) -> String {
-    let hooks = config.http.port;
-    let admin = config.admin.port;
+/// Returns the text that a pipe gets in place of the terminal's summary.
+fn introduction(config: &Config) -> String {
+    let segments = config.local_root();
+    format!(
+        "Ankusa demo: hooks on port {hooks}, admin on port {admin}, data in {data}.\n\
+         A worker inside this process prints every hook that is delivered to it.\n\
+         After 2 seconds each hook moves into the archive, in {segments}.\n\n\
+         Open the console: http://127.0.0.1:{admin}/ui\n\n",
+        hooks = config.http.port,
+        admin = config.admin.port,
+        data = config.instance_dir().display(),
+        segments = shell_word(std::path::absolute(&segments).unwrap_or(segments).display()),
+    )
+}
+
+/// Returns the requests to try. `hooks` and `admin` are the ports.
+fn instructions(config: &Config, hooks: u16, admin: u16, program: &str) -> String {
     let segments = config.local_root();
 
     // The other terminal may be in another directory. But the absolute path may be too long for a socket.
@@ -77,13 +108,7 @@ fn instructions(config: &Config, program: &str) -> String {
     };
 
     format!(
-        r#"Ankusa demo: hooks on port {hooks}, admin on port {admin}, data in {data}.
-A worker inside this process prints every hook that is delivered to it.
-After 2 seconds each hook moves into the archive, in {segments}.
-
-Open the console: http://127.0.0.1:{admin}/ui
-
-In another terminal, send a hook:
+        r#"In another terminal, send a hook:
 
   curl -i http://127.0.0.1:{hooks}/webhooks/demo -d '{{"hello":"world"}}'
 
@@ -114,7 +139,6 @@ Then look inside, or kill this process with SIGKILL in the middle of a load and 
   curl http://127.0.0.1:{admin}/metrics
 
 "#,
-        data = config.instance_dir().display(),
         program = shell_word(program),
         segments = shell_word(std::path::absolute(&segments).unwrap_or(segments).display()),
         socket = shell_word(socket.display()),
@@ -158,7 +182,8 @@ mod tests {
     #[test]
     fn what_to_try_names_the_ports_and_the_socket_in_force() {
         let moved = [("ANKUSA_HTTP_PORT", "5000"), ("ANKUSA_DATA_DIR", "/tmp/d e")];
-        let text = instructions(&config_with(&moved), "ankusa");
+        let config = config_with(&moved);
+        let text = introduction(&config) + &instructions(&config, config.http.port, 4002, "ankusa");
         assert!(
             text.contains(
                 "curl -i http://127.0.0.1:5000/webhooks/demo -d '{\"hello\":\"world\"}'\n"

@@ -1,4 +1,4 @@
-//! The demo's worker: accepts every delivery and prints it.
+//! The demo's worker: accepts every delivery, and can print it.
 
 use std::convert::Infallible;
 use std::io;
@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::cli::print;
 
@@ -21,44 +22,66 @@ const MAX_BODY_BYTES: usize = 8_000_000;
 /// The number of body bytes that are printed.
 const SHOWN_BYTES: usize = 1_000;
 
-/// Starts the worker on its own thread, which runs until the process exits, and returns its address.
-pub(super) fn start() -> io::Result<SocketAddr> {
-    let (ready, listening) = mpsc::sync_channel(1);
-    thread::Builder::new().name("demo-worker".to_owned()).spawn(move || {
-        if let Err(error) = listen_and_serve(&ready) {
-            let _ = ready.send(Err(error));
-        }
-    })?;
-    listening.recv().map_err(io::Error::other)?
+pub(super) struct DemoWorker {
+    pub(super) address: SocketAddr,
+    prints: watch::Sender<bool>,
+}
+
+impl DemoWorker {
+    /// Starts the worker on its own thread, which runs until the process exits.
+    pub(super) fn start() -> io::Result<Self> {
+        let (ready, listening) = mpsc::sync_channel(1);
+        let (prints, should_print) = watch::channel(false);
+        thread::Builder::new().name("demo-worker".to_owned()).spawn(move || {
+            if let Err(error) = listen_and_serve(&ready, should_print) {
+                let _ = ready.send(Err(error));
+            }
+        })?;
+        Ok(Self { address: listening.recv().map_err(io::Error::other)??, prints })
+    }
+
+    pub(super) fn print_deliveries(&self) {
+        self.prints.send_replace(true);
+    }
 }
 
 /// Sends the worker's address to `ready`, and serves it. Returns only if it cannot listen.
-fn listen_and_serve(ready: &mpsc::SyncSender<io::Result<SocketAddr>>) -> io::Result<()> {
+fn listen_and_serve(
+    ready: &mpsc::SyncSender<io::Result<SocketAddr>>,
+    should_print: watch::Receiver<bool>,
+) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let _ = ready.send(Ok(listener.local_addr()?));
-        serve(listener).await;
+        serve(listener, should_print).await;
         Ok(())
     })
 }
 
-async fn serve(listener: TcpListener) {
+async fn serve(listener: TcpListener, should_print: watch::Receiver<bool>) {
     loop {
         let Ok((connection, _)) = listener.accept().await else { continue };
-        let serving = hyper::server::conn::http1::Builder::new()
-            .serve_connection(TokioIo::new(connection), service_fn(receive));
+        let prints = *should_print.borrow();
+        let serving = hyper::server::conn::http1::Builder::new().serve_connection(
+            TokioIo::new(connection),
+            service_fn(move |request| receive(request, prints)),
+        );
         tokio::spawn(serving);
     }
 }
 
-async fn receive(request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, Infallible> {
+async fn receive(
+    request: Request<Incoming>,
+    prints: bool,
+) -> Result<Response<Empty<Bytes>>, Infallible> {
     let (head, body) = request.into_parts();
     let mut response = Response::new(Empty::new());
     match Limited::new(body, MAX_BODY_BYTES).collect().await {
-        Ok(body) => {
+        Ok(body) if prints => {
             let _ = print(&delivery(&head.headers, &body.to_bytes()));
         }
+        Ok(_) => {}
         // Reject the delivery; the node retries it.
         Err(_) => *response.status_mut() = StatusCode::BAD_REQUEST,
     }

@@ -129,7 +129,7 @@ impl FileLayout {
     }
 
     fn create_secrets(&self) -> io::Result<()> {
-        create_file(&self.secrets_dir.join(".gitignore"), "*\n")?;
+        hide_from_git(&self.secrets_dir)?;
         for (path, value) in &self.secrets {
             create_file(path, &format!("{value}\n"))?;
         }
@@ -170,8 +170,14 @@ fn has_backups(store_dir: &Path) -> bool {
 /// Does not create the parent, whose absence suggests that its volume is not mounted.
 fn create_store_dir(path: &Path) -> io::Result<()> {
     let created = DirBuilder::new().mode(DIRECTORY_MODE).create(path);
-    let synced = created.and_then(|()| File::open(path.join(".."))?.sync_all());
+    let hidden = created.and_then(|()| hide_from_git(path));
+    let synced = hidden.and_then(|()| File::open(path.join(".."))?.sync_all());
     synced.map_err(|error| io::Error::other(format!("cannot create {}: {error}", path.display())))
+}
+
+/// Makes Git ignore a new directory.
+fn hide_from_git(directory: &Path) -> io::Result<()> {
+    create_file(&directory.join(".gitignore"), "*\n")
 }
 
 fn is_of_service(config: &Path) -> bool {

@@ -16,6 +16,7 @@
 //! Step 8, 9 or 10 is the first to open the store, which runs the [`upgrade`]. A node without a store runs only steps 1 to 3
 //! and 10. The [offline commands](crate::offline) reuse single steps.
 
+mod git_ignore;
 mod inputs;
 pub(crate) mod keys;
 mod left_dual;
@@ -56,7 +57,7 @@ use super::limits::ConnectionLimits;
 use super::listeners::{Certificates, FrontParts, Reloadable};
 use super::sockets::Sockets;
 use super::stores::DistinctStore;
-use super::{memory, parts, sink_history};
+use super::{NodeOverview, ShowOverview, memory, parts, sink_history};
 use crate::config::{Config, Role};
 use crate::front::api::reload::LiveConfig;
 use crate::front::starting::{self, BootPhase};
@@ -76,6 +77,7 @@ pub(super) struct Launch<'a> {
     /// The file that a reload reads. `None` if the configuration is built in.
     pub(super) file: Option<PathBuf>,
     pub(super) commit: Option<&'a str>,
+    pub(super) show_overview: Option<ShowOverview>,
     pub(super) cpu: HostCpu,
 }
 
@@ -201,6 +203,7 @@ fn bind(config: &Config, file: Option<&Path>) -> Result<(Sockets, RemoveOnDrop),
     let record = config.instance_dir().join(origin::NAME);
     let socket_files = RemoveOnDrop(vec![sockets.control_path.clone(), record]);
     origin::record(config, file);
+    git_ignore::create(&config.instance_dir());
     Ok((sockets, socket_files))
 }
 
@@ -211,6 +214,7 @@ fn store_path(config: &Config) -> PathBuf {
 /// A boot from step 3 on: the inputs of the supervision tree, which the later steps complete.
 struct Boot<'a> {
     channels: &'a BootChannels,
+    show_overview: Option<ShowOverview>,
     front: FrontParts,
     options: NodeOptions,
     ports: Ports,
@@ -265,6 +269,7 @@ impl<'a> Boot<'a> {
 
         Ok(Self {
             channels,
+            show_overview: launch.show_overview,
             front,
             options,
             ports,
@@ -411,16 +416,23 @@ impl<'a> Boot<'a> {
     }
 
     async fn start_tree(self) -> Result<Box<StartedNode>, BootError> {
-        let Self { front, mut options, ports, sources, .. } = self;
+        let Self { show_overview, front, mut options, ports, sources, .. } = self;
         let settings = front.settings.clone();
         let config = front.reloadable.live.clone();
         let unused_sockets = front.sockets.unused.clone();
         options.fleet = super::rescue::setup(&config.active).await;
 
+        // Subscribe before the tree starts, because it delivers its backlog immediately.
+        let events = show_overview.and_then(|_| front.metrics.tail.read_with_details(None));
+        let overview = NodeOverview { config: config.now(), ports: front.sockets.ports, events };
+
         let make_front: MakeFront = Arc::new(move |handles| front.children(handles));
         let node = Node::start_with(ports, settings.clone(), options, sources, make_front).await?;
 
         Admin::new(node.handles().clone(), settings, VERSION).note_unused_sockets(unused_sockets);
+        if let Some(show) = show_overview {
+            show(overview);
+        }
         Ok(Box::new(StartedNode { node, config }))
     }
 }

@@ -1,0 +1,140 @@
+//! The output of a node that a person watches: a summary, and then the lines of `ctl tail`.
+//!
+//! A thread of its own prints both, so a stalled terminal blocks only that thread. The tail then drops the oldest events, and
+//! they take no space from the warnings in the log's buffer.
+
+use std::fmt::Write;
+use std::io::{self, IsTerminal};
+use std::thread;
+
+use serde_json::Value;
+use tracing::warn;
+
+use crate::cli::ctl::tail::event_line;
+use crate::cli::{print, run_to_completion};
+use crate::config::{Config, ConfigText, urls};
+use crate::node::{self, BoundPorts, NodeOverview};
+use crate::telemetry::logs;
+use crate::telemetry::tail::TailReader;
+
+/// The most sources whose URLs the summary lists.
+const LISTED_SOURCES: usize = 10;
+
+/// The hex digits at the end of an id that `ankusa init` generates as a source's only credential.
+const SECRET_ID_DIGITS: usize = 32;
+
+/// Decides whether the node gets this output, and if so shortens the log. Call it before the log starts.
+pub(in crate::cli) fn select(config: &Config) -> bool {
+    let is_selected =
+        io::stdout().is_terminal() && io::stderr().is_terminal() && !configures_log(config);
+    if is_selected {
+        logs::omit_routine_lines();
+    }
+    is_selected
+}
+
+/// Whether the user has set a key of `log`, even if to its default.
+fn configures_log(config: &Config) -> bool {
+    let file = config.text.0.as_deref().and_then(|text| ConfigText::read(text.as_bytes()).ok());
+    file.is_some_and(|file| file.has_section("log"))
+        || std::env::var_os("ANKUSA_LOG_LEVEL").is_some_and(|level| !level.is_empty())
+}
+
+/// Prints the summary, `instructions` and then the events, until the process exits. Returns immediately.
+pub(in crate::cli) fn show(overview: NodeOverview, instructions: &str) {
+    let NodeOverview { config, ports, events } = overview;
+    let text = format!(
+        "{}\n{instructions}Hooks appear below. Ctrl-C stops the node.\n",
+        summary(&config, ports)
+    );
+
+    let started = thread::Builder::new().name("ankusa-terminal".to_owned()).spawn(move || {
+        print(&text);
+        if let Err(error) = run_to_completion(print_events(events)) {
+            warn!(%error, "cannot print the hooks; use `ankusa ctl tail`");
+        }
+    });
+    if let Err(error) = started {
+        warn!(%error, "cannot print the hooks; use `ankusa ctl tail`");
+    }
+}
+
+async fn print_events(events: Option<TailReader>) {
+    let Some(mut events) = events else { return };
+    while let Some(mut event) = events.next().await {
+        if let Some(Value::String(id)) = event.get_mut("source_id") {
+            *id = without_secret(id);
+        }
+        print(&format!("{}\n", event_line(&event)));
+    }
+}
+
+/// Lists the node's URLs and its store. It has no token, and no worker's URL, which may contain one.
+fn summary(config: &Config, ports: BoundPorts) -> String {
+    let mut rows = ports.ingest.map(|port| source_rows(config, port)).unwrap_or_default();
+    if let Some(address) = config.notify.public_address() {
+        rows.push(("Public URL", address.to_owned()));
+    }
+    if let Some(port) = ports.admin {
+        rows.push(("Console", urls::console(&config.admin, port)));
+    }
+    if let Some(store) = node::describe_store(config) {
+        rows.push(("Store", store));
+    }
+
+    let mut text = format!("Ankusa {} is running.\n", node::boot::VERSION);
+    for (name, value) in rows {
+        let _ = writeln!(text, "  {name:<12}{value}");
+    }
+    text
+}
+
+/// Returns a row for each of the first sources of the file. One row with a placeholder stands for any others.
+fn source_rows(config: &Config, port: u16) -> Vec<(&'static str, String)> {
+    let url = |id: &str| urls::ingest(&config.http, port, id);
+    let ids = config.sources.keys().take(LISTED_SOURCES);
+    let mut rows: Vec<_> = ids.map(|id| ("Source", url(&without_secret(id)))).collect();
+    if rows.is_empty() || config.sources.len() > LISTED_SOURCES {
+        rows.push(("Any source", url("SOURCE")));
+    }
+    rows
+}
+
+/// Hides the random end of a source's id, because a terminal is often shared or recorded.
+fn without_secret(id: &str) -> String {
+    let is_secret = |end: &str| {
+        end.len() >= SECRET_ID_DIGITS && end.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    match id.rsplit_once('_') {
+        Some((name, end)) if is_secret(end) => format!("{name}_[REDACTED]"),
+        Some(_) | None => id.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Environment;
+
+    fn config(text: &str) -> Config {
+        Config::parse(text, "test", &Environment::default()).unwrap()
+    }
+
+    #[test]
+    fn the_summary_has_the_bound_ports_and_no_secret_id() {
+        let source = "{verify: {type: none}, sinks: [{type: log}]}";
+        let secret = "0123456789abcdef".repeat(2);
+        let config = config(&format!("sources: {{my_shop: {source}, strava_{secret}: {source}}}"));
+
+        let text = summary(&config, BoundPorts { ingest: Some(7), admin: Some(8) });
+        for url in ["7/webhooks/my_shop", "7/webhooks/strava_[REDACTED]", "8/ui"] {
+            assert!(text.contains(&format!(" http://127.0.0.1:{url}\n")), "{text}");
+        }
+        assert!(!summary(&config, BoundPorts { ingest: None, admin: None }).contains("http://"));
+    }
+
+    #[test]
+    fn a_key_of_the_log_counts_even_with_its_default() {
+        assert!(configures_log(&config("log: {level: info}")));
+    }
+}
