@@ -81,8 +81,8 @@ enum Command {
     Start(start::StartArgs),
     /// Run a node with a built-in configuration and a worker, and print requests to try
     Demo,
-    /// Post a correctly signed test hook to a source of the configured node. Exits 0 if it is accepted
-    Send(send::SendArgs),
+    /// Post a correctly signed test hook to a source of the configured node, or send exported hooks to a handler with --to. Exits 0 if all are accepted
+    Send(Box<send::SendArgs>),
     /// Receive hooks from a pull sink and deliver them to a local worker or a program, until Ctrl-C
     Listen(Box<listen::ListenArgs>),
     /// Validate the configuration and print one line per error. Opens no store or port

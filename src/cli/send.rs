@@ -1,6 +1,10 @@
-//! `ankusa send`: posts a signed test hook to a source of a node.
+//! `ankusa send`: posts a signed test hook to a source of a node. With `--to`, [`handler`] runs the command.
 
 mod deliveries;
+mod handler;
+mod recorded;
+mod saved;
+mod signing;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,6 +13,7 @@ use std::time::Duration;
 
 use ankusa_actors::model::forward::{TEST_HOOK_HEADER, TEST_RESULT_HEADER};
 use ankusa_actors::model::ids::HookId;
+use ankusa_actors::model::input::duration_ms;
 use ankusa_actors::model::reply::REPLY_HEADER;
 use ankusa_actors::model::sink_spec::SinkTls;
 use ankusa_actors::model::subpath::Subpath;
@@ -23,13 +28,14 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UnixStream};
 use url::{Position, Url, form_urlencoded};
 
+pub(super) use self::recorded::is_recorded;
 use super::arguments::invalid;
 use super::check_config::sample;
 use super::ctl::socket;
 use super::http::{read_body, send_request};
 use super::{ConfigFile, print, print_error, try_to_completion};
 use crate::config::urls::{self, reachable};
-use crate::config::{Config, Environment, HttpConfig, Needs, bounded};
+use crate::config::{Config, Environment, HttpConfig, Needs, PROVIDERS, ProviderTable, bounded};
 use crate::sinks::ClientTls;
 use crate::sources::test_request::{Sample, TestRequest};
 
@@ -39,14 +45,26 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Args)]
 pub(super) struct SendArgs {
     /// The id of a source, optionally followed by a subpath, as in shop/orders/paid. That of a runtime source is TENANT.NAME
-    #[arg(value_name = "SOURCE", value_parser = UrlEnd::parse)]
-    url_end: UrlEnd,
+    #[arg(value_name = "SOURCE", value_parser = UrlEnd::parse, required_unless_present = "to")]
+    url_end: Option<UrlEnd>,
+    /// Send to this handler as the provider would, without a node. Without SOURCE, send the hooks of `ctl export` on standard input
+    #[arg(long, value_name = "URL", conflicts_with_all = ["socket", "url"])]
+    to: Option<String>,
+    /// With --to and without SOURCE, sign as this provider, such as stripe. Needed for a test hook, and for the export of an older node
+    #[arg(long, value_name = "ID", requires = "to", conflicts_with = "url_end", value_parser = provider)]
+    provider: Option<&'static str>,
+    /// With --to, read the secret that the handler verifies from this file instead of ANKUSA_PROVIDER_SECRET
+    #[arg(long, value_name = "FILE", requires = "to")]
+    provider_secret_file: Option<PathBuf>,
+    /// With --to, the longest wait for each response, up to 24h. Default: 1h, because a breakpoint may hold the request
+    #[arg(long, value_name = "DURATION", requires = "to", value_parser = duration_ms)]
+    timeout: Option<u64>,
     #[command(flatten)]
     config: ConfigFile,
     /// Let the node at this control socket sign the hook, and do not read the configuration
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// The body: JSON, or the name of a text file; - is standard input. Default: a small JSON object
+    /// The body: JSON, or the name of a text file, which may be a saved hook; - is standard input. Default: a small JSON object
     #[arg(long, value_name = "FILE", value_parser = body)]
     body: Option<String>,
     /// The event type. It is put where the source's event_type reads it
@@ -87,19 +105,28 @@ impl UrlEnd {
 }
 
 impl SendArgs {
-    fn sample(&self) -> Sample {
-        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        Sample {
-            body: self.body.clone(),
-            event_type: self.event_type.clone(),
-            headers: self
-                .header
-                .iter()
-                .chain(&self.url_end.subpath)
-                .map(|(name, value)| (text(name), text(value)))
-                .collect(),
-            has_key: self.key.is_some(),
-        }
+    /// Only `--to` can lack a source.
+    fn source(&self) -> &str {
+        self.url_end.as_ref().map_or("", |end| &end.source)
+    }
+
+    fn headers(&self) -> impl Iterator<Item = (String, String)> {
+        self.header.iter().map(saved::as_text)
+    }
+
+    fn key(&self) -> String {
+        self.key.clone().unwrap_or_else(|| format!("test-{:016x}", rand::random::<u64>()))
+    }
+
+    /// The options come after the parts of a saved hook, so that they replace those.
+    fn sample(&self) -> Result<Sample, String> {
+        let mut sample = match &self.body {
+            Some(text) if is_recorded(text.as_bytes()) => saved::sample(text)?,
+            body => Sample { body: body.clone(), ..Sample::default() },
+        };
+        let subpath = self.url_end.as_ref().and_then(|end| end.subpath.as_ref());
+        sample.headers.extend(self.headers().chain(subpath.map(saved::as_text)));
+        Ok(Sample { event_type: self.event_type.clone(), has_key: self.key.is_some(), ..sample })
     }
 }
 
@@ -114,9 +141,18 @@ fn body(text: &str) -> Result<String, String> {
     let bytes = read.map_err(|error| format!("cannot read the file: {error}"))?;
     let bytes = bytes.ok_or_else(|| format!("the file is larger than {max_bytes} bytes"))?;
 
+    if sample::is_printed_table(&bytes) {
+        return Err(sample::NO_BODY.to_owned());
+    }
+
     let text = String::from_utf8(bytes).map_err(|_| "the file is not UTF-8 text")?;
     // Drop a byte order mark.
     Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned())
+}
+
+fn provider(text: &str) -> Result<&'static str, String> {
+    let name = ProviderTable::named(text).map(|table| table.name());
+    name.ok_or_else(|| format!("must be one of {}", PROVIDERS.join(", ")))
 }
 
 /// Accepts text that needs no escaping in a path or a header.
@@ -156,7 +192,7 @@ impl HookSigner {
         let file = &args.config;
         let load = || Config::load_for(Needs::Sending, file.path(), &Environment::of_the_process());
         let can_sign =
-            || load().is_ok_and(|(config, _)| config.sources.contains_key(&args.url_end.source));
+            || load().is_ok_and(|(config, _)| config.sources.contains_key(args.source()));
         let prefers_node = file.lacks_default() && (args.url.is_none() || !can_sign());
         if prefers_node
             && let Ok(path) = socket::path(file)
@@ -183,19 +219,24 @@ impl HookSigner {
     }
 
     async fn sign(&self, args: &SendArgs) -> Result<TestRequest, String> {
-        let key =
-            args.key.clone().unwrap_or_else(|| format!("test-{:016x}", rand::random::<u64>()));
         let config = match self {
             Self::Node(path) => {
-                return signed_by_node(socket::connect(path).await?, args, &key).await;
+                return signed_by_node(socket::connect(path).await?, args).await;
             }
             Self::File(config) => config,
         };
 
-        let id = &args.url_end.source;
+        let id = args.source();
         if let Some(source) = config.sources.get(id) {
             let tenant = args.tenant.as_deref();
-            return TestRequest::new(&config.http, id, source, tenant, &key, &args.sample());
+            return TestRequest::new(
+                &config.http,
+                id,
+                source,
+                tenant,
+                &args.key(),
+                &args.sample()?,
+            );
         }
 
         // It may be a runtime source, whose secret only the node has.
@@ -206,25 +247,22 @@ impl HookSigner {
                 known.join(", ")
             )
         })?;
-        signed_by_node(connection, args, &key).await
+        signed_by_node(connection, args).await
     }
 }
 
-async fn signed_by_node(
-    connection: UnixStream,
-    args: &SendArgs,
-    key: &str,
-) -> Result<TestRequest, String> {
+async fn signed_by_node(connection: UnixStream, args: &SendArgs) -> Result<TestRequest, String> {
+    let sample = args.sample()?;
     let has_sample =
-        args.body.is_some() || args.event_type.is_some() || !args.sample().headers.is_empty();
+        sample.body.is_some() || sample.event_type.is_some() || !sample.headers.is_empty();
     let query = form_urlencoded::Serializer::new(String::new())
-        .append_pair("source", &args.url_end.source)
-        .append_pair("key", key)
+        .append_pair("source", args.source())
+        .append_pair("key", &args.key())
         .extend_pairs(args.tenant.iter().map(|tenant| ("tenant", tenant)))
         .extend_pairs(has_sample.then_some(("sample", "true")))
         .finish();
     let request = Request::post(format!("/v1/test-hook?{query}")).header(HOST, "localhost");
-    let request = request.body(Full::<Bytes>::from(json!(args.sample()).to_string()));
+    let request = request.body(Full::<Bytes>::from(json!(sample).to_string()));
     let request = request.map_err(|error| error.to_string())?;
 
     let response = send_request(connection, request, TIMEOUT).await;
@@ -241,12 +279,16 @@ async fn signed_by_node(
 }
 
 pub(super) fn run(args: &SendArgs) -> ExitCode {
+    if let Some(url) = &args.to {
+        return handler::run(args, url);
+    }
+
     let signer = match HookSigner::select(args) {
         Ok(signer) => signer,
         Err(code) => return code,
     };
     try_to_completion(send(args, &signer)).unwrap_or_else(|error| {
-        print_error(format_args!("cannot send a hook to {}: {error}", args.url_end.source));
+        print_error(format_args!("cannot send a hook to {}: {error}", args.source()));
         ExitCode::FAILURE
     })
 }
@@ -330,6 +372,12 @@ impl NodeResponse {
         }
         if let Some(id) = reply_to {
             print_error(format_args!("note: this is the worker's reply to the hook {id}"));
+        } else if fields["duplicate"] == true {
+            let id = fields["id"].as_str().unwrap_or_default();
+            print_error(format_args!(
+                "note: nothing was delivered, because the node already has this event id. To run the handler again, add --key \
+                 with a new id, or run `ankusa ctl resend {id}`"
+            ));
         } else if fields.get("id").is_none() {
             print_error(
                 "note: this source has a fixed response without the hook's id; `ankusa ctl tail` shows ids",
@@ -342,7 +390,7 @@ impl NodeResponse {
     fn queued_id(&self) -> Option<String> {
         let fields = self.fields();
         let is_accepted = fields["status"] == "accepted" || fields["error"] == "not_handled";
-        let is_queued = is_accepted && fields["filtered"] != true;
+        let is_queued = is_accepted && fields["filtered"] != true && fields["duplicate"] != true;
         let id = HookId::parse(fields["id"].as_str()?)?;
         is_queued.then(|| id.to_string())
     }

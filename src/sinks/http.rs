@@ -162,6 +162,11 @@ impl HttpSink {
         })
     }
 
+    /// Replaces the timeout with one that may exceed the limit of a configured sink.
+    pub(crate) fn with_timeout_ms(self, timeout_ms: u64) -> Self {
+        Self { timeout_ms, ..self }
+    }
+
     fn request(
         &self,
         delivery: &Delivery,

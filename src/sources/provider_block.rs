@@ -34,6 +34,15 @@ pub(crate) const PLACEHOLDER_ED25519_KEY: &str =
     "706c616365686f6c646572206f6620616e6b75736120696e6974203030303030";
 pub(crate) const PLACEHOLDER_P256_KEY: &str = "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEcGxhY2Vob2xkZXIgb2YgYW5rdXNhIGluaXQgMDAwMDEcFjixdk9EBEEHYTuVJGiU3P7Eh7X4JBX6A3belErb6g==";
 
+/// Returns the placeholder of a variable that holds a provider's public key.
+pub(crate) fn placeholder_key(variable: &str) -> Option<&'static str> {
+    if variable.ends_with("DISCORD_PUBLIC_KEY") {
+        Some(PLACEHOLDER_ED25519_KEY)
+    } else {
+        variable.ends_with("SENDGRID_PUBLIC_KEY").then_some(PLACEHOLDER_P256_KEY)
+    }
+}
+
 /// The length of the random suffix of a source's id, before it is written in hex.
 const SUFFIX_BYTES: usize = 16;
 

@@ -28,6 +28,11 @@ pub(crate) struct Sample {
     pub(crate) headers: Vec<(String, String)>,
     /// Whether the dedupe key replaces the one in `body`.
     pub(crate) has_key: bool,
+    /// The query of a saved hook.
+    pub(crate) query: Option<String>,
+    /// Whether the hook goes directly to the provider's handler, whatever the source's sinks are.
+    #[serde(skip)]
+    pub(crate) is_for_handler: bool,
 }
 
 impl Sample {
@@ -47,9 +52,11 @@ impl Sample {
 
         match selector.event_type_place() {
             Some(("header", [name])) => hook.set_header(name, event_type.clone()),
-            Some(("query", [name])) => hook.query = Some(with_type("", name)),
+            Some(("query", [name])) => {
+                hook.query = Some(with_type(self.query.as_deref().unwrap_or_default(), name))
+            }
             Some(("form", [name])) => {
-                hook.set_body(with_type(self.body.as_deref().unwrap_or_default(), name), None);
+                hook.set_body(with_type(self.body.as_deref().unwrap_or_default(), name));
                 hook.set_header("content-type", "application/x-www-form-urlencoded".to_owned());
             }
             Some((_json, path)) if hook.set_json(path, event_type) => {}
@@ -155,16 +162,21 @@ impl TestRequest {
 
         // The user's choices come last, so that they replace the defaults.
         let mut hook = TestHook::new(method, path, key, dedupe.as_ref());
-        if as_provider::key_in("", source).is_some() {
+        if sample.is_for_handler || as_provider::key_in("", source).is_some() {
             suit_library(&mut hook, source, key);
         }
         if let Some(body) = &sample.body {
-            let replaced_key = if sample.has_key { dedupe.as_ref() } else { None };
-            hook.set_body(body.clone(), replaced_key);
+            hook.set_body(body.clone());
         }
         for (name, value) in &sample.headers {
             hook.set_header(name, value.clone());
         }
+        if sample.has_key
+            && let Some(rule) = &dedupe
+        {
+            hook.set_key(rule);
+        }
+        hook.query.clone_from(&sample.query);
         sample.set_event_type(&mut hook, &answers.selector)?;
 
         let mut hook = hook

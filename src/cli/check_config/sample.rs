@@ -1,6 +1,5 @@
 //! Reads the hook of `check-config --hook`: a request body, or a stored hook that `ctl hook --with-body` printed.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
@@ -13,15 +12,16 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::HeaderName;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::CheckArgs;
+use crate::cli::send::is_recorded;
 use crate::config::bounded;
 
 /// Enough for the largest body in base64.
 const MAX_BYTES: u64 = 384 << 20;
 
-const NO_BODY: &str = "this output of `ctl hook` has no body; use `ankusa ctl hook ID --with-body`";
+pub(in crate::cli) const NO_BODY: &str =
+    "this output of `ctl hook` has no body; use `ankusa ctl hook ID --with-body`";
 
 /// A hook as `ctl hook` prints it in JSON.
 #[derive(Deserialize)]
@@ -68,24 +68,17 @@ fn read_bytes(file: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// Whether this is the text that `ctl hook` prints without `--with-body`.
-fn is_printed_table(bytes: &[u8]) -> bool {
+pub(in crate::cli) fn is_printed_table(bytes: &[u8]) -> bool {
     let has_line = |start: &str| {
         bytes.split(|byte| *byte == b'\n').any(|line| line.starts_with(start.as_bytes()))
     };
     ["id  ", "source_id  ", "received_at  "].into_iter().all(has_line)
 }
 
-/// Whether this is JSON from `ctl hook`, even if an edit has damaged one of its fields.
-fn is_printed_json(bytes: &[u8]) -> bool {
-    let fields: BTreeMap<String, IgnoredAny> = serde_json::from_slice(bytes).unwrap_or_default();
-    let required = ["id", "source_id", "tenant_id", "received_at", "headers"];
-    required.into_iter().filter(|name| !fields.contains_key(*name)).count() <= 1
-}
-
 impl SampleHook {
     pub(super) fn read(file: &Path) -> Result<Self, String> {
         let bytes = read_bytes(file)?;
-        if !is_printed_json(&bytes) {
+        if !is_recorded(&bytes) {
             if is_printed_table(&bytes) {
                 return Err(NO_BODY.to_owned());
             }

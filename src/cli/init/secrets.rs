@@ -6,7 +6,7 @@ use aws_lc_rs::error::Unspecified;
 
 use crate::cli::secret::{NO_RANDOMNESS, random_key, whsec};
 use crate::sources::provider_block::{
-    PLACEHOLDER_ED25519_KEY, PLACEHOLDER_MARK, PLACEHOLDER_P256_KEY, ProviderSource, SINK_SECRET,
+    PLACEHOLDER_MARK, ProviderSource, SINK_SECRET, placeholder_key,
 };
 
 /// Returns a value for a variable of the configuration that has these `sources`.
@@ -31,10 +31,8 @@ pub(super) fn fresh(variable: &str, sources: &[ProviderSource]) -> io::Result<St
 fn generate(variable: &str) -> Result<String, Unspecified> {
     if variable == SINK_SECRET || variable.ends_with("_WHSEC") {
         whsec()
-    } else if variable.ends_with("DISCORD_PUBLIC_KEY") {
-        Ok(PLACEHOLDER_ED25519_KEY.to_owned())
-    } else if variable.ends_with("SENDGRID_PUBLIC_KEY") {
-        Ok(PLACEHOLDER_P256_KEY.to_owned())
+    } else if let Some(key) = placeholder_key(variable) {
+        Ok(key.to_owned())
     } else if variable.ends_with("_LOGIN") {
         let user = if variable.ends_with("OKTA_LOGIN") { "okta" } else { "hooks" };
         Ok(format!("{user}:{}", hex::encode(random_key()?)))

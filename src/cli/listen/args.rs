@@ -28,7 +28,7 @@ use crate::sinks::{HttpSink, Outbound};
 
 const TOKEN_VARIABLE: &str = "ANKUSA_PULL_TOKEN";
 const SECRET_VARIABLE: &str = "ANKUSA_SINK_SECRET";
-const PROVIDER_VARIABLE: &str = "ANKUSA_PROVIDER_SECRET";
+pub(in crate::cli) const PROVIDER_VARIABLE: &str = "ANKUSA_PROVIDER_SECRET";
 pub(super) const SECRET_VARIABLES: [&str; 3] = [TOKEN_VARIABLE, SECRET_VARIABLE, PROVIDER_VARIABLE];
 
 /// The defaults of `--timeout`. An existing handler or a program does its work before it responds, and a repeat would harm it.
@@ -198,12 +198,7 @@ impl ListenArgs {
     fn worker(&self) -> Result<WorkerClient, String> {
         let provider_secret = if self.as_provider { Some(self.provider_secret()?) } else { None };
         let spec = self.sink_spec()?;
-
-        // The user has typed the URL, so it may be on this host or its network.
-        let egress = EgressConfig { allow_http: true, allow_private: true, allow: Vec::new() };
-        let egress = Egress::new(&egress).map_err(|error| error.to_string())?;
-        let sink = HttpSink::new(&spec, &Outbound::new(egress, Arc::new(HostClock)));
-        let sink = sink.map_err(|error| in_terms_of_options(&error))?;
+        let sink = sink_to(&spec).map_err(|error| in_terms_of_options(&error))?;
 
         if spec.secret.is_none() && !self.as_provider {
             print_error(format_args!(
@@ -237,13 +232,11 @@ impl ListenArgs {
     }
 
     fn provider_secret(&self) -> Result<String, String> {
-        let option = "--provider-secret-file";
-        match secret(PROVIDER_VARIABLE, option, self.provider_secret_file.as_deref())? {
-            Some(secret) if !secret.is_empty() => Ok(secret),
-            Some(_) | None => Err(format!(
-                "--as-provider needs the secret that the worker verifies, but {PROVIDER_VARIABLE} or {option} is missing or empty"
-            )),
-        }
+        provider_secret(self.provider_secret_file.as_deref())?.ok_or_else(|| {
+            format!(
+                "--as-provider needs the secret that the worker verifies, but {PROVIDER_VARIABLE} or --provider-secret-file is missing or empty"
+            )
+        })
     }
 
     /// Returns the variable with the secret that the worker verifies.
@@ -252,8 +245,22 @@ impl ListenArgs {
     }
 }
 
+/// Builds the sink of `--to`. The user has typed the URL, so it may be on this host or its network.
+pub(in crate::cli) fn sink_to(spec: &HttpSinkSpec) -> Result<HttpSink, SinkSpecError> {
+    let egress = EgressConfig { allow_http: true, allow_private: true, allow: Vec::new() };
+    let egress =
+        Egress::new(&egress).map_err(|error| SinkSpecError::new("url", error.to_string()))?;
+    HttpSink::new(spec, &Outbound::new(egress, Arc::new(HostClock)))
+}
+
+/// Reads the secret with which the worker verifies its provider, from `file` or else from the variable.
+pub(in crate::cli) fn provider_secret(file: Option<&Path>) -> Result<Option<String>, String> {
+    let secret = secret(PROVIDER_VARIABLE, "--provider-secret-file", file)?;
+    Ok(secret.filter(|secret| !secret.is_empty()))
+}
+
 /// Describes an error of the sink with the names of this command's options, instead of the keys of a configuration.
-pub(super) fn in_terms_of_options(error: &SinkSpecError) -> String {
+pub(in crate::cli) fn in_terms_of_options(error: &SinkSpecError) -> String {
     let problem = error.problem.trim_end_matches(", unless egress.allow lists this IP address");
     match error.key.as_str() {
         "url" => format!("--to: {problem}"),

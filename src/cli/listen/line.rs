@@ -4,15 +4,15 @@ use ankusa_actors::model::input::format_instant;
 use ankusa_actors::ports::{Attempted, Outcome};
 use serde_json::json;
 
-pub(super) struct AttemptLine<'a> {
+pub(in crate::cli) struct AttemptLine<'a> {
     /// The end of the attempt, in Unix milliseconds.
-    pub(super) at_ms: u64,
-    pub(super) node: &'a str,
-    pub(super) id: &'a str,
-    pub(super) event_type: Option<&'a str>,
-    pub(super) attempt: u32,
-    pub(super) attempted: &'a Attempted,
-    pub(super) duration_ms: u64,
+    pub(in crate::cli) at_ms: u64,
+    pub(in crate::cli) node: &'a str,
+    pub(in crate::cli) id: &'a str,
+    pub(in crate::cli) event_type: Option<&'a str>,
+    pub(in crate::cli) attempt: u32,
+    pub(in crate::cli) attempted: &'a Attempted,
+    pub(in crate::cli) duration_ms: u64,
 }
 
 impl AttemptLine<'_> {
@@ -26,7 +26,7 @@ impl AttemptLine<'_> {
         }
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(in crate::cli) fn text(&self) -> String {
         let (outcome, error) = self.outcome_and_error();
         let Self { id, attempt, duration_ms, .. } = self;
         let at = format_instant(self.at_ms);

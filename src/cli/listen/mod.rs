@@ -16,9 +16,12 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-pub(super) use self::args::ListenArgs;
+pub(super) use self::args::{
+    ListenArgs, PROVIDER_VARIABLE, in_terms_of_options, provider_secret, sink_to,
+};
 use self::client::QueueClient;
 use self::handler::Handler;
+pub(super) use self::line::AttemptLine;
 use self::relay::Relay;
 use super::{EXIT_USAGE, output, print_error};
 use crate::host::signals::StopSignals;

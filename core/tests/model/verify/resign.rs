@@ -186,7 +186,7 @@ fn a_flagged_hook_is_not_signed_if_ingest_would_reject_its_valid_signature() {
         [("{}", 2, true), ("{}", 1, false), ("crc-token", 9, false)]
     {
         let mut hook = TestHook::new("POST", "/webhooks/a".to_owned(), "m1", None);
-        hook.set_body(text.to_owned(), None);
+        hook.set_body(text.to_owned());
         let hook = hook.sign(&verifier(&block), THEN_MS).unwrap();
         let mut headers: Vec<_> =
             hook.headers.iter().map(|(name, value)| pair(name, value)).collect();

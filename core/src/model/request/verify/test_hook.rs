@@ -27,25 +27,30 @@ impl TestHook {
         let body = json!({"type": "ankusa.test", "id": key});
         let mut hook =
             Self { method, path, query: None, headers, body, key: key.to_owned(), given: None };
-        match dedupe.map(DedupeRule::position) {
-            Some(KeyPosition::Header(name)) => hook.set_header(name, key.to_owned()),
-            Some(KeyPosition::Json(path)) => _ = hook.set_json(path, key),
-            None => {}
+        if let Some(rule) = dedupe {
+            hook.set_key(rule);
         }
         hook
     }
 
-    /// Replaces the body with any text. With `dedupe`, a JSON body keeps the key of the hook.
+    /// Puts the hook's key where `dedupe` reads it.
     #[doc(hidden)]
-    pub fn set_body(&mut self, text: String, dedupe: Option<&DedupeRule>) {
+    pub fn set_key(&mut self, dedupe: &DedupeRule) {
+        let key = self.key.clone();
+        match dedupe.position() {
+            KeyPosition::Header(name) => self.set_header(name, key),
+            KeyPosition::Json(path) => _ = self.set_json(path, &key),
+        }
+    }
+
+    /// Replaces the body with any text.
+    #[doc(hidden)]
+    pub fn set_body(&mut self, text: String) {
         self.body = serde_json::from_str(&text).unwrap_or_default();
         if self.body.is_null() {
             self.set_header("content-type", "text/plain".to_owned());
         }
         self.given = Some(text);
-        if let Some(KeyPosition::Json(path)) = dedupe.map(DedupeRule::position) {
-            self.set_json(path, &self.key.clone());
-        }
     }
 
     /// Writes a string at a path of the body. Returns false if a part of the path is neither an object nor missing.
