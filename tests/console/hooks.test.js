@@ -18,6 +18,7 @@ const event = (id, type = 'invoice.paid') => ({ 'x-id': id, 'x-type': type, 'con
 const sources = {
   bodies: { sinks: [sink('bodies')] },
   bulk: source(sink('bulk')),
+  declining: source(sink('declining', { accepted_responses: [{ status: 404, contains: 'no listener' }] })),
   flagged: signed('accept_flag'),
   flaky: source(sink('flaky', { retry: { base_ms: 1, max_ms: 1, max_attempts: 12 } })),
   github: signed('quarantine'),
@@ -312,4 +313,19 @@ test('the list and a hook fit a narrow screen', async (t) => {
       assert.deepEqual(await page.locator('html, .table').evaluateAll((all) => all.filter((own) => own.scrollWidth > own.clientWidth).map((own) => own.tagName)), [], view);
     }
   }
+});
+
+test('a hook that the handler has declined is shown as such, until a resend succeeds', async (t) => {
+  worker.failures['/declining'] = [404, 'no listener'];
+  const id = await node.send('declining', '{}', event('evt_declined'));
+  await reaches(node, id, 'delivered');
+  const { page, see } = await open(t, node, `hooks/${id}`);
+  await see('Declined by the handler');
+  await see('Attempt 1 was declined');
+
+  delete worker.failures['/declining'];
+  await node.api(`/v1/hooks/${id}/redeliver`, 'POST');
+  await until(async () => (await node.api(`/v1/hooks/${id}`)).history.deliveries.at(1)?.outcome === 'delivered');
+  await page.reload();
+  await see('Every sink that selected this hook has received it');
 });

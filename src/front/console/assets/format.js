@@ -71,6 +71,7 @@ export function explain(error) {
     case 'invalid_filter': return [`Invalid value for ${field}`, message];
     case 'invalid_id': return ['Not a hook id', message];
     case 'hook_not_found': return ['Hook not found', message || 'A finished hook can be found only while history or the archive has it.'];
+    case 'gone': return ['Hook erased', message];
     default: return [words(code).replace(/^./, (first) => first.toUpperCase()), message];
   }
 }

@@ -30,6 +30,9 @@ const REPLIES = {
 /** A request id or a time, by which the responses of one failure differ. */
 const VARYING = /\b[\da-f]{8}[\da-f-]*\b|\d{4}-\d\d-\d\d[T ][\d:.]+Z?/gi;
 
+/** Whether the handler has sent one of the sink's `accepted_responses`. @param {Attempt | undefined} attempt */
+export const isDeclined = (attempt) => Boolean(attempt?.is_delivered) && (attempt?.status ?? 0) >= 300;
+
 /** @param {string} state @param {Child} title @param {Child[]} detail */
 const step = (state, title, ...detail) => h(`li.${tone(state)}`, {}, h('div.title', {}, title), detail);
 
@@ -60,11 +63,13 @@ function equalAttempts(all) {
 /** Shows equal attempts as one, with the response of the newest. @param {Attempt[]} group */
 function attemptGroup(group) {
   const [first] = group;
-  const { number, at, took_ms, is_delivered, status, error, response, reply } = group[group.length - 1];
+  const last = group[group.length - 1];
+  const { number, at, took_ms, is_delivered, status, error, response, reply } = last;
+  const [result, state] = isDeclined(last) ? ['was declined', 'declined'] : is_delivered ? ['succeeded', 'delivered'] : ['failed', 'failed'];
   const omitted = number - first.number + 1 - group.length;
   return h('li', {},
-    h('div.title', {}, h('span', {}, `${group.length > 1 ? `Attempts ${first.number}–${number}` : `Attempt ${number}`} ${is_delivered ? 'succeeded' : 'failed'}`),
-      status !== null && badge(is_delivered ? 'delivered' : 'failed', `HTTP ${status}`),
+    h('div.title', {}, h('span', {}, `${group.length > 1 ? `Attempts ${first.number}–${number}` : `Attempt ${number}`} ${result}`),
+      status !== null && badge(state, `HTTP ${status}`),
       muted([at - first.at >= 1000 && [time(first.at), ' to '], time(at), ` · ${duration(took_ms)}`, omitted > 0 && ` · ${omitted} not recorded`])),
     failure(error === `worker answered ${status}` ? null : error, response), reply && h('p.muted', {}, REPLIES[reply] ?? reply));
 }

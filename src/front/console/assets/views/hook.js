@@ -8,7 +8,7 @@ import { CAUSES, bytes, eventId, explain, words } from '../format.js';
 import { startJobs } from '../jobs.js';
 import { resendHook } from '../resend.js';
 import { tryOn, verdicts } from '../source-trial.js';
-import { timeline } from '../timeline.js';
+import { isDeclined, timeline } from '../timeline.js';
 import { card, copyButton, copyable, empty, eventName, facts, heading, notice, region, route, shellWord, tenants, time, tone } from '../widgets.js';
 import { definitionOf, load } from './source.js';
 import { sourceRoute } from './sources.js';
@@ -19,6 +19,7 @@ const SLACK_COMMAND = /^\/\S{1,32}$/u;
 /** The title and the meaning of each outcome of a hook. @type {Record<string, [string, string] | undefined>} */
 const OUTCOMES = {
   delivered: ['Delivered', 'Every sink that selected this hook has received it.'],
+  declined: ['Declined by the handler', 'The handler returned an error that its sink lists in accepted_responses, so the hook counts as delivered and is not retried.'],
   superseded: ['Superseded', 'A newer hook has replaced this one, because the sink wants only the latest. A resend rolls back to this hook.'],
   pending: ['Not delivered yet', 'A delivery is waiting for its first attempt.'],
   retrying: ['Not delivered yet', 'A delivery has failed, and will be retried.'],
@@ -33,6 +34,12 @@ const OUTCOMES = {
 /** @type {Record<Hook['location'], string>} */
 const LOCATIONS = { local: 'Local store', quarantine: 'Quarantine', archive: 'Archive', history: 'History only', deleted: 'No longer stored' };
 
+/** Returns the hook's outcome, or `declined` if the latest delivery to a sink got an accepted response. @param {NonNullable<Hook['history']>} history */
+function outcomeOf({ outcome, deliveries }) {
+  const latest = new Map(deliveries.map((own) => [own.replayed_to ?? own.sink, own]));
+  return outcome === 'delivered' && [...latest.values()].some((own) => isDeclined(own.attempts.at(-1))) ? 'declined' : outcome;
+}
+
 /** Reports whether the hook was delivered, and why it failed verification. @param {Hook} found */
 function verdict({ history, deliveries, location, source_id, verification }) {
   const reason = words(verification?.reason ?? 'unknown reason');
@@ -45,7 +52,7 @@ function verdict({ history, deliveries, location, source_id, verification }) {
   if (!history && deliveries.length === 0) {
     return [notice('plain', 'No unfinished deliveries', 'History does not have this hook, so it may have been delivered, filtered or purged.'), unverified];
   }
-  const outcome = history?.outcome ?? (has('dead') ? 'dead' : deliveries.some((own) => own.attempts) ? 'retrying' : 'pending');
+  const outcome = history ? outcomeOf(history) : has('dead') ? 'dead' : deliveries.some((own) => own.attempts) ? 'retrying' : 'pending';
   const moved = outcome === 'delivered' && history?.deliveries.find((own) => own.replayed_to);
   if (moved) return [notice(tone(outcome), 'Delivered to another sink', `${moved.replayed_to} took over the failed delivery to ${moved.sink}.`), unverified];
   return [notice(tone(outcome), ...OUTCOMES[outcome] ?? [words(outcome), '']), unverified];
