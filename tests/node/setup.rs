@@ -349,6 +349,7 @@ async fn the_demo_has_its_own_directory_and_ctl_and_send_find_it() {
 async fn git_ignores_the_data_and_a_local_object_store_and_an_edited_rule_stays() {
     let mut node =
         TestNode::start(json!({"sources": {"demo": {"sinks": [{"type": "log"}]}}})).await;
+    node.logged("started took_ms").await;
     let bucket = node.path("bucket").display().to_string();
     let written = ankusa(&node, &["init", "--config", "other.yml", "--store", &bucket]).await;
     assert_eq!(written.code, Some(0), "{written:?}");
@@ -361,5 +362,6 @@ async fn git_ignores_the_data_and_a_local_object_store_and_an_edited_rule_stays(
     node.kill();
     std::fs::write(&of_data, "store\n").unwrap();
     node.boot().await;
+    assert_eq!(node.stop().await, Some(0));
     assert_eq!(std::fs::read_to_string(&of_data).unwrap(), "store\n");
 }

@@ -203,7 +203,6 @@ fn bind(config: &Config, file: Option<&Path>) -> Result<(Sockets, RemoveOnDrop),
     let record = config.instance_dir().join(origin::NAME);
     let socket_files = RemoveOnDrop(vec![sockets.control_path.clone(), record]);
     origin::record(config, file);
-    git_ignore::create(&config.instance_dir());
     Ok((sockets, socket_files))
 }
 
@@ -457,6 +456,7 @@ fn after_start(started: &StartedNode, store: &Path, restored: RestoreOutcome, ma
 
     sink_history::record(&config);
     predecessor::record(&config);
+    git_ignore::create(&config.instance_dir());
 
     left_dual::report(node, may_restore);
 }
