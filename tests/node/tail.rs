@@ -13,12 +13,17 @@ use crate::common::{TestNode, until};
 #[tokio::test]
 async fn tail_streams_each_step_of_a_hook_and_ends_when_the_node_stops() {
     let has_failed = AtomicBool::new(false);
-    let worker = Worker::deciding(move |_| {
+    let worker = Worker::deciding(move |seen| {
+        if seen.body.ends_with(br#""void"}"#) {
+            return Answer::status(422);
+        }
         Answer::status(if has_failed.swap(true, Ordering::SeqCst) { 200 } else { 500 })
     })
     .await;
+    let mut sink = sink(&worker);
+    sink["permanent_statuses"] = json!([422]);
     let mut node = TestNode::start(json!({"sources": {
-        "demo": {"event_type": {"json": "type"}, "dedupe": {"json": "id"}, "sinks": [sink(&worker)]},
+        "demo": {"event_type": {"json": "type"}, "dedupe": {"json": "id"}, "sinks": [sink]},
         "signed": {"verify": {"type": "github", "secret": "secret"}, "sinks": [{"type": "log"}]},
     }}))
     .await;
@@ -63,6 +68,13 @@ async fn tail_streams_each_step_of_a_hook_and_ends_when_the_node_stops() {
     let signed = lines("signed", 1).await;
     assert!(signed.ends_with("Z  rejected     signed  missing_signature\n"), "{signed}");
     assert_eq!(signed.lines().count(), 1, "{signed}");
+
+    // A dead letter is reported later than its attempt, and has the same details.
+    node.accepted(br#"{"type": "void"}"#).await;
+    let all = lines("all", 6).await;
+    let dead = all.lines().find(|line| line.contains(r#""event":"dead""#)).expect(&all);
+    let dead: Value = serde_json::from_str(dead).unwrap();
+    assert_eq!((&dead["event_type"], &dead["status"]), (&json!("void"), &json!(422)));
 
     assert_eq!(node.stop().await, Some(0));
     for mut reader in readers {

@@ -562,6 +562,7 @@ impl RowClaimer<'_> {
             sink_id,
             attempts,
             reason,
+            details: None,
         }
     }
 
@@ -582,6 +583,7 @@ impl RowClaimer<'_> {
             sink_id: String::new(),
             attempts: 0,
             reason: format!("{}: {error}", error.as_str()),
+            details: None,
         }
     }
 }

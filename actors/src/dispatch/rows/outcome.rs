@@ -14,7 +14,7 @@ use crate::model::retry::{Next, RETRY_AFTER_MAX_MS, Retries};
 use crate::model::sink_policy::SinkPolicy;
 use crate::model::units::millis;
 use crate::model::value_version::ValueVersion;
-use crate::ports::{Clock, Outcome};
+use crate::ports::{Clock, HookDetails, Outcome};
 use crate::spans;
 
 /// Outcomes per batch. Writing a batch costs little more than writing one row.
@@ -121,6 +121,8 @@ pub(crate) struct DeadLetter {
     pub(crate) sink_id: String,
     pub(crate) attempts: u32,
     pub(crate) reason: String,
+    /// For live readers. `None` if the row is not bound to a sink.
+    pub(crate) details: Option<Box<HookDetails>>,
 }
 
 impl OutcomeRules {
@@ -172,7 +174,7 @@ impl OutcomeRules {
     fn retry_or_dead_letter(&self, done: FinishedAttempt, failure: AttemptFailure) -> RowChange {
         let retries = done.job.target.policy.retries(self.retry);
         let is_early = wait_for_regular_run_ms(&done, retries).is_some();
-        let FinishedAttempt { mut job, response, plan, at_ms, shown_ms, .. } = done;
+        let FinishedAttempt { mut job, response, plan, at_ms, shown_ms, took_ms, .. } = done;
         let AttemptFailure { next, reason } = failure;
         let attempts = job.row.attempts.saturating_add(1);
         job.row = job.row.with_response(response.text.as_deref());
@@ -197,7 +199,13 @@ impl OutcomeRules {
                 let row = DeliveryRow { attempts, at_ms: retry_ms, error: Some(reason), ..job.row };
                 RowChange::Retry { row: row.encode(self.version), at_ms: due_ms, kind }
             }
-            Next::GiveUp => RowChange::Dead(self.dead_letter(job, attempts, shown_ms, &reason)),
+            Next::GiveUp => {
+                let mut dead = self.dead_letter(job, attempts, shown_ms, &reason);
+                dead.details = dead
+                    .details
+                    .map(|details| Box::new(details.attempted(response.status, took_ms)));
+                RowChange::Dead(dead)
+            }
         }
     }
 
@@ -320,6 +328,7 @@ impl OutcomeRules {
             sink_id: target.id.clone(),
             attempts,
             reason,
+            details: Some(Box::new(HookDetails::of(&envelope, target.source.selector()))),
         }
     }
 }

@@ -57,13 +57,14 @@ impl DispatchState {
     pub(super) fn report_dead_letter(&mut self, dead: &DeadLetter) {
         self.health.dead_lettered(&self.args.instance, dead);
         self.args.events.emit(&Event::DeadLettered { source_id: &dead.source_id, sink: dead.sink });
-        self.args.events.hook(&HookEvent {
+        let event = HookEvent {
             step: HookStep::Dead,
             source_id: &dead.source_id,
             id: HookId::parse(&dead.hook_id),
             attempt: Some((&dead.sink_id, dead.attempts)),
             reason: Some(&dead.reason),
-        });
+        };
+        self.args.events.hook_with_details(&event, dead.details.as_deref());
     }
 
     pub(super) fn log_skips(&mut self) {
