@@ -53,6 +53,8 @@ pub use dump::{Dump, DumpCursor};
 pub use erase::EraseError;
 pub use hooks::describe_hook;
 #[doc(hidden)]
+pub use payloads::FollowedPage;
+#[doc(hidden)]
 pub use peers::{FleetReport, NodeReport, NodeState};
 #[doc(hidden)]
 pub use quarantine::{QuarantineEntry, QuarantineList};

@@ -27,6 +27,7 @@ mod erase;
 mod exposure;
 mod filters;
 mod fleet;
+mod follow;
 mod handover;
 mod history;
 mod host;

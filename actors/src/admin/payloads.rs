@@ -3,12 +3,15 @@
 //! A [`PayloadScan`] returns *hits*: the hooks that may match by their metadata and payload. This module checks each hit's
 //! event type and deliveries against history, and fills the page.
 
+mod follow;
+
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+pub use self::follow::FollowedPage;
 use super::{Admin, AdminError};
 use crate::archive::{ArchiveError, as_shown};
 use crate::history::read::QueuedRows;
@@ -43,12 +46,8 @@ impl Admin {
         cursor: Option<PayloadCursor>,
         limit: usize,
     ) -> Result<PayloadPage, AdminError> {
-        let sources = self.handles.sources.table().now();
+        let sources = self.loaded_sources()?;
         let now_ms = self.handles.clock.now_ms();
-        // Only its source knows a hook's event type and its credential headers.
-        if sources.is_loading {
-            return Err(AdminError::StoreUnavailable("the sources are still loading".to_owned()));
-        }
 
         let history_since_ms = self.handles.coverage().history_since_ms;
         if query.inherited_only {
@@ -86,17 +85,21 @@ impl Admin {
             }
 
             for (hit, entry) in hits.into_iter().zip(entries) {
-                let candidate = checker.candidate(hit, entry);
-                match checker.check(&candidate) {
-                    Match::Yes => page.push(candidate),
-                    Match::No => {}
-                    Match::Unknown(cause) => page.count_undecided(candidate, cause),
-                }
+                page.add(&checker, checker.candidate(hit, entry));
             }
         }
 
         let scanned = PayloadPage { warnings, history_since: history_since_ms, ..scan.finish() };
         self.add_gaps(&query, page.finish(&query, scanned)).await
+    }
+
+    /// A scan must wait for the sources, because only its source knows a hook's event type and its credential headers.
+    fn loaded_sources(&self) -> Result<Arc<SourceSet>, AdminError> {
+        let sources = self.handles.sources.table().now();
+        if sources.is_loading {
+            return Err(AdminError::StoreUnavailable("the sources are still loading".to_owned()));
+        }
+        Ok(sources)
     }
 
     /// Adds the time ranges and the sources whose hooks the search cannot find. Runs after the scan, so that it includes the
@@ -339,6 +342,14 @@ impl PageBuilder {
             hits.push(hit);
         }
         Ok(hits)
+    }
+
+    fn add(&mut self, checker: &HitChecker<'_>, candidate: Candidate) {
+        match checker.check(&candidate) {
+            Match::Yes => self.push(candidate),
+            Match::No => {}
+            Match::Unknown(cause) => self.count_undecided(candidate, cause),
+        }
     }
 
     fn push(&mut self, candidate: Candidate) {

@@ -17,6 +17,7 @@
 
 mod boot;
 mod bucket;
+mod by_seq;
 mod catalogue;
 pub mod catalogue_keeper;
 mod catalogued;

@@ -18,8 +18,10 @@ pub(crate) use coverage::{Coverage, SearchScope};
 #[doc(hidden)]
 pub use entry::DeliveryEntry;
 pub use entry::{HistoryEntry, Outcome};
+#[doc(hidden)]
+pub use payloads::FollowPosition;
+pub(crate) use payloads::{FollowScan, PayloadHit, PayloadScan};
 pub use payloads::{PayloadCursor, PayloadPage};
-pub(crate) use payloads::{PayloadHit, PayloadScan};
 #[doc(hidden)]
 pub use peers::CoveredNodes;
 #[doc(hidden)]

@@ -15,6 +15,7 @@
 
 mod criteria;
 mod cursor;
+mod follow;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,6 +31,9 @@ pub(crate) use self::criteria::PayloadHit;
 use self::criteria::{ExaminedHooks, PayloadCriteria};
 pub use self::cursor::PayloadCursor;
 use self::cursor::ScanPosition;
+#[doc(hidden)]
+pub use self::follow::FollowPosition;
+pub(crate) use self::follow::FollowScan;
 use self::segments::{ObjectFailure, is_scanned};
 use super::{CoveredNodes, HistoryEntry, HistoryQuery, Unreadable};
 use crate::archive::{

@@ -1,5 +1,6 @@
 //! `ankusa ctl export`, and the request for one page of a scan.
 
+mod follow;
 pub(super) mod line_options;
 
 use std::collections::{BTreeSet, HashSet};
@@ -19,6 +20,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use url::form_urlencoded::Serializer;
 
+use self::follow::PastHooks;
 use super::super::http::read_body;
 use super::super::output::Stdout;
 use super::super::print_error;
@@ -53,6 +55,9 @@ pub(super) struct ExportArgs {
     /// Remove signatures, tokens and a secret source id, for a file that others can read. The bodies stay
     #[arg(long)]
     redact: bool,
+    /// Print each new hook once it is durable, oldest first, until the output closes. With --since, begin in the past
+    #[arg(long, conflicts_with_all = ["outcome", "status", "until"])]
+    follow: bool,
 }
 
 impl ExportArgs {
@@ -82,6 +87,17 @@ pub(super) struct Page<Hook> {
     #[serde(default)]
     pub(super) discarding_sources: Value,
     pub(super) fleet: Option<CoveredNodes>,
+    /// Only a page of `--follow` has this member and the next.
+    position: Option<String>,
+    #[serde(default)]
+    has_more: bool,
+}
+
+impl<'a> Page<&'a RawValue> {
+    fn parse(body: &'a [u8]) -> Result<Self, String> {
+        serde_json::from_slice(body)
+            .map_err(|error| format!("cannot read the node's response: {error}"))
+    }
 }
 
 #[derive(Deserialize)]
@@ -160,10 +176,29 @@ enum ExportFailure {
     Output(std::io::Error),
 }
 
+impl ExportFailure {
+    /// Returns the result of a command that this failure ends. A closed pipe needs no message.
+    fn into_exit(self) -> Result<ExitCode, String> {
+        match self {
+            Self::Node(why) => Err(why),
+            Self::Output(error) if error.kind() == ErrorKind::BrokenPipe => Ok(ExitCode::FAILURE),
+            Self::Output(error) => Err(format!("cannot write the export: {error}")),
+        }
+    }
+}
+
 impl From<String> for ExportFailure {
     fn from(why: String) -> Self {
         Self::Node(why)
     }
+}
+
+/// The destination of an export's hooks.
+enum ExportOutput {
+    Stdout,
+    /// The hooks are only counted.
+    Nowhere,
+    Past(PastHooks),
 }
 
 struct ExportState {
@@ -176,8 +211,7 @@ struct ExportState {
     /// One for each exported node that has peers.
     covered: Vec<CoveredNodes>,
     is_complete: bool,
-    /// The hooks are only counted.
-    is_silent: bool,
+    output: ExportOutput,
 }
 
 /// Returns the number of hooks that an export with these parameters would print, and the nodes that it covers.
@@ -185,7 +219,7 @@ pub(super) async fn count(
     node: &NodeClient,
     parameters: Vec<(&'static str, String)>,
 ) -> Result<(u64, Option<CoveredNodes>), String> {
-    let mut export = ExportState { is_silent: true, ..ExportState::new(parameters) };
+    let mut export = ExportState { output: ExportOutput::Nowhere, ..ExportState::new(parameters) };
     export.add_node(node, "").await.map_err(|failure| match failure {
         ExportFailure::Node(why) => why,
         ExportFailure::Output(error) => error.to_string(),
@@ -196,17 +230,16 @@ pub(super) async fn count(
 
 /// Exports the nodes one after the other. One that fails does not stop the others.
 pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitCode, String> {
+    if args.follow {
+        return follow::run(nodes, args).await;
+    }
+
     let mut export = ExportState::new(args.parameters()?);
     for node in nodes {
-        let prefix = if nodes.len() > 1 { format!("{node}: ") } else { String::new() };
+        let prefix = node_prefix(nodes, node);
         match export.add_node(node, &prefix).await {
             Ok(()) => {}
-            Err(ExportFailure::Output(error)) if error.kind() == ErrorKind::BrokenPipe => {
-                return Ok(ExitCode::FAILURE);
-            }
-            Err(ExportFailure::Output(error)) => {
-                return Err(format!("cannot write the export: {error}"));
-            }
+            Err(failure @ ExportFailure::Output(_)) => return failure.into_exit(),
             Err(ExportFailure::Node(why)) => {
                 // Connection errors start with the URL.
                 print_error(format_args!("{prefix}{}", why.strip_prefix(&prefix).unwrap_or(&why)));
@@ -223,6 +256,11 @@ pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitC
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Returns the start of a message about `node`, which is empty if it is the only one.
+fn node_prefix(nodes: &[NodeClient], node: &NodeClient) -> String {
+    if nodes.len() > 1 { format!("{node}: ") } else { String::new() }
+}
+
 impl ExportState {
     fn new(parameters: Vec<(&'static str, String)>) -> Self {
         Self {
@@ -232,7 +270,7 @@ impl ExportState {
             warnings: BTreeSet::new(),
             covered: Vec::new(),
             is_complete: true,
-            is_silent: false,
+            output: ExportOutput::Stdout,
         }
     }
 
@@ -246,15 +284,15 @@ impl ExportState {
         loop {
             let progress =
                 ScanProgress { began, found: self.written.len(), cursor: cursor.as_deref() };
-            let (status, body) = page(node, &self.target(progress.cursor), progress).await?;
+            let target = self.target(progress.cursor.map(|cursor| ("cursor", cursor)));
+            let (status, body) = page(node, &target, progress).await?;
             if !status.is_success() {
                 let error = serde_json::from_slice(&body).unwrap_or_default();
                 return Err(render::search_error_response(status, &error).into());
             }
-            let page: Page<&RawValue> = serde_json::from_slice(&body)
-                .map_err(|error| format!("cannot read the node's response: {error}"))?;
+            let page = Page::parse(&body)?;
 
-            self.write(&page.hooks).map_err(ExportFailure::Output)?;
+            self.write(&page.hooks)?;
             self.report_problems(&page, prefix);
 
             cursor = page.next_cursor;
@@ -289,29 +327,34 @@ impl ExportState {
         }
     }
 
-    fn target(&self, cursor: Option<&str>) -> String {
+    /// `start` is the parameter that names the start of the page.
+    fn target(&self, start: Option<(&str, &str)>) -> String {
         let mut query = Serializer::new(String::new());
         query.extend_pairs(&self.parameters).append_pair("limit", PAGE_HOOKS);
-        query.extend_pairs(cursor.map(|cursor| ("cursor", cursor)));
+        query.extend_pairs(start);
         format!("/v1/export?{}", query.finish())
     }
 
-    /// Prints the hooks that have not been printed before.
-    fn write(&mut self, hooks: &[&RawValue]) -> std::io::Result<()> {
+    /// Outputs the hooks that have not occurred before.
+    fn write(&mut self, hooks: &[&RawValue]) -> Result<(), ExportFailure> {
         let mut lines = String::new();
         for hook in hooks {
             let is_new = match id_bits(hook) {
                 Some(bits) => self.written.insert(bits),
                 None => true,
             };
-            if is_new && !self.is_silent {
-                lines.extend([hook.get(), "\n"]);
+            if !is_new {
+                continue;
+            }
+            match &mut self.output {
+                ExportOutput::Stdout => lines.extend([hook.get(), "\n"]),
+                ExportOutput::Nowhere => {}
+                ExportOutput::Past(past) => past.add(hook)?,
             }
         }
 
         let mut out = Stdout::new();
-        out.write_all(lines.as_bytes())?;
-        out.flush()
+        out.write_all(lines.as_bytes()).and_then(|()| out.flush()).map_err(ExportFailure::Output)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Admin routes that scan payloads: `GET /v1/export`, and `GET /v1/history` with a filter or a text.
 
-use ankusa_actors::admin::{Admin, AdminError};
-use ankusa_actors::history::{HistoryQuery, PayloadCursor, PayloadPage};
+use ankusa_actors::admin::{Admin, AdminError, FollowedPage};
+use ankusa_actors::history::{FollowPosition, HistoryQuery, PayloadCursor, PayloadPage};
 use ankusa_actors::model::filter::HookFilter;
 use axum::Json;
 use axum::extract::State;
@@ -62,7 +62,7 @@ async fn export(State(api): State<Api>, parts: Parts) -> Result<Response, Refusa
     // An export also has each hook's headers and history.
     api.authorizer.admit(&parts.uri, &parts.headers, "hooks:read")?;
 
-    let names = [PARAMETERS, &["archived_only", "as_provider", "redact"][..]].concat();
+    let names = [PARAMETERS, &["archived_only", "as_provider", "redact", "after"][..]].concat();
     let fields = Fields::read(parts.uri.query(), &names)?;
     let options = LineOptions::read(&fields)?;
     let mut query = read_query(&fields)?;
@@ -71,15 +71,29 @@ async fn export(State(api): State<Api>, parts: Parts) -> Result<Response, Refusa
 
     let admin = api.admin.clone();
     let editor = LineEditor::new(&api, options);
-    let render = move |page: PayloadPage| render_export(&admin, editor, page);
-    let body = scan(&api, ScanRequest::new(query, &fields, limit), render).await?;
+    let request = ScanRequest::new(query, &fields, limit);
+    let body = if let Some(after) = fields.text("after") {
+        let render = move |FollowedPage { page, position, has_more }| {
+            let added = json!({"position": position.to_string(), "has_more": has_more});
+            render_export(&admin, editor, page, &added)
+        };
+        follow(&api, request, after, render).await?
+    } else {
+        scan(&api, request, move |page| render_export(&admin, editor, page, &json!({}))).await?
+    };
 
     let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
     Ok((headers, body).into_response())
 }
 
 /// Writes the JSON text one hook at a time: a tree of the entire page would be many times its size.
-fn render_export(admin: &Admin, mut editor: LineEditor, mut page: PayloadPage) -> String {
+/// `added` is an object with further members.
+fn render_export(
+    admin: &Admin,
+    mut editor: LineEditor,
+    mut page: PayloadPage,
+    added: &Value,
+) -> String {
     let mut body = String::from(r#"{"hooks":["#);
     for (index, (entry, hook)) in page.hooks.iter().enumerate() {
         if index > 0 {
@@ -92,7 +106,11 @@ fn render_export(admin: &Admin, mut editor: LineEditor, mut page: PayloadPage) -
     page.warnings.extend(editor.warnings);
 
     // The other members continue the same object.
-    body + "]," + progress(&page).to_string().trim_start_matches('{')
+    let mut members = progress(&page);
+    for (name, value) in added.as_object().into_iter().flatten() {
+        members[name] = value.clone();
+    }
+    body + "]," + members.to_string().trim_start_matches('{')
 }
 
 /// Returns the members of a response other than `hooks`.
@@ -128,7 +146,7 @@ fn parse_filter(text: &str) -> Result<HookFilter, InvalidFilter> {
         .map_err(|why| InvalidFilter::of("filter").because(why.to_string()))
 }
 
-/// Scans one page, and renders it off the runtime.
+/// Scans one page, newest first.
 async fn scan<T: Send + 'static>(
     api: &Api,
     ScanRequest { query, filter, cursor, limit }: ScanRequest<'_>,
@@ -138,16 +156,51 @@ async fn scan<T: Send + 'static>(
     let cursor = cursor.map(str::parse::<PayloadCursor>).transpose();
     let cursor = cursor.map_err(|why| InvalidFilter::of("cursor").because(why))?;
 
+    let admin = api.admin.clone();
+    let read = async move { admin.search_payloads(query, filter, cursor, limit).await };
+    read_and_render(read, render).await
+}
+
+/// Scans one page of the hooks after a position, oldest first.
+async fn follow(
+    api: &Api,
+    ScanRequest { query, filter, cursor, limit }: ScanRequest<'_>,
+    after: &str,
+    render: impl FnOnce(FollowedPage) -> String + Send + 'static,
+) -> Result<String, Refusal> {
+    if cursor.is_some() || query.archived_only {
+        let field = if cursor.is_some() { "cursor" } else { "archived_only" };
+        return Err(InvalidFilter::of(field).because("cannot be used with `after`").into());
+    }
+    if api.admin.handles.direct.is_some() {
+        return Err(InvalidFilter::of("after")
+            .because("wal.type is none, so no hook is stored")
+            .into());
+    }
+
+    let filter = filter.map(parse_filter).transpose()?;
+    let after = (after != "now").then(|| after.parse::<FollowPosition>()).transpose();
+    let after = after.map_err(|why| InvalidFilter::of("after").because(why))?;
+
+    let admin = api.admin.clone();
+    let read = async move { admin.follow_payloads(query, filter, after, limit).await };
+    read_and_render(read, render).await
+}
+
+/// Reads a page with a permit, and renders it off the runtime.
+async fn read_and_render<P: Send + 'static, T: Send + 'static>(
+    read: impl Future<Output = Result<P, AdminError>> + Send + 'static,
+    render: impl FnOnce(P) -> T + Send + 'static,
+) -> Result<T, Refusal> {
     let Ok(permit) = SCANS.try_acquire() else {
         let message = "two searches in payloads or exports are running; retry in a moment";
         return Err(unavailable(&json!({"error": "too_many_scans", "message": message})).into());
     };
 
     // A client that disconnects does not stop the work on other threads, so it must not release the permit either.
-    let admin = api.admin.clone();
     let task = tokio::spawn(async move {
         let _permit = permit;
-        let page = admin.search_payloads(query, filter, cursor, limit).await?;
+        let page = read.await?;
         crate::priority::bulk().spawn_blocking(move || render(page)).await.map_err(task_failed)
     });
 

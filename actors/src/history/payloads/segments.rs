@@ -14,7 +14,7 @@ use crate::archive::{Archive, ArchiveError, CatalogueSurvey, ReadAhead, Surveyed
 use crate::model::ids::{HookId, Seq};
 
 /// The timeout for reading one object.
-const OBJECT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const OBJECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The reason that an object was not read.
 pub(super) enum ObjectFailure {

@@ -1,0 +1,327 @@
+//! `ankusa ctl export --follow`: prints each new hook once it is durable.
+//!
+//! The command keeps a position, and requests the hooks after it. The tail only wakes it, so a lost event or connection loses
+//! no hook. The command closes the tail while its output is stalled, and then holds nothing on the node.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io::{self, Write};
+use std::pin::pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::{Method, StatusCode};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use super::{
+    ExportArgs, ExportFailure, ExportOutput, ExportState, Page, ScanProgress, id_bits, node_prefix,
+    page,
+};
+use crate::cli::ctl::call::DEFAULT_TIMEOUT;
+use crate::cli::ctl::client::NodeClient;
+use crate::cli::ctl::{gaps, other_nodes, render};
+use crate::cli::http::read_body;
+use crate::cli::output::Stdout;
+use crate::cli::print_error;
+
+/// The shortest time between two requests of a reader that has caught up. On a busy node it collects hooks into pages.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The wait before a failed request is repeated.
+const RETRY_WAIT: Duration = Duration::from_secs(1);
+
+/// A write that takes longer shows that the reader has stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+
+/// A tail that is silent for this long has missed three heartbeats, and is opened again.
+const TAIL_SILENCE: Duration = Duration::from_secs(35);
+
+/// The most memory for the hooks of `--since`. The command often runs on the node's host.
+const MAX_PAST_MIB: usize = 256;
+
+/// The reason that a request has failed.
+enum RequestFailure {
+    /// The node is down or busy, so a later request can succeed.
+    Temporary(String),
+    Rejected(String),
+}
+
+impl RequestFailure {
+    fn of_response(status: StatusCode, body: &[u8]) -> Self {
+        let error: Value = serde_json::from_slice(body).unwrap_or_default();
+        if error["field"] == "after" && error["message"].is_null() {
+            return Self::Rejected("the node is too old for --follow; upgrade it".to_owned());
+        }
+        let why = render::search_error_response(status, &error);
+        if status.is_server_error() { Self::Temporary(why) } else { Self::Rejected(why) }
+    }
+}
+
+/// Runs until standard output closes, or a node rejects a request.
+pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitCode, String> {
+    tokio::select! {
+        () = output_closed() => Ok(ExitCode::FAILURE),
+        result = follow(nodes, args) => result.map_or_else(ExportFailure::into_exit, |()| Ok(ExitCode::SUCCESS)),
+    }
+}
+
+/// Completes when the reader of a pipe or a socket has left, or a terminal has hung up, without a write.
+async fn output_closed() {
+    let (closed, is_closed) = oneshot::channel();
+    // The thread may never end, so it is not one of the runtime's, which would delay the exit.
+    std::thread::spawn(move || {
+        // Without flags, the poll returns only for an error or a hang-up.
+        let output = io::stdout();
+        if retry_on_intr(|| poll(&mut [PollFd::new(&output, PollFlags::empty())], None)).is_ok() {
+            let _ = closed.send(());
+        }
+    });
+
+    if is_closed.await.is_err() {
+        // The next write will detect the end.
+        std::future::pending::<()>().await;
+    }
+}
+
+async fn follow(nodes: &[NodeClient], args: &ExportArgs) -> Result<(), ExportFailure> {
+    let parameters = args.parameters()?;
+
+    // Take the positions before the export of the past, so that the two overlap instead of leaving a gap.
+    let mut followers = Vec::new();
+    for node in nodes {
+        let export = ExportState::new(parameters.clone());
+        followers.push(Follower::start(node, node_prefix(nodes, node), export).await?);
+    }
+    let covered = followers.iter_mut().flat_map(|follower| follower.export.covered.pop());
+    other_nodes::report(&covered.collect::<Vec<_>>());
+    // Other commands check their names at the end, which this one may never reach.
+    args.selection.named().check_names(nodes).await;
+
+    let has_past = parameters.iter().any(|(name, _)| *name == "since");
+    let printed = if has_past { print_past(nodes, parameters).await? } else { HashSet::new() };
+
+    print_error("waiting for new hooks");
+    try_join_all(followers.into_iter().map(|follower| follower.run(&printed))).await?;
+    Ok(())
+}
+
+/// Prints an ordinary export, but oldest first. Returns the ids of its hooks.
+async fn print_past(
+    nodes: &[NodeClient],
+    parameters: Vec<(&'static str, String)>,
+) -> Result<HashSet<u128>, ExportFailure> {
+    let mut export = ExportState::new(parameters);
+    export.output = ExportOutput::Past(PastHooks::default());
+    for node in nodes {
+        export.add_node(node, &node_prefix(nodes, node)).await?;
+    }
+    export.undecided.report();
+
+    if let ExportOutput::Past(past) = export.output {
+        for line in past.lines.into_values() {
+            print_lines(line).await?;
+        }
+    }
+    Ok(export.written)
+}
+
+/// The hooks of `--since`, which wait in memory because the node returns the newest first.
+#[derive(Default)]
+pub(super) struct PastHooks {
+    /// By id, which sorts by time.
+    lines: BTreeMap<Option<u128>, String>,
+    bytes: usize,
+}
+
+impl PastHooks {
+    pub(super) fn add(&mut self, hook: &RawValue) -> Result<(), String> {
+        self.bytes += hook.get().len();
+        if self.bytes > MAX_PAST_MIB << 20 {
+            return Err(format!(
+                "--follow sorts the hooks of --since in memory, and they exceed {MAX_PAST_MIB} MiB; choose a later time or fewer hooks"
+            ));
+        }
+        self.lines.entry(id_bits(hook)).or_default().push_str(&marked_line(hook));
+        Ok(())
+    }
+}
+
+/// Returns a hook's line with the member `follow`, which tells `ankusa send` that the lines are in order.
+fn marked_line(hook: &RawValue) -> String {
+    let members = hook.get().strip_suffix('}').unwrap_or_default();
+    format!("{members},\"follow\":true}}\n")
+}
+
+/// Writes on another thread, because the runtime must close the tail's connection even while the reader is stalled.
+async fn print_lines(lines: String) -> Result<(), ExportFailure> {
+    let written = tokio::task::spawn_blocking(move || {
+        let mut out = Stdout::new();
+        out.write_all(lines.as_bytes())?;
+        out.flush()
+    });
+    written
+        .await
+        .unwrap_or_else(|error| Err(io::Error::other(error)))
+        .map_err(ExportFailure::Output)
+}
+
+/// The new hooks of one page.
+struct NewLines {
+    text: String,
+    /// The node has further hooks already.
+    has_more: bool,
+}
+
+/// Follows one node.
+struct Follower<'a> {
+    node: &'a NodeClient,
+    /// The start of a message about the node.
+    prefix: String,
+    export: ExportState,
+    position: String,
+    tail: Option<Incoming>,
+    /// The reason that the last request failed, which is printed already.
+    outage: Option<String>,
+}
+
+impl<'a> Follower<'a> {
+    /// Takes the node's newest position. Any failure is final, so that a wrong address does not look like a quiet node.
+    async fn start(
+        node: &'a NodeClient,
+        prefix: String,
+        export: ExportState,
+    ) -> Result<Self, String> {
+        let mut follower =
+            Self { node, prefix, export, position: "now".to_owned(), tail: None, outage: None };
+        let body = match follower.request_page().await {
+            Ok(body) => body,
+            Err(RequestFailure::Temporary(why) | RequestFailure::Rejected(why)) => {
+                return Err(follower.prefixed(&why));
+            }
+        };
+
+        let page = follower.pass_page(&body)?;
+        gaps::report_discarding(&follower.prefix, &page.discarding_sources);
+        follower.export.covered.extend(page.fleet);
+        Ok(follower)
+    }
+
+    /// Prints the new hooks that are not among the ids `printed`. It ends only with an error.
+    async fn run(mut self, printed: &HashSet<u128>) -> Result<(), ExportFailure> {
+        loop {
+            let began = Instant::now();
+            match self.next_lines(printed).await {
+                Ok(NewLines { text, has_more }) => {
+                    self.print(text).await?;
+                    if !has_more {
+                        self.wait_for_hook(began + REQUEST_INTERVAL).await;
+                    }
+                }
+                Err(RequestFailure::Rejected(why)) => return Err(self.prefixed(&why).into()),
+                Err(RequestFailure::Temporary(why)) => {
+                    if self.outage.as_ref() != Some(&why) {
+                        print_error(format_args!("waiting for the node: {}", self.prefixed(&why)));
+                    }
+                    self.outage = Some(why);
+                    sleep(RETRY_WAIT).await;
+                }
+            }
+        }
+    }
+
+    async fn next_lines(&mut self, printed: &HashSet<u128>) -> Result<NewLines, RequestFailure> {
+        // The tail is opened first, so that it has an event for each hook that is too new for the page.
+        if self.tail.is_none() {
+            self.tail = Some(self.open_tail().await?);
+        }
+        let body = self.request_page().await?;
+        if self.outage.take().is_some() {
+            print_error(format_args!("{}the node responds again", self.prefix));
+        }
+
+        let Page { hooks, has_more, .. } =
+            self.pass_page(&body).map_err(RequestFailure::Rejected)?;
+        let is_new = |hook: &&RawValue| id_bits(hook).is_none_or(|id| !printed.contains(&id));
+        Ok(NewLines { text: hooks.into_iter().filter(is_new).map(marked_line).collect(), has_more })
+    }
+
+    async fn print(&mut self, text: String) -> Result<(), ExportFailure> {
+        let mut printing = pin!(print_lines(text));
+        if let Ok(result) = timeout(STALLED_AFTER, &mut printing).await {
+            return result;
+        }
+        self.tail = None;
+        printing.await
+    }
+
+    /// Waits until the node may have another hook, and at least until `earliest`.
+    async fn wait_for_hook(&mut self, earliest: Instant) {
+        let Some(tail) = &mut self.tail else { return };
+        let mut is_open = next_event(tail).await;
+
+        // The next page covers the further events of this time too.
+        while is_open && Instant::now() < earliest {
+            is_open = timeout_at(earliest, next_event(tail)).await.unwrap_or(true);
+        }
+        if !is_open {
+            self.tail = None;
+            sleep_until(earliest).await;
+        }
+    }
+
+    /// Opens the tail of all sources. With that of one quiet source, the position would fall behind the others' hooks, and
+    /// the next page would have to read them from the archive.
+    async fn open_tail(&self) -> Result<Incoming, RequestFailure> {
+        let response = self.node.send_empty(Method::GET, "/v1/tail", DEFAULT_TIMEOUT).await;
+        let response = response.map_err(RequestFailure::Temporary)?;
+        if response.status().is_success() {
+            return Ok(response.into_body());
+        }
+        Err(match read_body(response).await {
+            Ok((status, body)) => RequestFailure::of_response(status, &body),
+            Err(error) => RequestFailure::Temporary(error.to_string()),
+        })
+    }
+
+    async fn request_page(&self) -> Result<Bytes, RequestFailure> {
+        let target = self.export.target(Some(("after", &self.position)));
+        let progress = ScanProgress { began: None, found: 0, cursor: None };
+        let (status, body) =
+            page(self.node, &target, progress).await.map_err(RequestFailure::Temporary)?;
+        if status.is_success() { Ok(body) } else { Err(RequestFailure::of_response(status, &body)) }
+    }
+
+    /// Parses a page, moves the position past it, and reports the hooks that it has left out.
+    fn pass_page<'b>(&mut self, body: &'b [u8]) -> Result<Page<&'b RawValue>, String> {
+        let mut page = Page::parse(body)?;
+        self.position = page.position.take().ok_or("the node's response has no position")?;
+
+        self.export.report_problems(&page, &self.prefix);
+        std::mem::take(&mut self.export.undecided).report();
+        gaps::report(page.missing.iter().map(|gap| (self.prefix.clone(), &**gap)));
+        Ok(page)
+    }
+
+    /// Connection errors start with the URL already.
+    fn prefixed(&self, why: &str) -> String {
+        format!("{}{}", self.prefix, why.strip_prefix(&self.prefix).unwrap_or(why))
+    }
+}
+
+/// Waits for an event. Returns false if the tail ends, breaks or stays silent instead. An empty line is only a heartbeat.
+async fn next_event(tail: &mut Incoming) -> bool {
+    while let Ok(Some(Ok(frame))) = timeout(TAIL_SILENCE, tail.frame()).await {
+        if frame.data_ref().is_some_and(|data| !data.trim_ascii().is_empty()) {
+            return true;
+        }
+    }
+    false
+}
