@@ -2,11 +2,14 @@
 //!
 //! The binary has no sink that panics, so `actors/tests` covers that row. It also covers the attempt that lost writes cancel.
 
+use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::keys::HookKey;
+use ankusa_actors::ports::{Engine, Lane};
 use ankusa_drills_proxy::free_port;
-use rocksdb::{DB, Options};
+use ankusa_node::rocks::{RocksEngine, RocksOptions};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::common::node::merge;
@@ -89,20 +92,27 @@ impl Rig {
         self.ctl("reload").await;
     }
 
-    /// Replaces the stored value of the only hook, which the archive has, or deletes that value.
-    async fn replace_stored_hook(&mut self, value: Option<&[u8]>) {
+    /// Replaces or deletes the stored value of the first hook, after archiving it. Returns the previous value.
+    async fn replace_stored_hook(&mut self, value: Option<&[u8]>) -> Vec<u8> {
         self.ctl("archive flush").await;
-        assert_eq!(self.node.stop().await, Some(0));
+        self.node.signal(Signal::TERM);
+        self.node.exit().await;
 
-        let (options, store) = (Options::default(), self.node.path("data/default/store"));
-        let db = DB::open_cf(&options, &store, DB::list_cf(&options, &store).unwrap()).unwrap();
-        let (hooks, key) = (db.cf_handle(Cf::Hooks.name()).unwrap(), HookKey(Seq::FIRST).encode());
+        let engine =
+            RocksEngine::new(self.node.path("data/default/store"), RocksOptions::default());
+        let store = engine.open().await.unwrap();
+        let key = HookKey(Seq::FIRST).encode();
+        let previous = store.get(Cf::Hooks, &key).unwrap().unwrap();
+        let mut batch = Batch::default();
         match value {
-            Some(value) => db.put_cf(hooks, key, value).unwrap(),
-            None => db.delete_cf(hooks, key).unwrap(),
+            Some(value) => batch.put(Cf::Hooks, &key, value),
+            None => batch.delete(Cf::Hooks, &key),
         }
-        drop(db);
+        store.apply(batch, Lane::Commit).await.unwrap();
+        engine.close(store).await;
+
         self.node.boot().await;
+        previous
     }
 
     /// Returns the hook's entry in history, or null.
@@ -195,15 +205,14 @@ async fn rejected() {
 
 #[tokio::test]
 async fn out_of_retries() {
-    let keys = json!({"timeout_ms": 50, "retry": {"base_ms": 1, "max_attempts": 2}});
-    check_first_hook("Out of retries", Answer::never(), keys, json!({})).await;
+    let keys = json!({"retry": {"base_ms": 1, "max_attempts": 2}});
+    check_first_hook("Out of retries", Answer::status(500), keys, json!({})).await;
 }
 
 #[tokio::test]
 async fn timed_out() {
-    let keys = json!({"retry": {"max_attempts": 1}});
-    let node_keys = json!({"dispatch": {"attempt_timeout_ms": 2_000}});
-    check_first_hook("Timed out", Answer::never(), keys, node_keys).await;
+    let keys = json!({"timeout_ms": 50, "retry": {"max_attempts": 1}});
+    check_first_hook("Timed out", Answer::never(), keys, json!({})).await;
 }
 
 #[tokio::test]
@@ -265,8 +274,20 @@ async fn damaged() {
 }
 
 #[tokio::test]
-async fn missing() {
+async fn damaged_and_then_restored() {
     let (mut rig, id) = Rig::with_waiting_hook().await;
+    let intact = rig.replace_stored_hook(Some(b"")).await;
+    rig.node.drained().await;
+    rig.replace_stored_hook(Some(&intact)).await;
+    rig.check("Damaged", &id).await;
+    assert_eq!(rig.node.counter("dead").await, 0);
+}
+
+#[tokio::test]
+async fn missing() {
+    // A store that has deliveries but no hook at all does not open.
+    let (mut rig, id) = Rig::with_waiting_hook().await;
+    rig.node.accepted(b"another").await;
     rig.replace_stored_hook(None).await;
     rig.check("Missing", &id).await;
 }

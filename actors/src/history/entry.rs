@@ -15,7 +15,7 @@ use crate::model::history::{Attempt, End, Ending, Summary};
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::DeliveryKey;
 use crate::model::ops::UNROUTED_SINK;
-use crate::model::reason::{INTERACTIVE, class_name};
+use crate::model::reason::{INTERACTIVE, ReasonClass, class_name};
 use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Moment};
 use crate::sources::SourceSet;
@@ -143,6 +143,12 @@ pub struct DeliveryEntry {
 impl DeliveryEntry {
     pub fn is_dead_interaction(&self) -> bool {
         self.last_error.as_deref().is_some_and(|reason| class_name(reason) == INTERACTIVE)
+    }
+
+    /// Whether it is a dead letter because the store could not read its hook or its row.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        let class = self.last_error.as_deref().map(ReasonClass::of);
+        self.outcome == Outcome::Dead && class == Some(ReasonClass::Unreadable)
     }
 
     pub(crate) fn current_sink(&self) -> &str {

@@ -241,7 +241,7 @@ impl ReplayBuilder<'_> {
         let limit = if hook_id.is_some() { SEARCH_ROWS } else { CHUNK };
         let (mut found, next) = find(self.store, &filter, Direction::Forward, after, limit).await?;
         if let Some(hook_id) = hook_id {
-            found.retain(|dead| dead.hook_id == hook_id.as_str());
+            found = self.of_hook(found, hook_id).await?;
         }
         let matches = self.match_sinks(found, sink_id.map(SinkChoice::one)).await?;
 
@@ -307,6 +307,27 @@ impl ReplayBuilder<'_> {
             }
         }
         Ok(JobScan { selected, scanned, after })
+    }
+
+    /// Keeps the dead letters of one hook.
+    async fn of_hook(
+        &self,
+        found: Vec<DeadIndexEntry>,
+        id: HookId,
+    ) -> Result<Vec<DeadIndexEntry>, KvError> {
+        let mut kept = Vec::new();
+        for dead in found {
+            // The entry of a hook that was unreadable has no id, but a restore may have repaired the hook since.
+            let is_own = if dead.hook_id.is_empty() {
+                self.read_hook(&dead).await?.is_some_and(|hook| hook.id == id)
+            } else {
+                dead.hook_id == id.as_str()
+            };
+            if is_own {
+                kept.push(dead);
+            }
+        }
+        Ok(kept)
     }
 
     /// Keeps the dead letters that would now be delivered to one of `sinks`, or with `None` all of them.
@@ -442,10 +463,7 @@ impl ReplayBuilder<'_> {
         // The hook is read only if the sink has lanes, because the hook's content selects the lane.
         let mut lane = None;
         if source.lanes.of_sink(to.index).is_some() {
-            let hook = self.store.read_hook(dead.key.seq).await?;
-            let Some(hook) = hook.and_then(|hook| Envelope::decode(&hook).ok()) else {
-                return Ok(None);
-            };
+            let Some(hook) = self.read_hook(dead).await? else { return Ok(None) };
             let lanes = source.lanes.lanes(&source.id, &hook.headers, &hook.body);
             lane = lanes.get(to.index).copied().flatten();
         }
@@ -457,10 +475,12 @@ impl ReplayBuilder<'_> {
     /// Reads the hook only if it was unreadable at dead-lettering, which may have been under another release or before a
     /// restore.
     async fn has_a_readable_hook(&self, dead: &DeadIndexEntry) -> Result<bool, KvError> {
-        if !dead.hook_id.is_empty() {
-            return Ok(true);
-        }
+        Ok(!dead.hook_id.is_empty() || self.read_hook(dead).await?.is_some())
+    }
+
+    /// Returns `None` if the hook is missing or unreadable.
+    async fn read_hook(&self, dead: &DeadIndexEntry) -> Result<Option<Envelope>, KvError> {
         let hook = self.store.read_hook(dead.key.seq).await?;
-        Ok(hook.is_some_and(|hook| Envelope::decode(&hook).is_ok()))
+        Ok(hook.and_then(|hook| Envelope::decode(&hook).ok()))
     }
 }

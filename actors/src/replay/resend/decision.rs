@@ -40,8 +40,8 @@ pub(super) enum ResendAction {
 /// What is known of a sink that gets a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyReason {
-    /// A limit has deleted its dead letter.
-    Evicted,
+    /// A limit has deleted its dead letter, or the store cannot read the dead letter's hook.
+    Lost,
     /// Its queue has deleted the hook, which the queue's owner accepts.
     Expired,
     /// It has the hook, or may have it.
@@ -136,7 +136,7 @@ impl ResendAction {
         match self {
             Self::Copy(CopyReason::Repeat | CopyReason::Expired) => Need::HadHook,
             Self::Copy(CopyReason::Unselected) => Need::NeverSelected,
-            Self::Copy(CopyReason::Evicted)
+            Self::Copy(CopyReason::Lost)
             | Self::Retry(_)
             | Self::Replay { .. }
             | Self::Leave(_) => Need::LacksHook,
@@ -188,6 +188,13 @@ impl<'a> HookState<'a> {
 
     fn deliveries_to(self, sink: &str) -> Vec<&'a DeliveryEntry> {
         self.entry.deliveries.iter().filter(|delivery| self.sink_of(delivery) == sink).collect()
+    }
+
+    /// Whether the sink lacks the hook because the store could not read it.
+    pub(super) fn is_unreadable_for(self, sink: &str) -> bool {
+        let deliveries = self.deliveries_to(sink);
+        deliveries.iter().any(|delivery| delivery.is_unreadable())
+            && deliveries.iter().all(|delivery| delivery.outcome != Outcome::Delivered)
     }
 
     /// Whether a delivery to this sink could succeed.
@@ -275,7 +282,7 @@ impl ResendRules {
 
     pub(super) fn allows_copy(&self, reason: CopyReason) -> bool {
         match reason {
-            CopyReason::Evicted | CopyReason::Expired => true,
+            CopyReason::Lost | CopyReason::Expired => true,
             CopyReason::Repeat => {
                 // A search for unfinished deliveries is for the sinks that lack the hook, unless it shows failures to another.
                 let copies_failures =
@@ -436,7 +443,7 @@ fn copy_reason(hook: HookState<'_>, deliveries: &[&DeliveryEntry]) -> CopyReason
     if has(Outcome::Delivered) || may_be_renamed || !hook.entry.is_recorded() {
         CopyReason::Repeat
     } else if has(Outcome::Evicted) {
-        CopyReason::Evicted
+        CopyReason::Lost
     } else if has(Outcome::Expired) {
         CopyReason::Expired
     } else if deliveries.iter().all(|delivery| delivery.outcome == Outcome::Filtered) {

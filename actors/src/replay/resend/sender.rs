@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::decision::{EVERY_SINK, HookState, LeaveReason, ResendAction, SinkDecision};
+use super::decision::{CopyReason, EVERY_SINK, HookState, LeaveReason, ResendAction, SinkDecision};
 use crate::audit::AuditHandle;
 use crate::dispatch::{
     DispatchHandle, ReplayStep, ResendScope, RetryStep, RowCursor, SinkChoice, SinkSelection,
@@ -45,6 +45,14 @@ impl ResendSender<'_> {
                 self.close_breaker(&decision.sink).await?;
             }
             self.move_row(decision).await?;
+
+            // A dead letter whose hook is damaged cannot be replayed, but the archive may have supplied the hook.
+            if decision.action == ResendAction::Leave(LeaveReason::Skipped(SkipReason::Unreadable))
+                && hook.is_some()
+                && self.state.is_unreadable_for(&decision.sink)
+            {
+                decision.action = ResendAction::Copy(CopyReason::Lost);
+            }
         }
 
         // The copies share one commit, so that a crash cannot leave some of them out.

@@ -99,7 +99,7 @@ fn a_copy_goes_only_to_the_sinks_with_the_greatest_need() {
     let undelivered = ResendRules { undelivered_only: true, ..rules() };
     let listed = ResendRules { lists_hooks: true, ..rules() };
     let [evicted, expired, unselected] =
-        [CopyReason::Evicted, CopyReason::Expired, CopyReason::Unselected].map(ResendAction::Copy);
+        [CopyReason::Lost, CopyReason::Expired, CopyReason::Unselected].map(ResendAction::Copy);
     for (rules, outcomes, expected) in [
         (&rules(), ["delivered", "evicted"], [HAS_IT, evicted]),
         (&rules(), ["delivered", "expired"], [REPEAT, expired.clone()]),
