@@ -12,8 +12,8 @@
 #             not use those services
 #   --test    also Erlang (an independent codec for the stored terms), HAProxy, Prometheus, strace and Python, for `make test`
 #   --test-all also those of --package, --servers and --test, and Node.js and ShellCheck, for `make test-all`
-#   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go, Chromium, HAProxy, faketime, webhook, and Apache with PHP,
-#             for `make test-clients`
+#   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go, Chromium, HAProxy, faketime, webhook, Apache with PHP, and
+#             an SSH client and server without a system service, for `make test-clients`
 #   --check   also OpenSSL's headers, rustfmt, clippy and Python, for `make check`
 #   --lint    also ShellCheck, Python, Node.js, a JDK and Go, for scripts/lint.sh
 #   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL, and Node.js with Restate
@@ -136,6 +136,9 @@ look() {
     have faketime || required+=(faketime)
     have openssl || required+=(openssl)
     have webhook || required+=(webhook)
+    have ssh || required+=(openssh-client)
+    PATH=$PATH:/usr/sbin have dropbear || required+=(dropbear-bin)
+    compgen -G '/usr/lib/*/libnss_wrapper.so' >/dev/null || required+=(libnss-wrapper)
     # The package apache2 would also start a system service.
     PATH=$PATH:/usr/sbin have apache2 || required+=(apache2-bin)
     compgen -G '/usr/lib/apache2/modules/libphp*.so' >/dev/null || required+=(libapache2-mod-php)

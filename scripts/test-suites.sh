@@ -110,7 +110,7 @@ select_clients() {
 steps_of_clients() {
   local script
   # The longest come first, so that none runs alone at the end.
-  for script in tests/{manual/balancers,console/run,clients/run,manual/workers,github/run,oracles/run,clients/{differential,handlers,sqs,auth}}.sh; do
+  for script in tests/{manual/balancers,console/run,clients/run,manual/{workers,develop},github/run,oracles/run,clients/{differential,handlers,sqs,auth}}.sh; do
     printf '%s: %s "$ankusa"\n' "$script" "$script"
   done
 }
