@@ -51,7 +51,6 @@ ankusa ctl archive prune --until 90d --dry-run
 ankusa ctl archive reconcile --node node-b
 ankusa ctl archive verify --day 2026-12-25
 ankusa ctl export --source stripe --since 7d > hooks.jsonl
-ankusa ctl export --source stripe --follow
 ankusa ctl audit --action source.update --since 7d
 ankusa ctl backup now --keep 7d
 ankusa ctl backup status

@@ -142,11 +142,11 @@ function localCommand({ id, location, received_at }) {
   if (location !== 'local' && location !== 'archive') return null;
   // The time spares the export a scan of every newer segment.
   const until = new Date(received_at + 1000).toISOString().replace(/\.\d+/, '');
-  const shown = h('div');
+  const shown = h('div.stack');
   const url = /** @type {HTMLInputElement} */ (h('input', { placeholder: 'http://localhost:3000/webhooks', autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' }));
   const draw = () => {
     const command = `ankusa ctl export --key ${shellWord(id)} --until ${until} | ankusa send --to ${shellWord(url.value.trim() || 'URL')}`;
-    patch(shown, h('pre.command', {}, command), copyButton(command, 'the command'));
+    patch(shown, h('pre.command', {}, command.split(/(?= --| \|)/).map((part) => h('span', {}, part))), h('div', {}, copyButton(command, 'the command')));
   };
   return h('details.card', { ontoggle: draw, oninput: draw }, h('summary', {}, 'Send to a local handler'), h('div.stack', {},
     h('p.muted', {}, 'Run this on your own machine, with ', h('code', {}, 'ssh HOST'), " in front of it and your handler's secret in ",
