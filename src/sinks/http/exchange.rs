@@ -70,11 +70,6 @@ impl HttpSink {
         let progress = Arc::clone(connection.progress());
         let is_early = !progress.is_written();
 
-        // `max_response_bytes` limits what operators see, and never changes the outcome.
-        let shown_bytes = self.max_response_bytes.min(wanted_bytes(&head.headers));
-        let is_body_decisive = status == LOOP_STATUS || self.may_accept(status);
-        let wanted = if is_body_decisive { shown_bytes.max(READ_BYTES) } else { shown_bytes };
-
         // Read the start of the response, or all of it for the provider.
         let mut received = Vec::new();
         let mut reply = None;
@@ -84,21 +79,15 @@ impl HttpSink {
             reply = Some(Box::new(Box::pin(reading).await));
         } else if !is_success || attempt.read_response == ReadResponse::Always {
             // A worker that has rejected the hook does not need the rest of it, so take only what has arrived.
-            let wait = if is_early && !is_body_decisive { Duration::ZERO } else { BODY_WAIT };
-            let until = deadline.min(Instant::now() + wait);
+            let waits = !is_early || self.depends_on_body(status);
+            let until =
+                deadline.min(Instant::now() + if waits { BODY_WAIT } else { Duration::ZERO });
+            let wanted = self.bytes_to_read(&head);
             let _ =
                 timeout_at(until, connection.read_start(&mut body, wanted, &mut received)).await;
         }
 
-        // A worker may compress its response, because the provider's `Accept-Encoding` is forwarded.
-        let encoding = head.headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes);
-        let start = decompressed_start(encoding, &received, wanted);
-        let response = match &start {
-            Some(start) => self.secrets.text(first(shown_bytes, start), secrets),
-            None => (shown_bytes > 0).then(|| COMPRESSED_BODY.to_owned()),
-        };
-        let start = start.as_deref().map(|start| first(READ_BYTES, start));
-        let result = SendResult { response, reply, ..self.judge(&head, start, build) };
+        let result = SendResult { reply, ..self.result_of(&head, &received, secrets, build) };
         if is_early && result.outcome != Outcome::Ok {
             return result;
         }
@@ -121,9 +110,47 @@ impl HttpSink {
         result
     }
 
+    /// The bytes of a response's body that operators may see.
+    fn bytes_to_show(&self, head: &Parts) -> usize {
+        self.max_response_bytes.min(wanted_bytes(&head.headers))
+    }
+
+    /// `max_response_bytes` must not change the outcome, so this can be more than is shown.
+    fn bytes_to_read(&self, head: &Parts) -> usize {
+        let for_outcome = if self.depends_on_body(head.status.as_u16()) { READ_BYTES } else { 0 };
+        self.bytes_to_show(head).max(for_outcome)
+    }
+
+    /// Whether the outcome of a response with this status depends on its body.
+    fn depends_on_body(&self, status: u16) -> bool {
+        status == LOOP_STATUS || self.may_accept(status)
+    }
+
     /// Whether one of the sink's `accepted_responses` has this status.
     fn may_accept(&self, status: u16) -> bool {
         self.accepted_responses.iter().any(|entry| entry.status() == status)
+    }
+
+    /// Returns the result of a response, with the start of its body as text.
+    fn result_of(
+        &self,
+        head: &Parts,
+        received: &[u8],
+        secrets: &[&str],
+        build: impl Fn() -> Outgoing,
+    ) -> SendResult {
+        // A worker may compress its response, because the provider's `Accept-Encoding` is forwarded.
+        let encoding = head.headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes);
+        let start = decompressed_start(encoding, received, self.bytes_to_read(head));
+
+        let shown_bytes = self.bytes_to_show(head);
+        let response = match &start {
+            Some(start) => self.secrets.text(first(shown_bytes, start), secrets),
+            None => (shown_bytes > 0).then(|| COMPRESSED_BODY.to_owned()),
+        };
+
+        let compared = start.as_deref().map(|start| first(READ_BYTES, start));
+        SendResult { response, ..self.judge(head, compared, build) }
     }
 
     /// Derives the result from the response's head and the start of its body, which is `None` if it cannot be decompressed.
