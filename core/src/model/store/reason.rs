@@ -3,7 +3,6 @@
 //! A dead row stores a human-readable message. The class is derived from that message, so it also works for rows written by
 //! earlier releases or by the Elixir implementation.
 
-use crate::model::http_answer::NO_ANSWER;
 use crate::model::transform::REASON_PREFIX;
 
 /// The name of the class of failed templates. [`ReasonClass`] cannot grow, and counts them as [`ReasonClass::Sink`].
@@ -65,7 +64,7 @@ const PREFIXES: [(ReasonClass, &[&str]); 6] = [
     ),
     (
         ReasonClass::Timeout,
-        &["attempt timed out after ", "attempt cancelled after ", NO_ANSWER, "{:attempt_timeout,"],
+        &["attempt timed out after ", "attempt cancelled after ", "{:attempt_timeout,"],
     ),
     (ReasonClass::Panicked, &["the sink panicked"]),
 ];
@@ -125,7 +124,7 @@ mod tests {
             ("its row is missing", ReasonClass::Unreadable),
             ("corrupt: the hook with seq 1 is damaged on the disk", ReasonClass::Unreadable),
             ("attempt timed out after 30000 ms", ReasonClass::Timeout),
-            ("no answer from worker:80 within 5000 ms", ReasonClass::Timeout),
+            ("no answer from worker:80 within 5000 ms", ReasonClass::Sink),
             ("{:attempt_timeout, 30000}", ReasonClass::Timeout),
             ("the sink panicked", ReasonClass::Panicked),
             ("worker answered 410", ReasonClass::Sink),

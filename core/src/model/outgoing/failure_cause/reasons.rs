@@ -2,7 +2,7 @@
 //! `ankusa listen`, and for a sink that passes on the error of another library.
 
 use super::{FailureCause, Obstacle, RequestPart};
-use crate::model::http_answer::NOT_SIGNED;
+use crate::model::http_answer::{NO_ANSWER, NOT_SIGNED};
 use crate::model::reason::{INTERACTIVE_PREFIX, ReasonClass, TRANSFORM, class_name};
 
 /// The reason for [`Obstacle::Loop`].
@@ -54,7 +54,7 @@ impl FailureCause {
             Self::Response { status, lacked: first_contained(&LACKED_PARTS, reason) }
         } else if let Some(obstacle) = obstacle_in(reason) {
             Self::Unreachable(obstacle)
-        } else if class == ReasonClass::Timeout {
+        } else if reason.starts_with(NO_ANSWER) || class == ReasonClass::Timeout {
             Self::TimedOut
         } else if is_broken_response(reason) {
             Self::BrokenResponse
