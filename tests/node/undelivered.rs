@@ -216,6 +216,13 @@ async fn timed_out() {
 }
 
 #[tokio::test]
+async fn cancelled() {
+    let sink_keys = json!({"timeout_ms": "5m", "retry": {"max_attempts": 1}});
+    let node_keys = json!({"dispatch": {"attempt_timeout_ms": "5s"}});
+    check_first_hook("Cancelled", Answer::never(), sink_keys, node_keys).await;
+}
+
+#[tokio::test]
 async fn template_failed() {
     let keys = json!({"transform": {"body": "{{ json.absent.field }}"}});
     check_first_hook("Template failed", Answer::status(200), keys, json!({})).await;
