@@ -85,9 +85,11 @@ for port in "${ports[@]}"; do
   curl --fail --silent --show-error "${urls[$port]}/openapi.json" | responses close | check "$port"
 done
 
-# The node now has hooks, sources and routes. It uses no feature that is newer than 0.5.0, so that release's closed document must
-# still hold, except for the list of backups, whose `kept_as` it omitted. 0.5.0 itself added fields to the responses of 0.4.0.
+# The node now has hooks, sources and routes. It uses no feature that is newer than 0.5.0, so the closed documents of 0.5.0
+# and 0.6.0 must still hold. That of 0.5.0 omitted `kept_as` in the list of backups. 0.5.0 itself added fields to the responses of 0.4.0.
 for port in "${ports[@]}"; do
+  echo "== schemathesis: $port of 0.6.0"
+  released_document 13f83275 "$port" | check_released "$port"
   echo "== schemathesis: $port of 0.5.0"
   released_document e324e27b "$port" | check_released "$port" --exclude-path /v1/backup/list
   echo "== schemathesis: $port of 0.4.0"
