@@ -50,6 +50,7 @@ mod repairs;
 mod resent;
 mod silence;
 mod sinks;
+mod skips;
 mod sources;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
@@ -90,6 +91,7 @@ use crate::store::LostWrites;
 use crate::store::gaps::Period;
 use crate::store::losses::{Dismissal, LossKey, Losses};
 pub use crate::store::restore_record::RestoreHealth;
+use crate::store::skipped::SinkSkips;
 use crate::supervision::ChildReport;
 use crate::tallies::missing_hooks::{MissingHooks, SourcePath};
 use crate::tallies::requests::HookCount;
@@ -151,8 +153,8 @@ pub struct Health {
     pub(crate) archive: Option<ArchiveHealth>,
     pub(crate) backup: Option<BackupHealth>,
     pub restore: Option<RestoreHealth>,
-    /// The deliveries that this store has skipped because a newer backup shows them as done.
-    pub(crate) skipped_deliveries: u64,
+    /// The sinks with deliveries that were skipped because a newer backup shows them as done, and that no resend has settled.
+    pub(crate) skips: Vec<SinkSkips>,
     /// The periods of earlier stores that were not restored, oldest first.
     pub(crate) replaced: Vec<Period>,
     /// The evidence of the first of them and the way to its backups, if this store started empty.

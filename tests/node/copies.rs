@@ -162,10 +162,6 @@ async fn an_old_volume_repeats_only_the_hooks_that_an_operator_resends() {
     skips(node, 2).await;
     node.logged("deliveries that a newer backup shows as done").await;
     assert_eq!(node.counter("dead").await, 0);
-    until("the note", async || {
-        node.ctl(&["status"]).await.out.contains("Skipped deliveries: 2").then_some(())
-    })
-    .await;
     assert!(!node.path("data/default/store.compared").exists());
 
     // The take-over finds the later hook in the archive.

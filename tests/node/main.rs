@@ -84,6 +84,7 @@ mod setup;
 mod sink_health;
 mod sink_limits;
 mod sink_settings;
+mod skipped;
 mod source_health;
 mod source_input;
 mod sources_api;

@@ -56,7 +56,7 @@ impl Admin {
             return Err(InvalidField::new("to_sink", "no source has a sink with this id").into());
         }
 
-        let plan = plan_resend(self, &draft, &sources, pauses).await;
+        let plan = plan_resend(self, &self.handles.store, &draft, &sources, pauses).await;
         let plan = plan.map_err(AdminError::StoreUnavailable)?;
 
         let times = draft.filter.from.unwrap_or(0)..=draft.filter.to.unwrap_or(u64::MAX);

@@ -105,6 +105,7 @@ use crate::ports::{Clock, Cpu, Entropy, Events, KvError};
 use crate::queue::SyncedMark;
 use crate::sources::SourceTable;
 use crate::store::StoreHandle;
+use crate::store::skipped::SkipListing;
 use crate::supervision::{Crash, told_to_crash};
 
 /// The health of each sink, by source id and sink id.
@@ -213,6 +214,7 @@ pub struct DispatchArgs {
     pub handle: DispatchHandle,
     /// Without it, sinks get no claims.
     pub check_in: Option<CheckIn>,
+    pub(crate) skip_listing: SkipListing,
 }
 
 pub struct Dispatch;

@@ -8,7 +8,7 @@ use crate::edge::{RouteChange, RouteStoreError, Routing, SourceChange, SourceSto
 use crate::model::audit::{AuditRow, Entry};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::keys::meta::{AtErase, MetaRow};
+use crate::model::keys::meta::{AtErase, META_SKIPPED, MetaRow};
 use crate::model::keys::{
     AuditEntityKey, META_LIFECYCLE_CURSOR, RateLimitKey, ReplayKey, RouteKey, SourceKey, read_u64,
 };
@@ -17,6 +17,7 @@ use crate::model::replay::ReplayJob;
 use crate::model::route;
 use crate::model::stored_source::SourceName;
 use crate::ports::KvError;
+use crate::store::skipped::SkippedDelivery;
 
 impl StageRun {
     /// The start of the id of each of the tenant's sources.
@@ -71,6 +72,13 @@ impl StageRun {
             let prefix = [rows.key, self.source_prefix().as_bytes()].concat();
             self.delete_where(PagedScan::prefixed(Cf::Default, &prefix), |_, _| true).await?;
         }
+
+        // A skipped delivery can keep its hook.
+        let tenant = self.progress.tenant.clone();
+        let is_of_tenant = |key: &[u8], value: &[u8]| {
+            SkippedDelivery::decode(key, value).is_some_and(|skip| skip.tenant() == tenant)
+        };
+        self.delete_where(PagedScan::prefixed(Cf::Default, META_SKIPPED), is_of_tenant).await?;
         Ok(())
     }
 

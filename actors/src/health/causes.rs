@@ -64,17 +64,10 @@ fn readiness(health: &Health, finder: &mut Finder<'_>) {
     let is_superseded = ready.failures().any(|failure| failure == not_current);
     if is_superseded {
         let advice = health.backup.as_ref().and_then(|backup| backup.advice.clone());
-        let finding = finder
+        finder
             .add(Kind::StoreNotCurrent, Critical, Subject::Node)
             .title("This store is not current")
             .detail(advice.or_else(|| ready.advice.clone()).unwrap_or_default());
-        if let skipped @ 1.. = health.skipped_deliveries {
-            let note = format!(
-                "{skipped}, which the latest backup shows as done. If the worker lacks them, run \
-                 `ankusa ctl resend --source ID --sink ID --since TIME`"
-            );
-            finding.note("Skipped deliveries", note);
-        }
     }
 
     let failures = ready

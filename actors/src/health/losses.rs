@@ -34,6 +34,7 @@ pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
     unavailable(health, finder);
     recorded(health, finder);
     restores(health, finder);
+    super::skips::find(health, finder);
     replacement(health, finder);
     for (id, counts) in &health.collisions {
         collisions(health, id, *counts, finder);
@@ -335,7 +336,7 @@ impl Health {
         let losses = all_losses(self);
         self.findings.open.iter().any(|finding| {
             let is_reached = |loss: &Loss| loss.first_ms < before_ms;
-            finding.kind == Kind::DeadLettersEvicted
+            matches!(finding.kind, Kind::DeadLettersEvicted | Kind::DeliveriesSkipped)
                 || finding.kind == Kind::HooksMisfiltered
                     && losses.0.get(&finding.key).is_some_and(is_reached)
         })

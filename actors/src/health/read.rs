@@ -15,10 +15,10 @@ use crate::last_error::LastError;
 use crate::model::counters::Field;
 use crate::ports::{KvError, Moment};
 use crate::sources::SourceSet;
-use crate::store::delivered::ComparisonRecord;
 use crate::store::gaps::{Cause, Period};
 use crate::store::losses::{Dismissal, LossKey, Losses};
 use crate::store::new_store::NewStore;
+use crate::store::skipped::SinkSkips;
 
 /// The longest wait for the checks of `/ready`. It exceeds the timeout of their probe.
 const READY_WAIT: Duration = Duration::from_secs(6);
@@ -30,7 +30,7 @@ struct StoredFacts {
     dead: Result<u64, KvError>,
     archive: Result<ArchiveHealth, KvError>,
     restore: Result<Option<RestoreHealth>, KvError>,
-    comparison: Option<ComparisonRecord>,
+    skips: Result<Vec<SinkSkips>, KvError>,
     replaced: Result<Option<Vec<Period>>, KvError>,
     predecessor: Option<String>,
     archive_missing: Result<Option<Vec<Period>>, KvError>,
@@ -50,7 +50,7 @@ impl StoredFacts {
             dead: counter(Field::Dead),
             archive: pending.and_then(|pending| ArchiveHealth::read(handles, store, pending)),
             restore: RestoreHealth::read(&handles.store),
-            comparison: ComparisonRecord::read(&handles.store).ok().flatten(),
+            skips: SinkSkips::read_all(store),
             replaced: Cause::StoreReplaced.read(&handles.store),
             predecessor: NewStore::read(&handles.store).ok().flatten().and_then(|new| new.advice()),
             archive_missing: Cause::ArchiveMissing.read(&handles.store),
@@ -247,7 +247,7 @@ impl Health {
         self.dead = self.known("queue counters", stored.dead);
         self.archive = self.known("archive's status", stored.archive);
         self.restore = self.known("report of the restore", stored.restore).flatten();
-        self.skipped_deliveries = stored.comparison.map_or(0, |record| record.skipped);
+        self.skips = self.known("skipped deliveries", stored.skips).unwrap_or_default();
 
         self.replaced =
             self.known("record of earlier stores", stored.replaced).flatten().unwrap_or_default();

@@ -164,9 +164,14 @@ impl DeliveryEntry {
         self.is_waiting() || self.outcome == Outcome::Dead
     }
 
+    /// Whether a replay has committed the hook again for it.
+    pub(crate) const fn is_copy(&self) -> bool {
+        self.replay_id.is_some()
+    }
+
     /// Whether it is a copy, or has had more than one attempt.
     pub(crate) const fn was_sent_again(&self) -> bool {
-        self.replay_id.is_some() || self.attempts.len() > 1
+        self.is_copy() || self.attempts.len() > 1
     }
 
     /// Applies the outcome and the statuses of a search. `pending` and `retrying` both select a waiting delivery.

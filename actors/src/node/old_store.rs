@@ -20,6 +20,7 @@ use crate::model::units::DAY_MS;
 use crate::ports::{Clock, KvError};
 use crate::restore::choice::FetchedBackup;
 use crate::restore::comparison::{BackupComparison, delete_proofs};
+use crate::restore::skips::{delete_settled_skips, list_earlier_skips, settle_dismissed_skips};
 use crate::sources::Sources;
 use crate::store::StoreHandle;
 use crate::store::delivered::ComparisonRecord;
@@ -34,6 +35,7 @@ pub enum ComparisonStep {
     /// Compare it with the first of these backups that can be read.
     Compare(Vec<LatestInTarget>),
     DeleteExpiredProofs,
+    ListEarlierSkips,
 }
 
 impl ComparisonStep {
@@ -50,15 +52,24 @@ impl ComparisonStep {
             read_row(META_LINEAGE)?.and_then(|row| Lineage::decode(&row)).unwrap_or_default();
         let record = read_row(META_COMPARED)?.and_then(|row| ComparisonRecord::decode(&row));
 
+        let listing = record.filter(|record| !record.lists_skips).map(|_| Self::ListEarlierSkips);
+
         latest.retain(|backup| backup.is_ahead_of(&lineage));
         if let Some(newest) = latest.first() {
             let is_compared = record.is_some_and(|record| record.backup == Some(newest.id));
-            return Ok((!is_compared).then_some(Self::Compare(latest)));
+            return Ok(if is_compared { listing } else { Some(Self::Compare(latest)) });
         }
 
         let age_ms = record.map_or(0, |record| clock.retention_ms().saturating_sub(record.at_ms));
-        Ok((age_ms > KEEP_PROOFS_MS).then_some(Self::DeleteExpiredProofs))
+        Ok(if age_ms > KEEP_PROOFS_MS { Some(Self::DeleteExpiredProofs) } else { listing })
     }
+}
+
+/// Deletes what a comparison has stored, except for the skips that an item still shows.
+async fn forget_comparison(store: &StoreHandle) -> Result<(), KvError> {
+    settle_dismissed_skips(store).await?;
+    delete_proofs(store).await?;
+    delete_settled_skips(store).await
 }
 
 /// A closed store, and the inputs of its [`ComparisonStep`].
@@ -93,7 +104,10 @@ impl OldStore<'_> {
         let result = match step {
             ComparisonStep::Compare(backups) => self.compare_with_any(store, &backups).await,
             ComparisonStep::DeleteExpiredProofs => {
-                delete_proofs(store).await.map_err(|error| error.to_string())
+                forget_comparison(store).await.map_err(|error| error.to_string())
+            }
+            ComparisonStep::ListEarlierSkips => {
+                list_earlier_skips(store).await.map_err(|error| error.to_string())
             }
         };
         node.close().await;
@@ -111,6 +125,10 @@ impl OldStore<'_> {
                     .to_owned(),
             );
         }
+
+        // The comparison replaces the record of the earlier one, and asks the operator a new question.
+        list_earlier_skips(store).await.map_err(|error| error.to_string())?;
+        settle_dismissed_skips(store).await.map_err(|error| error.to_string())?;
 
         let mut errors = Vec::new();
         for LatestInTarget { target, id } in backups {

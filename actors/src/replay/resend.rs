@@ -6,6 +6,7 @@
 //! | `sender` | Carries out those actions |
 //! | `single` | The request for one hook |
 //! | `matches` | Finds the hooks of a job |
+//! | `skipped` | The decisions of a job for skipped deliveries |
 //! | `job` | The step of a job |
 //! | `plan` | Counts what a job would do |
 //!
@@ -20,6 +21,7 @@ mod matches;
 mod plan;
 mod sender;
 mod single;
+mod skipped;
 
 pub(crate) use job::RETRIED;
 pub(super) use job::ResendJob;

@@ -76,6 +76,9 @@ pub(crate) struct SearchCriteria {
     /// No sink gets a copy of a hook that it may have received.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) undelivered_only: bool,
+    /// The job sends the [skipped deliveries](crate::store::skipped), instead of the matches of a search.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) skipped: bool,
     /// The id of the sink, in each hook's own source, that gets the hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) to_sink: Option<String>,
@@ -153,6 +156,8 @@ impl SearchCriteria {
                 .unwrap_or(false),
             keep_dead_letters: take_as(fields, "keep_dead_letters", "a boolean", Value::as_bool)?
                 .unwrap_or(false),
+            skipped: is_resend
+                && take_as(fields, "skipped", "a boolean", Value::as_bool)?.unwrap_or(false),
             searched_at: take_as(fields, "searched_at", "a non-negative integer", Value::as_u64)?
                 .map(|at_ms| at_ms.min(now_ms)),
             resend: None,
@@ -170,7 +175,9 @@ impl SearchCriteria {
         spec.filter.from = spec.filter.since.take();
         spec.filter.to = spec.filter.until.take();
 
-        if is_resend {
+        if criteria.skipped {
+            criteria.complete_skipped(context)?;
+        } else if is_resend {
             criteria.complete_resend(&spec, context)?;
         } else {
             criteria.complete_search(context)?;
@@ -186,6 +193,18 @@ impl SearchCriteria {
         if !context.keeps_history && !context.has_filter && self.text.is_none() {
             return Err(InvalidField::new("kind", "search requires history, a text or a filter"));
         }
+        Ok(())
+    }
+
+    fn complete_skipped(&mut self, context: SearchContext) -> Result<(), InvalidField> {
+        let of_sink = HistoryQuery { sink: self.sink.clone(), ..HistoryQuery::default() };
+        let has_other_option =
+            context.has_filter || self.undelivered_only || self.to_sink.is_some();
+        if has_other_option || self.query()? != of_sink {
+            let why = "can be combined only with source_id, sink, since and until";
+            return Err(InvalidField::new("skipped", why));
+        }
+        self.resend = Some(MatchOrigin::Search);
         Ok(())
     }
 

@@ -18,6 +18,7 @@ pub(crate) mod choice;
 pub(crate) mod comparison;
 mod fallback;
 pub(crate) mod search;
+pub(crate) mod skips;
 pub(crate) mod watcher;
 
 use serde_json::Value;

@@ -36,11 +36,18 @@ pub(crate) struct ComparisonRecord {
     pub(crate) at_ms: u64,
     /// The deliveries that were skipped since.
     pub(crate) skipped: u64,
+    /// Whether the [list](super::skipped) has the skips. Release 0.6.0 has no list, and drops this field when it skips.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lists_skips: bool,
 }
 
 impl ComparisonRecord {
     pub(crate) const fn new(backup: Option<BackupId>, at_ms: u64) -> Self {
-        Self { v: VERSION, backup, at_ms, skipped: 0 }
+        Self { v: VERSION, backup, at_ms, skipped: 0, lists_skips: true }
+    }
+
+    pub(crate) const fn listing_skips(self) -> Self {
+        Self { lists_skips: true, ..self }
     }
 
     pub(crate) fn decode(row: &[u8]) -> Option<Self> {
@@ -72,6 +79,13 @@ impl ComparisonRecord {
     }
 }
 
+/// The evidence that another copy has made a delivery.
+pub(crate) struct Proof {
+    pub(crate) key: Vec<u8>,
+    /// That copy's attempt, for the history of this store.
+    pub(crate) attempt: Record,
+}
+
 /// A delivery, as one copy of the store knows it.
 pub(crate) struct LocalDelivery {
     pub(crate) hook: HookId,
@@ -80,12 +94,12 @@ pub(crate) struct LocalDelivery {
 }
 
 impl LocalDelivery {
-    /// Returns the attempt with which another copy has made this delivery, for the history of `store`.
-    pub(crate) fn proof(&self, store: &dyn Moment) -> Result<Option<Record>, KvError> {
+    pub(crate) fn proof(&self, store: &dyn Moment) -> Result<Option<Proof>, KvError> {
         let Some(key) = self.proof_key(store, |_| true)? else { return Ok(None) };
         let value = or_empty(store.get(Cf::Default, &key))?;
         let attempt = value.as_deref().and_then(Attempt::decode);
-        Ok(attempt.map(|attempt| Record::attempt(self.hook, self.row.sink, &attempt)))
+        let attempt = attempt.map(|attempt| Record::attempt(self.hook, self.row.sink, &attempt));
+        Ok(attempt.map(|attempt| Proof { key, attempt }))
     }
 
     /// Returns the key of its proof, which is the same in every copy. `None` if the history of `store` cannot identify it, or
@@ -182,8 +196,13 @@ mod tests {
     #[test]
     fn the_format_of_the_record_is_stable() {
         let golden = r#"{"v":1,"backup":"01H47BDB4P04HMASW9NF6YY000","at_ms":5,"skipped":0}"#;
-        let record = ComparisonRecord::new("01H47BDB4P04HMASW9NF6YY000".parse().ok(), 5);
-        assert_eq!(serde_json::to_string(&record).unwrap(), golden);
-        assert_eq!(ComparisonRecord::decode(golden.as_bytes()), Some(record));
+        let listing = ComparisonRecord::new("01H47BDB4P04HMASW9NF6YY000".parse().ok(), 5);
+        for (record, golden) in [
+            (ComparisonRecord { lists_skips: false, ..listing }, golden.to_owned()),
+            (listing, golden.replace('}', r#","lists_skips":true}"#)),
+        ] {
+            assert_eq!(serde_json::to_string(&record).unwrap(), golden);
+            assert_eq!(ComparisonRecord::decode(golden.as_bytes()), Some(record));
+        }
     }
 }

@@ -49,7 +49,7 @@ impl LossKey {
         Self { source_id: source_id.to_owned(), kind: kind.to_owned(), name: name.to_owned() }
     }
 
-    fn encode(&self, prefix: &[u8]) -> Vec<u8> {
+    pub(super) fn encode(&self, prefix: &[u8]) -> Vec<u8> {
         [prefix, format!("{}\0{}\0{}", self.source_id, self.kind, self.name).as_bytes()].concat()
     }
 

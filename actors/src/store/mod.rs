@@ -43,6 +43,7 @@ pub mod restore_record;
 mod rewrite;
 mod row_writer;
 mod schedule;
+pub(crate) mod skipped;
 mod state;
 mod unarchived;
 pub(crate) mod uptime;

@@ -28,6 +28,7 @@ use crate::presence::{PresenceChecks, PresenceHolder};
 use crate::replay::{Replayer, ReplayerArgs};
 use crate::restore::watcher::{RestoreWatcher, RestoreWatcherArgs};
 use crate::store::Schedule;
+use crate::store::skipped::SkipListing;
 use crate::supervision::{
     Backoff, ChildSpec, Exhausted, Intensity, Shutdown, Slot, Strategy, SupervisorArgs,
 };
@@ -452,6 +453,16 @@ impl Tree {
         ChildSpec::new("eraser", STOP_ERASER, handles.erases.slot(), move || (Eraser, args.clone()))
     }
 
+    fn skip_listing(&self) -> SkipListing {
+        if self.options.is_draining {
+            SkipListing::Off
+        } else if self.settings.roles.storage {
+            SkipListing::WithoutHooks
+        } else {
+            SkipListing::WithHooks(self.settings.value_version)
+        }
+    }
+
     fn dispatch(&self) -> ChildSpec {
         let config = self.settings.dispatch.clone();
         // A restart of `core` stops dispatch too, and the node accepts no hook meanwhile. So this is not the longest attempt:
@@ -478,6 +489,7 @@ impl Tree {
             version: self.settings.value_version,
             handle: self.handles.dispatch.clone(),
             check_in: self.handles.check_in.clone(),
+            skip_listing: self.skip_listing(),
         };
         let slot = self.handles.dispatch.slot().clone();
         ChildSpec::new(DISPATCH, Shutdown::Drain(drain), &slot, move || (Dispatch, args.clone()))

@@ -36,7 +36,7 @@ const POLL: Duration = Duration::from_millis(200);
 const SEARCH: &str = JobKind::SEARCH;
 
 /// The names in `skipped_by` that are no [`SkipReason`], and their explanations.
-const OTHER_SKIPS: [(&str, &str); 7] = [
+const OTHER_SKIPS: [(&str, &str); 8] = [
     (
         "delivered",
         "another sink lacks them, so the sinks that have them got no copy; name such a sink with --sink",
@@ -44,6 +44,7 @@ const OTHER_SKIPS: [(&str, &str); 7] = [
     ("still_queued", "still queued for the sink, or just delivered"),
     ("purged", "purged since the search"),
     ("interactive", "interactive, and sent only by id"),
+    ("superseded", "superseded by a newer hook, and sent only by id"),
     ("paused", "the sink is paused, and gets them after `ankusa ctl sinks resume`"),
     (
         "waits_for_other_sink",

@@ -29,6 +29,9 @@ pub(super) struct ResendArgs {
     /// Send no copy of a hook that the sink has, or may have
     #[arg(long)]
     undelivered: bool,
+    /// Send the deliveries that the node has skipped because a newer backup shows them as done, as after a return to a snapshot
+    #[arg(long, conflicts_with_all = ["id", "undelivered", "to_sink"])]
+    skipped: bool,
     /// Send the hooks to this sink of their source. It takes over the dead letters of --sink or of a removed sink, and gets
     /// a copy of any other hook
     #[arg(long, value_name = "ID")]
@@ -58,7 +61,7 @@ impl ResendArgs {
             Some(typed_id) if parameters.iter().all(|(name, _)| *name == "sink") => {
                 Ok(ResendTarget::One { typed_id, sink: parameters.pop().map(|(_, sink)| sink) })
             }
-            None if parameters.is_empty() && !self.undelivered => Err(
+            None if parameters.is_empty() && !self.undelivered && !self.skipped => Err(
                 "name a hook, or select hooks with the options of search, such as --outcome dead"
                     .to_owned(),
             ),

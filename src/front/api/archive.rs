@@ -258,8 +258,8 @@ async fn prune(
     }
     let health = api.admin.check(Probe::Write).await;
     if health.needs_archive_before(before_ms) {
-        let message = "the archive has the only copy of evicted dead letters, or of hooks that a filter does not fit; replay \
-                       them from the archive, and dismiss their item in `ankusa ctl attention`";
+        let message = "the archive has the only copy of evicted dead letters, of skipped deliveries, or of hooks that a filter \
+                       does not fit; resend them, or dismiss their item in `ankusa ctl attention`";
         let body = json!({"error": "only_copy", "message": message});
         return Err(Refusal::new(StatusCode::CONFLICT, &body));
     }

@@ -24,7 +24,6 @@ use crate::dispatch::rows::timing::Timing;
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, DeliveryRowError, RowState};
 use crate::model::envelope::{Envelope, EnvelopeError};
-use crate::model::history::Record;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ClaimedKey, ClearedKey, DeliveryKey, DueKey, HookKey, LaneKey};
 use crate::model::ops::{Claimed, Ops, UNROUTED_SINK};
@@ -32,8 +31,9 @@ use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Moment};
 use crate::sources::Source;
 use crate::store::StoreHandle;
-use crate::store::delivered::{ComparisonRecord, LocalDelivery};
+use crate::store::delivered::{ComparisonRecord, LocalDelivery, Proof};
 use crate::store::losses::{DAMAGED, Loss, LossKey, Losses, MISSING};
+use crate::store::skipped::{NewSkips, SkippedDelivery};
 
 /// The metrics label for a row without a sink.
 const NO_SINK: &str = "none";
@@ -49,8 +49,8 @@ pub(crate) struct LoadedRow {
     lane: Option<LaneKey>,
     /// Shared by the rows of one hook; `None` if the hook is missing.
     hook: Option<Result<Arc<Envelope>, UnreadableHook>>,
-    /// The attempt with which another copy of the store has made this delivery.
-    proof: Option<Record>,
+    /// Present if another copy of the store has made this delivery.
+    proof: Option<Proof>,
 }
 
 /// A loaded row that is readable, as is its hook.
@@ -222,6 +222,7 @@ pub(crate) struct ClaimResults {
     pub(crate) parked_replays: Vec<String>,
     /// The rows that another copy of the store has delivered.
     pub(crate) skipped: u64,
+    pub(crate) skips: NewSkips,
     /// Markers of rows that are skipped, or whose hook is missing.
     pub(crate) cleared: Vec<ClearedKey>,
     /// The rows whose hook is missing, by their sinks.
@@ -295,13 +296,16 @@ impl RowClaimer<'_> {
         let LoadedRow { due, row, lane, hook, proof } = loaded;
 
         // The other copy's attempt settles the row, whatever the state of its sink is.
-        if proof.is_some() {
+        if let (Some(proof), Some(Ok(hook))) = (proof, &hook) {
             let claimed = ops.claim(&due.key, due.value);
             results.skipped += 1;
-            results.settle(
-                SettledRow { claimed, lane, change: RowChange::Delivered, record: proof },
-                ops,
-            );
+            if let Some(skip) =
+                SkippedDelivery::new(&proof.key, due.key.seq, &hook.source_id, hook.tenant())
+            {
+                results.skips.add(skip, Some(Arc::clone(hook)));
+            }
+            let record = Some(proof.attempt);
+            results.settle(SettledRow { claimed, lane, change: RowChange::Delivered, record }, ops);
             return;
         }
 

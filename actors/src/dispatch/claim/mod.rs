@@ -49,6 +49,7 @@ use crate::model::ops::Ops;
 use crate::ports::KvError;
 use crate::store::RowWriter;
 use crate::store::delivered::ComparisonRecord;
+use crate::store::skipped::SkipListing;
 
 /// The watermarks are reset at this interval, so that every tenant is scanned from its oldest marker again.
 const WATERMARK_LIFETIME: Duration = Duration::from_secs(300);
@@ -133,6 +134,7 @@ pub(crate) struct ClaimState {
     backlogs: TenantBacklogs,
     /// The tenants that are being erased.
     closed: BTreeSet<TenantOrd>,
+    skip_listing: SkipListing,
 }
 
 impl ClaimState {
@@ -140,6 +142,7 @@ impl ClaimState {
         config: &DispatchConfig,
         recent: RecentRows,
         inherited: InheritedOutcomes,
+        skip_listing: SkipListing,
     ) -> Self {
         Self {
             recent,
@@ -151,6 +154,7 @@ impl ClaimState {
             stamp_ms: 0,
             backlogs: TenantBacklogs::default(),
             closed: BTreeSet::new(),
+            skip_listing,
         }
     }
 
@@ -282,6 +286,8 @@ impl ClaimState {
             RoutedRows { tenants: std::mem::take(&mut results.routed), lanes: ops.marked_lanes() };
         results.losses.write(writer.store(), ops.batch_mut())?;
         ComparisonRecord::add_skipped(writer.store(), results.skipped, ops.batch_mut())?;
+        let skips = std::mem::take(&mut results.skips);
+        skips.write(writer.store(), self.skip_listing, ops.batch_mut())?;
         writer.apply(ops.finish()).await?;
         if canary::DELETE_BEFORE_SEND.is_on() {
             delete_before_send(writer, &results.jobs).await?;

@@ -207,7 +207,7 @@ impl DispatchState {
             inflight: InflightRows::default(),
             outcomes: OutcomeBuffer::default(),
             commits: RecentCommits::new(args.handle.synced.subscribe(), args.mark.get()),
-            claims: ClaimState::new(config, recent, inherited),
+            claims: ClaimState::new(config, recent, inherited, args.skip_listing),
             closed: args.handle.watch_closed(),
             lanes: OrderingLanes::new(),
             sweep: Sweep::of_dispatch(),

@@ -40,7 +40,7 @@ pub(super) enum ResendAction {
 /// What is known of a sink that gets a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyReason {
-    /// A limit has deleted its dead letter, or the store cannot read the dead letter's hook.
+    /// A limit has deleted its dead letter, the store cannot read the dead letter's hook, or it lacks a skipped delivery.
     Lost,
     /// Its queue has deleted the hook, which the queue's owner accepts.
     Expired,
@@ -68,6 +68,8 @@ pub(super) enum LeaveReason {
     /// The delivery that the sink is to take over is not a dead letter yet.
     WaitsForOtherSink,
     Interactive,
+    /// A newer hook has replaced it, at a sink with `latest`.
+    Superseded,
     Skipped(SkipReason),
 }
 
@@ -82,6 +84,7 @@ impl LeaveReason {
             Self::Paused => "paused",
             Self::WaitsForOtherSink => "waits_for_other_sink",
             Self::Interactive => INTERACTIVE,
+            Self::Superseded => Outcome::Superseded.as_str(),
             Self::Skipped(reason) => reason.as_str(),
         }
     }
@@ -99,6 +102,7 @@ impl LeaveReason {
                 "the delivery still waits for --sink, and only a dead letter can be taken over; repeat the command once it is one, or leave out --sink to send a copy"
             }
             Self::Interactive => ONLY_BY_ID,
+            Self::Superseded => "a newer hook has superseded it",
             Self::Skipped(SkipReason::NoSink) => {
                 "the sink is disabled or gone, or its filter does not select the hook"
             }
@@ -178,7 +182,7 @@ impl<'a> HookState<'a> {
     }
 
     /// Returns the id that a sink has now. It may have gained a name.
-    fn current_id(self, id: &str) -> String {
+    pub(super) fn current_id(self, id: &str) -> String {
         self.sink(id).map_or_else(|| id.to_owned(), |sink| sink.id())
     }
 
@@ -186,7 +190,7 @@ impl<'a> HookState<'a> {
         self.current_id(delivery.current_sink())
     }
 
-    fn deliveries_to(self, sink: &str) -> Vec<&'a DeliveryEntry> {
+    pub(super) fn deliveries_to(self, sink: &str) -> Vec<&'a DeliveryEntry> {
         self.entry.deliveries.iter().filter(|delivery| self.sink_of(delivery) == sink).collect()
     }
 

@@ -9,6 +9,7 @@ use super::decision::{
 };
 use super::matches::{LoadedMatch, Matches};
 use super::sender::{ClosedBreakers, ResendSender};
+use super::skipped::{SkipSelection, settle_skips};
 use crate::dispatch::Pauses;
 use crate::model::replay::{JobStatus, ReplayJob, SkipReason};
 use crate::replay::ReplayerArgs;
@@ -55,9 +56,12 @@ impl ResendJob {
         let repeated = jobs.iter().filter(|earlier| repeats(&step.job, earlier));
         rules.repeated_jobs = repeated.map(|earlier| earlier.id).collect();
 
+        let skips = SkipSelection::of(&step.job, &search);
         for _ in 0..step.limit {
             let Some(next) = self.matches.loaded.front() else { break };
-            let decisions = send(args, next, &search.criteria, &rules, &mut self.closed).await?;
+            let decisions =
+                send(args, next, &search.criteria, skips.as_ref(), &rules, &mut self.closed)
+                    .await?;
             count(&decisions, &rules, step);
             step.job.cursor = next.cursor.clone();
             self.matches.loaded.pop_front();
@@ -118,6 +122,7 @@ async fn send(
     args: &ReplayerArgs,
     next: &LoadedMatch,
     criteria: &SearchCriteria,
+    skips: Option<&SkipSelection>,
     rules: &ResendRules,
     closed: &mut ClosedBreakers,
 ) -> Result<Vec<SinkDecision>, StepBlocked> {
@@ -143,14 +148,20 @@ async fn send(
 
     let state = HookState { entry, source };
     let hook = next.hook.as_ref().map_err(|reason| *reason);
-    let mut decisions = rules.decide(state);
-    rules.check_request(&mut decisions, state, hook, criteria.names(id));
+    let mut decisions = if let Some(skips) = skips {
+        skips.decide(&args.store, rules, state, hook).await.map_err(StepBlocked::by)?
+    } else {
+        let mut decisions = rules.decide(state);
+        rules.check_request(&mut decisions, state, hook, criteria.names(id));
+        decisions
+    };
 
     // A job runs an interactive hook that it names, but it never rolls back a sink with `latest`.
     let is_interactive = hook.is_ok_and(|hook| source.interactive_sink(hook).is_some());
     let is_by_hand = is_interactive && criteria.names(id);
     let sender = ResendSender { args, audit: None, replay_id: rules.replay_id, is_by_hand, state };
     sender.send(&mut decisions, hook.ok(), closed).await?;
+    settle_skips(&args.store, state, &decisions, skips.is_some()).await.map_err(StepBlocked::by)?;
     Ok(decisions)
 }
 
@@ -180,6 +191,7 @@ fn count(decisions: &[SinkDecision], rules: &ResendRules, step: &mut JobStep) {
                 | Why::Paused
                 | Why::WaitsForOtherSink
                 | Why::Interactive
+                | Why::Superseded
                 | Why::Skipped(_)),
             ) => {
                 counts.skip_as(why.as_str());

@@ -2,20 +2,23 @@
 //!
 //! A search returns its newest matches first. So the job runs it to its end, keeps the oldest matches, and searches again from
 //! its cursor if there were more. A job for waiting deliveries or dead letters walks the queue instead, which has them
-//! whatever the retention of history.
+//! whatever the retention of history. For the same reason, a job for skipped deliveries walks their list.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
+use super::skipped::SkipSelection;
 use crate::archive::{ArchiveError, Fetched, HookLocation, LocalSearch};
 use crate::history::queued::QueuedMatch;
 use crate::history::{HistoryEntry, Outcome};
 use crate::model::envelope::Envelope;
+use crate::model::history::Summary;
 use crate::model::ids::{HookId, Seq};
 use crate::model::replay::{JobCursor, ReplayJob, SkipReason};
 use crate::replay::ReplayerArgs;
 use crate::replay::commit::{MAX_STEP_BYTES, StepBlocked};
 use crate::replay::search::JobSearch;
+use crate::store::skipped::SkippedDelivery;
 
 /// The most matches that a job keeps in memory.
 const MAX_MATCHES: usize = 10_000;
@@ -59,6 +62,9 @@ impl Matches {
         job: ReplayJob,
         search: JobSearch,
     ) -> Result<Self, StepBlocked> {
+        if let Some(selection) = SkipSelection::of(&job, &search) {
+            return walk_skips(&args, &job, &selection).await;
+        }
         if search.criteria.reads_queue() {
             return walk_queue(&args, &job, &search).await;
         }
@@ -73,8 +79,7 @@ impl Matches {
         {
             let hook = fetch(&args, id).await?;
             bytes += hook.as_ref().map_or(0, |hook| hook.body.len() as u64);
-            let cursor = JobCursor::After(id.as_str().as_bytes().to_vec());
-            self.loaded.push_back(LoadedMatch { entry, hook, cursor });
+            self.loaded.push_back(LoadedMatch { entry, hook, cursor: cursor_after(id) });
         }
         Ok(self)
     }
@@ -103,6 +108,63 @@ async fn walk_queue(
         }
     }
     Ok(Matches { beyond: Some(next.is_some().into()), ..matches })
+}
+
+/// Reads pages of the list of skipped deliveries until one has a match.
+async fn walk_skips(
+    args: &ReplayerArgs,
+    job: &ReplayJob,
+    selection: &SkipSelection,
+) -> Result<Matches, StepBlocked> {
+    let mut page =
+        selection.page(&args.store, job.cursor.last_hook()).await.map_err(StepBlocked::by)?;
+    while page.skips.is_empty() && page.continues_after.is_some() {
+        page = selection.page(&args.store, page.continues_after).await.map_err(StepBlocked::by)?;
+    }
+
+    let mut hooks = page.skips.chunk_by(|a, b| a.hook_id == b.hook_id);
+    let mut loaded = VecDeque::new();
+    let mut bytes = 0;
+    while loaded.len() < MAX_STEP_HOOKS
+        && bytes < MAX_STEP_BYTES
+        && let Some(skips) = hooks.next()
+    {
+        let id = skips[0].hook_id;
+        let hook = match skips.iter().find_map(SkippedDelivery::kept_hook) {
+            Some(hook) => Ok(hook),
+            None => fetch(args, id).await?,
+        };
+        bytes += hook.as_ref().map_or(0, |hook| hook.body.len() as u64);
+        loaded.push_back(LoadedMatch {
+            entry: entry_of(&skips[0]),
+            hook,
+            cursor: cursor_after(id),
+        });
+    }
+
+    let beyond = hooks.count() as u64 + u64::from(page.continues_after.is_some());
+    Ok(Matches { loaded, beyond: Some(beyond), ..Matches::default() })
+}
+
+/// Returns what is known of a skipped hook if history lacks it.
+fn entry_of(skip: &SkippedDelivery) -> HistoryEntry {
+    let summary = Summary {
+        source_id: skip.source_id(),
+        tenant: skip.tenant(),
+        event_type: None,
+        dedupe_key: None,
+        size: 0,
+        verification: None,
+        failure: None,
+        replay_id: None,
+        sinks: Vec::new(),
+        subpath: None,
+    };
+    HistoryEntry::without_history(skip.hook_id, &summary)
+}
+
+fn cursor_after(id: HookId) -> JobCursor {
+    JobCursor::After(id.as_str().as_bytes().to_vec())
 }
 
 /// Returns the oldest matches after the job's cursor.

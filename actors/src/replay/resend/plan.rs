@@ -7,12 +7,15 @@ use std::ops::ControlFlow;
 use serde::{Deserialize, Serialize};
 
 use super::decision::{HookState, ResendAction, ResendRules};
+use super::skipped::SkipSelection;
 use crate::dispatch::{Pauses, SinkRef};
 use crate::history::{CoveredNodes, HistoryEntry};
-use crate::model::ids::Seq;
+use crate::model::ids::{HookId, Seq};
 use crate::model::replay::ReplayJob;
+use crate::ports::KvError;
 use crate::replay::search::{HookSearch, JobSearch};
 use crate::sources::SourceSet;
+use crate::store::StoreHandle;
 
 /// The most matches that are counted. The job has no limit.
 const MAX_COUNTED: u64 = 100_000;
@@ -46,12 +49,45 @@ pub struct ResendPlan {
 }
 
 impl ResendPlan {
-    fn add(&mut self, entry: &HistoryEntry, rules: &ResendRules, sources: &SourceSet) {
-        let at_ms = entry.id.at_ms();
+    fn count_match(&mut self, id: HookId) {
+        let at_ms = id.at_ms();
         self.since = Some(self.since.map_or(at_ms, |since| since.min(at_ms)));
         self.until = self.until.max(Some(at_ms));
         self.matched += 1;
         self.more = self.matched >= MAX_COUNTED;
+    }
+
+    async fn add_skips(
+        &mut self,
+        store: &StoreHandle,
+        selection: &SkipSelection,
+        rules: &ResendRules,
+        sources: &SourceSet,
+    ) -> Result<(), KvError> {
+        let mut after = None;
+        loop {
+            let page = selection.page(store, after).await?;
+            for skips in page.skips.chunk_by(|a, b| a.hook_id == b.hook_id) {
+                self.count_match(skips[0].hook_id);
+                self.copy += 1;
+
+                let source = sources.sources.get(skips[0].source_id());
+                for sink in source.into_iter().flat_map(|source| SinkRef::all(source)) {
+                    let is_wanted = skips.iter().any(|skip| sink.matches(&skip.sink_id));
+                    self.paused |= is_wanted && rules.pauses.paused_at(sink).is_some();
+                    self.sinks.insert(sink.id());
+                }
+            }
+
+            after = page.continues_after;
+            if after.is_none() || self.more {
+                return Ok(());
+            }
+        }
+    }
+
+    fn add(&mut self, entry: &HistoryEntry, rules: &ResendRules, sources: &SourceSet) {
+        self.count_match(entry.id);
 
         let Some(source) = sources.sources.get(&entry.source_id) else { return };
         self.sinks.extend(SinkRef::all(source).map(|sink| sink.id()));
@@ -73,12 +109,14 @@ impl ResendPlan {
 /// `draft` has the current time as that of its creation.
 pub(crate) async fn plan_resend(
     node: &dyn HookSearch,
+    store: &StoreHandle,
     draft: &ReplayJob,
     sources: &SourceSet,
     pauses: Pauses,
 ) -> Result<ResendPlan, String> {
     let search = JobSearch::of(draft)?;
     let rules = ResendRules::of_job(draft, &search, draft.created_at_ms, pauses);
+    let skips = SkipSelection::of(draft, &search);
     let JobSearch { criteria, query, filter } = search;
 
     let mut plan = ResendPlan { searched_at: rules.searched_at_ms, ..ResendPlan::default() };
@@ -90,7 +128,9 @@ pub(crate) async fn plan_resend(
     };
 
     let mut is_complete = true;
-    if criteria.reads_queue() {
+    if let Some(skips) = &skips {
+        plan.add_skips(store, skips, &rules, sources).await.map_err(|error| error.to_string())?;
+    } else if criteria.reads_queue() {
         let mut next = Some(Seq::FIRST);
         while let Some(start) = next {
             let page = node.queued_matches(query.clone(), start..Seq(u64::MAX), PAGE_HOOKS).await?;

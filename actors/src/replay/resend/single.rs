@@ -1,9 +1,11 @@
 //! `POST /v1/hooks/{id}/resend`: sends one hook again.
 
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use super::decision::{HookState, ResendAction, ResendRules, SinkDecision};
 use super::sender::{ClosedBreakers, ResendSender};
+use super::skipped::settle_skips;
 use crate::archive::FoundHook;
 use crate::audit::AuditHandle;
 use crate::dispatch::Pauses;
@@ -134,6 +136,11 @@ pub(in crate::replay) async fn resend_hook(
             let is_full = || "the node cannot store a copy now; see `ankusa ctl status`".to_owned();
             ReplayError::Unavailable(error.unwrap_or_else(is_full))
         })?;
+
+        // The hook is on its way, so an error would make the caller send it twice.
+        if let Err(error) = settle_skips(&args.store, state, &decisions, false).await {
+            warn!(%error, hook = %hook.id, "cannot record the resend of a skipped delivery");
+        }
     }
 
     let result = |decision| SinkResult::new(decision, &rules, state);

@@ -27,6 +27,10 @@ fn request(args: &ResendArgs, parameters: &SearchParameters) -> Value {
     let mut request = json!({
         "kind": JobKind::RESEND, "to_sink": args.to_sink, "undelivered_only": args.undelivered, "rate": args.rate,
     });
+    // An earlier release rejects the field.
+    if args.skipped {
+        request["skipped"] = json!(true);
+    }
     for (name, value) in parameters {
         request[name] = json!(value);
     }
@@ -134,7 +138,9 @@ pub(super) async fn run(
             "warning: the search cannot cover or decide some hooks; `ankusa ctl search` lists the causes",
         );
     }
-    report_quarantined(node, parameters).await;
+    if !args.skipped {
+        report_quarantined(node, parameters).await;
+    }
     if plan.paused {
         warn_of_pause();
     }

@@ -221,6 +221,12 @@ table! {
     /// the store has made that delivery, as in history.
     #[doc(hidden)]
     pub const META_DELIVERED = b"m:delivered:", "restore", Needed, Kept, Kept;
+    /// Followed by the same. JSON, version 1: that delivery was skipped. Without an archive, the hook follows.
+    #[doc(hidden)]
+    pub const META_SKIPPED = b"m:skipped:", "restore", Needed, Kept, DeletedByOwner;
+    /// Followed by the source id, `skipped` or `settled`, and the sink id, with a NUL between them. JSON: a count of those rows.
+    #[doc(hidden)]
+    pub const META_SKIP_COUNTS = b"m:skips:", "restore", Needed, Kept, Deleted;
     /// JSON, only in the copy of a peer's store: its backup, its own pauses and its progress.
     #[doc(hidden)]
     pub const META_RESCUE = b"m:rescue", "rescue", Housekeeping, Deleted, Kept;

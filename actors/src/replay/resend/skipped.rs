@@ -1,0 +1,168 @@
+//! Selects, decides and settles the resend of [skipped deliveries](crate::store::skipped).
+//!
+//! History shows such a delivery as done, so the list decides which sinks get a copy.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::decision::{
+    CopyReason, HookState, LeaveReason, ResendAction, ResendRules, SinkDecision,
+};
+use crate::dispatch::rows::series::SeriesRow;
+use crate::history::{DeliveryEntry, Outcome};
+use crate::model::batch::Batch;
+use crate::model::delivery::DeliveryRow;
+use crate::model::envelope::Envelope;
+use crate::model::ids::{HookId, Seq};
+use crate::model::keys::DeliveryKey;
+use crate::model::replay::{ReplayJob, SkipReason};
+use crate::ports::{KvError, Lane};
+use crate::replay::search::JobSearch;
+use crate::store::StoreHandle;
+use crate::store::skipped::{SkipPage, SkippedDelivery, settle};
+
+/// The skips that a job sends.
+pub(super) struct SkipSelection {
+    source_id: Option<String>,
+    /// A request that names its sink also selects dismissed skips.
+    sink_id: Option<String>,
+    /// The receive times of the hooks.
+    times: RangeInclusive<u64>,
+}
+
+impl SkipSelection {
+    /// Returns `None` if the job is not for skipped deliveries.
+    pub(super) fn of(job: &ReplayJob, search: &JobSearch) -> Option<Self> {
+        search.criteria.skipped.then(|| Self {
+            source_id: job.filter.source_id.clone(),
+            sink_id: search.query.sink.clone(),
+            times: job.filter.from.unwrap_or(0)..=job.filter.to.unwrap_or(u64::MAX),
+        })
+    }
+
+    /// Returns the selected skips of the next page of the list, which can be none.
+    pub(super) async fn page(
+        &self,
+        store: &StoreHandle,
+        after: Option<HookId>,
+    ) -> Result<SkipPage, KvError> {
+        let page = SkipPage::read(store, after).await?;
+        Ok(SkipPage { skips: self.among(store, page.skips)?, ..page })
+    }
+
+    fn among(
+        &self,
+        store: &StoreHandle,
+        skips: Vec<SkippedDelivery>,
+    ) -> Result<Vec<SkippedDelivery>, KvError> {
+        let mut selected = Vec::new();
+        for skip in skips.into_iter().filter(SkippedDelivery::is_open) {
+            let is_of_sink = match &self.sink_id {
+                Some(sink_id) => *sink_id == skip.sink_id,
+                None => !skip.is_dismissed(store)?,
+            };
+            if is_of_sink
+                && self.source_id.as_deref().is_none_or(|id| id == skip.source_id())
+                && self.times.contains(&skip.hook_id.at_ms())
+            {
+                selected.push(skip);
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Returns a decision for each sink at which the hook has a selected skip now.
+    pub(super) async fn decide(
+        &self,
+        store: &StoreHandle,
+        rules: &ResendRules,
+        state: HookState<'_>,
+        hook: Result<&Envelope, SkipReason>,
+    ) -> Result<Vec<SinkDecision>, KvError> {
+        // A hook and an earlier resend of it can both have been skipped. The sink gets one copy.
+        let mut last_skips = BTreeMap::<String, Seq>::new();
+        for skip in self.among(store, SkippedDelivery::of_hook(store, state.entry.id).await?)? {
+            let last = last_skips.entry(state.current_id(&skip.sink_id)).or_default();
+            *last = skip.seq().max(*last);
+        }
+
+        let mut decisions = Vec::new();
+        for (sink, skipped_seq) in last_skips {
+            let action = match later_copy(state, &sink, skipped_seq) {
+                Some(copy) if copy.is_of_replay(rules.replay_id) => {
+                    ResendAction::Leave(LeaveReason::SentByThisJob)
+                }
+                Some(_) => ResendAction::Leave(LeaveReason::AlreadySent),
+                None if is_superseded(store, rules, state, &sink, hook.ok())? => {
+                    ResendAction::Leave(LeaveReason::Superseded)
+                }
+                None => ResendAction::Copy(CopyReason::Lost),
+            };
+            decisions.push(SinkDecision { sink, action });
+        }
+        rules.check_request(&mut decisions, state, hook, false);
+
+        // The sink had selected the hook, so leaving it out is a failure.
+        for SinkDecision { action, .. } in &mut decisions {
+            if *action == ResendAction::Leave(LeaveReason::Filtered) {
+                *action = ResendAction::Leave(LeaveReason::Skipped(SkipReason::NoSink));
+            }
+        }
+        Ok(decisions)
+    }
+}
+
+/// Returns a copy that has not settled the skip: that of a replay of the archive, or of a step that a crash has interrupted.
+fn later_copy<'a>(state: HookState<'a>, sink: &str, skipped: Seq) -> Option<&'a DeliveryEntry> {
+    state.deliveries_to(sink).into_iter().find(|delivery| {
+        let is_sent = delivery.is_queued() || delivery.outcome == Outcome::Delivered;
+        is_sent && delivery.is_copy() && Seq(delivery.seq) > skipped
+    })
+}
+
+/// Whether Dispatch would supersede a copy. The job could then not report that it has left the hook out.
+fn is_superseded(
+    store: &StoreHandle,
+    rules: &ResendRules,
+    state: HookState<'_>,
+    sink_id: &str,
+    hook: Option<&Envelope>,
+) -> Result<bool, KvError> {
+    let Some((sink, hook)) = state.sink(sink_id).zip(hook) else { return Ok(false) };
+
+    // The copy would have the newest seq.
+    let key = DeliveryKey { seq: Seq(u64::MAX), sink: 0 };
+    let row = DeliveryRow::pending("", &hook.source_id, 0, rules.now_ms);
+    let row = DeliveryRow { replay: Some(rules.replay_id.to_string()), ..row };
+    let Some(copy) = SeriesRow::of(sink, key, &row, hook) else { return Ok(false) };
+    Ok(copy.successor(store, rules.now_ms)?.is_some())
+}
+
+/// Settles the hook's skips at the sinks that a resend has served. Any resend does so with a copy. One that `is_for_skips`
+/// also settles those that it leaves out on purpose.
+pub(super) async fn settle_skips(
+    store: &StoreHandle,
+    state: HookState<'_>,
+    decisions: &[SinkDecision],
+    is_for_skips: bool,
+) -> Result<(), KvError> {
+    let settles = |decision: &&SinkDecision| match decision.action {
+        ResendAction::Copy(_) | ResendAction::Leave(LeaveReason::SentByThisJob) => true,
+        ResendAction::Leave(why) => is_for_skips && !matches!(why, LeaveReason::Skipped(_)),
+        ResendAction::Retry(_) | ResendAction::Replay { .. } => false,
+    };
+    let sinks: Vec<_> = decisions.iter().filter(settles).map(|decision| &decision.sink).collect();
+    if sinks.is_empty() {
+        return Ok(());
+    }
+
+    let mut skips = SkippedDelivery::of_hook(store, state.entry.id).await?;
+    skips.retain(|skip| skip.is_open() && sinks.contains(&&state.current_id(&skip.sink_id)));
+    if skips.is_empty() {
+        return Ok(());
+    }
+
+    let mut batch = Batch::default();
+    settle(store, skips, &mut batch)?;
+    store.apply(batch, Lane::Background).await
+}
