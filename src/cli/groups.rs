@@ -8,7 +8,7 @@ Everyday:
   init           Write a configuration and its secrets
   check-config   Validate the configuration
   start          Run a node
-  send           Post a signed test hook to the node
+  send           Send a signed hook to the node or to a handler
   ctl            Inspect or control a running node; start with `ctl status`
 
 Develop:

@@ -1,5 +1,7 @@
 //! Sinks with `as_provider`. The providers' own libraries are in `tests/clients`.
 
+mod send_to;
+
 use std::fs;
 use std::path::Path;
 

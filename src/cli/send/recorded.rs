@@ -9,7 +9,7 @@ use std::io::{self, BufRead, Cursor, Read};
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
 use ankusa_actors::model::forward::NAMES_HEADER;
-use ankusa_actors::model::ids::HookId;
+use ankusa_actors::model::ids::{DEFAULT_TENANT, HookId};
 use ankusa_actors::model::input::decode_text;
 use ankusa_actors::model::secret_fields::REDACTED;
 use ankusa_actors::model::subpath::{SUBPATH_HEADER, Subpath};
@@ -24,7 +24,9 @@ use serde_json::value::RawValue;
 /// The size limit of one hook's JSON, in bytes. It is enough for the largest body in base64.
 const MAX_HOOK_BYTES: u64 = 384 << 20;
 
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// The punctuation of an array, and the byte order mark of each joined file.
+const BETWEEN_HOOKS: &[u8] = b"[,]\xef\xbb\xbf";
+
 const GZIP_START: &[u8] = b"\x1f\x8b";
 
 /// The start of Twilio's query parameter with the digest of the body.
@@ -37,10 +39,10 @@ const NOT_A_HOOK: &str =
 #[derive(Deserialize)]
 struct LineMembers {
     id: Option<String>,
-    seq: Option<u64>,
+    seq: Option<Value>,
     source_id: Option<String>,
     tenant_id: Option<String>,
-    received_at: Option<u64>,
+    received_at: Option<Value>,
     event_type: Option<String>,
     dedupe_key: Option<String>,
     verification: Option<LineVerification>,
@@ -138,10 +140,12 @@ impl LineMembers {
     fn into_hook(mut self, line: u64) -> Result<RecordedHook, String> {
         let headers = self.take_headers()?;
         let body = self.body()?;
+        let seq = whole_number("seq", self.seq)?;
+        let received_at = whole_number("received_at", self.received_at)?;
 
         // A line that was written by hand gets an id of its own.
         let id = self.id.as_deref().and_then(HookId::parse_typed);
-        let received_at_ms = self.received_at.or(id.map(|id| id.at_ms())).unwrap_or(0);
+        let received_at_ms = received_at.or(id.map(|id| id.at_ms())).unwrap_or(0);
         let id = id.unwrap_or_else(|| HookId::v7(received_at_ms, line.into()));
 
         let status = self.verification.map(|verification| verification.status);
@@ -151,7 +155,7 @@ impl LineMembers {
         let mut envelope = Envelope {
             id,
             source_id: self.source_id.unwrap_or_default(),
-            tenant_id: self.tenant_id,
+            tenant_id: self.tenant_id.filter(|tenant| tenant != DEFAULT_TENANT),
             received_at_ms,
             method: self.method.unwrap_or_else(|| "POST".to_owned()),
             path: self.path.unwrap_or_default(),
@@ -169,13 +173,22 @@ impl LineMembers {
         Ok(RecordedHook {
             line,
             envelope,
-            seq: self.seq,
+            seq,
             event_type: self.event_type,
             verification,
             as_provider: self.as_provider,
             is_followed: self.follow,
         })
     }
+}
+
+/// Accepts `7.0` and `"7"` too, which tools for tables write.
+fn whole_number(member: &str, value: Option<Value>) -> Result<Option<u64>, String> {
+    let Some(value) = value else { return Ok(None) };
+    let text = value.to_string();
+    let digits = text.trim_matches('"');
+    let number = digits.strip_suffix(".0").unwrap_or(digits).parse();
+    number.map(Some).map_err(|_| format!("{member} must be a whole number"))
 }
 
 fn stored_result(status: VerificationStatus) -> Bytes {
@@ -216,16 +229,31 @@ pub(crate) fn is_recorded(text: &[u8]) -> bool {
     usual.into_iter().filter(|name| !members.contains_key(*name)).count() <= 1
 }
 
-/// The input, and the number of the line that its next byte is in.
+/// The input, and the position of its next byte.
 struct CountedLines<'a> {
     bytes: Box<dyn BufRead + 'a>,
     line: u64,
+    /// The bytes of this line that have been read.
+    column: usize,
+}
+
+impl CountedLines<'_> {
+    fn count(&mut self, byte: u8) {
+        if byte == b'\n' {
+            self.line += 1;
+            self.column = 0;
+        } else {
+            self.column += 1;
+        }
+    }
 }
 
 impl Read for CountedLines<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.bytes.read(buffer)?;
-        self.line += buffer[..count].iter().map(|byte| u64::from(*byte == b'\n')).sum::<u64>();
+        for byte in &buffer[..count] {
+            self.count(*byte);
+        }
         Ok(count)
     }
 }
@@ -257,27 +285,30 @@ impl<'a> HookReader<'a> {
         } else {
             Box::new(input)
         };
-        Ok(Self { input: CountedLines { bytes, line: 1 }, max_hook_bytes: MAX_HOOK_BYTES })
+        Ok(Self {
+            input: CountedLines { bytes, line: 1, column: 0 },
+            max_hook_bytes: MAX_HOOK_BYTES,
+        })
     }
 
-    /// Skips white space, the punctuation of an array, and the byte order mark of each joined file. Returns false at the end.
+    /// Returns false at the end of the input.
     fn skip_to_hook(&mut self) -> Result<bool, String> {
         loop {
             let unread = self.input.bytes.fill_buf().map_err(|error| error.to_string())?;
-            match unread.first().copied() {
-                None => return Ok(false),
-                Some(b'{') => return Ok(true),
-                Some(b'\n') => self.input.line += 1,
-                Some(b' ' | b'\t' | b'\r' | b'[' | b',' | b']') => {}
-                Some(byte) if BYTE_ORDER_MARK.contains(&byte) => {}
-                Some(_) => return Err(NOT_A_HOOK.to_owned()),
+            let Some(&byte) = unread.first() else { return Ok(false) };
+            if byte == b'{' {
+                return Ok(true);
             }
+            if !byte.is_ascii_whitespace() && !BETWEEN_HOOKS.contains(&byte) {
+                return Err(NOT_A_HOOK.to_owned());
+            }
+            self.input.count(byte);
             self.input.bytes.consume(1);
         }
     }
 
     fn read_hook(&mut self) -> Result<RecordedHook, String> {
-        let first_line = self.input.line;
+        let CountedLines { line: first_line, column: indentation, .. } = self.input;
         let mut limited = (&mut self.input).take(self.max_hook_bytes);
         let parsed =
             LineMembers::deserialize(&mut serde_json::Deserializer::from_reader(&mut limited));
@@ -294,10 +325,16 @@ impl<'a> HookReader<'a> {
                 Err(format!("line {first_line}: the input ends within this hook"))
             }
             Err(error) => {
-                // Column 0 is the line feed of the line before.
-                let lines_read = error.line().saturating_sub(usize::from(error.column() == 0));
-                let line = first_line + lines_read.saturating_sub(1) as u64;
-                Err(format!("line {line}: {}", without_position(&error)))
+                let line = first_line + error.line().saturating_sub(1) as u64;
+                let position = match error.column() {
+                    // The parser has stopped at a line feed.
+                    0 => format!("line {}", first_line.max(line - 1)),
+                    column if line == first_line => {
+                        format!("line {line}, column {}", indentation + column)
+                    }
+                    column => format!("line {line}, column {column}"),
+                };
+                Err(format!("{position}: {}", without_position(&error)))
             }
         }
     }
@@ -325,7 +362,7 @@ mod tests {
 
     fn line(body: &str) -> Value {
         let headers = [json!({"name": "a", "value": "b"})];
-        json!({"source_id": "s", "tenant_id": "t", "received_at": 1, "size": 7, "headers": headers, "body": body})
+        json!({"source_id": "s", "tenant_id": "t", "received_at": 1.0, "seq": "1", "size": 7, "headers": headers, "body": body})
     }
 
     fn read(input: &[u8]) -> Result<Vec<Envelope>, String> {
@@ -366,7 +403,9 @@ mod tests {
             ("warning: a text", "line 2: expected a hook in JSON"),
             (r#"{"id": "evt_1"}"#, "line 2: expected a hook in JSON"),
             ("\n{\"headers\": []}", "line 3: the hook has no body"),
-            ("{\n\"headers\": [],\n\"seq\": \"x\"}", "line 4: invalid type"),
+            ("{\n\"headers\": [],\n\"id\": x}", "line 4, column 7: expected value"),
+            (r#"  {"id": x}"#, "line 2, column 10: expected value"),
+            (r#"{"headers": [], "body": "", "seq": 1.5}"#, "line 2: seq must be a whole number"),
             ("{\"source_id\": \"cut\n{}", "line 2: control character"),
             ("{\n\"headers\": [", "line 2: the input ends within this hook"),
             (r#"{"headers": [], "body_base64": "!"}"#, "line 2: body_base64: "),

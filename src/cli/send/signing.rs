@@ -5,7 +5,7 @@
 use ankusa_actors::model::envelope::{Envelope, VerificationStatus};
 use ankusa_actors::model::filter::EVENT_TYPE_HEADER;
 use ankusa_actors::model::forward::{self, ForwardPolicy};
-use ankusa_actors::model::ids::HookId;
+use ankusa_actors::model::ids::{DEFAULT_TENANT, HookId};
 use ankusa_actors::model::source::{Protocol, SourceSpec};
 use ankusa_actors::model::stored_headers::StoredHeaders;
 use ankusa_actors::model::subpath::Subpath;
@@ -73,7 +73,9 @@ impl LocalSource {
 
         let text = format!("edition: {EDITION}\nsources:\n{}", source.text(SourceForm::Short));
         let config = Config::parse(&text, "--provider", &variables?);
-        Self::of_config(config.map_err(|errors| errors.to_string())?, &source.id, secret)
+        let config =
+            config.map_err(|errors| format!("{PROVIDER_VARIABLE} is invalid: {errors}"))?;
+        Self::of_config(config, &source.id, secret)
     }
 
     /// Returns the newest of its secrets.
@@ -100,7 +102,8 @@ impl LocalSource {
         sample: &Sample,
     ) -> Result<OutgoingHook, String> {
         let Self { id, spec, http } = self;
-        let request = TestRequest::new(http, id, spec, tenant, key, sample)?;
+        let request = TestRequest::new(http, id, spec, tenant, key, sample)
+            .map_err(|why| format!("cannot build a test hook of {id}: {why}"))?;
         let Protocol { verifier, answers } = spec.protocol().map_err(|error| error.to_string())?;
         let dedupe = spec.dedupe.as_ref().and_then(|dedupe| dedupe.build().ok());
         let stored = StoredHeaders::new(&http.store_headers, spec, &verifier);
@@ -108,8 +111,9 @@ impl LocalSource {
         let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
         let header = |(name, value): (String, String)| (name.into(), value.into());
         let headers: Vec<(Bytes, Bytes)> = request.headers.into_iter().map(header).collect();
+        let tenant = tenant.unwrap_or(&spec.tenant);
         let mut hook = Envelope {
-            tenant_id: Some(tenant.unwrap_or(&spec.tenant).to_owned()),
+            tenant_id: (tenant != DEFAULT_TENANT).then(|| tenant.to_owned()),
             method: request.method,
             path: path.to_owned(),
             query: stored.query(query),
@@ -149,7 +153,8 @@ impl HandlerSigning {
                     return Err(missing_secret());
                 }
                 let scheme = member.scheme.to_string();
-                Resigner::from_instructions(&scheme, secret.unwrap_or_default(), &mut hook)?
+                Resigner::from_instructions(&scheme, secret.unwrap_or_default(), &mut hook)
+                    .map_err(|why| format!("cannot sign the hook: {why}"))?
             }
             (None, _) if verification != Some(VerificationStatus::Ok) => None,
             (None, Some(source)) => Some(source.signer_of(&mut hook)?),

@@ -65,7 +65,9 @@ pub(super) fn remove_credentials(
         }
     }
 
-    if let Some(source) = source {
+    if let Some(source) = source
+        && source.spec.verify.kind == VerifyType::MicrosoftGraph
+    {
         remove_client_state(line, source);
     }
 
@@ -168,9 +170,7 @@ fn without_tokens(query: &str, has_body: bool) -> String {
 
 /// Microsoft Graph sends the source's secret itself, as a string in the body.
 fn remove_client_state(line: &mut Value, source: &LineSource) {
-    let verify = &source.spec.verify;
-    let secrets = match &verify.secret {
-        _ if verify.kind != VerifyType::MicrosoftGraph => return,
+    let secrets = match &source.spec.verify.secret {
         Some(SecretSpec::One(secret)) => std::slice::from_ref(secret),
         Some(SecretSpec::List(secrets)) => secrets,
         None => return,
