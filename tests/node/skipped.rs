@@ -122,6 +122,14 @@ impl Machine {
         commands.find(|command| command.starts_with("resend --skipped")).unwrap().to_owned()
     }
 
+    /// Asserts that history shows the hook as delivered, and returns the sinks that its page marks as skipped.
+    async fn delivered_with_skips(&self, id: &str) -> Vec<Value> {
+        let hook = self.node.admin(&format!("/v1/hooks/{id}")).await.value();
+        assert_eq!(hook["history"]["outcome"], "delivered");
+        let deliveries = hook["history"]["deliveries"].as_array().unwrap().iter();
+        deliveries.filter(|it| it["skipped"] == true).map(|it| it["sink"].clone()).collect()
+    }
+
     async fn until_no_item(&self) {
         until("the end of the item", async || self.item().await.is_none().then_some(())).await;
     }
@@ -164,8 +172,7 @@ async fn the_printed_command_sends_each_skipped_delivery_once() {
 
     machine.start_again().await;
     machine.command_for(2).await;
-    let history = machine.node.admin(&format!("/v1/history?key={dead_id}")).await.value();
-    assert_eq!(history["hooks"][0]["outcome"], "delivered");
+    assert_eq!(machine.delivered_with_skips(&dead_id).await, ["app"]);
     assert!(machine.new_requests().await.is_empty());
 
     machine.node.kill();
@@ -175,6 +182,7 @@ async fn the_printed_command_sends_each_skipped_delivery_once() {
     machine.ctl(&command).await;
     machine.ctl(&command).await;
     assert_eq!(machine.new_requests().await, ["/app dead", "/app waiting"]);
+    assert!(machine.delivered_with_skips(&dead_id).await.is_empty());
     machine.until_no_item().await;
 
     machine.take_over().await;
@@ -211,6 +219,9 @@ async fn an_erase_deletes_the_hooks_that_the_skips_keep() {
     machine.command_for(2).await;
     machine.ctl("backup take-over").await;
 
+    assert_eq!(machine.node.stop().await, Some(0));
+    machine.node.forget_source("demo");
+    machine.node.boot().await;
     machine.ctl("tenants erase acme --yes").await;
     assert_eq!(machine.ctl("resend --skipped --json").await.value()["matched"], 0);
 }

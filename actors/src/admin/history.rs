@@ -12,6 +12,7 @@ use crate::model::ids::HookId;
 use crate::ports::{KvError, Moment};
 use crate::queue::read_erased;
 use crate::store::scan;
+use crate::store::skipped::SkippedDelivery;
 
 impl Admin {
     pub fn keeps_history(&self) -> bool {
@@ -111,7 +112,11 @@ impl Admin {
     /// # Errors
     /// The store cannot be read.
     pub async fn history_of(&self, id: HookId) -> Result<Option<HistoryEntry>, AdminError> {
-        Ok(self.history_of_all(vec![id]).await?.pop().flatten())
+        let mut entry = self.history_of_all(vec![id]).await?.pop().flatten();
+        if let Some(entry) = &mut entry {
+            entry.mark_open_skips(&SkippedDelivery::of_hook(&self.handles.store, id).await?);
+        }
+        Ok(entry)
     }
 
     pub(crate) async fn history_of_all(

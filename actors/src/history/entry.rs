@@ -19,6 +19,7 @@ use crate::model::reason::{INTERACTIVE, ReasonClass, class_name};
 use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Moment};
 use crate::sources::SourceSet;
+use crate::store::skipped::SkippedDelivery;
 
 /// The state of a delivery or a hook. A hook has the last state in this order that one of its sinks has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -135,6 +136,9 @@ pub struct DeliveryEntry {
     /// The id of the newer hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub superseded_by: Option<String>,
+    /// Another copy of the store has made it, and no resend has followed. Only the read of a single hook sets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    skipped: bool,
     pub ended_at: Option<u64>,
     last_error: Option<String>,
     attempts: Vec<AttemptEntry>,
@@ -254,6 +258,14 @@ impl HistoryEntry {
     /// Whether history has the hook. Otherwise only its deliveries in the queue are known.
     pub(crate) const fn is_recorded(&self) -> bool {
         self.seq.is_some()
+    }
+
+    pub(crate) fn mark_open_skips(&mut self, skips: &[SkippedDelivery]) {
+        for delivery in &mut self.deliveries {
+            delivery.skipped = skips.iter().any(|skip| {
+                skip.is_open() && skip.seq().0 == delivery.seq && skip.sink_id == delivery.sink
+            });
+        }
     }
 
     /// Adds the unfinished deliveries of a hook without history.
@@ -478,6 +490,7 @@ fn get_or_insert<'a>(
         replay_id: None,
         outcome: Outcome::Unknown,
         superseded_by: None,
+        skipped: false,
         ended_at: None,
         last_error: None,
         attempts: Vec::new(),

@@ -26,6 +26,7 @@ const SKIPPED = {
   paused: 'waiting for a paused sink',
   waits_for_other_sink: 'still waiting for their own sink',
   interactive: 'interactive, and sent only if selected',
+  superseded: 'superseded by a newer hook',
   no_sink: 'not for this sink, or it is disabled or removed',
   unreadable: 'no longer stored, or unreadable',
   verification_failed: 'still failing verification',

@@ -63,7 +63,7 @@ interface Attempt {
   response: string | null; replay_id: string | null; reply?: string;
 }
 interface RecordedDelivery {
-  sink: string; replayed_to?: string; superseded_by?: string;
+  sink: string; replayed_to?: string; superseded_by?: string; skipped?: true;
   seq: number | null; replay_id: string | null; outcome: string; ended_at: number | null; last_error: string | null;
   attempts: Attempt[];
 }

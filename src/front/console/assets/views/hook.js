@@ -53,6 +53,11 @@ function verdict({ history, deliveries, location, source_id, verification }) {
     return [notice('plain', 'No unfinished deliveries', 'History does not have this hook, so it may have been delivered, filtered or purged.'), unverified];
   }
   const outcome = history ? outcomeOf(history) : has('dead') ? 'dead' : deliveries.some((own) => own.attempts) ? 'retrying' : 'pending';
+  const skipped = outcome === 'delivered' && history?.deliveries.find((own) => own.skipped);
+  if (skipped) {
+    return [notice('warn', 'Skipped: delivered by another copy of the store',
+      `The latest backup showed the delivery to ${skipped.sink} as done. If that worker's data was reset too, resend the hook.`), unverified];
+  }
   const moved = outcome === 'delivered' && history?.deliveries.find((own) => own.replayed_to);
   if (moved) return [notice(tone(outcome), 'Delivered to another sink', `${moved.replayed_to} took over the failed delivery to ${moved.sink}.`), unverified];
   return [notice(tone(outcome), ...OUTCOMES[outcome] ?? [words(outcome), '']), unverified];
