@@ -434,11 +434,13 @@ mod tests {
         let stop = watch::Sender::default();
         let holder = presence(bucket, "a", &stop).at_boot(RENEW_TIMEOUT).await.unwrap();
         stop.send_replace(true);
+        #[allow(clippy::disallowed_methods)]
         tokio::spawn(holder.hold_during_boot())
     }
 
     fn spawn_boot(bucket: &Arc<SimBlob>) -> JoinHandle<Result<Presence, String>> {
         let bucket = Arc::clone(bucket);
+        #[allow(clippy::disallowed_methods)]
         tokio::spawn(async move { boot(&bucket, "b").await })
     }
 
