@@ -191,23 +191,25 @@ impl<'a> FollowScan<'a> {
     }
 }
 
-/// Reads the hooks of a segment from the seq `first` on. A corrupt segment is skipped. An outage of the object store is an
-/// error, so that the reader tries again.
+/// Reads the hooks of a segment from the seq `first` on. A corrupt or missing segment is skipped. Any other failure is an
+/// error, so that the reader tries again: it never returns to a segment that it has passed.
 async fn read_segment(
     archive: &Archive,
     segment: &SegmentRow,
     first: Seq,
 ) -> Result<StoredHooks, ArchiveError> {
-    let read = async { archive.isolate(archive.hooks_by_seq(segment).await).await };
-    let read = timeout(OBJECT_TIMEOUT, read).await;
+    let read = timeout(OBJECT_TIMEOUT, archive.hooks_by_seq(segment)).await;
 
     let through = segment.last_seq;
-    Ok(match read.unwrap_or(Err(ArchiveError::Interrupted("the object store timed out")))? {
-        Ok(mut hooks) => {
-            StoredHooks { values: Vec::from_iter(hooks.split_off(&first)), through, defect: None }
+    match read.unwrap_or(Err(ArchiveError::Interrupted("the object store timed out"))) {
+        Ok(mut hooks) => Ok(StoredHooks {
+            values: Vec::from_iter(hooks.split_off(&first)),
+            through,
+            defect: None,
+        }),
+        Err(defect @ ArchiveError::Corrupt { .. }) => {
+            Ok(StoredHooks { values: Vec::new(), through, defect: Some(defect.to_string()) })
         }
-        Err(defect) => {
-            StoredHooks { values: Vec::new(), through, defect: Some(defect.to_string()) }
-        }
-    })
+        Err(error) => Err(error),
+    }
 }

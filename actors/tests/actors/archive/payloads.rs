@@ -240,6 +240,30 @@ async fn unreadable_segments_and_an_outage_are_named() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_skips_a_corrupt_or_missing_segment_but_not_one_whose_download_fails() {
+    let rig = Rig::start(config()).await;
+    let admin = admin(&rig);
+    let follow = async |after| admin.follow_payloads(HistoryQuery::default(), None, after, 9).await;
+    let mut position = follow(None).await.unwrap().position;
+    for body in ["a", "b", "c"] {
+        rig.segment([body]).await;
+    }
+    assert!(rig.blob.damage(&rig.names()[0].key(), 30) && rig.blob.lose(&rig.names()[1].key()));
+
+    for _ in 0..2 {
+        let skipped = follow(Some(position)).await.unwrap();
+        assert_eq!((skipped.page.hooks.len(), skipped.page.unreadable.len()), (0, 1));
+        position = skipped.position;
+    }
+
+    // The bucket can still be listed.
+    rig.blob.fail(down(BlobVerb::Get));
+    assert!(matches!(follow(Some(position)).await, Err(AdminError::StoreUnavailable(_))));
+    rig.blob.heal();
+    assert_eq!(follow(Some(position)).await.unwrap().page.hooks[0].1.body, "c");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_reads_at_most_64_mib() {
     let rig = Rig::start(config()).await;
     let large = "x".repeat(5 << 20);
