@@ -52,7 +52,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct ExportArgs {
     #[command(flatten)]
     pub(super) selection: HookSelection,
-    /// Remove signatures, tokens and a secret source id, for a file that others can read. The bodies stay
+    /// Remove signatures, tokens and a secret source id, for a file that others can read. Customers' data stays
     #[arg(long)]
     redact: bool,
     /// Print each new hook once it is durable, oldest first, until the output closes. With --since, begin in the past

@@ -113,7 +113,7 @@ impl LineEditor {
 
         if self.options.redact {
             redact::remove_credentials(line, hook, source, &scheme);
-            self.warnings.extend(source.and_then(|source| redact::warning(source, hook)));
+            self.warnings.extend(source.and_then(|source| redact::warning(source, hook, line)));
         }
         if self.options.as_provider
             && let Some(source) = source

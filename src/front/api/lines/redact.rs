@@ -3,16 +3,19 @@
 //! The source's settings identify only the credential that the node verifies. A request can have others, such as GitHub's
 //! SHA-1 signature or a token that only the handler checks, and those are recognized by their names.
 
+mod body;
+
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::forward::TEST_HOOK_HEADER;
 use ankusa_actors::model::secret_fields::REDACTED;
 use ankusa_actors::model::subpath::{SUBPATH_HEADER, Subpath, may_be_token};
-use ankusa_actors::model::verify::{SecretSpec, VerifyType};
+use ankusa_actors::model::verify::VerifyType;
 use serde_json::{Value, json};
 
+use self::body::UrlSecret;
 use super::LineSource;
 
-/// Replaces a credential in a URL, where brackets are not allowed.
+/// Replaces a credential in a URL, where brackets are not allowed, and in a body, where it needs no escaping.
 const PLACEHOLDER: &str = "redacted";
 
 /// The parts of a header's or a parameter's name that mark its value as a signature, and as a token.
@@ -31,6 +34,9 @@ const DIGEST_PARAMETER: &str = "bodysha256";
 
 /// The length from which a word in a signature's header is a signature, in bytes. A timestamp is shorter.
 const SIGNATURE_MIN_BYTES: usize = 20;
+
+/// The most credentials of one URL that are also removed from the body.
+const MAX_URL_SECRETS: usize = 16;
 
 /// `scheme` names the headers that a new signature covers. `source` is `None` if it no longer exists.
 pub(super) fn remove_credentials(
@@ -55,8 +61,7 @@ pub(super) fn remove_credentials(
         line["path"] = json!(format!("{source_path}{}", subpath.redacted()));
     }
 
-    // The id of a source that verifies nothing is its only credential.
-    if source.is_none_or(|source| !source.signer.verifies_hooks()) {
+    if has_secret_id(source) {
         line["source_id"] = json!(PLACEHOLDER);
         for (member, separator) in [("path", '/'), ("idempotency_key", ':')] {
             let parts = line[member].as_str().unwrap_or_default().split(separator);
@@ -65,18 +70,51 @@ pub(super) fn remove_credentials(
         }
     }
 
-    if let Some(source) = source
-        && source.spec.verify.kind == VerifyType::MicrosoftGraph
-    {
-        remove_client_state(line, source);
+    if let Some(Value::String(text)) = line.get_mut("body") {
+        let kind = source.map_or(VerifyType::None, |source| source.spec.verify.kind);
+        *text = body::without_credentials(text, kind, &url_secrets(hook, source));
     }
 
     // A worker's response can quote any part of its request.
     line["deliveries"] = json!([]);
 }
 
-/// Describes the signature that a redacted line keeps, because no other could replace it.
-pub(super) fn warning(source: &LineSource, hook: &Envelope) -> Option<String> {
+/// The id of a source that verifies nothing is its only credential.
+fn has_secret_id(source: Option<&LineSource>) -> bool {
+    source.is_none_or(|source| !source.signer.verifies_hooks())
+}
+
+/// Returns the parts of the hook's URL that a redacted line lacks.
+fn url_secrets<'a>(hook: &'a Envelope, source: Option<&LineSource>) -> Vec<UrlSecret<'a>> {
+    let mut secrets = Vec::new();
+    let subpath = Subpath::of_hook(hook).map_or("", Subpath::as_str);
+    if has_secret_id(source) {
+        let source_path = hook.path.strip_suffix(subpath).unwrap_or_default();
+        let before = source_path.strip_suffix(&hook.source_id).unwrap_or_default();
+        secrets.push(UrlSecret { before, value: &hook.source_id });
+    }
+
+    let segments = subpath.split('/').filter(|segment| may_be_token(segment));
+    secrets.extend(segments.map(|value| UrlSecret { before: "/", value }));
+
+    let pairs = hook.query.as_deref().unwrap_or_default().split('&');
+    secrets.extend(pairs.filter_map(|pair| secret_in_parameter(pair, !hook.body.is_empty())));
+
+    // Each costs a pass over the body, and the hook's sender has chosen their number.
+    secrets.truncate(MAX_URL_SECRETS);
+    secrets
+}
+
+/// Describes the signature that the redacted `line` keeps, because no other could replace it.
+pub(super) fn warning(source: &LineSource, hook: &Envelope, line: &Value) -> Option<String> {
+    let is_edited = line["body"].as_str().is_some_and(|body| body.as_bytes() != hook.body);
+    if is_edited && has_provider_signature(source) {
+        return Some(format!(
+            "some hooks of {} keep a signature that may no longer match, because a token was removed from their body",
+            hook.source_id
+        ));
+    }
+
     let is_in_body = matches!(source.spec.verify.kind, VerifyType::Adyen | VerifyType::Mailgun);
     let cause = if is_in_body {
         "it is a part of the body"
@@ -152,34 +190,25 @@ fn blank_signatures(value: &str) -> String {
     blanked
 }
 
-/// Replaces the values of the parameters that may be credentials. Without a body the query is the payload, so only the
-/// names count.
+/// Replaces the values of the parameters that may be credentials.
 fn without_tokens(query: &str, has_body: bool) -> String {
-    let shown = |pair: &str| {
-        let (name, value) = pair.split_once('=').unwrap_or(("", pair));
-        let lowercase = name.to_ascii_lowercase();
-        let is_named = TOKEN_PARAMETERS.contains(&lowercase.as_str())
-            || TOKEN_WORDS.iter().chain(&SIGNATURE_WORDS).any(|word| lowercase.contains(word));
-        let is_random = has_body && may_be_token(value) && lowercase != DIGEST_PARAMETER;
-
-        let before_value = &pair[..pair.len() - value.len()];
-        format!("{before_value}{}", if is_named || is_random { PLACEHOLDER } else { value })
+    let shown = |pair: &str| match secret_in_parameter(pair, has_body) {
+        Some(UrlSecret { before, .. }) => format!("{before}{PLACEHOLDER}"),
+        None => pair.to_owned(),
     };
     query.split('&').map(shown).collect::<Vec<_>>().join("&")
 }
 
-/// Microsoft Graph sends the source's secret itself, as a string in the body.
-fn remove_client_state(line: &mut Value, source: &LineSource) {
-    let secrets = match &source.spec.verify.secret {
-        Some(SecretSpec::One(secret)) => std::slice::from_ref(secret),
-        Some(SecretSpec::List(secrets)) => secrets,
-        None => return,
-    };
-    if let Some(Value::String(body)) = line.get_mut("body") {
-        for secret in secrets {
-            *body = body.replace(&json!(secret).to_string(), &json!(PLACEHOLDER).to_string());
-        }
-    }
+/// Returns a parameter's value if it may be a credential. Without a body the query is the payload, so only the name counts.
+fn secret_in_parameter(pair: &str, has_body: bool) -> Option<UrlSecret<'_>> {
+    let (name, value) = pair.split_once('=').unwrap_or(("", pair));
+    let lowercase = name.to_ascii_lowercase();
+    let is_named = TOKEN_PARAMETERS.contains(&lowercase.as_str())
+        || TOKEN_WORDS.iter().chain(&SIGNATURE_WORDS).any(|word| lowercase.contains(word));
+    let is_random = has_body && may_be_token(value) && lowercase != DIGEST_PARAMETER;
+
+    let before = &pair[..pair.len() - value.len()];
+    (is_named || is_random).then_some(UrlSecret { before, value })
 }
 
 #[cfg(test)]
