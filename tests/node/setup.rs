@@ -335,6 +335,9 @@ async fn the_demo_has_its_own_directory_and_ctl_and_send_find_it() {
     until("the demo is ready", async || is_ready(&node).await.then_some(())).await;
     let sent = ankusa(&node, &["send", "github"]).await;
     assert_eq!(sent.code, Some(0), "{sent:?}");
+    for told in [sent, ankusa(&node, &["ctl", "ready"]).await] {
+        assert_eq!(told.err.matches("using the demo").count(), 1, "{told:?}");
+    }
     assert!(node.path("ankusa-demo/default/store").exists() && !node.path("data").exists());
 
     // Neither a named file nor the socket of a killed demo leads to the demo.

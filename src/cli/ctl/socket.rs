@@ -16,7 +16,8 @@ use crate::node::boot::origin::{self, Origin};
 /// 2. The socket of the defaults and the environment, if it exists or there is no `./ankusa.yml`.
 /// 3. The socket of `./ankusa.yml`.
 ///
-/// If no node runs at that socket, a running `ankusa demo` takes its place.
+/// If no node runs at that socket, a running `ankusa demo` takes its place. A note then prevents that its health is
+/// taken for that of a stopped node.
 pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, String> {
     let locate = |path: &Path| Config::locate_socket(path, &Environment::of_the_process());
     let exists = |socket: &Result<PathBuf, _>| socket.as_ref().is_ok_and(|path| path.exists());
@@ -35,6 +36,7 @@ pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, String> {
         && let Some(of_demo) = demo::control_socket().filter(|path| is_served(path))
         && !socket.as_deref().is_ok_and(is_served)
     {
+        print_error("note: using the demo, because no other node of this directory is running");
         return Ok(of_demo);
     }
 

@@ -43,8 +43,9 @@ fn configures_log(config: &Config) -> bool {
 /// Prints the summary, `instructions` and then the events, until the process exits. Returns immediately.
 pub(in crate::cli) fn show(overview: NodeOverview, instructions: &str) {
     let NodeOverview { config, ports, events } = overview;
+    let way_to_stop = if is_in_background() { "`ankusa ctl stop`" } else { "Ctrl-C" };
     let text = format!(
-        "{}\n{instructions}Hooks appear below. Ctrl-C stops the node.\n",
+        "{}\n{instructions}Hooks appear below. {way_to_stop} stops the node.\n",
         summary(&config, ports)
     );
 
@@ -57,6 +58,15 @@ pub(in crate::cli) fn show(overview: NodeOverview, instructions: &str) {
     if let Err(error) = started {
         warn!(%error, "cannot print the hooks; use `ankusa ctl tail`");
     }
+}
+
+/// Whether the terminal sends Ctrl-C to another process group.
+fn is_in_background() -> bool {
+    // The fields after the program's name are described in proc_pid_stat(5).
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields: Vec<&str> =
+        stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    matches!(fields[..], [_state, _parent, group, _session, _terminal, foreground, ..] if group != foreground)
 }
 
 async fn print_events(events: Option<TailReader>) {

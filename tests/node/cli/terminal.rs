@@ -79,6 +79,19 @@ async fn a_terminal_gets_the_urls_the_warnings_and_the_hooks_and_cannot_block_th
 }
 
 #[tokio::test]
+async fn only_a_node_in_the_foreground_offers_ctrl_c() {
+    // The command line must begin with the program. `set -m` gives a background job its own process group.
+    let program = env!("CARGO_BIN_EXE_ankusa");
+    let in_background = format!("version; set -m; '{program}' start & wait");
+    for (args, way) in [("start", "Ctrl-C stops"), (&in_background, "`ankusa ctl stop` stops")] {
+        let node = node();
+        let mut terminal = NodeOnTerminal::start(&node, args);
+        let screen = terminal.read_until("Hooks appear below").await + &terminal.stop(&node).await;
+        assert!(screen.contains(way), "{screen}");
+    }
+}
+
+#[tokio::test]
 async fn a_pipe_or_a_configured_log_keeps_the_log() {
     for (config, args) in [(json!({}), "start | cat"), (json!({"log": {"level": "info"}}), "start")]
     {
