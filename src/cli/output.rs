@@ -11,6 +11,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use console::{Color, style};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use tokio::sync::oneshot;
 
 use detached::DetachedStream;
 
@@ -107,6 +110,24 @@ fn write_out(text: &str) -> ExitCode {
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
+    }
+}
+
+/// Completes when the reader of a pipe or a socket has left, or a terminal has hung up, without a write.
+pub(super) async fn output_closed() {
+    let (closed, is_closed) = oneshot::channel();
+    // The thread may never end, so it is not one of the runtime's, which would delay the exit.
+    std::thread::spawn(move || {
+        // Without flags, the poll returns only for an error or a hang-up.
+        let output = io::stdout();
+        if retry_on_intr(|| poll(&mut [PollFd::new(&output, PollFlags::empty())], None)).is_ok() {
+            let _ = closed.send(());
+        }
+    });
+
+    if is_closed.await.is_err() {
+        // The next write will detect the end.
+        std::future::pending::<()>().await;
     }
 }
 

@@ -51,6 +51,11 @@ impl WorkerConnection {
         &self.progress
     }
 
+    /// Completes when the worker closes a connection that has no request yet.
+    pub(super) async fn closed(&mut self) {
+        self.driver.until_closed_or(|| false).await;
+    }
+
     /// Sends a request and waits for the response head, which can arrive before the request is completely written.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, CONTENT_LENGTH, HOST, USER_AGENT};
 use http::{HeaderValue, Method, Request, Uri};
 use http_body_util::Full;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use url::Url;
 
 use ankusa_actors::model::egress::Egress;
@@ -33,7 +33,7 @@ use ankusa_actors::ports::{Attempted, Clock, Delivery, Outcome, ReplyTerms, Sink
 
 use super::as_provider::{self, AsProvider, HandlerFailure, ProviderRequest};
 use super::auth::{self, Auth, Authorized};
-use super::connection::Outgoing;
+use super::connection::{Outgoing, WorkerConnection};
 use super::connector::Route;
 use super::egress::check_url;
 use super::failure::RequestFailure;
@@ -306,9 +306,14 @@ impl Sink for HttpSink {
     }
 }
 
+/// A new connection, on which nothing has been sent.
+pub(crate) struct OpenConnection(Box<WorkerConnection>);
+
 /// How far an attempt got.
 #[derive(Default)]
 struct WorkerContact {
+    /// The connection for the first request, if the caller has opened one.
+    opened: Option<OpenConnection>,
     /// The worker's status, if it responded.
     status: Option<u16>,
     /// Whether the attempt ended because no connection could be opened.
@@ -396,6 +401,34 @@ impl HttpSink {
         let mut contact = WorkerContact::default();
         let result = self.send(delivery, signer, ReadResponse::Always, &mut contact).await;
         (result.into_attempted(&contact), !contact.is_unreachable)
+    }
+
+    /// Opens a connection, and watches it for the time `watch`. A forwarded port accepts a connection although its worker is
+    /// down, and then closes it. After a request, that would look like a worker that has crashed while it ran the hook.
+    ///
+    /// # Errors
+    /// The reason that the worker is unreachable.
+    pub(crate) async fn connect(&self, watch: Duration) -> Result<OpenConnection, String> {
+        let opened = self.pool.open().await;
+        let mut connection = opened
+            .map_err(|error| RequestFailure::of(&*error, &self.authority, self.is_tls).reason)?;
+
+        if !watch.is_zero() && timeout(watch, connection.closed()).await.is_ok() {
+            return Err(format!("{} closed the connection before any request", self.authority));
+        }
+        Ok(OpenConnection(Box::new(connection)))
+    }
+
+    /// Like [`Self::attempt_and_reach`], on a connection from [`Self::connect`].
+    pub(crate) async fn attempt_on(
+        &self,
+        connection: OpenConnection,
+        delivery: &Delivery,
+        signer: Option<&Resigner>,
+    ) -> Attempted {
+        let mut contact = WorkerContact { opened: Some(connection), ..WorkerContact::default() };
+        let result = self.send(delivery, signer, ReadResponse::Always, &mut contact).await;
+        result.into_attempted(&contact)
     }
 
     /// Makes one attempt.

@@ -95,7 +95,7 @@ impl ConnectionPool {
         }
     }
 
-    async fn open(&self) -> Result<WorkerConnection, BoxError> {
+    pub(super) async fn open(&self) -> Result<WorkerConnection, BoxError> {
         Ok(WorkerConnection::over(self.connector.connect().await?).await?)
     }
 

@@ -179,9 +179,13 @@ impl TestRequest {
         hook.query.clone_from(&sample.query);
         sample.set_event_type(&mut hook, &answers.selector)?;
 
-        let mut hook = hook
-            .sign(&verifier, HostClock.now_ms())
-            .map_err(|error| format!("{error}; send a test event from the provider instead"))?;
+        let remedy = if sample.is_for_handler {
+            "pipe a real hook from `ankusa ctl export` into `ankusa send --to URL`"
+        } else {
+            "send a test event from the provider"
+        };
+        let signed = hook.sign(&verifier, HostClock.now_ms());
+        let mut hook = signed.map_err(|error| format!("{error}; {remedy} instead"))?;
         if source.keep_header_case == Some(true) {
             add_spelling(&mut hook);
         }

@@ -48,12 +48,14 @@ EOF
 on_server() { SSH_ORIGINAL_COMMAND=$* sh "$work/server/run"; }
 
 start_node() {
-  local options=() name
+  local options=() name scopes
   for name in stripe github slack; do options+=(--provider "$name" --worker "$name=http://127.0.0.1:$closed/$name"); done
   on_server ankusa init "${options[@]}" >"$work/init.log"
 
+  # The token has the scopes that the page names.
+  scopes=$(grep -Eo '[a-z]+:read' "$root/docs/integrate/develop.md" | sed 's/.*/"&"/' | paste -sd,)
   openssl rand -hex 32 >read-token
-  sed -i "/^  tokens:/a\    - {name: dana, token: \"$(<read-token)\", scopes: [\"payloads:read\", \"hooks:read\"]}" "$work/server/ankusa.yml"
+  sed -i "/^  tokens:/a\    - {name: dana, token: \"$(<read-token)\", scopes: [$scopes]}" "$work/server/ankusa.yml"
   SSH_ORIGINAL_COMMAND='exec ankusa start' sh "$work/server/run" 2>"$work/node.log" &
   eventually on_server ankusa ctl ready
 }
@@ -111,6 +113,30 @@ lacks_reader() {
   done
 }
 
+# Runs the pipe with `--follow` that is on standard input, and sends production the events NAME-first and NAME-second.
+expect_following() {
+  cat >follow.sh
+  : >"$work/follow.log"
+  setsid bash follow.sh >>"$work/follow.log" 2>&1 &
+  pipe=$!
+  eventually grep 'waiting for new hooks' "$work/follow.log"
+  provider_sends "$1-first"
+  eventually has_handled "$1-first"
+
+  kill "$handlers"
+  wait "$handlers" || true
+  provider_sends "$1-second"
+  eventually grep 'is waiting for the handler' "$work/follow.log"
+  start_handlers
+  eventually has_handled "$1-second"
+
+  # Like Ctrl-C, this ends only the laptop's processes.
+  lacks_reader && fail 'the reader on the server was not found'
+  kill -- "-$pipe"
+  unset pipe
+  eventually lacks_reader
+}
+
 cp "$root"/tests/clients/handlers/* "$root/tests/tools/providers/package.json" "$work/app"
 ln -s "$tools/providers/node_modules" "$work/app"
 provider=stripe
@@ -128,38 +154,25 @@ for provider in stripe github slack; do
 
   echo "== $provider: one production hook, in each of the three ways"
   provider_sends failed
-  is_listed() { [[ $(eval "$(block 3)") == *"$provider-failed"* ]]; }
-  eventually is_listed
+  is_listed() { [[ $(eval "$(block 3)") == *"$provider-$1"* ]]; }
+  eventually is_listed failed
+  [[ $(eval "$(block 8 | sed "s/export .*/search --source $provider/")") == *"$provider-failed"* ]] || fail 'the token cannot search'
   for number in 4 4 8 9; do
     run_block "$number"
     expect_handled failed
   done
-  is_listed || fail "the pipe has changed production's hook"
+  is_listed failed || fail "the pipe has changed production's hook"
 
-  echo "== $provider: new hooks, also during a restart of the handler"
-  block 5 >follow.sh
-  setsid bash follow.sh >"$work/follow.log" 2>&1 &
-  pipe=$!
-  eventually grep 'waiting for new hooks' "$work/follow.log"
-  provider_sends first
-  eventually has_handled first
-  kill "$handlers"
-  wait "$handlers" || true
-  provider_sends second
-  start_handlers
-  eventually has_handled second
-
-  # Like Ctrl-C, this ends only the laptop's processes.
-  lacks_reader && fail 'the reader on the server was not found'
-  kill -- "-$pipe"
-  unset pipe
-  eventually lacks_reader
+  echo "== $provider: new hooks, also during a restart of the handler, on the laptop and on the server"
+  expect_following laptop < <(block 5)
+  expect_following server < <(block 9 | sed "s/--key [^ ]*/--source $provider --follow/")
+  eventually is_listed server-second
 
   echo "== $provider: recorded hooks, also after an edit"
   run_block 6
   sed -i 's/Zürich/Anytown/' tests/hooks.jsonl
   grep -q Anytown tests/hooks.jsonl || fail 'the recorded bodies cannot be edited as text'
   run_block 7
-  expect_handled failed first second
+  expect_handled failed {laptop,server}-{first,second}
 done
 echo 'develop: ok'

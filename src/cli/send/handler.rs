@@ -4,21 +4,27 @@
 //!
 //! * No request is repeated. Each hook has its own connection, because a sink repeats a request if a reused connection closes.
 //! * All hooks of a file are read and checked before the first is sent.
+//! * The command ends when its output closes. Otherwise it would outlive its `ssh` session, and each such leftover would send
+//!   the handler of a later session another copy of every hook.
 
-use std::io::{BufRead, IsTerminal, stdin};
+use std::fs::FileType;
+use std::io::{BufReader, Cursor, Read, stdin};
 use std::os::unix::fs::FileTypeExt;
 use std::process::ExitCode;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkSpecError, SinkTls};
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{Attempted, Clock, Outcome};
+use tokio::sync::mpsc;
 
 use super::SendArgs;
-use super::recorded::{HookReader, is_recorded};
+use super::recorded::{HookReader, RecordedHook, is_recorded};
 use super::signing::{HandlerSigning, LocalSource, OutgoingHook};
 use crate::cli::arguments::invalid;
 use crate::cli::listen::{AttemptLine, in_terms_of_options, provider_secret, sink_to};
+use crate::cli::output::output_closed;
 use crate::cli::{EXIT_USAGE, print, print_error, try_to_completion};
 use crate::config::{Config, Environment, Needs};
 use crate::host::HostClock;
@@ -39,6 +45,15 @@ const OVERHEAD_BYTES: usize = 4 << 10;
 
 /// The interval between tries to reach a handler that is restarting.
 const RECONNECT_EVERY: Duration = Duration::from_millis(500);
+
+/// The time for which a followed hook's connection must stay open before the hook is sent. It covers the round trip in which
+/// `ssh` finds that the handler is down.
+const WATCH_CONNECTION: Duration = Duration::from_millis(500);
+
+/// A hook that follows a response within this time needs no such wait.
+const BACK_TO_BACK: Duration = Duration::from_millis(50);
+
+const OUTPUT_CLOSED: &str = "stopped, because standard output is closed";
 
 /// The origin of the hooks.
 enum HookInput<'a> {
@@ -68,16 +83,25 @@ pub(super) fn run(args: &SendArgs, url: &str) -> ExitCode {
         Err(why) => return usage(why),
     };
 
-    let sent = try_to_completion(async {
+    let sending = async {
         match input {
-            HookInput::StandardInput => handler.send_recorded(stdin().lock(), &signing).await,
-            HookInput::Saved(text) => handler.send_recorded(text.as_bytes(), &signing).await,
+            HookInput::StandardInput => handler.send_recorded(stdin(), &signing).await,
+            HookInput::Saved(text) => {
+                handler.send_recorded(Cursor::new(text.to_owned()), &signing).await
+            }
             HookInput::TestHook(source) => {
-                let sample = Sample { is_for_handler: true, ..args.sample()? };
-                let hook = source.test_hook(args.tenant.as_deref(), &args.key(), &sample)?;
+                let hook = test_hook(args, source)?;
                 handler.check(&hook)?;
                 handler.send(&hook, WhenUnreachable::Fail).await
             }
+        }
+    };
+    let sent = try_to_completion(async {
+        tokio::select! {
+            // A reader that leaves after the last line, as `head` may, does not change the exit code.
+            biased;
+            sent = sending => sent,
+            () = output_closed() => Err(OUTPUT_CLOSED.to_owned()),
         }
     });
     sent.and_then(|()| handler.verdict()).unwrap_or_else(|why| {
@@ -124,22 +148,74 @@ fn select_input<'a>(
     }
 
     if args.url_end.is_none() && args.body.is_none() && !changes_hook {
-        if stdin().is_terminal() {
-            return Err("pipe the output of `ankusa ctl export` into this command, or name a SOURCE for a test hook".into());
+        // A terminal and /dev/null are devices. An empty pipe is not, so a failed export never becomes a test hook.
+        if !input_type().is_some_and(|input| input.is_char_device()) {
+            return Ok(HookInput::StandardInput);
         }
-        return Ok(HookInput::StandardInput);
+        if args.provider.is_none() {
+            return Err("pipe the output of `ankusa ctl export` into this command, or add an option such as --provider stripe for a test hook".into());
+        }
     }
 
-    let source = signing.source.as_ref().ok_or("a test hook needs SOURCE or --provider")?;
+    let source = signing
+        .source
+        .as_ref()
+        .ok_or("a test hook needs SOURCE, or an option such as --provider stripe")?;
     if args.url_end.is_some() && args.body.is_none() && !changes_hook && is_input_redirected() {
         print_error("note: sending a test hook; to send the hooks on standard input, omit SOURCE");
     }
     Ok(HookInput::TestHook(source))
 }
 
+fn input_type() -> Option<FileType> {
+    Some(std::fs::metadata("/dev/stdin").ok()?.file_type())
+}
+
 fn is_input_redirected() -> bool {
-    std::fs::metadata("/dev/stdin")
-        .is_ok_and(|input| input.is_file() || input.file_type().is_fifo())
+    input_type().is_some_and(|input| input.is_file() || input.is_fifo())
+}
+
+fn test_hook(args: &SendArgs, source: &LocalSource) -> Result<OutgoingHook, String> {
+    let mut sample = Sample { is_for_handler: true, ..args.sample()? };
+
+    // The user of `--provider` has no configuration in which to name the place of the type.
+    let without_place = args.provider.filter(|_| !source.reads_event_type());
+    let ignored_type = sample.event_type.take_if(|_| without_place.is_some());
+    let hook = source.test_hook(args.tenant.as_deref(), &args.key(), &sample)?;
+
+    if let Some(provider) = without_place
+        && ignored_type.is_some()
+    {
+        print_error(format_args!(
+            "note: --type is ignored, because its place in a hook of {provider} is unknown; to send a certain event, use --body FILE and --header"
+        ));
+    }
+    Ok(hook)
+}
+
+/// Reads recorded hooks on a thread, because the command must notice a closed output while a read blocks. The thread may never
+/// end, so it is not one of the runtime's, which would delay the exit.
+struct ReaderThread {
+    hooks: mpsc::Receiver<RecordedHook>,
+    thread: thread::JoinHandle<Result<(), String>>,
+}
+
+impl ReaderThread {
+    fn start(input: impl Read + Send + 'static) -> Self {
+        let (sender, hooks) = mpsc::channel(1);
+        let thread = thread::spawn(move || {
+            for hook in HookReader::new(BufReader::new(input))? {
+                sender.blocking_send(hook?).map_err(|error| error.to_string())?;
+            }
+            Ok(())
+        });
+        Self { hooks, thread }
+    }
+
+    /// Returns the error that has ended `hooks`, if any.
+    fn finish(self) -> Result<(), String> {
+        self.thread.join().map_err(|_panic| "cannot read the hooks")?
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -155,6 +231,8 @@ struct HandlerClient {
     timeout_ms: u64,
     sent: u64,
     failed: u64,
+    /// The time of the last response, unless a hook has got none since.
+    responded_at: Option<Instant>,
 }
 
 fn describe(error: &SinkSpecError) -> String {
@@ -184,7 +262,7 @@ impl HandlerClient {
 
         // An invalid option is reported before the command waits for its input.
         sink_to(&spec).map_err(|error| describe(&error))?;
-        Ok(Self { spec, timeout_ms, sent: 0, failed: 0 })
+        Ok(Self { spec, timeout_ms, sent: 0, failed: 0, responded_at: None })
     }
 
     /// Rejects options that would replace the hook's signature.
@@ -196,16 +274,23 @@ impl HandlerClient {
     /// Sends each followed hook as it arrives, and the others at the end of `input`, because an export is newest first.
     async fn send_recorded(
         &mut self,
-        input: impl BufRead,
+        input: impl Read + Send + 'static,
         signing: &HandlerSigning,
     ) -> Result<(), String> {
         let mut waiting = Vec::new();
         let mut waiting_bytes = 0;
+        let mut has_noted_unsigned = false;
 
-        // The read may block, because the runtime has no other work between two hooks.
-        for recorded in HookReader::new(input)? {
-            let recorded = recorded?;
+        let mut reader = ReaderThread::start(input);
+        while let Some(recorded) = reader.hooks.recv().await {
             let (line, is_followed) = (recorded.line, recorded.is_followed);
+            if !has_noted_unsigned && signing.lacks_only_verification(&recorded) {
+                print_error(format_args!(
+                    r#"note: line {line} is sent unsigned, like every line without a verification; to sign one, add "verification": {{"status": "ok"}} to it, and use --provider"#
+                ));
+                has_noted_unsigned = true;
+            }
+
             let order = (recorded.envelope.received_at_ms, recorded.seq, recorded.envelope.id);
             let hook = signing.prepare(recorded).and_then(|hook| self.check(&hook).map(|()| hook));
             let hook = hook.map_err(|why| format!("line {line}: {why}"))?;
@@ -222,6 +307,7 @@ impl HandlerClient {
             }
             waiting.push((order, hook));
         }
+        reader.finish()?;
 
         waiting.sort_by_key(|(order, _)| *order);
         for (_, hook) in &waiting {
@@ -244,18 +330,11 @@ impl HandlerClient {
         let id = hook.delivery.envelope.id;
 
         let mut has_waited = false;
-        loop {
-            let started = Instant::now();
-            let (attempted, is_reached) =
-                sink.attempt_and_reach(&hook.delivery, hook.signer.as_ref()).await;
-            let reason = match &attempted.outcome {
-                Outcome::Retry(reason) | Outcome::Permanent(reason) if !is_reached => reason,
-                Outcome::Ok
-                | Outcome::Permanent(_)
-                | Outcome::RetryAfter { .. }
-                | Outcome::Retry(_) => return self.report(hook, &attempted, started.elapsed()),
+        let connection = loop {
+            let reason = match sink.connect(self.time_to_watch(when_unreachable)).await {
+                Ok(connection) => break connection,
+                Err(reason) => reason,
             };
-
             if when_unreachable == WhenUnreachable::Fail {
                 return Err(format!("cannot send {id} or any later hook: {reason}"));
             }
@@ -264,7 +343,19 @@ impl HandlerClient {
             }
             has_waited = true;
             tokio::time::sleep(RECONNECT_EVERY).await;
-        }
+        };
+
+        let started = Instant::now();
+        let attempted = sink.attempt_on(connection, &hook.delivery, hook.signer.as_ref()).await;
+        self.responded_at = attempted.status.map(|_| Instant::now());
+        self.report(hook, &attempted, started.elapsed())
+    }
+
+    /// A handler that has only just responded is running, so a backlog of followed hooks is not slowed down.
+    fn time_to_watch(&self, when_unreachable: WhenUnreachable) -> Duration {
+        let is_running = self.responded_at.is_some_and(|at| at.elapsed() < BACK_TO_BACK);
+        let watches = when_unreachable == WhenUnreachable::Wait && !is_running;
+        if watches { WATCH_CONNECTION } else { Duration::ZERO }
     }
 
     fn report(
@@ -284,7 +375,7 @@ impl HandlerClient {
             duration_ms: millis(duration),
         };
         if print(&format!("{}\n", line.text())) != ExitCode::SUCCESS {
-            return Err("stopped, because standard output is closed".to_owned());
+            return Err(OUTPUT_CLOSED.to_owned());
         }
 
         self.sent += 1;
@@ -300,7 +391,7 @@ impl HandlerClient {
     /// An empty input is a failure, so that a test does not pass because its export has failed.
     fn verdict(&self) -> Result<ExitCode, String> {
         match (self.sent, self.failed) {
-            (0, _) => Err("the input has no hook".to_owned()),
+            (0, _) => Err("the input has no hook; for a test hook instead, use --provider ID with --type TYPE or --body FILE".to_owned()),
             (_, 0) => Ok(ExitCode::SUCCESS),
             (1, _) => Ok(ExitCode::FAILURE),
             (sent, failed) => Err(format!("{failed} of {sent} hooks failed")),

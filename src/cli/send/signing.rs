@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::recorded::RecordedHook;
 use crate::cli::listen::PROVIDER_VARIABLE;
 use crate::cli::secret::NO_RANDOMNESS;
-use crate::config::{Config, EDITION, Environment, HttpConfig, ProviderTable};
+use crate::config::{Config, ConfigError, EDITION, Environment, HttpConfig, ProviderTable};
 use crate::host::HostClock;
 use crate::sources::provider_block::{ProviderSource, SourceForm, placeholder_key};
 use crate::sources::test_request::{Sample, TestRequest};
@@ -73,9 +73,24 @@ impl LocalSource {
 
         let text = format!("edition: {EDITION}\nsources:\n{}", source.text(SourceForm::Short));
         let config = Config::parse(&text, "--provider", &variables?);
-        let config =
-            config.map_err(|errors| format!("{PROVIDER_VARIABLE} is invalid: {errors}"))?;
+        let config = config.map_err(|errors| {
+            // The user has never seen the keys of this configuration.
+            let problem = |error| match error {
+                ConfigError::Bound { constraint, .. } => format!("must be {constraint}"),
+                ConfigError::At { text, .. } => text,
+            };
+            let problems: Vec<_> = errors.into_vec().into_iter().map(problem).collect();
+            format!(
+                "the secret of {name} is invalid: {}; set {PROVIDER_VARIABLE} and the handler's secret to such a value",
+                problems.join("; ")
+            )
+        })?;
         Self::of_config(config, &source.id, secret)
+    }
+
+    pub(super) fn reads_event_type(&self) -> bool {
+        let protocol = self.spec.protocol();
+        protocol.is_ok_and(|protocol| protocol.answers.selector.event_type_place().is_some())
     }
 
     /// Returns the newest of its secrets.
@@ -138,6 +153,12 @@ pub(super) struct HandlerSigning {
 }
 
 impl HandlerSigning {
+    /// Whether the user expects a signature, but the line does not state that the hook is genuine. It was written by hand.
+    pub(super) const fn lacks_only_verification(&self, recorded: &RecordedHook) -> bool {
+        let expects_signature = self.source.is_some() || self.secret.is_some();
+        expects_signature && recorded.as_provider.is_none() && recorded.verification.is_none()
+    }
+
     /// # Errors
     /// The hook needs a signature, but the scheme or the secret is missing or invalid.
     pub(super) fn prepare(&self, recorded: RecordedHook) -> Result<OutgoingHook, String> {

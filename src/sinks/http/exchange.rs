@@ -13,9 +13,10 @@ use ankusa_actors::model::reply::decompressed_start;
 use ankusa_actors::ports::Outcome;
 use http::header::{CONTENT_ENCODING, HOST, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
+use hyper::client::conn::TrySendError;
 use tokio::time::{Instant, timeout_at};
 
-use super::{HttpAttempt, HttpSink, ReadResponse, SendResult};
+use super::{HttpAttempt, HttpSink, OpenConnection, ReadResponse, SendResult};
 use crate::sinks::connection::Outgoing;
 use crate::sinks::failure::RequestFailure;
 use crate::sinks::public_host::{is_without_site, lacked_for_redirect};
@@ -42,8 +43,12 @@ impl HttpSink {
     ) -> SendResult {
         let deadline = attempt.deadline;
         let must_run_once = attempt.must_run_once();
+        let opened = attempt.contact.opened.take();
         let sending = async {
-            if must_run_once {
+            if let Some(OpenConnection(mut connection)) = opened {
+                let response = connection.send(build()).await.map_err(TrySendError::into_error)?;
+                Ok((response, *connection))
+            } else if must_run_once {
                 self.pool.send_once(&build).await
             } else {
                 self.pool.send(&build).await

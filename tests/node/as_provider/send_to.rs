@@ -1,18 +1,20 @@
 //! `ankusa ctl export | ankusa send --to URL`, and `ankusa send` with a saved hook.
 
 use std::io::{Seek, Write};
-use std::process::{Command, Stdio};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
 
 use ankusa_actors::model::verify::{Judge, Request, VerifyType};
 use ankusa_node::config::{Config, Environment};
 use aws_lc_rs::signature::KeyPair;
 use serde_json::{Map, Value, json};
-use tokio::net::TcpSocket;
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::{cli, raw_worker, send};
 use crate::common::node::{Told, merge, run};
-use crate::common::worker::{Answer, Seen, Worker, nobody};
-use crate::common::{TestNode, request, until};
+use crate::common::worker::{Answer, Seen, Worker, nobody, read_request};
+use crate::common::{TestNode, in_time, request, until};
 use crate::providers::{Hook, Providers, ed25519, hex, hmac_sha256, now_ms};
 
 /// Both are valid as text, as hex and as base64.
@@ -269,34 +271,161 @@ async fn a_file_that_cannot_be_sent_completely_sends_nothing() {
     assert_eq!(handler.seen(), []);
 }
 
+/// A `send --to` whose input and output stay open.
+struct FollowingSend {
+    child: Child,
+    errors: PathBuf,
+}
+
+impl FollowingSend {
+    fn start(node: &TestNode, url: &str) -> Self {
+        let errors = node.path("errors");
+        let mut command = send_to(url, DEVELOPMENT);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.stderr(std::fs::File::create(&errors).unwrap());
+        Self { child: command.spawn().unwrap(), errors }
+    }
+
+    /// Writes the node's newest hook, as `export --follow` does.
+    async fn write_hook(&mut self, node: &TestNode) {
+        let mut line = lines(&export(node, &[]).await).remove(0);
+        line["follow"] = json!(true);
+        writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
+    }
+
+    async fn until_waiting(&self) {
+        let errors = || std::fs::read_to_string(&self.errors).unwrap();
+        until("the note", async || errors().contains("is waiting for the handler").then_some(()))
+            .await;
+    }
+
+    async fn exit_code(&mut self) -> Option<i32> {
+        until("the exit", async || self.child.try_wait().unwrap()).await.code()
+    }
+}
+
+impl Drop for FollowingSend {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+    }
+}
+
 #[tokio::test]
 async fn a_followed_hook_is_sent_before_the_input_ends_and_waits_for_the_handler() {
     let node = github_node(json!({})).await;
     push(&node, "a", PRODUCTION).await;
-    let mut line = lines(&export(&node, &[]).await).remove(0);
-    line["follow"] = json!(true);
 
     // The port is reserved, but refuses connections.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let errors = node.path("errors");
-    let mut child = send_to(&format!("http://{}/", socket.local_addr().unwrap()), DEVELOPMENT)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(std::fs::File::create(&errors).unwrap())
-        .spawn()
-        .unwrap();
-    let mut input = child.stdin.take().unwrap();
-    writeln!(input, "{line}").unwrap();
-    let is_waiting =
-        || std::fs::read_to_string(&errors).unwrap().contains("is waiting for the handler");
-    until("the note", async || is_waiting().then_some(())).await;
+    let mut send =
+        FollowingSend::start(&node, &format!("http://{}/", socket.local_addr().unwrap()));
+    send.write_hook(&node).await;
+    send.until_waiting().await;
 
     let handler = Worker::listen(socket.listen(1).unwrap(), Answer::status(200));
     until("the hook", async || handler.seen().pop()).await;
-    drop(input);
-    let ended = until("the exit", async || child.try_wait().unwrap()).await;
-    assert_eq!((ended.code(), received(&handler)), (Some(0), json!([["a", true]])));
+    send.child.stdin = None;
+    assert_eq!((send.exit_code().await, received(&handler)), (Some(0), json!([["a", true]])));
+}
+
+#[tokio::test]
+async fn a_followed_hook_waits_behind_a_forwarded_port_but_is_never_repeated() {
+    let node = github_node(json!({})).await;
+    push(&node, "first", PRODUCTION).await;
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let accept = async || in_time("a connection", port.accept()).await.unwrap().0;
+    let mut send = FollowingSend::start(&node, &format!("http://{}/", port.local_addr().unwrap()));
+
+    // While the handler is down, the port closes each connection.
+    send.write_hook(&node).await;
+    drop(accept().await);
+    send.until_waiting().await;
+
+    // The handler crashes after it has read the hook.
+    assert!(read_request(&mut accept().await).await.ends_with(b"first"));
+
+    push(&node, "second", PRODUCTION).await;
+    send.write_hook(&node).await;
+    let mut connection = accept().await;
+    assert!(read_request(&mut connection).await.ends_with(b"second"));
+    connection.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+    send.child.stdin = None;
+    assert_eq!(send.exit_code().await, Some(1));
+}
+
+#[tokio::test]
+async fn the_command_ends_with_its_output_whatever_it_waits_for() {
+    let node = github_node(json!({})).await;
+    push(&node, "a", PRODUCTION).await;
+    let (down, stalled) = (nobody(), Worker::start(Answer::never()).await);
+    let down = format!("http://{}/", down.address);
+    let ends_with_output = async |mut send: FollowingSend| {
+        send.child.stdout = None;
+        assert_eq!(send.exit_code().await, Some(1));
+    };
+
+    ends_with_output(FollowingSend::start(&node, &down)).await;
+
+    let mut send = FollowingSend::start(&node, &down);
+    send.write_hook(&node).await;
+    send.until_waiting().await;
+    ends_with_output(send).await;
+
+    let mut send = FollowingSend::start(&node, &stalled.url("/"));
+    send.write_hook(&node).await;
+    until("the request", async || stalled.seen().pop()).await;
+    ends_with_output(send).await;
+}
+
+#[tokio::test]
+async fn a_line_without_a_verification_is_unsigned_and_one_note_names_the_remedy() {
+    let handler = Worker::start(Answer::status(200)).await;
+    let remedy = r#""verification": {"status": "ok"}"#;
+    let unverified = r#"{"headers": [], "body": "a"}"#;
+    let mut command = send_to(&handler.url("/in"), DEVELOPMENT);
+    command.args(["--provider", "github"]);
+
+    let input = format!(r#"{unverified} {unverified} {{"headers": [], "body": "b", {remedy}}}"#);
+    let sent = piped(&input, command).await;
+    assert_eq!((sent.code, sent.err.matches(remedy).count()), (Some(0), 1), "{sent:?}");
+    assert_eq!(received(&handler), json!([["a", false], ["a", false], ["b", true]]));
+}
+
+#[tokio::test]
+async fn every_provider_with_a_secret_gets_a_first_hook_and_an_error_names_the_remedy() {
+    let handler = Worker::start(Answer::status(200)).await;
+    let url = handler.url("/in");
+    let first_hook = |provider: &str, secret: &str, options: &[&str]| {
+        let mut command = send_to(&url, secret);
+        command.args(["--provider", provider]).args(options).stdin(Stdio::null());
+        command
+    };
+
+    for (id, source) in provider_sources(DEVELOPMENT, &url) {
+        let secret = &source["verify"]["secret"];
+        let secret = secret.as_str().unwrap_or(DEVELOPMENT);
+        for options in [&[][..], &["--type", "a.b"]] {
+            let sent = run(first_hook(&id, secret, options)).await;
+            assert_eq!(sent.code, Some(0), "{id}: {sent:?}");
+            assert!(is_verified(&handler.last(), &id, DEVELOPMENT, &url), "{id}");
+        }
+    }
+
+    for (provider, code, text) in [
+        ("twilio", 0, "--type is ignored"),
+        ("okta", 2, "must be user:password; set ANKUSA_PROVIDER_SECRET"),
+        ("paypal", 1, "pipe a real hook from `ankusa ctl export`"),
+    ] {
+        let sent = run(first_hook(provider, DEVELOPMENT, &["--type", "a.b"])).await;
+        assert!(sent.code == Some(code) && sent.err.contains(text), "{sent:?}");
+    }
+
+    // A failed export leaves an empty pipe.
+    let mut command = first_hook("twilio", DEVELOPMENT, &[]);
+    command.stdin(std::io::pipe().unwrap().0);
+    let sent = run(command).await;
+    assert!(sent.code == Some(1) && sent.err.contains("the input has no hook"), "{sent:?}");
 }
 
 #[tokio::test]
@@ -308,7 +437,8 @@ async fn a_redacted_export_has_no_credential() {
 
     let target = "/webhooks/shop_SECRET/a/0123456789SECRET?token=SECRET&shop=1";
     let headers = [("x-original-uri", target), ("x-shop-token", "SECRET"), ("x-shop", "kept")];
-    assert_eq!(node.ask(&request("POST", target, &headers, b"a")).await.unwrap().status, 201);
+    let hook = request("POST", target, &headers, target.as_bytes());
+    assert_eq!(node.ask(&hook).await.unwrap().status, 201);
     let signature = github_signature(PRODUCTION, b"b");
     let headers = [("x-hub-signature-256", &*signature), ("x-hub-signature", "sha1=SECRET")];
     node.ask(&request("POST", "/webhooks/github", &headers, b"b")).await.unwrap();
@@ -318,13 +448,29 @@ async fn a_redacted_export_has_no_credential() {
 
     let handler = Worker::start(Answer::status(200)).await;
     assert_eq!(piped(&redacted, send_to(&handler.url("/in"), DEVELOPMENT)).await.code, Some(0));
-    assert_eq!(received(&handler), json!([["a", false], ["b", true]]));
+    let quoted = "/webhooks/redacted/a/redacted?token=redacted&shop=1";
+    assert_eq!(received(&handler), json!([[quoted, false], ["b", true]]));
     let first = &handler.seen()[0];
     assert_eq!(first.target, "/in/a/*?token=redacted&shop=1");
     assert_eq!(
         ["x-shop", "x-shop-token"].map(|name| first.header(name)),
         [Some("kept".into()), None]
     );
+}
+
+#[tokio::test]
+async fn a_redacted_body_lacks_the_providers_tokens_and_is_signed_again() {
+    let source =
+        json!({"provider": "slack", "verify": {"secret": PRODUCTION}, "sinks": [{"type": "log"}]});
+    let node = TestNode::start(json!({"edition": 2027, "sources": {"slack": source}})).await;
+    let body = r#"{"token": "SECRET", "response_url": "https:\/\/a.example\/SECRET"}"#;
+    cli(&node, &["send", "slack", "--body", body]).await;
+
+    let handler = Worker::start(Answer::status(200)).await;
+    let url = handler.url("/in");
+    piped(&export(&node, &["--redact"]).await, send_to(&url, DEVELOPMENT)).await;
+    assert_eq!(handler.last().body, r#"{"token": "redacted", "response_url": "redacted"}"#);
+    assert!(is_verified(&handler.last(), "slack", DEVELOPMENT, &url));
 }
 
 #[tokio::test]
@@ -344,6 +490,15 @@ async fn a_signature_that_only_the_provider_can_create_stays_and_needs_no_secret
     for (name, value) in headers {
         assert_eq!(handler.last().header(&name.to_lowercase()).as_deref(), Some(value));
     }
+
+    // The signature covers an interaction's token, which must go nevertheless.
+    let (time, body) = ((now_ms() / 1_000).to_string(), r#"{"type":2,"id":"b","token":"SECRET"}"#);
+    let signature = hex(ed25519(2).sign(format!("{time}{body}").as_bytes()));
+    let headers = [("x-signature-ed25519", &*signature), ("x-signature-timestamp", &*time)];
+    node.ask(&request("POST", &target, &headers, body.as_bytes())).await.unwrap();
+    let redacted = node.ctl(&["export", "--redact"]).await;
+    assert!(redacted.err.contains("may no longer match"), "{redacted:?}");
+    assert!(!redacted.out.contains("SECRET"), "{redacted:?}");
 }
 
 #[tokio::test]

@@ -14,11 +14,8 @@ use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Method, StatusCode};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::retry_on_intr;
 use serde_json::Value;
 use serde_json::value::RawValue;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{
@@ -29,7 +26,7 @@ use crate::cli::ctl::call::DEFAULT_TIMEOUT;
 use crate::cli::ctl::client::NodeClient;
 use crate::cli::ctl::{gaps, other_nodes, render};
 use crate::cli::http::read_body;
-use crate::cli::output::Stdout;
+use crate::cli::output::{Stdout, output_closed};
 use crate::cli::print_error;
 
 /// The shortest time between two requests of a reader that has caught up. On a busy node it collects hooks into pages.
@@ -70,24 +67,6 @@ pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitC
     tokio::select! {
         () = output_closed() => Ok(ExitCode::FAILURE),
         result = follow(nodes, args) => result.map_or_else(ExportFailure::into_exit, |()| Ok(ExitCode::SUCCESS)),
-    }
-}
-
-/// Completes when the reader of a pipe or a socket has left, or a terminal has hung up, without a write.
-async fn output_closed() {
-    let (closed, is_closed) = oneshot::channel();
-    // The thread may never end, so it is not one of the runtime's, which would delay the exit.
-    std::thread::spawn(move || {
-        // Without flags, the poll returns only for an error or a hang-up.
-        let output = io::stdout();
-        if retry_on_intr(|| poll(&mut [PollFd::new(&output, PollFlags::empty())], None)).is_ok() {
-            let _ = closed.send(());
-        }
-    });
-
-    if is_closed.await.is_err() {
-        // The next write will detect the end.
-        std::future::pending::<()>().await;
     }
 }
 
