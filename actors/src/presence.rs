@@ -82,6 +82,20 @@ pub struct Record {
     pub pid: i32,
 }
 
+/// The reason that this node must not run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MustNotRun {
+    pub message: String,
+    /// The cause is another node that is stopping, so a later start can succeed.
+    pub is_temporary: bool,
+}
+
+impl From<String> for MustNotRun {
+    fn from(message: String) -> Self {
+        Self { message, is_temporary: false }
+    }
+}
+
 /// One record of this node.
 #[derive(Clone)]
 pub struct Presence {
@@ -95,7 +109,7 @@ pub struct Presence {
     /// Whether the holder of the first record is known to have exited. The second is this node's.
     pub has_exited: fn(&Record, &Record) -> bool,
     /// Receives the reason that the node must stop.
-    pub found: Arc<watch::Sender<Option<String>>>,
+    pub found: Arc<watch::Sender<Option<MustNotRun>>>,
     /// Raised when this node begins to stop.
     pub stop: watch::Receiver<bool>,
     pub is_held: bool,
@@ -159,7 +173,7 @@ pub async fn acquire_all(
                 }
                 (is_waiting, failures) = (true, 0);
             }
-            Err(collision) => return Err(collision.message),
+            Err(collision) => return Err(collision.reason.message),
             Ok(acquired) => {
                 // A failed request does not show that the holder has exited, and its final backup may be still to come.
                 let has_failed = acquired.iter().any(|record| !record.is_held);
@@ -180,7 +194,7 @@ pub async fn acquire_all(
 /// Another live node has responded to a boot.
 struct Collision {
     other: Record,
-    message: String,
+    reason: MustNotRun,
 }
 
 impl Presence {
@@ -188,8 +202,8 @@ impl Presence {
     ///
     /// # Errors
     /// Another live node holds it, even one that is stopping.
-    pub async fn at_boot(self, timeout: Duration) -> Result<Self, String> {
-        self.try_at_boot(timeout, false).await.map_err(|collision| collision.message)
+    pub async fn at_boot(self, timeout: Duration) -> Result<Self, MustNotRun> {
+        self.try_at_boot(timeout, false).await.map_err(|collision| collision.reason)
     }
 
     /// A store that fails is left to the later checks.
@@ -197,7 +211,7 @@ impl Presence {
         match self.acquire(Some(timeout), is_repeat).await {
             Ok(()) => Ok(Self { is_held: true, ..self }),
             Err(PresenceFailure::Collision(other)) => {
-                Err(Collision { message: self.describe(&other), other })
+                Err(Collision { reason: self.describe(&other), other })
             }
             Err(PresenceFailure::Store(error)) => {
                 warn!(%error, key = self.key.as_str(), "cannot check for another node with the same keys; retrying");
@@ -270,8 +284,8 @@ impl Presence {
         }
     }
 
-    fn describe(&self, other: &Record) -> String {
-        format!(
+    fn describe(&self, other: &Record) -> MustNotRun {
+        let message = format!(
             "node_collision: node {:?} on host {:?} is running and holds {}, so both nodes would write the same {}. \
              To replace that node, stop it first. If it has replaced this one, `ankusa drain` delivers the hooks on this \
              volume",
@@ -279,7 +293,8 @@ impl Presence {
             other.host,
             self.key.as_str(),
             self.conflict
-        )
+        );
+        MustNotRun { message, is_temporary: other.stopping }
     }
 }
 

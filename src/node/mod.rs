@@ -208,7 +208,7 @@ async fn serve(
         Ok(_) = stop_requested.wait_for(|requested| *requested) => info!("shutdown requested by ctl"),
         () = hangups.serve(&config) => info!("shutdown requested by closing the terminal"),
         Ok(why) = unsafe_reason.wait_for(Option::is_some) => {
-            error!("stopping: {}", why.as_deref().unwrap_or_default());
+            error!("stopping: {}", why.as_ref().map_or("", |why| &why.message));
             is_unsafe = true;
         }
         () = node.gave_up() => return tree_failed(),

@@ -268,6 +268,18 @@ impl RestoreDirectory {
         self.remove(RESTORE_MARKER).await
     }
 
+    /// Deletes the database. At each moment, the directory has either all of it or the marker of an interrupted restore.
+    pub(crate) async fn discard(self) -> Result<(), KvError> {
+        self.run(|path| {
+            let marker = RestoreMarker::default().encode() + UNCONFIRMED;
+            write_marker(path, &marker)?;
+            mark_and_clear(path, &marker, &BTreeSet::new())?;
+            sync_directory(path)
+        })
+        .await?;
+        self.finish().await
+    }
+
     async fn remove(&self, name: &'static str) -> Result<(), KvError> {
         self.run(move |path| fs::remove_file(path.join(name)).and_then(|()| sync_directory(path)))
             .await

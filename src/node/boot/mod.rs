@@ -41,6 +41,7 @@ use ankusa_actors::backup::TargetName;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::{Node, NodeOptions, Ports};
 use ankusa_actors::ports::{Blob, Clock, Engine};
+use ankusa_actors::presence::MustNotRun;
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::MakeFront;
 use tokio::sync::watch;
@@ -64,6 +65,10 @@ use crate::front::starting::{self, BootPhase};
 use crate::host::{HostClock, HostCpu};
 use crate::rocks::{self, RESTORE_MARKER, RocksEngine};
 use crate::telemetry::metrics::Metrics;
+
+/// The error of a first boot that has found a stopping node only after its restore.
+const STILL_STOPPING: &str = "node_collision: the previous node is still stopping, so the backup that this node has restored is \
+     outdated. Start this node again; it then waits for that stop";
 
 /// The version that responses and log lines report.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -155,7 +160,7 @@ pub(super) async fn start(
     // 10. Start the tree, unless step 6 has since found a running node: the start would take over its backups.
     let found_unsafe = channels.found_unsafe.borrow().clone();
     if let Some(reason) = found_unsafe {
-        return Err(boot.refused(reason).await);
+        return Err(boot.refused_after_restore(reason).await);
     }
     boot.report_opening().await;
     if may_restore {
@@ -354,10 +359,22 @@ impl<'a> Boot<'a> {
                 presence::acquire_missing(std::mem::take(&mut self.options.presence)).await;
             match records {
                 Ok(records) => self.options.presence = records,
-                Err(collision) => return Err(self.refused(collision).await),
+                Err(collision) => return Err(self.refused_after_restore(collision).await),
             }
         }
         Ok(())
+    }
+
+    /// Returns the error of a boot that has found a second node only after step 8. A node that is stopping causes no refusal.
+    /// Its final backup is still to come, so the next start must restore again. This store has acknowledged no hook yet.
+    async fn refused_after_restore(&self, reason: MustNotRun) -> BootError {
+        if reason.is_temporary && self.is_first_boot {
+            match restore::discard(&store_path(self.config())).await {
+                Ok(()) => return STILL_STOPPING.into(),
+                Err(error) => warn!(%error, "cannot delete the restored store, which is outdated"),
+            }
+        }
+        self.refused(reason.message).await
     }
 
     /// Returns the error of a boot that has found a second node.

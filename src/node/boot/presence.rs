@@ -9,7 +9,7 @@ use std::time::Duration;
 use ankusa_actors::archive::sibling_prefixes;
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::ports::{Blob, BlobKey, BlobScope, BlobStores};
-use ankusa_actors::presence::{BACKUP_RECORD, Presence, Record, acquire_all, read};
+use ankusa_actors::presence::{BACKUP_RECORD, MustNotRun, Presence, Record, acquire_all, read};
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt};
 use rustix::io::Errno;
@@ -108,7 +108,7 @@ pub(super) async fn at_boot(
 ///
 /// # Errors
 /// Another live node holds one.
-pub(super) async fn acquire_missing(records: Vec<Presence>) -> Result<Vec<Presence>, String> {
+pub(super) async fn acquire_missing(records: Vec<Presence>) -> Result<Vec<Presence>, MustNotRun> {
     let acquire = |record: Presence| async {
         if record.is_held { Ok(record) } else { record.at_boot(FIRST_BOOT_TIMEOUT).await }
     };

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::ports::{BlobAdvice, BlobError, Entropy};
+use ankusa_actors::presence::MustNotRun;
 use ankusa_actors::supervision::{ChildSpec, Crash, Shutdown, Slot, told_to_crash};
 use futures_util::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -42,7 +43,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(300);
 const STOP: Shutdown = Shutdown::Stop(Duration::from_millis(200));
 
 /// The reason that the node must not run, if any.
-pub(in crate::node) type UnsafeReason = Option<String>;
+pub(in crate::node) type UnsafeReason = Option<MustNotRun>;
 
 /// Probes the stores concurrently if this is the first boot, and returns the actor for those without a verdict.
 ///
@@ -160,7 +161,7 @@ impl Actor for Prober {
         };
         match safety {
             StoreSafety::Safe => {}
-            StoreSafety::Unsafe(why) => drop(self.found.send_replace(Some(why))),
+            StoreSafety::Unsafe(why) => drop(self.found.send_replace(Some(why.into()))),
             StoreSafety::Unknown => {
                 let wait = (waited * 2).clamp(FIRST_WAIT, LONGEST_WAIT);
                 myself.send_after(wait, move || ProberMsg::Probe { index, waited: wait });

@@ -193,6 +193,12 @@ async fn restore_if_needed(
     Ok(outcome)
 }
 
+/// Deletes a store that this boot has restored, so that the next boot restores again.
+pub(super) async fn discard(store: &Path) -> Result<(), RestoreError> {
+    let (directory, _) = RestoreDirectory::lock(store)?;
+    Ok(directory.discard().await.map_err(BackupError::Write)?)
+}
+
 /// Decides without the lock whether the directory may need a restore, or the rest of one.
 fn needs_restore(store: &Path, has_backups: bool) -> bool {
     match Contents::of(store) {
