@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -334,7 +335,7 @@ async fn each_state_is_resent_with_and_without_sink_and_to_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_laptop_gets_the_failed_hooks_again_and_the_worker_keeps_its_dead_letters() {
+async fn a_laptop_gets_one_copy_of_each_failed_hook_and_the_worker_keeps_its_dead_letters() {
     let handlers = Handlers::start(Arc::default()).await;
     let sinks = [handlers.sink("shop", "worker", 422), handlers.sink("shop", "laptop", 200)];
     let node = start(json!({"shop": {"sinks": sinks}}), true).await;
@@ -342,11 +343,17 @@ async fn a_laptop_gets_the_failed_hooks_again_and_the_worker_keeps_its_dead_lett
     settle(&node).await;
     handlers.repair();
 
-    for (options, runs) in [(" --to-sink laptop", [0, 2]), ("", [1, 2])] {
+    let resend = async |options: &str| {
         assert_eq!(ctl(&node, &format!("resend --outcome dead{options}")).await.code, Some(0));
         settle(&node).await;
-        assert_eq!(["worker", "laptop"].map(|sink| handlers.runs("shop", sink)), runs);
-    }
+        ["worker", "laptop"].map(|sink| handlers.runs("shop", sink))
+    };
+    assert_eq!(resend(" --to-sink laptop").await, [0, 2]);
+
+    // Within two seconds, any resend would count as a repeat of the first.
+    tokio::time::sleep(Duration::from_millis(2_100)).await;
+    assert_eq!(resend(" --to-sink laptop").await, [0, 2]);
+    assert_eq!(resend("").await, [1, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -188,8 +188,9 @@ kinds! {
     RestoreWaiting "restore_waiting", "backup", "", Own, Backups, BUCKET;
     DeliveriesSkipped "deliveries_skipped", "queue", "",
         Hooks("skipped hook", "The store was older than its latest backup, which shows them as delivered:"), Own,
-        "Was the worker's data reset too, as by a snapshot of the whole machine? If so, run `ankusa ctl resend --skipped`, which \
-         leaves out interactive and superseded hooks. If not, run `ankusa ctl attention dismiss deliveries_skipped`.";
+        "Was the worker's data reset too, as by a snapshot of the whole machine? If so, run `ankusa ctl resend --skipped --source \
+         {source} --sink {name}`, which leaves out interactive and superseded hooks. If not, run `ankusa ctl attention dismiss \
+         deliveries_skipped`.";
     DeadLetters "dead_letters", "queue", "dead-letters",
         Hooks("dead letter", "The retries have ended:"), Worker,
         "Once the worker accepts them, run `ankusa ctl resend --outcome dead --source {source} --sink {name}`.";

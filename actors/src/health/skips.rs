@@ -5,6 +5,11 @@ use super::findings::{Finder, Subject};
 use super::{Health, Kind};
 use crate::store::skipped::SinkSkips;
 
+/// An item shows the steps of its first sinks only, so several sinks share one command.
+const STEP_FOR_SEVERAL_SINKS: &str = "Was the workers' data reset too, as by a snapshot of the whole machine? If so, run `ankusa ctl \
+     resend --skipped`, which leaves out interactive and superseded hooks. If not, run `ankusa ctl attention dismiss deliveries_skipped`. \
+     If only some workers were reset, add --source and --sink to the resend, and then dismiss the item.";
+
 pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
     for SinkSkips { source_id, sink_id, open, total } in &health.skips {
         let finding = finder
@@ -13,12 +18,8 @@ pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
             .affects(*open, 0)
             .dismissible(*total, 0);
 
-        // An item shows the steps of its first sinks only, so several sinks share one command.
-        let step = finding.step();
-        finding.next(if health.skips.len() == 1 {
-            step.replace("--skipped", &finding.filled("--skipped --source {source} --sink {name}"))
-        } else {
-            format!("{step} If only some workers were reset, add --source and --sink to the resend, and then dismiss the item.")
-        });
+        if health.skips.len() > 1 {
+            finding.next(STEP_FOR_SEVERAL_SINKS);
+        }
     }
 }

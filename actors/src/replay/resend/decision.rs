@@ -288,10 +288,7 @@ impl ResendRules {
         match reason {
             CopyReason::Lost | CopyReason::Expired => true,
             CopyReason::Repeat => {
-                // A search for unfinished deliveries is for the sinks that lack the hook, unless it shows failures to another.
-                let copies_failures =
-                    self.to_sink.is_some() && self.query.outcome == Some(Outcome::Dead);
-                !self.undelivered_only && (copies_failures || !self.query.wants_unfinished())
+                !self.undelivered_only && (self.copies_failures() || !self.query.wants_unfinished())
             }
             CopyReason::Unselected => {
                 self.lists_hooks
@@ -299,6 +296,24 @@ impl ResendRules {
                     || self.query.outcome == Some(Outcome::Filtered)
             }
         }
+    }
+
+    /// Whether the request sends the hooks of dead letters to a sink of its choice, which may already have them.
+    fn copies_failures(&self) -> bool {
+        self.to_sink.is_some() && self.query.outcome == Some(Outcome::Dead)
+    }
+
+    /// Whether an earlier request has copied the failed hook to `sink`. The dead letter stays, so each repeat finds it again.
+    fn has_copy_of_failure(
+        &self,
+        hook: HookState<'_>,
+        sink: &str,
+        deliveries: &[&DeliveryEntry],
+    ) -> bool {
+        self.copies_failures()
+            && deliveries.iter().any(|own| own.is_copy() && own.outcome == Outcome::Delivered)
+            && deliveries.iter().all(|own| own.outcome != Outcome::Dead)
+            && self.taken_over(hook, sink).is_empty()
     }
 
     fn action(&self, hook: HookState<'_>, sink: &str) -> ResendAction {
@@ -316,7 +331,10 @@ impl ResendRules {
             } else {
                 ResendAction::Retry(Seq(waiting.seq))
             }
-        } else if has_become(Outcome::Delivered) || self.is_sent_by_repeated_job(&deliveries) {
+        } else if has_become(Outcome::Delivered)
+            || self.is_sent_by_repeated_job(&deliveries)
+            || self.has_copy_of_failure(hook, sink, &deliveries)
+        {
             Leave(LeaveReason::AlreadySent)
         } else if has_become(Outcome::Purged) {
             Leave(LeaveReason::Purged)
