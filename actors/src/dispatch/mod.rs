@@ -214,7 +214,8 @@ pub struct DispatchArgs {
     pub handle: DispatchHandle,
     /// Without it, sinks get no claims.
     pub check_in: Option<CheckIn>,
-    pub(crate) skip_listing: SkipListing,
+    #[doc(hidden)]
+    pub skip_listing: SkipListing,
 }
 
 pub struct Dispatch;
