@@ -45,15 +45,18 @@ async fn a_copy_is_refused_although_its_first_checks_fail() {
     assert_eq!(production.ctl(&["backup", "now"]).await.code, Some(0));
 }
 
-#[tokio::test]
-async fn a_replacement_that_finds_a_stopping_node_only_after_its_restore_can_start_again() {
-    seaweedfs().spec("handover").await;
-    let worker = Worker::start(Answer::never()).await;
-    let mut slow_sink = sink(&worker);
+/// Returns a node whose stop waits for `worker`, and its replacement, which reaches the bucket through `proxy`.
+async fn stopping_node_and_replacement(
+    bucket: &str,
+    worker: &Worker,
+    proxy: &Proxy,
+) -> [TestNode; 2] {
+    seaweedfs().spec(bucket).await;
+    let mut slow_sink = sink(worker);
     slow_sink["timeout_ms"] = 120_000.into();
     let sources = json!({"sources": {"demo": {"sinks": [slow_sink]}}});
 
-    let mut old = node_at(seaweedfs().port, "handover");
+    let mut old = node_at(seaweedfs().port, bucket);
     old.configure(sources.clone());
     old.boot().await;
     old.accepted(b"slow").await;
@@ -62,9 +65,18 @@ async fn a_replacement_that_finds_a_stopping_node_only_after_its_restore_can_sta
     old.signal(Signal::TERM);
     old.logged("shutdown requested").await;
 
-    let proxy = proxy_that_fails_first_checks().await;
-    let mut replacement = node_at(proxy.address().port(), "handover");
+    let mut replacement = node_at(proxy.address().port(), bucket);
     replacement.configure(sources);
+    [old, replacement]
+}
+
+#[tokio::test]
+async fn a_replacement_that_finds_a_stopping_node_only_after_its_restore_can_start_again() {
+    let worker = Worker::start(Answer::never()).await;
+    let proxy = proxy_that_fails_first_checks().await;
+    let [mut old, mut replacement] =
+        stopping_node_and_replacement("handover", &worker, &proxy).await;
+
     replacement.spawn();
     assert_eq!(replacement.exit().await.code(), Some(1), "{}", replacement.log());
     assert!(!replacement.path("data/default/store/CURRENT").exists());
@@ -74,4 +86,17 @@ async fn a_replacement_that_finds_a_stopping_node_only_after_its_restore_can_sta
     old.kill();
     replacement.until_ready().await;
     assert_eq!(replacement.status().await["next_seq"], 2);
+}
+
+#[tokio::test]
+async fn a_stopping_node_never_causes_the_deletion_of_a_store_that_may_have_imported_files() {
+    let worker = Worker::start(Answer::never()).await;
+    let proxy = proxy_that_fails_first_checks().await;
+    let [_old, mut replacement] = stopping_node_and_replacement("importing", &worker, &proxy).await;
+    std::fs::create_dir_all(replacement.path("data/default")).unwrap();
+    std::fs::write(replacement.path("data/default/rate_limits.json"), "{}").unwrap();
+
+    replacement.spawn();
+    assert_eq!(replacement.exit().await.code(), Some(78), "{}", replacement.log());
+    assert!(replacement.path("data/default/store/CURRENT").exists());
 }

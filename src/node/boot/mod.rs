@@ -225,6 +225,8 @@ struct Boot<'a> {
     sources: SourceSetup,
     /// The store did not exist when the boot began.
     is_first_boot: bool,
+    /// The volume had no data at all when the boot began, so a later boot can get the store's contents again.
+    was_empty: bool,
     /// The object store of the intake log, if the log is in a bucket. Step 4 takes it.
     intake_bucket: Option<Arc<dyn Blob>>,
     /// The object stores without duplicates, for step 5.
@@ -244,6 +246,7 @@ impl<'a> Boot<'a> {
 
         let store = store_path(&assembly.config);
         let is_first_boot = !store.join("CURRENT").exists();
+        let was_empty = upgrade::is_volume_empty(&assembly.config, &store);
         let engine = engine(&assembly.config, &store, is_first_boot).await?;
         let options = assembly.options(&objects)?;
         let TreeInputs { ports, settings, options } =
@@ -279,6 +282,7 @@ impl<'a> Boot<'a> {
             ports,
             sources,
             is_first_boot,
+            was_empty,
             intake_bucket: objects.intake,
             object_stores: objects.distinct,
         })
@@ -365,10 +369,10 @@ impl<'a> Boot<'a> {
         Ok(())
     }
 
-    /// Returns the error of a boot that has found a second node only after step 8. A node that is stopping causes no refusal.
-    /// Its final backup is still to come, so the next start must restore again. This store has acknowledged no hook yet.
+    /// Returns the error of a boot that has found a second node only after step 8. A node that is stopping causes no refusal
+    /// of an empty volume. Its final backup is still to come, so the next start must restore again.
     async fn refused_after_restore(&self, reason: MustNotRun) -> BootError {
-        if reason.is_temporary && self.is_first_boot {
+        if reason.is_temporary && self.was_empty {
             match restore::discard(&store_path(self.config())).await {
                 Ok(()) => return STILL_STOPPING.into(),
                 Err(error) => warn!(%error, "cannot delete the restored store, which is outdated"),

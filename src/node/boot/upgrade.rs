@@ -27,7 +27,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{Config, Role};
 use crate::host::HostClock;
-use crate::rocks::{Admit, RocksEngine, read_only};
+use crate::rocks::{Admit, Contents, RocksEngine, read_only};
 
 /// Rows of the `default` column family, without sentinels.
 pub(crate) type SettingRows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -58,16 +58,18 @@ pub(crate) fn admit<T: 'static>(check: fn(&dyn Moment) -> Result<T, BootError>) 
     })
 }
 
+/// Whether the volume is known to have no database files, and no file of a 0.3 node to import.
+pub(super) fn is_volume_empty(config: &Config, store: &Path) -> bool {
+    let files = LegacyFiles::of(config, store);
+    matches!(Contents::of(store), Ok(Contents::Empty | Contents::Interrupted(_)))
+        && files.present().is_ok_and(|present| present.is_empty())
+}
+
 impl Upgrading {
     pub(crate) fn new(engine: RocksEngine, config: &Config) -> Self {
         let sinks = config.sources.iter().map(|(id, source)| (id.clone(), source.sinks.clone()));
-        let files = LegacyFiles {
-            directory: config.instance_dir(),
-            store: engine.path().to_owned(),
-            archives: config.has_role(Role::Storage),
-        };
         Self {
-            files,
+            files: LegacyFiles::of(config, engine.path()),
             engine: engine.admitting(admit(Plan::of)),
             sinks: Arc::new(sinks.collect()),
             is_done: AtomicBool::new(false),
@@ -287,6 +289,14 @@ struct LegacyFiles {
 }
 
 impl LegacyFiles {
+    fn of(config: &Config, store: &Path) -> Self {
+        Self {
+            directory: config.instance_dir(),
+            store: store.to_owned(),
+            archives: config.has_role(Role::Storage),
+        }
+    }
+
     fn error(&self, class: FailureClass, detail: impl ToString) -> OpenError {
         OpenError { path: self.store.clone(), class, detail: detail.to_string() }
     }
