@@ -99,7 +99,7 @@ fn summary(config: &Config, ports: BoundPorts) -> String {
     text
 }
 
-/// Returns a row for each of the first sources of the file. One row with a placeholder stands for any others.
+/// Returns a row for each of the first sources of the file. One row with a placeholder represents any others.
 fn source_rows(config: &Config, port: u16) -> Vec<(&'static str, String)> {
     let url = |id: &str| urls::ingest(&config.http, port, id);
     let ids = config.sources.keys().take(LISTED_SOURCES);

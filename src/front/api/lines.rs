@@ -85,7 +85,7 @@ pub(super) struct LineEditor {
     options: LineOptions,
     config: Arc<Config>,
     sources: Arc<SourceSet>,
-    /// The sources of the hooks so far. `None` stands for one that no longer exists.
+    /// The sources of the hooks so far. `None` represents one that no longer exists.
     found: HashMap<String, Option<LineSource>>,
     /// The credentials that could not be removed.
     pub(super) warnings: BTreeSet<String>,
