@@ -137,6 +137,13 @@ pub struct CompactorState {
     failures: u32,
 }
 
+/// Writes synced hooks to the archive, as segments.
+///
+/// * **State:** [`CompactorState`] has the backlog of unarchived hooks, copies of recent hooks, the tick's remaining budget of
+///   segments and the count of failures.
+/// * **Messages:** [`CompactorMsg`] has the timers, the Syncer's wake-up signal, and requests such as a flush, the adoption of a
+///   segment that a reconcile has found, and the discard of an erased tenant's obligations.
+/// * **Restart:** one_for_one in `services`. The successor reads the backlog from the archive obligations in the store.
 pub struct Compactor;
 
 impl Actor for Compactor {

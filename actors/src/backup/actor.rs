@@ -5,7 +5,7 @@
 //!
 //! * **Owns:** `m:store_id`, the store's lineage, the checkpoint, and the backups and records in each target.
 //! * **Talks to:** the store, the ledger, the Quarantine and the object stores. Nothing on the ack path waits for it.
-//! * **Supervised by:** `services`, one_for_one. It starts first, so it stops after everything that changes rows.
+//! * **Supervised by:** `services`, one_for_one. It starts before the services that change hooks, so it stops after them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -123,6 +123,12 @@ pub struct BackupState {
     _forwarder: Tasks,
 }
 
+/// Uploads checkpoints of the store to the backup targets.
+///
+/// * **State:** [`BackupState`] has the run in progress, the time of the next run, and the requests that wait for that run.
+/// * **Messages:** [`BackupMsg`] has the timer, requests for a backup or a repair, and notifications of an administrative change
+///   and of the end of a run.
+/// * **Restart:** one_for_one in `services`. The run in progress is abandoned, and the successor starts a new one immediately.
 pub struct Backup;
 
 impl Actor for Backup {

@@ -225,6 +225,14 @@ pub struct DispatchArgs {
     pub skip_listing: SkipListing,
 }
 
+/// Claims due deliveries, attempts them, and settles the results.
+///
+/// * **State:** [`DispatchState`] has the claimed rows, their attempts, the outcomes that are not yet written, the ordering lanes,
+///   the pull queues and the health of each sink.
+/// * **Messages:** `Wake`, `Timer` and `Finished` of [`DispatchMsg`] drive the deliveries. The other variants are requests, such as
+///   those of operators, the Replayer, the DlqReaper and the consumers of pull queues.
+/// * **Restart:** one_for_one in `services`. The successor makes the claimed rows due again, so an attempt whose outcome was lost
+///   is repeated.
 pub struct Dispatch;
 
 impl Actor for Dispatch {

@@ -86,6 +86,11 @@ pub struct SyncerState {
     args: SyncerArgs,
 }
 
+/// Fsyncs the WAL, and then sends the acks.
+///
+/// * **State:** [`SyncerState`] has only handles. The unacknowledged groups are in the [`Ledger`].
+/// * **Messages:** [`SyncerMsg::Sync`] is the Writer's wake-up signal after it has applied a group.
+/// * **Restart:** one_for_all with the [`Writer`](super::writer::Writer), whose successor fences the unacknowledged groups.
 pub struct Syncer;
 
 impl Actor for Syncer {

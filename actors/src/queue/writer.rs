@@ -110,6 +110,13 @@ pub struct WriterState {
     is_rewrite_scheduled: bool,
 }
 
+/// Assigns seqs, and writes each group of hooks in one atomic batch.
+///
+/// * **State:** [`WriterState`] has the next seq, the tenant ordinals, the dedupe state and the progress of a fence.
+/// * **Messages:** [`WriterMsg::Commit`] announces batches of hooks, which wait in the inbox of [`WriterHandle`]. The rest of
+///   [`WriterMsg`] fences and retries after a failure, records the synced mark, deletes expired dedupe keys and closes tenants.
+/// * **Restart:** one_for_all with the [`Syncer`](super::syncer::Syncer). The successor fences the groups that are left in the
+///   [`Ledger`], and loads its state from the store.
 pub struct Writer;
 
 impl Actor for Writer {

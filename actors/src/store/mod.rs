@@ -111,6 +111,13 @@ pub struct StoreArgs {
     pub handle: StoreHandle,
 }
 
+/// Opens, closes and reopens the database. Other actors read and write through [`StoreHandle`], not through this mailbox.
+///
+/// * **State:** [`StoreActorState`] has the schedule of the next reopen and the measurements of the disk. The handle has the
+///   open database, and publishes its [`StoreState`].
+/// * **Messages:** [`StoreMsg`] has reports of failed writes, requests for disk space or for a reopen, and two timers.
+/// * **Restart:** rest_for_one, as the first child of `core`, so `queue` and `services` restart too. After a crash, the successor
+///   closes the database and opens it again.
 pub struct Store;
 
 impl Actor for Store {

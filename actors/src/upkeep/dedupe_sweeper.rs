@@ -55,6 +55,11 @@ pub struct DedupeSweeperState {
     cursor: Option<Vec<u8>>,
 }
 
+/// Finds expired dedupe keys, and passes them to the Writer for deletion.
+///
+/// * **State:** [`DedupeSweeperState`] has a cursor in the expiry index.
+/// * **Messages:** [`DedupeSweeperMsg::Sweep`] is its own timer.
+/// * **Restart:** one_for_one in `services`. The successor immediately sweeps from the start of the index.
 pub struct DedupeSweeper;
 
 impl Actor for DedupeSweeper {

@@ -83,6 +83,11 @@ pub struct DlqReaperState {
     failing: bool,
 }
 
+/// Evicts archived dead letters that have expired or exceed a cap.
+///
+/// * **State:** [`DlqReaperState`] has the cursor of the pass in progress, the last size of the queue and the time of the next pass.
+/// * **Messages:** [`DlqReaperMsg::Tick`] is its own timer.
+/// * **Restart:** one_for_one in `services`. The successor starts a new pass. A full queue stays marked as full in [`DlqHandle`].
 pub struct DlqReaper;
 
 impl Actor for DlqReaper {
