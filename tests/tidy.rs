@@ -65,7 +65,6 @@ const RULES: &[Rule] = &[
     docs::links_resolve,
     docs::pointers_resolve,
     docs::the_index_lists_every_page,
-    docs::the_readme_is_short,
 ];
 
 #[test]

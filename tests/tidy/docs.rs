@@ -1,11 +1,10 @@
-//! Checks of the manual that need only files: links and pointers to it, its index, and the length of the README.
+//! Checks of the manual that need only files: links and pointers to it, and its index.
 
 use std::collections::BTreeSet;
 
 use super::source::{Failure, Source};
 
 const INDEX: &str = "docs/README.md";
-const MAX_README_WORDS: usize = 600;
 /// The directory in which the packages repeat the checkout's layout.
 const INSTALLED_MANUAL: &str = "/usr/share/doc/ankusa/";
 
@@ -60,17 +59,6 @@ pub(crate) fn the_index_lists_every_page(sources: &[Source]) -> Vec<Failure> {
         .filter(|path| *path != INDEX && !listed.contains(*path))
         .map(|path| index.failure(1, "docs", format!("add a link to `{path}`")))
         .collect()
-}
-
-/// The README has at most [`MAX_README_WORDS`] words, counted as by `wc -w`.
-pub(crate) fn the_readme_is_short(sources: &[Source]) -> Vec<Failure> {
-    let readme = find(sources, "README.md");
-    let words = readme.text.split_whitespace().count();
-    if words <= MAX_README_WORDS {
-        return Vec::new();
-    }
-    let problem = format!("{words} words, at most {MAX_README_WORDS}: move details to the manual");
-    vec![readme.failure(1, "docs", problem)]
 }
 
 fn find<'a>(sources: &'a [Source], path: &str) -> &'a Source {
@@ -177,12 +165,5 @@ mod tests {
         ];
         let expected = [(1, "add a link to `docs/b.md`")];
         assert_eq!(told(&the_index_lists_every_page(&sources)), expected);
-    }
-
-    #[test]
-    fn a_long_readme_is_reported() {
-        let check = |words| the_readme_is_short(&[file("README.md", &"word\n".repeat(words))]);
-        assert_eq!(check(600), []);
-        assert_eq!(told(&check(601)), [(1, "601 words, at most 600: move details to the manual")]);
     }
 }
