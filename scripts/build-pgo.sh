@@ -13,6 +13,8 @@
 #
 # Without a step, all three run and skip the work that is already done, so an interrupted build resumes. RocksDB is optimized
 # once per machine, with the counts of the first training, and cached by scripts/build-rocksdb.sh.
+#
+# Compiler flags are read from RUSTFLAGS. Those in Cargo's configuration do not apply.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
