@@ -70,7 +70,8 @@ push() {
   git -C origin -c user.name=test -c user.email=test@example.com commit --quiet --message "$1"
 
   local body signature
-  body=$(printf '{"ref":"refs/heads/%s","deleted":false,"after":"%s"}' "${3:-main}" "$(git -C origin rev-parse HEAD)")
+  body=$(printf '{"ref":"refs/heads/%s","deleted":false,"after":"%s","repository":{"id":1}}' \
+    "${3:-main}" "$(git -C origin rev-parse HEAD)")
   signature=$(printf %s "$body" | openssl dgst -sha256 -r -hmac "$(<etc/ankusa/ankusa.secrets/provider-secret)")
   curl --silent --fail --noproxy '*' "http://127.0.0.1:$ingest/webhooks/github" --data-binary "$body" \
     -H 'content-type: application/json' -H 'x-github-event: push' -H "x-github-delivery: $1" \
