@@ -207,7 +207,7 @@ async fn every_adapter_follows_its_credential_files_after_a_rejection_and_after_
         "claim_check": {"stores": [
             store("gcs", json!({"bucket": "gcs", "endpoint": endpoint, "auth": "token", "token": key})),
             store("azure", json!({"container": "azure", "endpoint": endpoint, "sas_token": format!("sv=2022-11-02&sig={key}")})),
-            store("oci", json!({"namespace": "n", "bucket": "oci", "endpoint": endpoint, "auth": "session_token", "key_id": format!("ST${key}"), "private_key": private_key})),
+            store("oci", json!({"namespace": "n", "bucket": "oci", "endpoint": endpoint, "key_id": format!("ST${key}"), "private_key": private_key})),
         ]},
     }));
     node.variables

@@ -20,6 +20,26 @@ fn load(kind: &str, keys: &str, variables: &[(&str, &str)]) -> Result<Loaded, St
 }
 
 #[test]
+fn a_key_id_selects_the_session_token_unless_the_block_has_an_api_key() {
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap().serialize_pem();
+    let auth = |keys: &str| {
+        let keys = format!("region: us-ashburn-1, namespace: n, private_key: {key:?}, {keys}");
+        load("oci", &keys, &[]).map(|loaded| loaded.block["auth"].clone())
+    };
+    let api_key = "tenancy_ocid: t, user_ocid: u, key_fingerprint: f";
+    assert_eq!(auth("key_id: ST$a.b.c").unwrap(), "session_token");
+    assert_eq!(auth("key_id: ST$a.b.c, tenancy_ocid: t").unwrap(), "session_token");
+    assert_eq!(auth(&format!("key_id: ST$a.b.c, {api_key}")).unwrap(), "api_key");
+    for (keys, error) in [
+        ("key_id: a.b.c", "storage.oci.key_id: must be ST$ and a session token"),
+        ("key_id: null", "storage.oci.tenancy_ocid: is required"),
+        ("key_id: ST$a.b.c, auth: api_key", "storage.oci.tenancy_ocid: is required"),
+    ] {
+        assert_eq!(auth(keys).unwrap_err(), error);
+    }
+}
+
+#[test]
 fn region_and_endpoint_come_from_the_key_then_the_variables_then_the_profile() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "[default]\nregion = profile\nendpoint_url = http://profile").unwrap();

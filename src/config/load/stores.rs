@@ -8,6 +8,7 @@ use serde::Deserialize;
 use crate::blob::azure::AzureSpec;
 use crate::blob::environment::Environment;
 use crate::blob::gcs::GcsSpec;
+use crate::blob::oci::{OciAuth, OciSpec};
 use crate::blob::s3::S3Spec;
 use crate::config::error::ConfigError;
 use crate::config::key::{child, element};
@@ -120,6 +121,14 @@ fn complete_block(kind: &str, block: &mut Dict, environment: &Environment) -> Re
         "azure" if !has("auth") => {
             let Ok(spec) = AzureSpec::deserialize(&written) else { return Ok(()) };
             set("auth", Value::serialize(spec.inferred_auth(&of_azure(environment))));
+        }
+        "oci" if !has("auth") => {
+            let Ok(spec) = OciSpec::deserialize(&written) else { return Ok(()) };
+            // Released configurations use a complete API key even if they also have `key_id`.
+            let api_key = [&spec.tenancy_ocid, &spec.user_ocid, &spec.key_fingerprint];
+            if spec.key_id.is_some() && api_key.contains(&&None) {
+                set("auth", Value::serialize(OciAuth::SessionToken));
+            }
         }
         _other => {}
     }
