@@ -629,8 +629,8 @@ sources:
     # A hook that no sink selects: archive stores it for a later replay, and needs the role storage. discard acknowledges
     # it without storing it.
     unmatched: archive
-    # The destinations, at least one. A delivery is bound to its sink's name, or without one to its position in this list.
-    # Name the sinks before you reorder or remove one.
+    # The destinations. A delivery is bound to its sink's name, or without one to its position in this list. Name the
+    # sinks before you reorder or remove one. With [], the source only archives its hooks, which needs the role storage.
     sinks:
       # http: a request to a worker. log: a log line, for testing. kafka, nats, rabbitmq, redis, sqs, google_pubsub: a
       # message to a broker, with the keys that the source `brokers` shows. pull: a queue that consumers poll, with the keys
@@ -1316,7 +1316,8 @@ storage:
     # Scheme, host and port; null for https://objectstorage.<region>.oraclecloud.com, or the domain of the region's realm.
     endpoint: null
     # api_key: a user's key, set by the next four keys; instance_principal: the instance's identity; session_token: key_id
-    # and private_key, which the node does not refresh. For sse, kms names the OCID of a key and aes256 changes nothing.
+    # and private_key, which the node does not refresh. Without this key, key_id selects session_token unless the block
+    # has a complete API key. For sse, kms names the OCID of a key and aes256 changes nothing.
     auth: api_key
     # The OCID of the user's tenancy.
     tenancy_ocid: null

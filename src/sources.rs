@@ -37,7 +37,9 @@ use tracing::warn;
 use self::reloadable::{EgressRoutes, ReloadableRules};
 use crate::config::key::{child, element};
 use crate::config::sections::rate_limits::check_limit;
-use crate::config::sections::sources::{SourceContext, check_spec, has_unverified_url_tenant};
+use crate::config::sections::sources::{
+    SourceContext, check_spec, has_unverified_url_tenant, report_lacking_sinks,
+};
 use crate::config::sections::wal;
 use crate::config::{
     self, AddedDefaults, Config, ConfigError, ConfigErrors, LifecycleConfig, Role,
@@ -165,6 +167,7 @@ impl SourceRules {
         }
 
         errors.extend(self.catch_up_error(key, source));
+        errors.extend(self.empty_sinks_error(key, source));
         errors.extend(self.filter_errors(key, source));
         errors.extend(self.pull_errors(key, source));
         errors.extend(self.as_provider_error(key, source));
@@ -239,10 +242,15 @@ impl SourceRules {
         tenant: &str,
         body: Map<String, Value>,
     ) -> Result<(SourceSpec, Vec<String>), ConfigErrors> {
+        let is_archive_only =
+            body.get("sinks").and_then(Value::as_array).is_some_and(Vec::is_empty);
         let (spec, mut warnings) = config::submitted_source(body)?;
         let spec = SourceSpec { tenant: tenant.to_owned(), ..spec };
         let mut errors = Vec::new();
         self.check("", &spec, &mut errors);
+        if spec.sinks.is_empty() && !is_archive_only {
+            report_lacking_sinks("", &mut errors);
+        }
         ConfigErrors::none_of(errors)?;
         warnings.extend(self.context.warnings("", &spec));
         Ok((spec, warnings))
@@ -268,7 +276,7 @@ impl SourceRules {
     }
 }
 
-/// Returns the id and the conflict of each enabled source whose filters do not suit the node's configuration.
+/// Returns the id and the conflict of each enabled source whose sinks or filters do not suit the node's configuration.
 pub(crate) fn misconfigured(sources: &Sources) -> impl Iterator<Item = (&str, &str)> {
     let enabled = sources.iter().filter(|source| !source.switches.is_off);
     enabled.filter_map(|source| Some((source.id.as_str(), source.selector().conflict()?)))
@@ -365,7 +373,7 @@ impl SourceRules {
         })
     }
 
-    /// Logs each conflict of a stored source's filters with this configuration, and returns the first.
+    /// Logs each conflict of a stored source's sinks or filters with this configuration, and returns the first.
     ///
     /// # Errors
     /// The node is in direct mode, which does not support the source.
@@ -378,7 +386,8 @@ impl SourceRules {
         }
 
         // Such a source loses nothing: an unreadable field selects its sink, and a hook that nothing would keep gets 503.
-        let conflicts = self.filter_errors("", spec);
+        let mut conflicts = self.filter_errors("", spec);
+        conflicts.extend(self.empty_sinks_error("", spec));
         for error in &conflicts {
             warn!(source = %id, "a stored source does not suit this configuration; update it: {error}");
         }

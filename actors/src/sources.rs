@@ -159,6 +159,11 @@ impl Source {
         modules.filter(|(index, _)| selection.contains(usize::from(*index))).collect()
     }
 
+    /// Whether the source has no sinks, so that only the archive can keep its hooks.
+    pub(crate) fn only_archives(&self) -> bool {
+        self.modules.is_empty()
+    }
+
     /// Whether a hook that no sink selects is still kept, on a node that `archives` or does not.
     pub(crate) fn keeps_unmatched(&self, archives: bool) -> bool {
         archives && !self.selector().discards()

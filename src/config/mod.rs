@@ -16,7 +16,7 @@ pub mod schema;
 pub(crate) mod sections;
 pub(crate) mod urls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -185,6 +185,10 @@ pub struct Config {
     pub claim_check: ClaimCheckConfig,
     /// The sources, by id.
     pub sources: BTreeMap<String, SourceSpec>,
+    /// Not a key: the ids of the sources that have no sink, although the file does not have `sinks: []` for them.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub sources_lacking_sinks: BTreeSet<String>,
     /// Not a key: the credentials above that were read from files.
     #[serde(skip)]
     pub credential_files: CredentialFiles,

@@ -11,7 +11,7 @@ use ankusa_actors::model::sink_spec::BrokerSinkSpec;
 use ankusa_actors::ports::Clock;
 
 use crate::config::key::child;
-use crate::config::sections::sources::{check_id, check_spec};
+use crate::config::sections::sources::{check_id, check_spec, report_lacking_sinks};
 use crate::config::sections::{self, AdapterChecks};
 use crate::config::{
     self, Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, Needs, TlsConfig,
@@ -136,6 +136,9 @@ impl AdapterChecks for Preflight<'_> {
                 Ok(rules) => rules.check(&key, source, errors),
                 // The egress guard could not be built, so the checks that depend on it are skipped.
                 Err(_) => check_spec(config.http.routing, &key, source, errors),
+            }
+            if source.sinks.is_empty() && config.sources_lacking_sinks.contains(id) {
+                report_lacking_sinks(&key, errors);
             }
         }
 

@@ -1,10 +1,11 @@
-//! The rules about filters that depend on the node: no hook may be acknowledged and then lost by accident.
+//! The rules about filters and empty lists of sinks that depend on the node: no hook may be acknowledged and then lost by accident.
 
-use ankusa_actors::model::filter::Selector;
+use ankusa_actors::model::filter::{Selector, Unmatched};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_headers::StoredHeaders;
 
 use super::SourceRules;
+use crate::config::key::child;
 use crate::config::{ConfigError, LifecycleConfig};
 
 const WITHOUT_QUEUE: &str = "every durable sink has a filter, and wal.type none has no archive, so a hook that none selects \
@@ -15,6 +16,27 @@ const WITHOUT_ARCHIVE: &str = "every durable sink has a filter and this node doe
     `unmatched: discard`";
 
 impl SourceRules {
+    /// Returns an error if the source at `key` has no sinks, and no archive would keep its hooks.
+    pub(super) fn empty_sinks_error(&self, key: &str, source: &SourceSpec) -> Option<ConfigError> {
+        if !source.sinks.is_empty() {
+            return None;
+        }
+
+        let text = if key == LifecycleConfig::KEY {
+            "must hold at least one sink"
+        } else if self.is_direct {
+            "is empty and wal.type none has no archive, so nothing would keep a hook. Add a durable sink"
+        } else if !self.keeps_unmatched {
+            "is empty and this node does not archive, so nothing would keep a hook. Add a sink, or turn the archive on with a \
+             storage section, such as `storage: {type: local}` (and the role storage, if node.roles is set)"
+        } else if source.unmatched == Some(Unmatched::Discard) {
+            "is empty, so `unmatched: discard` would discard every hook. Add a sink, or remove that key to archive the hooks"
+        } else {
+            return None;
+        };
+        Some(ConfigError::at(child(key, "sinks"), text))
+    }
+
     /// Returns the errors in the filters of the source at `key`, apart from those in their syntax.
     pub(super) fn filter_errors(&self, key: &str, source: &SourceSpec) -> Vec<ConfigError> {
         let at =

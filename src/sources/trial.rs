@@ -65,8 +65,9 @@ impl Trial {
                 Some(format!("sinks[{index}].enabled: the sink is disabled"))
             },
         });
+        let sinks: Vec<_> = sinks.collect();
 
-        let unmatched = if !selection.is_missed() {
+        let unmatched = if !selection.is_missed() && !sinks.is_empty() {
             None
         } else if selection.is_discarded() {
             Some("discarded")
@@ -75,7 +76,7 @@ impl Trial {
         } else {
             Some("archived")
         };
-        Self { event_type: selector.event_type(hook), sinks: sinks.collect(), unmatched }
+        Self { event_type: selector.event_type(hook), sinks, unmatched }
     }
 }
 

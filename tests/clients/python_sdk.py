@@ -139,9 +139,9 @@ def sources(url, got):
         )
         raises(
             SourceInvalidError,
-            lambda: client.create_source("acme", "other", SourceSpec(sinks=[])),
+            lambda: client.create_source("acme", "other", SourceSpec(sinks=[{"type": "http"}])),
             status=400,
-            message="sinks: must hold at least one sink",
+            message="sinks[0].url: is required",
         )
         # A redacted secret keeps the stored one, but never for another URL.
         moved = [{**made.sinks[0], "url": url + "/moved"}]

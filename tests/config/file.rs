@@ -507,8 +507,6 @@ fn an_admin_port_beyond_loopback_needs_tokens_that_are_some() {
 #[test]
 fn a_source_is_refused_at_the_key_that_is_wrong() {
     for (text, line) in [
-        ("sources: {a: {}}".to_owned(), "sources.a.sinks: must hold at least one sink"),
-        ("sources: {a: {sinks: []}}".to_owned(), "sources.a.sinks: must hold at least one sink"),
         ("sources: {a: {sinks: [{url: x}]}}".to_owned(), "sources.a.sinks[0].type: is required"),
         (
             "sources: {a.b: {sinks: [{type: log}]}}".to_owned(),

@@ -24,6 +24,38 @@ fn with_filter(filter: &str) -> String {
 }
 
 #[test]
+fn a_source_without_sinks_needs_an_empty_list_and_the_archive() {
+    const ARCHIVE: &str = "storage: {type: local}";
+    const LACKS_SINKS: Result<&str, &str> = Err("must hold at least one sink, or be []");
+    const ONLY_ARCHIVED: Result<&str, &str> =
+        Ok("is empty, so this source's hooks are only archived");
+    const NO_ARCHIVE: Result<&str, &str> = Err("is empty and this node does not archive");
+    for (node, source, expected) in [
+        (ARCHIVE, "sinks: []", ONLY_ARCHIVED),
+        ("edition: 2027", "provider: slack, verify: {secret: s}, sinks: []", ONLY_ARCHIVED),
+        ("node: {roles: [dispatch]}", "sinks: []", ONLY_ARCHIVED),
+        (ARCHIVE, "", LACKS_SINKS),
+        (ARCHIVE, "sinks: ", LACKS_SINKS),
+        (ARCHIVE, "sinks: [null]", LACKS_SINKS),
+        ("", "", LACKS_SINKS),
+        ("", "sinks: []", NO_ARCHIVE),
+        ("edition: 2027\nnode: {roles: [edge, dispatch]}", "sinks: []", NO_ARCHIVE),
+        ("wal: {type: none}", "sinks: []", Err("is empty and wal.type none has no archive")),
+        (ARCHIVE, "unmatched: discard, sinks: []", Err("is empty, so `unmatched: discard`")),
+    ] {
+        let text = format!("{node}\nsources: {{a: {{{source}}}}}");
+        let lines = match (load(&text), expected) {
+            (Ok((_, lines)), Ok(_)) | (Err(lines), Err(_)) => lines,
+            (loaded, _) => panic!("{text}: {:?}", loaded.map(|(_, warnings)| warnings)),
+        };
+        let about_sinks: Vec<_> =
+            lines.lines().filter_map(|line| line.strip_prefix("sources.a.sinks: ")).collect();
+        let (Ok(start) | Err(start)) = expected;
+        assert!(matches!(about_sinks[..], [line] if line.starts_with(start)), "{text}: {lines}");
+    }
+}
+
+#[test]
 fn a_source_that_could_lose_an_unmatched_hook_is_refused() {
     let (filtered, plain) = (format!("{{{HTTP}, {FILTER}}}"), format!("{{{HTTP}}}"));
     let (with_plain, with_log) =

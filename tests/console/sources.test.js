@@ -183,3 +183,12 @@ test('the charts show the traffic from before the page opened', async (t) => {
   const line = await page.getByRole('img', { name: /^Hooks per second/ }).locator('.line').getAttribute('d');
   assert.ok([...line.matchAll(/,([\d.]+)/g)].some(([, y]) => Number(y) < 100), line);
 });
+
+test('a source without sinks has a card with its URL', async (t) => {
+  const own = await startNode({ storage: { type: 'local' }, sources: { kept: { sinks: [] } } });
+  const { page, see } = await open(t, own, 'sources');
+  await see('/webhooks/kept');
+  await page.getByRole('link', { name: 'kept', exact: true }).click();
+  await see('Source kept');
+  await see('This source has no sinks, so its hooks are only archived.');
+});

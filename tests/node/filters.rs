@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::common::http::request;
-use crate::common::node::{TestNode, sink};
+use crate::common::node::{TestNode, run, sink};
 use crate::common::worker::{Answer, Worker};
 use crate::common::{Client, until};
 
@@ -269,4 +269,18 @@ async fn filters_are_tried_on_a_stored_hook_without_any_effect() {
     assert_eq!(invalid["error"], "invalid_source");
     assert!(invalid["message"].as_str().unwrap().starts_with("sinks[0].filter"), "{invalid}");
     assert!(worker.seen().is_empty());
+}
+
+#[tokio::test]
+async fn send_and_try_report_that_a_source_without_sinks_only_archives() {
+    let config = json!({"storage": {"type": "local"}, "sources": {"kept": {"sinks": []}}});
+    let node = TestNode::start(config).await;
+    let mut send = node.command();
+    send.args(["send", "kept", "--config"]).arg(node.config_file());
+    let sent = run(send).await;
+    assert!(sent.err.contains("the hook is only archived"), "{sent:?}");
+
+    let accepted = node.post("/webhooks/kept", b"{}").await.value();
+    let tried = node.ctl(&["try", accepted["id"].as_str().unwrap()]).await;
+    assert!(tried.out.contains("the hook would be archived"), "{tried:?}");
 }

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 
 const SOURCES: &str = "/v1/tenants/acme/sources";
 const ONE: &str = "/v1/tenants/acme/sources/orders";
+const LACKS_SINKS: &str =
+    "sinks: must hold at least one sink, or be [] for a source that only archives its hooks";
 
 async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
@@ -169,7 +171,9 @@ async fn everything_that_cannot_be_done_is_refused_as_documented() {
         (r#"{"name": 7}"#, invalid("name: is required")),
         (r#"{"name": "a.b"}"#, name.clone()),
         (r#"{"name": "conf", "sinks": [{"type": "log"}]}"#, error(409, "source_exists")),
-        (r#"{"name": "a"}"#, invalid("sinks: must hold at least one sink")),
+        (r#"{"name": "a"}"#, invalid(LACKS_SINKS)),
+        (r#"{"name": "a", "sinks": null}"#, invalid(LACKS_SINKS)),
+        (r#"{"name": "a", "sinks": [null]}"#, invalid(LACKS_SINKS)),
     ] {
         let refused = ask(&node, "POST", SOURCES, &[], body).await;
         assert_eq!(said(&refused), expected, "{body}");
@@ -334,7 +338,36 @@ async fn the_command_line_manages_sources_too() {
     assert!(missing.err.contains("source_not_found"), "{}", missing.err);
     std::fs::write(file, "sinks: []\n").unwrap();
     let refused = node.ctl(&["sources", "put", "acme", "orders", file]).await;
-    assert!(refused.err.contains("sinks: must hold at least one sink"), "{}", refused.err);
+    assert!(refused.err.contains("this node does not archive"), "{}", refused.err);
+}
+
+#[tokio::test]
+async fn a_source_without_sinks_accepts_hooks_only_while_the_node_archives() {
+    let worker = taking().await;
+    let mut node = persistent(json!({"storage": {"type": "local"}, "history": true})).await;
+    let created = tell(&node, "POST", SOURCES, &json!({"name": "orders", "sinks": []})).await;
+    assert!(created.value()["warnings"].to_string().contains("only archived"), "{created:?}");
+    let accepted = node.post("/webhooks/acme.orders", b"kept").await;
+    assert_eq!((accepted.status, accepted.header("ankusa-durability")), (201, Some("fsync")));
+    assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
+
+    let restart_with = async |node: &mut TestNode, roles: &[&str]| {
+        node.kill();
+        node.configure(json!({"node": {"roles": roles}}));
+        node.boot().await;
+    };
+    restart_with(&mut node, &["edge", "dispatch"]).await;
+    assert_eq!(node.post("/webhooks/acme.orders", b"refused").await.status, 503);
+    until("the source needs attention", async || {
+        node.ctl(&["attention"]).await.out.contains("this node does not archive").then_some(())
+    })
+    .await;
+
+    restart_with(&mut node, &["edge", "dispatch", "storage"]).await;
+    assert_eq!(tell(&node, "PUT", ONE, &json!({"sinks": [sink(&worker)]})).await.status, 200);
+    let resent = node.ctl(&["resend", "--since", "1h", "--outcome", "filtered", "--yes"]).await;
+    assert_eq!(resent.code, Some(0), "{resent:?}");
+    delivered(&worker, b"kept").await;
 }
 
 #[tokio::test]

@@ -186,7 +186,9 @@ impl BatcherHandle {
             return Err(Refusal::StoreUnavailable);
         }
         // Nothing would keep the hook. Such a source is refused, but a runtime source can outlive the archive.
-        if options.selection.needs_archive() && !self.archives {
+        let needs_archive = options.selection.needs_archive()
+            || options.source.as_deref().is_some_and(Source::only_archives);
+        if needs_archive && !self.archives {
             return Err(Refusal::StoreUnavailable);
         }
         if (self.is_dlq_full)() {

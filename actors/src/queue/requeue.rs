@@ -101,7 +101,7 @@ impl Survivor {
             Some(recorded) => recorded,
             None => {
                 let selection = source.selector().select(hook);
-                let lacks_sink = selection.is_missed() || source.modules.is_empty();
+                let lacks_sink = selection.is_missed() || source.only_archives();
                 if lacks_sink && !source.keeps_unmatched(is_kept) {
                     return unrouted(None);
                 }

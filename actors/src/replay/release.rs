@@ -193,7 +193,8 @@ impl Releaser {
         let selection = source.select_tallied(&self.tallies, &hook);
         let encoded = encoder.release(&hook, source, &selection);
         // Neither a durable sink nor the archive would keep the hook.
-        let is_archived = source.selector().has_filters() && source.keeps_unmatched(self.archives);
+        let may_lack_sink = source.selector().has_filters() || source.only_archives();
+        let is_archived = may_lack_sink && source.keeps_unmatched(self.archives);
         if !is_archived && (encoded.rows() == 0 || selection.is_missed()) {
             return Err(SkipReason::NoSink.into());
         }

@@ -346,6 +346,35 @@ async fn an_unmatched_hook_is_released_to_the_archive_or_stays_in_the_pen() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_source_without_sinks_acks_and_releases_hooks_only_into_an_archive() {
+    let verify: VerifySpec = from_value(json!({"type": "github", "secret": "s"})).unwrap();
+    let release = json!({"kind": "quarantine", "source_id": "src", "force": true});
+    for (archives, expected) in [(true, (201, 0)), (false, (503, 1))] {
+        let mut rig = Rig::new("archive", archives);
+        rig.set_source(["push", "release"], |source| *source = Source::new("src", Vec::new()));
+        let node = rig.bench.start().await;
+        let acked = status(&node, PUSH).await;
+        assert!(node.stop(Duration::from_secs(60)).await);
+
+        rig.set_source(["push", "release"], |source| {
+            *source = Source::new("src", Vec::new());
+            source.verifier = verify.build().unwrap();
+            source.on_verify_failure = OnVerifyFailure::Quarantine;
+        });
+        let node = rig.bench.start().await;
+        assert_eq!(status(&node, OTHER).await, 202);
+        rig.replay(&node, &release).await;
+        assert_eq!((acked, node.handles().quarantine.size().unwrap().entries), expected);
+        if let Some(archive) = node.handles().archive.archive() {
+            flush(&node).await;
+            let report = watch::Sender::default();
+            archive.verify(None, &report).await.unwrap();
+            assert_eq!(report.borrow().hooks, 2);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hook_that_only_a_log_sink_gets_takes_no_dedupe_key_and_stays_in_the_pen() {
     let mut rig = Rig::new("discard", false);
     let dedupe: DedupeSpec = from_value(json!({"header": "x-key"})).unwrap();

@@ -555,6 +555,19 @@ async fn an_unmatched_hook_that_no_archive_keeps_is_a_dead_letter_until_a_filter
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hook_of_a_source_without_sinks_is_a_dead_letter_if_no_archive_keeps_it() {
+    let mut rig = Rig::new();
+    rig.bench.settings.roles.dispatch = true;
+    rig.bench.sources = Arc::new([Source::new("src", Vec::new())].into_iter().collect());
+    rig.logged(1, "{}");
+    assert_eq!(counts(rig.boot().await), "records=1 unroutable=1");
+    let node = rig.bench.start().await;
+    secs(5).await;
+    assert!(node.stop(Duration::from_secs(60)).await);
+    assert_eq!(rig.deliveries(), [(1, UNROUTED_SINK, RowState::Dead)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_records_of_earlier_releases_are_recovered() {
     for release in ["be13d78f", "678bb6fb"] {
         assert_recovered(&format!(

@@ -52,7 +52,7 @@ const OTHER_SKIPS: [(&str, &str); 8] = [
     ),
     (
         "filtered",
-        "no sink has selected them; after the correction of a filter, add --outcome filtered",
+        "no sink has selected them; after you correct a filter or add the first sink, add --outcome filtered",
     ),
 ];
 

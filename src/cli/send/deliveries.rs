@@ -9,6 +9,7 @@ use ankusa_actors::ports::Clock;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cli::ctl::socket;
@@ -24,6 +25,7 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 /// The parts of `GET /v1/hooks/{id}` that show the deliveries.
 #[derive(Default, Deserialize)]
 struct HookProgress {
+    source_id: Option<String>,
     /// The unfinished and dead deliveries.
     deliveries: Vec<OpenDelivery>,
     history: Option<HookHistory>,
@@ -57,6 +59,12 @@ struct RecordedAttempt {
     is_delivered: bool,
     status: Option<u16>,
     response: Option<String>,
+}
+
+/// The part of `GET /v1/sinks` that shows whether a source has sinks.
+#[derive(Deserialize)]
+struct SinkList {
+    sinks: Vec<IgnoredAny>,
 }
 
 fn quoted(response: Option<&String>) -> String {
@@ -115,10 +123,18 @@ impl HookProgress {
         }
 
         lines.extend(self.deliveries.iter().flat_map(|delivery| delivery.describe(id)));
-        if lines.is_empty() {
-            lines.push("every selected sink has accepted the hook".to_owned());
-        }
         lines
+    }
+
+    /// Returns the line for a hook of which no delivery is known.
+    async fn describe_without_deliveries(&self, socket: &Path) -> &'static str {
+        if let Some(source_id) = &self.source_id
+            && let Some((_, body)) = get(socket, &format!("/v1/sinks?source_id={source_id}")).await
+            && serde_json::from_slice(&body).is_ok_and(|list: SinkList| list.sinks.is_empty())
+        {
+            return "the source has no sinks, so the hook is only archived";
+        }
+        "every selected sink has accepted the hook"
     }
 }
 
@@ -159,7 +175,11 @@ pub(super) async fn report(socket: &Path, id: &str, is_same_node: bool) {
             deadline = Instant::now() + WAIT;
         }
         if Instant::now() >= deadline || expected.next().is_none() {
-            for line in progress.describe(id) {
+            let mut lines = progress.describe(id);
+            if lines.is_empty() {
+                lines.push(progress.describe_without_deliveries(socket).await.to_owned());
+            }
+            for line in lines {
                 print_error(format_args!("note: {line}"));
             }
             return;

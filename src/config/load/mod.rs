@@ -17,6 +17,8 @@ mod shared_secrets;
 mod stores;
 mod yaml;
 
+use std::collections::BTreeSet;
+
 use ankusa_actors::model::sink_policy::MAX_COUNT;
 use figment::error::Kind as FigmentKind;
 use figment::providers::Serialized;
@@ -101,6 +103,7 @@ impl Config {
         // Once the defaults are merged in, a key that the operator has set looks like any other.
         let given = with_overrides(file, environment, findings);
         let explicit = ExplicitKeys::of(&given);
+        let archive_only = archive_only_sources(&given);
         warn_about_blocks_without_type(&given, findings);
 
         let figment = Figment::from(DefaultsLayer).merge(given);
@@ -125,6 +128,12 @@ impl Config {
         };
         detached.store_in(&mut config);
         config.notify = notify;
+
+        for (id, source) in &config.sources {
+            if source.sinks.is_empty() && !archive_only.contains(id) {
+                config.sources_lacking_sinks.insert(id.clone());
+            }
+        }
 
         config.add_dependent_defaults(&explicit);
         wal::drop_queue_roles(&mut config, explicit.roles, findings);
@@ -170,6 +179,15 @@ fn with_overrides(file: Dict, environment: &Environment, findings: &mut Findings
         }
     }
     given
+}
+
+/// Returns the ids of the sources that have `sinks: []`. A missing key, a key without a value and a list of empty entries all
+/// deserialize like it, but are more likely to be mistakes.
+fn archive_only_sources(given: &Figment) -> BTreeSet<String> {
+    let sources = given.find_value("sources").ok().and_then(Value::into_dict).unwrap_or_default();
+    let has_empty_list =
+        |source: &Value| source.find_ref("sinks").and_then(Value::as_array) == Some(&[]);
+    sources.into_iter().filter(|(_, source)| has_empty_list(source)).map(|(id, _)| id).collect()
 }
 
 fn warn_about_blocks_without_type(given: &Figment, findings: &mut Findings) {

@@ -158,12 +158,17 @@ pub(crate) fn check_spec(
     check_sinks(&child(key, "sinks"), source, errors);
 }
 
-/// Requires at least one sink, and valid and distinct names. `list` is the key of the sinks.
-fn check_sinks(list: &str, source: &SourceSpec, errors: &mut Vec<ConfigError>) {
-    if source.sinks.is_empty() {
-        errors.push(ConfigError::at(list, "must hold at least one sink"));
-    }
+/// Reports that the source at `key` has neither a sink nor `sinks: []`. That replaces any error about an empty list, whose
+/// advice would mislead.
+pub(crate) fn report_lacking_sinks(key: &str, errors: &mut Vec<ConfigError>) {
+    let list = child(key, "sinks");
+    errors.retain(|error| error.key() != list);
+    let text = "must hold at least one sink, or be [] for a source that only archives its hooks";
+    errors.push(ConfigError::at(list, text));
+}
 
+/// Requires valid and distinct names. `list` is the key of the sinks.
+fn check_sinks(list: &str, source: &SourceSpec, errors: &mut Vec<ConfigError>) {
     let mut names = BTreeSet::new();
     for (at, sink) in source.sinks.iter().enumerate() {
         let key = child(&element(list, at), "name");

@@ -366,7 +366,7 @@ impl RowClaimer<'_> {
     }
 
     /// Replaces an unrouted row by a row for each selected sink. Returns false for another row, or if it records no sinks and
-    /// the filters select no durable one.
+    /// the source selects no durable one.
     pub(crate) fn route(
         &self,
         loaded: &LoadedRow,
@@ -386,7 +386,8 @@ impl RowClaimer<'_> {
             None => {
                 // The row is the only copy for each sink whose filter is still wrong.
                 let selection = source.select_tallied(&self.targets.tallies, hook);
-                if source.selector().is_in_doubt(&selection) || selection.is_missed() {
+                let lacks_sink = selection.is_missed() || source.only_archives();
+                if lacks_sink || source.selector().is_in_doubt(&selection) {
                     return false;
                 }
                 source.record(&selection)

@@ -254,7 +254,10 @@ impl ResendRules {
             return vec![hook.current_id(id)];
         }
 
-        let selects_deliveries = self.query.tests_deliveries();
+        // A hook whose source had no sinks is filtered, but has no delivery that the request could select.
+        let had_no_sinks =
+            hook.entry.outcome == Outcome::Filtered && hook.entry.deliveries.is_empty();
+        let selects_deliveries = self.query.tests_deliveries() && !had_no_sinks;
         let mut ids = Vec::new();
         if !selects_deliveries {
             ids.extend(SinkRef::all(hook.source).map(|sink| sink.id()));

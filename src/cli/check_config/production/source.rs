@@ -62,7 +62,9 @@ pub(super) fn check(config: &Config, key: &str, source: &SourceSpec, findings: &
     check_reply(key, source, findings);
     check_body_limits(config, key, source, findings);
 
-    if !source.sinks.iter().any(|sink| sink.is_durable() && sink.is_enabled()) {
+    // With `sinks: []`, the archive keeps the hooks.
+    let has_durable_sink = source.sinks.iter().any(|sink| sink.is_durable() && sink.is_enabled());
+    if !has_durable_sink && !source.sinks.is_empty() {
         findings.loss(
             &child(key, "sinks"),
             "no enabled sink stores or handles a hook; add {type: http, name: worker, url: URL, secret: SECRET}",

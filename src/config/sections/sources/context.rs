@@ -24,6 +24,9 @@ use crate::config::{Config, HttpConfig, Role, WalType};
 /// Credentials are never forwarded.
 const NEVER_FORWARDED: [&str; 4] = ["authorization", "proxy-authorization", "cookie", "x-api-key"];
 
+const ONLY_IN_LOCAL_ARCHIVE: &str = "are kept only in an archive on the store's own volume, so no backup or intake log protects \
+    them and `ankusa drain` does not move them; use a bucket or another volume";
+
 /// The settings outside a source that its warnings depend on.
 #[derive(Clone, Debug)]
 pub(crate) struct SourceContext {
@@ -64,6 +67,7 @@ impl SourceContext {
         warn_about_weak_verification(source, &mut findings);
         warn_about_dedupe(source, &mut findings);
         warn_about_catch_up(source, &mut findings);
+        self.warn_about_empty_sinks(source, &mut findings);
         self.warn_about_filters(source, &mut findings);
         findings.warnings.extend(provider_warnings(source, &self.http));
         warn_about_forward_headers(source, &mut findings);
@@ -86,6 +90,19 @@ impl SourceContext {
         warnings
     }
 
+    fn warn_about_empty_sinks(&self, source: &SourceSpec, findings: &mut Findings) {
+        if !source.sinks.is_empty() || !source.enabled {
+            return;
+        }
+
+        let text = "is empty, so this source's hooks are only archived and no worker gets them; a sink that you add later gets \
+                    the earlier hooks only through `ankusa ctl resend --outcome filtered`";
+        findings.warn("sinks", text);
+        if self.archive_is_exposed {
+            findings.warn("sinks", format!("is empty, so hooks {ONLY_IN_LOCAL_ARCHIVE}"));
+        }
+    }
+
     fn warn_about_filters(&self, source: &SourceSpec, findings: &mut Findings) {
         let selector = Selector::of(source).unwrap_or_default();
         for (key, text) in selector.warnings() {
@@ -104,9 +121,8 @@ impl SourceContext {
         }
 
         if selector.needs_archive() && self.archive_is_exposed {
-            let text = "hooks that no sink selects are kept only in an archive on the store's own volume, so no backup or \
-                        intake log protects them and `ankusa drain` does not move them; use a bucket or another volume";
-            findings.warn("unmatched", text);
+            findings
+                .warn("unmatched", format!("hooks that no sink selects {ONLY_IN_LOCAL_ARCHIVE}"));
         } else if selector.discards() && !selector.has_filters() {
             findings.warn("unmatched", "has no effect: no sink has a filter");
         }

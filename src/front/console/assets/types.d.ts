@@ -123,7 +123,7 @@ interface Preview { content_type: string | null; headers: string[]; body: string
 interface Rejection { at: number; status: number | null; message: string; peer: string | null; client: string | null; quarantined: boolean }
 interface Owed { event_id: string | null; hooks: number; first_at: number; last_at: number; message: string; path: string | null }
 interface SourceHealth {
-  source_id: string; state: string; accepted: number; duplicate: number; rejected: number; quarantined: number; owed: number;
+  source_id: string; tenant_id: string; state: string; accepted: number; duplicate: number; rejected: number; quarantined: number; owed: number;
   last_accepted_at: number | null; last_rejection: { message: string; at: number } | null;
   expect_every_ms: number | null; secrets?: { last_used_at: number | null }[];
   filters: { unmatched_archived: number; unmatched_discarded: number; undecided: number } | null;

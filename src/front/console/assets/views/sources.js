@@ -67,7 +67,7 @@ export function sourceCards(page, query, isDirect) {
   const origin = ingestOrigin();
   /** The sources of each tenant, read once. Without `sources:read`, there are none. @type {Map<string, Promise<Source[]>>} */
   const tenants = new Map();
-  /** @param {Sink} sink */
+  /** @param {Sink | SourceHealth} owner */
   const sourceOf = async ({ tenant_id: tenant, source_id }) => {
     if (!tenants.has(tenant)) tenants.set(tenant, get(`v1/tenants/${encodeURIComponent(tenant)}/sources`).then(({ entries }) => entries, () => []));
     return (await tenants.get(tenant))?.find((source) => source.source_id === source_id);
@@ -76,13 +76,14 @@ export function sourceCards(page, query, isDirect) {
   const healthOf = async (query) => (await get('v1/source-health', query)).sources;
   /** @param {[string, Sink[]]} entry @param {SourceHealth} [listed] @param {CatchUp} [catching] @returns {Promise<Child>} */
   const section = async ([id, sinks], listed, catching) => {
-    const [source, health] = [await sourceOf(sinks[0]), listed ?? (await healthOf({ source_id: id }))[0]];
+    const health = listed ?? (await healthOf({ source_id: id }))[0];
+    const source = await sourceOf(sinks[0] ?? health);
     return h('section.card.source', {},
       h('h2', {}, page.id ? id : h('a', { href: sourceRoute(id) }, id), health && !(health.state === 'ok' && sinks.some(needsAttention)) && badge(health.state), source && badge('', `verify: ${words(source.verify.type)}`),
         source && h('span.mono.muted.wrap', {}, await origin, source.ingest_path)),
       health && results(health),
       catching && catchUp(catching, view.refresh),
-      table(sinks, [
+      sinks.length === 0 ? h('p.muted', {}, 'This source has no sinks, so its hooks are only archived.') : table(sinks, [
         ['Sink', (own) => [h('div', {}, sinkLink(own, isDirect)), h('div.muted.wrap', {}, own.destination ?? own.type),
           selection(own, page.id ? null : source?.sinks[sinks.indexOf(own)]?.filter)]],
         ['State', (own) => [badge(own.state), own.breaker && own.breaker !== 'closed' && badge(own.breaker, `breaker ${words(own.breaker)}`), consumers(own),
@@ -98,12 +99,14 @@ export function sourceCards(page, query, isDirect) {
     /** @type {[{sinks: Sink[]}, SourceHealth[], {sources: CatchUp[]}]} */
     const [{ sinks }, listed, catching] = await Promise.all([get('v1/sinks', query), healthOf({ ...query, limit: 1000 }), get('v1/catch-up')]);
     const health = new Map(listed.map((own) => [own.source_id, own]));
-    if (sinks.length === 0) return card(null, empty('No sources', 'Choose New source to add a provider.'));
+    const sinksBySource = Map.groupBy(sinks, (own) => own.source_id);
+    for (const id of health.keys()) if (!sinksBySource.has(id)) sinksBySource.set(id, []);
+    if (sinksBySource.size === 0) return card(null, empty('No sources', 'Choose New source to add a provider.'));
     // Failing sources come first only if some would be hidden, so that rows do not move under the pointer.
-    const groups = [...Map.groupBy(sinks, (own) => own.source_id)];
-    const isFailing = (/** @type {Sink[]} */ own) => Number([health.get(own[0].source_id)?.state ?? 'ok', ...own.map(({ state }) => state)]
+    const groups = [...sinksBySource];
+    const isFailing = (/** @type {[string, Sink[]]} */ [id, own]) => Number([health.get(id)?.state ?? 'ok', ...own.map(({ state }) => state)]
       .some((state) => !HEALTHY.includes(state)));
-    if (groups.length > SHOWN) groups.sort(([, a], [, b]) => isFailing(b) - isFailing(a));
+    if (groups.length > SHOWN) groups.sort((a, b) => isFailing(b) - isFailing(a));
     return [await Promise.all(groups.slice(0, SHOWN).map((group) => section(group, health.get(group[0]), catching.sources.find((own) => own.source_id === group[0])))),
       groups.length > SHOWN && h('p.muted', {}, `Showing ${SHOWN} of ${number(groups.length)} sources, failing and paused ones first. Use the filters to find others.`)];
   }, 2000);
