@@ -23,6 +23,12 @@ trap finish EXIT
 
 fail() { echo "develop: $*" >&2; exit 1; }
 
+# Prints the page, and then the section of the reference that it links to for a reader without SSH.
+page() {
+  cat "$root/docs/integrate/develop.md"
+  sed -n '/^### Export hooks without SSH/,/^### /p' "$root/docs/reference/command-line.md"
+}
+
 # Repeats a command until it succeeds, for up to a minute.
 eventually() {
   local deadline=$((SECONDS + 60))
@@ -53,7 +59,7 @@ start_node() {
   on_server ankusa init "${options[@]}" >"$work/init.log"
 
   # The token has the scopes that the page names.
-  scopes=$(grep -Eo '[a-z]+:read' "$root/docs/integrate/develop.md" | sed 's/.*/"&"/' | paste -sd,)
+  scopes=$(page | grep -Eo '[a-z]+:read' | sed 's/.*/"&"/' | paste -sd,)
   openssl rand -hex 32 >read-token
   sed -i "/^  tokens:/a\    - {name: dana, token: \"$(<read-token)\", scopes: [$scopes]}" "$work/server/ankusa.yml"
   SSH_ORIGINAL_COMMAND='exec ankusa start' sh "$work/server/run" 2>"$work/node.log" &
@@ -85,7 +91,7 @@ start_handlers() {
 
 # Prints the page's code block with this number, for the current provider and the test's ports.
 block() {
-  awk -v wanted="$1" '/^ *```/ { fences++; next } fences == 2 * wanted - 1' "$root/docs/integrate/develop.md" |
+  page | awk -v wanted="$1" '/^ *```/ { fences++; next } fences == 2 * wanted - 1' |
     sed -E "s/stripe/$provider/g; s/evt_123/$provider-failed/; s/\b3000\b/$handler/g; s/\b13000\b/$forwarded/g" |
     sed "s#https://hooks.example:4002#http://127.0.0.1:$admin#"
 }
@@ -156,7 +162,7 @@ for provider in stripe github slack; do
   provider_sends failed
   is_listed() { [[ $(eval "$(block 3)") == *"$provider-$1"* ]]; }
   eventually is_listed failed
-  [[ $(eval "$(block 8 | sed "s/export .*/search --source $provider/")") == *"$provider-failed"* ]] || fail 'the token cannot search'
+  [[ $(eval "$(block 9 | sed "s/export .*/search --source $provider/")") == *"$provider-failed"* ]] || fail 'the token cannot search'
   for number in 4 4 8 9; do
     run_block "$number"
     expect_handled failed
@@ -165,7 +171,7 @@ for provider in stripe github slack; do
 
   echo "== $provider: new hooks, also during a restart of the handler, on the laptop and on the server"
   expect_following laptop < <(block 5)
-  expect_following server < <(block 9 | sed "s/--key [^ ]*/--source $provider --follow/")
+  expect_following server < <(block 8 | sed "s/--key [^ ]*/--source $provider --follow/")
   eventually is_listed server-second
 
   echo "== $provider: recorded hooks, also after an edit"
