@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 Item = dict[str, Any]
 # The names in a module. An item of another crate is None.
@@ -103,7 +103,7 @@ class Library:
         return single_spaced(f"{path} {{ {', '.join([f'{name}: _' for name in public] + rest)} }}")
 
     def pins(self, name: str, item: Item, can_grow: bool) -> "Pins":
-        """Returns the methods of a type, and a closure that compiles only while the type keeps its fields or variants."""
+        """Returns the methods of a type, and its fields or variants."""
         inner = item["inner"]
         definition = inner.get("struct") or inner.get("enum")
         pins = Pins()
@@ -115,13 +115,51 @@ class Library:
                 pins.methods.add(f"{name}::{method['name']}")
 
         if "struct" in inner:
-            pins.closures.add(f"|{self.pattern(name, item, can_grow)}| ()")
+            pins.shapes.append(Shape.of_struct(self.pattern(name, item, can_grow)))
         elif variants := self.items(definition["variants"]):
             arms = [self.pattern(f"{name}::{it['name']}", it, False) for it in variants if not is_hidden(it)]
             if can_grow or "non_exhaustive" in item["attrs"] or len(arms) < len(variants):
                 arms.append("_")
-            pins.closures.add(f"|it: {name}| match it {{ {' | '.join(arms)} => () }}")
+            pins.shapes.append(Shape(name, "enum", arms))
         return pins
+
+
+@dataclass
+class Shape:
+    """Fields or variants of a type. It is printed as a closure that compiles only while the type has them."""
+
+    name: str
+    kind: Literal["enum", "struct", "positional"]
+    # A pattern for each field or variant, and then `..` or `_` if the type can have more. A tuple or unit struct that cannot
+    # grow is positional: its only part is the complete pattern.
+    parts: list[str]
+
+    @staticmethod
+    def of_struct(pattern: str) -> "Shape":
+        if braced := re.fullmatch(r"(\w+) \{ ?(.*) \}", pattern):
+            return Shape(braced[1], "struct", braced[2].split(", "))
+        return Shape(pattern.split("(")[0], "positional", [pattern])
+
+    def closure(self) -> str:
+        if self.kind == "enum":
+            return f"|it: {self.name}| match it {{ {' | '.join(self.parts)} => () }}"
+        if self.kind == "struct":
+            return f"|{self.name} {{ {', '.join(self.parts)} }}| ()"
+        return f"|{self.parts[0]}| ()"
+
+    def beyond(self, earlier: list["Shape"]) -> "Shape | None":
+        """Returns the part of this shape that `earlier` does not pin."""
+        same_type = [shape for shape in earlier if shape.name == self.name]
+        *members, rest = self.parts
+        if not same_type:
+            return self
+
+        # Only a complete pattern shows that a type has not grown.
+        if rest not in ("..", "_"):
+            return None if self in same_type else self
+
+        added = [member for member in members if not any(member in shape.parts for shape in same_type)]
+        return Shape(self.name, self.kind, [*added, rest]) if added else None
 
 
 @dataclass
@@ -130,8 +168,7 @@ class Pins:
 
     names: set[str] = field(default_factory=set)
     methods: set[str] = field(default_factory=set)
-    # A closure has all fields or variants of its type, and `..` or `_` if the type can grow. So its text changes with either.
-    closures: set[str] = field(default_factory=set)
+    shapes: list[Shape] = field(default_factory=list)
 
     def read(self, body: str) -> None:
         """Adds the statements of a function that `pin` has printed."""
@@ -140,16 +177,19 @@ class Pins:
                 self.names.update(use[1].split(", "))
             elif methods := re.fullmatch(r" ?let _ = \((.*?),?\)", statement):
                 self.methods.update(methods[1].split(", "))
-            elif closure := re.fullmatch(r" ?let _ = (\|.*)", statement):
-                self.closures.add(closure[1])
+            elif enum := re.fullmatch(r" ?let _ = \|it: (\w+)\| match it \{ (.*) => \(\) \}", statement):
+                self.shapes.append(Shape(enum[1], "enum", enum[2].split(" | ")))
+            elif struct := re.fullmatch(r" ?let _ = \|(.*)\| \(\)", statement):
+                self.shapes.append(Shape.of_struct(struct[1]))
             else:
                 sys.exit(f"cannot parse the pinned statement `{statement}`")
 
     def statements_beyond(self, earlier: "Pins") -> list[str]:
-        """Returns the statements for the methods and the closures that `earlier` lacks."""
+        """Returns the statements for the methods, fields and variants that `earlier` lacks."""
         methods = sorted(self.methods - earlier.methods)
         expressions = [f"({', '.join(methods)},)"] if methods else []
-        return [f"let _ = {expression};" for expression in expressions + sorted(self.closures - earlier.closures)]
+        expressions += [added.closure() for shape in self.shapes if (added := shape.beyond(earlier.shapes))]
+        return [f"let _ = {expression};" for expression in expressions]
 
 
 def read_pins(files: list[str]) -> defaultdict[str, Pins]:
@@ -157,7 +197,8 @@ def read_pins(files: list[str]) -> defaultdict[str, Pins]:
     pins = defaultdict[str, Pins](Pins)
     for file in files:
         for function, body in re.findall(r"\nfn (\w+)\(\) \{\n(.*?)\n\}", Path(file).read_text(), re.DOTALL):
-            pins[function].read(body)
+            # 0.1.0 had these modules in ankusa_actors. tests/released/main.rs pins that both paths name the same modules.
+            pins[re.sub(r"^actors_(model|ports)", r"core_\1", function)].read(body)
     return pins
 
 
@@ -171,9 +212,8 @@ def paths(library: Library) -> Iterator[str]:
 def pin(libraries: list[Library], release: str, rules: str, earlier: defaultdict[str, Pins]) -> Iterator[str]:
     table = rules.split("| Types that can grow |")[1].split("\n\n")[0]
     growing = {name for line in table.splitlines()[2:] for name in re.findall(r"`(\w+)`", line.split("|")[1])}
-    yield f"//! The API that release {release} added, generated by `scripts/semver.sh --pin`: new public paths and methods, and each"
-    yield "//! type whose fields or variants have changed. A pattern is exhaustive unless the manual lets its type grow."
-    yield "//! Without functions, the earlier files already pin the complete API."
+    yield f"//! The public paths, methods, fields and variants that release {release} added, if any."
+    yield "//! Generated by `scripts/semver.sh --pin`. A pattern is exhaustive unless the manual lets its type grow."
 
     for library in libraries:
         visited = set()
