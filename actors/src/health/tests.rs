@@ -23,6 +23,7 @@ use crate::tallies::requests::{
     FilterSelections, HookCount, LastRejection, PathTally, RequestTally, SkippedHooks, SourceTally,
 };
 
+mod lost_hooks;
 mod messages;
 
 const NOW_MS: u64 = 10 * DAY_MS;
