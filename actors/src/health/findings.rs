@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::dependencies::Dependency;
+use super::kinds::ResendAdvice;
 use super::words::quoted;
 use super::{Health, Kind};
 use crate::last_error::LastError;
 use crate::model::units::millis;
 use crate::monitor::{WorkTimer, WorkTimers};
-use crate::store::losses::{Extent, LossKey};
+use crate::store::losses::{Extent, FilterFingerprint, LossKey};
 
 /// A state that usually ends by itself is critical only after this time.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
@@ -159,6 +160,10 @@ impl Finding {
         self.next(self.filled(cause.next_step()))
     }
 
+    pub(super) fn advise(&mut self, advice: ResendAdvice) -> &mut Self {
+        self.next(self.filled(advice.step()))
+    }
+
     /// Replaces the placeholders of a [step](Kind::next_step).
     pub(super) fn filled(&self, step: &str) -> String {
         let step = step.replace("{dismiss}", &self.dismissal());
@@ -183,6 +188,12 @@ impl Finding {
     /// Lets an operator hide the finding until one of these two numbers grows.
     pub(super) fn dismissible(&mut self, count: u64, last_ms: u64) -> &mut Self {
         self.extent = Some(Extent { count, last_ms });
+        self
+    }
+
+    /// Lets an operator hide the finding until the filters change, however many hooks it concerns.
+    pub(super) fn dismissible_for(&mut self, filters: FilterFingerprint) -> &mut Self {
+        self.extent = Some(filters.into());
         self
     }
 

@@ -80,8 +80,42 @@ const GITHUB: &str = "Check the token of catch_up, and this host's access to Git
 const CATCH_UP: &str = "Fix the cause, then run `ankusa ctl catch-up {source} --since 7d`.";
 const DRAIN_PEER: &str =
     "Start the node, or run `ankusa drain --node {name}` with the service's variables.";
-const ARCHIVE: &str = "Once the worker accepts them, run `ankusa ctl resend --undelivered --source {source} --sink {name}` \
-    with their period as --since and --until. Then {dismiss}.";
+const ARCHIVE: &str = ResendAdvice::Undelivered.step();
+
+/// The way to send a sink the hooks that it has not accepted.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ResendAdvice {
+    DeadLetters,
+    /// The sink is gone, so another one takes over its dead letters.
+    DeadLettersToOtherSink,
+    /// The deliveries are deleted, and history shows which of the archived hooks the sink lacks.
+    Undelivered,
+    /// The same without history: the sink gets every hook of the period.
+    CompletePeriod,
+}
+
+impl ResendAdvice {
+    /// Returns the step, with the placeholders of [`Kind::next_step`].
+    pub(super) const fn step(self) -> &'static str {
+        match self {
+            Self::DeadLetters => {
+                "Once the worker accepts them, run `ankusa ctl resend --outcome dead --source {source} --sink {name}`."
+            }
+            Self::DeadLettersToOtherSink => {
+                "Once the worker accepts them, run `ankusa ctl resend --outcome dead --source {source} --sink {name} \
+                 --to-sink NAME`, because that sink is gone."
+            }
+            Self::Undelivered => {
+                "Once the worker accepts them, run `ankusa ctl resend --undelivered --source {source} --sink {name}` \
+                 with their period as --since and --until. Then {dismiss}."
+            }
+            Self::CompletePeriod => {
+                "Once the worker accepts them, run `ankusa ctl resend --source {source} --sink {name}` \
+                 with their period as --since and --until. Then {dismiss}."
+            }
+        }
+    }
+}
 
 // The columns: name, scope, view, grouping, dependency, next step.
 kinds! {
@@ -192,8 +226,7 @@ kinds! {
          {source} --sink {name}`, which leaves out interactive and superseded hooks. If not, run `ankusa ctl attention dismiss \
          deliveries_skipped`.";
     DeadLetters "dead_letters", "queue", "dead-letters",
-        Hooks("dead letter", "The retries have ended:"), Worker,
-        "Once the worker accepts them, run `ankusa ctl resend --outcome dead --source {source} --sink {name}`.";
+        Hooks("dead letter", "The retries have ended:"), Worker, ResendAdvice::DeadLetters.step();
     DeadLettersEvicted "dead_letters_evicted", "queue", "",
         Hooks("evicted dead letter", "Only the archive still has an evicted hook."), Worker, ARCHIVE;
     HooksExpired "hooks_expired", "queue", "sources",

@@ -5,13 +5,14 @@ use super::dependencies::Dependency;
 use super::findings::Severity::{Critical, Warning};
 use super::findings::{Finder, Finding, Severity, Subject};
 use super::interactions;
+use super::kinds::ResendAdvice;
 use super::words::{about, between, count, quoted};
 use super::{Health, Kind, ReadyChecks, SourceHealth};
 use crate::dispatch::inspect::backlog::Backlog;
 use crate::model::input::format_instant;
 use crate::model::replay::JobStatus;
 use crate::model::units::millis;
-use crate::store::losses::{Extent, Loss, LossKey, Losses};
+use crate::store::losses::{FilterFingerprint, Loss, LossKey, Losses};
 use crate::store::uptime::{CRASH_LOOP, FailedCheck, Outage};
 use crate::tallies::ready_peer::ROUTINE_MS;
 use crate::tallies::requests::{HookCount, MANY_UNMATCHED, MANY_UNSELECTED, SinkProblems};
@@ -213,8 +214,7 @@ fn dead_letters(health: &Health, finder: &mut Finder<'_>) {
         };
         match cause {
             Some(cause) => finding.detail(format!("{}; {cause}", finding.hooks)),
-            None => finding
-                .next(finding.step().replace("`.", " --to-sink NAME`, because that sink is gone.")),
+            None => finding.advise(ResendAdvice::DeadLettersToOtherSink),
         };
     }
 
@@ -431,12 +431,15 @@ fn recorded(health: &Health, finder: &mut Finder<'_>) {
                 finding.next(format!(
                     "Have the provider of {id} resend the hooks that expired {period}."
                 ));
-            } else if !health.keeps_history {
-                // Only history shows which of the archived hooks the sink lacks.
-                finding.next(finding.step().replace("--undelivered ", ""));
+            } else if is_resent_from_archive(kind) && !health.keeps_history {
+                finding.advise(ResendAdvice::CompletePeriod);
             }
         }
     }
+}
+
+const fn is_resent_from_archive(kind: Kind) -> bool {
+    matches!(kind, Kind::DeadLettersEvicted | Kind::HooksExpired | Kind::HooksExpiredEarly)
 }
 
 /// These findings end with a match, or when the filters change.
@@ -445,10 +448,7 @@ fn filters(source: &SourceHealth, finder: &mut Finder<'_>) {
     let results = &source.tally.selections;
     let subject = Subject::Source(id);
     let last_ms = source.last_accepted_at.unwrap_or(0);
-    // With other filters one of the two numbers is larger, so a dismissal of rare events lasts until the filters change.
-    let rare = Extent { count: results.fingerprint, last_ms: !results.fingerprint };
-    let extent =
-        if results.has_matched { rare } else { Extent { count: results.unmatched, last_ms } };
+    let source_filters = FilterFingerprint(results.fingerprint);
     let is_unfiltered = !results.matches_none() && results.undecided >= MANY_UNMATCHED;
 
     for (sink_id, problems) in &source.filter_problems {
@@ -463,14 +463,20 @@ fn filters(source: &SourceHealth, finder: &mut Finder<'_>) {
         finder
             .add(Kind::SinksMisfiltered, Warning, Subject::Sink(id, sink_id))
             .detail(detail)
-            .dismissible(problems.fingerprint, !problems.fingerprint);
+            .dismissible_for(FilterFingerprint(problems.fingerprint));
     }
 
     if results.matches_none() {
-        finder
-            .add(Kind::SourceMatchingNone, Warning, subject)
-            .detail(format!("Its filters matched none of the last {} hooks.", results.unmatched))
-            .dismissible(extent.count, extent.last_ms);
+        let finding = finder.add(Kind::SourceMatchingNone, Warning, subject);
+        finding
+            .detail(format!("Its filters matched none of the last {} hooks.", results.unmatched));
+
+        // Filters that have matched before may select a rare event, so further hooks do not end their dismissal.
+        if results.has_matched {
+            finding.dismissible_for(source_filters);
+        } else {
+            finding.dismissible(results.unmatched, last_ms);
+        }
     } else if is_unfiltered {
         let hooks = results.undecided;
         let unparsed = source.filter_problems.iter().find(|(_, problems)| problems.unparsed > 0);
@@ -486,7 +492,7 @@ fn filters(source: &SourceHealth, finder: &mut Finder<'_>) {
             finder
                 .add(Kind::SinksUnselected, Warning, Subject::Sink(id, sink_id))
                 .detail(format!("its filter matched none of the last {hooks} hooks"))
-                .dismissible(rare.count, rare.last_ms);
+                .dismissible_for(source_filters);
         }
     }
 }

@@ -108,6 +108,18 @@ pub(crate) struct Extent {
     pub(crate) last_ms: u64,
 }
 
+/// Identifies the filters of a source or a sink, for a dismissal that lasts until they change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FilterFingerprint(pub(crate) u64);
+
+/// The stored form is the fingerprint and its complement, so `last_ms` is not a time. With any other fingerprint one of the two
+/// numbers is larger, which ends the dismissal.
+impl From<FilterFingerprint> for Extent {
+    fn from(FilterFingerprint(fingerprint): FilterFingerprint) -> Self {
+        Self { count: fingerprint, last_ms: !fingerprint }
+    }
+}
+
 /// The default, for an undecodable row, hides no problem that has a count or a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Dismissal {
