@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{Admin, AdminError};
 use crate::health::{Health, Kind, Probe, entry_dismissal};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::monitor::MonitorReport;
 use crate::store::losses::{Dismissal, LossKey};
 use crate::store::undelivered::{DEAD, QUARANTINED, WAITING};
 
@@ -52,37 +54,29 @@ impl Admin {
     /// Records the result of a reload of the configuration.
     #[doc(hidden)]
     pub fn note_reload(&self, is_ok: bool) {
-        self.handles.monitor.memory.send_modify(|memory| memory.has_reload_failed = !is_ok);
+        self.handles.monitor.send(MonitorReport::Reloaded { is_ok });
     }
 
     /// Records the number of panics since the start of the process.
     #[doc(hidden)]
     pub fn note_panics(&self, total: u64) {
-        let memory = &self.handles.monitor.memory;
-        let known_total = memory.borrow().panic_count;
-        if known_total < total {
-            memory.send_modify(|memory| {
-                memory.panic_count = total;
-                memory.panicked_at = Some(tokio::time::Instant::now());
-            });
+        let monitor = &self.handles.monitor;
+        if monitor.read().panic_count < total {
+            monitor.send(MonitorReport::Panicked { total, at: Instant::now() });
         }
     }
 
     /// Records the addresses of the inherited sockets that no listener serves.
     #[doc(hidden)]
     pub fn note_unused_sockets(&self, addresses: Vec<String>) {
-        self.handles.monitor.memory.send_modify(|memory| memory.unused_sockets = addresses);
+        self.handles.monitor.send(MonitorReport::UnusedSockets(addresses));
     }
 
     /// Records the wrong response, if any, that the last probe got from the object store with these purposes.
     #[doc(hidden)]
     pub fn note_object_store_fault(&self, purposes: &str, fault: Option<String>) {
-        self.handles.monitor.memory.send_modify(|memory| {
-            match fault {
-                Some(fault) => memory.object_store_faults.insert(purposes.to_owned(), fault),
-                None => memory.object_store_faults.remove(purposes),
-            };
-        });
+        let purposes = purposes.to_owned();
+        self.handles.monitor.send(MonitorReport::ObjectStoreProbed { purposes, fault });
     }
 
     /// Durably hides the findings with this id, or of this kind, until they grow. Returns their ids, and the number of their hooks.

@@ -2,8 +2,8 @@
 //!
 //! A reading of the health never waits for this actor, and reports if it has stopped.
 //!
-//! * **Owns:** the rows of the tallies, of resent hooks and of `expect_every_ms`, the timers and the uptime record. It publishes the last two, so
-//!   they survive its restart.
+//! * **Owns:** the rows of the tallies, of resent hooks and of `expect_every_ms`, and [its memory](crate::monitor): the timers, the
+//!   uptime record and the reports of other actors. It publishes the memory, which therefore survives its restart.
 //! * **Talks to:** the store; dispatch and the backlog counter, through [`Health::read`].
 //! * **Supervised by:** `front`, one_for_one: it keeps measuring while the core is down.
 
@@ -175,6 +175,8 @@ impl MonitorState {
     async fn tick(&mut self) {
         // Measure this before any wait: a late tick shows that the process was frozen.
         let late = self.next_tick.elapsed();
+
+        self.handles.monitor.apply_reports();
 
         let ready = timeout(STORE_WAIT, ReadyChecks::read(&self.handles, Probe::Skip)).await.ok();
         let is_ready = ready.as_ref().is_some_and(|ready| ready.cause().is_none());

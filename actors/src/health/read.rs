@@ -145,7 +145,7 @@ impl Health {
             now_ms: handles.clock.now_ms(),
             clock_doubt_ms: handles.clock.far_ahead_of_ms(),
             settings: handles.monitor.settings.clone(),
-            memory: handles.monitor.memory.borrow().clone(),
+            memory: handles.monitor.read(),
             tree: handles.board.report(),
             fleet: handles.fleet.now(),
             ..Self::default()

@@ -1,7 +1,7 @@
 //! The notifier: reads the health, and sends the messages and the heartbeat, and checks the public URL. Each request runs in a task of its own.
 //!
 //! * **Owns:** the record of the reported entries, the row `m:public_url`, and the failures of URLs that the health shows.
-//! * **Talks to:** the URLs, and everything that a reading of the health does.
+//! * **Talks to:** the URLs, the health monitor, and everything that a reading of the health does.
 //! * **Supervised by:** `front`, one_for_one, so that it works while the core is down. It is the last child, so it sees no node
 //!   that is still starting.
 
@@ -24,6 +24,7 @@ use super::record::{RecordFile, RecordWriter};
 use super::setup::{NotifyFailure, NotifySetup, request};
 use crate::admin::Admin;
 use crate::health::{Health, Probe, Severity};
+use crate::monitor::MonitorReport;
 use crate::supervision::{ChildSpec, Crash, Shutdown, Slot, Tasks, told_to_crash};
 
 /// The record is always current, so a stop has nothing to finish.
@@ -365,12 +366,8 @@ impl NotifierState {
             failures.insert(HEARTBEAT_KEY.to_owned(), self.heartbeat.last_error.clone());
         }
 
-        let memory = &self.admin.handles.monitor.memory;
         let public_url = self.setup.public_url.as_deref().map(|url| self.public_url.health(url));
-        memory.send_modify(|memory| {
-            memory.notify_failures = failures;
-            memory.public_url = public_url;
-        });
+        self.admin.handles.monitor.send(MonitorReport::Notifier { failures, public_url });
     }
 }
 
