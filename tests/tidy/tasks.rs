@@ -43,7 +43,6 @@ const LISTED: &[&str] = &[
     "core/src/ports/contract/blob/creates.rs",
     "src/front/api/jobs.rs",
     "src/front/api/payloads.rs",
-    "src/front/api/replays.rs",
     "src/rocks/open.rs",
     // Only reads and parses lines, and then ends its process.
     "src/offline/rescue/child.rs",

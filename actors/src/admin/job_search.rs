@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use async_trait::async_trait;
 
-use super::Admin;
+use super::{Admin, AdminError};
 use crate::archive::FoundHook;
 use crate::history::queued::QueuedPage;
 use crate::history::{HistoryEntry, HistoryQuery};
@@ -43,6 +43,12 @@ impl HookSearch for Admin {
 
     async fn state_of(&self, hook: &FoundHook) -> Result<HistoryEntry, String> {
         self.deliveries_now(hook).await.map_err(|error| error.to_string())
+    }
+
+    async fn exceeds_deliveries(&self, hook: &FoundHook, known: usize) -> Result<bool, String> {
+        self.has_more_deliveries(hook, known).await.map_err(|error| {
+            if let AdminError::StoreUnavailable(cause) = error { cause } else { error.to_string() }
+        })
     }
 
     async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, String> {

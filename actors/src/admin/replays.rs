@@ -9,18 +9,17 @@ use super::{Admin, AdminError};
 use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::{SinkChoice, SinkRef};
 use crate::history::{CoveredNodes, SearchScope, Unreadable};
-use crate::model::audit::Entry;
 use crate::model::filter::HookFilter;
 use crate::model::ids::HookId;
 use crate::model::reason::INTERACTIVE;
 use crate::model::replay::{
-    InvalidField, JobCounts, JobKind, JobPatch, JobSpec, JobStatus, ReplayJob, SkipReason,
+    InvalidField, JobCounts, JobKind, JobPatch, JobSpec, JobStatus, ReplayJob,
 };
 use crate::model::reply::ONLY_BY_ID;
-use crate::queue::{CommitAnswer, Refusal, ReplayEncoder};
+use crate::queue::ReplayEncoder;
 use crate::replay::{
-    Created, Exclusion, JobView, RETRIED, ReplayError, SearchContext, SearchCriteria, copy_of,
-    draft_job,
+    CheckedCopy, CopyError, CopyRequest, CopySender, Created, Exclusion, JobView, KnownDeliveries,
+    RETRIED, ReplayError, SearchContext, SearchCriteria, draft_job,
 };
 use crate::sources::Found;
 
@@ -242,6 +241,48 @@ impl Admin {
         sink_id: Option<&str>,
         is_by_hand: bool,
     ) -> ReplayResult {
+        let copy = self.copy_request(hook, sink_id, is_by_hand)?;
+        let replay_id = copy.encoder.replay_id;
+
+        // This request is not safe to repeat, so it must not time out behind a step of the Replayer.
+        let sender = CopySender {
+            cpu: &self.handles.cpu,
+            sources: self.handles.sources.table(),
+            committer: &self.handles.replay_committer(&self.settings),
+            audit: Some(&self.handles.audit),
+        };
+        redelivery_response(hook, replay_id, sender.send(copy).await)
+    }
+
+    /// Like [`Self::redeliver_as`], unless the hook [has more deliveries](Self::has_more_deliveries) than `known_deliveries`.
+    #[doc(hidden)]
+    pub async fn redeliver_once(
+        &self,
+        hook: &FoundHook,
+        sink_id: Option<&str>,
+        is_by_hand: bool,
+        known_deliveries: usize,
+    ) -> ReplayResult {
+        let copy = self.copy_request(hook, sink_id, is_by_hand)?;
+        let replay_id = copy.encoder.replay_id;
+
+        let known = KnownDeliveries { hook: hook.clone(), count: known_deliveries };
+        match self.handles.replays.redeliver(known, copy, self.handles.audit.clone()).await? {
+            CheckedCopy::Attempted(sent) => redelivery_response(hook, replay_id, sent),
+            CheckedCopy::AlreadyResent => {
+                let message = "the hook has a delivery that known_deliveries does not count";
+                Err(ReplayRequestError::NotRedeliverable("already_resent", message))
+            }
+        }
+    }
+
+    /// Validates a redelivery, and assigns its replay id.
+    fn copy_request(
+        &self,
+        hook: &FoundHook,
+        sink_id: Option<&str>,
+        is_by_hand: bool,
+    ) -> ReplayResult<CopyRequest> {
         self.must_dispatch()?;
         if hook.location == HookLocation::Quarantine {
             let message = "the hook is quarantined; release it with a replay job of kind quarantine \
@@ -249,65 +290,42 @@ impl Admin {
             return Err(ReplayRequestError::NotRedeliverable("quarantined", message));
         }
 
-        let hook = &hook.envelope;
+        let hook = hook.envelope.clone();
         let replay_id = HookId::v7(self.handles.clock.now_ms(), self.handles.entropy.bits());
         let encoder = ReplayEncoder { replay_id, version: self.settings.value_version, is_by_hand };
-        let value = hook.encode(encoder.version).into();
-        let only_sink = match sink_id {
+        let sinks = match sink_id {
             Some(wanted) => {
                 let (_, id) = self.find_sink("sink", &hook.source_id, &json!(wanted))?;
                 Some(SinkChoice::one(&id))
             }
             None => None,
         };
-        let copy =
-            copy_of(encoder, &self.handles.sources.table().now(), hook, value, only_sink.as_ref())
-                .map_err(excluded)?;
-        let deliveries = copy.rows();
-
-        // The Writer commits the copy, so the audit row cannot share its batch.
-        let detail = json!({"replay_id": replay_id.as_str(), "source_id": hook.source_id});
-        let entry = Entry::new("hook.redeliver", hook.id.to_string()).tenant(hook.tenant());
-        let pending = self.handles.audit.begin(entry.detail(detail)).await;
-        if !pending.is_stored() {
-            pending.discard().await;
-            let message = "the audit trail cannot be written; nothing was queued";
-            return Err(ReplayError::Unavailable(message.to_owned()).into());
-        }
-
-        let answers = self.handles.replay_committer(&self.settings).commit(vec![copy]).await;
-        match answers.first() {
-            Some(CommitAnswer::Committed(_)) => pending.finish(true, Value::Null).await,
-            Some(answer @ (CommitAnswer::Refused(_) | CommitAnswer::Duplicate(_))) => {
-                pending.discard().await;
-                return Err(not_committed(answer));
-            }
-            Some(CommitAnswer::Unknown) | None => {
-                // The copy may be stored, so the action is recorded as interrupted.
-                drop(pending);
-                return Err(not_committed(&CommitAnswer::Unknown));
-            }
-        }
-
-        tracing::info!(replay = %replay_id, hook = %hook.id, deliveries, "hook queued for redelivery");
-        Ok(json!({
-            "id": hook.id.as_str(),
-            "replay_id": replay_id.as_str(),
-            "deliveries": deliveries,
-        }))
+        Ok(CopyRequest { hook, encoder, sinks })
     }
 }
 
-/// The error for a redelivery whose commit was rejected, or may have failed.
-fn not_committed(answer: &CommitAnswer) -> ReplayRequestError {
-    if matches!(answer, CommitAnswer::Refused(Refusal::TenantErasing)) {
-        excluded(SkipReason::TenantErased.into())
-    } else if matches!(answer, CommitAnswer::Refused(Refusal::TenantLimit)) {
-        excluded(SkipReason::TenantLimit.into())
-    } else {
-        let message = "the store did not confirm the commit; it may be failing or full";
-        ReplayError::Unavailable(message.to_owned()).into()
-    }
+/// Logs a redelivery that is queued, and returns its response. `sent` has the number of its deliveries.
+fn redelivery_response(
+    hook: &FoundHook,
+    replay_id: HookId,
+    sent: Result<u64, CopyError>,
+) -> ReplayResult {
+    let deliveries = sent.map_err(not_copied)?;
+    let id = hook.envelope.id;
+    tracing::info!(replay = %replay_id, hook = %id, deliveries, "hook queued for redelivery");
+    Ok(json!({"id": id.as_str(), "replay_id": replay_id.as_str(), "deliveries": deliveries}))
+}
+
+fn not_copied(error: CopyError) -> ReplayRequestError {
+    let message = match error {
+        CopyError::Excluded(why) => return excluded(why),
+        CopyError::NotEncoded => "a background task failed; nothing was queued",
+        CopyError::NotAudited => "the audit trail cannot be written; nothing was queued",
+        CopyError::NotConfirmed => {
+            "the store did not confirm the commit; it may be failing or full"
+        }
+    };
+    ReplayError::Unavailable(message.to_owned()).into()
 }
 
 /// Removes a field that only jobs of this kind have. Returns `None` if it is null or absent, or for another kind.

@@ -40,6 +40,10 @@ impl StepBlocked {
         Self { wait: ReplayWait::Error, error: Some(error.to_string()) }
     }
 
+    pub(super) fn by_source(id: &str) -> Self {
+        Self::by(format!("the source {id:?} cannot be read"))
+    }
+
     pub(super) const fn waiting(wait: ReplayWait) -> Self {
         Self { wait, error: None }
     }
@@ -119,6 +123,14 @@ enum PlannedOutcome {
     Known(HookOutcome),
 }
 
+/// Fails while the node rejects the hooks of providers, so that a replay does not take the space that they need.
+pub(super) fn check_accepting(args: &ReplayerArgs) -> Result<(), StepBlocked> {
+    if !args.store.state().takes_hooks() || args.dlq.full().is_some() {
+        return Err(StepBlocked::waiting(ReplayWait::NotAccepting));
+    }
+    Ok(())
+}
+
 /// Encodes `hooks` with `prepare`, off the runtime, and commits them. Returns the outcome of each, in order.
 pub(super) async fn commit<T: Send + 'static>(
     args: &ReplayerArgs,
@@ -126,25 +138,13 @@ pub(super) async fn commit<T: Send + 'static>(
     hooks: Vec<T>,
     prepare: impl Fn(ReplayEncoder, &SourceSet, T) -> Result<PreparedHook, Exclusion> + Send + 'static,
 ) -> Result<Vec<Result<HookOutcome, StepBlocked>>, StepBlocked> {
-    let is_by_hand = job.filter.id.is_some();
-    let encoder = ReplayEncoder { replay_id: job.id, version: args.version, is_by_hand };
-    commit_as(args, encoder, hooks, prepare).await
-}
-
-/// Like [`commit`], for a replay that need not be a job.
-pub(super) async fn commit_as<T: Send + 'static>(
-    args: &ReplayerArgs,
-    encoder: ReplayEncoder,
-    hooks: Vec<T>,
-    prepare: impl Fn(ReplayEncoder, &SourceSet, T) -> Result<PreparedHook, Exclusion> + Send + 'static,
-) -> Result<Vec<Result<HookOutcome, StepBlocked>>, StepBlocked> {
     if hooks.is_empty() {
         return Ok(Vec::new());
     }
-    if !args.store.state().takes_hooks() || args.dlq.full().is_some() {
-        return Err(StepBlocked::waiting(ReplayWait::NotAccepting));
-    }
+    check_accepting(args)?;
 
+    let is_by_hand = job.filter.id.is_some();
+    let encoder = ReplayEncoder { replay_id: job.id, version: args.version, is_by_hand };
     let sources = args.sources.now();
     let encode = move || hooks.into_iter().map(|hook| prepare(encoder, &sources, hook)).collect();
     let prepared: Option<Vec<_>> = args.cpu.run_bulk(encode).await;
@@ -164,9 +164,7 @@ pub(super) async fn commit_as<T: Send + 'static>(
             Err(Exclusion::Interactive) => {
                 plans.push(PlannedOutcome::Known(HookOutcome::Interactive))
             }
-            Err(Exclusion::SourceUnreadable(id)) => {
-                return Err(StepBlocked::by(format!("the source {id:?} cannot be read")));
-            }
+            Err(Exclusion::SourceUnreadable(id)) => return Err(StepBlocked::by_source(&id)),
         }
     }
 
@@ -181,7 +179,7 @@ pub(super) async fn commit_as<T: Send + 'static>(
     Ok(plans.into_iter().map(outcome).collect())
 }
 
-fn outcome_of(
+pub(super) fn outcome_of(
     id: HookId,
     deliveries: u64,
     answer: CommitAnswer,

@@ -9,7 +9,10 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::{HookResend, ReplayerMsg, ResendReport, SearchCriteria};
+use super::{
+    CheckedCopy, CheckedRedelivery, CopyRequest, HookResend, KnownDeliveries, ReplayerMsg,
+    ResendReport, SearchCriteria,
+};
 use crate::audit::AuditHandle;
 use crate::dispatch::DispatchError;
 use crate::model::ids::HookId;
@@ -19,6 +22,9 @@ use crate::supervision::Slot;
 
 /// The longest wait for the Replayer, whose current step may be waiting for a fence.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The same for a checked redelivery. Without history, its check reads the complete queue.
+const REDELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The reason that a request about a job failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -185,6 +191,19 @@ impl ReplayHandle {
         self.call(|reply| ReplayerMsg::Resend(Box::new(request), self.audit.clone(), reply)).await
     }
 
+    /// Commits `copy`, unless its hook has more deliveries than are `known`.
+    pub(crate) async fn redeliver(
+        &self,
+        known: KnownDeliveries,
+        copy: CopyRequest,
+        audit: AuditHandle,
+    ) -> Result<CheckedCopy, ReplayError> {
+        let message = |reply| {
+            ReplayerMsg::Redeliver(Box::new(CheckedRedelivery { known, copy, audit, reply }))
+        };
+        self.call_within(REDELIVERY_TIMEOUT, message).await
+    }
+
     /// Durably deletes the jobs that name this tenant or one of its sources, and returns their number.
     pub(crate) async fn forget(&self, tenant: String) -> Result<u64, ReplayError> {
         self.call(|reply| ReplayerMsg::Forget(tenant, reply)).await
@@ -194,7 +213,15 @@ impl ReplayHandle {
         &self,
         message: impl FnOnce(RpcReplyPort<Result<T, ReplayError>>) -> ReplayerMsg,
     ) -> Result<T, ReplayError> {
-        let reply = timeout(CALL_TIMEOUT, self.slot.call(message)).await.map_err(|_elapsed| {
+        self.call_within(CALL_TIMEOUT, message).await
+    }
+
+    async fn call_within<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        message: impl FnOnce(RpcReplyPort<Result<T, ReplayError>>) -> ReplayerMsg,
+    ) -> Result<T, ReplayError> {
+        let reply = timeout(limit, self.slot.call(message)).await.map_err(|_elapsed| {
             let message = "the Replayer is waiting for the store; the request may still be applied";
             ReplayError::Unavailable(message.to_owned())
         })?;

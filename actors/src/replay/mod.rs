@@ -37,11 +37,14 @@ use serde_json::Value;
 pub(crate) use commit::{Exclusion, source_of};
 pub(crate) use handle::draft_job;
 pub use handle::{Created, JobView, ReplayError, ReplayHandle};
-pub(crate) use redrive::copy_of;
 pub(crate) use repair::repair_dead_letters;
+pub(crate) use resend::{
+    CheckedCopy, CopyError, CopyRequest, CopySender, KnownDeliveries, RETRIED, plan_resend,
+};
 #[doc(hidden)]
-pub use resend::{HookResend, ResendOptions, ResendPlan, ResendReport, SinkResult};
-pub(crate) use resend::{RETRIED, plan_resend};
+pub use resend::{
+    CheckedRedelivery, HookResend, ResendOptions, ResendPlan, ResendReport, SinkResult,
+};
 pub use running::ReplayerState;
 pub(crate) use search::{HookSearch, MatchVisitor, SearchContext, SearchCriteria};
 
@@ -79,6 +82,9 @@ pub enum ReplayerMsg {
     /// Send one hook again.
     #[doc(hidden)]
     Resend(Box<HookResend>, Option<AuditHandle>, RpcReplyPort<Result<ResendReport, ReplayError>>),
+    /// Copy one hook, unless it has a delivery that the caller has not seen.
+    #[doc(hidden)]
+    Redeliver(Box<CheckedRedelivery>),
     /// Delete the jobs that name this tenant or one of its sources. Replies with their number.
     Forget(String, RpcReplyPort<Result<u64, ReplayError>>),
     /// Panic, for a drill.
@@ -160,6 +166,7 @@ impl Actor for Replayer {
             ReplayerMsg::Resend(request, audit, reply) => {
                 drop(reply.send(state.resend(*request, audit.as_ref()).await));
             }
+            ReplayerMsg::Redeliver(request) => state.redeliver(*request).await,
             ReplayerMsg::Forget(tenant, reply) => drop(reply.send(state.forget(&tenant).await)),
             ReplayerMsg::Crash => told_to_crash(),
         }

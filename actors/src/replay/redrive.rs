@@ -53,7 +53,7 @@ pub(super) struct SegmentReader {
 }
 
 /// Encodes a copy of an accepted hook, whose stored form is `value`, for the current sinks of its source.
-pub(crate) fn copy_of(
+pub(super) fn copy_of(
     encoder: ReplayEncoder,
     sources: &SourceSet,
     hook: &Envelope,

@@ -4,7 +4,9 @@
 //! | --- | --- |
 //! | `decision` | The action for each sink of one hook. No I/O |
 //! | `sender` | Carries out those actions |
+//! | `copy` | Commits a copy with its audit row. `/redeliver` uses it without a decision |
 //! | `single` | The request for one hook |
+//! | `checked` | A redelivery with `known_deliveries` |
 //! | `matches` | Finds the hooks of a job |
 //! | `skipped` | The decisions of a job for skipped deliveries |
 //! | `job` | The step of a job |
@@ -12,9 +14,11 @@
 //!
 //! Invariants:
 //!
-//! 1. A sink gets no copy while it has a waiting delivery or a dead letter of the hook.
+//! 1. A resend sends a sink no copy while that sink has a waiting delivery or a dead letter of the hook.
 //! 2. The Replayer decides and acts for one hook at a time, so each resend sees the deliveries of the one before.
 
+mod checked;
+mod copy;
 mod decision;
 mod job;
 mod matches;
@@ -23,12 +27,15 @@ mod sender;
 mod single;
 mod skipped;
 
+pub(crate) use checked::{CheckedCopy, KnownDeliveries};
+pub(crate) use copy::{CopyError, CopyRequest, CopySender};
 pub(crate) use job::RETRIED;
 pub(super) use job::ResendJob;
 pub(crate) use plan::plan_resend;
 pub(super) use single::resend_hook;
 #[doc(hidden)]
 pub use {
+    checked::CheckedRedelivery,
     plan::ResendPlan,
     single::{HookResend, ResendOptions, ResendReport, SinkResult},
 };

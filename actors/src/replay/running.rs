@@ -13,7 +13,7 @@ use super::handle::{Created, ReplayError, find_same};
 use super::jobs::{JobTable, SaveMode, recorded_selection};
 use super::kinds::WorkInProgress;
 use super::pace::{Pace, WindowLimits};
-use super::resend::{HookResend, ResendReport, resend_hook};
+use super::resend::{CheckedRedelivery, HookResend, ResendReport, resend_hook};
 use super::search::SearchCriteria;
 use super::{ReplayerArgs, ReplayerMsg, kinds};
 use crate::audit::AuditHandle;
@@ -174,6 +174,10 @@ impl ReplayerState {
         audit: Option<&AuditHandle>,
     ) -> Result<ResendReport, ReplayError> {
         resend_hook(&self.args, request, audit).await
+    }
+
+    pub(super) async fn redeliver(&self, request: CheckedRedelivery) {
+        request.run(&self.args).await;
     }
 
     pub(super) async fn forget(&mut self, tenant: &str) -> Result<u64, ReplayError> {

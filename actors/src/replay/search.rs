@@ -48,6 +48,9 @@ pub(crate) trait HookSearch: Send + Sync {
     /// Returns the current deliveries of a hook, from history or else from the queue.
     async fn state_of(&self, hook: &FoundHook) -> Result<HistoryEntry, String>;
 
+    /// Whether a hook has more than `known` deliveries in history. Without history, whether it has an unfinished one.
+    async fn exceeds_deliveries(&self, hook: &FoundHook, known: usize) -> Result<bool, String>;
+
     /// Returns `None` if history is off, or does not have the hook.
     async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, String>;
 }

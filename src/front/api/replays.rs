@@ -1,9 +1,6 @@
 //! Admin routes for replay jobs, and for sending one hook again.
 
-use std::time::Duration;
-
-use ankusa_actors::admin::{Admin, ReplayRequestError};
-use ankusa_actors::archive::FoundHook;
+use ankusa_actors::admin::ReplayRequestError;
 use ankusa_actors::model::replay::{InvalidField, JobKind, MAX_LIVE_JOBS};
 use ankusa_actors::model::reply::SKIP_INTERACTIVE;
 use ankusa_actors::replay::{ReplayError, ResendOptions};
@@ -15,8 +12,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
 
 use super::archive::find;
 use super::payloads;
@@ -27,12 +22,6 @@ use super::table::{GET, PATCH, POST, Table};
 
 /// Maximum size of a request body, in bytes.
 const MAX_BODY_BYTES: usize = 65_536;
-
-/// Lets one request at a time check `known_deliveries` and commit its copy, so that each sees the copy of the one before.
-static CHECKED_REDELIVERY: Semaphore = Semaphore::const_new(1);
-
-/// The longest wait for that permit.
-const PERMIT_WAIT: Duration = Duration::from_secs(30);
 
 type IdInPath = Result<Path<String>, PathRejection>;
 
@@ -155,42 +144,10 @@ async fn redeliver(
     let sink = fields.text("sink");
     let is_by_hand = is_by_hand(&headers);
     let queued = match known_deliveries {
-        Some(known) => {
-            // A client that disconnects does not stop the commit, so it must not release the permit either.
-            let task = tokio::spawn(redeliver_once(
-                api.admin,
-                hook,
-                sink.map(str::to_owned),
-                known,
-                is_by_hand,
-            ));
-            task.await
-                .unwrap_or_else(|error| Err(ReplayError::Unavailable(error.to_string()).into()))
-        }
+        Some(known) => api.admin.redeliver_once(&hook, sink, is_by_hand, known).await,
         None => api.admin.redeliver_as(&hook, sink, is_by_hand).await,
     };
     Ok((StatusCode::ACCEPTED, Json(queued.map_err(rejected)?)))
-}
-
-/// Queues a copy unless the hook has more than `known` deliveries. A browser repeats a request whose response was lost, and a
-/// page can be older than another operator's resend.
-async fn redeliver_once(
-    admin: Admin,
-    hook: FoundHook,
-    sink: Option<String>,
-    known: usize,
-    is_by_hand: bool,
-) -> Result<Value, ReplayRequestError> {
-    let Ok(Ok(_permit)) = timeout(PERMIT_WAIT, CHECKED_REDELIVERY.acquire()).await else {
-        let message = "another redelivery is still running; this request queued nothing";
-        return Err(ReplayError::Unavailable(message.to_owned()).into());
-    };
-
-    if admin.has_more_deliveries(&hook, known).await.map_err(ReplayRequestError::Admin)? {
-        let message = "the hook has a delivery that known_deliveries does not count";
-        return Err(ReplayRequestError::NotRedeliverable("already_resent", message));
-    }
-    admin.redeliver_as(&hook, sink.as_deref(), is_by_hand).await
 }
 
 /// A segment that is not UTF-8 is not the id of any job.

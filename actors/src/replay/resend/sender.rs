@@ -2,21 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
-
+use super::copy::{CopyError, CopyRequest, CopySender};
 use super::decision::{CopyReason, EVERY_SINK, HookState, LeaveReason, ResendAction, SinkDecision};
 use crate::audit::AuditHandle;
 use crate::dispatch::{
     DispatchHandle, ReplayStep, ResendScope, RetryStep, RowCursor, SinkChoice, SinkSelection,
 };
-use crate::model::audit::Entry;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
 use crate::model::replay::SkipReason;
 use crate::queue::ReplayEncoder;
 use crate::replay::ReplayerArgs;
-use crate::replay::commit::{HookOutcome, PreparedHook, StepBlocked, commit_as};
-use crate::replay::redrive::copy_of;
+use crate::replay::commit::{Exclusion, StepBlocked, check_accepting};
 
 /// The source ids and sink ids whose circuit breakers a resend has closed.
 pub(super) type ClosedBreakers = BTreeSet<(String, String)>;
@@ -64,11 +61,7 @@ impl ResendSender<'_> {
         let copies: Vec<_> = decisions.iter_mut().filter(is_copy).collect();
         let Some(hook) = hook.filter(|_| !copies.is_empty()) else { return Ok(()) };
         let sinks = copies.iter().map(|decision| decision.sink.clone()).collect();
-        let why = match self.copy(hook, SinkChoice::Ids(sinks)).await? {
-            HookOutcome::Moved { .. } => return Ok(()),
-            HookOutcome::Skipped(reason) => LeaveReason::Skipped(reason),
-            HookOutcome::Interactive => LeaveReason::Interactive,
-        };
+        let Some(why) = self.copy(hook, SinkChoice::Ids(sinks)).await? else { return Ok(()) };
         for decision in copies {
             decision.action = ResendAction::Leave(why);
         }
@@ -160,46 +153,35 @@ impl ResendSender<'_> {
         }
     }
 
-    /// Commits a copy, between the two halves of its audit row.
-    async fn copy(&self, hook: &Envelope, sinks: SinkChoice) -> Result<HookOutcome, StepBlocked> {
-        let Some(audit) = self.audit else { return self.commit_copy(hook, sinks).await };
-
-        let detail = json!({"replay_id": self.replay_id.as_str(), "source_id": hook.source_id});
-        let entry = Entry::new("hook.redeliver", hook.id.to_string()).tenant(hook.tenant());
-        let pending = audit.begin(entry.detail(detail)).await;
-        if !pending.is_stored() {
-            pending.discard().await;
-            return Err(StepBlocked::by("the audit trail cannot be written; no copy was queued"));
-        }
-
-        // After an error the copy may be stored, so the dropped row records the action as interrupted.
-        let outcome = self.commit_copy(hook, sinks).await?;
-        match outcome {
-            HookOutcome::Moved { .. } => pending.finish(true, Value::Null).await,
-            HookOutcome::Skipped(_) | HookOutcome::Interactive => pending.discard().await,
-        }
-        Ok(outcome)
-    }
-
-    async fn commit_copy(
+    /// Commits a copy. Returns the reason if the hook is left out.
+    async fn copy(
         &self,
         hook: &Envelope,
         sinks: SinkChoice,
-    ) -> Result<HookOutcome, StepBlocked> {
-        let Self { args, replay_id, is_by_hand, .. } = *self;
+    ) -> Result<Option<LeaveReason>, StepBlocked> {
+        let Self { args, audit, replay_id, is_by_hand, .. } = *self;
+        check_accepting(args)?;
+
         let encoder = ReplayEncoder { replay_id, version: args.version, is_by_hand };
-        let outcomes = commit_as(
-            args,
-            encoder,
-            vec![hook.clone()],
-            move |encoder, sources, hook: Envelope| {
-                let value = hook.encode(encoder.version).into();
-                let encoded = copy_of(encoder, sources, &hook, value, Some(&sinks))?;
-                Ok(PreparedHook { id: hook.id, encoded })
-            },
-        );
-        let outcome = outcomes.await?.pop();
-        outcome.unwrap_or_else(|| Err(StepBlocked::by("the store did not confirm the commit")))
+        let request = CopyRequest { hook: hook.clone(), encoder, sinks: Some(sinks) };
+        let Err(error) = CopySender::of_replayer(args, audit).send(request).await else {
+            return Ok(None);
+        };
+
+        match error {
+            CopyError::Excluded(Exclusion::Skipped(reason)) => {
+                Ok(Some(LeaveReason::Skipped(reason)))
+            }
+            CopyError::Excluded(Exclusion::Interactive) => Ok(Some(LeaveReason::Interactive)),
+            CopyError::Excluded(Exclusion::SourceUnreadable(id)) => {
+                Err(StepBlocked::by_source(&id))
+            }
+            CopyError::NotEncoded => Err(StepBlocked::by("a background task failed")),
+            CopyError::NotAudited => {
+                Err(StepBlocked::by("the audit trail cannot be written; no copy was queued"))
+            }
+            CopyError::NotConfirmed => Err(StepBlocked::by("the store did not confirm the commit")),
+        }
     }
 }
 
