@@ -200,7 +200,7 @@ done
 [[ $(render --values "$example" --set config.http.prefix=/in) == *'host: "hooks.example.com"'*'path: "/in"'* ]] ||
   fail "the Ingress does not follow http.prefix"
 ingress=ingress.enabled=true,ingress.host=a
-[[ $(render --set "$ingress,ingress.annotations=null") == *'proxy-body-size: 25m'* ]] || fail "the Ingress has no body limit"
+[[ $(render --set "$ingress,ingress.annotations=null") == *'proxy-body-size: 32m'* ]] || fail "the Ingress has no body limit"
 [[ $(render --set "$ingress" --set-json 'ingress.annotations={"nginx.ingress.kubernetes.io/proxy-body-size": "0"}') == *'proxy-body-size: "0"'* ]] ||
   fail "the body limit of the Ingress cannot be changed"
 for invalid in ingress.enabled=true ingress.hots=a replicaCount=many service.type=Public tolerations.key=a podLabels.a=1 \

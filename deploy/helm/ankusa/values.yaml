@@ -59,7 +59,7 @@ ingress:
   # The name of the Secret with the host's certificate.
   tlsSecret: ""
   # Providers do not retry a 413, and ingress-nginx allows only 1 MiB by default. So the chart adds
-  # nginx.ingress.kubernetes.io/proxy-body-size: 25m unless it is set here. Raise another controller's limit too.
+  # nginx.ingress.kubernetes.io/proxy-body-size: 32m unless it is set here. Raise another controller's limit too.
   # With `peers`, the chart likewise makes ingress-nginx retry a POST on another pod: see docs/reference/process.md#the-helm-chart.
   annotations: {}
 
