@@ -10,8 +10,8 @@ use crate::tallies::requests::{MANY_UNSELECTED, RequestTally, SinkProblems};
 
 fn only_step(health: Health) -> String {
     let open = health.evaluate().findings.open;
-    let [finding] = &open[..] else { panic!("{open:?}") };
-    finding.step()
+    assert_eq!(open.len(), 1, "{open:?}");
+    open[0].step()
 }
 
 /// Returns a source for each of the three findings that depend on the fingerprint of a filter.
