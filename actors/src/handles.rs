@@ -309,6 +309,7 @@ fn archive(ports: &Ports, options: &NodeOptions, store: &StoreHandle) -> Option<
         (None, None) => Protection::None,
     };
     let archive = Archive::new(options.archive.as_ref()?, store, &ports.cpu, &ports.clock);
+    let archive = archive.with_codecs(options.codecs.clone());
     let archive = archive.protected_by(protection).among(peer_reader(ports, options));
     let archive = archive.moving_from(options.local_archive.as_ref(), options.begins_archive_move);
     Some(archive.reading_ahead_from(options.read_ahead.as_ref()))

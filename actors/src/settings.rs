@@ -17,6 +17,7 @@ use crate::fleet::FleetSetup;
 use crate::history::HistoryConfig;
 use crate::intake::IntakeSetup;
 use crate::lifecycle::LifecycleSink;
+use crate::model::archive::Codecs;
 use crate::model::retry::Retries;
 use crate::model::value_version::ValueVersion;
 use crate::monitor::HealthSettings;
@@ -95,6 +96,8 @@ pub struct NodeOptions {
     pub serves_claims: bool,
     /// Without it, the role `storage` records archive obligations but writes no segments.
     pub archive: Option<ArchiveSetup>,
+    /// The codecs of the archive's segments.
+    pub codecs: Codecs,
     /// `archive` again, with separate connections. With it, a search or a replay downloads more segments concurrently.
     #[doc(hidden)]
     pub read_ahead: Option<ArchiveSetup>,

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use ankusa_actors::admin::describe_hook;
 use ankusa_actors::model::archive::{
-    DayManifest, FormatError, Index, MAX_OBJECT_BYTES, Segment, decode_hook,
+    Codecs, DayManifest, FormatError, Index, MAX_OBJECT_BYTES, Segment, decode_hook,
 };
 use ankusa_actors::model::backup::{MANIFEST_NAME, Manifest};
 use ankusa_actors::model::claim::PackId;
@@ -258,7 +258,8 @@ impl<W: Write> Inspection<'_, W> {
     }
 
     fn segment(&mut self, path: &Path, object: &Bytes, index: Option<Index>) -> io::Result<()> {
-        let Some(segment) = self.check(path, Segment::decode(object)) else { return Ok(()) };
+        let segment = Segment::decode_with(object, &Codecs::default(), None);
+        let Ok(segment) = segment.map_err(|error| self.fail(path, error)) else { return Ok(()) };
 
         // The seqs come from the index, if that matches the segment.
         let index_path = path.with_extension("idx");

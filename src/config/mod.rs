@@ -27,6 +27,7 @@ use ankusa_actors::dispatch::DispatchConfig;
 use ankusa_actors::edge::{QuarantineConfig, RateLimitsConfig};
 use ankusa_actors::health::HealthSettings;
 use ankusa_actors::history::HistoryConfig;
+use ankusa_actors::model::archive::Codecs;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::BlobScope;
@@ -168,6 +169,9 @@ pub struct Config {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifecycle: Option<LifecycleConfig>,
     pub storage: StorageConfig,
+    /// Not a key: the codecs of the archive's segments, which only a program can set.
+    #[serde(skip)]
+    pub codecs: Codecs,
     pub archive: ArchiveRetention,
     pub intake: IntakeConfig,
     /// It is here for the same reason as [`Self::retry_max_elapsed_ms`].

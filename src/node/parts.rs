@@ -65,6 +65,7 @@ pub(super) fn options(
         serves_claims: config.has_role(Role::ClaimCheck),
         lifecycle,
         archive: Some(archive_in(Arc::clone(&objects.stores.segments))),
+        codecs: config.codecs.clone(),
         read_ahead: objects.read_ahead.clone().map(archive_in),
         local_archive: super::boot::predecessor::local_archive(config).map(archive_in),
         audit: config.audit.clone(),

@@ -8,8 +8,9 @@ use super::error::unless_unreadable;
 use super::local_move::{LocalMove, key_under};
 use super::{ArchiveError, ArchiveSetup, blocking};
 use crate::model::archive::{
-    Day, DayManifest, Directory, FormatError, HEADER_BYTES, Index, Layout, Location,
-    MAX_OBJECT_BYTES, Segment, SegmentName, decode_frame, decode_hook,
+    Codec, Codecs, Day, DayManifest, Directory, FormatError, HEADER_BYTES, Index, Layout, Location,
+    MAX_OBJECT_BYTES, Raw, Segment, SegmentError, SegmentHeader, SegmentName, decode_frame_with,
+    decode_hook,
 };
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
@@ -53,6 +54,7 @@ pub(super) struct Bucket {
     pub(super) cpu: Arc<dyn Cpu>,
     pub(super) layout: Layout,
     pub(super) local_move: LocalMove,
+    pub(super) codecs: Codecs,
 }
 
 #[derive(Clone, Copy)]
@@ -138,20 +140,40 @@ pub(super) fn parent_prefix(key_prefix: &str) -> String {
     }
 }
 
-/// Returns the hook at `location` of a segment object, if its frame is intact and has the id that the index lists.
-fn intact_hook(object: &Bytes, location: Location, id: &str) -> Option<(Envelope, Bytes)> {
+/// Returns the hook at `location` of a segment object, if its frame is intact and has the id that the index lists. The header
+/// may be the corrupt part, so every codec is tried.
+fn intact_hook(
+    codecs: &Codecs,
+    object: &Bytes,
+    location: Location,
+    id: HookId,
+) -> Option<(Envelope, Bytes)> {
     let start = usize::try_from(location.offset).ok()?;
     let length = usize::try_from(location.length).ok()?;
-    let frame = object.get(start..)?.get(..length)?;
-    let value = decode_frame(&object.slice_ref(frame)).ok()?;
-    let hook = decode_hook(&value).ok()?;
-    if hook.id.as_str() == id { Some((hook, value)) } else { None }
+    let frame = object.slice_ref(object.get(start..)?.get(..length)?);
+    codecs.all().find_map(|codec| hook_in_frame(codec, &frame, id).ok())
+}
+
+/// Returns the hook `id` and its stored value.
+fn hook_in_frame(
+    codec: &dyn Codec,
+    frame: &Bytes,
+    id: HookId,
+) -> Result<(Envelope, Bytes), FormatError> {
+    let value = decode_frame_with(codec, frame)?;
+    let hook = decode_hook(&value)?;
+    if hook.id == id { Ok((hook, value)) } else { Err(FormatError::IndexMismatch) }
 }
 
 impl Bucket {
     pub(super) fn new(setup: &ArchiveSetup, cpu: Arc<dyn Cpu>, store: &StoreHandle) -> Self {
-        let layout = Layout { key_prefix: setup.config.key_prefix.clone() };
-        Self { blob: Arc::clone(&setup.blob), cpu, layout, local_move: LocalMove::new(store) }
+        Self {
+            blob: Arc::clone(&setup.blob),
+            cpu,
+            layout: Layout { key_prefix: setup.config.key_prefix.clone() },
+            local_move: LocalMove::new(store),
+            codecs: Codecs::default(),
+        }
     }
 
     pub(super) async fn put(&self, key: &str, object: Vec<u8>) -> Result<(), ArchiveError> {
@@ -310,17 +332,36 @@ impl Bucket {
         self.read(key, ObjectPart::Range { offset, length }).await
     }
 
-    /// Reads a segment's format from its header.
-    pub(super) async fn format(&self, key: &str) -> Result<u8, ArchiveError> {
+    pub(super) async fn header(&self, key: &str) -> Result<SegmentHeader, ArchiveError> {
         let start = self.range(key, 0, HEADER_BYTES as u64).await?;
-        Segment::format_of(&start).map_err(|reason| ArchiveError::corrupt(key, reason))
+        SegmentHeader::decode(&start).map_err(|reason| ArchiveError::corrupt(key, reason))
     }
 
-    /// Reads a complete segment and verifies its digest and checksums.
+    /// Reads a complete segment with the codec of its header, and verifies its digest and checksums.
     pub(super) async fn segment(&self, key: &str) -> Result<Segment, ArchiveError> {
+        self.segment_with(key, None).await
+    }
+
+    /// Like [`Self::segment`], with the codec that the segment's row names, if it does.
+    pub(super) async fn segment_with(
+        &self,
+        key: &str,
+        codec_name: Option<&str>,
+    ) -> Result<Segment, ArchiveError> {
         let object = self.range(key, 0, u64::MAX).await?;
-        let segment = blocking(&*self.cpu, move || Segment::decode(&object)).await?;
-        segment.map_err(|reason| ArchiveError::corrupt(key, reason))
+        let decode = self.decoder(codec_name);
+        let segment = blocking(&*self.cpu, move || decode(&object)).await?;
+        segment.map_err(|error| ArchiveError::segment(key, error))
+    }
+
+    /// Returns a function that decodes a segment on another thread.
+    pub(super) fn decoder(
+        &self,
+        codec_name: Option<&str>,
+    ) -> impl FnOnce(&Bytes) -> Result<Segment, SegmentError> + Send + use<> {
+        let codecs = self.codecs.clone();
+        let codec_name = codec_name.map(str::to_owned);
+        move |object| Segment::decode_with(object, &codecs, codec_name.as_deref())
     }
 
     /// Reads a corrupt segment by its index, in the order of the frames.
@@ -330,20 +371,26 @@ impl Bucket {
         index: Index,
     ) -> Result<Vec<SalvagedHook>, ArchiveError> {
         let object = self.range(key, 0, u64::MAX).await?;
+        let header = SegmentHeader::decode(&object);
+        let codecs = self.codecs.clone();
         let read_hooks = move || {
             let mut hooks = Vec::new();
             for (listed_id, location) in index.entries {
                 let Some(id) = HookId::parse(&listed_id) else { continue };
-                hooks.push(SalvagedHook {
-                    id,
-                    location,
-                    intact: intact_hook(&object, location, &listed_id),
-                });
+                let intact = intact_hook(&codecs, &object, location, id);
+                hooks.push(SalvagedHook { id, location, intact });
             }
             hooks
         };
-
         let mut hooks = blocking(&*self.cpu, read_hooks).await?;
+
+        // The frames may be intact for a program that has their codec.
+        if let Ok(header) = header
+            && let Err(codec) = self.codecs.by_id(header.codec_id)
+            && hooks.iter().all(|hook| hook.intact.is_none())
+        {
+            return Err(ArchiveError::unknown_codec(key, &codec));
+        }
         hooks.sort_by_key(|hook| hook.location.offset);
         Ok(hooks)
     }
@@ -363,21 +410,46 @@ impl Bucket {
         })
     }
 
-    /// Reads one hook with a range read, and verifies its checksum and id.
+    /// Reads one hook with a range read, and verifies its checksum and id. `codec_name` is from the segment's row.
     pub(super) async fn hook(
         &self,
         key: &str,
+        codec_name: Option<&str>,
         at: Location,
         id: HookId,
     ) -> Result<Envelope, ArchiveError> {
         let frame = self.range(key, at.offset, at.length).await?;
-        let decode = move || {
-            if (frame.len() as u64) < at.length {
-                return Err(FormatError::Truncated);
+        if (frame.len() as u64) < at.length {
+            return Err(ArchiveError::corrupt(key, FormatError::Truncated));
+        }
+
+        let codec = if let Some(name) = codec_name {
+            self.codecs.by_name(name)
+        } else {
+            // The CRC and the id identify a raw frame, which spares the request for the header.
+            if let Ok(hook) = self.decode_one(Raw.id(), frame.clone(), id).await? {
+                return Ok(hook);
             }
-            let hook = decode_hook(&decode_frame(&frame)?)?;
-            if hook.id == id { Ok(hook) } else { Err(FormatError::IndexMismatch) }
+            self.codecs.by_id(self.header(key).await?.codec_id)
         };
-        blocking(&*self.cpu, decode).await?.map_err(|reason| ArchiveError::corrupt(key, reason))
+        let codec_id = codec.map_err(|codec| ArchiveError::unknown_codec(key, &codec))?.id();
+
+        let hook = self.decode_one(codec_id, frame, id).await?;
+        hook.map_err(|reason| ArchiveError::corrupt(key, reason))
+    }
+
+    /// Decodes the frame of the hook `id` off the runtime, with a codec that the node has.
+    async fn decode_one(
+        &self,
+        codec_id: u8,
+        frame: Bytes,
+        id: HookId,
+    ) -> Result<Result<Envelope, FormatError>, ArchiveError> {
+        let codecs = self.codecs.clone();
+        let decode = move || {
+            let codec = codecs.by_id(codec_id).map_err(|_| FormatError::UnsupportedFormat)?;
+            hook_in_frame(codec, &frame, id).map(|(hook, _)| hook)
+        };
+        blocking(&*self.cpu, decode).await
     }
 }

@@ -57,7 +57,7 @@ impl Archive {
         &self,
         row: &SegmentRow,
     ) -> Result<BTreeMap<Seq, Bytes>, ArchiveError> {
-        let frames = frames_of(self.bucket.segment(&row.key).await?, row)?;
+        let frames = frames_of(self.bucket.segment_with(&row.key, row.codec_name()).await?, row)?;
         let index = self.bucket.index(&row.idx_key).await?;
 
         // Only the index has the seqs.

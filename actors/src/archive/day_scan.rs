@@ -285,7 +285,7 @@ impl Archive {
         let Some(entry) = index.entries.get(id.as_str()) else {
             return Ok(IdRange::of(&index).map_or(IndexProbe::Unknown, IndexProbe::Absent));
         };
-        let envelope = self.bucket.hook(&name.key(), *entry, id).await?;
+        let envelope = self.bucket.hook(&name.key(), None, *entry, id).await?;
         let location = HookLocation::Archive(name.key());
         Ok(IndexProbe::Found(Box::new(FoundHook { envelope, seq: Some(entry.seq), location })))
     }

@@ -1,7 +1,7 @@
 //! Errors of archive operations.
 
 use crate::last_error::LastError;
-use crate::model::archive::FormatError;
+use crate::model::archive::{FormatError, SegmentError, UnknownCodec};
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
 use crate::ports::{BlobAdvice, BlobError, KvError};
@@ -12,8 +12,8 @@ pub enum ArchiveError {
     /// An object is corrupt, missing or of a newer format. Retrying does not help.
     #[error("{key}: {}: {reason}", reason.as_str())]
     Corrupt { key: String, reason: FormatError },
-    /// The object store failed or rejected a request.
-    #[error("object store request for {key} failed: {error}")]
+    /// The object store failed or rejected a request, or a segment has an [unknown codec](Self::is_unknown_codec).
+    #[error("{}", describe_bucket_error(key, error))]
     Bucket { key: String, error: BlobError },
     #[error(transparent)]
     Store(#[from] KvError),
@@ -25,6 +25,19 @@ pub enum ArchiveError {
     Interrupted(&'static str),
 }
 
+/// Returns the message of an error that [`ArchiveError::unknown_codec`] has built.
+fn unknown_codec_message(error: &BlobError) -> Option<&str> {
+    let BlobError::Misconfigured(message) = error else { return None };
+    message.starts_with(UnknownCodec::CODE).then_some(message)
+}
+
+fn describe_bucket_error(key: &str, error: &BlobError) -> String {
+    match unknown_codec_message(error) {
+        Some(message) => format!("{key}: {message}"),
+        None => format!("object store request for {key} failed: {error}"),
+    }
+}
+
 impl ArchiveError {
     pub(super) fn corrupt(key: &str, reason: FormatError) -> Self {
         Self::Corrupt { key: key.to_owned(), reason }
@@ -32,6 +45,24 @@ impl ArchiveError {
 
     pub(super) fn bucket(key: &str, error: BlobError) -> Self {
         Self::Bucket { key: key.to_owned(), error }
+    }
+
+    /// This enum cannot grow. Like one in cold storage, such a segment is intact and readable after an operator's action, so
+    /// it must not take the paths of a corrupt one, which give up on its hooks.
+    pub(super) fn unknown_codec(key: &str, codec: &UnknownCodec) -> Self {
+        Self::bucket(key, BlobError::Misconfigured(format!("{}: {codec}", UnknownCodec::CODE)))
+    }
+
+    pub(super) fn segment(key: &str, error: SegmentError) -> Self {
+        match error {
+            SegmentError::Defect(reason) => Self::corrupt(key, reason),
+            SegmentError::UnknownCodec { codec, .. } => Self::unknown_codec(key, &codec),
+        }
+    }
+
+    /// Whether a segment was written with a [`Codec`](crate::model::archive::Codec) that this node does not have.
+    pub fn is_unknown_codec(&self) -> bool {
+        matches!(self, Self::Bucket { error, .. } if unknown_codec_message(error).is_some())
     }
 
     /// Classifies the failed read of an object that should exist.
@@ -56,7 +87,7 @@ impl ArchiveError {
 
     pub(crate) fn to_last_error(&self) -> LastError {
         let of_bucket = if let Self::Bucket { error, .. } = self { Some(error) } else { None };
-        LastError::new(self, of_bucket)
+        LastError::new(self, of_bucket.filter(|_| !self.is_unknown_codec()))
     }
 
     pub(super) const fn is_missing(&self) -> bool {

@@ -319,7 +319,7 @@ impl Archive {
         }
 
         let Some(at) = index.entries.get(id.as_str()) else { return Ok(None) };
-        let envelope = self.bucket.hook(&row.key, *at, id).await?;
+        let envelope = self.bucket.hook(&row.key, row.codec_name(), *at, id).await?;
         Ok(Some(FoundHook {
             envelope,
             seq: Some(at.seq),

@@ -3,7 +3,7 @@
 
 use super::fetch::{FoundHook, HookLocation};
 use super::{Archive, ArchiveError};
-use crate::model::archive::Location;
+use crate::model::archive::{Codec, Location, Raw};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::etf::{EtfError, Reader};
@@ -22,7 +22,7 @@ impl Archive {
         let Some(row) = row else { return Ok(None) };
         let (segment, at) =
             decode(&row).map_err(|_| ArchiveError::row(Cf::Archive, &key, "undecodable"))?;
-        let envelope = self.bucket.hook(segment, at, id).await?;
+        let envelope = self.bucket.hook(segment, Some(Raw.name()), at, id).await?;
         let location = HookLocation::Archive(segment.to_owned());
         Ok(Some(FoundHook { envelope, seq: Some(at.seq), location }))
     }

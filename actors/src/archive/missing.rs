@@ -18,7 +18,7 @@ use crate::store::gaps::{Cause, Period};
 impl Archive {
     /// Whether the object store reports that the segment does not exist.
     pub(super) async fn is_missing(&self, row: &SegmentRow) -> Result<bool, ArchiveError> {
-        let read = unless_unreadable(self.bucket.format(&row.key).await)?;
+        let read = unless_unreadable(self.bucket.header(&row.key).await)?;
         Ok(read.is_err_and(|error| error.is_missing()))
     }
 
@@ -70,7 +70,7 @@ impl Archive {
             }
 
             let was_missing = known.contains(&slot);
-            let is_missing = match unless_unreadable(self.bucket.format(&row.key).await)? {
+            let is_missing = match unless_unreadable(self.bucket.header(&row.key).await)? {
                 Ok(_) => false,
                 // A rejected request does not show whether the segment exists.
                 Err(ArchiveError::Bucket { .. }) => was_missing,

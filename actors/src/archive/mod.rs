@@ -15,6 +15,7 @@
 //!    The exception is the erase of its tenant.
 //! 3. A segment key is written with one content only. A retry repeats the same bytes, also after a restart.
 //! 4. An object that cannot be read is an error, never a missing hook. A pass over many objects reports it and continues.
+//! 5. A segment with an unknown codec is unreadable, never corrupt. It stays in the catalogue, so that each reader reports it.
 
 mod boot;
 mod bucket;
@@ -71,6 +72,7 @@ pub use verify::{BadObject, VerifyReport};
 use self::bucket::Bucket;
 use self::error::ObjectResult;
 use crate::backup::BackupHandle;
+use crate::model::archive::Codecs;
 use crate::ports::{Blob, Clock, Cpu};
 use crate::store::StoreHandle;
 
@@ -109,6 +111,11 @@ impl Archive {
         }
     }
 
+    pub(crate) fn with_codecs(mut self, codecs: Codecs) -> Self {
+        self.bucket.codecs = codecs;
+        self
+    }
+
     pub(crate) fn protected_by(self, protection: Protection) -> Self {
         Self { protection, ..self }
     }
@@ -131,8 +138,8 @@ impl Archive {
         &self,
         result: Result<T, ArchiveError>,
     ) -> Result<ObjectResult<T>, ArchiveError> {
-        if let Err(ArchiveError::Bucket { key, .. }) = &result
-            && self.bucket.keys(key).await.is_ok()
+        if let Err(error @ ArchiveError::Bucket { key, .. }) = &result
+            && (error.is_unknown_codec() || self.bucket.keys(key).await.is_ok())
         {
             return Ok(result);
         }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::bucket::Bucket;
 use super::{Archive, ArchiveError};
-use crate::model::archive::{FormatError, Index, Segment};
+use crate::model::archive::{Index, Segment};
 use crate::model::erase::Erased;
 use crate::ports::{Blob, BlobAdvice, BlobError, BlobKey};
 
@@ -163,10 +163,10 @@ impl ReadAhead {
     }
 
     /// Returns an object of the window; `None` if it is outside the window, late, unreadable or corrupt.
-    pub(super) async fn decoded<T: Send + 'static>(
+    pub(super) async fn decoded<T: Send + 'static, E>(
         &mut self,
         key: &str,
-        decode: fn(&Bytes) -> Result<T, FormatError>,
+        decode: impl FnOnce(&Bytes) -> Result<T, E> + Send + 'static,
     ) -> Option<T> {
         let object = self.await_object(key).await?;
         self.bucket.cpu.run_bulk(move || decode(&object).ok()).await?
@@ -200,21 +200,26 @@ impl ReadAhead {
         }
     }
 
-    /// Reads any segment, and verifies its digest and checksums.
-    pub(super) async fn segment(&mut self, key: &str) -> Result<Segment, ArchiveError> {
-        if let Some(segment) = self.decoded(key, Segment::decode).await {
+    /// Reads any segment, and verifies its digest and checksums. `codec_name` is from its row.
+    pub(super) async fn segment(
+        &mut self,
+        key: &str,
+        codec_name: Option<&str>,
+    ) -> Result<Segment, ArchiveError> {
+        let decode = self.bucket.decoder(codec_name);
+        if let Some(segment) = self.decoded(key, decode).await {
             return Ok(segment);
         }
 
         let began = Instant::now();
-        let segment = self.bucket.segment(key).await?;
+        let segment = self.bucket.segment_with(key, codec_name).await?;
         let bytes = segment.frames.iter().map(|frame| frame.payload.len() as u64).sum();
         self.resize(bytes, began.elapsed());
         Ok(segment)
     }
 
     pub(super) async fn index(&mut self, key: &str) -> Result<Index, ArchiveError> {
-        match self.decoded(key, |object| Index::decode(object)).await {
+        match self.decoded(key, |object: &Bytes| Index::decode(object)).await {
             Some(index) => Ok(index),
             None => self.bucket.index(key).await,
         }

@@ -13,7 +13,7 @@ use super::lineage::LineageNames;
 use super::unseen::EMPTY_LISTING;
 use super::{Archive, ArchiveError, ArchiveHandle, blocking};
 use crate::backup::open_forks;
-use crate::model::archive::{FormatError, Index, Segment, SegmentRow, is_same_node};
+use crate::model::archive::{FormatError, Index, Segment, SegmentHeader, SegmentRow, is_same_node};
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
@@ -249,7 +249,7 @@ impl Archive {
         }
 
         // The header and the size are checked without a download. Only the undated layout has segments of format 0.
-        let format = self.bucket.format(&key).await?;
+        let SegmentHeader { format, codec_id } = self.bucket.header(&key).await?;
         let expected_bytes = Segment::object_bytes(format, index.frames_end());
         if format == 0 && name.directory().is_some() {
             return Err(ArchiveError::corrupt(&key, FormatError::BadMagic));
@@ -268,8 +268,11 @@ impl Archive {
             index = self.bucket.check_index(name, self.bucket.segment(&key).await?, index).await?;
         }
 
+        // A segment with an unknown codec gets a row too, without a name, or a search and a replay would seem complete.
+        let codec = self.bucket.codecs.by_id(codec_id).ok().map(|codec| codec.name().to_owned());
         let row = SegmentRow::new(name, &index, format, expected_bytes)
             .ok_or_else(|| ArchiveError::corrupt(&index_key, FormatError::BadIndex))?;
+        let row = SegmentRow { codec, ..row };
         let adopt = |reply| CompactorMsg::Adopt { row: Box::new(row), settles, reply };
         compactor.call(adopt).await.map(Some)
     }

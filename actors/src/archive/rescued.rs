@@ -42,8 +42,12 @@ impl Archive {
 
         // If the upload has finished, its hooks are archived. Otherwise an object is missing, and they keep their obligations.
         let segment = ListedSegment { name, bytes: None };
-        let _unfinished = unless_corrupt(self.reconcile_segment(compactor, &segment, None).await)?;
-        Ok(())
+        match unless_corrupt(self.reconcile_segment(compactor, &segment, None).await) {
+            Ok(_finished_or_not) => Ok(()),
+            // The segment cannot be verified, so its hooks keep their obligations too.
+            Err(error) if error.is_unknown_codec() => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Clears the obligations of the hooks that a rescue has archived from another copy, on any node.

@@ -157,15 +157,15 @@ impl Archive {
         reader: &mut ReadAhead,
         row: &SegmentRow,
     ) -> Result<Vec<Frame>, ArchiveError> {
-        let defect =
-            match reader.segment(&row.key).await.and_then(|segment| frames_of(segment, row)) {
-                Err(defect @ ArchiveError::Corrupt { reason, .. })
-                    if reason != FormatError::UnsupportedFormat =>
-                {
-                    defect
-                }
-                frames => return frames,
-            };
+        let segment = reader.segment(&row.key, row.codec_name()).await;
+        let defect = match segment.and_then(|segment| frames_of(segment, row)) {
+            Err(defect @ ArchiveError::Corrupt { reason, .. })
+                if reason != FormatError::UnsupportedFormat =>
+            {
+                defect
+            }
+            frames => return frames,
+        };
 
         // A segment that is valid in itself has been replaced, not damaged.
         if unless_corrupt(self.bucket.segment(&row.key).await)?.is_ok() {

@@ -9,7 +9,7 @@ use super::local_move::key_under;
 use super::peers::is_among;
 use super::selection::frames_of;
 use super::{Archive, ArchiveError, ReadAhead};
-use crate::model::archive::{FormatError, Frame, Segment, SegmentRow, decode_hook};
+use crate::model::archive::{FormatError, Frame, SegmentRow, decode_hook};
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::{SegmentKey, is_sentinel};
@@ -202,7 +202,7 @@ impl Archive {
         let Some(row) = self.surveyed_row(surveyed).await? else {
             return Ok(Vec::new());
         };
-        let mut frames = frames_of(reader.segment(&row.key).await?, &row)?;
+        let mut frames = frames_of(reader.segment(&row.key, row.codec_name()).await?, &row)?;
         let Some(erases) = self.peer_erases_for(&row.key, reader).await? else { return Ok(frames) };
 
         let without_erased = move || {
@@ -226,7 +226,8 @@ impl Archive {
 
         // The segments of two nodes overlap throughout, and a request for each index would undo the read-ahead.
         if row.last_seq < end
-            && let Some(segment) = reader.decoded(&row.key, Segment::decode).await
+            && let Some(segment) =
+                reader.decoded(&row.key, self.bucket.decoder(row.codec_name())).await
             && let Ok(frames) = frames_of(segment, &row)
         {
             let id = |frame: &Frame| decode_hook(&frame.payload).map(|hook| hook.id);

@@ -9,7 +9,7 @@ use super::bucket::ListedSegment;
 use super::error::DeferredError;
 use super::{Archive, ArchiveError, ReadAhead};
 use crate::model::archive::{
-    Day, DayManifest, Directory, FormatError, Index, Segment, SegmentName,
+    Day, DayManifest, Directory, FormatError, Index, Segment, SegmentName, SegmentRow, UnknownCodec,
 };
 
 /// An index exceeds the size of its segment by less than this.
@@ -19,7 +19,8 @@ const INDEX_SLACK_BYTES: u64 = 1_024;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BadObject {
     pub key: String,
-    /// A [`FormatError`] code, or `unreadable` for an object that the store does not serve, such as one in cold storage.
+    /// A [`FormatError`] code, `unknown_codec`, or `unreadable` for an object that the store does not serve, such as one in
+    /// cold storage.
     pub reason: &'static str,
 }
 
@@ -97,9 +98,11 @@ impl ArchiveVerifier<'_> {
             Ok(object) => return Ok(Some(object)),
             Err(ArchiveError::Corrupt { key, reason }) => self.report_bad(key, reason),
             Err(error) if error.is_transient() => self.transient.keep_if_transient(error),
-            Err(ArchiveError::Bucket { key, .. }) => {
-                self.report
-                    .send_modify(|report| report.bad.push(BadObject { key, reason: "unreadable" }));
+            Err(ref error @ ArchiveError::Bucket { ref key, .. }) => {
+                let reason =
+                    if error.is_unknown_codec() { UnknownCodec::CODE } else { "unreadable" };
+                let key = key.clone();
+                self.report.send_modify(|report| report.bad.push(BadObject { key, reason }));
             }
             Err(error) => return Err(error),
         }
@@ -195,7 +198,8 @@ impl ArchiveVerifier<'_> {
         }
 
         // Both are read even if the first is bad, so that the report names each.
-        let segment = self.reader.segment(&key).await;
+        let codec_name = row.as_ref().and_then(SegmentRow::codec_name);
+        let segment = self.reader.segment(&key, codec_name).await;
         let segment = self.check(segment).await?;
         let index = self.reader.index(&name.index_key()).await;
         let index = self.check(index).await?;

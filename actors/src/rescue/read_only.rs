@@ -96,6 +96,7 @@ pub(super) fn options(peer: NodeOptions, progress: &watch::Sender<()>) -> NodeOp
         shared_sources,
         claims: peer.claims.map(|claims| claims.wrapped(for_packs, &(Arc::new(NoEvents) as _))),
         mode: peer.mode,
+        codecs: peer.codecs,
         fleet_name: peer.fleet_name,
         audit: peer.audit,
         key_client: peer.key_client,

@@ -1,8 +1,9 @@
 //! The archive's formats against their golden vectors, and against corrupt input.
 
 use ankusa_core::model::archive::{
-    Day, DayManifest, FormatError, Index, Layout, Location, Segment, SegmentName, SegmentRow,
-    SegmentWriter, decode_frame, decode_hook, is_same_node, node_name,
+    Codec, Codecs, Day, DayManifest, FormatError, Index, InvalidCodec, Layout, Location, Raw,
+    Segment, SegmentError, SegmentName, SegmentRow, SegmentWriter, decode_frame, decode_hook,
+    is_same_node, node_name,
 };
 use ankusa_core::model::ids::Seq;
 use bytes::Bytes;
@@ -153,4 +154,61 @@ fn keys_are_built_and_parsed() {
         ["a", "a~2", "ab"].map(|directory| is_same_node(directory, "a")),
         [true, true, false]
     );
+}
+
+/// A codec with this id and name, whose frames have no length.
+struct Named(u8, &'static str);
+
+impl Codec for Named {
+    fn id(&self) -> u8 {
+        self.0
+    }
+
+    fn name(&self) -> &'static str {
+        self.1
+    }
+
+    fn encode(&self, _: &[u8], _: &mut Vec<u8>) {}
+
+    fn frame_length(&self, _: &[u8]) -> Option<usize> {
+        Some(0)
+    }
+
+    fn decode(&self, frame: Bytes) -> Result<Bytes, FormatError> {
+        Ok(frame)
+    }
+}
+
+#[test]
+fn a_codec_needs_its_own_id_and_a_name_that_a_row_can_store() {
+    let codecs = Codecs::default().reading(Named(2, "first")).unwrap();
+    let long: &str = "x".repeat(256).leak();
+    for (codec, error) in [
+        (Named(0, "second"), InvalidCodec::IdInUse(0)),
+        (Named(1, "second"), InvalidCodec::IdInUse(1)),
+        (Named(2, "second"), InvalidCodec::IdInUse(2)),
+        (Named(3, "first"), InvalidCodec::NameInUse("first")),
+        (Named(3, Raw.name()), InvalidCodec::NameInUse(Raw.name())),
+        (Named(3, ""), InvalidCodec::InvalidName("")),
+        (Named(3, "nil"), InvalidCodec::InvalidName("nil")),
+        (Named(3, long), InvalidCodec::InvalidName(long)),
+    ] {
+        assert_eq!(codecs.clone().writing(codec), Err(error));
+    }
+}
+
+#[test]
+fn the_row_decides_the_codec_except_in_format_0() {
+    let codecs = Codecs::default().writing(Named(2, "empty")).unwrap();
+    let frames = |object: &Bytes, name| {
+        Segment::decode_with(object, &codecs, name).map(|segment| segment.frames.len())
+    };
+    let segment = golden("segment");
+    assert_eq!(frames(&segment, None), Ok(2));
+    assert_eq!(frames(&segment, Some("empty")), Err(FormatError::Malformed.into()));
+    assert!(matches!(frames(&segment, Some("other")), Err(SegmentError::UnknownCodec { .. })));
+    assert_eq!(frames(&golden("segment_format_0"), Some("other")), Ok(2));
+
+    // A corrupt id is no unknown codec.
+    assert_eq!(frames(&with_byte(&segment, 7, 9), None), Err(FormatError::ShaMismatch.into()));
 }

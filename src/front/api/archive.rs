@@ -344,6 +344,9 @@ fn explain(error: &ArchiveError) -> (StatusCode, Value) {
             StatusCode::INTERNAL_SERVER_ERROR,
             json!({"error": "corrupt_value", "family": family, "key": key, "reason": reason}),
         ),
+        ArchiveError::Bucket { .. } if error.is_unknown_codec() => {
+            unavailable("archive_unavailable", error.to_string())
+        }
         ArchiveError::Bucket { error: cause, .. } => {
             unavailable("archive_unavailable", format!("{error}; {}", what_to_do(cause)))
         }

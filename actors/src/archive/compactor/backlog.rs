@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::super::ArchiveError;
 use super::encode::{EncodeOutcome, EncodedSegment, encode};
+use crate::model::archive::Codecs;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::{ArchiveKey, ArchiveValue};
@@ -82,6 +83,7 @@ impl SegmentBacklog {
         store: StoreHandle,
         mark: Seq,
         roll_bytes: u64,
+        codecs: Codecs,
     ) -> Option<Self> {
         self.fill(&store, mark, roll_bytes).await.ok()?;
         if !self.is_full(roll_bytes) {
@@ -89,7 +91,7 @@ impl SegmentBacklog {
         }
 
         let pending = self.pending.clone();
-        let outcome = store.read_live(move |store| encode(store, &pending, &[])).await;
+        let outcome = store.read_live(move |store| encode(store, &pending, &[], &codecs)).await;
         let Ok(EncodeOutcome::Segment(encoded)) = outcome else { return None };
         self.encoded = Some(encoded);
         Some(self)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::backlog::Obligation;
 use super::recent::HookCopy;
-use crate::model::archive::{Day, Index, Location, SegmentWriter};
+use crate::model::archive::{Codec, Codecs, Day, Index, Location, Raw, Segment, SegmentWriter};
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
@@ -49,6 +49,8 @@ pub(super) enum EncodeOutcome {
     Segment(EncodedSegment),
     /// There is no segment until the obligations of these hooks are dropped.
     Unreadable(Vec<UnreadableHook>),
+    /// The codec does not decode its own frames, so a segment would lose these hooks.
+    FaultyCodec,
     /// There were no obligations.
     Empty,
 }
@@ -60,12 +62,15 @@ pub(super) fn encode(
     store: &dyn Moment,
     pending: &[Obligation],
     copies: &[HookCopy],
+    codecs: &Codecs,
 ) -> Result<EncodeOutcome, KvError> {
     let bytes: usize = pending.iter().map(|(_, value)| value.size as usize).sum();
     let chunk_hooks = (pending.len() * CHUNK_BYTES / bytes.max(1)).max(1);
-    let mut writer = SegmentWriter::with_capacity(pending.len(), bytes);
+    let mut writer = SegmentWriter::with_codecs(codecs.clone(), pending.len(), bytes);
     let mut entries = Vec::with_capacity(pending.len());
     let mut unreadable = Vec::new();
+    // The segment becomes the only copy of these hooks, so the work of a program's own codec is read back first.
+    let mut payloads = (codecs.written().id() != Raw.id()).then(Vec::new);
     // The oldest and the newest day so far.
     let mut days: Option<(Day, Day)> = None;
 
@@ -92,6 +97,9 @@ pub(super) fn encode(
 
             let (offset, length) = writer.push(&value);
             entries.push((id.as_str().to_owned(), Location { offset, length, seq }));
+            if let Some(payloads) = &mut payloads {
+                payloads.push(value);
+            }
         }
     }
     if !unreadable.is_empty() {
@@ -104,6 +112,10 @@ pub(super) fn encode(
     };
     let index = Index { entries: entries.into_iter().collect() };
     let (segment, sha256) = writer.finish();
+    if payloads.is_some_and(|payloads| !reads_back(&segment, &index, &payloads, codecs)) {
+        return Ok(EncodeOutcome::FaultyCodec);
+    }
+
     let index_object = index.encode();
     Ok(EncodeOutcome::Segment(EncodedSegment {
         first,
@@ -115,6 +127,14 @@ pub(super) fn encode(
         index,
         index_object,
     }))
+}
+
+/// Whether `segment` decodes to exactly `payloads`, at the locations in `index`.
+fn reads_back(segment: &Bytes, index: &Index, payloads: &[Bytes], codecs: &Codecs) -> bool {
+    Segment::decode_with(segment, codecs, None).is_ok_and(|decoded| {
+        decoded.frames.iter().map(|frame| &frame.payload).eq(payloads)
+            && decoded.check_index(index).is_ok()
+    })
 }
 
 /// Returns the value of each hook, from `copies` or else from the store.

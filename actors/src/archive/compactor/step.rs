@@ -145,9 +145,10 @@ impl CompactorState {
         // A segment that was encoded ahead has the hooks of the backlog, which a retry does not use.
         let copies = self.recent.take_through(pending.last().map_or(Seq(0), |(seq, _)| *seq));
         let encoded_ahead = self.backlog.encoded.take().filter(|_| retry.is_none());
+        let codecs = self.args.archive.bucket.codecs.clone();
         let outcome = match encoded_ahead {
             Some(encoded) => EncodeOutcome::Segment(encoded),
-            None => store.read_live(move |store| encode(store, &pending, &copies)).await?,
+            None => store.read_live(move |store| encode(store, &pending, &copies, &codecs)).await?,
         };
 
         match outcome {
@@ -162,6 +163,11 @@ impl CompactorState {
             }
             EncodeOutcome::Empty => self.abandon_upload().await?,
             EncodeOutcome::Unreadable(hooks) => self.skip(&hooks).await?,
+            EncodeOutcome::FaultyCodec => {
+                return Err(ArchiveError::Interrupted(
+                    "the segment codec does not decode its own frames, so the hooks stay in the local store",
+                ));
+            }
         }
         Ok(Step::Replan)
     }
@@ -174,7 +180,9 @@ impl CompactorState {
         let archive = &self.args.archive;
         let mark = self.args.handle.mark.get();
         let next = self.backlog.successor();
-        let next = next.encode_ahead(archive.store.clone(), mark, archive.config.roll_bytes);
+        let codecs = archive.bucket.codecs.clone();
+        let next =
+            next.encode_ahead(archive.store.clone(), mark, archive.config.roll_bytes, codecs);
         let write = async {
             let name = self.begin_upload(&encoded).await?;
             self.write(&name, encoded).await
@@ -306,7 +314,8 @@ impl CompactorState {
             return Ok(Step::Replan);
         };
         self.unconfirmed.insert(name.key(), sha256.clone());
-        let row = SegmentRow { sha256: Some(sha256), ..row };
+        let codec = self.args.archive.bucket.codecs.written().name().to_owned();
+        let row = SegmentRow { codec: Some(codec), sha256: Some(sha256), ..row };
         if crate::canary::CLEAR_BEFORE_PUT.is_on() {
             self.catalogue(row.first_seq, &row, &seqs, Ops::default()).await?;
         }

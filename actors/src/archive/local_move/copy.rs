@@ -10,7 +10,7 @@ use super::super::compactor::CompactorMsg;
 use super::super::selection::frames_of;
 use super::super::{Archive, ArchiveError, ArchiveHandle, blocking};
 use super::key_under;
-use crate::model::archive::{Index, Layout, Segment, SegmentName, SegmentRow};
+use crate::model::archive::{Index, Layout, SegmentError, SegmentName, SegmentRow};
 use crate::ports::{Blob, BlobError};
 
 /// A segment of this store, with its keys before and after the move.
@@ -135,9 +135,15 @@ impl<'a> TargetDirectory<'a> {
     ) -> Result<Option<Bytes>, ArchiveError> {
         let Some(object) = read_if_present(blob, &row.key).await? else { return Ok(None) };
         let row = row.clone();
+        let decode = self.archive.bucket.decoder(None);
         let unless_foreign = move || {
-            let decoded = Segment::decode(&object);
-            let is_foreign = decoded.is_ok_and(|segment| frames_of(segment, &row).is_err());
+            let is_foreign = match decode(&object) {
+                Ok(segment) => frames_of(segment, &row).is_err(),
+                Err(SegmentError::UnknownCodec { sha256, .. }) => {
+                    row.sha256.is_some_and(|own| own != sha256)
+                }
+                Err(SegmentError::Defect(_)) => false,
+            };
             if is_foreign { None } else { Some(object) }
         };
         blocking(&*self.archive.bucket.cpu, unless_foreign).await
@@ -148,9 +154,10 @@ impl<'a> TargetDirectory<'a> {
         let Bucket { blob, .. } = &self.archive.bucket;
         let Ok(Some(object)) = self.read_own(blob, row).await else { return false };
         let Ok(Some(index)) = read_if_present(blob, &row.idx_key).await else { return false };
-        let check = move || {
+        let decode = self.archive.bucket.decoder(row.codec_name());
+        let check = move || -> Result<(), SegmentError> {
             let index = Index::decode(&index)?;
-            Segment::decode(&object)?.check_index(&index)
+            Ok(decode(&object)?.check_index(&index)?)
         };
         matches!(blocking(&*self.archive.bucket.cpu, check).await, Ok(Ok(())))
     }

@@ -8,7 +8,7 @@ use ankusa_actors::archive::{
     ArchiveConfig, ArchiveSetup, Fetched, LocalSearch, NodeFilter, Prune, VerifyReport,
 };
 use ankusa_actors::backup::{BackupSettings, BackupSetup};
-use ankusa_actors::model::archive::SegmentName;
+use ankusa_actors::model::archive::{Codecs, SegmentName};
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::ports::sim::{BlobFault, SimBlob};
 use ankusa_actors::ports::{BlobError, BlobVerb};
@@ -16,6 +16,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::{DAY_MS, Rig, config, down};
+use crate::common::codec::REVERSED;
 use crate::common::{attention, millis, secs};
 
 const BODIES: [&str; 4] = ["a", "b", "c", "d"];
@@ -124,6 +125,23 @@ async fn hooks_stay_readable_and_a_power_cut_at_any_point_loses_none() {
     }
     phases.dedup();
     assert_eq!(phases, ["copying".into(), "deleting".into(), Value::Null]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_with_an_unknown_codec_moves_unchanged() {
+    let codecs = Codecs::default().writing(REVERSED).unwrap();
+    let mut rig = Rig::start(config()).await;
+    rig.bench.options.codecs = codecs.clone();
+    let mut rig = rig.power_cycle().await;
+    let ids = rig.segment([BODIES[0]]).await;
+
+    rig.bench.options.codecs = Codecs::default();
+    let (mut rig, local) = rig.with_bucket(&SimBlob::empty(), in_bucket()).await;
+    secs(5).await;
+    assert!(rig.fetch(ids[0]).await.unwrap_err().is_unknown_codec());
+
+    rig.bench.options.codecs = codecs;
+    rig.power_cycle().await.assert_moved(&local, &ids).await;
 }
 
 #[tokio::test(start_paused = true)]

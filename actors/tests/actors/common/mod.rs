@@ -1,5 +1,6 @@
 //! A complete node on a simulated disk, without HTTP listeners: hooks are submitted through the batchers.
 
+pub mod codec;
 pub mod counting;
 #[allow(dead_code)] // Each test program uses a part.
 pub mod harsh;

@@ -8,6 +8,7 @@ use ankusa_actors::archive::NodeFilter;
 use ankusa_actors::dispatch::SinkSelection;
 use ankusa_actors::intake::recovery::RecoveryRequest;
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
+use ankusa_actors::model::archive::Codecs;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::keys::{DeliveryKey, HookKey};
@@ -20,6 +21,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::{Host, SOURCE, fault, source};
+use crate::common::codec::REVERSED;
 use crate::common::{attention, millis, secs};
 
 /// More than the longest interval between two passes.
@@ -257,6 +259,28 @@ async fn a_cold_segment_is_reported_and_read_after_a_restart_and_another_restore
     secs(LONGEST_WAIT_S).await;
     assert_eq!((c.delivered().await.as_str(), &c.report()["archive"]), ("2 3 1", &json!("read")));
     assert_eq!(c.report()["earlier"][0], window);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_with_an_unknown_codec_is_reported_and_read_once_the_node_has_it() {
+    let codecs = Codecs::default().writing(REVERSED).unwrap();
+    let mut a = Host::new(&SimBlob::empty(), "a");
+    a.bench.options.codecs = codecs.clone();
+    let a = a.started().await;
+    let backup = a.backup().await;
+    let key = a.archive("1 2").await;
+
+    let mut b = a.next("a").delivering().restored(&backup).await;
+    assert_eq!(
+        (&b.report()["archive"], &b.report()["unread_keys"]),
+        (&json!("pending"), &json!([key]))
+    );
+
+    b.bench.clock.step_ms(30 * DAY_MS);
+    b.bench.options.codecs = codecs;
+    let b = b.started().await;
+    secs(LONGEST_WAIT_S).await;
+    assert_eq!((b.delivered().await.as_str(), &b.report()["archive"]), ("1 2", &json!("read")));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Replay jobs in a complete node: a seeded simulation with faults, and directed scenarios.
 
+mod codec;
 mod faults;
 mod jobs;
 mod payloads;

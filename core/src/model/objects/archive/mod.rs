@@ -1,12 +1,13 @@
 //! The archive's formats and object names.
 //!
-//! * A **segment** holds stored hook values, one checksummed frame each.
+//! * A **segment** holds stored hook values, one checksummed frame each. A **codec** encodes the frames.
 //! * Its **index** maps each hook id to the position of its frame.
 //! * A **day manifest** summarizes the segments of one node and day.
 //! * A **catalogue row** records one segment in the local store.
 //!
 //! Every decoder returns a value or a [`FormatError`] for any input, and allocates only for bytes that are present.
 
+mod codec;
 mod index;
 mod layout;
 mod manifest;
@@ -15,11 +16,16 @@ mod segment;
 
 use crate::model::digest::sha256;
 
+#[doc(hidden)]
+pub use codec::UnknownCodec;
+pub use codec::{Codec, Codecs, InvalidCodec, Raw};
 pub use index::{Index, Location};
 pub use layout::{Day, Directory, Layout, SegmentName, is_same_node, node_name};
 pub use manifest::DayManifest;
 pub use row::SegmentRow;
 pub use segment::{Frame, HEADER_BYTES, Segment, SegmentWriter, decode_frame, decode_hook};
+#[doc(hidden)]
+pub use segment::{SegmentError, SegmentHeader, decode_frame_with};
 
 /// The segment, index and manifest format this release writes.
 pub const FORMAT: u8 = 1;

@@ -1,10 +1,8 @@
 //! Catalogue rows: the value of `?S` in the `archive` column family.
 
-use super::{Index, SegmentName};
+use super::{Codec, Index, Raw, SegmentName};
 use crate::model::etf::{EtfError, Term, TermWriter};
 use crate::model::ids::{HookId, Seq};
-
-const RAW_CODEC: &str = "Elixir.Ankusa.Codec.Raw";
 
 /// One archived segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +18,7 @@ pub struct SegmentRow {
     /// Size of the segment object.
     pub bytes: u64,
     pub format: u64,
+    /// The name of the codec. Without it, the segment's header decides.
     pub codec: Option<String>,
     /// `node` and `dt` are `None` in the undated layout.
     pub node: Option<String>,
@@ -29,7 +28,7 @@ pub struct SegmentRow {
 }
 
 impl SegmentRow {
-    /// The row of a segment with this index, format and size; `None` for an empty index.
+    /// The row of a raw segment with this index, format and size; `None` for an empty index.
     pub fn new(name: &SegmentName, index: &Index, format: u8, bytes: u64) -> Option<Self> {
         let (min_id, max_id) = index.id_range()?;
         let directory = name.directory();
@@ -43,11 +42,17 @@ impl SegmentRow {
             count: index.entries.len() as u64,
             bytes,
             format: format.into(),
-            codec: Some(RAW_CODEC.to_owned()),
+            codec: Some(Raw.name().to_owned()),
             dt: directory.as_ref().map(|directory| directory.day.to_string()),
             node: directory.map(|directory| directory.node),
             sha256: None,
         })
+    }
+
+    /// Returns the name of the segment's codec, if the row determines it. Format 0 is always [`Raw`].
+    #[doc(hidden)]
+    pub fn codec_name(&self) -> Option<&str> {
+        if self.format == 0 { Some(Raw.name()) } else { self.codec.as_deref() }
     }
 
     /// Whether `id` is within the id range.

@@ -1,8 +1,7 @@
-//! Segment objects and the raw codec.
+//! Segment objects.
 //!
 //! ```text
-//! frame     u32 length, u32 CRC-32 (IEEE) of the payload, payload
-//! format 0  frames
+//! format 0  raw frames
 //! format 1  "ANKSEG", u8 1, u8 codec id, u32 frame count, frames, SHA-256 of all preceding bytes
 //! ```
 
@@ -10,8 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::codec::RAW_HEADER_BYTES;
 use super::{
-    FORMAT, FormatError, Index, TRAILER_BYTES, append_trailer, declared_count, is_digest_of,
+    Codec, Codecs, FORMAT, FormatError, Index, Raw, TRAILER_BYTES, UnknownCodec, append_trailer,
+    declared_count, is_digest_of,
 };
 use crate::model::digest::hex;
 use crate::model::envelope::{Envelope, EnvelopeError};
@@ -24,36 +25,35 @@ pub const HEADER_BYTES: usize = 12;
 /// The position of the frame count in the header.
 const COUNT_OFFSET: usize = HEADER_BYTES - size_of::<u32>();
 
-const FRAME_HEADER_BYTES: usize = 8;
-
-/// The id of the raw codec. Id 0 marks a codec without an id; its frames are read as raw ones, and the CRC decides.
-const RAW_CODEC: u8 = 1;
-
 /// Builds a format 1 segment in one buffer.
 #[derive(Debug)]
 pub struct SegmentWriter {
     object: Vec<u8>,
     count: u32,
+    codecs: Codecs,
 }
 
 impl SegmentWriter {
-    /// Allocates for `frames` payloads of `payload_bytes` in total.
+    /// Allocates for `frames` raw frames, with payloads of `payload_bytes` in total.
     pub fn with_capacity(frames: usize, payload_bytes: usize) -> Self {
-        let overhead = HEADER_BYTES + frames * FRAME_HEADER_BYTES + TRAILER_BYTES;
+        Self::with_codecs(Codecs::default(), frames, payload_bytes)
+    }
+
+    /// Like [`Self::with_capacity`], for the codec that `codecs` writes.
+    #[doc(hidden)]
+    pub fn with_codecs(codecs: Codecs, frames: usize, payload_bytes: usize) -> Self {
+        let overhead = HEADER_BYTES + frames * RAW_HEADER_BYTES + TRAILER_BYTES;
         let mut object = Vec::with_capacity(overhead + payload_bytes);
         object.extend_from_slice(MAGIC);
         // `finish` fills in the frame count.
-        object.extend_from_slice(&[FORMAT, RAW_CODEC, 0, 0, 0, 0]);
-        Self { object, count: 0 }
+        object.extend_from_slice(&[FORMAT, codecs.written().id(), 0, 0, 0, 0]);
+        Self { object, count: 0, codecs }
     }
 
-    /// Appends a frame and returns its offset and length. A stored hook is far below the 4 GiB limit of a frame.
+    /// Appends a frame and returns its offset and length.
     pub fn push(&mut self, payload: &[u8]) -> (u64, u64) {
         let offset = self.object.len();
-        let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-        self.object.extend_from_slice(&length.to_be_bytes());
-        self.object.extend_from_slice(&crc32(payload).to_be_bytes());
-        self.object.extend_from_slice(payload);
+        self.codecs.written().encode(payload, &mut self.object);
         self.count += 1;
         (offset as u64, (self.object.len() - offset) as u64)
     }
@@ -69,17 +69,53 @@ impl SegmentWriter {
 /// One record of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// Position of the frame header in the object.
+    /// Position of the frame in the object.
     pub offset: u64,
     /// The stored hook value.
     pub payload: Bytes,
 }
 
 impl Frame {
-    /// Bytes of the frame, header included.
+    /// Bytes of the raw frame with this payload, header included.
     pub const fn length(&self) -> u64 {
-        (FRAME_HEADER_BYTES + self.payload.len()) as u64
+        (RAW_HEADER_BYTES + self.payload.len()) as u64
     }
+}
+
+/// The declarations in the first [`HEADER_BYTES`] of a segment.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct SegmentHeader {
+    pub format: u8,
+    pub codec_id: u8,
+}
+
+impl SegmentHeader {
+    /// No magic means format 0.
+    ///
+    /// # Errors
+    /// `truncated` or `unsupported_format`.
+    pub fn decode(start: &[u8]) -> Result<Self, FormatError> {
+        // The magic is followed by the format, the codec id and four bytes of frame count.
+        match start.strip_prefix(MAGIC) {
+            None if MAGIC.starts_with(start) => Err(FormatError::Truncated),
+            None => Ok(Self { format: 0, codec_id: Raw.id() }),
+            Some(&[FORMAT, codec_id, _, _, _, _, ..]) => Ok(Self { format: FORMAT, codec_id }),
+            Some([_, _, _, _, _, _, ..]) => Err(FormatError::UnsupportedFormat),
+            Some(_) => Err(FormatError::Truncated),
+        }
+    }
+}
+
+/// The reason that a segment cannot be decoded.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SegmentError {
+    #[error("{}: {}", .0.as_str(), .0)]
+    Defect(#[from] FormatError),
+    /// The segment is intact, and has this digest.
+    #[error("{}: {codec}", UnknownCodec::CODE)]
+    UnknownCodec { codec: UnknownCodec, sha256: String },
 }
 
 /// A segment whose digest and frame checksums have been verified.
@@ -95,16 +131,11 @@ impl Segment {
     /// Returns the format that the first [`HEADER_BYTES`] of an object declare. No magic means format 0.
     ///
     /// # Errors
-    /// `truncated` or `unsupported_format`.
+    /// `truncated`, or `unsupported_format` for a newer format or another codec than [`Raw`].
     pub fn format_of(start: &[u8]) -> Result<u8, FormatError> {
-        // The magic is followed by the format, the codec id and four bytes of frame count.
-        match start.strip_prefix(MAGIC) {
-            None if MAGIC.starts_with(start) => Err(FormatError::Truncated),
-            None => Ok(0),
-            Some([FORMAT, 0 | RAW_CODEC, _, _, _, _, ..]) => Ok(FORMAT),
-            Some([_, _, _, _, _, _, ..]) => Err(FormatError::UnsupportedFormat),
-            Some(_) => Err(FormatError::Truncated),
-        }
+        let SegmentHeader { format, codec_id } = SegmentHeader::decode(start)?;
+        let is_raw = Codecs::default().by_id(codec_id).is_ok();
+        if is_raw { Ok(format) } else { Err(FormatError::UnsupportedFormat) }
     }
 
     /// Size of the object of this format whose last frame ends at `frames_end`.
@@ -112,30 +143,55 @@ impl Segment {
         if format == 0 { frames_end } else { frames_end.saturating_add(TRAILER_BYTES as u64) }
     }
 
-    /// Decodes a complete object of either format. The frames share its memory.
+    /// Decodes a complete raw object of either format. The frames share its memory.
     ///
     /// # Errors
     /// The first defect found.
     pub fn decode(object: &Bytes) -> Result<Self, FormatError> {
-        if Self::format_of(object)? == 0 {
+        Self::format_of(object)?;
+        Self::decode_with(object, &Codecs::default(), None).map_err(|error| match error {
+            SegmentError::Defect(defect) => defect,
+            SegmentError::UnknownCodec { .. } => FormatError::UnsupportedFormat,
+        })
+    }
+
+    /// Decodes a complete object with the codec that its catalogue row names, or else with that of its header.
+    ///
+    /// # Errors
+    /// The first defect found, or an unknown codec.
+    #[doc(hidden)]
+    pub fn decode_with(
+        object: &Bytes,
+        codecs: &Codecs,
+        codec_name: Option<&str>,
+    ) -> Result<Self, SegmentError> {
+        let SegmentHeader { format, codec_id } = SegmentHeader::decode(object)?;
+        if format == 0 {
             // Without a header, only a valid first frame identifies the object as a segment.
-            frame_at(object, 0).map_err(|_| FormatError::BadMagic)?;
-            return Ok(Self { format: 0, sha256: None, frames: decode_frames(object, 0)? });
+            frame_at(&Raw, object, 0).map_err(|_| FormatError::BadMagic)?;
+            return Ok(Self { format, sha256: None, frames: decode_frames(&Raw, object, 0)? });
         }
 
         let (content, trailer) = object.split_last_chunk().ok_or(FormatError::Truncated)?;
         let header = content.first_chunk::<HEADER_BYTES>().ok_or(FormatError::Truncated)?;
-        let frames = decode_frames(&object.slice(..content.len()), HEADER_BYTES);
+        let codec = codec_name.map_or_else(|| codecs.by_id(codec_id), |name| codecs.by_name(name));
+        let frames =
+            codec.map(|codec| decode_frames(codec, &object.slice(..content.len()), HEADER_BYTES));
 
-        // A truncated object has the wrong digest too. Its incomplete last frame shows the cause.
+        // The digest comes first, because a corrupt header can declare any codec. A truncated object has the wrong digest
+        // too. Its incomplete last frame shows the cause.
         if !is_digest_of(content, trailer) {
-            let is_short = frames == Err(FormatError::Truncated);
-            return Err(if is_short { FormatError::Truncated } else { FormatError::ShaMismatch });
+            let is_short = frames == Ok(Err(FormatError::Truncated));
+            let defect = if is_short { FormatError::Truncated } else { FormatError::ShaMismatch };
+            return Err(defect.into());
         }
 
-        let frames = frames?;
+        let frames = match frames {
+            Ok(frames) => frames?,
+            Err(codec) => return Err(SegmentError::UnknownCodec { codec, sha256: hex(trailer) }),
+        };
         if frames.len() != declared_count(header) {
-            return Err(FormatError::Malformed);
+            return Err(FormatError::Malformed.into());
         }
         Ok(Self { format: FORMAT, sha256: Some(hex(trailer)), frames })
     }
@@ -145,9 +201,17 @@ impl Segment {
     /// # Errors
     /// `index_mismatch`, or the error of a frame that holds no hook.
     pub fn check_index(&self, index: &Index) -> Result<(), FormatError> {
+        // A frame ends where the next one begins. The length of the last depends on the codec, and an index of format 1 has
+        // a digest that protects it.
+        let frames_end = match self.frames.last() {
+            Some(last) if self.format == 0 => last.offset + last.length(),
+            Some(_) | None => index.frames_end(),
+        };
+        let ends = self.frames.iter().skip(1).map(|next| next.offset).chain([frames_end]);
         let mut ids_by_location = BTreeMap::new();
-        for frame in &self.frames {
-            ids_by_location.insert((frame.offset, frame.length()), decode_hook(&frame.payload)?.id);
+        for (frame, end) in self.frames.iter().zip(ends) {
+            let length = end.saturating_sub(frame.offset);
+            ids_by_location.insert((frame.offset, length), decode_hook(&frame.payload)?.id);
         }
 
         let is_placed = index.entries.iter().all(|(id, location)| {
@@ -161,13 +225,19 @@ impl Segment {
     }
 }
 
-/// Decodes exactly one frame, as a range read returns it, and returns its payload.
+/// Decodes exactly one raw frame, as a range read returns it, and returns its payload.
 ///
 /// # Errors
 /// `malformed` or `crc_mismatch`.
 pub fn decode_frame(bytes: &Bytes) -> Result<Bytes, FormatError> {
-    match frame_at(bytes, 0) {
-        Ok(frame) if frame.length() == bytes.len() as u64 => Ok(frame.payload),
+    decode_frame_with(&Raw, bytes)
+}
+
+/// Like [`decode_frame`], for any codec.
+#[doc(hidden)]
+pub fn decode_frame_with(codec: &dyn Codec, bytes: &Bytes) -> Result<Bytes, FormatError> {
+    match frame_at(codec, bytes, 0) {
+        Ok((frame, end)) if end == bytes.len() => Ok(frame.payload),
         Ok(_) | Err(FormatError::Truncated) => Err(FormatError::Malformed),
         Err(error) => Err(error),
     }
@@ -184,29 +254,33 @@ pub fn decode_hook(payload: &Bytes) -> Result<Envelope, FormatError> {
     })
 }
 
-fn decode_frames(content: &Bytes, mut offset: usize) -> Result<Vec<Frame>, FormatError> {
+fn decode_frames(
+    codec: &dyn Codec,
+    content: &Bytes,
+    mut offset: usize,
+) -> Result<Vec<Frame>, FormatError> {
     let mut frames = Vec::new();
     while offset < content.len() {
-        let frame = frame_at(content, offset)?;
-        offset += FRAME_HEADER_BYTES + frame.payload.len();
+        let (frame, end) = frame_at(codec, content, offset)?;
         frames.push(frame);
+        offset = end;
     }
     Ok(frames)
 }
 
-fn frame_at(content: &Bytes, offset: usize) -> Result<Frame, FormatError> {
+/// Returns the frame at `offset`, and the position of its end.
+fn frame_at(
+    codec: &dyn Codec,
+    content: &Bytes,
+    offset: usize,
+) -> Result<(Frame, usize), FormatError> {
     let rest = content.get(offset..).unwrap_or_default();
-    let (length, rest) = rest.split_first_chunk().ok_or(FormatError::Truncated)?;
-    let (crc, rest) = rest.split_first_chunk().ok_or(FormatError::Truncated)?;
-    let payload = rest.get(..u32::from_be_bytes(*length) as usize).ok_or(FormatError::Truncated)?;
-    if crc32(payload) != u32::from_be_bytes(*crc) {
-        return Err(FormatError::CrcMismatch);
-    }
-    Ok(Frame { offset: offset as u64, payload: content.slice_ref(payload) })
-}
-
-fn crc32(payload: &[u8]) -> u32 {
-    let mut crc = flate2::Crc::new();
-    crc.update(payload);
-    crc.sum()
+    let end = match codec.frame_length(rest) {
+        // The caller would never advance.
+        Some(0) => return Err(FormatError::Malformed),
+        Some(length) if length <= rest.len() => offset + length,
+        Some(_) | None => return Err(FormatError::Truncated),
+    };
+    let payload = codec.decode(content.slice(offset..end))?;
+    Ok((Frame { offset: offset as u64, payload }, end))
 }
