@@ -173,6 +173,9 @@ async fn the_printed_command_sends_each_skipped_delivery_once() {
     machine.start_again().await;
     machine.command_for(2).await;
     assert_eq!(machine.delivered_with_skips(&dead_id).await, ["app"]);
+    let text = machine.ctl(&format!("hook {dead_id}")).await.out;
+    let outcomes = text.lines().filter_map(|line| line.strip_prefix("outcome ")).map(str::trim);
+    assert_eq!(Vec::from_iter(outcomes), ["skipped", "skipped", "delivered"], "{text}");
     assert!(machine.new_requests().await.is_empty());
 
     machine.node.kill();
