@@ -726,7 +726,7 @@ fn ordered_takes_a_list_and_latest() {
     assert!(sink.lane_options().latest);
 
     for (ordered, start) in [
-        ("{latest: true}", "latest: needs by"),
+        ("{latest: true}", "latest: needs by, such as by: [{json: repository.id}, {json: ref}],"),
         ("{by: source, latest: often}", "latest must be true or false"),
         ("{by: source, lastest: true}", "lastest: unknown key; expected one of: by, latest"),
         ("{header: x}", "header: unknown key"),

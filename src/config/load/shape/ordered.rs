@@ -36,7 +36,7 @@ impl Shaper<'_> {
                 return self.must(&child(key, "by"), constraint, by);
             }
             None if latest.is_some() => {
-                let problem = "needs by, such as by: {json: ref}, or by: source if every hook replaces all earlier ones";
+                let problem = "needs by, such as by: [{json: repository.id}, {json: ref}], or by: source if every hook replaces all earlier ones";
                 self.error(&child(key, "latest"), problem);
                 return None;
             }
