@@ -384,6 +384,14 @@ async fn the_steps_of_an_incident_work_without_history_and_after_a_rename() {
     assert_eq!(ctl(&node, "resend evt_unknown --source shop").await.code, Some(1));
     assert_eq!(ctl(&node, &format!("resend {id} --sink audit")).await.code, Some(0));
 
+    let by_id = ctl(&node, &format!("resend {id}")).await;
+    for line in [
+        "new: nothing is sent, because the hook's dead letter belongs to old",
+        "old: nothing is sent, because the sink is disabled or gone. Enable it, or if it was renamed, add --to-sink",
+    ] {
+        assert!(by_id.code == Some(1) && by_id.out.contains(line), "{by_id:?}");
+    }
+
     let steps = until("both steps", async || {
         let list = ctl(&node, "--json attention").await.value();
         let steps =

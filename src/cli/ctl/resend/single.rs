@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::model::replay::SkipReason;
 use ankusa_actors::replay::{ResendReport, SinkResult};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -19,6 +20,9 @@ use crate::cli::print;
 
 /// The reasons for sending nothing to a sink that are no failure.
 const HARMLESS_REASONS: [&str; 3] = ["already_sent", "delivered", "filtered"];
+
+/// The reason that a dead letter is not queued again, and the remedy.
+const STRANDED: &str = "the sink is disabled or gone. Enable it, or if it was renamed, add --to-sink with its new name";
 
 /// An error, in the form of a node's response.
 struct ResendFailure(Value);
@@ -151,6 +155,31 @@ impl HookRequest<'_> {
         }
         Err(failure)
     }
+
+    fn result_text(&self, report: &ResendReport) -> String {
+        // If the request names no sink, only the dead letter of a sink that is disabled or gone has this reason.
+        let names_sink = self.sink.is_some() || self.args.to_sink.is_some();
+        let is_stranded = |result: &SinkResult| {
+            !names_sink && result.reason.as_deref() == Some(SkipReason::NoSink.as_str())
+        };
+        let stranded = report.sinks.iter().find(|result| is_stranded(result));
+
+        // That dead letter keeps the other sinks from getting a copy. Their own reasons would mislead after a rename.
+        let line = |result: &SinkResult| {
+            let why = match (stranded, result.reason.as_deref()) {
+                _ if is_stranded(result) => STRANDED.to_owned(),
+                (Some(stranded), Some("delivered" | "filtered")) => {
+                    format!("the hook's dead letter belongs to {}", stranded.sink)
+                }
+                _other => return sink_line(result),
+            };
+            printable(&format!("{}: nothing is sent, because {why}", result.sink))
+        };
+
+        let mut lines: Vec<_> = report.sinks.iter().map(line).collect();
+        lines.push(format!("For the result, run: ankusa ctl hook {}\n", printable(&report.id)));
+        lines.join("\n")
+    }
 }
 
 fn has_repeat(report: &ResendReport) -> bool {
@@ -181,7 +210,8 @@ pub(super) async fn run(
     }
 
     let report = request.post(node, &plan.id, Some(&plan)).await.map_err(failed)?;
-    let printed = print(&if json { format!("{}\n", json!(report)) } else { result_text(&report) });
+    let text = if json { format!("{}\n", json!(report)) } else { request.result_text(&report) };
+    let printed = print(&text);
 
     let is_harmless = |reason: &str| HARMLESS_REASONS.contains(&reason);
     let has_failed =
@@ -203,10 +233,4 @@ fn sink_line(result: &SinkResult) -> String {
     let SinkResult { sink, message, reason, .. } = result;
     let nothing = if reason.is_some() { "nothing is sent, because " } else { "" };
     printable(&format!("{sink}: {nothing}{message}"))
-}
-
-fn result_text(report: &ResendReport) -> String {
-    let mut lines: Vec<_> = report.sinks.iter().map(sink_line).collect();
-    lines.push(format!("For the result, run: ankusa ctl hook {}\n", printable(&report.id)));
-    lines.join("\n")
 }
