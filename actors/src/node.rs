@@ -117,6 +117,9 @@ impl Node {
                 SpawnErr::StartupFailed(why) => why,
                 SpawnErr::ActorAlreadyStarted | SpawnErr::ActorAlreadyRegistered(_) => error.into(),
             })?;
+
+        let to_crash = root.clone();
+        handles.board.announce_root(move || to_crash.cast(SupervisorMsg::Crash).is_ok());
         Ok(Self { root, task, stopping, handles, stop_limit, attempt_timeout, longest_attempt })
     }
 

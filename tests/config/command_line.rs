@@ -102,7 +102,6 @@ fn every_verb_is_its_documented_request() {
         (vec!["recount", "--repair"], "POST /v1/recount?repair=true HTTP/1.1"),
         (vec!["dump"], "GET /v1/dump HTTP/1.1"),
         (vec!["store", "reopen"], "POST /v1/store/reopen HTTP/1.1"),
-        (vec!["crash", "syncer"], "POST /v1/crash?child=syncer HTTP/1.1"),
         (vec!["stop"], "POST /v1/stop HTTP/1.1"),
     ] {
         let (asked, (code, _, err)) = ctl(&args, json("200 OK", "{}"));

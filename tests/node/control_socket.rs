@@ -377,6 +377,39 @@ async fn after_any_child_has_crashed_the_node_takes_hooks_again() {
 }
 
 #[tokio::test]
+async fn each_name_in_the_tree_of_the_readme_crashes_its_actor() {
+    let worker = taking().await;
+    let mut node = keeping(&worker, json!({"edition": 2027, "backup": {"enabled": true}})).await;
+    let branches = include_str!("../../README.md").lines().filter_map(|line| line.rsplit_once('─'));
+    let names = Vec::from_iter(branches.filter_map(|(_, rest)| rest.split(' ').next()));
+    assert!(names.contains(&"DlqReaper"), "{names:?}");
+
+    for name in names.into_iter().chain(["dlq-reaper"]) {
+        until("every child is running", async || {
+            let tree = node.control("GET", "/v1/tree").await.ok()?.value();
+            tree["children"]
+                .as_array()?
+                .iter()
+                .all(|child| child["state"] == "running")
+                .then_some(())
+        })
+        .await;
+        let told = node.ctl(&["crash", name, "--json"]).await;
+        assert_eq!((told.code, &told.value()["status"]), (Some(0), &json!("crashed")), "{told:?}");
+
+        // The failure is in the tree by the time that the command returns.
+        let id = &told.value()["child"];
+        let tree = node.control("GET", "/v1/tree").await.unwrap().value();
+        let child = tree["children"].as_array().unwrap().iter().find(|child| child["id"] == *id);
+        assert_eq!(child.unwrap()["last_failure"], "told to crash", "{name}");
+    }
+
+    assert_eq!(node.ctl(&["crash", "node"]).await.code, Some(0));
+    assert_eq!(until("the process exits", async || node.ended()).await.code(), Some(70));
+    node.forget();
+}
+
+#[tokio::test]
 async fn what_cannot_be_asked_is_404_and_says_so() {
     let worker = taking().await;
     let node = TestNode::demo(&worker).await;
@@ -405,14 +438,9 @@ async fn what_cannot_be_asked_is_404_and_says_so() {
     let expected = r#"{"error":"no_such_child","child":"nobody \"at\" all"}"#;
     assert_eq!(nobody.sorted(), Answer::json(404, expected, &[]));
     assert_eq!(node.control("POST", "/v1/crash").await.unwrap().status, 404);
-    assert_eq!(
-        node.ctl(&["crash", "nobody"]).await,
-        Told {
-            code: Some(1),
-            out: String::new(),
-            err: "no_such_child (child=nobody)\n".to_owned()
-        }
-    );
+    let told = node.ctl(&["crash", "nobody"]).await;
+    let start = "no_such_child (child=nobody)\nthe actors of this node are: node, core, store, ";
+    assert!(told.code == Some(1) && told.out.is_empty() && told.err.starts_with(start), "{told:?}");
     assert_eq!(node.ctl(&["frobnicate"]).await.code, Some(2));
     assert_eq!(node.restarts("writer").await, 0);
     assert_eq!(node.status().await["draining"], false);

@@ -8,14 +8,15 @@ use crate::{check, codes, elements, members, read, table, text};
 
 const INTRODUCTION: &str = "\
 The documents also have every parameter and field, and each port serves its own at `GET /openapi.json`.
-[HTTP conventions](http.md) covers authentication, pagination, the control socket's own routes and the pull port.
+[HTTP conventions](http.md) covers authentication, pagination, the control socket and the pull port.
 
 A route with a scope can also return 401 and 403. The table after each API's routes has the `error` codes of all its statuses.
 ";
 
-const APIS: [(&str, &str); 4] = [
+const APIS: [(&str, &str); 5] = [
     ("Ingest", "ingest"),
     ("Admin API", "admin"),
+    ("Control socket", "control"),
     ("Route guard", "routes"),
     ("Claim gateway", "claim_check"),
 ];

@@ -5,8 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+/// The id by which the root supervisor is crashed. The root has no row, because no supervisor reports on it.
+#[doc(hidden)]
+pub const ROOT_ID: &str = "node";
 
 /// The state of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,16 +55,33 @@ pub struct ChildReport {
     pub since: Instant,
 }
 
+/// The result of [`Board::crash_and_wait`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum CrashOutcome {
+    /// Its supervisor has seen the crash.
+    Crashed,
+    /// The child is still busy with earlier messages, or with stopping its own children.
+    Pending,
+    /// The child was not running, or was stopped before it crashed.
+    NotRunning,
+}
+
+type CrashFn = Box<dyn Fn() -> bool + Send + Sync>;
+
 struct ChildRow {
     report: ChildReport,
     starts: u64,
-    crash: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+    crash: Option<CrashFn>,
+    /// Notified when the child fails, and dropped when it is stopped.
+    crash_waiters: Vec<oneshot::Sender<()>>,
 }
 
 #[derive(Default)]
 struct ChildRows {
     order: Vec<Arc<str>>,
     by_id: BTreeMap<Arc<str>, ChildRow>,
+    crash_root: Option<CrashFn>,
 }
 
 /// Shared by every supervisor of one node.
@@ -75,9 +98,54 @@ impl Board {
         reports.map(|row| row.report.clone()).collect()
     }
 
+    /// Returns the id that `name` spells. Case and separators do not count, so `DlqReaper` and `dlq-reaper` are `dlq_reaper`.
+    #[doc(hidden)]
+    pub fn id_of(&self, name: &str) -> Option<Arc<str>> {
+        let letters = |name: &str| name.replace(['_', '-', ' '], "").to_lowercase();
+        let wanted = letters(name);
+
+        let rows = self.rows();
+        let root = rows.crash_root.as_ref().map(|_| Arc::from(ROOT_ID));
+        rows.order.iter().cloned().chain(root).find(|id| letters(id) == wanted)
+    }
+
     /// Makes a child panic in its own handler. Returns false if the child does not exist or is not running.
     pub fn crash(&self, id: &str) -> bool {
-        self.rows().by_id.get(id).and_then(|row| row.crash.as_ref()).is_some_and(|crash| crash())
+        let rows = self.rows();
+        let crash = match rows.by_id.get(id) {
+            Some(row) => row.crash.as_ref(),
+            None => rows.crash_root.as_ref().filter(|_| id == ROOT_ID),
+        };
+        crash.is_some_and(|crash| crash())
+    }
+
+    /// Makes a child panic, and waits up to `limit` for its supervisor to see that.
+    #[doc(hidden)]
+    pub async fn crash_and_wait(&self, id: &str, limit: Duration) -> CrashOutcome {
+        let Some(crashed) = self.send_crash(id) else { return CrashOutcome::NotRunning };
+        match timeout(limit, crashed).await {
+            Ok(Ok(())) => CrashOutcome::Crashed,
+            Ok(Err(_stopped)) => CrashOutcome::NotRunning,
+            Err(_elapsed) => CrashOutcome::Pending,
+        }
+    }
+
+    /// Sends the message and adds a waiter under one lock, so that the crash cannot be recorded between the two.
+    fn send_crash(&self, id: &str) -> Option<oneshot::Receiver<()>> {
+        let mut rows = self.rows();
+        let row = rows.by_id.get_mut(id)?;
+        if !row.crash.as_ref().is_some_and(|crash| crash()) {
+            return None;
+        }
+
+        let (waiter, crashed) = oneshot::channel();
+        row.crash_waiters.push(waiter);
+        Some(crashed)
+    }
+
+    /// Lets [`Self::crash`] reach the root supervisor.
+    pub(crate) fn announce_root(&self, crash: impl Fn() -> bool + Send + Sync + 'static) {
+        self.rows().crash_root = Some(Box::new(crash));
     }
 
     /// Adds a child the first time it is seen; a restarted supervisor announces the same ones again.
@@ -86,7 +154,7 @@ impl Board {
         id: &Arc<str>,
         parent: &Arc<str>,
         strategy: &'static str,
-        crash: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+        crash: Option<CrashFn>,
     ) {
         let mut rows = self.rows();
         if let Some(row) = rows.by_id.get_mut(id) {
@@ -106,7 +174,8 @@ impl Board {
         };
         let at = rows.index_after_descendants(parent);
         rows.order.insert(at, Arc::clone(id));
-        rows.by_id.insert(Arc::clone(id), ChildRow { report, starts: 0, crash });
+        let row = ChildRow { report, starts: 0, crash, crash_waiters: Vec::new() };
+        rows.by_id.insert(Arc::clone(id), row);
     }
 
     pub(super) fn started(&self, id: &str) {
@@ -121,11 +190,18 @@ impl Board {
         self.change(id, |row| {
             row.report.state = ChildState::Starting;
             row.report.last_failure = Some(failure);
+            for waiter in row.crash_waiters.drain(..) {
+                // The caller may have stopped waiting.
+                let _ = waiter.send(());
+            }
         });
     }
 
     pub(super) fn stopped(&self, id: &str) {
-        self.change(id, |row| row.report.state = ChildState::Stopped);
+        self.change(id, |row| {
+            row.report.state = ChildState::Stopped;
+            row.crash_waiters.clear();
+        });
     }
 
     pub(super) fn down(&self, id: &str) {

@@ -504,6 +504,30 @@ async fn a_crash_through_the_board_is_a_panic_of_the_child_and_is_told_when_nobo
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_crash_is_reported_only_once_it_has_happened() {
+    let bench = Rules { strategy: Strategy::OneForAll, ..Rules::default() }.run(&["a", "b"]).await;
+    let crash = async |id| bench.board.crash_and_wait(id, Duration::from_secs(1)).await;
+    let keep_a_busy = |duration| {
+        let (reply, _) = tokio::sync::oneshot::channel();
+        assert!(bench.probes[0].slot.cast(ProbeMsg::Ask(reply.into(), duration)));
+    };
+    assert_eq!(crash("nobody").await, CrashOutcome::NotRunning);
+
+    keep_a_busy(Duration::from_secs(2));
+    assert_eq!(crash("a").await, CrashOutcome::Pending);
+    assert_eq!(bench.journal.take(), "+a +b");
+    secs(2).await;
+    assert_eq!(bench.journal.take(), "xa -b +a +b");
+
+    // The crash of `b` stops `a`, which never reads its own message.
+    keep_a_busy(Duration::from_millis(500));
+    assert_eq!(
+        tokio::join!(crash("a"), crash("b")),
+        (CrashOutcome::NotRunning, CrashOutcome::Crashed)
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_actor_restarts_if_its_task_panics_or_its_loop_ends() {
     let bench = Rules::default().run(&["a"]).await;
     let after = async |start: fn(&mut Tasks)| {

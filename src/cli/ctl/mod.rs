@@ -15,6 +15,7 @@ mod client;
 mod columns;
 mod confirm;
 mod count;
+mod crash;
 mod deliveries;
 mod dlq;
 mod export;

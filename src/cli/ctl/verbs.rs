@@ -17,6 +17,7 @@ use super::blob::{self, BlobVerb};
 use super::call::{ApiCall, LONG_TIMEOUT, of_tenant, with_query};
 use super::catch_up::CatchUpArgs;
 use super::client::NodeClient;
+use super::crash;
 use super::deliveries::{self, DeliveriesArgs, RetryArgs, SinksArgs};
 use super::dlq::{self, DlqVerb};
 use super::export::{self, ExportArgs};
@@ -154,7 +155,7 @@ pub(super) enum CtlVerb {
     },
     /// Panic a child of the supervision tree, for drills. Requires control.allow_crash
     Crash {
-        /// The child's name, as shown by `ctl tree`
+        /// The child's name, as shown by `ctl tree`. Case and separators do not count, so DlqReaper is dlq_reaper
         child: String,
     },
     /// Start a graceful stop, like SIGTERM
@@ -237,13 +238,11 @@ impl CtlVerb {
                 ApiCall::post(with_query("/v1/config/reload", [("force", Some(force.to_string()))]))
                     .timeout(LONG_TIMEOUT)
             }
-            Self::Crash { child } => {
-                ApiCall::post(with_query("/v1/crash", [("child", Some(child.clone()))]))
-            }
 
             Self::Status(args) => return status::run(client, args, json).await,
             Self::Attention(args) => return attention::run(client, args, json).await,
             Self::Peers(args) => return peers::run(client, args, json).await,
+            Self::Crash { child } => return crash::run(client, child, json).await,
             Self::Stop(args) => return stop::run(client, args, json).await,
             Self::RateLimits(verb) => return verb.run(client, json).await,
             Self::Quarantine(verb) => return verb.run(client, json).await,

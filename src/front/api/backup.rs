@@ -6,11 +6,10 @@ use ankusa_actors::admin::describe_run;
 use ankusa_actors::backup::{BackupError, BackupHandle, list_backups, verification_report};
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::backup::BackupId;
+use axum::Json;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::post;
-use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -20,7 +19,7 @@ use super::query::{Fields, InvalidFilter};
 use super::queue::Answer;
 use super::refusal::Refusal;
 use super::router::{Api, Control};
-use super::table::{GET, Table};
+use super::table::{GET, POST, Table};
 use crate::config::sections::backup::MAX_KEEP_MS;
 
 pub(super) fn routes() -> Table<Api> {
@@ -34,12 +33,12 @@ pub(super) fn routes() -> Table<Api> {
 }
 
 /// Routes that transfer entire backups. They are served on the control socket only.
-pub(super) fn control_routes() -> Router<Control> {
-    Router::new()
-        .route("/v1/backup/now", post(acting(now)))
-        .route("/v1/backup/take-over", post(acting(take_over)))
-        .route("/v1/backup/discard", post(acting(discard)))
-        .route("/v1/backup/verify", post(verify))
+pub(super) fn control_routes() -> Table<Control> {
+    Table::new()
+        .local_row(POST, "/v1/backup/now", acting(now), &[200, 400, 409])
+        .local_row(POST, "/v1/backup/take-over", acting(take_over), &[200, 400, 409])
+        .local_row(POST, "/v1/backup/discard", acting(discard), &[200, 400, 409])
+        .local_row(POST, "/v1/backup/verify", verify, &[200, 400, 409])
 }
 
 async fn status(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {

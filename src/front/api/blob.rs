@@ -9,13 +9,11 @@ use std::time::Duration;
 
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::ports::{Blob, BlobEntry, BlobError, BlobKey, BlobStores};
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawQuery, Request, State};
 use axum::http::header::{CONTENT_TYPE, EXPECT, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use futures_util::stream;
 use serde_json::{Value, json};
 use tracing::info;
@@ -23,8 +21,9 @@ use tracing::info;
 use super::caller::acting;
 use super::query::Fields;
 use super::refusal::Refusal;
-use super::router::{Control, not_found, refuse};
+use super::router::{Control, refuse};
 use super::spool::SpoolError;
+use super::table::{DELETE, GET, PUT, Table};
 use crate::blob::advice::what_to_do;
 
 /// Maximum size of one range read, in bytes.
@@ -38,12 +37,15 @@ const LINES_PER_WRITE: usize = 1_000;
 
 type Answer = Result<Response, Refusal>;
 
-pub(super) fn control_routes() -> Router<Control> {
-    Router::new()
-        .route("/v1/blob/list", get(list))
-        .route("/v1/blob/stat", get(stat))
-        .route("/v1/blob/object", get(read).put(acting(write)).delete(acting(remove)))
-        .method_not_allowed_fallback(not_found)
+pub(super) fn control_routes() -> Table<Control> {
+    let statuses = [200, 400, 404, 502, 503, 504];
+    let of_write = [200, 400, 404, 409, 500, 502, 503, 504, 507];
+    Table::new()
+        .local_row(GET, "/v1/blob/list", list, &statuses)
+        .local_row(GET, "/v1/blob/stat", stat, &statuses)
+        .local_row(GET, "/v1/blob/object", read, &statuses)
+        .local_row(PUT, "/v1/blob/object", acting(write), &of_write)
+        .local_row(DELETE, "/v1/blob/object", acting(remove), &statuses)
 }
 
 /// Returns the store called `name`: `segments`, `backup`, `claims` or, if there are several, `claims[1]`.

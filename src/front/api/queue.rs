@@ -9,13 +9,11 @@ use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::ids::{HookId, Seq, is_name};
 use ankusa_actors::model::reason::ReasonClass;
 use axum::Json;
-use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use axum::routing::post;
 use serde_json::{Value, json};
 
 use super::caller::acting;
@@ -48,8 +46,8 @@ pub(super) fn routes() -> Table<Api> {
 }
 
 /// Routes that read the entire store. They are served on the control socket only.
-pub(super) fn control_routes() -> Router<Control> {
-    Router::new().route("/v1/recount", post(acting(recount)))
+pub(super) fn control_routes() -> Table<Control> {
+    Table::new().local_row(POST, "/v1/recount", acting(recount), &[200, 400, 503])
 }
 
 /// A path segment that is not a valid tenant name.

@@ -67,7 +67,7 @@ fn public() -> Table<RoutesApi> {
     health.row(GET, "/openapi.json", openapi, PUBLIC, &[200])
 }
 
-fn guarded() -> Table<RoutesApi> {
+pub(super) fn guarded() -> Table<RoutesApi> {
     Table::new()
         .row(GET, "/admin/routes", list, "routes:read", &[200, 400, 503])
         .row(POST, "/admin/routes", create, "routes:write", &[201, 400, 409, 413, 503])

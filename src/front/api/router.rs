@@ -10,15 +10,13 @@ use ankusa_actors::admin::{Admin, AdminError, DumpCursor};
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::ports::BlobStores;
 use axum::body::Body;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::stream;
 use hyper::body::Incoming;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::ServiceExt;
@@ -29,6 +27,7 @@ use super::auth::Authorizer;
 use super::backup;
 use super::blob;
 use super::caller::acting;
+use super::crash;
 use super::deliveries;
 use super::erase;
 use super::limits;
@@ -37,10 +36,11 @@ use super::reload;
 use super::replays;
 use super::route_guard;
 use super::secrets;
+use super::socket_document;
 use super::sources::{self, SourcesApi};
 use super::spool::Spool;
 use super::storeless;
-use super::table::{Endpoint, GET, PUBLIC, Table};
+use super::table::{Endpoint, GET, POST, PUBLIC, Table};
 use crate::front::console;
 use crate::front::http::listener::{Origin, Serve};
 use crate::telemetry::metrics::Metrics;
@@ -91,17 +91,23 @@ impl Serve for Routes {
 
 /// The routes of the admin port.
 pub fn admin_routes(api: Api) -> Router {
-    let routes = table().router(api.authorizer.clone());
+    shared_routes(api, || OPENAPI)
+}
+
+/// The routes of both transports, each of which has its own OpenAPI `document`.
+fn shared_routes(api: Api, document: fn() -> &'static str) -> Router {
+    let routes = table(document).router(api.authorizer.clone());
     let routes = storeless::guard(routes.with_state(api.clone()), &api.admin);
     routes.merge(console::routes()).fallback(not_found).method_not_allowed_fallback(not_found)
 }
 
 /// Lists the endpoints of the admin port, for its documentation.
 pub fn admin_endpoints() -> Vec<Endpoint> {
-    table().endpoints()
+    table(|| OPENAPI).endpoints()
 }
 
-fn table() -> Table<Api> {
+fn table(document: fn() -> &'static str) -> Table<Api> {
+    let openapi = move || std::future::ready(([(CONTENT_TYPE, "application/json")], document()));
     Table::new()
         .row(GET, "/health", health, PUBLIC, &[200])
         .row(GET, "/ready", ready, PUBLIC, &[200, 503])
@@ -132,31 +138,38 @@ fn table() -> Table<Api> {
         .merge(super::attention::routes())
 }
 
-async fn openapi() -> Response {
-    ([(CONTENT_TYPE, "application/json")], OPENAPI).into_response()
-}
-
 /// The routes of the control socket: those of the admin port, plus the node-local ones.
 pub fn control_routes(control: Control) -> Router {
-    let local = Router::new()
-        .route("/v1/status", get(status))
-        .route("/v1/dump", get(dump))
-        .route("/v1/scrub", get(scrub).post(acting(begin_scrub)))
-        .route("/v1/store/reopen", post(acting(reopen)))
-        .route("/v1/crash", post(acting(crash)))
-        .route("/v1/stop", post(acting(stop)))
+    let local = local_table().router(control.api.authorizer.clone());
+    let local = local.merge(archive::control_routes());
+    let local = local.method_not_allowed_fallback(not_found).with_state(control.clone());
+    let local = storeless::guard(local, &control.api.admin);
+
+    let guard = route_guard::control_routes(control.api.admin.clone());
+    shared_routes(control.api, socket_document::text).merge(local).merge(guard)
+}
+
+/// Lists the endpoints of the control socket, for its documentation.
+#[doc(hidden)]
+pub fn control_endpoints() -> Vec<Endpoint> {
+    [admin_endpoints(), local_table().endpoints(), route_guard::guarded().endpoints()].concat()
+}
+
+/// The routes that only the control socket has.
+fn local_table() -> Table<Control> {
+    Table::new()
+        .local_row(GET, "/v1/status", status, &[200])
+        .local_row(GET, "/v1/dump", dump, &[200])
+        .local_row(GET, "/v1/scrub", scrub, &[200])
+        .local_row(POST, "/v1/scrub", acting(begin_scrub), &[200, 409])
+        .local_row(POST, "/v1/store/reopen", acting(reopen), &[200, 503])
+        .local_row(POST, "/v1/stop", acting(stop), &[200])
+        .merge(crash::control_routes())
         .merge(queue::control_routes())
-        .merge(archive::control_routes())
         .merge(backup::control_routes())
         .merge(secrets::control_routes())
         .merge(super::test_hook::control_routes())
         .merge(blob::control_routes())
-        .method_not_allowed_fallback(not_found)
-        .with_state(control.clone());
-
-    let local = storeless::guard(local, &control.api.admin);
-    let guard = route_guard::control_routes(control.api.admin.clone());
-    admin_routes(control.api).merge(local).merge(guard)
 }
 
 pub(super) async fn not_found() -> Response {
@@ -236,33 +249,6 @@ async fn reopen(State(control): State<Control>) -> Response {
     }
 }
 
-#[derive(Deserialize)]
-struct CrashQuery {
-    child: Option<String>,
-}
-
-async fn crash(State(control): State<Control>, Query(query): Query<CrashQuery>) -> Response {
-    if !control.allow_crash {
-        let message = "set control.allow_crash: true to allow this";
-        return refuse(
-            StatusCode::FORBIDDEN,
-            &json!({"error": "crash_not_allowed", "message": message}),
-        );
-    }
-
-    let child = query.child.unwrap_or_default();
-    let handles = &control.api.admin.handles;
-    // Recorded first, because the crash can take this listener or the trail with it.
-    if handles.board.report().iter().any(|known| *known.id == *child) {
-        handles.audit.record(Entry::new("node.crash", &child)).await;
-    }
-
-    match control.api.admin.crash(&child) {
-        Ok(()) => Json(json!({"status": "crashed", "child": child})).into_response(),
-        Err(error) => failed(error),
-    }
-}
-
 async fn stop(State(control): State<Control>) -> Json<Value> {
     control.api.admin.handles.audit.record(Entry::new("node.stop", "node")).await;
     control.stop.send_replace(true);
@@ -320,5 +306,5 @@ pub(super) fn unavailable(body: &Value) -> Response {
 #[cfg(test)]
 #[test]
 fn the_openapi_document_names_each_scope() {
-    table().assert_scopes_are_documented(OPENAPI);
+    table(|| OPENAPI).assert_scopes_are_documented(OPENAPI);
 }

@@ -1,19 +1,19 @@
 //! The route that rewraps the stored secrets. It is served on the control socket only.
 
 use ankusa_actors::edge::source_store::RewrapError;
+use axum::Json;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
-use axum::routing::post;
-use axum::{Json, Router};
 use serde_json::{Value, json};
 
 use super::caller::acting;
 use super::query::Fields;
 use super::refusal::Refusal;
 use super::router::{Control, unavailable};
+use super::table::{POST, Table};
 
-pub(super) fn control_routes() -> Router<Control> {
-    Router::new().route("/v1/secrets/rewrap", post(acting(rewrap)))
+pub(super) fn control_routes() -> Table<Control> {
+    Table::new().local_row(POST, "/v1/secrets/rewrap", acting(rewrap), &[200, 400, 409, 503])
 }
 
 async fn rewrap(

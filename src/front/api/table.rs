@@ -76,6 +76,20 @@ impl<S: HasAdmin> Table<S> {
         self
     }
 
+    /// Adds an operation of the control socket, which needs no token. A `handler` that changes something must be
+    /// [`acting`](super::caller::acting).
+    pub(super) fn local_row<T: 'static>(
+        mut self,
+        Verb { name: method, filter }: Verb,
+        path: &'static str,
+        handler: impl Handler<T, S>,
+        statuses: &[u16],
+    ) -> Self {
+        self.rows.push((Endpoint { path, method, statuses: statuses.to_vec() }, PUBLIC));
+        self.router = self.router.route(path, on(filter, handler));
+        self
+    }
+
     pub(super) fn merge(mut self, other: Self) -> Self {
         self.rows.extend(other.rows);
         self.router = self.router.merge(other.router);

@@ -6,10 +6,10 @@ use ankusa_actors::model::ids::DEFAULT_TENANT;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_source::SourceName;
 use ankusa_actors::sources::SourceSet;
+use axum::Json;
 use axum::extract::{DefaultBodyLimit, RawQuery, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
-use axum::routing::post;
-use axum::{Json, Router};
 use bytes::Bytes;
 use serde_json::json;
 
@@ -17,17 +17,16 @@ use super::caller::acting;
 use super::query::{Fields, InvalidFilter};
 use super::refusal::Refusal;
 use super::router::{Control, failed};
+use super::table::{POST, Table};
 use crate::config::Config;
 use crate::sources::test_request::{Sample, TestRequest};
 
 /// The number of sources that an error lists.
 const MAX_LISTED: usize = 20;
 
-pub(super) fn control_routes() -> Router<Control> {
-    Router::new().route(
-        "/v1/test-hook",
-        post(acting(sign)).layer(DefaultBodyLimit::max(8 * Sample::MAX_BYTES)),
-    )
+pub(super) fn control_routes() -> Table<Control> {
+    let sign = acting(sign).layer(DefaultBodyLimit::max(8 * Sample::MAX_BYTES));
+    Table::new().local_row(POST, "/v1/test-hook", sign, &[200, 400, 404, 409, 413, 503])
 }
 
 async fn sign(
