@@ -81,8 +81,8 @@ has pvc '.items[*].spec.resources.requests.storage' '20Gi 20Gi 20Gi'
 has pods '.items[*].metadata.uid' "$pods"
 
 step 'the copy of a pod for drain and salvage is admitted'
-follow operate/kubernetes '>copy.json'
-pod=hooks-ankusa-2 follow operate/kubernetes 'apply --filename copy.json' '/kubectl wait/d'
+follow reference/process '>copy.json'
+pod=hooks-ankusa-2 follow reference/process 'apply --filename copy.json' '/kubectl wait/d'
 kubectl delete pod hooks-ankusa-2
 upgrade
 await has statefulset/hooks-ankusa .status.replicas 3
