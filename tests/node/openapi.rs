@@ -5,17 +5,19 @@ use std::collections::BTreeSet;
 use crate::common::node::TestNode;
 use crate::common::{Client, request};
 use ankusa_node::config::schema::{KEYS, Kind};
+use ankusa_node::front::api::router::control_endpoints;
 use ankusa_node::front::table::Endpoint;
 use ankusa_node::front::{ingest, routes, routes_admin};
 use serde_json::{Value, json};
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
-const DOCUMENTS: [&str; 4] = [
+const DOCUMENTS: [&str; 5] = [
     ingest::OPENAPI,
     routes::OPENAPI,
     routes_admin::OPENAPI,
     include_str!("../../openapi/claim_check.v1.json"),
+    include_str!("../../openapi/control.v1.json"),
 ];
 
 /// Every method and status of a document, by path.
@@ -94,25 +96,42 @@ fn the_words_a_source_may_say_are_those_of_the_configuration() {
     }
 }
 
+/// Asserts that every reference resolves, that every component is used, and that no operations share an id.
+fn assert_is_consistent(document: &Value) {
+    let mut found = BTreeSet::new();
+    references(document, &mut found);
+    let mut named = BTreeSet::new();
+    for kind in ["schemas", "responses", "parameters", "headers"] {
+        let components = document["components"][kind].as_object().into_iter().flatten();
+        named.extend(components.map(|(name, _)| format!("#/components/{kind}/{name}")));
+    }
+    assert_eq!(found, named);
+
+    let operations = document["paths"].as_object().unwrap().values().flat_map(|methods| {
+        let methods = methods.as_object().unwrap().values();
+        methods.map(|operation| operation["operationId"].as_str().unwrap().to_owned())
+    });
+    let ids: Vec<String> = operations.collect();
+    assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len(), "{ids:?}");
+}
+
 #[test]
 fn every_reference_of_a_document_resolves_and_every_component_is_used() {
     for text in DOCUMENTS {
-        let document = read(text);
-        let mut found = BTreeSet::new();
-        references(&document, &mut found);
-        let mut named = BTreeSet::new();
-        for kind in ["schemas", "responses", "parameters", "headers"] {
-            let components = document["components"][kind].as_object().into_iter().flatten();
-            named.extend(components.map(|(name, _)| format!("#/components/{kind}/{name}")));
-        }
-        assert_eq!(found, named);
-        let operations = document["paths"].as_object().unwrap().values().flat_map(|methods| {
-            let methods = methods.as_object().unwrap().values();
-            methods.map(|operation| operation["operationId"].as_str().unwrap().to_owned())
-        });
-        let ids: Vec<String> = operations.collect();
-        assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len(), "{ids:?}");
+        assert_is_consistent(&read(text));
     }
+}
+
+#[tokio::test]
+async fn the_document_of_the_control_socket_has_every_route_of_the_socket_and_no_other() {
+    let node = TestNode::start(json!({})).await;
+    let document = node.control("GET", "/openapi.json").await.unwrap().value();
+    let (documented, known) = (documented(&document), known(control_endpoints()));
+    let different = Vec::from_iter(documented.symmetric_difference(&known));
+    assert!(different.is_empty(), "only in the document, or only in the router: {different:?}");
+
+    assert_eq!(document["info"]["version"], env!("CARGO_PKG_VERSION"));
+    assert_is_consistent(&document);
 }
 
 /// Whether `schema`, or a schema that it refers to, forbids fields that it does not name.

@@ -9,6 +9,7 @@ use ankusa_actors::model::archive::{Day, node_name};
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::envelope::VerificationTerm;
 use ankusa_actors::model::ids::HookId;
+use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
@@ -17,8 +18,6 @@ use axum::http::header::{
     X_CONTENT_TYPE_OPTIONS,
 };
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
-use axum::{Json, Router};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -31,7 +30,7 @@ use super::query::{Fields, InvalidFilter};
 use super::queue::Answer;
 use super::refusal::Refusal;
 use super::router::{Api, Control, failed, unavailable};
-use super::table::{GET, Table};
+use super::table::{GET, POST, Table};
 use crate::blob::advice::what_to_do;
 
 pub(super) fn routes() -> Table<Api> {
@@ -48,12 +47,12 @@ pub(super) fn routes() -> Table<Api> {
 }
 
 /// Routes for jobs that can read or write the entire archive. They are served on the control socket only.
-pub(super) fn control_routes() -> Router<Control> {
-    Router::new()
-        .route("/v1/archive/flush", post(acting(flush)))
-        .route("/v1/archive/prune", post(acting(prune)))
-        .route("/v1/archive/reconcile", post(acting(reconcile)))
-        .route("/v1/archive/verify", post(verify))
+pub(super) fn control_routes() -> Table<Control> {
+    Table::new()
+        .local_row(POST, "/v1/archive/flush", acting(flush), &[200, 400, 409])
+        .local_row(POST, "/v1/archive/prune", acting(prune), &[200, 400, 409])
+        .local_row(POST, "/v1/archive/reconcile", acting(reconcile), &[200, 400, 409])
+        .local_row(POST, "/v1/archive/verify", verify, &[200, 400, 409])
 }
 
 type IdInPath = Result<Path<String>, PathRejection>;

@@ -141,7 +141,6 @@ fn table(document: fn() -> &'static str) -> Table<Api> {
 /// The routes of the control socket: those of the admin port, plus the node-local ones.
 pub fn control_routes(control: Control) -> Router {
     let local = local_table().router(control.api.authorizer.clone());
-    let local = local.merge(archive::control_routes());
     let local = local.method_not_allowed_fallback(not_found).with_state(control.clone());
     let local = storeless::guard(local, &control.api.admin);
 
@@ -166,6 +165,7 @@ fn local_table() -> Table<Control> {
         .local_row(POST, "/v1/stop", acting(stop), &[200])
         .merge(crash::control_routes())
         .merge(queue::control_routes())
+        .merge(archive::control_routes())
         .merge(backup::control_routes())
         .merge(secrets::control_routes())
         .merge(super::test_hook::control_routes())
