@@ -116,7 +116,7 @@ impl Survivors {
         let archived = self.archived(ids).await?;
         let survivor = |Record { seq, envelope, value }| {
             let is_archived = archived.contains(&envelope.id);
-            (seq, Survivor { envelope, value, is_archived })
+            (seq, Survivor::new(envelope, value, is_archived))
         };
         Ok(records.into_iter().map(survivor).collect())
     }

@@ -355,7 +355,7 @@ fn sort_salvaged(
     let mut damaged = Vec::new();
     for (position, SalvagedHook { id, location, intact }) in salvaged.into_iter().enumerate() {
         if let Some((envelope, value)) = intact {
-            let survivor = Survivor { envelope, value, is_archived: false };
+            let survivor = Survivor::new(envelope, value, false);
             let seq = location.seq.min(name.last);
             hooks.push(ArchivedHook { position, seq, is_seq_exact: true, survivor });
         } else if search.wants(id, location.seq) {
@@ -388,7 +388,7 @@ fn hooks_of(
             position,
             seq,
             is_seq_exact: indexed.is_some() || is_dense,
-            survivor: Survivor { envelope, value: frame.payload, is_archived: indexed.is_some() },
+            survivor: Survivor::new(envelope, frame.payload, indexed.is_some()),
         });
     }
     Ok(hooks)

@@ -176,7 +176,8 @@ impl Recovery<'_> {
         // With `intake.recover_on_boot: false`, the boot of a restored store only checks that no hook is missing.
         let is_manual = self.request.is_boot && !self.intake.settings.recover_on_boot;
         let only_checks = is_restored && is_manual && !state.is_continued;
-        let mut replay = LogReplay::new(self, self.request.dry_run || only_checks).await?;
+        let mut replay =
+            LogReplay::new(self, self.request.dry_run || only_checks, state.next_seq).await?;
 
         // Steps 2 and 3.
         let start = self.start(meta, &found, &mut replay, &mut state).await?;

@@ -21,7 +21,7 @@ use super::summary::summary_row;
 use super::tenants::{Resolved, Tenants};
 use super::writer_handle::Origin;
 use crate::model::cf::Cf;
-use crate::model::delivery::PendingRow;
+use crate::model::delivery::{DeliveryRow, PendingRow};
 use crate::model::envelope::Envelope;
 use crate::model::failure::FailureClass;
 use crate::model::history::Record;
@@ -45,6 +45,8 @@ pub(crate) struct Survivor {
     pub(crate) value: Bytes,
     /// A segment contains the hook, so it gets no archive obligation.
     pub(crate) is_archived: bool,
+    /// Its seq is the one that it got at its arrival, and no newer hook has a lower one.
+    pub(crate) is_in_order: bool,
 }
 
 /// The outcome for one survivor.
@@ -68,6 +70,10 @@ impl Requeued {
 }
 
 impl Survivor {
+    pub(crate) const fn new(envelope: Envelope, value: Bytes, is_archived: bool) -> Self {
+        Self { envelope, value, is_archived, is_in_order: false }
+    }
+
     /// Returns its delivery rows, and the outcome that they amount to. `archives` is whether the node has the role `storage`.
     fn rows(
         &self,
@@ -113,7 +119,9 @@ impl Survivor {
         };
 
         let rows = source.recovered_rows(hook, &selected, size, 0).into_iter();
-        (rows.map(|(sink, row)| (sink, PendingRow::of(row, version))).collect(), outcome)
+        let pending =
+            |row: DeliveryRow| PendingRow::of(row.with_out_of_order(!self.is_in_order), version);
+        (rows.map(|(sink, row)| (sink, pending(row))).collect(), outcome)
     }
 
     /// Returns the number of sinks that get no row, although the hook does not record whether they were selected.

@@ -3,7 +3,9 @@
 //! Its record outlives the delivery, so that a replay or a recovery of an older hook cannot undo that delivery.
 //!
 //! Release 0.6.0 kept one record for all queries, under the key that now belongs to the hooks without a query. That record
-//! still supersedes the older hooks of a query that has no record of its own.
+//! still supersedes the older hooks of a query whose own record is missing or, after a rollback, outdated.
+
+use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
@@ -49,21 +51,37 @@ pub(crate) struct SeriesPosition {
     /// The time of the last record that release 0.6.0 wrote under this key, or 0. `None` in such a record itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     any_query_ms: Option<u64>,
+    /// Whether the seq gives the order of arrival. False in the records of release 0.6.0, which did not know that.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    in_order: bool,
 }
 
 impl SeriesPosition {
     pub(crate) fn new(id: HookId, at_ms: u64, live: bool, row: DeliveryKey) -> Self {
         let (id, seq, sink) = (id.to_string(), row.seq.0, row.sink);
-        Self { v: VERSION, id, at_ms, live, seq, sink, ahead_ms: None, any_query_ms: None }
+        let (ahead_ms, any_query_ms) = (None, None);
+        Self { v: VERSION, id, at_ms, live, seq, sink, ahead_ms, any_query_ms, in_order: false }
+    }
+
+    pub(crate) fn with_in_order(self, in_order: bool) -> Self {
+        Self { in_order, ..self }
+    }
+
+    /// Returns the latest time of this delivery and of those that it has replaced.
+    fn latest_ms(&self) -> u64 {
+        self.at_ms.max(self.ahead_ms.unwrap_or(0))
+    }
+
+    /// Returns the time of the last record that release 0.6.0 wrote under this record's key, or 0.
+    fn released_ms(&self) -> u64 {
+        self.any_query_ms.unwrap_or(self.at_ms)
     }
 
     /// Returns the record with which this delivery replaces `previous`.
     pub(crate) fn replacing(self, previous: Option<&Self>) -> Self {
-        let latest_ms = previous.map(|previous| previous.at_ms.max(previous.ahead_ms.unwrap_or(0)));
-        let any_query_ms = previous.map(|previous| previous.any_query_ms.unwrap_or(previous.at_ms));
         Self {
-            ahead_ms: latest_ms.filter(|latest_ms| *latest_ms > self.at_ms),
-            any_query_ms: Some(any_query_ms.unwrap_or(0)),
+            ahead_ms: previous.map(Self::latest_ms).filter(|latest_ms| *latest_ms > self.at_ms),
+            any_query_ms: Some(previous.map_or(0, Self::released_ms)),
             ..self
         }
     }
@@ -73,18 +91,27 @@ impl SeriesPosition {
         self.any_query_ms.is_none_or(|any_query_ms| at_ms < any_query_ms)
     }
 
+    /// Whether release 0.6.0 has written this record of the hooks without a query after `record_of_query`, during a rollback.
+    pub(crate) fn outdates(&self, record_of_query: &Self) -> bool {
+        self.released_ms() > record_of_query.latest_ms()
+    }
+
     pub(crate) const fn row(&self) -> DeliveryKey {
         DeliveryKey { seq: Seq(self.seq), sink: self.sink }
     }
 
     /// Two copies of a store assign the same seqs to different hooks.
     pub(crate) fn without_row(self) -> Self {
-        Self { seq: 0, ..self }
+        Self { seq: 0, in_order: false, ..self }
     }
 
-    /// Whether this delivery is newer than `record` by their times. `None` if the clock has been set back, and one of the
-    /// times may be from before that. `now_ms` is the wall clock.
+    /// Whether this delivery is newer than `record`. `None` if only their times can decide, but the clock has been set back,
+    /// and one of the times may be from before that. `now_ms` is the wall clock.
     pub(crate) fn is_later_than(&self, record: &Self, now_ms: u64) -> Option<bool> {
+        if self.in_order && record.in_order {
+            return Some(self.seq > record.seq);
+        }
+
         let is_in_future = self.at_ms.max(record.at_ms) > now_ms;
         // The clock shows these times twice, so they stay ambiguous after it has caught up.
         let is_repeated = record.at_ms < self.at_ms && Some(self.at_ms) <= record.ahead_ms;
@@ -118,6 +145,13 @@ fn the_format_is_stable() {
     let golden = format!(r#"{{"v":1,"id":"{ID}","at_ms":5,"live":true,"seq":7,"sink":1}}"#);
     assert_eq!(serde_json::to_string(&record).unwrap(), golden);
     assert_eq!(SeriesPosition::decode(golden.as_bytes()), Some(record));
+
+    let in_order =
+        SeriesPosition::new(HookId::parse(ID).unwrap(), 5, true, row).with_in_order(true);
+    let golden = golden.replace('}', r#","in_order":true}"#);
+    assert_eq!(serde_json::to_string(&in_order).unwrap(), golden);
+    assert_eq!(SeriesPosition::decode(golden.as_bytes()), Some(in_order));
+
     assert_eq!(series_key("s", 0xab), [&b"m:newest:s\0"[..], &[b'0'; 30], b"ab"].concat());
 }
 

@@ -13,13 +13,14 @@ use ankusa_actors::dispatch::{ReplayStep, RetryConfig, SinkSelection};
 use ankusa_actors::edge::{Answer, RequestHead, Routing};
 use ankusa_actors::health::Severity;
 use ankusa_actors::history::HistoryConfig;
+use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::pull::{PullPolicy, QueueName};
 use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::model::source::SourceSpec;
-use ankusa_actors::ports::sim::{SimDisk, SimSink};
+use ankusa_actors::ports::sim::{SimDisk, SimLog, SimSink};
 use ankusa_actors::ports::{Delivery, Lane, Outcome, Sink};
 use ankusa_actors::sources::{LaneRules, Source, Sources};
 use async_trait::async_trait;
@@ -98,6 +99,11 @@ fn sources(sink: Arc<dyn Sink>, keys: Value) -> Arc<Sources> {
     Arc::new([source].into_iter().collect())
 }
 
+fn add_intake_log(bench: &mut Bench) {
+    let settings = IntakeSettings::new("node-a");
+    bench.options.intake = Some(IntakeSetup { log: Arc::<SimLog>::default(), settings });
+}
+
 fn push(commit: &str) -> Value {
     json!({"type": "push", "ref": "main", "commit": commit})
 }
@@ -136,6 +142,18 @@ impl World {
         let mut process = Process::new(&bench);
         process.boot_with_recovery(&bench).await;
         Self { bench, worker, process }
+    }
+
+    async fn with_intake_log() -> Self {
+        Self::of(Worker::default(), add_intake_log).await
+    }
+
+    /// Loses the host, and starts another from `backup` and the intake log after `downtime_ms`.
+    async fn replace_host(&mut self, backup: &SimDisk, downtime_ms: u64) {
+        self.process.end(&self.bench, SimDisk::cut_power).await;
+        millis(downtime_ms).await;
+        self.bench.disk = backup.copy();
+        self.process.boot_with_recovery(&self.bench).await;
     }
 
     async fn restart(&mut self, how: impl FnOnce(&SimDisk)) {
@@ -220,13 +238,15 @@ impl World {
         secs(1).await;
     }
 
-    /// Removes the field from the records that release 0.6.0 did not write.
-    async fn store_records_as_released(&self) {
+    /// Removes the fields that release 0.6.0 did not write from the records that `earlier` lacks.
+    async fn store_records_as_released(&self, earlier: &SimDisk) {
         let mut batch = Batch::default();
         for (key, value) in self.bench.disk.rows(Cf::Default) {
-            if key.starts_with(b"m:newest:") {
+            let is_new = earlier.rows(Cf::Default).iter().all(|(old_key, _)| *old_key != key);
+            if key.starts_with(b"m:newest:") && is_new {
                 let mut record: serde_json::Map<_, _> = from_slice(&value).unwrap();
                 record.remove("any_query_ms").unwrap();
+                record.remove("in_order").unwrap();
                 batch.put(Cf::Default, &key, json!(record).to_string().as_bytes());
             }
         }
@@ -419,6 +439,41 @@ async fn a_hook_from_before_a_correction_of_the_clock_returns_only_as_a_rollback
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_recovery_keeps_the_order_of_arrival_across_a_correction_of_the_clock() {
+    let mut world = World::with_intake_log().await;
+    let backup = world.bench.disk.copy();
+    world.post(push("old")).await;
+    world.bench.clock.step_ms(-600_000);
+    world.post(push("newest")).await;
+
+    // The clock passes the time of the old hook meanwhile.
+    world.replace_host(&backup, HOUR_MS).await;
+    secs(5).await;
+    assert_eq!(world.runs(), ["old", "newest", "newest"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_does_not_count_a_release_from_the_quarantine_as_an_arrival() {
+    let mut world = World::with_intake_log().await;
+    let backup = world.bench.disk.copy();
+    world.reload(
+        json!({"verify": {"type": "github", "secret": "s"}, "on_verify_failure": "quarantine"}),
+    );
+    let (status, _) = world.posting("acme", &push("old")).await.unwrap();
+    assert_eq!(status, Some(202));
+    secs(1).await;
+
+    world.reload(json!({}));
+    world.post(push("newest")).await;
+    world.admin().release_quarantine().await.unwrap();
+    secs(5).await;
+
+    world.replace_host(&backup, 0).await;
+    secs(5).await;
+    assert_eq!(world.runs(), ["newest", "newest"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_query_has_its_own_newest_hook() {
     let world = World::new().await;
     world.set_paused(true).await;
@@ -444,15 +499,31 @@ async fn only_a_record_of_0_6_0_stands_for_every_query() {
         world.reload(json!({"sinks": [{"type": "log", "ordered": {"by": {"json": "ref"}}}]}));
         let dead = world.post(with(push("invalid"), "query", "site=shop")).await;
         world.reload(json!({}));
+        let earlier = world.bench.disk.copy();
         world.post(push("delivered")).await;
         if is_released {
-            world.store_records_as_released().await;
+            world.store_records_as_released(&earlier).await;
         }
 
         let newest = world.post(push("newest")).await;
         world.replay(None).await;
         assert_eq!(world.successor_of(dead).await, is_released.then_some(newest));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_that_0_6_0_has_delivered_during_a_rollback_outdates_the_record_of_a_query() {
+    let world = World::new().await;
+    let dead = world.post(with(push("invalid"), "query", "site=shop")).await;
+    let earlier = world.bench.disk.copy();
+    let delivered = world.post(push("delivered")).await;
+    world.store_records_as_released(&earlier).await;
+
+    world.replay(None).await;
+    assert_eq!(world.successor_of(dead).await, Some(delivered));
+
+    world.post(with(push("newest"), "query", "site=shop")).await;
+    assert_eq!(world.runs(), ["invalid", "delivered", "newest"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -396,10 +396,10 @@ impl RowClaimer<'_> {
 
         // The time in the row differs from its due time, which would otherwise count as a timestamp of the Writer.
         let at_ms = self.now_ms.saturating_sub(1);
-        let mut rows = source.recovered_rows(hook, &selected, unrouted.size, at_ms);
-        for (_, row) in &mut rows {
-            row.replay.clone_from(&unrouted.replay);
-        }
+        let rows = source.recovered_rows(hook, &selected, unrouted.size, at_ms).into_iter();
+        let routed =
+            |row| DeliveryRow { replay: unrouted.replay.clone(), ..row }.with_out_of_order(true);
+        let rows: Vec<_> = rows.map(|(sink, row)| (sink, routed(row))).collect();
 
         let cleared = ops.route((&due.key, due.value), &rows, self.now_ms, self.rules.version);
         results.cleared.extend(cleared);

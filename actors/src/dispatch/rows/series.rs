@@ -87,7 +87,8 @@ impl SeriesRow {
         Some(Self {
             key: series_key(&source.id, of_query.unwrap_or(series)),
             key_without_query: of_query.map(|_| series_key(&source.id, series)),
-            position: SeriesPosition::new(hook.id, at_ms, is_live, key),
+            position: SeriesPosition::new(hook.id, at_ms, is_live, key)
+                .with_in_order(row.is_in_order()),
             is_rollback: resend.is_some(),
             delay_ms: sink.sink.policy().delay_ms.unwrap_or(0),
             can_supersede: resend.is_some()
@@ -95,15 +96,15 @@ impl SeriesRow {
         })
     }
 
-    /// Reads the record of the series, or else the one that release 0.6.0 kept for all queries.
+    /// Reads the record of the series, or the one that release 0.6.0 kept for all queries if that is newer.
     pub(crate) fn newest(&self, store: &StoreHandle) -> Result<Option<SeriesPosition>, KvError> {
-        match (SeriesPosition::read(store, &self.key)?, &self.key_without_query) {
-            (None, Some(key)) => {
-                let record = SeriesPosition::read(store, key)?;
-                Ok(record.filter(|record| record.covers_any_query_at(self.position.at_ms)))
-            }
-            (own, _) => Ok(own),
-        }
+        let own = SeriesPosition::read(store, &self.key)?;
+        let Some(key_without_query) = &self.key_without_query else { return Ok(own) };
+
+        let of_all_queries = SeriesPosition::read(store, key_without_query)?
+            .filter(|record| record.covers_any_query_at(self.position.at_ms))
+            .filter(|record| own.as_ref().is_none_or(|own| record.outdates(own)));
+        Ok(of_all_queries.or(own))
     }
 
     /// Whether this row is newer than the record of its series. `now_ms` is the wall clock.

@@ -65,6 +65,8 @@ struct MissingHook {
     record: Record,
     /// Another hook has its seq in the log, or it must follow the hooks that the running node has applied.
     has_new_seq: bool,
+    /// Its seq shows the order of arrival, on which a sink with `latest` relies.
+    is_in_order: bool,
 }
 
 pub(super) struct LogReplay<'a> {
@@ -79,6 +81,9 @@ pub(super) struct LogReplay<'a> {
     /// The id of every stored hook. The store has no index by id, so this is read at the first collision.
     stored_ids: Option<BTreeSet<HookId>>,
     unroutable: BTreeSet<String>,
+    /// The lowest seq that continues the store's own. `None` once a hook has not, because two copies of the store may then
+    /// have assigned the seqs.
+    continuing_seq: Option<Seq>,
     summary: RecoverySummary,
 }
 
@@ -86,6 +91,7 @@ impl<'a> LogReplay<'a> {
     pub(super) async fn new(
         recovery: &'a Recovery<'a>,
         only_counts: bool,
+        next_seq: Seq,
     ) -> Result<Self, KvError> {
         let Recovery { store, sources, version, archive, .. } = *recovery;
         let survivors = Survivors::offline(store, sources, version, archive.is_some()).await?;
@@ -97,6 +103,7 @@ impl<'a> LogReplay<'a> {
             quarantined: BTreeSet::new(),
             stored_ids: None,
             unroutable: BTreeSet::new(),
+            continuing_seq: Some(next_seq),
             summary: RecoverySummary::default(),
         })
     }
@@ -137,7 +144,8 @@ impl<'a> LogReplay<'a> {
         for (hook, row) in hooks.into_iter().zip(rows) {
             // The hook was released, even if the store has it already.
             let key = HeldKey::of_hook(&hook.record.envelope);
-            if self.quarantined.remove(&key) {
+            let was_released = self.quarantined.remove(&key);
+            if was_released {
                 key.delete(ops.batch_mut());
             }
 
@@ -147,7 +155,16 @@ impl<'a> LogReplay<'a> {
             };
             self.written.insert(seq, hook.record.envelope.id);
             let has_new_seq = seq != hook.record.seq;
-            missing.push(MissingHook { record: Record { seq, ..hook.record }, has_new_seq });
+            self.continuing_seq = self
+                .continuing_seq
+                .filter(|lowest| !has_new_seq && seq >= *lowest)
+                .map(|_| seq.plus(1));
+            let is_in_order = self.continuing_seq.is_some() && !was_released;
+            missing.push(MissingHook {
+                record: Record { seq, ..hook.record },
+                has_new_seq,
+                is_in_order,
+            });
             state.confirm(seq);
         }
 
@@ -285,8 +302,13 @@ impl<'a> LogReplay<'a> {
             .iter()
             .map(|hook| (hook.record.envelope.source_id.clone(), hook.has_new_seq))
             .collect();
-        let records = hooks.into_iter().map(|hook| hook.record).collect();
-        let survivors = self.survivors.of_records(records).await?;
+
+        let (records, are_in_order): (_, Vec<_>) =
+            hooks.into_iter().map(|hook| (hook.record, hook.is_in_order)).unzip();
+        let mut survivors = self.survivors.of_records(records).await?;
+        for ((_, survivor), is_in_order) in survivors.iter_mut().zip(are_in_order) {
+            survivor.is_in_order = is_in_order;
+        }
         let AdmittedSurvivors { outcomes, unsure } =
             self.survivors.admit(survivors, self.recovery.clock, ops).await?;
 

@@ -192,7 +192,6 @@ struct Timeline {
     /// Each value of `delay_ms`, and the time from which it applies.
     delays_ms: Vec<(Instant, u64)>,
     forward_steps_ms: Vec<(Instant, u64)>,
-    backward_steps: u64,
     /// The hooks that an operator has retried by id.
     hastened: BTreeSet<u64>,
 }
@@ -209,13 +208,10 @@ impl Timeline {
             Order::Latest => rng.pick(&["push", "push", "push", "delete"]).to_owned(),
             Order::None | Order::Lanes => format!("event {number}"),
         };
-
-        // `latest` can misorder two hooks if the clock was set back between their arrivals, so such a step starts new branches.
-        let generation = if self.order == Order::Latest { self.backward_steps } else { 0 };
         json!({
             "tenant": "acme",
             "type": event_type,
-            "ref": format!("{} {} {generation}", rng.pick(&["main", "main", "docs"]), number / 12),
+            "ref": format!("{} {}", rng.pick(&["main", "main", "docs"]), number / 12),
             "commit": rng.pick(&["good", "good", "good", "broken", "invalid"]),
             "number": number,
         })
@@ -229,9 +225,8 @@ impl Timeline {
             1 | 2 => {
                 let step_ms = rng.pick(&CLOCK_STEPS_MS);
                 world.bench.clock.step_ms(step_ms);
-                match u64::try_from(step_ms) {
-                    Ok(forward_ms) => self.forward_steps_ms.push((Instant::now(), forward_ms)),
-                    Err(_negative) => self.backward_steps += 1,
+                if let Ok(forward_ms) = u64::try_from(step_ms) {
+                    self.forward_steps_ms.push((Instant::now(), forward_ms));
                 }
             }
             3 => _ = world.admin().set_paused(sinks, rng.one_in(3)).await,
@@ -306,7 +301,6 @@ async fn violations_of(seed: u64) -> Vec<String> {
         starts: Starts::default(),
         delays_ms: Vec::new(),
         forward_steps_ms: Vec::new(),
-        backward_steps: 0,
         hastened: BTreeSet::new(),
     };
     timeline.reload(&mut world, rng.pick(&DELAYS_MS[1..]));

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::dispatch::{DispatchMsg, ReplayStep, RetryConfig};
-use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::failure::FailureClass;
-use ankusa_actors::ports::sim::{Fault, SimDisk, SimLog, SimOp};
+use ankusa_actors::ports::sim::{Fault, SimDisk, SimOp};
 use ankusa_drills_replacement::Rng;
 use serde_json::{Value, json};
 
-use super::{Response, Worker, World};
+use super::{Response, Worker, World, add_intake_log};
 use crate::common::harsh::Harshness;
 use crate::common::{millis, secs, seeds};
 
@@ -25,10 +24,9 @@ pub(super) async fn generate_world(rng: &mut Rng, has_log: bool) -> World {
     World::of(worker, |bench| {
         bench.settings.dispatch.retry =
             RetryConfig { base_ms: 2_000, max_ms: 2_000, max_attempts: 3, jitter: false };
-        bench.options.intake = has_log.then(|| IntakeSetup {
-            log: Arc::<SimLog>::default(),
-            settings: IntakeSettings::new("node-a"),
-        });
+        if has_log {
+            add_intake_log(bench);
+        }
     })
     .await
 }
@@ -43,11 +41,7 @@ pub(super) async fn disturb(world: &mut World, rng: &mut Rng, backup: &mut Optio
             secs(10).await;
         }
         (3, Some(backup)) => *backup = world.bench.disk.copy(),
-        (4, Some(backup)) => {
-            world.process.end(&world.bench, SimDisk::cut_power).await;
-            world.bench.disk = backup.copy();
-            world.process.boot_with_recovery(&world.bench).await;
-        }
+        (4, Some(backup)) => world.replace_host(backup, 0).await,
         // These fail while the store does.
         (5, _) => _ = world.admin().replay(ReplayStep::default()).await,
         (6, _) => _ = world.admin().erase_tenant(ERASED).await,

@@ -9,6 +9,9 @@ use crate::model::value_version::ValueVersion;
 /// dedupe key of its original, but does not hold that key, so a fence must not delete it.
 const COPY: &str = "copy";
 
+/// The key that marks the rows of a recovered hook whose seq may be higher than those of newer hooks.
+const OUT_OF_ORDER: &str = "out_of_order";
+
 /// The key under which an unrouted row has the sinks that were selected for its hook.
 const SINKS: &str = "sinks";
 
@@ -16,6 +19,19 @@ impl DeliveryRow {
     /// Whether the row was committed with a copy of a hook, and has not been replayed from the dead-letter queue since.
     pub fn is_of_copy(&self) -> bool {
         self.extra_value(COPY).is_some()
+    }
+
+    /// Whether the row's seq shows when its hook has arrived, relative to the other rows for which this holds.
+    #[doc(hidden)]
+    pub fn is_in_order(&self) -> bool {
+        self.replay.is_none() && self.extra_value(OUT_OF_ORDER).is_none()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_out_of_order(self, is_out_of_order: bool) -> Self {
+        let pair = is_out_of_order.then(|| encode_pair(OUT_OF_ORDER, |value| value.bool(true)));
+        self.with_extra(OUT_OF_ORDER, pair)
     }
 
     #[doc(hidden)]
@@ -79,4 +95,14 @@ impl PendingRow {
             lane: row.lane,
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_row_that_is_out_of_order_has_the_mark() {
+    let row = DeliveryRow::pending("M", "s", 1, 2);
+    let marked = row.clone().with_out_of_order(true);
+    assert_eq!(marked.unknown, [(b"w\x0cout_of_order".to_vec(), b"w\x04true".to_vec())]);
+    assert_eq!((row.is_in_order(), marked.is_in_order()), (true, false));
+    assert_eq!(marked.with_out_of_order(false), row);
 }
