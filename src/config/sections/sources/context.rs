@@ -96,7 +96,7 @@ impl SourceContext {
         }
 
         let text = "is empty, so this source's hooks are only archived and no worker gets them; a sink that you add later gets \
-                    the earlier hooks only through `ankusa ctl resend --outcome filtered`";
+                    the earlier hooks only if you send them with `ankusa ctl resend`";
         findings.warn("sinks", text);
         if self.archive_is_exposed {
             findings.warn("sinks", format!("is empty, so hooks {ONLY_IN_LOCAL_ARCHIVE}"));
