@@ -11,7 +11,8 @@
 //! | Timed out, unknown | When the breaker opens | Waits for its retry | The next in turn | Causes an early probe |
 //!
 //! Turns go from the newest hook to the oldest, and a new hook starts them again. So *poison hooks*, which fail on a healthy
-//! worker, do not keep a good hook from ending the outage.
+//! worker, do not keep a good hook from ending the outage. Only the store knows whether other hooks wait: the queue can be older
+//! than the outage, as after a restart or an operator's retry.
 //!
 //! The breaker *opens* once enough distinct hooks have failed or are waiting. Until then, probes follow the retries of the row
 //! that failed. Afterwards their wait starts short and doubles, so the time to recover is proportional to the outage.
@@ -198,6 +199,9 @@ impl Outage {
     fn new(kind: FailureKind, failed: ObservedAttempt, now: Instant) -> Self {
         // Hooks that were already waiting count as new only if their probes are free. They could swamp a worker that is slow.
         let newest = if kind.is_of_sink() { failed.candidate.seq } else { failed.mark };
+
+        // A hook that has failed before may be the first of an earlier outage's queue.
+        let may_block_others = kind == FailureKind::Gateway && failed.candidate.attempts > 0;
         Self {
             since: now,
             kind,
@@ -206,7 +210,7 @@ impl Outage {
             running_probes: 0,
             probed_at: now,
             early_probes: 0,
-            failed_oldest: None,
+            failed_oldest: may_block_others.then_some(failed.candidate.seq),
             turn: Seq(u64::MAX),
             newest,
         }
@@ -257,11 +261,11 @@ impl Outage {
         probe
     }
 
-    /// Decides whether other hooks follow a probe that has failed. `has_others` is false if its hook is the only one that waits.
-    fn plan_next_probe(&mut self, probe: Probe, seq: Seq, has_others: bool) {
+    /// Decides whether other hooks follow a probe that has failed.
+    fn plan_next_probe(&mut self, probe: Probe, seq: Seq) {
         let is_gateway = self.kind == FailureKind::Gateway;
         self.failed_oldest = match probe {
-            Probe::Scheduled | Probe::Early if is_gateway && has_others => Some(seq),
+            Probe::Scheduled | Probe::Early if is_gateway => Some(seq),
             Probe::Second if is_gateway && self.early_probes > 0 => self.failed_oldest,
             Probe::Scheduled | Probe::Early | Probe::Second => None,
         };
@@ -339,11 +343,15 @@ impl CircuitBreaker {
         let is_held = self.held_rows().includes(candidate.gives_way);
         let Some(outage) = self.outage.as_mut().filter(|_| is_held) else { return false };
 
-        if outage.wait.is_none() {
-            self.failing.insert(candidate.seq);
-        }
-        if candidate.attempts == 0 && !candidate.gives_way && candidate.seq > outage.newest {
+        let is_first_wait = outage.wait.is_none() && self.failing.insert(candidate.seq);
+        let is_new =
+            candidate.attempts == 0 && !candidate.gives_way && candidate.seq > outage.newest;
+        if is_new {
             outage.newest = candidate.seq;
+        }
+
+        // Until the breaker opens, one poison hook may be the entire outage, and a resent hook must not wait for its backoff.
+        if is_new || (is_first_wait && outage.kind == FailureKind::Gateway) {
             outage.turn = Seq(u64::MAX);
             outage.early_probes = MAX_EARLY_PROBES.min(outage.early_probes + 1);
         }
@@ -354,6 +362,14 @@ impl CircuitBreaker {
     pub(crate) fn take_turn(&mut self, seq: Seq) {
         if let Some(outage) = &mut self.outage {
             outage.turn = seq;
+        }
+    }
+
+    /// Cancels the probe that follows a 502 or 503 for the oldest hook, because no other hook waits.
+    pub(crate) fn skip_turn(&mut self) {
+        if let Some(outage) = &mut self.outage {
+            outage.failed_oldest = None;
+            outage.early_probes = 0;
         }
     }
 
@@ -469,9 +485,8 @@ impl CircuitBreaker {
 
         let outage = self.outage.get_or_insert_with(|| Outage::new(kind, observed, now));
         outage.kind = kind;
-        let has_others = was_open || self.failing.iter().any(|seq| *seq != candidate.seq);
         if let Some(probe) = probe {
-            outage.plan_next_probe(probe, candidate.seq, has_others);
+            outage.plan_next_probe(probe, candidate.seq);
         }
 
         let is_scheduled = probe == Some(Probe::Scheduled);

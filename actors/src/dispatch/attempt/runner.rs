@@ -163,6 +163,11 @@ impl AttemptRunner {
         self.shared.inner().scheduler.hold(&target.key, candidate)
     }
 
+    /// See [`Scheduler::skip_turn`].
+    pub(crate) fn skip_turn(&self, target: &SinkTarget) {
+        self.shared.inner().scheduler.skip_turn(&target.key);
+    }
+
     /// See [`Scheduler::follow_retry`].
     pub(crate) fn follow_retry(&self, target: &SinkTarget, at: Instant) {
         self.shared.inner().scheduler.follow_retry(&target.key, at);

@@ -153,6 +153,13 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
         self.sinks.get_mut(key).is_some_and(|sink| sink.governor.breaker.hold(candidate))
     }
 
+    /// See [`CircuitBreaker::skip_turn`].
+    pub(crate) fn skip_turn(&mut self, key: &K) {
+        if let Some(sink) = self.sinks.get_mut(key) {
+            sink.governor.breaker.skip_turn();
+        }
+    }
+
     /// See [`CircuitBreaker::follow_retry`].
     pub(crate) fn follow_retry(&mut self, key: &K, at: Instant) {
         if let Some(sink) = self.sinks.get_mut(key) {

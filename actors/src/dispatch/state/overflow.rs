@@ -48,7 +48,7 @@ impl DispatchState {
             let target = Arc::clone(target);
             match self.overflow.pass_gate(&self.attempts, &target, flow.queue) {
                 BreakerGate::Run => has_more |= self.refill_flow(flow, &target).await?,
-                BreakerGate::Probe(choice) => self.claim_probe(&target, choice).await?,
+                BreakerGate::Probe(choice) => has_more |= self.claim_probe(&target, choice).await?,
                 BreakerGate::Hold(_) => {}
             }
         }
@@ -91,26 +91,35 @@ impl DispatchState {
         context.allowance(&self.inflight, target, flow, 0, is_awaited)
     }
 
-    /// Claims the held row that the circuit breaker has chosen.
+    /// Claims the held row that the circuit breaker has chosen. Returns whether the sink's flows need another turn.
     async fn claim_probe(
         &mut self,
         target: &SinkTarget,
         choice: ProbeChoice,
-    ) -> Result<(), KvError> {
+    ) -> Result<bool, KvError> {
         if !self.has_capacity() {
-            return Ok(());
+            return Ok(false);
         }
 
         let closed = self.closed.borrow().clone();
         let flows = ProbedFlows::next_of(target, &self.attempts, &mut self.pull, &closed);
         let Some(due) = flows.choose(choice, &self.pull, self.writer.store()).await? else {
-            return self.forget_empty(flows).await;
+            self.forget_empty(flows).await?;
+            return Ok(false);
         };
 
-        let Some(queue) = QueueId::of_due(&due.key) else { return Ok(()) };
-        let Some(rows) = self.pull.visible.get_mut(&queue) else { return Ok(()) };
+        // Only the hook that has just failed is waiting. The next turn of its flow sets the timer of the next probe.
+        if matches!(choice, ProbeChoice::InTurn { except, .. } if except == Some(due.key.seq)) {
+            self.attempts.skip_turn(target);
+            self.overflow.wake(flows.0);
+            return Ok(true);
+        }
+
+        let Some(queue) = QueueId::of_due(&due.key) else { return Ok(false) };
+        let Some(rows) = self.pull.visible.get_mut(&queue) else { return Ok(false) };
         let taken = rows.take_peeked(due);
-        self.claim_taken(SinkFlow { queue, tenant: due.key.tenant }, taken).await
+        self.claim_taken(SinkFlow { queue, tenant: due.key.tenant }, taken).await?;
+        Ok(false)
     }
 
     /// Forgets flows that have no row in the store, as after a purge. A take that finds nothing does that.

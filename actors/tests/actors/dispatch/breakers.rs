@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ankusa_actors::dispatch::{RetryStep, SinkSelection};
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::http_answer::status_reason;
 use ankusa_actors::ports::Outcome;
@@ -179,5 +180,44 @@ async fn a_probe_that_hangs_on_a_poison_hook_does_not_delay_a_good_hook() {
     world.send(&node, "good").await;
     millis(100).await;
     assert_eq!(world.probe().asked()[5..], ["1000 poison4 #2", "2500 good #1"]);
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_retry_or_a_restart_a_queued_hook_passes_one_that_keeps_getting_503() {
+    for is_restart in [false, true] {
+        let mut world = World::new(&[1]);
+        world.dispatch.concurrency = 1;
+        world.dispatch.retry.jitter = false;
+        *world.probe().poison.lock().unwrap() = Some(retry(&status_reason(503)));
+        world.probe().script.answer_otherwise(retry(REFUSED));
+        let node = world.start().await;
+        world.send_all(&node, &["poison", "good"]).await;
+        secs(30).await;
+
+        world.probe().script.answer_otherwise(Outcome::Ok);
+        if is_restart {
+            assert!(node.handles().board.crash("dispatch"));
+        } else {
+            let sinks = SinkSelection { source_id: "s0".to_owned(), sink_id: String::new() };
+            let step = RetryStep { sinks, hook: None, cursor: None };
+            node.handles().dispatch.retry(step).await.unwrap();
+        }
+        secs(2).await;
+        assert_eq!(world.hooks(), 1, "{:?}", world.probe().asked());
+        world.is_sound();
+        stop(node).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_waiting_hook_gets_no_second_probe_after_a_503() {
+    let mut world = World::new(&[1]);
+    world.dispatch.retry.jitter = false;
+    world.probe().script.answer_otherwise(retry(&status_reason(503)));
+    let node = world.start().await;
+    world.send(&node, "only").await;
+    secs(4).await;
+    assert_eq!(world.probe().times(), [0, 100, 300, 700, 1_500, 3_100]);
     stop(node).await;
 }

@@ -168,6 +168,18 @@ fn after_a_502_for_the_oldest_hook_another_probes_immediately() {
 }
 
 #[test]
+fn a_resent_hook_does_not_wait_for_the_retry_of_a_hook_that_gets_502() {
+    let mut bench = Bench::closed();
+    bench.end(hook(1, 0), BAD_GATEWAY);
+    bench.breaker.follow_retry(bench.now + Duration::from_secs(300));
+
+    let resent = AttemptCandidate { gives_way: true, ..hook(2, 0) };
+    assert!(bench.breaker.hold(resent));
+    assert_eq!(bench.probe(hook(1, 1), BAD_GATEWAY).waited, EARLY_PROBE_GAP);
+    assert_eq!(bench.probe(resent, SinkSignal::Ok).waited, Duration::ZERO);
+}
+
+#[test]
 fn a_502_for_a_hook_that_a_later_one_has_overtaken_is_that_hooks_failure() {
     let mut bench = Bench::closed();
     bench.end(hook(2, 0), SinkSignal::Ok);
