@@ -75,6 +75,8 @@ pub struct Handles {
     pub claim_sweeper: SweeperHandle,
     pub lifecycle: LifecycleHandle,
     pub dlq: DlqHandle,
+    /// `queue.dlq.retention_days` at boot.
+    dlq_days: u64,
     pub erases: EraseHandle,
     /// The receive time of the oldest hook in history, as its sweeper last saw it.
     pub(crate) history_oldest_ms: watch::Sender<Option<u64>>,
@@ -120,6 +122,11 @@ impl Handles {
                 .map(|days| clock.retention_ms().saturating_sub(u64::from(days) * DAY_MS)),
             archive_since_ms: archive.map(Archive::retained_since_ms),
         }
+    }
+
+    /// Returns the current `queue.dlq.retention_days`.
+    pub(crate) fn dlq_days(&self) -> u64 {
+        self.store.lifetime(self.dlq_days, |reloaded| reloaded.dlq_days)
     }
 
     /// Whether the node opens a store. A claim gateway that runs alone does not.
@@ -185,6 +192,7 @@ impl Handles {
             recount: RecountHandle::default(),
             backlogs: BacklogHandle::default(),
             dlq,
+            dlq_days: options.dlq.retention_days,
             replays: ReplayHandle::default(),
             catch_up: CatchUpHandle::default(),
             fleet: FleetHandle::new(options.fleet.as_ref()),

@@ -147,6 +147,8 @@ pub struct Health {
     pub(crate) lacks_sinks: bool,
     /// The node's counter, which is known before the first count by sink.
     pub(crate) dead: Option<u64>,
+    /// `queue.dlq.retention_days`. `None` without an archive, because the node then evicts nothing.
+    dead_letter_days: Option<u64>,
     pub(crate) quarantined: BTreeMap<String, QuarantineCounts>,
     pub(crate) backlogs: Option<Arc<Backlogs>>,
     pub(crate) check_in_error: Option<LastError>,

@@ -20,6 +20,9 @@ use crate::model::units::millis;
 use crate::store::uptime::FailedCheck;
 use crate::supervision::ChildState;
 
+pub(super) const SOURCE_MISSING: &str =
+    "the configuration lacks this source, so its URL returns 404";
+
 /// Disk space is low below one part in this many.
 const LOW_DISK_PARTS: u64 = 10;
 
@@ -286,10 +289,11 @@ fn sources(health: &Health, finder: &mut Finder<'_>) {
 
     let waiting = health.orphans.iter().filter(|(_, backlog)| backlog.owed() > 0);
     for id in waiting.map(|((id, _), _)| id).collect::<BTreeSet<_>>() {
-        if let Some(advice) = source_missing(health, id) {
+        if let Some(step) = source_missing(health, id) {
             finder
                 .add(Kind::SourceMisconfigured, Critical, Subject::Source(id))
-                .detail(format!("Deliveries are pending, but {advice}"))
+                .detail(format!("Deliveries are pending, but {SOURCE_MISSING}."))
+                .next(step)
                 .dismissible(1, 0);
         }
     }
@@ -354,18 +358,14 @@ fn sinks(health: &Health, finder: &mut Finder<'_>) {
     }
 }
 
-/// Returns the advice if the configuration lacks the source of stored deliveries, as after a restore with an old copy of it.
+/// Returns the next step if the configuration lacks the source of stored deliveries, as after a restore with an old copy of it.
 pub(super) fn source_missing(health: &Health, id: &str) -> Option<String> {
     // Only a source of the API has a dot in its id. Backups contain it, and its deletion asks for dead letters.
     let is_of_api = id.contains('.');
     let is_missing = !(is_of_api && health.has_source_store) && health.source(id).is_none();
-    let remedy = if is_of_api { "add source_store, restart" } else { "add the source, reload" };
-    is_missing.then(|| {
-        format!(
-            "the configuration lacks this source, so its URL returns 404: {remedy}, and run \
-             `ankusa ctl resend --outcome dead --source {id}`"
-        )
-    })
+    let remedy = if is_of_api { "Add source_store, restart" } else { "Add the source, reload" };
+    is_missing
+        .then(|| format!("{remedy}, and run `ankusa ctl resend --outcome dead --source {id}`."))
 }
 
 fn only_local(health: &Health, finder: &mut Finder<'_>) {

@@ -107,11 +107,13 @@ impl ResendAdvice {
             }
             Self::Undelivered => {
                 "Once the worker accepts them, run `ankusa ctl resend --undelivered --source {source} --sink {name}` \
-                 with their period as --since and --until. Then {dismiss}."
+                 with their period as --since and --until. Only the provider can resend a hook that is older than \
+                 archive.retention_days. Then {dismiss}."
             }
             Self::CompletePeriod => {
                 "Once the worker accepts them, run `ankusa ctl resend --source {source} --sink {name}` \
-                 with their period as --since and --until. Then {dismiss}."
+                 with their period as --since and --until. Only the provider can resend a hook that is older than \
+                 archive.retention_days. Then {dismiss}."
             }
         }
     }
@@ -226,9 +228,9 @@ kinds! {
          {source} --sink {name}`, which leaves out interactive and superseded hooks. If not, run `ankusa ctl attention dismiss \
          deliveries_skipped`.";
     DeadLetters "dead_letters", "queue", "dead-letters",
-        Hooks("dead letter", "The retries have ended:"), Worker, ResendAdvice::DeadLetters.step();
+        Hooks("dead letter", "No further attempt is scheduled:"), Worker, ResendAdvice::DeadLetters.step();
     DeadLettersEvicted "dead_letters_evicted", "queue", "",
-        Hooks("evicted dead letter", "Only the archive still has an evicted hook."), Worker, ARCHIVE;
+        Hooks("evicted dead letter", "Only the archive can still have an evicted hook."), Worker, ARCHIVE;
     HooksExpired "hooks_expired", "queue", "sources",
         Hooks("expired message", "A message is deleted undelivered after expire_after_ms."), Worker, ARCHIVE;
     HooksExpiredEarly "hooks_expired_early", "queue", "sources",

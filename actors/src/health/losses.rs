@@ -1,6 +1,6 @@
 //! Did a hook end undelivered? Each finding comes from a durable fact, and can be dismissed.
 
-use super::causes::source_missing;
+use super::causes::{SOURCE_MISSING, source_missing};
 use super::dependencies::Dependency;
 use super::findings::Severity::{Critical, Warning};
 use super::findings::{Finder, Finding, Severity, Subject};
@@ -11,7 +11,7 @@ use super::{Health, Kind, ReadyChecks, SourceHealth};
 use crate::dispatch::inspect::backlog::Backlog;
 use crate::model::input::format_instant;
 use crate::model::replay::JobStatus;
-use crate::model::units::millis;
+use crate::model::units::{DAY_MS, millis};
 use crate::store::losses::{FilterFingerprint, Loss, LossKey, Losses};
 use crate::store::uptime::{CRASH_LOOP, FailedCheck, Outage};
 use crate::tallies::ready_peer::ROUTINE_MS;
@@ -196,7 +196,7 @@ fn dead_letters(health: &Health, finder: &mut Finder<'_>) {
         // A broker does not check the content of a hook, so its rejection is a configuration error.
         let is_broker = !matches!(sink.kind, "http" | "pull" | "log");
         let subject = Subject::Sink(&sink.source_id, &sink.sink_id);
-        if let Some(finding) = add_dead_letters(subject, backlog, is_broker, finder) {
+        if let Some(finding) = add_dead_letters(health, subject, backlog, is_broker, finder) {
             interactions::explain(backlog, finding);
             sink.explain_dead(finding);
             if interactions::are_failing(health, sink) {
@@ -207,13 +207,14 @@ fn dead_letters(health: &Health, finder: &mut Finder<'_>) {
 
     for ((id, sink_id), backlog) in &health.orphans {
         counted += backlog.dead;
-        let cause = source_missing(health, id);
+        let step = source_missing(health, id);
         let subject = Subject::Sink(id, sink_id);
-        let Some(finding) = add_dead_letters(subject, *backlog, cause.is_some(), finder) else {
+        let Some(finding) = add_dead_letters(health, subject, *backlog, step.is_some(), finder)
+        else {
             continue;
         };
-        match cause {
-            Some(cause) => finding.detail(format!("{}; {cause}", finding.hooks)),
+        match step {
+            Some(step) => finding.detail(format!("{}; {SOURCE_MISSING}", finding.hooks)).next(step),
             None => finding.advise(ResendAdvice::DeadLettersToOtherSink),
         };
     }
@@ -229,6 +230,7 @@ fn dead_letters(health: &Health, finder: &mut Finder<'_>) {
 
 /// Adds a finding if a sink has dead letters that are not dismissed. If it `is_misconfigured`, one real hook is critical.
 fn add_dead_letters<'a>(
+    health: &Health,
     subject: Subject<'_>,
     backlog: Backlog,
     is_misconfigured: bool,
@@ -242,6 +244,12 @@ fn add_dead_letters<'a>(
         .detail(hooks.to_string())
         .affects(hooks, backlog.dead_overdue)
         .dismissible(backlog.dead, backlog.last_dead_ms);
+
+    // The archive may delete the hook of an evicted dead letter immediately.
+    if let Some((first_ms, days)) = backlog.first_dead_ms.zip(health.dead_letter_days) {
+        let evicted_at = format_instant(first_ms.saturating_add(days.saturating_mul(DAY_MS)));
+        finding.note("Resend before", format!("{evicted_at}, when the node evicts the oldest"));
+    }
     Some(finding)
 }
 

@@ -64,6 +64,8 @@ pub struct Backlog {
     pub(crate) dead_interactions: DeadInteractions,
     /// The [owed dead letters](Self::dead_owed) whose hooks are older than the delivery target.
     pub(crate) dead_overdue: u64,
+    /// The time at which the oldest dead letter that is owed was written.
+    pub(crate) first_dead_ms: Option<u64>,
     /// The time at which the newest dead letter was written.
     pub(crate) last_dead_ms: u64,
 }
@@ -105,6 +107,7 @@ impl Backlog {
         self.dismissed += other.dismissed;
         self.dead_dismissed += other.dead_dismissed;
         self.dead_overdue += other.dead_overdue;
+        self.first_dead_ms = self.first_dead_ms.into_iter().chain(other.first_dead_ms).min();
         self.last_dead_ms = self.last_dead_ms.max(other.last_dead_ms);
     }
 }
@@ -208,6 +211,8 @@ struct DeadVersion {
 #[derive(Clone, Debug)]
 struct DeadRows {
     group: UndeliveredGroup,
+    /// The time of the oldest that is owed, in Unix milliseconds.
+    first_ms: Option<u64>,
     /// The time of the newest, in Unix milliseconds.
     last_ms: u64,
     /// Those of test hooks that are not dismissed.
@@ -297,6 +302,7 @@ impl DeadBySink {
             let sink = StoredSink::new(dead.source_id.to_owned(), key.sink, &row);
             let of_sink = self.by_sink.entry(sink).or_insert_with_key(|sink| DeadRows {
                 group: UndeliveredGroup::new(sink.group(DEAD), dismissed),
+                first_ms: None,
                 last_ms: 0,
                 tests: 0,
                 interactions: InteractionRows::default(),
@@ -308,6 +314,7 @@ impl DeadBySink {
             // time is never overdue.
             let received_ms = HookId::parse(dead.hook_id).map_or(key.at_ms, |id| id.at_ms());
             let is_owed = of_sink.classify(store, key, &row, sources);
+            of_sink.first_ms = of_sink.first_ms.or(is_owed.then_some(key.at_ms));
             of_sink.group.add(dead_mark(key), is_owed.then_some(received_ms.min(key.at_ms)));
         }
         Ok(())
@@ -503,13 +510,14 @@ impl Backlogs {
     }
 
     fn dead_part(&self, dead: &DeadRows) -> Backlog {
-        let DeadRows { group, last_ms, tests, interactions, .. } = dead;
+        let DeadRows { group, first_ms, last_ms, tests, interactions, .. } = dead;
         Backlog {
             dead: group.undelivered() + group.dismissed,
             dead_dismissed: group.dismissed,
             dead_tests: *tests as u64,
             dead_interactions: interactions.count(self.counted_at_ms, self.scope.late_ms),
             dead_overdue: group.overdue(self.counted_at_ms, self.scope.late_ms),
+            first_dead_ms: *first_ms,
             last_dead_ms: *last_ms,
             ..Backlog::default()
         }

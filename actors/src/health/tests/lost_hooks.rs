@@ -78,6 +78,25 @@ fn the_dead_letters_of_a_removed_sink_are_resent_to_another() {
 }
 
 #[test]
+fn the_step_for_the_dead_letters_of_a_missing_source_is_to_add_it() {
+    let mut health = Health::default();
+    health.orphans.insert(("a".into(), "*".into()), Backlog { dead: 1, ..Backlog::default() });
+    let step = "Add the source, reload, and run `ankusa ctl resend --outcome dead --source a`.";
+    assert_eq!(only_step(health), step);
+}
+
+#[test]
+fn dead_letters_have_a_deadline_if_the_node_evicts_them() {
+    for (dead_letter_days, has_deadline) in [(Some(30), true), (None, false)] {
+        let mut health = Health { dead_letter_days, ..Health::default() };
+        let backlog = Backlog { dead: 1, first_dead_ms: Some(0), ..Backlog::default() };
+        health.orphans.insert(("a".into(), "dev".into()), backlog);
+        let detail = health.evaluate().findings.items(|_| true).remove(0).detail;
+        assert_eq!(detail.contains("Resend before: 1970-01-31"), has_deadline, "{detail}");
+    }
+}
+
+#[test]
 fn deleted_deliveries_are_resent_as_undelivered_only_with_history() {
     let step = |kind: Kind, keeps_history| {
         let mut health = Health { keeps_history, ..Health::default() };
@@ -89,7 +108,8 @@ fn deleted_deliveries_are_resent_as_undelivered_only_with_history() {
         for (keeps_history, flag) in [(true, "--undelivered "), (false, "")] {
             let expected = format!(
                 "Once the worker accepts them, run `ankusa ctl resend {flag}--source a --sink dev` with their period as \
-                 --since and --until. Then run `ankusa ctl attention dismiss {}:a/dev`.",
+                 --since and --until. Only the provider can resend a hook that is older than archive.retention_days. \
+                 Then run `ankusa ctl attention dismiss {}:a/dev`.",
                 kind.name()
             );
             assert_eq!(step(kind, keeps_history), expected);
