@@ -41,7 +41,7 @@ const TEMPLATE: &str = include_str!("init/node.yml");
 
 /// The two versions of a sentence in the first line. `--add` finds the first in the files of earlier releases too.
 const MAY_BE_COMMITTED: &str = "Its secrets are in the files that it names, so you can commit it.";
-const MUST_STAY_SECRET: &str = "Do not commit or share this file: a source's random id is its only credential, and a worker's query may have one.";
+const MUST_STAY_SECRET: &str = "Do not commit or share this file: it can contain a secret, such as a source's random id or a token in a worker's URL.";
 
 /// For a data directory whose path leaves no room for the name of the control socket.
 const SHORT_SOCKET: &str = "\

@@ -22,6 +22,7 @@ use super::jobs::{JOB_TIMEOUT, last_line, object, request, show, successful};
 use super::render;
 use super::render::OutputShape;
 use super::reply::{elements, number};
+use super::search::{identify, print_unidentified};
 use super::time::TimeArg;
 
 /// The facts that `ctl hook` prints first, in this order.
@@ -100,19 +101,9 @@ impl HookArgs {
         nodes: &[NodeClient],
         json: bool,
     ) -> Result<Option<Self>, String> {
-        match super::search::identify(nodes, &self.id, self.redeliver).await {
-            Ok(id) => Ok(id.map(|id| Self { id, ..self.clone() })),
-            Err(why) => {
-                // With --json, print the error as a node would send it. It starts with its code.
-                if json
-                    && !self.body
-                    && let Some((error, message)) = why.split_once(": ")
-                {
-                    print(&format!("{}\n", json!({"error": error, "message": message})));
-                }
-                Err(why)
-            }
-        }
+        let id = identify(nodes, &self.id, self.redeliver).await;
+        let id = id.inspect_err(|why| print_unidentified(why, json && !self.body))?;
+        Ok(id.map(|id| Self { id, ..self.clone() }))
     }
 
     async fn send(&self, client: &NodeClient) -> Result<Response<Incoming>, String> {

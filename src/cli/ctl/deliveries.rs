@@ -3,8 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::slice::from_ref;
 
 use ankusa_actors::admin::SinkEntry;
+use ankusa_actors::model::ids::HookId;
 use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Map, Value, json};
@@ -16,6 +18,7 @@ use super::jobs::{object, request, show};
 use super::named::{KnownSink, SelectedNames, sinks_of};
 use super::render::{self, OutputShape};
 use super::reply::{self, elements, number};
+use super::search::{identify, print_unidentified};
 
 /// The fields in the tables. `--json` has all of them.
 const DELIVERY_COLUMNS: [&str; 8] =
@@ -108,7 +111,7 @@ pub(super) struct RetryArgs {
     /// Retry only this sink's: its name, or its type and position, such as http:0
     #[arg(long, value_name = "ID")]
     sink: Option<String>,
-    /// Retry only this hook's
+    /// Retry only this hook's: its id or, with history, a short id, an event id or an idempotency key
     #[arg(long, value_name = "ID")]
     id: Option<String>,
 }
@@ -246,6 +249,9 @@ pub(super) fn of_hook(rows: &Value, history: &Value) -> String {
             let columns: Vec<_> =
                 ATTEMPT_COLUMNS.into_iter().filter(|name| has_reply || *name != "reply").collect();
             text += &table("attempts", attempts, &columns);
+            if has_gap(attempts) {
+                text += "Some attempts are not shown: history keeps the first and the last nine.\n";
+            }
         }
         text.push('\n');
     }
@@ -256,6 +262,12 @@ pub(super) fn of_hook(rows: &Value, history: &Value) -> String {
         text.push('\n');
     }
     if text.is_empty() { "no unfinished or dead deliveries\n\n".to_owned() } else { text }
+}
+
+/// Whether the numbers of a delivery's attempts skip one.
+fn has_gap(attempts: &[Value]) -> bool {
+    let numbers = || attempts.iter().filter_map(|attempt| attempt["number"].as_u64());
+    numbers().zip(numbers().skip(1)).any(|(earlier, later)| later.saturating_sub(earlier) > 1)
 }
 
 /// Begins with the sink and its wait. Omits the fields that repeat the hook's, and the end of the wait, which its sentence has.
@@ -384,6 +396,20 @@ fn waiting_sources(all: &[KnownSink], only: Option<&str>) -> RetryScope {
     RetryScope { sources, paused, dead }
 }
 
+/// Returns the hook id for `--id`, which can be any id of a hook.
+async fn retried_hook_id(
+    client: &NodeClient,
+    args: &RetryArgs,
+    json: bool,
+) -> Result<Option<String>, String> {
+    let Some(typed) = args.id.as_deref().filter(|typed| HookId::parse_typed(typed).is_none())
+    else {
+        return Ok(args.id.clone());
+    };
+    let id = identify(from_ref(client), typed, true).await;
+    Ok(id.inspect_err(|why| print_unidentified(why, json))?.or_else(|| args.id.clone()))
+}
+
 /// Repeats the request until every row has been examined. With `json`, an error response is printed and becomes `None`.
 /// Messages name the node with `label`.
 pub(super) async fn retry_totals(
@@ -392,6 +418,8 @@ pub(super) async fn retry_totals(
     json: bool,
     label: &str,
 ) -> Result<Option<Map<String, Value>>, String> {
+    let id = retried_hook_id(client, args, json).await?;
+
     // A request retries one source.
     let RetryScope { sources, paused, dead } = if args.source.is_some() || args.id.is_some() {
         RetryScope { sources: BTreeSet::from([args.source.clone()]), paused: 0, dead: 0 }
@@ -408,7 +436,7 @@ pub(super) async fn retry_totals(
             let query = [
                 ("source_id", source.clone()),
                 ("sink", args.sink.clone()),
-                ("id", args.id.clone()),
+                ("id", id.clone()),
                 ("cursor", cursor),
             ];
             let target = with_query("/v1/deliveries/retry", query);
@@ -467,5 +495,14 @@ mod tests {
         assert_eq!(waiting_sources(&report, None), expected);
         let expected = RetryScope { sources: BTreeSet::new(), paused: 3, dead: 0 };
         assert_eq!(waiting_sources(&report, Some("http:1")), expected);
+    }
+
+    #[test]
+    fn a_hook_reports_the_attempts_that_history_has_dropped() {
+        for (second, has_note) in [(2, false), (3, true)] {
+            let history =
+                json!({"deliveries": [{"attempts": [{"number": 1}, {"number": second}]}]});
+            assert_eq!(of_hook(&Value::Null, &history).contains("are not shown"), has_note);
+        }
     }
 }

@@ -126,7 +126,7 @@ pub(super) struct QuarantineFilter {
     /// Match only this source
     #[arg(long, value_name = "ID")]
     source: Option<String>,
-    /// Match only the hook with this id
+    /// Match only the hook with this id, as `ctl quarantine list` shows it
     #[arg(long, value_name = "ID")]
     id: Option<String>,
     /// Match only hooks received at or after this time: 2026-12-25T10:00:00Z, 2026-12-25, an age such as 1h, or Unix milliseconds

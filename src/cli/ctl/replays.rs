@@ -172,7 +172,10 @@ pub(super) struct JobArgs {
 
 pub(super) fn hook_id(text: &str) -> Result<HookId, String> {
     let id = HookId::parse_typed(text);
-    id.ok_or_else(|| "a hook id is the UUIDv7 returned when the hook was accepted".to_owned())
+    id.ok_or_else(|| {
+        "a hook id is the UUIDv7 returned when the hook was accepted; `ankusa ctl hook EVENT_ID` and `ankusa ctl quarantine list` show it"
+            .to_owned()
+    })
 }
 
 fn index_or_id(text: &str) -> Result<Value, String> {
@@ -244,8 +247,8 @@ impl StartArgs {
     }
 
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        let sinks =
-            self.sinks().into_iter().chain(self.to_sink.as_deref().map(Value::from)).collect();
+        // With --to-sink, --sink can be the former name of a sink.
+        let sinks = self.to_sink.as_ref().map_or_else(|| self.sinks(), |to| vec![json!(to)]);
         self.criteria.add_to(SelectedNames {
             tenant: self.tenant.as_deref(),
             sinks,
@@ -571,12 +574,22 @@ fn label_unfinished(counts: &JobCounts, id: &str) -> Option<String> {
     Some(format!("{delivered} so far; for the current count: ankusa ctl replays show {id}"))
 }
 
+/// Leaves out the causes that do not apply to a job with this `filter`.
+fn skip_explanation(reason: SkipReason, filter: &Value) -> &'static str {
+    if reason == SkipReason::NoSink && filter["outcome"] == "filtered" {
+        "still excluded by the sink's filter, or the sink is disabled or gone; `ankusa ctl try ID` shows the test that a hook fails"
+    } else {
+        reason.explanation()
+    }
+}
+
 /// Reports on standard error why a stopped job did not send everything.
 pub(super) fn explain(job: &JobReply, id: &str) {
     let noun = if job.kind == JobKind::Lifecycle.as_str() { "event" } else { "hook" };
     for reason in SkipReason::ALL {
         if let hooks @ 1.. = job.counts.skipped_for(reason) {
-            print_error(format_args!("skipped {}: {}", counted(hooks, noun), reason.explanation()));
+            let explanation = skip_explanation(reason, &job.filter);
+            print_error(format_args!("skipped {}: {explanation}", counted(hooks, noun)));
         }
     }
     if job.counts.skipped_for(SkipReason::Unverified) > 0 {
@@ -624,5 +637,12 @@ mod tests {
                 is_labelled
             );
         }
+    }
+
+    #[test]
+    fn a_hook_that_is_still_filtered_is_explained_by_its_filter() {
+        let of_outcome = |name| skip_explanation(SkipReason::NoSink, &json!({"outcome": name}));
+        assert!(of_outcome("filtered").starts_with("still excluded by the sink's filter"));
+        assert_eq!(of_outcome("dead"), SkipReason::NoSink.explanation());
     }
 }

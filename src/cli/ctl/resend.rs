@@ -12,6 +12,7 @@ use clap::Args;
 
 use super::client::NodeClient;
 use super::confirm::ConfirmArgs;
+use super::named::SelectedNames;
 use super::replays::whole_rate;
 use super::search::HookSelection;
 use super::usage;
@@ -54,6 +55,16 @@ pub(super) enum ResendTarget<'a> {
 }
 
 impl ResendArgs {
+    pub(super) fn named(&self) -> SelectedNames<'_> {
+        let mut named = self.selection.named();
+
+        // With --to-sink, --sink can be the former name of a sink.
+        if let Some(to_sink) = &self.to_sink {
+            named.sinks = vec![to_sink.as_str().into()];
+        }
+        named
+    }
+
     /// Returns a usage error if the arguments select every hook.
     pub(super) fn target(&self) -> Result<ResendTarget<'_>, String> {
         let mut parameters = self.selection.parameters()?;

@@ -542,7 +542,11 @@ pub(super) async fn run(
     let is_scan = args.selection.reads_payloads();
     let printed = print(&matches.output(is_scan, json));
     if matches.more && !json && is_complete {
-        print_error("older hooks may match too; --all lists them");
+        print_error(if is_lookup {
+            "the search has stopped at the first match; --all checks whether another hook has this id too"
+        } else {
+            "older hooks may match too; --all lists them"
+        });
     }
     if let Some(word) = &args.id
         && matches.hooks.is_empty()
@@ -642,6 +646,13 @@ pub(super) async fn identify(
             "ambiguous_id: {typed} names several hooks; use the id of one:\n{}",
             matches.table().trim_end()
         )),
+    }
+}
+
+/// With `json`, prints an error of [`identify`] as a node would send it.
+pub(super) fn print_unidentified(why: &str, json: bool) {
+    if json && let Some((error, message)) = why.split_once(": ") {
+        print(&format!("{}\n", json!({"error": error, "message": message})));
     }
 }
 

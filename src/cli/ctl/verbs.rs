@@ -185,7 +185,7 @@ impl CtlVerb {
         match self {
             Self::Search(SearchArgs { selection, .. })
             | Self::Export(ExportArgs { selection, .. }) => selection.named(),
-            Self::Resend(args) => args.selection.named(),
+            Self::Resend(args) => args.named(),
             Self::Rejections { source } => SelectedNames::of(Some(source), None, None),
             Self::Audit(args) => args.named(),
             Self::Stats { tenant } => SelectedNames::of(None, tenant.as_deref(), None),

@@ -154,3 +154,50 @@ async fn a_table_fits_a_terminal_and_a_pipe_gets_all_of_it() {
     assert!(screen.contains(&id) && screen.contains("REASON"), "{screen}");
     assert!(ctl(&node, "dlq list").await.out.contains("CONTENT TYPE"));
 }
+
+/// Starts a node with history, whose only hook has the event id `evt_1` and waits for the delay of the sink `billing`.
+async fn with_delayed_hook(worker: &Worker) -> TestNode {
+    let mut delayed = sink(worker);
+    delayed["name"] = json!("billing");
+    delayed["delay_ms"] = json!(3_600_000);
+    let source = json!({"dedupe": {"json": "id"}, "sinks": [delayed]});
+    let node = TestNode::start(json!({"history": {}, "sources": {"demo": source}})).await;
+    node.accepted(br#"{"id": "evt_1"}"#).await;
+    node
+}
+
+#[tokio::test]
+async fn a_resend_mentions_the_delay_that_only_a_retry_by_any_id_ends() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let node = with_delayed_hook(&worker).await;
+    until("the resend mentions the delay", async || {
+        let resent = ctl(&node, "resend --outcome pending").await;
+        resent.out.contains("now, or when their sink's delay_ms ends").then_some(())
+    })
+    .await;
+
+    let unknown = ctl(&node, "retry --id evt_2 --json").await;
+    assert_eq!((unknown.code, &unknown.value()["error"]), (Some(1), &json!("hook_not_found")));
+    assert_eq!(ctl(&node, "retry --id evt_1 --json").await.value()["made_due"], 1);
+    node.drained().await;
+}
+
+#[tokio::test]
+async fn a_lookup_and_the_former_name_of_a_sink_get_no_false_warning() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let node = with_delayed_hook(&worker).await;
+    let found = ctl(&node, "search evt_1").await;
+    assert!(found.err.starts_with("the search has stopped at the first match"), "{found:?}");
+
+    let resent = ctl(&node, "resend --outcome dead --sink worker --to-sink billing").await;
+    assert_eq!((resent.code, resent.err.as_str()), (Some(0), ""));
+}
+
+#[tokio::test]
+async fn a_resend_reports_that_the_source_has_no_sinks() {
+    let config = json!({"storage": {"type": "local"}, "sources": {"demo": {"sinks": []}}});
+    let node = TestNode::start(config).await;
+    let id = node.accepted(b"{}").await;
+    let resent = ctl(&node, &format!("resend {id}")).await;
+    assert!(resent.code == Some(1) && resent.out.contains("source has no sinks"), "{resent:?}");
+}

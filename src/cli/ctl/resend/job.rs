@@ -159,7 +159,12 @@ pub(super) async fn run(
     print_error(format_args!("the job {id} runs on the node, and continues after Ctrl-C"));
     let job = replays::wait_for_job(node, started, &id).await?;
     replays::explain(&job, &id);
-    let printed = print(&if json { format!("{}\n", job.json) } else { result_text(&job) });
+    let text = if json {
+        format!("{}\n", job.json)
+    } else {
+        result_text(&job, may_have_delayed(node, &job).await)
+    };
+    let printed = print(&text);
 
     let has_skipped = SkipReason::ALL.into_iter().any(|reason| job.counts.skipped_for(reason) > 0);
     let is_held =
@@ -168,11 +173,29 @@ pub(super) async fn run(
     Ok(if is_done && !has_skipped && !is_held { printed } else { ExitCode::FAILURE })
 }
 
-fn result_text(job: &JobReply) -> String {
+/// Whether the job's count of retried hooks may include some that wait for their sink's `delay_ms`, which a job does not end.
+async fn may_have_delayed(node: &NodeClient, job: &Reply<JobReply>) -> bool {
+    if job.retried.unwrap_or(0) == 0 {
+        return false;
+    }
+    let selected = |name| (name, job.filter[name].as_str().map(str::to_owned));
+    let pending = ("state", Some("pending".to_owned()));
+    let query = [pending, selected("source_id"), selected("tenant_id"), selected("sink")];
+    let target = with_query("/v1/deliveries", query);
+    let listed = look_up(node, target).await.unwrap_or_default();
+
+    // Only a delay postpones a first attempt.
+    let job_end_ms = job.json["updated_at"].as_u64();
+    elements(&listed["deliveries"])
+        .any(|row| row["attempts"] == 0 && row["next_attempt_at"].as_u64() > job_end_ms)
+}
+
+fn result_text(job: &JobReply, may_have_delayed: bool) -> String {
+    let when = if may_have_delayed { "now, or when their sink's delay_ms ends" } else { "now" };
     let error =
         job.error.as_deref().map(|error| format!("The job reports: {}\n", printable(error)));
     format!(
-        "Retrying {} now, and queued {} again. For the results, run: ankusa ctl status\n{}",
+        "Retrying {} {when}, and queued {} again. For the results, run: ankusa ctl status\n{}",
         counted(job.retried.unwrap_or(0), "waiting hook"),
         counted(job.counts.moved, "hook"),
         error.unwrap_or_default()

@@ -157,6 +157,10 @@ impl HookRequest<'_> {
     }
 
     fn result_text(&self, report: &ResendReport) -> String {
+        if report.sinks.is_empty() {
+            return "Nothing is sent, because the hook's source has no sinks.\n".to_owned();
+        }
+
         // If the request names no sink, only the dead letter of a sink that is disabled or gone has this reason.
         let names_sink = self.sink.is_some() || self.args.to_sink.is_some();
         let is_stranded = |result: &SinkResult| {
