@@ -59,9 +59,9 @@ pub struct ChildReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum CrashOutcome {
-    /// Its supervisor has seen the crash.
+    /// The child has failed. If it is a supervisor, it may still be stopping its own children.
     Crashed,
-    /// The child is still busy with earlier messages, or with stopping its own children.
+    /// The child is still busy with earlier messages.
     Pending,
     /// The child was not running, or was stopped before it crashed.
     NotRunning,
@@ -119,7 +119,7 @@ impl Board {
         crash.is_some_and(|crash| crash())
     }
 
-    /// Makes a child panic, and waits up to `limit` for its supervisor to see that.
+    /// Makes a child panic, and waits up to `limit` until it has failed.
     #[doc(hidden)]
     pub async fn crash_and_wait(&self, id: &str, limit: Duration) -> CrashOutcome {
         let Some(crashed) = self.send_crash(id) else { return CrashOutcome::NotRunning };

@@ -462,6 +462,19 @@ async fn a_supervisor_that_crashes_first_stops_its_children_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_crash_of_a_supervisor_is_reported_while_its_children_still_stop() {
+    let nested = nested(0, 3).await;
+    nested.journal.take();
+    let (reply, _) = tokio::sync::oneshot::channel();
+    assert!(nested.a.slot.cast(ProbeMsg::Ask(reply.into(), Duration::from_millis(500))));
+
+    let outcome = nested.board.crash_and_wait("inner", Duration::from_millis(100)).await;
+    assert_eq!(outcome, CrashOutcome::Crashed);
+    assert_eq!(nested.board.report()[0].state, ChildState::Starting);
+    assert!(!nested.journal.take().contains("-a"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_board_lists_supervisors_before_their_children_in_start_order_after_restarts_too() {
     let nested = nested(0, 3).await;
     let line = |child: &ChildReport| format!("{}/{} {}", child.parent, child.id, child.strategy);
