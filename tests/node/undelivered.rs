@@ -131,11 +131,12 @@ impl Rig {
             assert!(listed.contains("dead_lettered_at"), "{reason}: {listed}");
         }
 
-        // The worker's own failure says nothing about the hook.
+        // The worker's own failure says nothing about the hook, and the disk of the test's host may be nearly full.
         until(&format!("the status has {row:?}"), async || {
             let list = self.node.admin("/v1/attention").await.value();
             let kinds = list["items"].as_array()?.iter().filter_map(|item| item["kind"].as_str());
-            let kinds: Vec<&str> = kinds.filter(|kind| *kind != "sinks_failing").collect();
+            let kinds =
+                Vec::from_iter(kinds.filter(|kind| !matches!(*kind, "sinks_failing" | "disk_low")));
             row.item.map_or(kinds.is_empty(), |kind| kinds.contains(&kind)).then_some(())
         })
         .await;

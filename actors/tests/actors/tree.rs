@@ -192,9 +192,10 @@ async fn core_stops_in_reverse_and_starts_in_order_with_the_disk_open_in_between
         }
     };
     let story = watched(&tree.bench.disk, &board, back).await;
-    let start = ["core starting", "disk open", "store running", "syncer running"];
+    let start = ["disk open", "store running", "syncer running"];
     let mut expected = stop_of_core(&board);
-    expected.pop(); // `core` goes straight to starting.
+    expected.pop(); // `core` goes straight to starting, before its children stop.
+    expected.insert(0, "core starting".to_owned());
     expected.extend(start.map(str::to_owned));
     let (seen_apart, rest) = story.split_at(expected.len());
     assert_eq!(seen_apart, expected);
