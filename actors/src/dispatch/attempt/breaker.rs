@@ -346,14 +346,16 @@ impl CircuitBreaker {
         let is_first_wait = outage.wait.is_none() && self.failing.insert(candidate.seq);
         let is_new =
             candidate.attempts == 0 && !candidate.gives_way && candidate.seq > outage.newest;
+
         if is_new {
             outage.newest = candidate.seq;
-        }
-
-        // Until the breaker opens, one poison hook may be the entire outage, and a resent hook must not wait for its backoff.
-        if is_new || (is_first_wait && outage.kind == FailureKind::Gateway) {
             outage.turn = Seq(u64::MAX);
             outage.early_probes = MAX_EARLY_PROBES.min(outage.early_probes + 1);
+        } else if is_first_wait && outage.kind == FailureKind::Gateway {
+            // Until the breaker opens, one poison hook may be the entire outage, and a resent hook must not wait for its backoff.
+            // Such hooks share one probe. With one each, a worker that is down would get its whole backlog, newest first.
+            outage.turn = Seq(u64::MAX);
+            outage.early_probes = outage.early_probes.max(1);
         }
         true
     }

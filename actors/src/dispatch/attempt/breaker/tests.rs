@@ -180,6 +180,19 @@ fn a_resent_hook_does_not_wait_for_the_retry_of_a_hook_that_gets_502() {
 }
 
 #[test]
+fn the_hooks_of_a_resent_backlog_share_one_probe_after_a_502() {
+    let mut bench = Bench::closed();
+    bench.end(hook(1, 1), BAD_GATEWAY);
+    for seq in 2..=12 {
+        assert!(bench.breaker.hold(hook(seq, 1)));
+    }
+
+    assert_eq!(bench.probe(hook(12, 1), BAD_GATEWAY).waited, Duration::ZERO);
+    let next = bench.probe(hook(1, 2), BAD_GATEWAY);
+    assert_eq!((next.waited, next.choice), (FIRST_WAIT, ProbeChoice::Oldest));
+}
+
+#[test]
 fn a_502_for_a_hook_that_a_later_one_has_overtaken_is_that_hooks_failure() {
     let mut bench = Bench::closed();
     bench.end(hook(2, 0), SinkSignal::Ok);
