@@ -22,9 +22,12 @@ step 'set up the last release'
 processor+=,+pclmulqdq
 new_host
 install_package "$released"
-# The `init` of that manual already names the bucket.
 docs=$work/released/docs follow operate/production 'ankusa init'
+# That manual adds the bucket by hand.
 docs=$work/released/docs add_credentials
+docs=$work/released/docs follow operate/production 'ankusa secret new'
+docs=$work/released/docs manual operate/production 'wal: {type: dual}' | sed "s#region: eu-west-1#&, endpoint: '$world'#" |
+  guest 'sed --in-place "/^storage:/d" /etc/ankusa/ankusa.yml; cat >>/etc/ankusa/ankusa.yml'
 docs=$work/released/docs follow operate/production 'ankusa blob-check'
 docs=$work/released/docs serve
 guest 'cat >ankusa_new.deb' <"$package"
