@@ -33,7 +33,8 @@ fuzz_target!(|bytes: &[u8]| {
     }
 
     let Ok(Value::Object(members)) = from_slice(body) else { return };
-    let is_plain = |key: &str| key.bytes().all(|byte| byte.is_ascii_lowercase());
+    // The empty key needs brackets: `json.[*]` means the items of a body that is a list.
+    let is_plain = |key: &str| !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_lowercase());
     for (key, value) in members.iter().filter(|(key, _)| is_plain(key)).take(8) {
         for item in value.as_array().into_iter().flatten().filter_map(Value::as_str).take(4) {
             for (test, expected) in [("eq", true), ("contains", true), ("neq", false)] {
