@@ -345,6 +345,19 @@ async fn a_hook_that_was_blamed_for_its_502_keeps_the_slow_waits_after_a_restart
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restart_probes_a_handler_that_returns_502_with_only_a_few_of_the_waiting_hooks() {
+    let rig = Rig::new().await;
+    rig.send_bad(502, "a", 10).await;
+    secs(20).await;
+    rig.handler.state().runs.clear();
+
+    let rig = rig.restart_after(0).await;
+    millis(400).await;
+    let probes: Vec<_> = rig.handler.state().runs.iter().map(|run| run.0.clone()).collect();
+    assert_eq!(probes, ["502 a 0", "502 a 9"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_long_outage_uses_up_no_attempts_of_the_oldest_hook() {
     let mut rig = Rig::new().await;
     rig.world.dispatch.retry.max_attempts = 3;
