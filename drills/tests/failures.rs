@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use ankusa_drills::harness::drill::{CannotInject, Drill, DrillOptions, Report, Verdict};
 use ankusa_drills::harness::node::{Node, NodeSetup};
+use ankusa_drills::harness::recorded::recorder::Recorder;
 use ankusa_drills::harness::scratch::Scratch;
 use ankusa_drills::harness::stage::{Stage, on_a_runtime};
 use ankusa_drills::table::DRILLS;
+use ankusa_drills_replay::{Op, decode};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -107,6 +109,26 @@ fn a_drill_that_kills_its_nodes_passes_and_leaves_no_files() {
     let report = result.unwrap();
     assert_eq!(report.verdict, Verdict::Pass, "{report}");
     assert!(!Path::new(report.counts["directory"].as_str().unwrap()).exists());
+}
+
+#[test]
+fn a_kill_during_a_large_write_leaves_a_whole_operation_log() {
+    let scratch = Scratch::on_disk().unwrap();
+    let recorder = Recorder::new(&scratch).unwrap();
+    let script = r#"exec dd if=/dev/zero of="$DRILL_ROOT/file" bs=32M iflag=fullblock"#;
+    let setup = NodeSetup::new(scratch.path(), recorder.root(), "http://127.0.0.1:1/").unwrap();
+    let setup = setup.with_environment(recorder.environment()).through(["sh", "-c", script]);
+    let node = setup.spawn().unwrap();
+
+    // Only the record of a write is longer than a page, and the log grows while the kernel copies it.
+    while fs::metadata(recorder.log()).map_or(0, |log| log.len()) <= 4096 {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    node.kill().unwrap();
+
+    let log = recorder.read_log().unwrap();
+    let ops = decode(&log).unwrap();
+    assert!(matches!(ops.last(), Some(Op::Write { bytes, .. }) if bytes.len() == 32 << 20));
 }
 
 #[test]

@@ -20,6 +20,8 @@ use ankusa_drills_check::Dump;
 use ankusa_drills_proxy::is_writing_log;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -29,6 +31,7 @@ use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::evidence::{self, EvidenceCollector};
 use crate::harness::http::{Answer, Connection, NoAnswer};
 use crate::harness::ports;
+use crate::harness::recorded::recorder::LOG_VARIABLE;
 
 /// The hidden subcommand that runs this binary as a node.
 pub const COMMAND: &str = "node";
@@ -126,6 +129,11 @@ impl NodeSetup {
     ) -> Self {
         self.environment.extend(variables);
         self
+    }
+
+    /// Whether the node writes an operation log.
+    fn is_recorded(&self) -> bool {
+        self.environment.iter().any(|(name, _)| name == LOG_VARIABLE)
     }
 
     /// The ingest port.
@@ -296,11 +304,27 @@ impl Node {
         if let Some(status) = self.child.try_wait()? {
             return Ok(Some(status));
         }
+
+        // SIGKILL can end a write after any page, and would leave half a record in the operation log.
+        if self.setup.is_recorded() {
+            self.pause()?;
+        }
         self.child.kill()?;
 
         // A dying process closes its sockets before it has a status.
         let status = self.child.wait()?;
         Ok((status.signal() != Some(libc::SIGKILL)).then_some(status))
+    }
+
+    /// Sends SIGSTOP, which lets a write to a file finish. Waits until every thread has stopped or the process has ended.
+    fn pause(&self) -> io::Result<()> {
+        let pid = Pid::from_child(&self.child);
+        rustix::process::kill_process(pid, Signal::STOP)?;
+
+        // NOWAIT leaves an exit status for `Child::wait`.
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        retry_on_intr(|| waitid(WaitId::Pid(pid), options))?;
+        Ok(())
     }
 
     /// Returns the exit status, if there is one, to a caller that checks it.

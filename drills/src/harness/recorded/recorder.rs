@@ -16,6 +16,9 @@ const LIBRARY: &str = "libankusa_drills_shim.so";
 /// The environment variable that overrides the library's path.
 const VARIABLE: &str = "ANKUSA_DRILLS_SHIM";
 
+/// The environment variable that gives the library the path of the operation log.
+pub(crate) const LOG_VARIABLE: &str = "DRILL_LOG";
+
 /// One recording: an empty root, a log, a mark file and a control page.
 #[derive(Debug)]
 pub struct Recorder {
@@ -65,7 +68,7 @@ impl Recorder {
         vec![
             ("LD_PRELOAD".into(), path(&self.library)),
             ("DRILL_ROOT".into(), path(&self.root)),
-            ("DRILL_LOG".into(), path(&self.log)),
+            (LOG_VARIABLE.into(), path(&self.log)),
             ("DRILL_MARK".into(), path(&self.mark)),
             ("DRILL_CTL".into(), path(&self.page)),
             ("DRILL_NOFSYNC".into(), "1".into()),
@@ -104,7 +107,7 @@ impl Recorder {
     #[must_use]
     pub fn environment_of_faults(&self) -> Vec<(OsString, OsString)> {
         let mut environment = self.environment();
-        environment.retain(|(name, _)| name != "DRILL_LOG" && name != "DRILL_MARK");
+        environment.retain(|(name, _)| name != LOG_VARIABLE && name != "DRILL_MARK");
         environment
     }
 
