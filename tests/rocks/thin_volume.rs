@@ -67,6 +67,10 @@ impl ThinVolume {
             kv.sync().await.unwrap();
         }
 
+        // So far, the block of the store's directory is only in the journal. If the kernel wrote it while the pool is full,
+        // ext4 would abort the journal.
+        self.run("sync --file-system volume").unwrap();
+
         let mut filler = File::create(self.path("pool/filler")).unwrap();
         io::copy(&mut io::repeat(1), &mut filler).unwrap_err();
         put(kv, SYNCED_ROWS, &[b'u'; 16_000]).await;
