@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use super::ctl::reply::{self, Reply};
 use super::node_user::Opens;
-use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, try_to_completion};
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_result, print_error, try_to_completion};
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::signals::StopSignals;
@@ -431,13 +431,13 @@ pub(super) fn bytes_bar(what: &'static str) -> ProgressBar {
 }
 
 pub(super) fn show(report: &Value, json: bool) -> ExitCode {
-    print(&if json { format!("{report}\n") } else { ctl::facts(report) })
+    print_result(&if json { format!("{report}\n") } else { ctl::facts(report) })
 }
 
 /// Prints the result of [`list_backups`]. A target that cannot be listed is a failure.
 pub(super) fn show_list(report: &Value, json: bool) -> Result<ExitCode, String> {
     let rows = || json!({"backups": report["backups"]});
-    let printed = print(&if json { format!("{report}\n") } else { ctl::table("backups", &rows()) });
+    let printed = print_result(&if json { format!("{report}\n") } else { ctl::table("backups", &rows()) });
     Ok(fail_on(reply::read(&report["errors"])?, printed))
 }
 
@@ -447,7 +447,7 @@ pub(super) fn show_verification(report: &Value, json: bool) -> Result<ExitCode, 
     let is_verified = |reply: &TargetReply| matches!(reply, TargetReply::Verified { .. });
     let verified: Vec<_> = targets.iter().filter(|reply| is_verified(reply)).collect();
     let table = || ctl::table("verified backups", &json!({"verified backups": verified}));
-    let printed = print(&if json { format!("{report}\n") } else { table() });
+    let printed = print_result(&if json { format!("{report}\n") } else { table() });
     Ok(fail_on(targets, printed))
 }
 

@@ -14,7 +14,7 @@ use ankusa_actors::ports::{
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{ConfigFile, print, print_error, try_to_completion};
+use super::{ConfigFile, print_remark, print_error, try_to_completion};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
 use crate::config::{Config, Needs};
@@ -73,7 +73,7 @@ async fn check(config: &Config) -> Result<bool, String> {
 
     if config.backup.enabled {
         for missing in missing_permissions(&opened.backup).await {
-            let _ = print(&format!("WARNING: {missing}\n"));
+            print_remark(&format!("WARNING: {missing}\n"));
         }
     }
 
@@ -98,16 +98,16 @@ pub(super) async fn missing_permissions(backup: &BackupSetup) -> Vec<String> {
 async fn check_store(distinct: DistinctStore, entropy: &dyn Entropy) -> Result<bool, String> {
     let DistinctStore { names, shown, prefix, store, fallback_advice, .. } = distinct;
     // A closed standard output is not a failure of the store.
-    let _ = print(&format!("{names}: {shown}\n"));
+    print_remark(&format!("{names}: {shown}\n"));
 
     let key = probe_key(&prefix, entropy).map_err(|why| format!("storage.key_prefix: {why}"))?;
     let tested = StoreTest::run(store.as_ref(), &key).await;
-    let _ = print(&tested.to_string());
+    print_remark(&tested.to_string());
 
     // The advice is written to continue a sentence.
     let advice = stores::if_unconditional(&tested.verdict(), &fallback_advice);
     if let Some(advice) = advice.strip_prefix(". ") {
-        let _ = print(&format!("{advice}\n"));
+        print_remark(&format!("{advice}\n"));
     }
     Ok(tested.is_safe())
 }
@@ -123,7 +123,7 @@ async fn check_peers(store: &Arc<dyn Blob>, own: &str) -> bool {
         Ok(peers) => format!("can read {}", peers.join(", ")),
         Err(why) => format!("FAILED: cannot {why}; see docs/reference/credentials.md#permissions"),
     };
-    let _ = print(&format!("peers: {result}\n"));
+    print_remark(&format!("peers: {result}\n"));
     found.is_ok()
 }
 

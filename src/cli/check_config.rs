@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 
-use super::{ConfigFile, print, print_error};
+use super::{ConfigFile, print_result, print_error};
 use crate::config::{Config, Environment, Role};
 use crate::node::boot::predecessor;
 use crate::node::sink_history;
@@ -78,7 +78,7 @@ pub(super) fn run(args: &CheckArgs) -> ExitCode {
     } else if args.production {
         production::run(&config, path, &text, args.json)
     } else {
-        print(&format!("config OK: {}\n", summary(&config)))
+        print_result(&format!("config OK: {}\n", summary(&config)))
     }
 }
 

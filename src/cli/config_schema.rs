@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use super::print;
+use super::{print_result};
 use crate::config::{config_schema, source_schema};
 
 #[derive(Debug, Args)]
@@ -16,5 +16,5 @@ pub(super) struct SchemaArgs {
 
 pub(super) fn run(args: &SchemaArgs) -> ExitCode {
     let schema = if args.source { source_schema() } else { config_schema() };
-    print(&format!("{schema:#}\n"))
+    print_result(&format!("{schema:#}\n"))
 }

@@ -24,7 +24,7 @@ use ankusa_actors::model::egress::EgressConfig;
 use clap::{ArgGroup, Args};
 
 use super::output::shell_word;
-use super::{EXIT_USAGE, print, print_error};
+use super::{EXIT_USAGE, print_result, print_error};
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, ConfigText, EDITION, EDITION_KEY, Environment, urls};
 use crate::sources::provider_block::{
@@ -136,7 +136,7 @@ pub(super) fn run(args: &InitArgs, env_file: Option<&Path>) -> ExitCode {
         }
     });
     let error = match done {
-        Ok(text) => return print(&text),
+        Ok(text) => return print_result(&text),
         Err(error) => error,
     };
 

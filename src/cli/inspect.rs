@@ -20,7 +20,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::arguments::print_locations;
-use super::output::Stdout;
+use super::output::{Stdout, report_write_error};
 use super::salvage::{self, InspectOutput};
 use super::{ConfigFile, ctl, print_error};
 use crate::config::Needs;
@@ -103,8 +103,8 @@ pub(super) fn run(args: &InspectArgs) -> ExitCode {
     let out = BufWriter::new(Stdout::new());
     let mut inspection =
         Inspection { args, path, out, summary: Vec::new(), errors: 0, found: false };
-    // Only a write to standard output fails here, typically a closed pipe.
-    inspection.run().unwrap_or(ExitCode::FAILURE)
+    // Only a write to standard output fails here.
+    inspection.run().inspect_err(report_write_error).unwrap_or(ExitCode::FAILURE)
 }
 
 fn inspect_store(store: &Path, args: &InspectArgs) -> ExitCode {

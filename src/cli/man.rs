@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{Arg, Command};
 use clap_mangen::Man;
 
-use super::print;
+use super::{print_result};
 
 const LAST_SECTIONS: &str = r".SH EXIT STATUS
 .TP
@@ -38,7 +38,7 @@ The configuration, unless \-\-config or ANKUSA_CONFIG names another file.
 
 pub(super) fn run(command: Command) -> ExitCode {
     // Writing to a vector does not fail.
-    page(command).map_or(ExitCode::FAILURE, |page| print(&String::from_utf8_lossy(&page)))
+    page(command).map_or(ExitCode::FAILURE, |page| print_result(&String::from_utf8_lossy(&page)))
 }
 
 fn page(command: Command) -> io::Result<Vec<u8>> {

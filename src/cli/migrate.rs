@@ -11,7 +11,7 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 
 use super::node_user::Opens;
-use super::{ConfigFile, print, print_error, run_to_completion, try_to_completion};
+use super::{ConfigFile, print_result, print_error, run_to_completion, try_to_completion};
 use crate::config::{Config, Needs};
 use crate::node::boot::upgrade::{Upgraded, Upgrading, not_imported};
 use crate::offline::stored_settings;
@@ -39,9 +39,9 @@ pub(super) fn run(args: &MigrateArgs) -> ExitCode {
 
     match migrate(&config, args.dry_run) {
         Ok((done, warnings)) if args.json => {
-            print(&format!("{}\n", to_json(&done, &warnings, args.dry_run)))
+            print_result(&format!("{}\n", to_json(&done, &warnings, args.dry_run)))
         }
-        Ok((done, warnings)) => print(&to_text(&done, &warnings, args.dry_run)),
+        Ok((done, warnings)) => print_result(&to_text(&done, &warnings, args.dry_run)),
         Err(why) => {
             print_error(why);
             ExitCode::FAILURE

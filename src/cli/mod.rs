@@ -51,7 +51,7 @@ use clap_complete::Shell;
 
 use crate::config::EXIT_CONFIG;
 use arguments::ConfigFile;
-use output::{print, print_error};
+use output::{print, print_error, print_remark, print_result, report_write_error};
 
 /// The exit code for invalid arguments.
 const EXIT_USAGE: u8 = 2;
@@ -208,7 +208,7 @@ fn parse(commit: Option<&str>, args: &[String]) -> Result<Cli, ExitCode> {
 fn completions(shell: Shell) -> ExitCode {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "ankusa", &mut script);
-    print(&String::from_utf8_lossy(&script))
+    print_result(&String::from_utf8_lossy(&script))
 }
 
 /// Runs a future to completion on a single-threaded runtime.

@@ -5,7 +5,7 @@ mod detached;
 
 use std::borrow::Cow;
 use std::fmt::{Display, Write as _};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -83,34 +83,55 @@ pub(super) fn shell_word(text: impl Display) -> String {
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Writes `text` to standard output. A closed pipe (`| head`) fails without a message.
-pub(super) fn print(text: &str) -> ExitCode {
+/// Writes `text` to standard output.
+pub(super) fn print(text: &str) -> io::Result<()> {
     write_out(&escaped(text))
 }
 
-/// Like [`print()`], and on a terminal colours the `labels` that begin a line, unless `NO_COLOR` is set.
+/// Prints the result of a command, which fails if its result cannot be written.
+pub(super) fn print_result(text: &str) -> ExitCode {
+    exit_code_of(print(text))
+}
+
+/// Prints text whose loss changes neither the command's work nor its exit code, such as its progress or the reason for a failure.
+pub(super) fn print_remark(text: &str) {
+    if let Err(error) = print(text) {
+        report_write_error(&error);
+    }
+}
+
+/// Says why a write to standard output has failed. A closed pipe (`| head`) needs no message.
+pub(super) fn report_write_error(error: &io::Error) {
+    if error.kind() != ErrorKind::BrokenPipe {
+        print_error(format_args!("cannot write to standard output: {error}"));
+    }
+}
+
+fn exit_code_of(written: io::Result<()>) -> ExitCode {
+    written.inspect_err(report_write_error).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+/// Like [`print_result`], and on a terminal colours the `labels` that begin a line, unless `NO_COLOR` is set.
 pub(super) fn print_coloured(text: &str, labels: &[(&str, Color)]) -> ExitCode {
     let coloured = |line: &str| match labels.iter().find(|(label, _)| line.starts_with(label)) {
         Some((label, colour)) => format!("{}{}", style(label).fg(*colour), &line[label.len()..]),
         None => line.to_owned(),
     };
-    write_out(&escaped(text).split_inclusive('\n').map(coloured).collect::<String>())
+    exit_code_of(write_out(&escaped(text).split_inclusive('\n').map(coloured).collect::<String>()))
 }
 
-fn write_out(text: &str) -> ExitCode {
+fn write_out(text: &str) -> io::Result<()> {
     // The waits keep the order of the two streams, and detect a closed pipe, as long as the readers keep up.
     if let Some(streams) = DETACHED.get() {
         streams.error.flush(FLUSH_BRIEFLY);
         streams.out.push(text);
         streams.out.flush(FLUSH_BRIEFLY);
-        return if streams.out.has_failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+        return if streams.out.has_failed() { Err(ErrorKind::BrokenPipe.into()) } else { Ok(()) };
     }
 
     let mut out = io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) => ExitCode::FAILURE,
-    }
+    out.write_all(text.as_bytes())?;
+    out.flush()
 }
 
 /// Completes when the reader of a pipe or a socket has left, or a terminal has hung up, without a write.
@@ -179,7 +200,7 @@ impl Write for Stdout {
 impl Drop for Stdout {
     fn drop(&mut self) {
         if !self.incomplete.is_empty() {
-            print(&self.incomplete.escape_ascii().to_string());
+            print_remark(&self.incomplete.escape_ascii().to_string());
         }
     }
 }

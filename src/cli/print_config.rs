@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use super::{ConfigFile, print};
+use super::{ConfigFile, print_result};
 use crate::config::redacted;
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
     match file.load() {
-        Ok(config) => print(&format!("{:#}\n", redacted(&config))),
+        Ok(config) => print_result(&format!("{:#}\n", redacted(&config))),
         Err(code) => code,
     }
 }

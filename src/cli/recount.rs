@@ -12,7 +12,7 @@ use ankusa_actors::store::{OfflineError, OfflineRecount, check_current, recount_
 use clap::Args;
 
 use super::node_user::Opens;
-use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_completion};
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_result, print_error, run_to_completion};
 use crate::config::{Config, Needs};
 use crate::node;
 use crate::rocks::{RocksEngine, read_only};
@@ -50,7 +50,7 @@ pub(super) fn run(args: &RecountArgs) -> ExitCode {
 
     let value = recounted(&report.counted, report.repaired, &report.names);
     let text = if args.json { format!("{value}\n") } else { ctl::table("miscounts", &value) };
-    let printed = print(&text);
+    let printed = print_result(&text);
     if report.is_right() {
         return printed;
     }

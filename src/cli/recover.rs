@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::node_user::Opens;
-use super::{ConfigFile, print, print_error, try_to_completion};
+use super::{ConfigFile, print_result, print_error, try_to_completion};
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::HostEntropy;
 use crate::offline::recovery;
@@ -69,9 +69,9 @@ pub(super) fn run(args: &RecoverArgs) -> ExitCode {
         Ok(summary) if args.json => {
             let mut report = json!(summary);
             report["dry_run"] = json!(args.dry_run);
-            print(&format!("{report}\n"))
+            print_result(&format!("{report}\n"))
         }
-        Ok(summary) => print(&format!("{summary}\n")),
+        Ok(summary) => print_result(&format!("{summary}\n")),
         Err(why) => {
             print_error(why);
             ExitCode::FAILURE

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::node_user::Opens;
 use super::output::Stdout;
-use super::{ConfigFile, print, print_error};
+use super::{ConfigFile, print_result, print_error};
 use crate::config::Needs;
 use crate::host::HostClock;
 use crate::node;
@@ -60,7 +60,7 @@ pub(super) fn run(args: &SalvageArgs) -> ExitCode {
     };
 
     if args.json {
-        return print(&format!("{}\n", json!(report)));
+        return print_result(&format!("{}\n", json!(report)));
     }
     let mut text = summary(&report);
     if !report.undecided.is_empty() && !args.keep_undecided {
@@ -68,7 +68,7 @@ pub(super) fn run(args: &SalvageArgs) -> ExitCode {
     }
     let to = args.to.display();
     let store = store.display();
-    print(&format!(
+    print_result(&format!(
         "{text}next seq: {}\nThe new store is in {to}. To use it, move {store} elsewhere and move {to} to its place.\n",
         report.next_seq
     ))

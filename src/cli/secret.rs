@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 
-use super::{print, print_error};
+use super::{print_result, print_error};
 
 /// Standard Webhooks specifies keys of 24 to 64 bytes.
 const KEY_BYTES: usize = 32;
@@ -25,7 +25,7 @@ pub(super) fn run(SecretCommand::New: &SecretCommand) -> ExitCode {
         print_error(NO_RANDOMNESS);
         return ExitCode::FAILURE;
     };
-    print(&format!("{secret}\n"))
+    print_result(&format!("{secret}\n"))
 }
 
 pub(super) fn whsec() -> Result<String, Unspecified> {

@@ -34,7 +34,7 @@ use super::arguments::invalid;
 use super::check_config::sample;
 use super::ctl::socket;
 use super::http::{read_body, send_request};
-use super::{ConfigFile, print, print_error, try_to_completion};
+use super::{ConfigFile, print_result, print_error, try_to_completion};
 use crate::config::urls::{self, reachable};
 use crate::config::{Config, Environment, HttpConfig, Needs, ProviderTable, bounded};
 use crate::sinks::ClientTls;
@@ -358,7 +358,7 @@ impl NodeResponse {
     /// Prints the response. A hook that was rejected or quarantined is a failure.
     fn show(&self) -> ExitCode {
         let Self { status, body, reply_to, .. } = self;
-        let printed = print(&format!("{}\n", format!("{status}\n{body}").trim_end()));
+        let printed = print_result(&format!("{}\n", format!("{status}\n{body}").trim_end()));
 
         let fields = self.fields();
         if !status.is_success() || fields["status"] == "quarantined" {

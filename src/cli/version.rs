@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use super::print;
+use super::{print_result};
 
 pub(super) fn run(commit: Option<&str>) -> ExitCode {
     let commit = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
-    print(&format!("ankusa {}{commit}\n", env!("CARGO_PKG_VERSION")))
+    print_result(&format!("ankusa {}{commit}\n", env!("CARGO_PKG_VERSION")))
 }

@@ -16,7 +16,7 @@ use ankusa_actors::model::units::DAY_MS;
 use serde_json::json;
 
 use self::findings::{Finding, Findings, Level};
-use crate::cli::print;
+use crate::cli::{print_result};
 use crate::config::key::child;
 use crate::config::{Config, LifecycleConfig, Role, SourceStoreType, WalType};
 use crate::sinks::SystemLookup;
@@ -45,7 +45,7 @@ pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitC
     } else {
         to_text(config, &findings, &unchecked)
     };
-    let printed = print(&report);
+    let printed = print_result(&report);
     if is_ok { printed } else { ExitCode::FAILURE }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ankusa_actors::ports::Clock;
 
-use crate::cli::{print, print_error, try_to_completion};
+use crate::cli::{print_result, print_error, try_to_completion};
 use crate::config::Config;
 use crate::config::key::element;
 use crate::config::sections::health::NOTIFY;
@@ -54,6 +54,6 @@ async fn send(config: &Config) -> Result<ExitCode, String> {
         }
     }
 
-    let printed = print(&report);
+    let printed = print_result(&report);
     Ok(if has_failed { ExitCode::FAILURE } else { printed })
 }

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::CheckArgs;
 use super::sample::SampleHook;
-use crate::cli::{EXIT_USAGE, print, print_error};
+use crate::cli::{EXIT_USAGE, print, report_write_error, print_error};
 use crate::config::{Config, CredentialFiles};
 use crate::host::HostClock;
 use crate::sources::SourceRules;
@@ -79,7 +79,7 @@ pub(super) fn run(config: &Config, args: &CheckArgs) -> ExitCode {
             report.to_string()
         };
         let has_failed = report.sinks.iter().any(|sink| sink.error.is_some());
-        if print(&text) != ExitCode::SUCCESS || has_failed {
+        if print(&text).inspect_err(report_write_error).is_err() || has_failed {
             code = ExitCode::FAILURE;
         }
     }

@@ -13,7 +13,7 @@ use hyper::{Method, Response, StatusCode};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value, json};
 
-use super::super::{print, print_error};
+use super::super::{print_remark, print_result, print_error};
 use super::call::{in_path, stream, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
@@ -160,7 +160,7 @@ pub(super) async fn hook(
     } else if json || args.redeliver {
         Ok(show(hook, json))
     } else {
-        Ok(print(&hook_text(hook)))
+        Ok(print_result(&hook_text(hook)))
     }
 }
 
@@ -378,7 +378,7 @@ fn finish(mut report: Map<String, Value>, json: bool) -> ExitCode {
             );
         }
         for object in &bad {
-            print(&format!(
+            print_remark(&format!(
                 "bad: {}: {}\n",
                 render::cell(&object["key"]),
                 render::cell(&object["reason"])

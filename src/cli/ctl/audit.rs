@@ -6,7 +6,7 @@ use clap::Args;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::super::print;
+use super::super::{print_result};
 use super::call::{PageArgs, with_query};
 use super::client::NodeClient;
 use super::jobs::{object, request};
@@ -84,12 +84,12 @@ pub(super) async fn list(
     }
 
     if json {
-        return Ok(print(&format!("{}\n", json!({"entries": rows, "next_cursor": cursor}))));
+        return Ok(print_result(&format!("{}\n", json!({"entries": rows, "next_cursor": cursor}))));
     }
     let shown: Vec<_> = rows.iter().map(|row| render::pick(row, &COLUMNS)).collect();
     let mut table = json!({"entries": shown});
     if let Some(cursor) = cursor {
         table["next_cursor"] = json!(cursor);
     }
-    Ok(print(&render::response(OutputShape::Rows("entries"), &table)))
+    Ok(print_result(&render::response(OutputShape::Rows("entries"), &table)))
 }

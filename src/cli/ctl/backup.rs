@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::super::backup::{bytes_bar, parse_id, show, show_list, show_verification};
-use super::super::print;
+use super::super::{print_result};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
 use super::jobs::{last_line, object, request};
@@ -172,7 +172,7 @@ pub(super) async fn run(
     }
 
     Ok(match verb {
-        BackupVerb::Discard { .. } if !json => print(&super::table(
+        BackupVerb::Discard { .. } if !json => print_result(&super::table(
             "discarded backups",
             &json!({"discarded backups": report["discarded"]}),
         )),

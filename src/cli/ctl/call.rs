@@ -16,7 +16,7 @@ use url::form_urlencoded::{Serializer, byte_serialize};
 
 use super::super::http::{RequestError, read_body};
 use super::super::output::Stdout;
-use super::super::{print, print_error};
+use super::super::{print_result, print_error};
 use super::client::NodeClient;
 use super::render::{self, OutputShape};
 use super::with_newline;
@@ -170,13 +170,13 @@ impl ApiCall {
         let value = serde_json::from_str::<Value>(&text).ok();
         let is_result = status.is_success() || self.negative == Some(status);
         let printed = match &value {
-            Some(value) if !json && is_result => print(&render::response(self.shape, value)),
+            Some(value) if !json && is_result => print_result(&render::response(self.shape, value)),
             Some(value) if !json => {
                 print_error(render::error_response(status, value));
                 ExitCode::FAILURE
             }
             // With --json, or if it is not JSON, the body is printed unchanged.
-            Some(_) | None => print(&with_newline(&text)),
+            Some(_) | None => print_result(&with_newline(&text)),
         };
 
         if !status.is_success() {

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::super::output::prompt;
-use super::super::{print, print_error};
+use super::super::{print_result, print_error};
 use super::client::NodeClient;
 use super::render;
 use super::time::TimeArg;
@@ -88,7 +88,7 @@ impl ConfirmArgs {
         if self.dry_run {
             facts["dry_run"] = json!(true);
             let text = if json { facts.to_string() } else { format!("This would {sentence}.") };
-            return Some(print(&format!("{text}\n")));
+            return Some(print_result(&format!("{text}\n")));
         }
 
         prompt(&format!("This will {sentence}.\nContinue? [y/N] "));

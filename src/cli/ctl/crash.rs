@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::super::{print, print_error};
+use super::super::{print_remark, print_result, print_error};
 use super::call::{ApiCall, with_query};
 use super::client::NodeClient;
 use super::jobs::object;
@@ -65,7 +65,7 @@ pub(super) async fn run(client: &NodeClient, name: &str, json: bool) -> Result<E
 
     if status != StatusCode::OK {
         if json {
-            print(&render_value(&body, json));
+            print_remark(&render_value(&body, json));
         } else {
             print_error(error_response(status, &body));
         }
@@ -90,7 +90,7 @@ pub(super) async fn run(client: &NodeClient, name: &str, json: bool) -> Result<E
             )),
         }
     }
-    Ok(print(&render_value(&body, json)))
+    Ok(print_result(&render_value(&body, json)))
 }
 
 /// Whether the actor `id` has crashed since the tree showed it as `before`.

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
-use super::super::{print, print_error};
+use super::super::{print_result, print_error};
 use super::call::{ApiCall, LONG_TIMEOUT, PageArgs, with_query};
 use super::client::NodeClient;
 use super::jobs::{object, request, show};
@@ -218,13 +218,13 @@ pub(super) async fn list(
     }
 
     if json {
-        return Ok(print(&format!("{}\n", json!({"deliveries": rows, "next_cursor": cursor}))));
+        return Ok(print_result(&format!("{}\n", json!({"deliveries": rows, "next_cursor": cursor}))));
     }
     let mut text = table("deliveries", &rows, &DELIVERY_COLUMNS);
     if let Some(cursor) = cursor {
         text += &format!("next_cursor: {}\n", render::cell(&cursor.into()));
     }
-    Ok(print(&text))
+    Ok(print_result(&text))
 }
 
 /// Formats the deliveries of `ctl hook`: those in its `history`, with their attempts, and its unfinished and dead `rows`.
@@ -296,7 +296,7 @@ pub(super) async fn sinks(
         return Err("the node's response has no sinks".to_owned());
     };
     // The count of a large backlog can be older than the other columns.
-    Ok(print(&(sink_table(sinks) + &render::response(OutputShape::Facts, &report.into()))))
+    Ok(print_result(&(sink_table(sinks) + &render::response(OutputShape::Facts, &report.into()))))
 }
 
 /// Returns the key that sorts the worst sink first.

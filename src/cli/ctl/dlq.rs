@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::super::{print, print_error};
+use super::super::{print_result, print_error};
 use super::call::{ApiCall, LONG_TIMEOUT, PageArgs, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
@@ -248,5 +248,5 @@ async fn purge(
     } else {
         render::response(OutputShape::Facts, &totals)
     };
-    Ok(print(&text))
+    Ok(print_result(&text))
 }

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
-use super::super::{print, print_error};
+use super::super::{print_remark, print_result, print_error};
 use super::archive::{self, HookArgs};
 use super::call::ApiCall;
 use super::client::NodeClient;
@@ -222,7 +222,7 @@ async fn hook(nodes: &[NodeClient], args: &HookArgs, json: bool) -> Result<ExitC
     let best = responses.results().min_by_key(|(_, hook)| copy_rank(hook));
     let Some((node, found)) = best.map(|(node, hook)| (node, hook.clone())) else {
         if json && !args.body {
-            print(&responses.to_json());
+            print_remark(&responses.to_json());
         }
         let which = if is_incomplete { "of the nodes that responded" } else { "of the nodes" };
         return Err(format!("{NOT_FOUND}: none {which} has this hook"));
@@ -236,7 +236,7 @@ async fn hook(nodes: &[NodeClient], args: &HookArgs, json: bool) -> Result<ExitC
         let sent = NodeResponses(vec![(node, redeliver(node, &args).await)]);
         return Ok(sent.show(json, NodeResponses::sections));
     }
-    Ok(print(&if json { responses.to_json() } else { heading(node) + &archive::hook_text(found) }))
+    Ok(print_result(&if json { responses.to_json() } else { heading(node) + &archive::hook_text(found) }))
 }
 
 async fn redeliver(node: &NodeClient, args: &HookArgs) -> Result<Object, String> {
@@ -307,7 +307,7 @@ impl<'a> NodeResponses<'a> {
     /// Prints the results and the errors. Any error makes the command fail.
     fn show(&self, json: bool, text: impl Fn(&Self) -> String) -> ExitCode {
         let printed = if json {
-            print(&self.to_json())
+            print_result(&self.to_json())
         } else if self.results().next().is_some() {
             attention::print(&text(self))
         } else {

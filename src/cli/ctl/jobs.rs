@@ -9,7 +9,7 @@ use hyper::{Method, Response};
 use serde_json::{Map, Value};
 
 use super::super::http::read_body;
-use super::super::print;
+use super::super::{print_result};
 use super::client::NodeClient;
 use super::render::OutputShape;
 use super::{render, with_newline};
@@ -57,7 +57,7 @@ fn parse(json: &[u8]) -> Result<Map<String, Value>, String> {
 
 pub(super) fn show(object: Map<String, Value>, json: bool) -> ExitCode {
     let value = Value::Object(object);
-    print(&if json {
+    print_result(&if json {
         with_newline(&value.to_string())
     } else {
         render::response(OutputShape::Facts, &value)

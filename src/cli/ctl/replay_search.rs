@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::super::{print, print_error};
+use super::super::{print_result, print_error};
 use super::call::{ApiCall, LONG_TIMEOUT, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
@@ -128,7 +128,7 @@ impl SearchReplay<'_> {
             "still_queued": still_queued,
             "incomplete": is_partial,
         });
-        let printed = print(&render_value(&totals, json));
+        let printed = print_result(&render_value(&totals, json));
         Ok(if is_partial || skipped > 0 { ExitCode::FAILURE } else { printed })
     }
 

@@ -14,7 +14,7 @@ use hyper::Method;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value, json};
 
-use super::super::{print, print_error};
+use super::super::{print_result, print_error};
 use super::call::{ApiCall, given_parameters, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
@@ -490,7 +490,7 @@ async fn list(client: &NodeClient, json: bool) -> Result<ExitCode, String> {
     let all = Value::Object(call.object(client).await?);
     let row = |job| render::pick(job, &COLUMNS);
     let rows: Vec<Value> = elements(&all["replays"]).map(row).collect();
-    Ok(print(&render::response(OutputShape::Rows("replays"), &json!({"replays": rows}))))
+    Ok(print_result(&render::response(OutputShape::Rows("replays"), &json!({"replays": rows}))))
 }
 
 /// Sends `call`, which returns a job, waits until that job no longer runs, and prints it.

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::super::print;
+use super::super::{print_result};
 use super::call::{PageArgs, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
@@ -65,7 +65,7 @@ pub(super) async fn run(
         RoutesVerb::List(args) => {
             let listed = get_json(client, &page_target(args)).await?.into_json()?;
             let text = if json { with_newline(&listed.to_string()) } else { list(&listed) };
-            return Ok(print(&text));
+            return Ok(print_result(&text));
         }
         RoutesVerb::Get { id } => get_json(client, &route_path(id)).await?.into_json()?,
         RoutesVerb::Put(args) => put(client, args).await?,
@@ -80,7 +80,7 @@ pub(super) async fn run(
         RoutesVerb::Test(args) => test(client, args).await?,
     };
 
-    let printed = print(&render_value(&result, json));
+    let printed = print_result(&render_value(&result, json));
     let is_denied = result.get("decision").and_then(Value::as_str) == Some("deny");
     Ok(if is_denied { ExitCode::FAILURE } else { printed })
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use url::form_urlencoded::Serializer;
 
 use super::super::output::shell_word;
-use super::super::{print, print_error};
+use super::super::{print_remark, print_result, print_error};
 use super::call::{ApiCall, given_parameters};
 use super::client::NodeClient;
 use super::export::{Page, ScanProgress, page};
@@ -311,7 +311,7 @@ impl HistorySearch {
             if !status.is_success() {
                 let error: Value = serde_json::from_slice(&body).unwrap_or_default();
                 if json {
-                    print(&format!("{error}\n"));
+                    print_remark(&format!("{error}\n"));
                     return Err(SearchFailure::Printed);
                 }
                 return Err(search_error_response(status, &error).into());
@@ -540,7 +540,7 @@ pub(super) async fn run(
 
     let is_complete = matches.is_complete();
     let is_scan = args.selection.reads_payloads();
-    let printed = print(&matches.output(is_scan, json));
+    let printed = print_result(&matches.output(is_scan, json));
     if matches.more && !json && is_complete {
         print_error(if is_lookup {
             "the search has stopped at the first match; --all checks whether another hook has this id too"
@@ -652,7 +652,7 @@ pub(super) async fn identify(
 /// With `json`, prints an error of [`identify`] as a node would send it.
 pub(super) fn print_unidentified(why: &str, json: bool) {
     if json && let Some((error, message)) = why.split_once(": ") {
-        print(&format!("{}\n", json!({"error": error, "message": message})));
+        print_remark(&format!("{}\n", json!({"error": error, "message": message})));
     }
 }
 

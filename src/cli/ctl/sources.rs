@@ -11,7 +11,7 @@ use hyper::{Method, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::super::http::read_body;
-use super::super::{print, print_error};
+use super::super::{print_result, print_error};
 use super::call::{ApiCall, DEFAULT_TIMEOUT, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
@@ -82,7 +82,7 @@ pub(super) async fn run(
         SourcesVerb::List { tenant } => list(client, tenant, json).await,
         SourcesVerb::Get(source) => {
             let found = get_json(client, &source.path()).await?;
-            Ok(print(&render_value(&source.existing(client, found).await?, json)))
+            Ok(print_result(&render_value(&source.existing(client, found).await?, json)))
         }
         SourcesVerb::Put(args) => put(client, args, json).await,
         SourcesVerb::Delete(args) => delete(client, args, json).await,
@@ -98,12 +98,12 @@ async fn list(client: &NodeClient, tenant: &str, json: bool) -> Result<ExitCode,
         json!(ApiCall::get(with_query("/v1/source-health", query)).object(client).await.ok());
 
     if !json {
-        return Ok(print(&(source_table(&listed) + &status::source_health(&health))));
+        return Ok(print_result(&(source_table(&listed) + &status::source_health(&health))));
     }
     if let Some(listed) = listed.as_object_mut() {
         listed.insert("source_health".to_owned(), health);
     }
-    Ok(print(&with_newline(&listed.to_string())))
+    Ok(print_result(&with_newline(&listed.to_string())))
 }
 
 async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<ExitCode, String> {
@@ -116,7 +116,7 @@ async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<Ex
     let target = format!("{}{query}", source.path());
     let deleted = request_json(client, Method::DELETE, &target, *revision, None).await?;
     source.existing(client, deleted).await?;
-    Ok(print(&render_value(&json!({"deleted": source.id()}), json)))
+    Ok(print_result(&render_value(&json!({"deleted": source.id()}), json)))
 }
 
 /// Runs `ctl rejections`.
@@ -133,7 +133,7 @@ pub(super) async fn rejections(
         return Err("the node is too old to list rejected requests; upgrade it".to_owned());
     }
     if json {
-        return Ok(print(&format!("{}\n", json!(listed))));
+        return Ok(print_result(&format!("{}\n", json!(listed))));
     }
 
     let rows = |key, columns: &[&str]| -> Vec<Value> {
@@ -156,7 +156,7 @@ pub(super) async fn rejections(
         let title = "Refused hooks for the provider to resend\n";
         sections.push(title.to_owned() + &table("owed", &json!({"owed": missing})));
     }
-    Ok(print(&sections.join("\n")))
+    Ok(print_result(&sections.join("\n")))
 }
 
 async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, String> {
@@ -190,7 +190,7 @@ async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode
             print_error(format_args!("warning: {warning}"));
         }
     }
-    Ok(print(&render_value(&stored, json)))
+    Ok(print_result(&render_value(&stored, json)))
 }
 
 /// Warns if a file's `key` contradicts the command line, which takes precedence.

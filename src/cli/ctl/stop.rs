@@ -12,7 +12,7 @@ use rustix::process::{FlockType, Pid, fcntl_getlk, test_kill_process};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::super::print;
+use super::super::{print_result};
 use super::call::{ApiCall, LONG_TIMEOUT};
 use super::client::NodeClient;
 use super::socket;
@@ -70,7 +70,7 @@ pub(super) async fn run(
         }
     }
 
-    let printed = print(&render_value(&result, json));
+    let printed = print_result(&render_value(&result, json));
     match fs::read_to_string(only_local_file(path)) {
         Ok(message) => Err(message),
         Err(_no_file) => Ok(printed),

@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use hyper::{Method, StatusCode};
 use serde_json::Value;
 
-use super::super::{print, print_error};
+use super::super::{print, report_write_error, print_error};
 use super::call::{DEFAULT_TIMEOUT, with_query};
 use super::client::NodeClient;
 use super::named::SelectedNames;
@@ -53,7 +53,7 @@ pub(super) async fn run(
         // A frame can end within a line, which stays in the buffer.
         let complete = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let text = format_events(buffer.drain(..complete).as_slice(), json)?;
-        if print(&text) != ExitCode::SUCCESS {
+        if print(&text).inspect_err(report_write_error).is_err() {
             return Ok(ExitCode::FAILURE);
         }
     }

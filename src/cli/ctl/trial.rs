@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::super::{print, print_error};
+use super::super::{print_result, print_error};
 use super::call::{ApiCall, LONG_TIMEOUT, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::render::{cell, printable};
@@ -64,7 +64,7 @@ pub(super) async fn run(
     let call = ApiCall::post(hook + "/try-filters").body(source).timeout(LONG_TIMEOUT);
     let trial: Reply<Trial> = call.fetch(client).await?;
 
-    let printed = print(&if json { format!("{}\n", trial.json) } else { text(&trial) });
+    let printed = print_result(&if json { format!("{}\n", trial.json) } else { text(&trial) });
     if !json {
         for warning in &trial.warnings {
             print_error(format_args!("warning: {}", printable(warning)));

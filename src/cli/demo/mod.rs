@@ -10,7 +10,7 @@ use std::process::ExitCode;
 pub(super) use self::environment::control_socket;
 use super::output::shell_word;
 use super::start::terminal;
-use super::{print, print_error};
+use super::{print_remark, print_error};
 use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
 use crate::node::{self, NodeOverview};
 use crate::telemetry;
@@ -43,7 +43,7 @@ pub(super) fn run(commit: Option<&str>) -> ExitCode {
     if !is_on_terminal {
         worker.print_deliveries();
         let requests = instructions(&config, config.http.port, config.admin.port, &program());
-        let _ = print(&(introduction(&config) + &requests));
+        print_remark(&(introduction(&config) + &requests));
     }
 
     telemetry::logs::detach();

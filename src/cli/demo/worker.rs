@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::cli::print;
+use crate::cli::{print_remark};
 
 /// The node's default `http.max_body_bytes`.
 const MAX_BODY_BYTES: usize = 8_000_000;
@@ -79,7 +79,7 @@ async fn receive(
     let mut response = Response::new(Empty::new());
     match Limited::new(body, MAX_BODY_BYTES).collect().await {
         Ok(body) if prints => {
-            let _ = print(&delivery(&head.headers, &body.to_bytes()));
+            print_remark(&delivery(&head.headers, &body.to_bytes()));
         }
         Ok(_) => {}
         // Reject the delivery; the node retries it.

@@ -19,7 +19,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::super::{print, print_error};
+use super::super::{print, report_write_error, print_error};
 use super::client::{CallError, LEASE, Message, QueueClient};
 use super::handler::{Handler, NotAttempted};
 use super::line::AttemptLine;
@@ -271,7 +271,7 @@ impl Relay<'_> {
             duration_ms: millis(duration),
         };
         let text = if self.args.json { line.json() } else { line.text() };
-        if print(&format!("{text}\n")) != ExitCode::SUCCESS {
+        if print(&format!("{text}\n")).inspect_err(report_write_error).is_err() {
             self.stop.send_replace(true);
         }
     }

@@ -25,7 +25,7 @@ use super::signing::{HandlerSigning, LocalSource, OutgoingHook};
 use crate::cli::arguments::invalid;
 use crate::cli::listen::{AttemptLine, in_terms_of_options, provider_secret, sink_to};
 use crate::cli::output::output_closed;
-use crate::cli::{EXIT_USAGE, print, print_error, try_to_completion};
+use crate::cli::{EXIT_USAGE, print, report_write_error, print_error, try_to_completion};
 use crate::config::{Config, Environment, Needs};
 use crate::host::HostClock;
 use crate::sinks::as_provider::check_conflicts;
@@ -374,7 +374,7 @@ impl HandlerClient {
             attempted,
             duration_ms: millis(duration),
         };
-        if print(&format!("{}\n", line.text())) != ExitCode::SUCCESS {
+        if print(&format!("{}\n", line.text())).inspect_err(report_write_error).is_err() {
             return Err(OUTPUT_CLOSED.to_owned());
         }
 

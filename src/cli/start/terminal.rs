@@ -11,7 +11,7 @@ use serde_json::Value;
 use tracing::warn;
 
 use crate::cli::ctl::tail::event_line;
-use crate::cli::{print, run_to_completion};
+use crate::cli::{print_remark, run_to_completion};
 use crate::config::{Config, ConfigText, urls};
 use crate::node::{self, BoundPorts, NodeOverview};
 use crate::telemetry::logs;
@@ -50,7 +50,7 @@ pub(in crate::cli) fn show(overview: NodeOverview, instructions: &str) {
     );
 
     let started = thread::Builder::new().name("ankusa-terminal".to_owned()).spawn(move || {
-        print(&text);
+        print_remark(&text);
         if let Err(error) = run_to_completion(print_events(events)) {
             warn!(%error, "cannot print the hooks; use `ankusa ctl tail`");
         }
@@ -75,7 +75,7 @@ async fn print_events(events: Option<TailReader>) {
         if let Some(Value::String(id)) = event.get_mut("source_id") {
             *id = without_secret(id);
         }
-        print(&format!("{}\n", event_line(&event)));
+        print_remark(&format!("{}\n", event_line(&event)));
     }
 }
 

@@ -6,7 +6,7 @@ use http_body_util::BodyExt;
 use hyper::Method;
 use serde_json::Value;
 
-use super::super::super::print;
+use super::super::super::{print, report_write_error};
 use super::super::call::with_query;
 use super::super::client::NodeClient;
 use super::super::render;
@@ -35,7 +35,6 @@ pub(super) async fn run(
         let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         let complete: Vec<u8> = rest.drain(..end).collect();
         if !try_print(&formatter.format_lines(&String::from_utf8_lossy(&complete))) {
-            // A closed pipe fails without a message.
             return Ok(ExitCode::FAILURE);
         }
     }
@@ -47,9 +46,9 @@ pub(super) async fn run(
     }
 }
 
-/// Returns false if standard output is closed.
+/// Returns false if standard output has failed.
 fn try_print(text: &str) -> bool {
-    print(text) == ExitCode::SUCCESS
+    print(text).inspect_err(report_write_error).is_ok()
 }
 
 struct ListingFormatter {

@@ -19,7 +19,7 @@ use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::super::http::read_body;
-use super::super::{print, print_error};
+use super::super::{print_remark, print_result, print_error};
 use super::call::with_query;
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
@@ -140,7 +140,7 @@ impl BlobFailure {
             }
             Self::ErrorResponse(status, response) => {
                 if json {
-                    print(&with_newline(&response.to_string()));
+                    print_remark(&with_newline(&response.to_string()));
                 } else {
                     print_error(error_with_advice(status, &response));
                 }
@@ -217,7 +217,7 @@ async fn remove(
 }
 
 fn show(value: &Value, json: bool) -> ExitCode {
-    print(&sources::render_value(value, json))
+    print_result(&sources::render_value(value, json))
 }
 
 impl ObjectArgs {

@@ -16,7 +16,7 @@ use crate::cli::ctl::named::look_up;
 use crate::cli::ctl::render::printable;
 use crate::cli::ctl::reply::{Reply, elements};
 use crate::cli::ctl::{other_nodes, replays};
-use crate::cli::{print, print_error};
+use crate::cli::{print_result, print_error};
 
 /// The reasons for which a sink lacks a hook until somebody acts.
 const HELD_REASONS: [&str; 2] = ["paused", "waits_for_other_sink"];
@@ -150,7 +150,7 @@ pub(super) async fn run(
     }
     if plan.matched == 0 {
         let nothing = "No hook matches, so nothing was sent.\n";
-        let printed = print(&if json { format!("{}\n", json!(plan)) } else { nothing.to_owned() });
+        let printed = print_result(&if json { format!("{}\n", json!(plan)) } else { nothing.to_owned() });
         return Ok(if plan.incomplete || args.id.is_some() { ExitCode::FAILURE } else { printed });
     }
 
@@ -164,7 +164,7 @@ pub(super) async fn run(
     } else {
         result_text(&job, may_have_delayed(node, &job).await)
     };
-    let printed = print(&text);
+    let printed = print_result(&text);
 
     let has_skipped = SkipReason::ALL.into_iter().any(|reason| job.counts.skipped_for(reason) > 0);
     let is_held =

@@ -16,7 +16,7 @@ use crate::cli::ctl::named::look_up;
 use crate::cli::ctl::render::{cell, error_response, printable};
 use crate::cli::ctl::reply::{self, elements};
 use crate::cli::ctl::search::identify;
-use crate::cli::print;
+use crate::cli::{print_remark, print_result};
 
 /// The reasons for sending nothing to a sink that are no failure.
 const HARMLESS_REASONS: [&str; 3] = ["already_sent", "delivered", "filtered"];
@@ -200,7 +200,7 @@ pub(super) async fn run(
 ) -> Result<ExitCode, String> {
     let failed = |failure: ResendFailure| {
         if json {
-            print(&format!("{}\n", failure.0));
+            print_remark(&format!("{}\n", failure.0));
         }
         failure.text()
     };
@@ -215,7 +215,7 @@ pub(super) async fn run(
 
     let report = request.post(node, &plan.id, Some(&plan)).await.map_err(failed)?;
     let text = if json { format!("{}\n", json!(report)) } else { request.result_text(&report) };
-    let printed = print(&text);
+    let printed = print_result(&text);
 
     let is_harmless = |reason: &str| HARMLESS_REASONS.contains(&reason);
     let has_failed =
