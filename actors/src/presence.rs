@@ -123,7 +123,7 @@ impl fmt::Debug for Presence {
 
 enum PresenceFailure {
     /// Another live node has the record.
-    Collision(Record),
+    Collision(Box<Record>),
     Store(BlobError),
 }
 
@@ -193,7 +193,7 @@ pub async fn acquire_all(
 
 /// Another live node has responded to a boot.
 struct Collision {
-    other: Record,
+    other: Box<Record>,
     reason: MustNotRun,
 }
 
@@ -267,7 +267,7 @@ impl Presence {
             if let Some(other) = read(&self.store, &self.key, timeout).await?
                 && other.holder != self.own.holder
             {
-                return Err(PresenceFailure::Collision(other));
+                return Err(PresenceFailure::Collision(Box::new(other)));
             }
         }
         Ok(())
@@ -277,7 +277,7 @@ impl Presence {
     async fn renew(&self, yields: bool, timeout: Option<Duration>) -> Result<(), PresenceFailure> {
         match read(&self.store, &self.key, timeout).await? {
             Some(other) if other.running && other.holder != self.own.holder => {
-                Err(PresenceFailure::Collision(other))
+                Err(PresenceFailure::Collision(Box::new(other)))
             }
             record if yields || record == Some(self.record(true)) => Ok(()),
             Some(_) | None => Ok(self.write(true, timeout).await?),
