@@ -6,13 +6,6 @@
 #[cfg(target_env = "gnu")]
 const MMAP_THRESHOLD_BYTES: libc::c_int = 128 << 10;
 
-/// From `mimalloc.h`. The Rust crates have no constant for this option.
-const MI_OPTION_PURGE_DELAY: libc::c_int = 15;
-
-unsafe extern "C" {
-    fn mi_option_set(option: libc::c_int, value: libc::c_long);
-}
-
 /// mimalloc requests huge pages, each of which makes 2 MiB resident for one touched byte. They would more than double the
 /// allocated memory of an idle node. Pages that are already huge stay so.
 pub(crate) fn avoid_huge_pages() {
@@ -37,20 +30,5 @@ pub(super) fn return_large_blocks() {
 /// Makes mimalloc return free pages immediately, at some cost in CPU. By default it keeps them for a second, in which a burst of
 /// large bodies allocates as many again.
 pub(super) fn return_free_pages() {
-    // SAFETY: the call takes only integers, and checks the option's number.
-    unsafe { mi_option_set(MI_OPTION_PURGE_DELAY, 0) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    unsafe extern "C" {
-        safe fn mi_option_get(option: libc::c_int) -> libc::c_long;
-    }
-
-    #[test]
-    fn the_option_is_the_purge_delay_of_one_second() {
-        assert_eq!(mi_option_get(MI_OPTION_PURGE_DELAY), 1_000);
-    }
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
 }

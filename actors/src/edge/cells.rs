@@ -56,7 +56,7 @@ struct BucketCharge<'a> {
 }
 
 /// All charges of one hook, without an allocation.
-type HookCharges<'a> = SmallVec<[BucketCharge<'a>; MAX_CHARGES]>;
+type HookCharges<'a> = SmallVec<BucketCharge<'a>, MAX_CHARGES>;
 
 /// Hooks and bytes of the node, a source, a tenant and a client.
 const MAX_CHARGES: usize = 8;
@@ -132,7 +132,7 @@ fn charges<'a>(
 
 /// Runs after the check, so a denial here means that another thread won the race.
 fn take_each(charges: &[BucketCharge<'_>], now: u64, now_ns: impl Fn() -> u64) -> Result<(), u64> {
-    let mut taken: SmallVec<[(&BucketCharge<'_>, u64); MAX_CHARGES]> = SmallVec::new();
+    let mut taken: SmallVec<(&BucketCharge<'_>, u64), MAX_CHARGES> = SmallVec::new();
     for charge in charges {
         match charge.take(now) {
             Ok(after) => taken.push((charge, after)),

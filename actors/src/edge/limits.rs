@@ -356,7 +356,7 @@ fn with_credit(limits: Limits, credit_ns: u64) -> Limits {
 }
 
 /// IPv6 clients are keyed by /64, because the holder of one address usually has the entire prefix.
-fn client_key(client: IpAddr) -> SmallVec<[u8; 8]> {
+fn client_key(client: IpAddr) -> SmallVec<u8, 8> {
     match client.to_canonical() {
         IpAddr::V4(address) => address.octets().into_iter().collect(),
         IpAddr::V6(address) => address.octets().into_iter().take(8).collect(),

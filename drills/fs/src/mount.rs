@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    AccessFlags, BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType,
+    AccessFlags, BackgroundSession, FallocateFlags, Mode, Owner, SecurityContext, SetAttr, Config, Errno, FileAttr, FileHandle, FileType,
     Filesystem, FopenFlags, Generation, INodeNo, LockOwner, MountOption, OpenFlags, RenameFlags,
     ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags, spawn_mount,
+    ReplyStatfs, ReplyWrite, Request, WriteFlags, spawn_mount,
 };
 
 use crate::tree::{Cut, Fault, Kind, ROOT, Stat, Tree};
@@ -28,13 +28,6 @@ const BLOCK_BYTES: u32 = 4_096;
 
 /// The reported block count. It is not enforced.
 const BLOCKS: u64 = 1 << 20;
-
-/// The type bits of a mode, and those of a socket.
-const TYPE_BITS: u32 = 0o170_000;
-const SOCKET_BITS: u32 = 0o140_000;
-
-/// The `fallocate` flag that leaves the file length unchanged.
-const KEEP_SIZE: i32 = 1;
 
 /// A mounted file system. It is unmounted when this is dropped.
 pub struct Mounted {
@@ -118,10 +111,6 @@ fn kind(kind: Kind) -> FileType {
     }
 }
 
-fn permissions(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap_or(0)
-}
-
 fn entry(made: Result<Stat, Fault>, reply: ReplyEntry) {
     match made {
         Ok(stat) => reply.entry(&NEVER, &attributes(&stat), Generation(0)),
@@ -134,10 +123,6 @@ fn done(result: Result<(), Fault>, reply: ReplyEmpty) {
         Ok(()) => reply.ok(),
         Err(fault) => reply.error(errno(fault)),
     }
-}
-
-fn owner(request: &Request) -> (u32, u32) {
-    (request.uid(), request.gid())
 }
 
 impl Filesystem for Forgetful {
@@ -156,23 +141,15 @@ impl Filesystem for Forgetful {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { size, mode, .. } = changes;
         let mut tree = self.tree();
         let resized = size.map_or(Ok(()), |size| tree.resize(ino.0, size));
-        let set = resized.and_then(|()| mode.map_or(Ok(()), |mode| tree.set_mode(ino.0, mode)));
+        let set = resized.and_then(|()| mode.map_or(Ok(()), |mode| tree.set_mode(ino.0, mode.bits())));
         match set.and_then(|()| tree.stat(ino.0)) {
             Ok(stat) => reply.attr(&NEVER, &attributes(&stat)),
             Err(fault) => reply.error(errno(fault)),
@@ -181,44 +158,49 @@ impl Filesystem for Forgetful {
 
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        file_type: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        Owner { uid, gid, .. }: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = if mode & TYPE_BITS == SOCKET_BITS { Kind::Socket } else { Kind::File };
-        let owner = owner(request);
-        entry(self.tree().make(parent.0, name, kind, permissions(mode), owner), reply);
+        let kind = if file_type == FileType::Socket { Kind::Socket } else { Kind::File };
+        entry(self.tree().make(parent.0, name, kind, mode.bits(), (uid, gid)), reply);
     }
 
     fn mkdir(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
+        Owner { uid, gid, .. }: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let owner = owner(request);
-        entry(self.tree().make(parent.0, name, Kind::Directory, permissions(mode), owner), reply);
+        entry(self.tree().make(parent.0, name, Kind::Directory, mode.bits(), (uid, gid)), reply);
     }
 
     fn create(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        Owner { uid, gid, .. }: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let owner = owner(request);
-        match self.tree().make(parent.0, name, Kind::File, permissions(mode), owner) {
+        match self.tree().make(parent.0, name, Kind::File, mode.bits(), (uid, gid)) {
             Ok(stat) => {
                 let flags = FopenFlags::FOPEN_DIRECT_IO;
                 reply.created(&NEVER, &attributes(&stat), Generation(0), FileHandle(0), flags);
@@ -243,6 +225,7 @@ impl Filesystem for Forgetful {
         new_parent: INodeNo,
         new_name: &OsStr,
         _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         done(self.tree().rename((parent.0, name), (new_parent.0, new_name)), reply);
@@ -259,7 +242,7 @@ impl Filesystem for Forgetful {
         entry(self.tree().link(ino.0, new_parent.0, new_name), reply);
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.tree().stat(ino.0) {
             Ok(_) => reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
             Err(fault) => reply.error(errno(fault)),
@@ -322,10 +305,10 @@ impl Filesystem for Forgetful {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let extends = mode & KEEP_SIZE == 0;
+        let extends = !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE);
         let end = if extends { offset.saturating_add(length) } else { 0 };
         done(self.tree().extend(ino.0, end), reply);
     }

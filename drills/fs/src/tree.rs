@@ -269,8 +269,8 @@ impl Tree {
 
     /// # Errors
     /// As [`Self::stat`].
-    pub fn set_mode(&mut self, number: u64, mode: u32) -> Result<(), Fault> {
-        self.inode_mut(number)?.mode = u16::try_from(mode & 0o7777).unwrap_or(0);
+    pub fn set_mode(&mut self, number: u64, mode: u16) -> Result<(), Fault> {
+        self.inode_mut(number)?.mode = mode;
         Ok(())
     }
 

@@ -5,7 +5,7 @@ mod node;
 
 use figment::value::{Dict, Value};
 use serde_saphyr::options::DuplicateKeyPolicy;
-use serde_saphyr::{NonFiniteFloatPolicy, Spanned};
+use serde_saphyr::{NonFiniteFloatPolicy, Spanned, TagPolicy};
 
 use node::YamlNode;
 
@@ -21,7 +21,9 @@ fn parse_documents(text: &str) -> Result<Vec<Spanned<YamlNode>>, serde_saphyr::E
         strict_booleans: true,
         // A hex secret such as 12e4567 looks like an infinite number.
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
-        reject_unsupported_tags: true,
+        // As in YAML 1.2, `0XFF` is text.
+        lowercase_radix_prefixes_only: true,
+        tag_policy: TagPolicy::RejectUnsupported,
         with_snippet: false,
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: MAX_EVENTS },
         budget: serde_saphyr::budget! {

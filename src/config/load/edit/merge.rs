@@ -48,7 +48,7 @@ impl ConfigText {
             let path = [parent, &[entry.key.as_str()]].concat();
             let key = path.join(".");
             let old =
-                self.tree.get(path[0]).and_then(|section| section.find_ref(&path[1..].join(".")));
+                self.tree.get(path[0]).and_then(|section| section.find_ref(&path[1..]));
 
             match (old, new) {
                 (Some(Value::Dict(..)), Value::Dict(_, values)) => {
