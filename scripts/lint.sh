@@ -14,16 +14,20 @@ lint_shell() {
 }
 
 lint_python() {
-  local venv directory width
+  local venv version directory width target options
   venv=$(scripts/test-tools.sh python)/python
+  version=$(<.python-version)
 
   for directory in scripts tests/{hosts,github,manual,oracles} tests/clients/{auth,differential,schemas,sqs} examples/workers/python; do
     case $directory in tests/oracles | examples/*) width=88 ;; *) width=120 ;; esac
+    # The program in tests/hosts runs in a Debian 12 guest, with Debian's Python.
+    case $directory in tests/hosts) target=py311 ;; *) target=py${version/./} ;; esac
+    options=(--quiet --no-cache --target-version "$target" --line-length "$width")
     # Ruff recognizes a program's own modules only in the working directory.
-    env --chdir "$directory" "$venv/bin/ruff" check --quiet --no-cache --line-length "$width" || { echo "in $directory"; return 1; }
-    "$venv/bin/ruff" format --quiet --no-cache --diff --line-length "$width" "$directory"
+    env --chdir "$directory" "$venv/bin/ruff" check "${options[@]}" || { echo "in $directory"; return 1; }
+    "$venv/bin/ruff" format --diff "${options[@]}" "$directory"
   done
-  "$venv/bin/mypy" --strict --no-error-summary --cache-dir "$venv/mypy/lint" \
+  "$venv/bin/mypy" --strict --python-version "$version" --no-error-summary --cache-dir "$venv/mypy/lint" \
     scripts tests/{hosts,github,oracles,clients/differential,clients/schemas} examples/workers/python
 }
 
@@ -31,7 +35,6 @@ lint_python() {
 lint_javascript() {
   local tools directory
   tools=$(scripts/test-tools.sh node worker)
-  PATH=$tools/nodejs/bin:$PATH
 
   mkdir "$work/oracles"
   cp -r tests/console tests/clients/{auth,handlers,sqs} tests/tools/package.json "$work"
@@ -50,16 +53,14 @@ lint_javascript() {
 }
 
 lint_go() {
-  local root=$PWD
   gofmt -d examples/workers/go | diff /dev/null -
-  cp -r examples/workers/go "$work"
-  (cd "$work/go" && "$root/tests/tools/go.sh" vet .)
+  go vet -C examples/workers/go .
 }
 
 lint_java() {
   local tools
   tools=$(scripts/test-tools.sh aws-sdk)
-  javac -Xlint:all -Werror -cp "$tools/aws-sdk/libs/*" -d "$work" tests/clients/sqs/*.java
+  javac --release 25 -Xlint:all -Werror -cp "$tools/aws-sdk/libs/*" -d "$work" tests/clients/sqs/*.java
 }
 
 # The slowest come first, so that none runs alone at the end.

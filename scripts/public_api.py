@@ -102,7 +102,7 @@ class Library:
             return f"{path}({', '.join('_' for _ in public)})"
         return single_spaced(f"{path} {{ {', '.join([f'{name}: _' for name in public] + rest)} }}")
 
-    def pins(self, name: str, item: Item, can_grow: bool) -> "Pins":
+    def pins(self, name: str, item: Item, can_grow: bool) -> Pins:
         """Returns the methods of a type, and its fields or variants."""
         inner = item["inner"]
         definition = inner.get("struct") or inner.get("enum")
@@ -135,7 +135,7 @@ class Shape:
     parts: list[str]
 
     @staticmethod
-    def of_struct(pattern: str) -> "Shape":
+    def of_struct(pattern: str) -> Shape:
         if braced := re.fullmatch(r"(\w+) \{ ?(.*) \}", pattern):
             return Shape(braced[1], "struct", braced[2].split(", "))
         return Shape(pattern.split("(")[0], "positional", [pattern])
@@ -147,7 +147,7 @@ class Shape:
             return f"|{self.name} {{ {', '.join(self.parts)} }}| ()"
         return f"|{self.parts[0]}| ()"
 
-    def beyond(self, earlier: list["Shape"]) -> "Shape | None":
+    def beyond(self, earlier: list[Shape]) -> Shape | None:
         """Returns the part of this shape that `earlier` does not pin."""
         same_type = [shape for shape in earlier if shape.name == self.name]
         *members, rest = self.parts
@@ -184,7 +184,7 @@ class Pins:
             else:
                 sys.exit(f"cannot parse the pinned statement `{statement}`")
 
-    def statements_beyond(self, earlier: "Pins") -> list[str]:
+    def statements_beyond(self, earlier: Pins) -> list[str]:
         """Returns the statements for the methods, fields and variants that `earlier` lacks."""
         methods = sorted(self.methods - earlier.methods)
         expressions = [f"({', '.join(methods)},)"] if methods else []

@@ -6,7 +6,7 @@
 # They are installed in ${ANKUSA_CACHE:-~/.cache/ankusa}/restate. Delete that directory to install other versions.
 set -euo pipefail
 
-server=1.8.1 sdk=1.17.2
+server=1.8.1 sdk=1.18.4
 
 cache=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}
 directory=$cache/restate

@@ -9,7 +9,6 @@ ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}/debug/
 [ -x "$ankusa" ] || { echo "no node at $ankusa: build it first (cargo build)" >&2; exit 1; }
 cd "$(dirname "$0")/handlers"
 tools=$(../../../scripts/test-tools.sh providers)
-PATH=$tools/nodejs/bin:$PATH
 read -ra ports < <(../../../scripts/free_ports.py 3 $$)
 
 # Everything runs on a copy, so that no tool writes to the checkout.

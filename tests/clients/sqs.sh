@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the programs in sqs/ against a node: unmodified boto3, sqs-consumer and the AWS SDK for Java consume its pull queues.
-# Needs python3 with venv, npm, a JDK 17, curl, and a built `ankusa`.
+# Needs python3 with venv, npm, a JDK, curl, and a built `ankusa`.
 #
 #   tests/clients/sqs.sh [PATH OF THE BINARY]
 set -euo pipefail
@@ -9,7 +9,6 @@ here=$(realpath "$(dirname "$0")")
 ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$here/../../target}/debug/ankusa}")
 [ -x "$ankusa" ] || { echo "no node at $ankusa: build it first (cargo build)" >&2; exit 1; }
 tools=$("$here/../../scripts/test-tools.sh" python node aws-sdk)
-PATH=$tools/nodejs/bin:$PATH
 
 # Everything runs on a copy, so that no tool writes to the checkout.
 work=$(mktemp -d)
@@ -28,7 +27,7 @@ trap finish EXIT
 cp "$here"/sqs/* "$here/../tools/package.json" "$work"
 ln -s "$tools/node/node_modules" "$work"
 cd "$work"
-javac -cp "$tools/aws-sdk/libs/*" JavaConsumer.java
+javac --release 25 -cp "$tools/aws-sdk/libs/*" JavaConsumer.java
 
 read -r INGEST_PORT ADMIN_PORT PULL_PORT < <("$here/../../scripts/free_ports.py" 3 $$)
 export INGEST_PORT ADMIN_PORT PULL_PORT PULL_TOKEN=a-token-for-the-sqs-clients

@@ -26,7 +26,6 @@ for argument in "${@:2}"; do
 done
 
 tools=$("$here/../../scripts/test-tools.sh" node)
-PATH=$tools/nodejs/bin:$PATH
 
 # The tests run on a copy, so that node_modules stays out of the checkout.
 work=$(mktemp -d)

@@ -38,7 +38,7 @@ class Node:
             },
         }
 
-    def ctl(self, *arguments: str) -> "subprocess.CompletedProcess[str]":
+    def ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         command = [ANKUSA, "ctl", "--config", str(self.config), *arguments]
         return subprocess.run(command, check=False, capture_output=True, text=True)
 

@@ -41,7 +41,7 @@ eventually() {
 read -r ingest admin closed ssh_port handler forwarded < <("$root/scripts/free_ports.py" 6 $$)
 mkdir -p "$work"/{bin,server/.ssh,laptop/tests,app}
 ln -s "$binary" "$work/bin/ankusa"
-export PATH=$work/bin:$tools/nodejs/bin:$PATH:/usr/sbin NO_PROXY='*' no_proxy='*'
+export PATH=$work/bin:$PATH:/usr/sbin NO_PROXY='*' no_proxy='*'
 unset ANKUSA_CONFIG
 cd "$work/laptop"
 

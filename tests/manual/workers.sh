@@ -52,12 +52,12 @@ finish() {
 trap finish EXIT
 mkdir -p "$work/bin" "$work/checkout/examples"
 ln -s "$binary" "$work/bin/ankusa"
-PATH=$work/bin:$tools/nodejs/bin:$PATH
+PATH=$work/bin:$PATH
 cp -r . "$work/checkout/examples/workers"
 cp -r . "$work/workers"
 cd "$work/workers"
 ln -sT "$tools/worker/node_modules" node_modules
-(cd go && "$root/tests/tools/go.sh" build -o worker .)
+(cd go && go build -o worker .)
 
 read -r ingest admin WORKER_PORT < <("$root/scripts/free_ports.py" 3 $$)
 SINK_SECRET=$(ankusa secret new)

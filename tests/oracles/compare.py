@@ -260,7 +260,7 @@ def compare_templates(hooks: list[Hook]) -> None:
             try:
                 expected = template.render(json=payload, event_type=event)
             # Its tojson rejects an undefined value with a TypeError.
-            except (jinja2.UndefinedError, TypeError):
+            except jinja2.UndefinedError, TypeError:
                 assert result["error"], (source, result)
                 continue
             assert result["rendered"], (source, result)

@@ -4,7 +4,6 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 tools=$(../../scripts/test-tools.sh node)
-PATH=$tools/nodejs/bin:$PATH
 
 golden=$(realpath ../golden)/remote_keys.json
 work=$(mktemp -d)

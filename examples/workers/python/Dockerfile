@@ -1,5 +1,5 @@
 # The worker of the Compose and Helm examples.
-FROM python:3.13-slim
+FROM python:3.15-slim
 WORKDIR /worker
 COPY requirements.txt .
 RUN pip install --no-cache-dir -r requirements.txt

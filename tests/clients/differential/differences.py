@@ -20,7 +20,7 @@ class Difference:
     effect: str
     example: str = field(default="", compare=False)
 
-    def covers(self, found: "Difference") -> bool:
+    def covers(self, found: Difference) -> bool:
         return self.effect == found.effect and fnmatchcase(found.subject, self.subject)
 
 

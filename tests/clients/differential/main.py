@@ -10,7 +10,6 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TypeVar
 
 import app_scenarios
 import apps
@@ -18,8 +17,6 @@ import scenarios
 from differences import Difference, Play, compare_plays, read_table
 from handlers import Handler, PhpUnderApache, Recorder, Webhook
 from routes import Ports, Route, ThroughNode
-
-AnyHandler = TypeVar("AnyHandler", bound=Handler)
 
 
 @dataclass
@@ -35,7 +32,7 @@ class Bench:
         directory.chmod(0o755)
         return directory
 
-    def compare(
+    def compare[AnyHandler: Handler](
         self, new_handler: Callable[[Path, int], AnyHandler], scenario: Callable[[Route, AnyHandler], None]
     ) -> list[Difference]:
         title = f"{scenario.__name__} with {new_handler.__name__}"
