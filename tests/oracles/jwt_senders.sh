@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes tests/golden/jwt_senders.json with new keys: tokens that the senders' SDKs sign or accept, and tokens that jose signs.
-# It contacts only the npm registry. Needs Node.js 20 with npm.
+# It contacts only the npm registry. Needs npm.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -11,6 +11,6 @@ cp jwt_senders.mjs "$work"
 cd "$work"
 
 npm install --prefix . --ignore-scripts --no-audit --no-fund --loglevel error \
-  @upstash/qstash@2.12.1 jose@6.3.1 livekit-server-sdk@2.20.1
+  @upstash/qstash@2.13.0 jose@6.3.3 livekit-server-sdk@2.21.0
 node --no-warnings jwt_senders.mjs >vectors.json
 cp vectors.json "$golden"

@@ -1,6 +1,7 @@
 // Prints the vectors of tests/golden/remote_keys.json. Run it through remote_keys.sh.
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, sign } from 'node:crypto';
+import { EventEmitter } from 'node:events';
 import { readFileSync } from 'node:fs';
 import https from 'node:https';
 import { Readable } from 'node:stream';
@@ -40,9 +41,9 @@ for (const [kid, names] of Object.entries(algorithms)) {
 
 // The validator gets the certificate from here instead of from AWS.
 https.get = (_url, respond) => {
-  const response = Object.assign(Readable.from([certificate]), { statusCode: 200 });
+  const response = Object.assign(Readable.from([Buffer.from(certificate)]), { statusCode: 200 });
   respond(response);
-  return response;
+  return Object.assign(new EventEmitter(), { setTimeout() {} });
 };
 const validator = new Validator();
 const validate = promisify(validator.validate.bind(validator));
