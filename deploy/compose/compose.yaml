@@ -54,7 +54,7 @@ services:
     depends_on: [s3]
 
   prometheus:
-    image: prom/prometheus:v3.5.0
+    image: prom/prometheus:v3.17.0
     ports: ["127.0.0.1:9090:9090"]
     secrets: [metrics_token]
     volumes:
