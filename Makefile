@@ -1,4 +1,4 @@
-# Each target installs the packages that a Debian or Ubuntu machine with only rustup lacks (see scripts/setup.sh), provides
+# Each target installs the packages that a Debian or Ubuntu machine lacks (see scripts/setup.sh), provides
 # RocksDB once per machine (scripts/build-rocksdb.sh), then calls cargo. CARGO_TARGET_DIR is respected.
 
 SHELL := bash
@@ -40,7 +40,7 @@ gate_drills = cut_every_op kill9_every_op kill9 fsync_eio_nth fsync_loses_nth re
 explore_seed = $(if $(filter file,$(origin SEED)),$$(date +%s),$(SEED))
 
 # The packaged binary is stripped, so debug information would only cost time.
-build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked -p ankusa-node --features brokers
+build_release = CARGO_PROFILE_RELEASE_DEBUG=false scripts/without-local-paths.sh cargo build --release --locked -p ankusa-node --features brokers
 
 .PHONY: help run install package test test-more test-contracts test-all test-quick test-clients test-drills test-hosts docs servers check lockfile fmt tidy lint lint-default features lint-scripts drills-gate drills explore deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
@@ -94,6 +94,7 @@ test-drills: ## test the code of the drills and benchmarks
 test-hosts: ## run the manual's commands under systemd, Docker and Kubernetes (ONLY=)
 	@scripts/setup.sh --hosts
 	@$(with_rocksdb) scripts/build-quick.sh
+	tests/deploy/libraries.sh "$(target)/quick/ankusa"
 	tests/hosts/run.sh "$(target)/quick/ankusa" $(ONLY)
 
 # The selection and the features are those of `make test-contracts`, so that both share one build.

@@ -72,7 +72,7 @@ build_node() {
   read -r -a flags <<<"${RUSTFLAGS:-}"
   flags+=("$@")
   CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f'; echo "${flags[*]}") \
-    cargo build --profile "$profile" --target "$host" --locked -p ankusa-node --bin ankusa --features brokers
+    scripts/without-local-paths.sh cargo build --profile "$profile" --target "$host" --locked -p ankusa-node --bin ankusa --features brokers
   cmp -s "$built" "$file" || install "$built" "$file"
 }
 

@@ -15,4 +15,4 @@ if [ "$(free_mib)" -lt "$one_unit_mib" ]; then
   echo "build: less than $((one_unit_mib / 1024)) GiB of memory is free, so the build is slower and the binary is larger" >&2
   options=(--jobs "$(parallel_compilers "$many_units_mib")" --config=profile.quick.package.ankusa-{actors,node}.codegen-units=16)
 fi
-exec cargo build --profile quick --locked -p ankusa-node --features brokers "${options[@]}"
+exec scripts/without-local-paths.sh cargo build --profile quick --locked -p ankusa-node --features brokers "${options[@]}"

@@ -35,10 +35,10 @@ leave_to_cargo() {
 }
 
 chunks=6
-# The peak of one unity file with g++ 12, and a margin. A machine short of memory compiles fewer at a time.
+# The peak of one unity file, and a margin. A machine short of memory compiles fewer at a time.
 chunk_memory_mib=2500
 cxx=${CXX:-g++}
-flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
+flags=(-O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
   -DNDEBUG=1 -DLZ4=1 -DZSTD=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX
   -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT
   -DROCKSDB_RANGESYNC_PRESENT)
@@ -63,9 +63,12 @@ if [ -z "$sys_dir" ] || [ ! -f "$sys_dir/rocksdb_lib_sources.txt" ]; then
   leave_to_cargo "the locked librocksdb-sys crate has no vendored sources"
 fi
 
+# RocksDB's sources keep their own standard. Its messages name source files, so the directory of this machine is left out.
 # shellcheck disable=SC2317 # xargs calls it
 compile() {
-  "$cxx" "${flags[@]}" -I"$sys_dir/rocksdb/include" -I"$sys_dir/rocksdb" -I"$sys_dir" \
+  local standard=c++20
+  [[ $1 != */rocksdb-crc32c.cc ]] || standard=c++23
+  "$cxx" -std="$standard" "${flags[@]}" -fmacro-prefix-map="$sys_dir/"= -I"$sys_dir/rocksdb/include" -I"$sys_dir/rocksdb" -I"$sys_dir" \
     -I"$lz4_dir/liblz4/lib" -I"$lz4_dir/liblz4" -I"$zstd_dir/zstd/lib" -c "$1" -o "${1%.cc}.o"
 }
 
@@ -126,8 +129,12 @@ install_prebuilt() {
 # the profile.
 select_directories() {
   local key profiled=${mode#dev}
-  key=$( { basename "$sys_dir"; printf '%s\n' "${flags[@]}" "$chunks" ${profiled:+"$sys_dir" "$cache"}; "$cxx" --version | head -n 1; } |
-    cat - ${crc32c:+"$crc32c"} | sha256sum | cut -c1-16)
+  key=$( {
+    basename --multiple "$sys_dir" "$lz4_dir" "$zstd_dir"
+    printf '%s\n' "${flags[@]}" "$chunks" ${profiled:+"$sys_dir" "$cache"}
+    declare -f compile
+    "$cxx" --version | head -n 1
+  } | cat - ${crc32c:+"$crc32c"} | sha256sum | cut -c1-16)
   work=$cache/rocksdb-$key/work
   out=$cache/rocksdb-$key${profiled:+/$profiled}
 }

@@ -23,6 +23,7 @@ trap clean_up EXIT
 
 # A minimal image may exclude manuals.
 dpkg --path-include='/usr/share/*' --install "$1" >/dev/null
+"$(dirname "$0")/libraries.sh" /usr/bin/ankusa
 install -m 0644 /usr/share/ankusa/ankusa.yml /etc/ankusa
 problems=$(systemd-analyze verify /usr/lib/systemd/system/ankusa.service 2>&1) || fail "$problems"
 [ -z "$problems" ] || fail "$problems"
