@@ -8,11 +8,16 @@
 # `--build-arg PGO=0` builds without profile-guided optimization, in less than half the time.
 # `--target drills` adds the crash drills and their fault injector.
 
-FROM rust:1.95-bookworm AS sources
+FROM rust:1.100-bookworm AS sources
 WORKDIR /src
 ENV ANKUSA_CACHE=/cache \
     CARGO_TARGET_DIR=/cache/target \
     CARGO_PROFILE_RELEASE_DEBUG=false
+# Debian 12 has the oldest glibc that the node supports, but not GCC 16.
+COPY --from=mambaorg/micromamba:2 /bin/micromamba /usr/local/bin/
+COPY scripts/install-gcc.sh scripts/
+RUN scripts/install-gcc.sh /opt/gcc && micromamba clean --all --yes
+ENV PATH=/opt/gcc/bin:$PATH
 COPY Cargo.toml ./
 COPY scripts/setup.sh scripts/
 RUN scripts/setup.sh --brokers && rustup component add llvm-tools
@@ -29,7 +34,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     && if [ "$PGO" = 0 ]; then \
         rocksdb="$(scripts/build-rocksdb.sh)" \
         && eval "$rocksdb" \
-        && cargo build --release --locked -p ankusa-node --features brokers \
+        && scripts/without-local-paths.sh cargo build --release --locked -p ankusa-node --features brokers \
         && install -D --strip -t /out /cache/target/release/ankusa; \
     else \
         scripts/build-pgo.sh \
@@ -46,10 +51,10 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     && install -t /out /cache/target/release/ankusa-drills \
     && install -m 0644 -t /out /cache/target/release/libankusa_drills_shim.so
 
-# The same Debian release as the build stage: the binaries link its libc, libssl and libstdc++ dynamically, and RocksDB statically.
+# The same Debian release as the build stage: the binaries link its libc and libssl dynamically, and everything else statically.
 FROM debian:bookworm-slim AS node
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates libssl3 libstdc++6 \
+    && apt-get install -y --no-install-recommends ca-certificates libssl3 \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 10001 ankusa \
     && useradd --gid 10001 --uid 10001 --no-create-home --home-dir /var/lib/ankusa --shell /usr/sbin/nologin ankusa \

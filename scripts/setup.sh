@@ -1,26 +1,26 @@
 #!/usr/bin/env bash
-# Installs the packages needed to build the node on a Debian or Ubuntu machine that has only rustup. Prints nothing if
-# none is missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
+# Checks the versions of the compilers, and installs the packages that a Debian or Ubuntu machine lacks. Prints nothing if none is
+# missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
 #
 #   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--test-all] [--clients] [--check] [--lint] [--peers] [--hosts]
 #
 #   --demo    also curl and openssl, for the demo's example requests (optional)
 #   --brokers also OpenSSL's headers, for the Cargo feature `kafka`
 #   --package also those, and the tools that build a Debian package
-#   --servers also those headers, the servers that tests and drills start (NATS, RabbitMQ, Redis, HAProxy), mkfs.xfs, git, and Java
-#             and Python for the servers of scripts/test-tools.sh. Debian enables a system service for each server; the tests do
-#             not use those services
-#   --test    also Erlang (an independent codec for the stored terms), HAProxy, Prometheus, strace and Python, for `make test`
-#   --test-all also those of --package, --servers and --test, and Node.js and ShellCheck, for `make test-all`
-#   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go, Chromium, HAProxy, faketime, webhook, Apache with PHP, and
-#             an SSH client and server without a system service, for `make test-clients`
-#   --check   also OpenSSL's headers, rustfmt, clippy and Python, for `make check`
-#   --lint    also ShellCheck, Python, Node.js, a JDK and Go, for scripts/lint.sh
-#   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL, and Node.js with Restate
-#             (scripts/restate.sh, optional). The benchmark does not use Debian's system services either
-#   --hosts   also those of --package, QEMU, debootstrap, Buildah, SSH and Python, for `make test-hosts`
+#   --servers also those headers, the servers that tests and drills start (NATS, RabbitMQ, Redis, HAProxy), mkfs.xfs and git.
+#             Debian enables a system service for each server; the tests do not use those services
+#   --test    also Erlang (an independent codec for the stored terms), HAProxy, Prometheus and strace, for `make test`
+#   --test-all also those of --package, --servers and --test, and ShellCheck, for `make test-all`
+#   --clients also OpenSSL's headers, Chromium, HAProxy, faketime, webhook, Apache with PHP, and an SSH client and server without
+#             a system service, for `make test-clients`
+#   --check   also OpenSSL's headers, rustfmt and clippy, for `make check`
+#   --lint    also ShellCheck, for scripts/lint.sh
+#   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL and Restate (scripts/restate.sh,
+#             optional). The benchmark does not use Debian's system services either
+#   --hosts   also those of --package, QEMU, debootstrap, Buildah and SSH, for `make test-hosts`
 #
-# Debian 12's Node.js is too old for the tests, and its Go for Caddy. scripts/test-tools.sh installs newer ones in its cache.
+# Every build needs Rust and GCC, and the tests also need Python, Node.js, Go and Java. This script installs none of them, because
+# a distribution's versions are usually too old.
 #
 # Tools are detected directly (the compiler runs, libclang has its headers) instead of through the package manager, so
 # tools that were installed another way are accepted.
@@ -49,12 +49,29 @@ for option in "$@"; do
   esac
 done
 
-rust_is_new_enough() {
-  local wanted found
-  wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-  found=$(cargo --version | cut -d' ' -f2)
-  [ "$(printf '%s\n' "$wanted" "$found" | sort -V | head -n 1)" = "$wanted" ] ||
-    die "Rust $found is too old, this needs $wanted or newer: run 'rustup update', then try again"
+# Fails unless the first number that a command prints is at least the wanted version.
+#
+#   require NAME VERSION ADVICE COMMAND...
+require() {
+  local name=$1 version=$2 advice=$3 found
+  found=$("${@:4}" 2>/dev/null | grep --only-matching --extended-regexp '[0-9]+(\.[0-9]+)*' | head -n 1) || true
+  [ -n "$found" ] || die "$name $version or later is needed, but '$4' is missing: $advice"
+  printf '%s\n' "$version" "$found" | sort --version-sort --check=quiet ||
+    die "$name $version or later is needed, but '$4' has version $found: $advice"
+}
+
+check_compilers() {
+  local cxx=${CXX:-g++}
+  require Rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" \
+    "install it with rustup (https://rustup.rs), or run 'rustup update'" cargo --version
+  # Clang has other version numbers.
+  [[ $cxx == *clang* ]] || require GCC 16 "install it and set CXX, or see scripts/install-gcc.sh" "$cxx" -dumpfullversion
+
+  [ "$for_servers$for_tests$for_clients$for_lint$for_hosts" = 00000 ] ||
+    require Python "$(<.python-version)" 'see https://www.python.org/downloads' python3 --version
+  [ "$for_all_tests$for_clients$for_lint$for_peers" = 0000 ] || require Node.js 26 'see https://nodejs.org' node --version
+  [ "$for_clients$for_lint" = 00 ] || require Go 1.27 'see https://go.dev/dl' go version
+  [ "$for_servers$for_clients$for_lint" = 000 ] || require Java 25 'install a JDK, such as https://adoptium.net' javac --version
 }
 
 # Prints the version of the newest installed libclang: bindgen loads that one, so that one must have its headers.
@@ -96,7 +113,9 @@ libclang_packages() {
 # Sets `required`, `wanted` and `missing` (their union) to the Debian packages that this machine lacks.
 look() {
   required=() wanted=()
-  have "${CXX:-g++}" && have cc || required+=(g++)
+  # A compiler from another source than the distribution does not bring these.
+  [ -f /usr/include/stdio.h ] || ! have apt-get || required+=(libc6-dev)
+  have ar && have strip || required+=(binutils)
   have make || required+=(make)
   # Unquoted on purpose: one word per package.
   # shellcheck disable=SC2207
@@ -111,25 +130,16 @@ look() {
     for server in nats-server rabbitmq-server redis-server; do
       PATH=$PATH:/usr/sbin have "$server" || required+=("$server")
     done
-    have java || required+=(default-jre-headless)
     PATH=$PATH:/usr/sbin have mkfs.xfs || required+=(xfsprogs)
   fi
   [ "$for_servers$for_tests$for_clients" = 000 ] || PATH=$PATH:/usr/sbin have haproxy || required+=(haproxy)
-  [ "$for_tests" = 0 ] || have python3 || required+=(python3)
   if [ "$for_servers$for_tests$for_clients$for_lint$for_hosts" != 00000 ]; then
     have curl || required+=(curl ca-certificates)
     have jq || required+=(jq)
   fi
-  [ "$for_servers$for_clients$for_checks$for_lint" = 0000 ] || python3 -c 'import ensurepip, venv' 2>/dev/null ||
-    required+=(python3 python3-venv)
   if [ "$for_peers" = 1 ]; then
     have redis-server && have redis-cli || required+=(redis-server redis-tools)
     have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || required+=(postgresql)
-  fi
-  [ "$for_all_tests$for_clients$for_lint$for_peers" = 0000 ] || { have node && have npm; } || required+=(nodejs npm)
-  if [ "$for_clients$for_lint" != 00 ]; then
-    have go && have gofmt || required+=(golang-go)
-    have javac || required+=(default-jdk-headless)
   fi
   if [ "$for_clients" = 1 ]; then
     have chromium || required+=(chromium)
@@ -146,7 +156,7 @@ look() {
   if [ "$for_hosts" = 1 ]; then
     # PROGRAM:PACKAGE, or one name for both.
     for tool in qemu-system-x86_64:qemu-system-x86 qemu-x86_64:qemu-user qemu-img:qemu-utils mke2fs:e2fsprogs \
-      ssh:openssh-client buildah debootstrap git openssl python3; do
+      ssh:openssh-client buildah debootstrap git openssl; do
       PATH=$PATH:/usr/sbin have "${tool%:*}" || required+=("${tool#*:}")
     done
   fi
@@ -188,8 +198,7 @@ install_packages() {
   apt install --no-install-recommends "${missing[@]}" || die "apt could not install them (see above)"
 }
 
-have cargo || die "Rust is missing: install it with rustup (https://rustup.rs), open a new shell, then try again"
-rust_is_new_enough
+check_compilers
 
 look
 if [ ${#missing[@]} -gt 0 ]; then
@@ -206,9 +215,6 @@ if [ ${#missing[@]} -gt 0 ]; then
     say "the demo's example requests need these missing packages: ${wanted[*]}"
   fi
 fi
-
-"${CXX:-g++}" -std=c++20 -fsyntax-only -x c++ - </dev/null 2>/dev/null ||
-  die "the C++ compiler '${CXX:-g++}' does not support C++20, which RocksDB needs: install g++ 11 or newer, or set CXX to another compiler"
 
 if [ "$for_checks" = 1 ] && ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1; then
   have rustup || die "rustfmt or clippy is missing, and there is no rustup to add them"

@@ -79,6 +79,7 @@ steps_of_contracts() {
   program tests/brokers/main.rs _the_contract queues::rabbitmq:: queues::sqs:: kafka_lets_a_replacement_deliver
   echo 'tests/clients/differential.sh: tests/clients/differential.sh "$ankusa"'
   echo 'tests/manual/deploy.sh: tests/manual/deploy.sh "$ankusa"'
+  echo 'tests/deploy/linking.sh: tests/deploy/linking.sh'
   echo 'tests/console/day.test.js: tests/console/run.sh "$ankusa" day.test.js'
   program blob/tests/blob/main.rs s3::
   program tests/blob/main.rs a_hook_comes_back_from_s3
@@ -98,7 +99,7 @@ steps_of_all() {
   echo 'deploy/monitoring/alerts_test.yml: promtool test rules deploy/monitoring/alerts_test.yml'
   echo "doc tests: cargo test --doc $with_brokers"
   for script in tests/{manual/runbook,manual/deploy,deploy/configurations}.sh; do printf '%s: %s "$ankusa"\n' "$script" "$script"; done
-  for script in tests/deploy/{manual,upgrade,commit,ci,explore,skips}.sh; do printf '%s: %s\n' "$script" "$script"; done
+  for script in tests/deploy/{manual,upgrade,commit,linking,setup,ci,explore,skips}.sh; do printf '%s: %s\n' "$script" "$script"; done
 }
 
 # `make test-clients`: third-party clients and implementations, the console and the example workers.
@@ -118,6 +119,7 @@ steps_of_clients() {
 # `make test-drills`: the Rust tests of the drills.
 select_drills() {
   packages=--servers tools='python kafka'
-  build="test --no-run --workspace --lib \$(select_targets true)"
+  # Only `cargo build` puts the shim where the tests look for it.
+  build="build --lib --bins --test tidy && cargo test --no-run --workspace --lib \$(select_targets true)"
 }
 steps_of_drills() { programs '^drills/'; }

@@ -29,7 +29,7 @@ jobs:
     # A hosted job ends after 360 minutes. The lower limit of .ci/run leaves time to upload the logs.
     timeout-minutes: 350
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests wait for orphaned processes to disappear, which needs an init. Some drills mount a file system, and
       # some build their crash images in memory.
       options: --init --privileged --shm-size=4g
@@ -50,18 +50,27 @@ jobs:
           df --human-readable /
 
       # `semver` and `test-hosts` build the last release from the history.
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false, fetch-depth: 0}
       - name: Let root use the checkout, which belongs to the runner's user
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
 
-      # The scripts install RocksDB, Node.js, Helm, actionlint and Kubernetes from conda-forge.
+      # The scripts install RocksDB, GCC, Helm, actionlint and Kubernetes from conda-forge.
       - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none, post-cleanup: none}
-      - name: Install Node.js, so that the setup does not install Debian's older one
+      - name: Install GCC and Python, which are too old in Debian 12
         run: |
-          tools=$(scripts/test-tools.sh nodejs)
-          echo "$tools/nodejs/bin" >>"$GITHUB_PATH"
+          scripts/install-gcc.sh /opt/gcc
+          echo /opt/gcc/bin >>"$GITHUB_PATH"
+          # The builds of actions/setup-python need a newer glibc.
+          micromamba create --quiet --yes --prefix /opt/python --override-channels --channel conda-forge "python=$(<.python-version)"
+          ln --symbolic /opt/python/bin/python3 /usr/local/bin
+      - uses: actions/setup-node@v7
+        with: {node-version: 26}
+      - uses: actions/setup-go@v7
+        with: {go-version-file: examples/workers/go/go.mod, cache: false}
+      - uses: actions/setup-java@v6
+        with: {distribution: temurin, java-version: 25}
       - name: Install Google's Pub/Sub emulator, which Debian lacks
         if: inputs.name == 'test-all'
         run: |
@@ -84,7 +93,7 @@ jobs:
           df --human-readable /
           tar --create --gzip --sparse --ignore-failed-read --exclude '*.qcow2' --exclude '*.img' --file /tmp/logs.tar.gz \
             fuzz/artifacts /tmp/tmp.* --directory "$CARGO_TARGET_DIR" test-logs || [ $? = 1 ]
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: logs-${{ inputs.name }}-${{ github.run_attempt }}

@@ -17,7 +17,7 @@ jobs:
   versions:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - name: Check the tag against the versions of the node and the chart
         run: |
@@ -38,17 +38,24 @@ jobs:
           - {architecture: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
     # The Dockerfile's image. A binary that links the runner's newer libc would not start on Debian 12.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
+      - uses: mamba-org/setup-micromamba@v3
+        with: {init-shell: none, post-cleanup: none}
+      - name: Install GCC, which is too old in Debian 12
+        run: |
+          scripts/install-gcc.sh /opt/gcc
+          echo /opt/gcc/bin >>"$GITHUB_PATH"
       - run: ANKUSA_COMMIT=${GITHUB_SHA::8} make package
+      - run: tests/deploy/libraries.sh target/pgo/ankusa-release/ankusa
       - name: Run the binary on old processors
         if: matrix.architecture == 'amd64'
         run: |
           apt-get update && apt-get install --yes --no-install-recommends qemu-user jq python3
           tests/hosts/run.sh target/pgo/ankusa-release/ankusa processors
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: "package-${{ matrix.architecture }}", path: target/package, if-no-files-found: error}
 
   # Pushes each image without a tag, so that the version cannot be pulled before every build has passed.
@@ -64,7 +71,7 @@ jobs:
       contents: read
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - name: Build, push and run the image
         env:
@@ -81,7 +88,7 @@ jobs:
           docker run --rm "$repository@$digest" check-config
           mkdir digests
           echo "$digest" >"digests/$ARCHITECTURE"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: "digest-${{ matrix.architecture }}", path: digests, if-no-files-found: error}
 
   publish:
@@ -91,11 +98,11 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: {pattern: package-*, merge-multiple: true, path: package}
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: {pattern: digest-*, merge-multiple: true, path: digests}
       - name: Join the images under one tag, and create the release
         env:
