@@ -1,5 +1,7 @@
 //! Hooks that open, duplicate and close descriptors.
 
+use std::ffi::VaList;
+
 use ankusa_drills_replay::control::Word;
 use ankusa_drills_replay::oplog::Kind;
 use libc::{AT_FDCWD, c_char, c_int, c_void, mode_t};
@@ -61,21 +63,30 @@ unsafe fn open_hooked(directory: c_int, path: *const c_char, flags: c_int, mode:
     fd
 }
 
+/// Reads the mode of open(2), which follows the flags only if they can create a file.
+///
 /// # Safety
-/// As open(2).
-#[unsafe(no_mangle)]
-unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
-    // SAFETY: the caller's promise, as in every hook of this file. Without O_CREAT `mode` is whatever was in the
-    // register, and the kernel ignores it.
-    unsafe { open_hooked(AT_FDCWD, path, flags, mode) }
+/// `rest` has the arguments that follow `flags`.
+unsafe fn mode_of(flags: c_int, mut rest: VaList<'_>) -> mode_t {
+    let has_mode = flags & libc::O_CREAT != 0 || flags & libc::O_TMPFILE == libc::O_TMPFILE;
+    // SAFETY: the caller's promise.
+    if has_mode { unsafe { rest.next_arg() } } else { 0 }
 }
 
 /// # Safety
 /// As open(2).
 #[unsafe(no_mangle)]
-unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
+unsafe extern "C" fn open(path: *const c_char, flags: c_int, rest: ...) -> c_int {
+    // SAFETY: the caller's promise, as in every hook of this file.
+    unsafe { open_hooked(AT_FDCWD, path, flags, mode_of(flags, rest)) }
+}
+
+/// # Safety
+/// As open(2).
+#[unsafe(no_mangle)]
+unsafe extern "C" fn open64(path: *const c_char, flags: c_int, rest: ...) -> c_int {
     // SAFETY: the caller's promise.
-    unsafe { open_hooked(AT_FDCWD, path, flags, mode) }
+    unsafe { open_hooked(AT_FDCWD, path, flags, mode_of(flags, rest)) }
 }
 
 /// # Safety
@@ -85,10 +96,10 @@ unsafe extern "C" fn openat(
     directory: c_int,
     path: *const c_char,
     flags: c_int,
-    mode: mode_t,
+    rest: ...
 ) -> c_int {
     // SAFETY: the caller's promise.
-    unsafe { open_hooked(directory, path, flags, mode) }
+    unsafe { open_hooked(directory, path, flags, mode_of(flags, rest)) }
 }
 
 /// # Safety
@@ -98,10 +109,10 @@ unsafe extern "C" fn openat64(
     directory: c_int,
     path: *const c_char,
     flags: c_int,
-    mode: mode_t,
+    rest: ...
 ) -> c_int {
     // SAFETY: the caller's promise.
-    unsafe { open_hooked(directory, path, flags, mode) }
+    unsafe { open_hooked(directory, path, flags, mode_of(flags, rest)) }
 }
 
 /// # Safety
@@ -136,9 +147,10 @@ unsafe extern "C" fn creat64(path: *const c_char, mode: mode_t) -> c_int {
     unsafe { open_hooked(AT_FDCWD, path, libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC, mode) }
 }
 
+/// # Safety
 /// As close(2).
 #[unsafe(no_mangle)]
-extern "C" fn close(fd: c_int) -> c_int {
+unsafe extern "C" fn close(fd: c_int) -> c_int {
     // Stop tracking it before the close: another thread can reuse the number as soon as it is free.
     if let Some(recorder) = recorder() {
         recorder.lock().closed(fd);

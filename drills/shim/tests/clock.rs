@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ankusa_drills_replay::control::{PAGE_BYTES, Word};
 
-/// Finds the shim library, which Cargo builds alongside the package's tests.
+/// Finds the shim library, which `cargo build` puts in a directory above the tests.
 fn library() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
     let name = "libankusa_drills_shim.so";
@@ -17,7 +17,7 @@ fn library() -> PathBuf {
         .ancestors()
         .map(|directory| directory.join(name))
         .find(|path| path.exists())
-        .unwrap_or_else(|| panic!("{name} is not built"))
+        .unwrap_or_else(|| panic!("{name} is missing: run `cargo build` first"))
 }
 
 /// Returns the output of `date` in milliseconds, with the clock shifted by `shift_ms`.

@@ -11,7 +11,7 @@ use std::process::Command;
 use ankusa_drills_replay::control::{FILTER_OFFSET, PAGE_BYTES, PageLoss, Word};
 use ankusa_drills_replay::{Disk, NameRule, Op, Policy, Rng, decode};
 
-/// Finds the shim library, which Cargo builds alongside the package's tests.
+/// Finds the shim library, which `cargo build` puts in a directory above the tests.
 fn library() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
     let name = "libankusa_drills_shim.so";
@@ -19,7 +19,7 @@ fn library() -> PathBuf {
         .ancestors()
         .map(|directory| directory.join(name))
         .find(|path| path.exists())
-        .unwrap_or_else(|| panic!("{name} is not built"))
+        .unwrap_or_else(|| panic!("{name} is missing: run `cargo build` first"))
 }
 
 /// One run of a child below a scratch directory.

@@ -120,7 +120,7 @@ impl Recorder {
     }
 }
 
-/// Finds the library: at the path in [`VARIABLE`], next to this executable, or in Cargo's `deps` directory.
+/// Finds the library: at the path in [`VARIABLE`], or next to this executable.
 pub(crate) fn find_library() -> Result<PathBuf, CannotInject> {
     if let Some(path) = std::env::var_os(VARIABLE) {
         return PathBuf::from(path)
@@ -128,8 +128,8 @@ pub(crate) fn find_library() -> Result<PathBuf, CannotInject> {
             .or_cannot(format_args!("find the recorder that {VARIABLE} names"));
     }
     let this = std::env::current_exe().or_cannot("find this program")?;
-    let directory = this.parent().unwrap_or(Path::new("."));
-    [directory.join(LIBRARY), directory.join("deps").join(LIBRARY)].into_iter().find(|path| path.exists()).ok_or_else(|| {
+    let library = this.with_file_name(LIBRARY);
+    library.exists().then_some(library).ok_or_else(|| {
         CannotInject(format!("cannot find {LIBRARY} beside {}: build it with `cargo build -p ankusa-drills-shim`, or set {VARIABLE}", this.display()))
     })
 }
