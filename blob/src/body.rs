@@ -1,7 +1,6 @@
 //! A request body of known length, built from several buffers.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -54,12 +53,12 @@ pub(crate) fn len(piece: &Bytes) -> u64 {
 
 impl Body for PiecesBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         let Some(piece) = self.pieces.pop_front() else { return Poll::Ready(None) };
         self.remaining -= len(&piece);
         Poll::Ready(Some(Ok(Frame::data(piece))))

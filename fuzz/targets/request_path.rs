@@ -3,7 +3,6 @@
 #![no_main]
 #![allow(dead_code)]
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -171,7 +170,7 @@ async fn serve(bytes: &[u8]) {
         assert!(number < heads || ambiguous == Some(number), "{number} of {heads}, {ambiguous:?}");
         async move {
             let is_ambiguous = ambiguous == Some(number);
-            Ok::<_, Infallible>(response(answer(request, is_ambiguous).await, is_ambiguous))
+            Ok::<_, !>(response(answer(request, is_ambiguous).await, is_ambiguous))
         }
     });
     let (mut client, server) = duplex(1 << 20);

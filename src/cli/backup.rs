@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use super::ctl::reply::{self, Reply};
 use super::node_user::Opens;
-use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_result, print_error, try_to_completion};
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_error, print_result, try_to_completion};
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::signals::StopSignals;
@@ -437,7 +437,8 @@ pub(super) fn show(report: &Value, json: bool) -> ExitCode {
 /// Prints the result of [`list_backups`]. A target that cannot be listed is a failure.
 pub(super) fn show_list(report: &Value, json: bool) -> Result<ExitCode, String> {
     let rows = || json!({"backups": report["backups"]});
-    let printed = print_result(&if json { format!("{report}\n") } else { ctl::table("backups", &rows()) });
+    let printed =
+        print_result(&if json { format!("{report}\n") } else { ctl::table("backups", &rows()) });
     Ok(fail_on(reply::read(&report["errors"])?, printed))
 }
 

@@ -14,7 +14,7 @@ use ankusa_actors::ports::{
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{ConfigFile, print_remark, print_error, try_to_completion};
+use super::{ConfigFile, print_error, print_remark, try_to_completion};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
 use crate::config::{Config, Needs};

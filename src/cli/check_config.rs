@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 
-use super::{ConfigFile, print_result, print_error};
+use super::{ConfigFile, print_error, print_result};
 use crate::config::{Config, Environment, Role};
 use crate::node::boot::predecessor;
 use crate::node::sink_history;

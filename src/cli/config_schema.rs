@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use super::{print_result};
+use super::print_result;
 use crate::config::{config_schema, source_schema};
 
 #[derive(Debug, Args)]

@@ -138,7 +138,7 @@ fn assignment(
 ) -> Result<Option<(String, String)>, &'static str> {
     let in_name = |c: &char| *c != '=' && !LINE_ENDS.contains(c);
     let written: String = std::iter::from_fn(|| chars.next_if(in_name)).collect();
-    let name = written.strip_prefix("export ").unwrap_or(&written).trim();
+    let name = written.trim_prefix("export ").trim();
 
     // The value of an invalid name is read too, so that the next assignment starts after it.
     let value = if chars.next() == Some('=') { Some(value(chars, warn)?) } else { None };

@@ -24,7 +24,7 @@ use ankusa_actors::model::egress::EgressConfig;
 use clap::{ArgGroup, Args};
 
 use super::output::shell_word;
-use super::{EXIT_USAGE, print_result, print_error};
+use super::{EXIT_USAGE, print_error, print_result};
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, ConfigText, EDITION, EDITION_KEY, Environment, urls};
 use crate::sources::provider_block::{

@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{ConfigFile, ctl, print_result, print_error, try_to_completion};
+use super::{ConfigFile, ctl, print_error, print_result, try_to_completion};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, probe, probe_key};
 use crate::config::sections::backup;
@@ -80,8 +80,11 @@ pub(super) fn run(command: &IntakeCommand) -> ExitCode {
 
     match try_to_completion(check(&config)) {
         Ok(report) => {
-            let printed =
-                print_result(&if args.json { format!("{}\n", json!(report)) } else { text(&report) });
+            let printed = print_result(&if args.json {
+                format!("{}\n", json!(report))
+            } else {
+                text(&report)
+            });
             if report.ok { printed } else { ExitCode::FAILURE }
         }
         Err(why) => {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{Arg, Command};
 use clap_mangen::Man;
 
-use super::{print_result};
+use super::print_result;
 
 const LAST_SECTIONS: &str = r".SH EXIT STATUS
 .TP

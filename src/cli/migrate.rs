@@ -11,7 +11,7 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 
 use super::node_user::Opens;
-use super::{ConfigFile, print_result, print_error, run_to_completion, try_to_completion};
+use super::{ConfigFile, print_error, print_result, run_to_completion, try_to_completion};
 use crate::config::{Config, Needs};
 use crate::node::boot::upgrade::{Upgraded, Upgrading, not_imported};
 use crate::offline::stored_settings;

@@ -12,7 +12,7 @@ use ankusa_actors::store::{OfflineError, OfflineRecount, check_current, recount_
 use clap::Args;
 
 use super::node_user::Opens;
-use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_result, print_error, run_to_completion};
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_error, print_result, run_to_completion};
 use crate::config::{Config, Needs};
 use crate::node;
 use crate::rocks::{RocksEngine, read_only};

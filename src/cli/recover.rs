@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::node_user::Opens;
-use super::{ConfigFile, print_result, print_error, try_to_completion};
+use super::{ConfigFile, print_error, print_result, try_to_completion};
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::HostEntropy;
 use crate::offline::recovery;

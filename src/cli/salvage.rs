@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::node_user::Opens;
 use super::output::Stdout;
-use super::{ConfigFile, print_result, print_error};
+use super::{ConfigFile, print_error, print_result};
 use crate::config::Needs;
 use crate::host::HostClock;
 use crate::node;

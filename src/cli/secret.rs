@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 
-use super::{print_result, print_error};
+use super::{print_error, print_result};
 
 /// Standard Webhooks specifies keys of 24 to 64 bytes.
 const KEY_BYTES: usize = 32;

@@ -9,7 +9,7 @@ use clap::Subcommand;
 use serde_json::Value;
 
 use super::node_user::Opens;
-use super::{ConfigFile, print_result, print_error, run_to_completion, try_to_completion};
+use super::{ConfigFile, print_error, print_result, run_to_completion, try_to_completion};
 use crate::config::{Config, Needs, SourceStoreType};
 use crate::host::HostEntropy;
 use crate::rocks::RocksEngine;
@@ -96,5 +96,8 @@ pub(super) fn show(report: &Value, json: bool) -> ExitCode {
     }
     let verb = if report["dry_run"] == true { "would rewrap" } else { "rewrapped" };
     let key = report["key"].as_str().unwrap_or_default();
-    print_result(&format!("{verb}={} current={} key={key}\n", report["rewrapped"], report["current"]))
+    print_result(&format!(
+        "{verb}={} current={} key={key}\n",
+        report["rewrapped"], report["current"]
+    ))
 }

@@ -34,7 +34,7 @@ use super::arguments::invalid;
 use super::check_config::sample;
 use super::ctl::socket;
 use super::http::{read_body, send_request};
-use super::{ConfigFile, print_result, print_error, try_to_completion};
+use super::{ConfigFile, print_error, print_result, try_to_completion};
 use crate::config::urls::{self, reachable};
 use crate::config::{Config, Environment, HttpConfig, Needs, ProviderTable, bounded};
 use crate::sinks::ClientTls;
@@ -148,7 +148,7 @@ fn body(text: &str) -> Result<String, String> {
 
     let text = String::from_utf8(bytes).map_err(|_| "the file is not UTF-8 text")?;
     // Drop a byte order mark.
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned())
+    Ok(text.trim_prefix('\u{feff}').to_owned())
 }
 
 fn provider(text: &str) -> Result<&'static str, String> {

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use super::{print_result};
+use super::print_result;
 
 pub(super) fn run(commit: Option<&str>) -> ExitCode {
     let commit = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();

@@ -246,7 +246,8 @@ async fn serve(
     // Let the running deliveries end, and upload most of the final backup, while every actor still runs.
     await_deliveries(node.wind_down(), &mut signals).await;
 
-    stop_node(node, signals, &config.now()).await
+    let is_stopped = stop_node(node, signals, &config.now()).await;
+    if is_stopped { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs the step of a stop that lasts as long as the slowest worker, which can exceed systemd's stop timeout.
@@ -264,8 +265,8 @@ fn tree_failed() -> ExitCode {
     ExitCode::from(EXIT_GAVE_UP)
 }
 
-/// Stops the supervision tree, and reports the result of the final backup.
-async fn stop_node(node: Node, mut signals: StopSignals, config: &Config) -> ExitCode {
+/// Stops the supervision tree, and reports the result of the final backup. Returns false if the stop has timed out.
+async fn stop_node(node: Node, mut signals: StopSignals, config: &Config) -> bool {
     let limit = node.stop_limit();
     let admin = Admin::new(node.handles().clone(), parts::settings(config), boot::VERSION);
     let socket = config.control_socket();
@@ -278,12 +279,12 @@ async fn stop_node(node: Node, mut signals: StopSignals, config: &Config) -> Exi
     };
     if !is_stopped {
         error!("shutdown timed out");
-        return ExitCode::FAILURE;
+        return false;
     }
 
     report.finish();
     info!("stopped");
-    ExitCode::SUCCESS
+    true
 }
 
 /// Handles a second signal by sending SIGKILL to this process. The node guarantees to lose nothing when killed, whereas the

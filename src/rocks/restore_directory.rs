@@ -122,7 +122,7 @@ impl Contents {
 fn read_marker(store: &Path) -> io::Result<String> {
     let mut text = Vec::new();
     File::open(store.join(RESTORE_MARKER))?.take(MARKER_MAX_BYTES).read_to_end(&mut text)?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    Ok(String::from_utf8_lossy_owned(text))
 }
 
 fn file_names(store: &Path) -> io::Result<BTreeSet<String>> {

@@ -9,10 +9,10 @@ use std::task::{Context, Poll};
 
 use ankusa_actors::model::reply::{DropCause, MAX_REPLY_BYTES};
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
-use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 
@@ -24,6 +24,13 @@ const SMALL_BODY_BYTES: u64 = 32 << 10;
 
 /// The request of a delivery.
 pub(super) type Outgoing = Request<Full<Bytes>>;
+
+/// A request that got no response.
+pub(super) struct SendFailure {
+    pub(super) error: hyper::Error,
+    /// The connection closed before any of the request was sent.
+    pub(super) is_unsent: bool,
+}
 
 /// HTTP/1.1, one request at a time.
 pub(super) struct WorkerConnection {
@@ -57,16 +64,16 @@ impl WorkerConnection {
     }
 
     /// Sends a request and waits for the response head, which can arrive before the request is completely written.
-    ///
-    /// # Errors
-    /// The error contains the request if none of it was sent.
     pub(super) fn send(
         &mut self,
         request: Outgoing,
-    ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Outgoing>>> {
+    ) -> impl Future<Output = Result<Response<Incoming>, SendFailure>> {
         self.progress.reset(request.extensions().get().cloned());
         self.has_large_body = request.body().size_hint().lower() > SMALL_BODY_BYTES;
-        self.driver.until(self.sender.try_send_request(request))
+        self.driver.until(self.sender.try_send_request(request)).map_err(|failure| SendFailure {
+            is_unsent: failure.message().is_some(),
+            error: failure.into_error(),
+        })
     }
 
     /// Appends the response body to `start` until that has at least `bytes`. It keeps what was read if it is cancelled.

@@ -85,7 +85,7 @@ fn fixed_addresses(url: &Url) -> Vec<IpAddr> {
 }
 
 pub(super) fn is_localhost(name: &str) -> bool {
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let name = name.trim_suffix('.');
     name == "localhost" || name.ends_with(".localhost")
 }
 

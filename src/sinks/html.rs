@@ -50,7 +50,7 @@ pub(super) fn words(page: &str, max_bytes: usize) -> String {
     while !rest.is_empty() && bytes < max_bytes {
         let (text, tag) = rest.split_once('<').unwrap_or((rest, ""));
         block += text;
-        let name = element_name(tag.strip_prefix('/').unwrap_or(tag)).to_ascii_lowercase();
+        let name = element_name(tag.trim_prefix('/')).to_ascii_lowercase();
         rest = after_markup(tag, &name);
         if INLINE_ELEMENTS.contains(&name.as_str()) && !rest.is_empty() {
             continue;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use http::header::{CONNECTION, RETRY_AFTER};
 use http::{Response, StatusCode};
 use hyper::body::Incoming;
-use hyper::client::conn::TrySendError;
 use tokio::time::{Instant, sleep_until};
 
 use super::connection::{Outgoing, WorkerConnection};
@@ -58,10 +57,10 @@ impl ConnectionPool {
                 Ok(response) if is_idle_timeout(&response) => break,
                 Ok(response) => return Ok((response, connection)),
                 // The connection closed before anything was sent, so another idle one may be tried.
-                Err(error) if error.message().is_some() => {}
+                Err(failure) if failure.is_unsent => {}
                 // The worker closed it without a byte of a response.
                 Err(_) if !connection.progress().has_received() => break,
-                Err(error) => return Err(error.into_error().into()),
+                Err(failure) => return Err(failure.error.into()),
             }
         }
         self.send_once(build).await
@@ -74,7 +73,7 @@ impl ConnectionPool {
     ) -> Result<(Response<Incoming>, WorkerConnection), BoxError> {
         // Boxed, because the kilobytes of TLS handshake state would otherwise be part of every delivery's future.
         let mut connection = Box::pin(self.open()).await?;
-        let response = connection.send(build()).await.map_err(TrySendError::into_error)?;
+        let response = connection.send(build()).await.map_err(|failure| failure.error)?;
         Ok((response, connection))
     }
 

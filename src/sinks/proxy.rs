@@ -64,7 +64,8 @@ pub(super) struct Proxy {
 impl Proxy {
     pub(super) fn new(options: &ProxyOptions, tls: Option<Arc<TlsClient>>) -> Self {
         // The matcher only evaluates `no_proxy`, so its proxy URL is a placeholder.
-        let matcher = Matcher::builder().all("http://proxy").no(options.no_proxy.clone()).build();
+        let matcher =
+            Matcher::builder().all("http://proxy").no(options.no_proxy.clone()).build_lossy();
         Self {
             origin: urls::origin(&options.url),
             authorization: urls::basic_authorization(&options.url),

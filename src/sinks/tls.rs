@@ -187,7 +187,7 @@ fn read(key: &str, path: &Path) -> Result<Vec<u8>, SinkSpecError> {
     let mut bytes = Vec::new();
     let mut file = File::open(path).map_err(unreadable)?.take(MAX_FILE_BYTES);
     file.read_to_end(&mut bytes).map_err(unreadable)?;
-    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+    Ok(bytes.trim_prefix("\u{feff}".as_bytes()).to_vec())
 }
 
 fn unusable(key: &str, path: &Path, problem: &str) -> SinkSpecError {

@@ -241,7 +241,7 @@ impl<W: Write> Write for OneLineWriter<W> {
         };
         let line = traced.as_deref().unwrap_or(event);
 
-        let text = line.strip_suffix(b"\n").unwrap_or(line);
+        let text = line.trim_suffix(b"\n");
         let is_printable_ascii = text.iter().all(|byte| (b' '..=b'~').contains(byte));
         if is_printable_ascii {
             self.inner.write_all(line)?;

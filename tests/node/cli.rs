@@ -57,6 +57,20 @@ async fn the_status_has_colour_on_a_terminal_unless_no_color_is_set() {
     }
 }
 
+#[test]
+fn a_result_that_cannot_be_written_fails_and_says_why_unless_the_reader_has_left() {
+    let full_disk = Stdio::from(std::fs::File::create("/dev/full").unwrap());
+    let (_, closed_pipe) = std::io::pipe().unwrap();
+    let no_space = "cannot write to standard output: No space left on device (os error 28)\n";
+
+    for (output, message) in [(full_disk, no_space), (closed_pipe.into(), "")] {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ankusa"));
+        let ended = command.args(["secret", "new"]).stdout(output).output().unwrap();
+        assert_eq!(ended.status.code(), Some(1));
+        assert_eq!(String::from_utf8(ended.stderr).unwrap(), message);
+    }
+}
+
 #[tokio::test]
 async fn ctl_and_healthcheck_find_the_node_without_its_secrets_and_with_flags_anywhere() {
     let mut node = edge_node().await;

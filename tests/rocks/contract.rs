@@ -447,11 +447,11 @@ async fn a_key_that_is_not_there_is_not_there_whichever_tables_are_open() {
         Cf::Tenants,
     ];
     let store = Store::with(RocksOptions { max_open_files: 20, ..RocksOptions::default() });
-    for round in [b'1', b'2', b'3'] {
+    for round in *b"123" {
         let kv = store.open().await.unwrap();
         let mut rows = Batch::default();
         for cf in FAMILIES {
-            [b'a', b'z'].iter().for_each(|key| rows.put(cf, &[*key, round], &[round; 44]));
+            b"az".iter().for_each(|key| rows.put(cf, &[*key, round], &[round; 44]));
         }
         kv.apply(rows, Lane::Commit).await.unwrap();
         store.close(kv).await;

@@ -50,7 +50,7 @@ pub(crate) fn dependencies(manifest: &str) -> Vec<(usize, String)> {
     let mut names = Vec::new();
     for (line, section, code) in code_lines(manifest) {
         let name = if let Some((_, name)) = section.split_once("dependencies.") {
-            Some(name).filter(|_| code.starts_with('['))
+            code.starts_with('[').then_some(name)
         } else if section.ends_with("dependencies") && !code.starts_with('[') {
             code.split(['=', '.']).next()
         } else {

@@ -35,7 +35,7 @@ impl Source {
     /// The folders below `root` and the file's own name as a module path: `queue`, `writer` for `<root>queue/writer.rs`.
     /// None for a file that is not below `root`.
     pub(crate) fn module_below(&self, root: &str) -> Option<Vec<String>> {
-        let inner = self.path.strip_prefix(root)?.strip_suffix(".rs")?;
+        let inner = self.path.strip_circumfix(root, ".rs")?;
         let mut module: Vec<String> = inner.split('/').map(str::to_owned).collect();
         if matches!(module.last().map(String::as_str), Some("mod" | "lib" | "main")) {
             module.pop();

@@ -62,8 +62,7 @@ fn options(source: &Source) -> Vec<Failure> {
     for (at, token) in tokens.iter().enumerate() {
         for (name, harmless) in SETTINGS {
             // The call of a setter, or the name in an options string.
-            let called = token.kind == Kind::Ident
-                && token.text.strip_prefix("set_").unwrap_or(&token.text) == name;
+            let called = token.kind == Kind::Ident && token.text.trim_prefix("set_") == name;
             let dangerous =
                 follows(tokens, at + 1, &["("]) && !follows(tokens, at + 1, &["(", harmless, ")"]);
             let spelled = token.kind == Kind::Str && token.text.contains(name);

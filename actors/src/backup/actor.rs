@@ -7,6 +7,7 @@
 //! * **Talks to:** the store, the ledger, the Quarantine and the object stores. Nothing on the ack path waits for it.
 //! * **Supervised by:** `services`, one_for_one. It starts before the services that change hooks, so it stops after them.
 
+use std::mem::{self, DropGuard};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,15 +92,6 @@ struct ActiveRun {
 struct RepairRequest {
     target: TargetName,
     key: Option<String>,
-}
-
-/// Sends [`BackupMsg::Finished`] when a run ends, even by a panic.
-struct NotifyOnDrop(ActorRef<BackupMsg>);
-
-impl Drop for NotifyOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.cast(BackupMsg::Finished);
-    }
 }
 
 pub struct BackupState {
@@ -247,7 +239,7 @@ impl BackupState {
         let limit = self.args.settings.final_timeout;
         // A target that hangs must leave time for the other.
         uploader.admit_timeout = Some(limit / 2);
-        uploader.unresponsive = std::mem::take(&mut self.unresponsive);
+        uploader.unresponsive = mem::take(&mut self.unresponsive);
 
         let timed_out = BackupError::Interrupted("backup.final_timeout_ms has elapsed");
         let result =
@@ -291,11 +283,14 @@ impl BackupState {
     fn start_run(&mut self, myself: &ActorRef<BackupMsg>) {
         let Some(mut uploader) = self.take_uploader() else { return };
         self.args.handle.status.send_modify(|status| status.is_running = true);
-        let purpose = std::mem::take(&mut self.purpose);
+        let purpose = mem::take(&mut self.purpose);
         self.is_urgent = false;
 
         let (cancel, cancelled) = oneshot::channel();
-        let notify = NotifyOnDrop(myself.clone());
+        // The actor must learn of the end of a run, even if it panics.
+        let notify = DropGuard::new(myself.clone(), |actor| {
+            let _ = actor.cast(BackupMsg::Finished);
+        });
         let mut task = JoinSet::new();
         task.spawn(async move {
             let _notify = notify;
@@ -307,7 +302,7 @@ impl BackupState {
             (uploader, result)
         });
 
-        let callers = std::mem::take(&mut self.callers);
+        let callers = mem::take(&mut self.callers);
         self.run = Some(ActiveRun { task, cancel, started: Instant::now(), callers });
     }
 

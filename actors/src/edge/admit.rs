@@ -323,7 +323,7 @@ impl Ingest {
     /// Parses the path of an ingest URL. One trailing slash is ignored.
     pub(super) fn resolve<'a>(&self, path: &'a str) -> Option<UrlNames<'a>> {
         let rest = path.strip_prefix(self.config.prefix.as_str())?.strip_prefix('/')?;
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let rest = rest.trim_suffix('/');
         let (tenant, source_id) = match self.config.routing {
             Routing::Path => (None, rest),
             Routing::TenantPath => {

@@ -83,7 +83,7 @@ impl Ingest {
 
         // Subpaths are unbounded, and may contain tokens.
         let subpath = Subpath::in_headers(&head.headers).map_or("", Subpath::as_str);
-        let source_path = head.path.strip_suffix(subpath).unwrap_or(&head.path);
+        let source_path = head.path.trim_suffix(subpath);
         tallies.paths.update(source_path.trim_end_matches('/'), |path| {
             source.id.clone_into(&mut path.source_id);
             tenant.clone_into(&mut path.tenant);

@@ -349,7 +349,7 @@ pub(super) fn is_word(segment: &str) -> bool {
 pub(super) fn shown_path(path: &str, source_id: &str) -> String {
     let mut shown = String::new();
     let mut is_past_source = false;
-    for (at, segment) in path.strip_prefix('/').unwrap_or(path).split('/').enumerate() {
+    for (at, segment) in path.trim_prefix('/').split('/').enumerate() {
         let is_source = !segment.is_empty() && segment == source_id;
         if at == SEGMENTS || is_past_source || !(is_word(segment) || is_source) {
             return shown + "/...";

@@ -5,7 +5,6 @@
 //!
 //! No failure here may prevent a start or a drain: the caller logs it, and the store delivers.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -182,7 +181,7 @@ impl OldStore<'_> {
                 () = stalled => {}
             }
             abort.send_replace(true);
-            std::future::pending::<Infallible>().await
+            std::future::pending::<!>().await
         };
 
         let restore = Restore {

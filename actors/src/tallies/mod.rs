@@ -135,7 +135,7 @@ pub(crate) fn is_private(network: IpAddr) -> bool {
 }
 
 pub(crate) fn without_slash(path: &str) -> &str {
-    path.strip_suffix('/').unwrap_or(path)
+    path.trim_suffix('/')
 }
 
 impl TallyTables {

@@ -43,7 +43,7 @@ impl Sas {
     /// # Errors
     /// The token is invalid. The error does not quote it.
     pub fn new(token: &str) -> Result<Self, &'static str> {
-        let query = token.strip_prefix('?').unwrap_or(token);
+        let query = token.trim_prefix('?');
 
         // Allow only characters that a URL leaves unchanged.
         let is_allowed = |byte: u8| {

@@ -112,7 +112,7 @@ fn what_was_refused_or_never_sent_is_not_in_the_pen() {
 
 #[test]
 fn a_held_hook_is_two_rows() {
-    for part in [b'b', b's'] {
+    for part in *b"bs" {
         let mut scene = Scene::holding();
         scene.rows.remove(&(Family::Quarantine, held(part, 10)));
         assert_eq!(scene.verdict_on(Invariant::RowsFitTogether).len(), 1, "{part}");

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    AccessFlags, BackgroundSession, FallocateFlags, Mode, Owner, SecurityContext, SetAttr, Config, Errno, FileAttr, FileHandle, FileType,
-    Filesystem, FopenFlags, Generation, INodeNo, LockOwner, MountOption, OpenFlags, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, WriteFlags, spawn_mount,
+    AccessFlags, BackgroundSession, Config, Errno, FallocateFlags, FileAttr, FileHandle, FileType,
+    Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode, MountOption, OpenFlags, Owner,
+    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags, spawn_mount,
 };
 
 use crate::tree::{Cut, Fault, Kind, ROOT, Stat, Tree};
@@ -149,7 +149,8 @@ impl Filesystem for Forgetful {
         let SetAttr { size, mode, .. } = changes;
         let mut tree = self.tree();
         let resized = size.map_or(Ok(()), |size| tree.resize(ino.0, size));
-        let set = resized.and_then(|()| mode.map_or(Ok(()), |mode| tree.set_mode(ino.0, mode.bits())));
+        let set =
+            resized.and_then(|()| mode.map_or(Ok(()), |mode| tree.set_mode(ino.0, mode.bits())));
         match set.and_then(|()| tree.stat(ino.0)) {
             Ok(stat) => reply.attr(&NEVER, &attributes(&stat)),
             Err(fault) => reply.error(errno(fault)),

@@ -356,7 +356,7 @@ impl<C: Cluster> Operator<'_, C> {
     fn replay(&mut self, host: Host) {
         let now_ms = self.ledger.enter().now().ms;
         let archive = json!({"kind": "archive", "source_id": PLAIN, "from": now_ms - 60_000, "to": now_ms - 2_000});
-        let archive = Some(archive).filter(|_| self.setup.has_archive);
+        let archive = self.setup.has_archive.then_some(archive);
         for job in [json!({"kind": "dlq"}), advice::release()].into_iter().chain(archive) {
             let is_started = self.command(host, Ctl::StartReplay(job));
             self.verdict.count("replays", is_started.into());

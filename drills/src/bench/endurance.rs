@@ -6,7 +6,6 @@
 //! The report also locates slow acks: in the load generator's queue, the node's WAL, a thread's wait for a core, or the
 //! machine. For the last, a *control* (the log floor) serves a light load from the same generator on the same disk.
 
-use std::convert::Infallible;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -223,7 +222,7 @@ impl Host {
     }
 
     /// Deletes old segments and appends samples until it is dropped. Also logs each sample to standard error.
-    async fn watch(&self, interval: Duration, samples: &mut Vec<Sample>) -> Infallible {
+    async fn watch(&self, interval: Duration, samples: &mut Vec<Sample>) -> ! {
         let (pid, began) = (self.node.process.pid(), Instant::now());
         let count = |name: &str| {
             fs::read_dir(format!("/proc/{pid}/{name}")).map_or(f64::NAN, |all| all.count() as f64)
@@ -252,7 +251,7 @@ impl Host {
 }
 
 /// Samples the threads until it is dropped.
-async fn watch_threads(processes: &mut [Threads; 2]) -> Infallible {
+async fn watch_threads(processes: &mut [Threads; 2]) -> ! {
     loop {
         sleep(THREADS_INTERVAL).await;
         processes.iter_mut().for_each(Threads::sample);

@@ -4,7 +4,6 @@
 //! The consumers and the HTTP sink run on the load generator's thread.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -101,7 +100,7 @@ async fn with_consumers<T>(
     }
 }
 
-async fn consume(mut client: Client, deleted: Rc<Cell<u64>>) -> Result<Infallible, Failure> {
+async fn consume(mut client: Client, deleted: Rc<Cell<u64>>) -> Result<!, Failure> {
     loop {
         let messages = client.receive(LONG_POLL_S).await?;
         let receipts: Vec<_> = messages.into_iter().map(|it| it.receipt_handle).collect();

@@ -2,7 +2,6 @@
 //!
 //! `tests/github` checks the node against GitHub's OpenAPI description. This fake has only the fields that the node reads.
 
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -65,7 +64,7 @@ impl GitHub {
         let webhook = Webhook { node_port, deliveries: Arc::default() };
         let served = webhook.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            std::future::ready(Ok::<_, Infallible>(served.respond(&request)))
+            std::future::ready(Ok::<_, !>(served.respond(&request)))
         });
         let accepting = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {

@@ -1,6 +1,5 @@
 //! The sink: a loopback HTTP server that records what it receives and responds with 200, or occasionally 503.
 
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::sync::Arc;
@@ -159,7 +158,7 @@ async fn receive(
     request: Request<Incoming>,
     plan: &SinkPlan,
     journal: &Journal,
-) -> Result<Response<Empty<Bytes>>, Infallible> {
+) -> Result<Response<Empty<Bytes>>, !> {
     let SinkPlan { seed, delay_ms, refuses_one_in } = plan;
     let mut response = Response::new(Empty::new());
     let id =

@@ -16,7 +16,7 @@ use ankusa_actors::model::units::DAY_MS;
 use serde_json::json;
 
 use self::findings::{Finding, Findings, Level};
-use crate::cli::{print_result};
+use crate::cli::print_result;
 use crate::config::key::child;
 use crate::config::{Config, LifecycleConfig, Role, SourceStoreType, WalType};
 use crate::sinks::SystemLookup;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ankusa_actors::ports::Clock;
 
-use crate::cli::{print_result, print_error, try_to_completion};
+use crate::cli::{print_error, print_result, try_to_completion};
 use crate::config::Config;
 use crate::config::key::element;
 use crate::config::sections::health::NOTIFY;

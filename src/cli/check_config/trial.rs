@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::CheckArgs;
 use super::sample::SampleHook;
-use crate::cli::{EXIT_USAGE, print, report_write_error, print_error};
+use crate::cli::{EXIT_USAGE, print, print_error, report_write_error};
 use crate::config::{Config, CredentialFiles};
 use crate::host::HostClock;
 use crate::sources::SourceRules;

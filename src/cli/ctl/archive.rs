@@ -13,7 +13,7 @@ use hyper::{Method, Response, StatusCode};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value, json};
 
-use super::super::{print_remark, print_result, print_error};
+use super::super::{print_error, print_remark, print_result};
 use super::call::{in_path, stream, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};

@@ -6,7 +6,7 @@ use clap::Args;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::super::{print_result};
+use super::super::print_result;
 use super::call::{PageArgs, with_query};
 use super::client::NodeClient;
 use super::jobs::{object, request};

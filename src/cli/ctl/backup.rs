@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::super::backup::{bytes_bar, parse_id, show, show_list, show_verification};
-use super::super::{print_result};
+use super::super::{print_remark, print_result};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
 use super::jobs::{last_line, object, request};
@@ -166,7 +166,7 @@ pub(super) async fn run(
     // A job reports a failure in its last line, after the status has been sent.
     if report.get("error").is_some() {
         if json {
-            show(&report, true);
+            print_remark(&format!("{report}\n"));
         }
         return Err(render::cell(&report["message"]));
     }

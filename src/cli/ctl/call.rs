@@ -16,7 +16,7 @@ use url::form_urlencoded::{Serializer, byte_serialize};
 
 use super::super::http::{RequestError, read_body};
 use super::super::output::Stdout;
-use super::super::{print_result, print_error};
+use super::super::{print_error, print_result};
 use super::client::NodeClient;
 use super::render::{self, OutputShape};
 use super::with_newline;

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::super::output::prompt;
-use super::super::{print_result, print_error};
+use super::super::{print_error, print_result};
 use super::client::NodeClient;
 use super::render;
 use super::time::TimeArg;

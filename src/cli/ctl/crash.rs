@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::super::{print_remark, print_result, print_error};
+use super::super::{print_error, print_remark, print_result};
 use super::call::{ApiCall, with_query};
 use super::client::NodeClient;
 use super::jobs::object;

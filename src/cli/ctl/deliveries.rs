@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
-use super::super::{print_result, print_error};
+use super::super::{print_error, print_result};
 use super::call::{ApiCall, LONG_TIMEOUT, PageArgs, with_query};
 use super::client::NodeClient;
 use super::jobs::{object, request, show};
@@ -218,7 +218,10 @@ pub(super) async fn list(
     }
 
     if json {
-        return Ok(print_result(&format!("{}\n", json!({"deliveries": rows, "next_cursor": cursor}))));
+        return Ok(print_result(&format!(
+            "{}\n",
+            json!({"deliveries": rows, "next_cursor": cursor})
+        )));
     }
     let mut text = table("deliveries", &rows, &DELIVERY_COLUMNS);
     if let Some(cursor) = cursor {

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::super::{print_result, print_error};
+use super::super::{print_error, print_result};
 use super::call::{ApiCall, LONG_TIMEOUT, PageArgs, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};

@@ -242,7 +242,7 @@ pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitC
             Err(failure @ ExportFailure::Output(_)) => return failure.into_exit(),
             Err(ExportFailure::Node(why)) => {
                 // Connection errors start with the URL.
-                print_error(format_args!("{prefix}{}", why.strip_prefix(&prefix).unwrap_or(&why)));
+                print_error(format_args!("{prefix}{}", why.trim_prefix(&prefix)));
                 export.is_complete = false;
             }
         }

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
-use super::super::{print_remark, print_result, print_error};
+use super::super::{print_error, print_remark, print_result};
 use super::archive::{self, HookArgs};
 use super::call::ApiCall;
 use super::client::NodeClient;
@@ -236,7 +236,11 @@ async fn hook(nodes: &[NodeClient], args: &HookArgs, json: bool) -> Result<ExitC
         let sent = NodeResponses(vec![(node, redeliver(node, &args).await)]);
         return Ok(sent.show(json, NodeResponses::sections));
     }
-    Ok(print_result(&if json { responses.to_json() } else { heading(node) + &archive::hook_text(found) }))
+    Ok(print_result(&if json {
+        responses.to_json()
+    } else {
+        heading(node) + &archive::hook_text(found)
+    }))
 }
 
 async fn redeliver(node: &NodeClient, args: &HookArgs) -> Result<Object, String> {
@@ -265,8 +269,7 @@ impl<'a> NodeResponses<'a> {
         let mut responses = Vec::new();
         for (node, result) in nodes.iter().zip(results) {
             // Connection errors start with the URL, which the output adds to every error.
-            let without_url =
-                |why: String| why.strip_prefix(&format!("{node}: ")).unwrap_or(&why).to_owned();
+            let without_url = |why: String| why.trim_prefix(&format!("{node}: ")).to_owned();
             responses.push((node, result.map_err(without_url)));
         }
         Self(responses)

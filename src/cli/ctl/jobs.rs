@@ -9,7 +9,7 @@ use hyper::{Method, Response};
 use serde_json::{Map, Value};
 
 use super::super::http::read_body;
-use super::super::{print_result};
+use super::super::{print_remark, print_result};
 use super::client::NodeClient;
 use super::render::OutputShape;
 use super::{render, with_newline};
@@ -40,7 +40,7 @@ pub(super) async fn successful(
     if !json {
         return Err(render::error_response(status, &error.into()));
     }
-    show(error, true);
+    print_remark(&format!("{}\n", Value::Object(error)));
     Ok(None)
 }
 

@@ -182,7 +182,7 @@ fn byte_count(text: &str) -> Result<u64, String> {
 }
 
 fn byte_rate(text: &str) -> Result<u64, String> {
-    byte_count(text.strip_suffix("/s").unwrap_or(text))
+    byte_count(text.trim_suffix("/s"))
 }
 
 pub(super) fn hook_rate(text: &str) -> Result<f64, String> {

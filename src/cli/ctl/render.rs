@@ -181,7 +181,7 @@ fn is_time(name: &str) -> bool {
 /// Formats the value of the field `name` like [`cell`], but a point in time as RFC 3339.
 pub(super) fn field(name: &str, value: &Value) -> String {
     let name = name.rsplit('.').next().unwrap_or(name);
-    let name = name.strip_suffix("_ms").unwrap_or(name);
+    let name = name.trim_suffix("_ms");
     match value.as_u64() {
         Some(ms) if is_time(name) && TIMES_MS.contains(&ms) => format_instant(ms),
         Some(_) | None => cell(value),

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::super::{print_result, print_error};
+use super::super::{print_error, print_result};
 use super::call::{ApiCall, LONG_TIMEOUT, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};

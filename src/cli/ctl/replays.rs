@@ -14,7 +14,7 @@ use hyper::Method;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value, json};
 
-use super::super::{print_result, print_error};
+use super::super::{print_error, print_result};
 use super::call::{ApiCall, given_parameters, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::super::{print_result};
+use super::super::print_result;
 use super::call::{PageArgs, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};

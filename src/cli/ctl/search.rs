@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use url::form_urlencoded::Serializer;
 
 use super::super::output::shell_word;
-use super::super::{print_remark, print_result, print_error};
+use super::super::{print_error, print_remark, print_result};
 use super::call::{ApiCall, given_parameters};
 use super::client::NodeClient;
 use super::export::{Page, ScanProgress, page};
@@ -431,7 +431,7 @@ impl SearchResult {
             if let Some(why) = &failure.error {
                 // Connection errors start with the URL.
                 let prefix = prefix(failure.node.as_deref());
-                print_error(format_args!("{prefix}{}", why.strip_prefix(&prefix).unwrap_or(why)));
+                print_error(format_args!("{prefix}{}", why.trim_prefix(&prefix)));
             }
         }
     }

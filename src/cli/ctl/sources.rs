@@ -11,7 +11,7 @@ use hyper::{Method, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::super::http::read_body;
-use super::super::{print_result, print_error};
+use super::super::{print_error, print_result};
 use super::call::{ApiCall, DEFAULT_TIMEOUT, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};

@@ -12,7 +12,7 @@ use rustix::process::{FlockType, Pid, fcntl_getlk, test_kill_process};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::super::{print_result};
+use super::super::print_result;
 use super::call::{ApiCall, LONG_TIMEOUT};
 use super::client::NodeClient;
 use super::socket;

@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use hyper::{Method, StatusCode};
 use serde_json::Value;
 
-use super::super::{print, report_write_error, print_error};
+use super::super::{print, print_error, report_write_error};
 use super::call::{DEFAULT_TIMEOUT, with_query};
 use super::client::NodeClient;
 use super::named::SelectedNames;

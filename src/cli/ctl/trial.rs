@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::super::{print_result, print_error};
+use super::super::{print_error, print_result};
 use super::call::{ApiCall, LONG_TIMEOUT, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::render::{cell, printable};

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 pub(super) use self::environment::control_socket;
 use super::output::shell_word;
 use super::start::terminal;
-use super::{print_remark, print_error};
+use super::{print_error, print_remark};
 use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
 use crate::node::{self, NodeOverview};
 use crate::telemetry;

@@ -1,6 +1,5 @@
 //! The demo's worker: accepts every delivery, and can print it.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::mpsc;
@@ -15,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::cli::{print_remark};
+use crate::cli::print_remark;
 
 /// The node's default `http.max_body_bytes`.
 const MAX_BODY_BYTES: usize = 8_000_000;
@@ -71,10 +70,7 @@ async fn serve(listener: TcpListener, should_print: watch::Receiver<bool>) {
     }
 }
 
-async fn receive(
-    request: Request<Incoming>,
-    prints: bool,
-) -> Result<Response<Empty<Bytes>>, Infallible> {
+async fn receive(request: Request<Incoming>, prints: bool) -> Result<Response<Empty<Bytes>>, !> {
     let (head, body) = request.into_parts();
     let mut response = Response::new(Empty::new());
     match Limited::new(body, MAX_BODY_BYTES).collect().await {

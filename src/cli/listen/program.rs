@@ -7,7 +7,6 @@
 
 mod output;
 
-use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::future::pending;
 use std::io;
@@ -130,7 +129,7 @@ impl Program {
         // The pipes are served during the whole run, so that neither can block the program.
         let serve_pipes = async {
             tokio::join!(write_body(input, &delivery.envelope.body), output.read_to_end());
-            pending::<Infallible>().await
+            pending::<!>().await
         };
         let status = tokio::select! {
             biased;

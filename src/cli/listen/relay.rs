@@ -8,7 +8,6 @@
 
 use std::cell::Cell;
 use std::pin::pin;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use ankusa_actors::model::units::millis;
@@ -19,7 +18,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::super::{print, report_write_error, print_error};
+use super::super::{print, print_error, report_write_error};
 use super::client::{CallError, LEASE, Message, QueueClient};
 use super::handler::{Handler, NotAttempted};
 use super::line::AttemptLine;

@@ -25,7 +25,7 @@ use super::signing::{HandlerSigning, LocalSource, OutgoingHook};
 use crate::cli::arguments::invalid;
 use crate::cli::listen::{AttemptLine, in_terms_of_options, provider_secret, sink_to};
 use crate::cli::output::output_closed;
-use crate::cli::{EXIT_USAGE, print, report_write_error, print_error, try_to_completion};
+use crate::cli::{EXIT_USAGE, print, print_error, report_write_error, try_to_completion};
 use crate::config::{Config, Environment, Needs};
 use crate::host::HostClock;
 use crate::sinks::as_provider::check_conflicts;

@@ -187,7 +187,7 @@ fn whole_number(member: &str, value: Option<Value>) -> Result<Option<u64>, Strin
     let Some(value) = value else { return Ok(None) };
     let text = value.to_string();
     let digits = text.trim_matches('"');
-    let number = digits.strip_suffix(".0").unwrap_or(digits).parse();
+    let number = digits.trim_suffix(".0").parse();
     number.map(Some).map_err(|_| format!("{member} must be a whole number"))
 }
 
@@ -213,7 +213,7 @@ fn with_current_digest(query: &str, body: &[u8]) -> String {
 fn without_position(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());
-    text.strip_suffix(&position).unwrap_or(&text).to_owned()
+    text.trim_suffix(&position).to_owned()
 }
 
 /// Whether `text` starts with a recorded hook and not with a provider's payload, even if an edit has removed a member.

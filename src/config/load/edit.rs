@@ -69,7 +69,7 @@ impl ConfigText {
         let added = yaml::parse(&section, "")?.remove(SOURCES).and_then(Value::into_dict);
         sources.extend(added.unwrap_or_default());
         let mut expected = self.tree.clone();
-        expected.insert(SOURCES.to_owned(), sources.into());
+        expected.insert(SOURCES, sources);
 
         let Some(heading) = self.sources_heading() else {
             return self.replace(self.appended(&section), expected);

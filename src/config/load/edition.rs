@@ -71,7 +71,7 @@ pub(super) fn add_defaults(
 /// Reports a wait of `dispatch.retry` that the edition's `slow_repeats` replaces. Only the file shows that a wait is written.
 fn warn_about_written_waits(file: &Dict, added: &AddedDefaults, findings: &mut Findings) {
     let retry = file.get("dispatch").and_then(|dispatch| dispatch.find_ref("retry")?.as_dict());
-    let is_written = |name: &&str| retry.is_some_and(|retry| retry.contains_key(*name));
+    let is_written = |name: &&str| retry.is_some_and(|retry| retry.contains_key(name));
     if added.contains("dispatch.retry.slow_repeats")
         && let Some(name) = ["max_ms", "base_ms"].into_iter().find(is_written)
     {
@@ -88,11 +88,11 @@ pub(crate) fn text_with_edition(
     providers: &BTreeMap<String, &str>,
 ) -> Option<String> {
     let mut file = yaml::parse(config.text.0.as_deref()?, "").ok()?;
-    file.insert(EDITION_KEY.to_owned(), EDITION.into());
+    file.insert(EDITION_KEY, EDITION);
     if let Some(Value::Dict(_, sources)) = file.get_mut("sources") {
         for (id, provider) in providers {
             let Value::Dict(_, source) = sources.get_mut(id)? else { return None };
-            source.insert("provider".to_owned(), (*provider).into());
+            source.insert("provider", *provider);
         }
     }
     serde_json::to_string(&file).ok()
@@ -123,7 +123,7 @@ fn without_defaults(file: &Dict, environment: &Environment, findings: &Findings)
 fn node_table(file: &Dict, node: &Config) -> Dict {
     let mut table = TABLES.node.clone();
     if !node.has_store() || node.direct().is_some() {
-        table.retain(|name, _| !OF_QUEUE.contains(&name.as_str()));
+        table.retain(|name, _| !OF_QUEUE.contains(&name));
     }
     if !node.has_store() {
         table.remove("store");

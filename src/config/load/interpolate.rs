@@ -156,6 +156,5 @@ fn read_referenced_file(path: &str) -> Result<String, String> {
         Ok(text) if !text.contains('\0') => text.to_owned(),
         Ok(_) | Err(_) => decode_text(&bytes).map_err(|problem| format!("{path} {problem}"))?,
     };
-    let text = text.strip_suffix('\n').unwrap_or(&text);
-    Ok(text.strip_suffix('\r').unwrap_or(text).to_owned())
+    Ok(text.trim_suffix('\n').trim_suffix('\r').to_owned())
 }

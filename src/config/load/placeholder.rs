@@ -194,7 +194,7 @@ fn is_path(text: &str) -> bool {
         return true;
     }
 
-    let path = text.strip_prefix('@').unwrap_or(text);
+    let path = text.trim_prefix('@');
     let has_path_characters =
         path.bytes().all(|b| b.is_ascii_alphanumeric() || b"/._-~".contains(&b));
     has_path_characters && (has_directory(path) || has_key_file_extension(path))
@@ -223,7 +223,7 @@ fn has_variable(text: &str) -> bool {
         name.len() >= 3 && is_variable(name) && is_conventional
     };
     let is_reference = |word: &str| {
-        let in_percents = || word.strip_prefix('%')?.strip_suffix('%');
+        let in_percents = || word.strip_circumfix('%', '%');
         word.strip_prefix('$').or_else(in_percents).is_some_and(is_name)
     };
     text.starts_with("$env:") || text.split([' ', '/', ':', '@', '=', '&', '?']).any(is_reference)

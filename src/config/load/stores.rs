@@ -55,7 +55,7 @@ fn select_block(store: &mut Dict, key: &str, errors: &mut Vec<ConfigError>) {
         return;
     };
     store.retain(|name, _| {
-        !matches!(name.as_str(), "local" | "s3" | "gcs" | "azure" | "oci") || *name == kind
+        !matches!(name, "local" | "s3" | "gcs" | "azure" | "oci") || name == kind
     });
 
     if let Some(Value::Dict(_, block)) = store.get(&kind)

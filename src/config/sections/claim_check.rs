@@ -12,6 +12,7 @@ use ankusa_actors::model::digest::sha256;
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::BlobScope;
+use figment::util::dict;
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
 
@@ -272,9 +273,9 @@ fn nest_root(store: &mut Value) {
     if let Value::Dict(_, store) = store
         && store.get("type").and_then(Value::as_str) == Some("local")
         && !store.contains_key("local")
-        && let Some(root) = store.remove_entry("root")
+        && let Some(root) = store.remove("root")
     {
-        store.insert("local".to_owned(), Dict::from([root]).into());
+        store.insert("local", dict!["root" => root]);
     }
 }
 

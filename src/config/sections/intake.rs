@@ -341,7 +341,7 @@ pub(in crate::config) fn rename_tls_flag(file: &mut Dict) {
         && !kafka.contains_key("ssl")
         && let Some(flag) = kafka.remove("tls")
     {
-        kafka.insert("ssl".to_owned(), flag);
+        kafka.insert("ssl", flag);
     }
 }
 
@@ -358,7 +358,7 @@ pub(in crate::config) fn take_bucket(root: &mut Value) -> Option<IntakeBucket> {
     let Value::Dict(_, intake) = root.get_mut("intake")? else { return None };
 
     // `IntakeType` has no other variant.
-    let kind = intake.insert("type".to_owned(), "kafka".into());
+    let kind = intake.insert("type", "kafka");
     let keys = intake.remove("bucket").and_then(|keys| keys.deserialize().ok()).unwrap_or_default();
     Some(IntakeBucket { is_selected: kind?.as_str() == Some("bucket"), ..keys })
 }

@@ -3,7 +3,6 @@
 //! A large object is never fully in memory: an upload is spooled to a file until it is stored, and the client requests a
 //! download in ranges.
 
-use std::convert::Infallible;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -55,7 +54,7 @@ fn store_by_name<'a>(stores: &'a BlobStores, name: &str) -> Option<&'a dyn Blob>
         "backup" => Some(&stores.backup),
         "claims" => stores.claims.first(),
         other => {
-            let at = other.strip_prefix("claims[")?.strip_suffix(']')?;
+            let at = other.strip_circumfix("claims[", ']')?;
             at.parse().ok().and_then(|at: usize| stores.claims.get(at))
         }
     };
@@ -113,7 +112,7 @@ async fn list(State(control): State<Control>, RawQuery(query): RawQuery) -> Answ
         }
         if text.is_empty() { None } else { Some(text) }
     });
-    let pages = stream::iter(pieces.chain([format!("{totals}\n")]).map(Ok::<_, Infallible>));
+    let pages = stream::iter(pieces.chain([format!("{totals}\n")]).map(Ok::<_, !>));
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(pages)).into_response())
 }
 

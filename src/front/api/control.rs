@@ -4,7 +4,6 @@
 //! * **Talks to:** the store (reads, reopen), the board, the task that waits for a stop request.
 //! * **Supervised by:** `front`, one_for_one.
 
-use std::convert::Infallible;
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -79,13 +78,13 @@ struct LocalRoutes {
 
 impl Serve for LocalRoutes {
     type Body = Body;
-    type Error = Infallible;
+    type Error = !;
 
     fn serve(
         &self,
         mut request: Request<Incoming>,
         origin: Origin,
-    ) -> impl Future<Output = Result<Response, Infallible>> + Send + 'static {
+    ) -> impl Future<Output = Result<Response, !>> + Send + 'static {
         if let Some(uid) = self.uid {
             request.extensions_mut().insert(Principal(format!("uid:{uid}")));
         }

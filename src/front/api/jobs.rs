@@ -1,6 +1,5 @@
 //! Long jobs of the control socket, which stream their progress as JSON lines.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -43,7 +42,7 @@ pub(super) fn stream<R: Serialize + Send + Sync + 'static>(
                 fields.extend(result.as_object()?.clone());
             }
         }
-        Some((Ok::<_, Infallible>(format!("{line}\n")), (task, report)))
+        Some((Ok::<_, !>(format!("{line}\n")), (task, report)))
     });
 
     ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()

@@ -3,7 +3,6 @@
 //! The control socket also serves node-local routes, which only the host's owner may use. It is authenticated by its file
 //! mode. The admin port is authenticated by bearer tokens if it is bound beyond loopback.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use ankusa_actors::admin::{Admin, AdminError, DumpCursor};
@@ -77,13 +76,13 @@ pub struct Routes(pub Router);
 
 impl Serve for Routes {
     type Body = Body;
-    type Error = Infallible;
+    type Error = !;
 
     fn serve(
         &self,
         mut request: axum::http::Request<Incoming>,
         origin: Origin,
-    ) -> impl Future<Output = Result<Response, Infallible>> + Send + 'static {
+    ) -> impl Future<Output = Result<Response, !>> + Send + 'static {
         request.extensions_mut().insert(origin);
         self.0.clone().oneshot(request.map(Body::new))
     }

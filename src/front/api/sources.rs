@@ -319,7 +319,7 @@ fn expected_revision(headers: &HeaderMap) -> Result<Option<u64>, Refusal> {
         return Ok(None);
     }
 
-    let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+    let quoted = text.strip_circumfix('"', '"');
     let revision = quoted.and_then(|text| text.parse().ok());
     let body = json!({"error": "invalid_header", "header": "if-match"});
     revision.map(Some).ok_or_else(|| Refusal::new(StatusCode::BAD_REQUEST, &body))

@@ -1,6 +1,5 @@
 //! `GET /v1/tail`: hook events as they happen, one line of JSON each.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -45,7 +44,7 @@ async fn tail(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Respo
             event = reader.next() => event.map(|event| format!("{event}\n")),
             () = tokio::time::sleep(HEARTBEAT) => Some("\n".to_owned()),
         };
-        Some((Ok::<_, Infallible>(line?), (reader, stopping)))
+        Some((Ok::<_, !>(line?), (reader, stopping)))
     });
 
     let headers = [(CONTENT_TYPE, "application/x-ndjson"), (CACHE_CONTROL, "no-store")];

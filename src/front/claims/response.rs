@@ -1,6 +1,5 @@
 //! The gateway's responses.
 
-use std::convert::Infallible;
 use std::ops::{Range, RangeInclusive};
 
 use ankusa_actors::claim_check::{ClaimBytes, FoundClaim, ReadError};
@@ -124,8 +123,7 @@ pub(super) fn content(
 ) -> Response {
     let all = Bytes::from_owner(BodyOwner { bytes, _active: active });
     let starts = (0..all.len()).step_by(CHUNK_BYTES);
-    let chunks =
-        starts.map(move |at| Ok::<_, Infallible>(all.slice(at..all.len().min(at + CHUNK_BYTES))));
+    let chunks = starts.map(move |at| Ok::<_, !>(all.slice(at..all.len().min(at + CHUNK_BYTES))));
     let response = with_length(range.end - range.start, Body::from_stream(stream::iter(chunks)));
 
     let digest = claim.sha256.map(|digest| [(SHA256, hex::encode(digest))]);

@@ -29,7 +29,7 @@ pub(super) fn document(config: &IngestConfig) -> serde_json::Value {
 
         // Move the served one to the configured prefix.
         if let Some(catch) = paths.shift_remove(served) {
-            let path = served.strip_prefix(PREFIX).unwrap_or(served);
+            let path = served.trim_prefix(PREFIX);
             paths.insert(format!("{}{path}", config.prefix), catch);
         }
     }

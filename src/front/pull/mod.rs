@@ -12,7 +12,6 @@ mod signature;
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +52,7 @@ struct PullPort {
 
 impl Serve for Arc<PullPort> {
     type Body = Full<Bytes>;
-    type Error = Infallible;
+    type Error = !;
 
     /// Otherwise the long poll of a consumer that has exited would lease the next hook, and use one of its attempts.
     const ALLOWS_HALF_CLOSE: bool = false;
@@ -62,7 +61,7 @@ impl Serve for Arc<PullPort> {
         &self,
         request: Request<Incoming>,
         _origin: Origin,
-    ) -> impl Future<Output = Result<Response<Full<Bytes>>, Infallible>> + Send + 'static {
+    ) -> impl Future<Output = Result<Response<Full<Bytes>>, !>> + Send + 'static {
         let port = Self::clone(self);
         async move { Ok(port.respond(request).await) }
     }

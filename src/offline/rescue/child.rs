@@ -98,7 +98,7 @@ async fn run_turn(
 }
 
 /// Writes an empty line after progress, at most once per [`REPORT_EVERY`].
-async fn report_progress(mut progressed: watch::Receiver<()>) -> std::convert::Infallible {
+async fn report_progress(mut progressed: watch::Receiver<()>) -> ! {
     loop {
         if progressed.changed().await.is_ok() {
             let _ = writeln!(io::stdout());

@@ -13,7 +13,6 @@ use ankusa_actors::model::reply::decompressed_start;
 use ankusa_actors::ports::Outcome;
 use http::header::{CONTENT_ENCODING, HOST, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
-use hyper::client::conn::TrySendError;
 use tokio::time::{Instant, timeout_at};
 
 use super::{HttpAttempt, HttpSink, OpenConnection, ReadResponse, SendResult};
@@ -46,7 +45,7 @@ impl HttpSink {
         let opened = attempt.contact.opened.take();
         let sending = async {
             if let Some(OpenConnection(mut connection)) = opened {
-                let response = connection.send(build()).await.map_err(TrySendError::into_error)?;
+                let response = connection.send(build()).await.map_err(|failure| failure.error)?;
                 Ok((response, *connection))
             } else if must_run_once {
                 self.pool.send_once(&build).await

@@ -129,6 +129,14 @@ async fn no_proxy_connects_directly_and_is_still_guarded() {
 }
 
 #[tokio::test]
+async fn an_asterisk_in_no_proxy_also_covers_addresses() {
+    let (worker, proxy) = (Worker::start(Answer::status(200)).await, nobody());
+    let options = ProxyOptions { no_proxy: "*".to_owned(), ..options(proxy.address) };
+    let spec = unsigned(format!("http://{}/", worker.address));
+    assert_eq!(deliver(&spec, open(), &options).await, Outcome::Ok);
+}
+
+#[tokio::test]
 async fn a_failure_of_the_proxy_is_retried_and_names_the_proxy() {
     let (worker, down) = (nobody(), nobody());
     let spec = unsigned(format!("http://worker.test:{}/", worker.address.port()));

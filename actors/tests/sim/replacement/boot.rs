@@ -88,7 +88,7 @@ impl Boot {
             Program::Restore(id) => {
                 self.download(Some(id.parse().unwrap())).await?;
                 let is_found = !matches!(self.volume.contents(), Contents::Empty);
-                return is_found.then_some(()).ok_or("not_found".to_owned());
+                return is_found.ok_or("not_found".to_owned());
             }
             Program::AcceptGap => {
                 request = RecoveryRequest {

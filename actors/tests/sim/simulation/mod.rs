@@ -53,7 +53,7 @@ impl Story {
     /// FNV-1a over the journal and the rows: one number to compare runs by.
     pub fn digest(&self) -> u64 {
         let lines = self.journal.iter().chain(&self.rows);
-        let bytes = lines.flat_map(|line| line.bytes().chain([b'\n']));
+        let bytes = lines.flat_map(|line| line.bytes().chain(*b"\n"));
         bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         })

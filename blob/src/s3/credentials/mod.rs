@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn keys_that_are_not_whole_are_none() {
         let fields = |without: &str| {
-            let of = |name: &str, value: &str| Some(value.to_owned()).filter(|_| name != without);
+            let of = |name: &str, value: &str| (name != without).then(|| value.to_owned());
             CredentialFields {
                 access_key_id: of("id", "a"),
                 secret_access_key: of("secret", "s"),

@@ -230,7 +230,7 @@ fn without_comment(line: &str) -> &str {
 }
 
 fn unquoted(text: &str) -> &str {
-    let inside = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
+    let inside = |quote: char| text.strip_circumfix(quote, quote);
     inside('"').or_else(|| inside('\'')).unwrap_or(text)
 }
 

@@ -126,7 +126,7 @@ async fn another_client_reads_what_is_written_and_writes_what_is_read() {
     for prefix in ["", "ours/", "theirs/"] {
         let listed = ours.list(prefix, None).await.unwrap();
         let listed: Vec<_> = listed.into_iter().map(|entry| (entry.key, entry.bytes)).collect();
-        let folder = Some(path(prefix.trim_end_matches('/'))).filter(|_| !prefix.is_empty());
+        let folder = (!prefix.is_empty()).then(|| path(prefix.trim_end_matches('/')));
         let mut expected = theirs.list_with_delimiter(folder.as_ref()).await.unwrap();
         for below in expected.common_prefixes.clone() {
             expected

@@ -213,7 +213,7 @@ async fn two_clients_agree() {
     for prefix in ["", "ours", "theirs"] {
         let path = Path::from(prefix);
         let listed: Vec<_> =
-            theirs.list(Some(&path).filter(|_| !prefix.is_empty())).try_collect().await.unwrap();
+            theirs.list((!prefix.is_empty()).then_some(&path)).try_collect().await.unwrap();
         let mut listed: Vec<BlobEntry> = listed
             .into_iter()
             .map(|object| BlobEntry { key: object.location.to_string(), bytes: object.size })

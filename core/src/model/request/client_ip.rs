@@ -47,7 +47,7 @@ pub fn claims_to_forward(client: IpAddr, forwarded_for: &[u8]) -> bool {
 /// Parses `192.0.2.1` or `2001:db8::1`, with an optional port because some proxies add one.
 fn parse_entry(entry: &[u8]) -> Result<IpAddr, Unreadable> {
     let text = std::str::from_utf8(entry).map_err(|_| Unreadable)?.trim_matches([' ', '\t']);
-    let in_brackets = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
+    let in_brackets = text.strip_circumfix('[', ']');
     let address = match in_brackets {
         Some(ipv6) => ipv6.parse().map(IpAddr::V6).ok(),
         None => text.parse().ok(),

@@ -44,7 +44,7 @@ impl<'a> Subpath<'a> {
 
         // A sender that appends `/event` to a URL with a trailing slash sends two slashes. Keep the last.
         let slash_at = (rest.len() - relative.len()).checked_sub(1).ok_or("invalid_character")?;
-        let segments = relative.strip_suffix('/').unwrap_or(relative).split('/');
+        let segments = relative.trim_suffix('/').split('/');
         for segment in segments {
             check_segment(segment)?;
         }

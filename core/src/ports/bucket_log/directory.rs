@@ -181,8 +181,7 @@ impl LogDirectory {
     pub(super) async fn logs(&self) -> Result<Vec<u128>, IntakeError> {
         let root = format!("{}intake/", self.settings.key_prefix);
         let parse = |name: &String| {
-            let id =
-                name.strip_prefix(&root)?.strip_suffix('/').filter(|id| id.len() == ID_DIGITS)?;
+            let id = name.strip_circumfix(&root, '/').filter(|id| id.len() == ID_DIGITS)?;
             u128::from_str_radix(id, 16).ok()
         };
         Ok(self.names(&root).await?.iter().filter_map(parse).collect())

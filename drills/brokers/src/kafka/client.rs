@@ -101,7 +101,7 @@ impl Kafka {
         self.query("the deletion of a Kafka topic", topic, |client, topic| {
             let metadata = client.fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
             let is_gone = metadata.topics().iter().all(|it| it.partitions().is_empty());
-            Ok(is_gone.then_some(()).ok_or("the topic still exists")?)
+            Ok(is_gone.ok_or("the topic still exists")?)
         })
         .await
     }

@@ -2,7 +2,6 @@
 //! an OAuth token endpoint.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -85,7 +84,7 @@ impl Fake {
 async fn serve(
     state: Arc<Mutex<FakeState>>,
     request: Request<Incoming>,
-) -> std::result::Result<Response<Full<Bytes>>, Infallible> {
+) -> std::result::Result<Response<Full<Bytes>>, !> {
     let (head, body) = request.into_parts();
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let result = state.lock().unwrap_or_else(PoisonError::into_inner).respond(&head, &body);

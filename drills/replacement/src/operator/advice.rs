@@ -242,7 +242,7 @@ impl<C: Cluster> Operator<'_, C> {
     fn stop(&mut self, host: Host) -> Result<(), Halt> {
         self.signal(host, Signal::Stop)?;
         let has_ended = self.wait(C::PATIENCE_MS, |this| this.has_ended(host));
-        has_ended.then_some(()).ok_or_else(|| Halt::Stuck(format!("host {host} does not stop")))
+        has_ended.ok_or_else(|| Halt::Stuck(format!("host {host} does not stop")))
     }
 
     /// Without any command, a store with hooks that are only on its host backs them up, or reports that it needs a drain.

@@ -98,7 +98,6 @@ impl Floor {
 type FloorError = Box<dyn Error + Send + Sync>;
 
 /// The floor process's entry point. Takes the arguments that follow the subcommand.
-#[must_use]
 pub fn run(arguments: &[String]) -> ExitCode {
     match serve(arguments) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,6 +1,5 @@
 //! A bare hyper server: reads a body, verifies its signature, assigns an id, stores the hook and responds with 201.
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;
@@ -55,7 +54,7 @@ async fn answer(
     key: &Key,
     keep: &impl Keep,
     request: Request<Incoming>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+) -> Result<Response<Full<Bytes>>, !> {
     let (parts, body) = request.into_parts();
     let Ok(body) = body.collect().await else { return Ok(refusal(StatusCode::BAD_REQUEST)) };
     let body = body.to_bytes();

@@ -112,12 +112,7 @@ pub(in crate::bench) async fn drain(node: &Node) -> Result<(), CannotInject> {
 }
 
 /// Appends samples until it is dropped. It sends no request to the node.
-async fn sample(
-    node: &Node,
-    sink: &Sink,
-    load: &Load,
-    samples: &mut Vec<Sample>,
-) -> std::convert::Infallible {
+async fn sample(node: &Node, sink: &Sink, load: &Load, samples: &mut Vec<Sample>) -> ! {
     let (pid, began) = (node.process.pid(), Instant::now());
     let totals = || {
         let [acked, delivered] = [load.requests.acked(), sink.taken()].map(|count| count as f64);

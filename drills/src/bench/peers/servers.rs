@@ -179,7 +179,7 @@ fn restate_settings(dump: &str) -> Option<String> {
     ];
     let (mut section, mut settings) = (String::new(), Vec::new());
     for line in dump.lines() {
-        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
+        if let Some(name) = line.strip_circumfix('[', ']') {
             section = format!("{name}.");
         } else if let Some((key, value)) = line.split_once(" = ") {
             let key = format!("{section}{key}");

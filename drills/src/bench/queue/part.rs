@@ -138,7 +138,6 @@ fn wait_for_turn() -> Result<(), CannotInject> {
 }
 
 /// The child process's entry point. Takes a directory and a [`Part`].
-#[must_use]
 pub fn run(arguments: &[String]) -> ExitCode {
     let figures = match arguments {
         [directory, part] => measure(PathBuf::from(directory), part),

@@ -2,7 +2,6 @@
 //! list pages. It has one bucket and checks no signatures.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -172,7 +171,7 @@ impl Objects {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn serve(self, request: Request<Incoming>) -> Result<Reply, Infallible> {
+    async fn serve(self, request: Request<Incoming>) -> Result<Reply, !> {
         let (head, body) = request.into_parts();
         let Ok(body) = body.collect().await else { return Ok(error(400, "IncompleteBody")) };
         let delay = self.state().delay;

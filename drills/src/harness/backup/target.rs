@@ -75,9 +75,7 @@ impl Target {
 
     /// Returns the ids of the backups that have a manifest, newest first.
     pub async fn ids(&self) -> Result<Vec<String>, CannotInject> {
-        let id = |key: String| {
-            Some(key.strip_prefix("backup/")?.strip_suffix("/manifest.json")?.to_owned())
-        };
+        let id = |key: String| Some(key.strip_circumfix("backup/", "/manifest.json")?.to_owned());
         Ok(self.objects().await?.into_keys().rev().filter_map(id).collect())
     }
 

@@ -7,7 +7,6 @@
 //! The slowdown is reported. Its limit is far above the noise of a busy machine and far below that
 //! timeout.
 
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -364,7 +363,7 @@ async fn serve(stream: TcpStream, delay: Duration, notes: Arc<Mutex<Vec<(usize, 
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
+            Ok::<_, !>(Response::new(Empty::<Bytes>::new()))
         }
     });
     let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;

@@ -171,9 +171,8 @@ fn describe(changes: &[ChangedKey], prefix: &str) -> String {
     if changes.is_empty() {
         return "changes no value of this file".to_owned();
     }
-    let change = |ChangedKey { key, value }: &ChangedKey| {
-        format!("{} to {value}", key.strip_prefix(prefix).unwrap_or(key))
-    };
+    let change =
+        |ChangedKey { key, value }: &ChangedKey| format!("{} to {value}", key.trim_prefix(prefix));
     format!("sets {}", changes.iter().map(change).collect::<Vec<_>>().join(", "))
 }
 

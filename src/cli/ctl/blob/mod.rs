@@ -19,7 +19,7 @@ use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::super::http::read_body;
-use super::super::{print_remark, print_result, print_error};
+use super::super::{print_error, print_remark, print_result};
 use super::call::with_query;
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};

@@ -291,7 +291,7 @@ impl<'a> Follower<'a> {
 
     /// Connection errors start with the URL already.
     fn prefixed(&self, why: &str) -> String {
-        format!("{}{}", self.prefix, why.strip_prefix(&self.prefix).unwrap_or(why))
+        format!("{}{}", self.prefix, why.trim_prefix(&self.prefix))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::cli::ctl::named::look_up;
 use crate::cli::ctl::render::printable;
 use crate::cli::ctl::reply::{Reply, elements};
 use crate::cli::ctl::{other_nodes, replays};
-use crate::cli::{print_result, print_error};
+use crate::cli::{print_error, print_result};
 
 /// The reasons for which a sink lacks a hook until somebody acts.
 const HELD_REASONS: [&str; 2] = ["paused", "waits_for_other_sink"];
@@ -150,7 +150,8 @@ pub(super) async fn run(
     }
     if plan.matched == 0 {
         let nothing = "No hook matches, so nothing was sent.\n";
-        let printed = print_result(&if json { format!("{}\n", json!(plan)) } else { nothing.to_owned() });
+        let printed =
+            print_result(&if json { format!("{}\n", json!(plan)) } else { nothing.to_owned() });
         return Ok(if plan.incomplete || args.id.is_some() { ExitCode::FAILURE } else { printed });
     }
 

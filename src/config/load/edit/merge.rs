@@ -47,8 +47,7 @@ impl ConfigText {
             let Some(new) = values.get(&entry.key) else { continue };
             let path = [parent, &[entry.key.as_str()]].concat();
             let key = path.join(".");
-            let old =
-                self.tree.get(path[0]).and_then(|section| section.find_ref(&path[1..]));
+            let old = self.tree.get(path[0]).and_then(|section| section.find_ref(&path[1..]));
 
             match (old, new) {
                 (Some(Value::Dict(..)), Value::Dict(_, values)) => {
@@ -156,7 +155,7 @@ fn insert(tree: &mut Dict, path: &[&str], value: &Value) {
         [] => {}
         [key] => drop(tree.insert((*key).to_owned(), value.clone())),
         [key, rest @ ..] => {
-            if let Some(Value::Dict(_, inner)) = tree.get_mut(*key) {
+            if let Some(Value::Dict(_, inner)) = tree.get_mut(key) {
                 insert(inner, rest, value);
             }
         }

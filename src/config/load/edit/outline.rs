@@ -69,24 +69,26 @@ impl<'a, I: Iterator<Item = (Event<'a>, Range<usize>)>> OutlineReader<'a, I> {
         loop {
             let (event, range) = self.events.next()?;
             match event {
-                Event::MappingStart(style, ..) => return self.mapping(style, range.start),
-                Event::SequenceStart(style, ..) => {
+                Event::MappingStart { style, .. } => return self.mapping(style, range.start),
+                Event::SequenceStart { style, .. } => {
                     while self.value().is_some() {}
                     self.close(style);
                     return Some(self.leaf(range.start..self.position));
                 }
-                Event::Scalar(value, ScalarStyle::Plain, ..)
-                    if value == "~" && self.text.get(range.clone()) != Some("~") =>
-                {
+                Event::Scalar {
+                    style: ScalarStyle::Plain { implicit: true, .. },
+                    tag: None,
+                    ..
+                } => {
                     let after_colon = self.text[self.position..].trim_start().strip_prefix(':');
                     let at = after_colon.map_or(self.position, |rest| self.text.len() - rest.len());
                     return Some(self.leaf(at..at));
                 }
-                Event::Scalar(..) | Event::Alias(_) => {
+                Event::Scalar { .. } | Event::Alias { .. } => {
                     let length = self.text.get(range.clone())?.trim_end().len();
                     return Some(self.leaf(range.start..range.start + length));
                 }
-                Event::MappingEnd | Event::SequenceEnd => {
+                Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
                     self.end = range.start;
                     return None;
                 }

@@ -64,7 +64,7 @@ impl AddedDefaults {
 
             let is_leaf = matches!(schema::place(&pattern), Place::Leaf(_));
             if let Some(table) = default.as_dict().filter(|_| !is_leaf) {
-                let section = mapping.entry(name.clone()).or_insert_with(|| Dict::new().into());
+                let section = mapping.entry(name.clone()).or_insert_with(Dict::new);
                 // Any other value turns the section off, or is an error.
                 if let Value::Dict(_, section) = section {
                     self.fill(

@@ -109,7 +109,7 @@ impl SourceDefaults {
         }
 
         let mut table = TABLES.http_sink.clone();
-        table.insert("type".to_owned(), "http".into());
+        table.insert("type", "http");
         if self.is_direct {
             // The provider waits for the sink, and `wal.publish_timeout_ms` limits that wait.
             table.remove("timeout_ms");

@@ -60,14 +60,14 @@ pub(super) fn fit_reply(table: &mut ProviderTable, source: &Dict, worker: Option
 
     // The provider got the handler's status before the delay was added, and may repeat every hook that gets 201 instead.
     if table.is_generic && is_delayed {
-        table.source.insert("response".to_owned(), nest("status", 200_u16.into()));
+        table.source.insert("response", nest("status", 200_u16.into()));
     }
 
     if let [worker] = candidates.as_slice()
         && let Some(name) = name_of(worker)
         && let Some(Value::Dict(_, reply)) = table.source.get_mut("reply")
     {
-        reply.insert("sink".to_owned(), name.into());
+        reply.insert("sink", name);
     }
 }
 

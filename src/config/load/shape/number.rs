@@ -55,7 +55,7 @@ impl Unit {
             Self::Count => Ok(None),
             Self::Percent => Ok(text.strip_suffix('%').and_then(|text| text.trim().parse().ok())),
             Self::Bytes => size_bytes(text).map(Some),
-            Self::BytesPerSecond => size_bytes(text.strip_suffix("/s").unwrap_or(text)).map(Some),
+            Self::BytesPerSecond => size_bytes(text.trim_suffix("/s")).map(Some),
             Self::Time { name, unit_ms } => match duration_ms(text)? {
                 ms if ms.is_multiple_of(unit_ms) => Ok(Some(ms / unit_ms)),
                 ms => Err(format!(

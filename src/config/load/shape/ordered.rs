@@ -47,7 +47,7 @@ impl Shaper<'_> {
             let Some(is_latest) = flag_of(&latest) else {
                 return self.must(&child(key, "latest"), "true or false", &latest);
             };
-            rule.insert("latest".to_owned(), is_latest.into());
+            rule.insert("latest", is_latest);
         }
         Some(Value::Dict(value.tag(), rule))
     }
@@ -61,7 +61,7 @@ impl Shaper<'_> {
         if !is_place(&by) {
             self.must(&key, "{header: NAME} or {json: PATH}", &by);
         } else if sink.get("ordered").and_then(flag_of) == Some(true) {
-            sink.insert("ordered".to_owned(), Value::Dict(by.tag(), ordered));
+            sink.insert("ordered", Value::Dict(by.tag(), ordered));
         } else {
             self.error(&key, "needs ordered: true");
         }

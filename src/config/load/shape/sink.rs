@@ -58,8 +58,7 @@ impl Shaper<'_> {
             let is_malformed = name.contains(['.', '['])
                 || may_be_part_of_secret(name, value, pattern, &join(pattern, name));
             let is_of_elixir = elixir::key_error(&join(pattern, name)).is_some();
-            let is_kept =
-                known.is_empty() || is_malformed || is_of_elixir || known.contains(&name.as_str());
+            let is_kept = known.is_empty() || is_malformed || is_of_elixir || known.contains(&name);
             if !is_kept {
                 self.unknown(&child(key, name), known);
             }
@@ -84,7 +83,7 @@ impl Shaper<'_> {
     fn take_tls_flag(&mut self, sink: &mut Dict, key: &str, special: &mut Dict) {
         if let Some(is_on) = sink.get("tls").and_then(flag_of) {
             sink.remove("tls");
-            special.insert("tls".to_owned(), is_on.into());
+            special.insert("tls", is_on);
         } else if sink.get("tls").is_some_and(is_null) {
             let text = "is empty, so it does not turn TLS on; write `tls: true`";
             self.findings.warn(&child(key, "tls"), text);
@@ -95,7 +94,7 @@ impl Shaper<'_> {
     fn take_pubsub_auth(&mut self, sink: &mut Dict, key: &str, special: &mut Dict) {
         let Some(auth) = sink.remove("auth").filter(|auth| !is_null(auth)) else { return };
         if let Some(word) = word_of(&auth, PUBSUB_AUTH) {
-            special.insert("auth".to_owned(), Value::from(word));
+            special.insert("auth", word);
         } else {
             // The value may be a token that was meant for `token`.
             let constraint = format!("one of {}", PUBSUB_AUTH.join(", "));
@@ -105,9 +104,10 @@ impl Shaper<'_> {
 
     /// Pub/Sub's `ordering_key` can be the key itself, as text.
     fn take_fixed_ordering_key(&mut self, sink: &mut Dict, key: &str, special: &mut Dict) {
-        if sink.get("ordering_key").is_some_and(|fixed| fixed.as_str().is_some())
-            && let Some((name, fixed)) = sink.remove_entry("ordering_key")
-            && let Some(fixed) = self.text(&fixed, &child(key, &name), &name)
+        let name = "ordering_key";
+        if sink.get(name).is_some_and(|fixed| fixed.as_str().is_some())
+            && let Some(fixed) = sink.remove(name)
+            && let Some(fixed) = self.text(&fixed, &child(key, name), name)
         {
             special.insert(name, fixed);
         }
@@ -121,7 +121,7 @@ impl Shaper<'_> {
     }
 
     fn require(&mut self, dict: &Dict, key: &str, names: &[&str]) {
-        for name in names.iter().filter(|name| !dict.contains_key(**name)) {
+        for name in names.iter().filter(|name| !dict.contains_key(name)) {
             self.error(&child(key, name), "is required");
         }
     }

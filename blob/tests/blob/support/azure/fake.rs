@@ -1,6 +1,5 @@
 //! A fake service that records requests, and sends scripted responses, forwards to a real service, or does not respond.
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -142,8 +141,8 @@ impl std::fmt::Display for Silence {
 
 impl std::error::Error for Silence {}
 
-impl From<Infallible> for Silence {
-    fn from(never: Infallible) -> Self {
+impl From<!> for Silence {
+    fn from(never: !) -> Self {
         match never {}
     }
 }

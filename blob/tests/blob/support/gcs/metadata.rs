@@ -42,7 +42,7 @@ impl MetadataServer {
                 let state = Arc::clone(&shared);
                 let service = service_fn(move |request| {
                     let response = state.lock().unwrap().answer(&request);
-                    async { Ok::<_, std::convert::Infallible>(response) }
+                    async { Ok::<_, !>(response) }
                 });
                 connections
                     .spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));

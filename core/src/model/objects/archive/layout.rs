@@ -174,7 +174,7 @@ impl SegmentName {
     pub fn parse(key: &str) -> Option<Self> {
         let stem = key.strip_suffix(".seg").or_else(|| key.strip_suffix(".idx"))?;
         let file = stem.rsplit('/').next()?;
-        let (first, last) = file.strip_prefix("seg-").unwrap_or(file).split_once('-')?;
+        let (first, last) = file.trim_prefix("seg-").split_once('-')?;
         let first = parse_seq(first)?;
         let last = parse_seq(last)?;
         if first > last {

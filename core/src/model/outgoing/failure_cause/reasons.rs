@@ -45,7 +45,7 @@ const LACKED_PARTS: [(&str, RequestPart); 4] = [
 
 impl FailureCause {
     pub fn of_reason(reason: &str) -> Self {
-        let reason = reason.strip_prefix(INTERACTIVE_PREFIX).unwrap_or(reason);
+        let reason = reason.trim_prefix(INTERACTIVE_PREFIX);
         let class = ReasonClass::of(reason);
 
         if reason.starts_with(PROGRAM_FAILED) {

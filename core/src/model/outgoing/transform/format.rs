@@ -249,7 +249,7 @@ fn place_values(output: &str) -> Result<String, String> {
 
 /// Appends the JSON of a value to an open string: a string without its quotes, and any other value escaped.
 fn push_into_string(text: &mut String, json: &str) {
-    match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+    match json.strip_circumfix('"', '"') {
         Some(inner) => text.push_str(inner),
         None => text.push_str(&json.replace('\\', r"\\").replace('"', r#"\""#)),
     }

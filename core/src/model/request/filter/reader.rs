@@ -82,7 +82,7 @@ type FormPair<'a> = (Cow<'a, [u8]>, Cow<'a, [u8]>);
 pub fn decoded_body(hook: &Envelope) -> Option<Cow<'_, [u8]>> {
     let encoding = detected(hook.header(CONTENT_ENCODING).map(AsRef::as_ref), &hook.body);
     Some(match inflated(encoding, &hook.body, MAX_INFLATED_BYTES).ok()? {
-        Cow::Borrowed(body) => body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body).into(),
+        Cow::Borrowed(body) => body.trim_prefix(BYTE_ORDER_MARK).into(),
         Cow::Owned(body) if body.starts_with(BYTE_ORDER_MARK) => {
             body.get(BYTE_ORDER_MARK.len()..)?.to_vec().into()
         }

@@ -156,7 +156,7 @@ fn zoom_signer<'s, H: AsRef<[u8]>>(
 ) -> Option<&'s Secrets> {
     let timestamp = header(request, "x-zm-request-timestamp").unwrap_or_default();
     let signature = header(request, "x-zm-signature").unwrap_or_default();
-    let signature = signature.strip_prefix(b"v0=").unwrap_or(signature).to_ascii_lowercase();
+    let signature = signature.trim_prefix(b"v0=").to_ascii_lowercase();
     let signed_text = [b"v0:".as_slice(), timestamp, b":", request.body].concat();
 
     secrets.iter().find(|secret| {

@@ -161,7 +161,7 @@ impl RouteSet {
     /// Decides on a request. `path` excludes the query; `client` is `None` if the client's address is unknown. One
     /// trailing slash is ignored, as it is when the source is looked up.
     pub fn decide(&self, method: &str, path: &str, client: Option<IpAddr>) -> Decision<'_> {
-        let path = path.strip_suffix('/').unwrap_or(path);
+        let path = path.trim_suffix('/');
         let denied = |reason| Decision { reason, route: None, ip_rule: None };
         let Some(segments) = segments(path) else { return denied(Reason::NoRoute) };
 

@@ -133,5 +133,5 @@ fn multipart_field<'a>(content_type: &[u8], body: &'a [u8], name: &str) -> Optio
 fn parameter<'a>(header: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let mut parts = header.split(|byte| *byte == b';');
     let value = parts.find_map(|part| part.trim_ascii().strip_prefix(prefix))?;
-    Some(value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(value))
+    Some(value.strip_circumfix(b"\"", b"\"").unwrap_or(value))
 }

@@ -215,7 +215,7 @@ pub(super) fn key_bytes(text: &str) -> Result<Vec<u8>, PublicKeyError> {
         return Err(PublicKeyError::Private);
     }
 
-    let text = text.strip_prefix("whpk_").unwrap_or(text);
+    let text = text.trim_prefix("whpk_");
     if let Some(pem) = text.strip_prefix("-----BEGIN ") {
         return pem_bytes(pem);
     }

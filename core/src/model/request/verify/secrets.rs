@@ -113,7 +113,7 @@ impl HmacKey {
         let bytes = match decode {
             SecretDecode::Raw => Cow::Borrowed(secret.as_bytes()),
             SecretDecode::WhsecBase64 => {
-                let text = secret.strip_prefix("whsec_").unwrap_or(secret);
+                let text = secret.trim_prefix("whsec_");
                 Cow::Owned(from_base64(text).ok_or(SecretError::NotWhsecBase64)?)
             }
             SecretDecode::Base64 => {

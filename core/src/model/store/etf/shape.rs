@@ -281,7 +281,7 @@ impl<'a> Reader<'a> {
 /// Matches `[+-]digits[.,]digits` with an optional `[eE][+-]digits`. Rust's parser would also accept `inf`, `1.` and `1`.
 fn is_printed_float(text: &str) -> bool {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let signed = |text: &str| digits(text.strip_prefix(['+', '-']).unwrap_or(text));
+    let signed = |text: &str| digits(text.trim_prefix(['+', '-']));
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, Some(exponent)),
         None => (text, None),

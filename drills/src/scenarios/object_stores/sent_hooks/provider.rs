@@ -84,7 +84,7 @@ impl Provider {
         provider.pacing.spawn(async move {
             let mut ticks = interval(spacing);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 ticks.tick().await;
                 let ((record, timings), secret) = (shared.clone(), current.borrow().clone());
                 tokio::spawn(async move {

@@ -143,7 +143,7 @@ impl KeyUrl {
         endpoint: Option<&str>,
     ) -> Option<Self> {
         let target = url.strip_prefix(origin)?;
-        let name = target.strip_prefix(path.prefix)?.strip_suffix(path.suffix)?;
+        let name = target.strip_circumfix(path.prefix, path.suffix)?;
         if name.len() > MAX_NAME_BYTES || !is_label(name) {
             return None;
         }

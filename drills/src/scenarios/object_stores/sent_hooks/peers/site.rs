@@ -40,7 +40,7 @@ pub(super) async fn until(
         sleep(POLL_INTERVAL).await;
         Ok(holds().await)
     });
-    has_held.await?.then_some(()).ok_or_else(|| CannotInject(format!("timed out before {what}")))
+    has_held.await?.ok_or_else(|| CannotInject(format!("timed out before {what}")))
 }
 
 pub(super) struct Site {
