@@ -148,7 +148,8 @@ async fn run(launch: Launch<'_>, signals: io::Result<NodeSignals>) -> ExitCode {
     if was_signalled {
         systemd::stopping();
         await_deliveries(started.node.end_long_deliveries(), &mut signals).await;
-        return stop_node(started.node, signals, &started.config.now()).await;
+        let is_stopped = stop_node(started.node, signals, &started.config.now()).await;
+        return if is_stopped { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     serve(started, signals, hangups, &channels.stop, unsafe_reason).await
 }
