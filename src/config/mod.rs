@@ -55,6 +55,7 @@ pub(crate) use load::interpolate::is_variable;
 pub(crate) use load::needs::Needs;
 pub(crate) use load::placeholder::{add_causes, is_assignment};
 pub(crate) use load::shape::number::per_second;
+pub(crate) use load::written_text;
 pub use redact::{REDACTED, Secret, redacted};
 pub(crate) use redact::{keep_secrets, redacted_source};
 pub use sections::admin::{AdminConfig, TokenConfig};

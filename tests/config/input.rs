@@ -49,6 +49,12 @@ fn an_ordinary_spelling_equals_its_canonical_form() {
             "[007, 12e4567, 0x1F]",
             "['007', '12e4567', '0x1F']",
         ),
+        (
+            source,
+            "verify: {type: github, secret: @}",
+            "[123456789012345678901234567890, -123456789012345678901234567890]",
+            "['123456789012345678901234567890', '-123456789012345678901234567890']",
+        ),
         (source, "dedupe: {preset: GitHub, ttl_seconds: @}", "7d", "604800"),
         (sink, "method: @", "PUT", "put"),
         (
@@ -77,6 +83,7 @@ fn x_keys_hold_anchors_and_empty_documents_are_skipped() {
 #[test]
 fn an_error_names_its_cause() {
     for (text, cause) in [
+        ("dispatch: {concurrency: 0XFF}", "must be a whole number > 0, got \"0XFF\""),
         ("http: {max_body_bytes: 8M}", "http.max_body_bytes: \"8M\" is ambiguous"),
         ("http: {max_body_bytes: 10s}", "is not a size"),
         ("http: {body_timeout_ms: 2d}", "must be <= 86400000 milliseconds, got \"2d\""),

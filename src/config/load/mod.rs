@@ -275,6 +275,11 @@ impl DetachedKeys {
     }
 }
 
+/// Returns the text that `file` has at a dotted key, with its references unexpanded.
+pub(crate) fn written_text(file: &str, key: &str) -> Option<String> {
+    Value::from(yaml::parse(file, "").ok()?).find(key)?.into_string()
+}
+
 /// Converts a serde error that the schema did not catch into an error at its dotted key.
 fn at_path(error: &figment::Error, root: Option<&Value>) -> ConfigError {
     // The error's path does not distinguish a list's index from a name, so follow it through the tree.

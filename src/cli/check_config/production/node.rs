@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use ankusa_actors::model::source::SourceSpec;
-use serde_json::Value;
 
 use super::findings::{Findings, Level, with_recommended_key, with_recommended_section};
 use super::outlasts_a_weekend;
@@ -12,7 +11,7 @@ use crate::config::key::child;
 use crate::config::sections::backup::{has_unprobed_bucket, on_store_disk};
 use crate::config::sections::health::{HEARTBEAT_URL, NOTIFY};
 use crate::config::sections::http::PUBLIC_URL;
-use crate::config::{Config, EDITION, Role, SourceStoreType, WalType};
+use crate::config::{Config, EDITION, Role, SourceStoreType, WalType, written_text};
 use crate::node::{limits, memory};
 use crate::sources::recommended;
 
@@ -249,13 +248,12 @@ pub(super) fn check_quarantine(config: &Config, findings: &mut Findings) {
 /// Whether the configuration is evidently meant for more than one node. `text` is the file.
 pub(super) fn is_one_of_several(config: &Config, text: &str) -> bool {
     // Only the file shows that a name comes from a variable.
-    let file: Value = serde_saphyr::from_str(text).unwrap_or_default();
-    let has_variable = |name: &Value| name.as_str().is_some_and(|name| name.contains("${"));
+    let has_variable = |key| written_text(text, key).is_some_and(|name| name.contains("${"));
     let mut catch_ups = config.sources.values().flat_map(|source| &source.catch_up);
 
     config.has_peers
-        || has_variable(&file["intake"]["node_id"])
-        || has_variable(&file["storage"]["key_prefix"])
+        || has_variable("intake.node_id")
+        || has_variable("storage.key_prefix")
         || config.source_store.kind == SourceStoreType::Redis
         || catch_ups.any(|catch_up| catch_up.node_id.is_some())
 }
@@ -320,9 +318,8 @@ pub(super) fn check_paging(config: &Config, text: &str, findings: &mut Findings)
     }
 
     // Peers share their file and their secrets, so only a variable can give each its own URL.
-    let file: Value = serde_saphyr::from_str(text).unwrap_or_default();
     if config.has_peers
-        && let Some(url) = file["health"]["heartbeat_url"].as_str()
+        && let Some(url) = written_text(text, HEARTBEAT_URL)
         && (!url.replace("${file:", "").contains("${") || has_name_only_in_query(config))
     {
         findings.advice(

@@ -112,6 +112,15 @@ impl<'de> Visitor<'de> for NodeVisitor {
         Ok(YamlNode::Scalar(value.into()))
     }
 
+    /// No key takes a number of this size, but a secret can look like one. Serde's own error would quote it.
+    fn visit_i128<E>(self, value: i128) -> Result<YamlNode, E> {
+        Ok(YamlNode::Scalar((value as f64).into()))
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<YamlNode, E> {
+        Ok(YamlNode::Scalar((value as f64).into()))
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<YamlNode, E> {
         Ok(YamlNode::Scalar(value.into()))
     }
