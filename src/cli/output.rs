@@ -107,7 +107,8 @@ pub(super) fn report_write_error(error: &io::Error) {
     }
 }
 
-fn exit_code_of(written: io::Result<()>) -> ExitCode {
+/// Returns the exit code of a command that ends with this write.
+pub(super) fn exit_code_of(written: io::Result<()>) -> ExitCode {
     written.inspect_err(report_write_error).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 

@@ -303,7 +303,7 @@ async fn send(args: &SendArgs, signer: &HookSigner) -> Result<ExitCode, String> 
         request = request.header(TEST_HOOK_HEADER, "1");
     }
     for (name, value) in &hook.headers {
-        request = request.header(name.as_str(), value.as_str());
+        request = request.header(name.as_str(), value.as_bytes());
     }
     let request = request.body(Full::from(hook.body)).map_err(|error| error.to_string())?;
 

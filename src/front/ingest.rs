@@ -479,7 +479,7 @@ fn respond(Outgoing { answer, headers, durability }: Outgoing) -> IngestResult {
 
     for (name, value) in headers {
         // The edge has checked every value that comes from the request.
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::try_from(value.into_bytes()) {
             response.headers_mut().append(name, value);
         }
     }

@@ -67,7 +67,7 @@ pub(crate) async fn send(
 }
 
 fn headers(token: &str) -> Result<HeaderMap, String> {
-    let mut authorization = HeaderValue::try_from(format!("Bearer {token}"))
+    let mut authorization = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())
         .map_err(|_| "catch_up.token is not a valid header value")?;
     authorization.set_sensitive(true);
     let mut headers = HeaderMap::new();

@@ -47,7 +47,7 @@ pub(super) fn first_value(header: &[u8]) -> Option<&str> {
 /// Adds both headers to a request, unless the sink has set them.
 pub(super) fn add_headers(hook: &Envelope, headers: &mut HeaderMap) {
     for (name, value) in [("host", host_of(hook)), (SCHEME_HEADER, scheme_of(hook))] {
-        if let Some(Ok(value)) = value.map(HeaderValue::from_str) {
+        if let Some(Ok(value)) = value.map(str::as_bytes).map(HeaderValue::from_bytes) {
             headers.entry(name).or_insert(value);
         }
     }

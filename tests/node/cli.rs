@@ -57,18 +57,39 @@ async fn the_status_has_colour_on_a_terminal_unless_no_color_is_set() {
     }
 }
 
-#[test]
-fn a_result_that_cannot_be_written_fails_and_says_why_unless_the_reader_has_left() {
-    let full_disk = Stdio::from(std::fs::File::create("/dev/full").unwrap());
-    let (_, closed_pipe) = std::io::pipe().unwrap();
+#[tokio::test]
+async fn a_result_that_cannot_be_written_fails_and_says_why_unless_the_reader_has_left() {
+    let node = edge_node().await;
     let no_space = "cannot write to standard output: No space left on device (os error 28)\n";
 
-    for (output, message) in [(full_disk, no_space), (closed_pipe.into(), "")] {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ankusa"));
-        let ended = command.args(["secret", "new"]).stdout(output).output().unwrap();
-        assert_eq!(ended.status.code(), Some(1));
-        assert_eq!(String::from_utf8(ended.stderr).unwrap(), message);
+    // The first command prints a text, and the second streams a response.
+    for args in [["secret", "new"], ["ctl", "metrics"]] {
+        let full_disk = Stdio::from(std::fs::File::create("/dev/full").unwrap());
+        let (_, closed_pipe) = std::io::pipe().unwrap();
+
+        for (output, message) in [(full_disk, no_space), (closed_pipe.into(), "")] {
+            let mut command = node.command();
+            let child = command.args(args).stdout(output).stderr(Stdio::piped()).spawn().unwrap();
+            let ended = in_time(args[0], child.wait_with_output()).await.unwrap();
+            assert_eq!(ended.status.code(), Some(1), "{args:?}");
+            assert_eq!(String::from_utf8(ended.stderr).unwrap(), message, "{args:?}");
+        }
     }
+}
+
+#[tokio::test]
+async fn a_header_and_a_token_can_have_letters_outside_ascii() {
+    let token = "ein-größeres-Geheimnis-für-den-Betrieb";
+    let tokens = json!([{"name": "operator", "token": token, "scopes": ["*"]}]);
+    let sources = json!({"demo": {"sinks": [{"type": "log"}]}});
+    let node = TestNode::start(json!({"admin": {"tokens": tokens}, "sources": sources})).await;
+
+    let sent = ankusa(&node, &["send", "demo", "--header", "x-shop: Café"], &[]).await;
+    assert_eq!(sent.code, Some(0), "{sent:?}");
+
+    let url = format!("http://127.0.0.1:{}", node.admin_port);
+    let stats = ankusa(&node, &["ctl", "--url", &url, "stats"], &[("ANKUSA_TOKEN", token)]).await;
+    assert_eq!(stats.code, Some(0), "{stats:?}");
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use url::form_urlencoded::{Serializer, byte_serialize};
 
 use super::super::http::{RequestError, read_body};
-use super::super::output::Stdout;
+use super::super::output::{Stdout, exit_code_of, report_write_error};
 use super::super::{print_error, print_result};
 use super::client::NodeClient;
 use super::render::{self, OutputShape};
@@ -193,12 +193,12 @@ pub(super) async fn stream(response: Response<Incoming>) -> Result<ExitCode, Req
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| RequestError::Broken(error.to_string()))?;
         if let Some(data) = frame.data_ref()
-            && out.write_all(data).is_err()
+            && out.write_all(data).inspect_err(report_write_error).is_err()
         {
             return Ok(ExitCode::FAILURE);
         }
     }
-    Ok(if out.flush().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(exit_code_of(out.flush()))
 }
 
 /// Returns the path of a tenant. The name is encoded, so it is always a single path segment.

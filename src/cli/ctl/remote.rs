@@ -80,7 +80,7 @@ impl CredentialArgs {
         };
 
         let token = trimmed(&token);
-        match HeaderValue::from_str(&format!("Bearer {token}")) {
+        match HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()) {
             Ok(header) if !token.is_empty() => Ok(Some(header)),
             Ok(_) | Err(_) => Err(format!("{origin}: the token must be one non-empty line")),
         }

@@ -193,7 +193,7 @@ fn pairs<T>(
 fn headers(warnings: &mut Vec<String>) -> HeaderMap {
     let Some(list) = exporter_variable("HEADERS") else { return HeaderMap::new() };
     let header = |name: String, value: String| {
-        Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
+        Some((HeaderName::try_from(name).ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
     };
     pairs(&list, header, warnings).into_iter().collect()
 }
