@@ -61,11 +61,14 @@ require() {
 }
 
 check_compilers() {
-  local cxx=${CXX:-g++}
+  local cxx=${CXX:-g++} gcc_advice='put its cc and g++ first on the PATH; scripts/install-gcc.sh installs them'
   require Rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" \
     "install it with rustup (https://rustup.rs), or run 'rustup update'" cargo --version
-  # Clang has other version numbers.
-  [[ $cxx == *clang* ]] || require GCC 16 "install it and set CXX, or see scripts/install-gcc.sh" "$cxx" -dumpfullversion
+  # Clang has other version numbers. `cc` links the C++ runtime, so it must be as new as the compiler.
+  if [[ $cxx != *clang* ]]; then
+    require GCC 16 "$gcc_advice" "$cxx" -dumpfullversion
+    require GCC 16 "$gcc_advice" cc -dumpfullversion
+  fi
 
   [ "$for_servers$for_tests$for_clients$for_lint$for_hosts" = 00000 ] ||
     require Python "$(<.python-version)" 'see https://www.python.org/downloads' python3 --version

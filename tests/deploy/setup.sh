@@ -17,6 +17,7 @@ refused() {
 
 refused cargo 'cargo 1.99.0 (0123abc 2026-10-01)' "Rust 1.100 or later is needed, but 'cargo' has version 1.99.0"
 refused g++ 12.2.0 "GCC 16 or later is needed, but 'g++' has version 12.2.0"
+refused cc 12.2.0 "GCC 16 or later is needed, but 'cc' has version 12.2.0"
 refused python3 'Python 3.9.2' "Python $(<.python-version) or later is needed, but 'python3' has version 3.9.2"
 refused node v18.20.4 "Node.js 26 or later is needed, but 'node' has version 18.20.4"
 refused go 'go version go1.19.8 linux/amd64' "Go 1.27 or later is needed, but 'go' has version 1.19.8"
