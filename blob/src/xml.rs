@@ -154,8 +154,9 @@ impl OpenElements {
 }
 
 /// Truncates the parser's message, because it quotes names, which may be long.
-fn malformed(error: impl std::fmt::Display) -> XmlError {
-    XmlError::Malformed(one_line(&error.to_string()))
+/// The parser's own message names only the kind of the fault, and its source describes it.
+fn malformed(error: impl std::error::Error) -> XmlError {
+    XmlError::Malformed(one_line(&error.source().unwrap_or(&error).to_string()))
 }
 
 fn has_encoded_attribute(start: &BytesStart<'_>) -> Result<bool, XmlError> {
