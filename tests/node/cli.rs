@@ -69,10 +69,9 @@ async fn a_result_that_cannot_be_written_fails_and_says_why_unless_the_reader_ha
 
         for (output, message) in [(full_disk, no_space), (closed_pipe.into(), "")] {
             let mut command = node.command();
-            let child = command.args(args).stdout(output).stderr(Stdio::piped()).spawn().unwrap();
-            let ended = in_time(args[0], child.wait_with_output()).await.unwrap();
-            assert_eq!(ended.status.code(), Some(1), "{args:?}");
-            assert_eq!(String::from_utf8(ended.stderr).unwrap(), message, "{args:?}");
+            command.args(args).env("ANKUSA_CONFIG", node.config_file()).stdout(output);
+            let ended = run(command).await;
+            assert_eq!((ended.code, ended.err.as_str()), (Some(1), message), "{args:?}");
         }
     }
 }
