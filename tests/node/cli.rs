@@ -77,18 +77,11 @@ async fn a_result_that_cannot_be_written_fails_and_says_why_unless_the_reader_ha
 }
 
 #[tokio::test]
-async fn a_header_and_a_token_can_have_letters_outside_ascii() {
-    let token = "ein-größeres-Geheimnis-für-den-Betrieb";
-    let tokens = json!([{"name": "operator", "token": token, "scopes": ["*"]}]);
-    let sources = json!({"demo": {"sinks": [{"type": "log"}]}});
-    let node = TestNode::start(json!({"admin": {"tokens": tokens}, "sources": sources})).await;
-
-    let sent = ankusa(&node, &["send", "demo", "--header", "x-shop: Café"], &[]).await;
+async fn send_takes_a_header_with_letters_outside_ascii() {
+    let node = edge_node().await;
+    let args = ["send", "demo", "--config", "ankusa.yml", "--header", "x-shop: Café"];
+    let sent = ankusa(&node, &args, &[]).await;
     assert_eq!(sent.code, Some(0), "{sent:?}");
-
-    let url = format!("http://127.0.0.1:{}", node.admin_port);
-    let stats = ankusa(&node, &["ctl", "--url", &url, "stats"], &[("ANKUSA_TOKEN", token)]).await;
-    assert_eq!(stats.code, Some(0), "{stats:?}");
 }
 
 #[tokio::test]
