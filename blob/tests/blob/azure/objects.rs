@@ -168,8 +168,7 @@ async fn the_digest_of_a_whole_object_is_kept_with_it_and_a_wrong_one_is_refused
             azurite.ask(Method::PUT, &target, &[kind, ("content-md5", digest)], "bytes").await;
         assert_eq!(put.status(), status, "{digest} {query}");
         if status == 400 {
-            // Azurite's code for what the real service calls Md5Mismatch.
-            assert_eq!(put.headers()["x-ms-error-code"], "InvalidOperation");
+            assert_eq!(put.headers()["x-ms-error-code"], "Md5Mismatch");
         }
     }
 }

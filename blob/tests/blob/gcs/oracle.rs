@@ -18,6 +18,8 @@ fn theirs(url: &str) -> GoogleCloudStorage {
         "private_key": "", "private_key_id": ""});
     GoogleCloudStorageBuilder::new()
         .with_bucket_name(BUCKET)
+        // The emulator has no batch requests.
+        .with_disable_bulk_delete(true)
         .with_service_account_key(account.to_string())
         .with_client_options(ClientOptions::new().with_allow_http(true))
         .build()
