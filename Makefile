@@ -101,7 +101,7 @@ test-hosts: ## run the manual's commands under systemd, Docker and Kubernetes (O
 docs: ## regenerate the reference pages of commands, keys, metrics, routes and alerts
 	@scripts/setup.sh --brokers
 	@$(with_dev_rocksdb) ANKUSA_UPDATE_GOLDEN=1 \
-		cargo test --workspace --exclude ankusa-drills --features ankusa-node/brokers --test reference
+		cargo test --workspace --exclude ankusa-drills --features ankusa-node/brokers,ankusa-drills-brokers/clients --test reference
 
 servers: ## install the servers that drills and benchmarks start
 	@scripts/setup.sh --servers

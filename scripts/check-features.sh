@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks that a release build includes no canary (a rule deliberately broken for a drill to detect), no simulated ports
-# and no test scheduler. Queries cargo for the features of `ankusa` and the drills; needs no build.
+# and no test scheduler, and that `cargo install` accepts its features.
+# Queries cargo for the features of `ankusa` and the drills; needs no build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -15,3 +16,9 @@ for package in ankusa-node ankusa-drills; do
     exit 1
   fi
 done
+
+# `cargo install` leaves out the dev-dependencies, and then rejects a feature that names one.
+found=$(cargo metadata --no-deps --format-version 1 | jq --raw-output '
+  .packages[] | select(.name == "ankusa-node") | [.dependencies[] | select(.kind == null) | .rename // .name] as $installed
+  | .features[][] | select(contains("/")) | select(sub("[?]?/.*"; "") | IN($installed[]) | not)')
+[ -z "$found" ] || { echo "features: \`cargo install\` cannot enable $found, which belongs to a dev-dependency" >&2; exit 1; }

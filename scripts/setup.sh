@@ -136,7 +136,7 @@ look() {
     PATH=$PATH:/usr/sbin have mkfs.xfs || required+=(xfsprogs)
   fi
   [ "$for_servers$for_tests$for_clients" = 000 ] || PATH=$PATH:/usr/sbin have haproxy || required+=(haproxy)
-  if [ "$for_servers$for_tests$for_clients$for_lint$for_hosts" != 00000 ]; then
+  if [ "$for_servers$for_tests$for_clients$for_checks$for_lint$for_hosts" != 000000 ]; then
     have curl || required+=(curl ca-certificates)
     have jq || required+=(jq)
   fi

@@ -11,7 +11,7 @@
 # The suites share their third-party crates, `core` and `actors`, because these selections resolve the same features. `-p` would
 # not. The package `ankusa-drills` enables the brokers.
 like_demo="--workspace --exclude 'ankusa-drills*'"
-with_brokers='--workspace --exclude ankusa-drills --features ankusa-node/brokers'
+with_brokers='--workspace --exclude ankusa-drills --features ankusa-node/brokers,ankusa-drills-brokers/clients'
 
 # The test programs that `first` leaves out. It runs every other one, so a new program needs no entry.
 later_programs=(actors blob brokers config released sim)
