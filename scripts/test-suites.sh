@@ -119,7 +119,9 @@ steps_of_clients() {
 # `make test-drills`: the Rust tests of the drills.
 select_drills() {
   packages=--servers tools='python kafka'
-  # Only `cargo build` puts the shim where the tests look for it.
+  # Only `cargo build` puts the shim in a known directory, which is not that of the test programs.
+  ANKUSA_DRILLS_SHIM=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug/libankusa_drills_shim.so
+  export ANKUSA_DRILLS_SHIM
   build="build --lib --bins --test tidy && cargo test --no-run --workspace --lib \$(select_targets true)"
 }
 steps_of_drills() { programs '^drills/'; }
