@@ -65,13 +65,16 @@ use_rocksdb() {
 # Builds the node with additional flags for rustc, and copies it to a file unless that is identical.
 #
 # The counts are matched by symbol name. A name depends on the Cargo profile and the features, but not on these flags, so
-# nothing else may differ between the two builds. With --target, build scripts and macros are compiled once, without the flags.
+# nothing else may differ between the two builds. With --target, build scripts and macros are compiled without the flags.
+#
+# Each build has its own target directory. Cargo keeps builds with different flags apart, but not once paths are remapped.
 build_node() {
-  local file=$1 built=$CARGO_TARGET_DIR/$host/$profile/ankusa flags
+  local file=$1 target=$1.target flags
+  local built=$target/$host/$profile/ankusa
   shift
   read -r -a flags <<<"${RUSTFLAGS:-}"
   flags+=("$@")
-  CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f'; echo "${flags[*]}") \
+  CARGO_TARGET_DIR=$target CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f'; echo "${flags[*]}") \
     scripts/without-local-paths.sh cargo build --profile "$profile" --target "$host" --locked -p ankusa-node --bin ankusa --features brokers
   cmp -s "$built" "$file" || install "$built" "$file"
 }
