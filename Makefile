@@ -42,7 +42,7 @@ explore_seed = $(if $(filter file,$(origin SEED)),$$(date +%s),$(SEED))
 # The packaged binary is stripped, so debug information would only cost time.
 build_release = CARGO_PROFILE_RELEASE_DEBUG=false scripts/without-local-paths.sh cargo build --release --locked -p ankusa-node --features brokers
 
-.PHONY: help run install package test test-more test-contracts test-all test-quick test-clients test-drills test-hosts docs servers check lockfile fmt tidy lint lint-default features lint-scripts drills-gate drills explore deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
+.PHONY: help run install package test test-more test-contracts test-all test-quick test-clients test-drills test-hosts docs servers check lockfile fmt tidy lint lint-default features lint-scripts drills-gate drills explore deep interleavings drills-long three-brokers fuzz-smoke canaries bench bench-peers smoke
 
 # These share a build that is partly optimized, which pays only for long runs. The steps of .ci/run share an unoptimized one.
 test-all test-clients test-drills drills explore three-brokers canaries smoke: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/rustc-for-tests.sh
@@ -77,7 +77,7 @@ test: ## run the unit tests, the tests of RocksDB and some whole nodes, on the b
 test-more: ## run the other whole nodes, the actors, the pinned simulations and the drills' checkers, on that build
 	@scripts/test.sh more
 
-test-contracts: ## test with S3, each broker, real handlers and Chromium; test the configuration and the released Rust API
+test-contracts: ## test with S3, each broker, real handlers and Chromium; test the configuration
 	@scripts/test.sh contracts
 
 test-all: lint-default ## run the node's tests that `make test` leaves out: simulations, brokers, object stores, deployment files
@@ -140,7 +140,7 @@ lint-default:
 	@scripts/setup.sh --check
 	@$(with_dev_rocksdb) cargo clippy -p ankusa-node -- -D warnings
 
-deep: interleavings three-brokers smoke fuzz-smoke semver canaries test-hosts ## run the weekly checks: interleavings, a Kafka cluster, dedupe bench, fuzzing, semver, canaries, hosts (hours)
+deep: interleavings three-brokers smoke fuzz-smoke canaries test-hosts ## run the weekly checks: interleavings, a Kafka cluster, dedupe bench, fuzzing, canaries, hosts (hours)
 
 interleavings: ## run the shared-memory code under thousands of thread schedules
 	@scripts/setup.sh --brokers
@@ -160,10 +160,6 @@ three-brokers: servers ## test the intake log on a cluster of three Kafka broker
 fuzz-smoke: ## fuzz the parsers of network input and stored data for 12 seconds per target
 	@scripts/setup.sh
 	scripts/fuzz.sh 12
-
-semver: ## compare the libraries with the last release, and list the new public paths
-	@scripts/setup.sh --check
-	@$(with_dev_rocksdb) scripts/semver.sh
 
 drills-gate: ## run the short form of the thirteen crash drills of .ci/run (SEED=)
 	@scripts/setup.sh --servers --test

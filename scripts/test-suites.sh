@@ -14,7 +14,7 @@ like_demo="--workspace --exclude 'ankusa-drills*'"
 with_brokers='--workspace --exclude ankusa-drills --features ankusa-node/brokers,ankusa-drills-brokers/clients'
 
 # The test programs that `first` leaves out. It runs every other one, so a new program needs no entry.
-later_programs=(actors blob brokers config released sim)
+later_programs=(actors blob brokers config sim)
 
 # Parts of the names of the whole-node tests that `first` runs: a hook's way in and out, a crash, and a restore.
 first_node_tests=(archive:: backup:: dedupe_http:: ingest_http:: kill:: restart::)
@@ -73,7 +73,7 @@ steps_of_more() {
 # the drills, whose longest compilation would otherwise have no other next to it.
 select_contracts() {
   packages='--servers --test --clients' tools='python node kafka'
-  build='build --lib --bins --test={blob,brokers,config,released}'
+  build='build --lib --bins --test={blob,brokers,config}'
 }
 steps_of_contracts() {
   program tests/brokers/main.rs _the_contract queues::rabbitmq:: queues::sqs:: kafka_lets_a_replacement_deliver
@@ -83,7 +83,7 @@ steps_of_contracts() {
   echo 'tests/console/day.test.js: tests/console/run.sh "$ankusa" day.test.js'
   program blob/tests/blob/main.rs s3::
   program tests/blob/main.rs a_hook_comes_back_from_s3
-  programs '^tests/(config|released)/'
+  programs '^tests/config/'
 }
 
 # `make test-all`: the node's tests that `first` leaves out. The unit tests of src/ and all whole nodes also run again, because

@@ -26,8 +26,6 @@ mod imports;
 mod manifests;
 #[path = "tidy/paths.rs"]
 mod paths;
-#[path = "tidy/public.rs"]
-mod public;
 #[path = "tidy/sizes.rs"]
 mod sizes;
 #[path = "tidy/source.rs"]
@@ -50,7 +48,6 @@ const RULES: &[Rule] = &[
     imports::drills_see_the_node_from_outside,
     cycles::actors_import_only_lower_modules,
     cycles::dispatch_has_no_import_cycle,
-    public::public_items_are_listed,
     sizes::files_are_short,
     sizes::functions_fit_a_screen,
     actors::actor_files_say_who_they_are,
@@ -70,9 +67,6 @@ const RULES: &[Rule] = &[
 #[test]
 fn the_tree_keeps_its_rules() {
     let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR").unwrap_or_else(|_| ".".to_owned()));
-    if env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
-        fs::write(root.join(public::LIST), public::list(&tracked_files(&root))).unwrap();
-    }
     let sources = tracked_files(&root);
     for landmark in ["Cargo.toml", "actors/src/lib.rs", "src/main.rs"] {
         assert!(

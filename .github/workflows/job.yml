@@ -49,7 +49,7 @@ jobs:
           find /unused -mindepth 2 -delete
           df --human-readable /
 
-      # `semver` and `test-hosts` build the last release from the history.
+      # `test-hosts` builds the last release from the history.
       - uses: actions/checkout@v7
         with: {persist-credentials: false, fetch-depth: 0}
       - name: Let root use the checkout, which belongs to the runner's user

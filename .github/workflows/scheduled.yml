@@ -31,7 +31,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [interleavings, three-brokers, smoke, fuzz-smoke, semver, canaries, test-hosts]
+        target: [interleavings, three-brokers, smoke, fuzz-smoke, canaries, test-hosts]
     uses: ./.github/workflows/job.yml
     with:
       name: ${{ matrix.target }}

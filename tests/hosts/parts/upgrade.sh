@@ -2,7 +2,7 @@
 # Sets up the last release with its own manual, and follows docs/operate/upgrading.md while hooks arrive.
 # shellcheck disable=SC2016,SC2119 # the guest expands its commands, and some arguments are optional
 . tests/hosts/guest.sh
-release=$(grep -oP '^release=\K\w+' scripts/semver.sh)
+release=13f83275
 released=${RELEASED_DEB:-$cache/released-$release.deb}
 git archive --prefix released/ "$release" | tar --extract --directory "$work"
 
