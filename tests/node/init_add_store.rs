@@ -1,15 +1,12 @@
 //! `ankusa init --add --store`, and the restart that follows it.
 
-use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
-use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
 use serde_json::{Value, json};
 
+use crate::common::bucket::{Bucket, Conditions};
 use crate::common::node::run;
-use crate::common::worker::{Answer, Seen, Worker};
 use crate::common::{TestNode, Told};
 
 /// No test may fall back on the role of the machine that runs it.
@@ -17,96 +14,6 @@ const NO_ROLE: &str = "AWS_EC2_METADATA_DISABLED=true\n";
 const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=service\nAWS_SECRET_ACCESS_KEY=secret\n";
 
 const NOBODY: u32 = 65_534;
-
-#[derive(Clone, Copy, PartialEq)]
-enum Conditions {
-    Enforced,
-    Ignored,
-    Rejected,
-}
-
-/// The bucket `hooks`, which accepts only the access key `service`.
-struct Bucket {
-    server: Worker,
-    objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
-}
-
-impl Bucket {
-    async fn start(conditions: Conditions) -> Self {
-        let objects = Arc::<Mutex<BTreeMap<String, Bytes>>>::default();
-        let shared = Arc::clone(&objects);
-        let server = Worker::deciding(move |request| {
-            respond(request, &mut shared.lock().unwrap(), conditions)
-                .header("x-amz-request-id", "1")
-        });
-        Self { server: server.await, objects }
-    }
-
-    fn url(&self, name: &str) -> String {
-        format!("s3://hooks/{name}?endpoint={}", self.server.url(""))
-    }
-}
-
-fn respond(
-    request: &Seen,
-    objects: &mut BTreeMap<String, Bytes>,
-    conditions: Conditions,
-) -> Answer {
-    let error =
-        |status, code| Answer::status(status).body(format!("<Error><Code>{code}</Code></Error>"));
-    if !request.header("authorization").is_some_and(|value| value.contains("=service/")) {
-        return error(403, "InvalidAccessKeyId");
-    }
-
-    let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
-    let path = path.replace("%3D", "=");
-    let key = path.trim_start_matches("/hooks").trim_start_matches('/');
-    let query: BTreeMap<_, _> = url::form_urlencoded::parse(query.as_bytes()).collect();
-    let is_conditional =
-        request.header("if-none-match").is_some() && conditions != Conditions::Ignored;
-    match (request.method.as_str(), objects.get(key).cloned()) {
-        ("GET", _) if key.is_empty() => {
-            let prefix = query.get("prefix").map_or("", |prefix| prefix.as_ref());
-            let rows =
-                objects.iter().filter(|(key, _)| key.starts_with(prefix)).map(|(key, body)| {
-                    format!("<Contents><Key>{key}</Key><Size>{}</Size></Contents>", body.len())
-                });
-            let rows = rows.collect::<Vec<_>>().concat();
-            Answer::status(200).body(format!(
-                "<ListBucketResult><IsTruncated>false</IsTruncated>{rows}</ListBucketResult>"
-            ))
-        }
-        ("POST", _) => error(501, "NotImplemented"),
-        ("PUT", _) if is_conditional && conditions == Conditions::Rejected => {
-            error(501, "NotImplemented")
-        }
-        ("PUT", Some(_)) if is_conditional => error(412, "PreconditionFailed"),
-        ("PUT", _) => {
-            objects.insert(key.to_owned(), request.body.clone());
-            Answer::status(200)
-        }
-        ("DELETE", _) => {
-            objects.remove(key);
-            Answer::status(204)
-        }
-        (_, None) => error(404, "NoSuchKey"),
-        (_, Some(body)) => {
-            let Some(range) = request.header("range") else {
-                return Answer::status(200)
-                    .header("content-length", body.len().to_string())
-                    .body(body);
-            };
-            let (first, last) = range.trim_start_matches("bytes=").split_once('-').unwrap();
-            let (first, last) =
-                (first.parse().unwrap(), last.parse::<usize>().unwrap().min(body.len() - 1));
-            if first > last {
-                return error(416, "InvalidRange");
-            }
-            let range = format!("bytes {first}-{last}/{}", body.len());
-            Answer::status(206).header("content-range", range).body(body.slice(first..=last))
-        }
-    }
-}
 
 /// Runs the binary in the node's directory, in a shell that has the `variables` of an environment file.
 async fn in_shell(node: &TestNode, variables: &str, line: &str) -> Told {
@@ -153,7 +60,7 @@ async fn the_file_of_init_becomes_that_of_init_with_the_store() {
     for step in ["Restart", "rehearse --config ankusa.yml --env-file environment", "Renew"] {
         assert!(added.out.contains(step), "{added:?}");
     }
-    assert!(bucket.objects.lock().unwrap().is_empty());
+    assert!(bucket.contents().objects.is_empty());
     assert_eq!(node.path("ankusa.secrets/backup-key").metadata().unwrap().mode() & 0o777, 0o600);
     assert_refused(&node, add(&node, &url), "storage already names the bucket s3://hooks").await;
 
@@ -221,7 +128,7 @@ async fn the_test_has_the_variables_of_the_service_and_not_those_of_the_shell() 
 #[tokio::test]
 async fn a_name_that_has_objects_is_refused_and_its_neighbour_is_free() {
     let (node, bucket) = (initialized().await, Bucket::start(Conditions::Enforced).await);
-    bucket.objects.lock().unwrap().insert("node-a2/backup/LATEST".into(), "1".into());
+    bucket.contents().objects.insert("node-a2/backup/LATEST".into(), "1".into());
     assert_refused(&node, add(&node, &bucket.url("node-a2")), "the name is in use").await;
     assert_refused(&node, add(&node, &bucket.url("node-a2")), "If this node wrote it").await;
     assert_eq!(add(&node, &bucket.url("node-a")).await.code, Some(0));
@@ -261,7 +168,7 @@ async fn a_bucket_without_conditional_writes_gets_only_the_backups() {
         let (node, bucket) = (initialized().await, Bucket::start(conditions).await);
         let added = add(&node, &bucket.url("node-a")).await;
         assert!(added.code == Some(0) && added.err.contains("only the backups"), "{added:?}");
-        assert!(bucket.objects.lock().unwrap().is_empty());
+        assert!(bucket.contents().objects.is_empty());
 
         let file: Value = serde_saphyr::from_str(&text(&node)).unwrap();
         assert_eq!(file["storage"], json!({"type": "local", "key_prefix": "node-a/"}));
@@ -316,11 +223,9 @@ async fn changed_to(bucket: &Bucket, local: impl Fn(&TestNode) -> Value) -> (Tes
     assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
     assert_eq!(node.stop().await, Some(0));
 
-    let endpoint = bucket.server.url("");
-    let s3 = json!({"bucket": "hooks", "endpoint": endpoint, "access_key_id": "service", "secret_access_key": "secret"});
     node.configure(json!({"storage": null}));
     node.configure(json!({
-        "storage": {"type": "s3", "probe": false, "s3": s3, "key_prefix": "a/"},
+        "storage": bucket.storage("a/"),
         "intake": {"node_id": "a"},
         "backup": {"enabled": true, "signing_key": "k".repeat(32)},
     }));

@@ -66,6 +66,7 @@ mod public_host;
 mod pull;
 mod queue_operations;
 mod recommended;
+mod released_delays;
 mod released_fleet;
 mod released_handlers;
 mod released_log;

@@ -30,7 +30,7 @@ const NOT_ON_THIS_NODE: [&str; 15] = [
 ];
 
 /// The commits of the releases whose files users may still have loaded.
-const RELEASES: [&str; 3] = ["97b1fa59", "e324e27b", "13f83275"];
+const RELEASES: [&str; 4] = ["97b1fa59", "e324e27b", "13f83275", "27dcef0a"];
 
 /// The label names of each metric.
 type Labels = BTreeMap<String, BTreeSet<String>>;

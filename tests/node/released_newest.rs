@@ -362,7 +362,7 @@ async fn relay(mut client: TcpStream, worker: SocketAddr) -> std::io::Result<(u6
     copy_bidirectional(&mut client, &mut server).await
 }
 
-fn github_signature(body: &str) -> String {
+pub fn github_signature(body: &str) -> String {
     format!("sha256={}", hex::encode(hmac_sha256(SECRET.as_bytes(), body.as_bytes())))
 }
 

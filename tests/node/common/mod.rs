@@ -1,5 +1,6 @@
 //! Helpers for end-to-end tests: the real binary on a real disk and real sockets, a byte-level client, and mock workers.
 
+pub mod bucket;
 pub mod collector;
 pub mod http;
 pub mod http2;

@@ -91,8 +91,13 @@ impl TestNode {
         assert_eq!(invariants::check(&Dump::from_rows(rows)), []);
     }
 
-    /// Asserts the invariants of a stopped node's store. Opens a copy, so that the original stays unchanged.
+    /// Asserts the invariants of a stopped node's store.
     pub async fn assert_left_sound(&self) {
+        assert_eq!(invariants::check(&Dump::from_rows(self.rows_on_disk().await)), []);
+    }
+
+    /// Reads every row of a stopped node's store. Opens a copy, so that the original stays unchanged.
+    pub async fn rows_on_disk(&self) -> Vec<(Cf, Vec<u8>, Vec<u8>)> {
         let copy = tempfile::tempdir().unwrap();
         let path = copy.path().join("default/store");
         copy_files(&self.path("data/default/store"), &path);
@@ -111,7 +116,7 @@ impl TestNode {
             rows.extend(page.pairs.into_iter().map(|(key, value)| (cf, key, value)));
         }
         engine.close(kv).await;
-        assert_eq!(invariants::check(&Dump::from_rows(rows)), []);
+        rows
     }
 }
 
