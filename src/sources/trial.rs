@@ -34,8 +34,24 @@ pub(crate) struct SinkTrial {
     #[serde(rename = "type")]
     pub(crate) kind: String,
     pub(crate) selected: bool,
+    /// The filter cannot decide the hook, so the delivery becomes a dead letter.
+    #[serde(default)]
+    pub(crate) undecided: bool,
     /// The first test that failed or could not be decided.
     pub(crate) reason: Option<String>,
+}
+
+impl SinkTrial {
+    /// Returns the result, for a person.
+    pub(crate) const fn result(&self) -> &'static str {
+        if self.undecided {
+            "undecided, so it gets a dead letter"
+        } else if self.selected {
+            "selected"
+        } else {
+            "not selected"
+        }
+    }
 }
 
 /// The facts about a sink that a trial needs besides its filter.
@@ -58,7 +74,8 @@ impl Trial {
             index,
             name: sink.name.map(str::to_owned),
             kind: sink.kind.to_owned(),
-            selected: sink.is_enabled && selection.contains(index),
+            selected: sink.is_enabled && selection.is_sure_of(index),
+            undecided: sink.is_enabled && selection.is_undecided_for(index),
             reason: if sink.is_enabled {
                 selector.explain_with(hook, index, fitted).reason
             } else {

@@ -247,7 +247,7 @@ async fn filters_are_tried_on_a_stored_hook_without_any_effect() {
     source["sinks"][0]["secret"] = json!("[REDACTED]");
     source["sinks"][0]["tls"] = json!({"ca_file": node.path("missing.pem")});
     let selected = tried("payloads", &source).await;
-    let sink = json!({"index": 0, "name": null, "type": "http", "selected": true, "reason": null});
+    let sink = json!({"index": 0, "name": null, "type": "http", "selected": true, "undecided": false, "reason": null});
     assert_eq!((&selected["sinks"], &selected["unmatched"]), (&json!([sink]), &Value::Null));
 
     source["sinks"][0]["filter"] = json!({"header.authorization": {"prefix": "Bearer"}});

@@ -205,6 +205,19 @@ async fn rejected() {
 }
 
 #[tokio::test]
+async fn undecided() {
+    let filter = json!({"filter": {"form.ref": "main"}});
+    let mut rig = Rig::start(Answer::status(200), filter.clone(), json!({})).await;
+    let id = rig.node.accepted(b"{}").await;
+
+    // The command sends the hook although the filter stays.
+    let mut app = sink("app", &rig.working);
+    merge(&mut app, filter);
+    rig.check_with_repair("Undecided", &id, json!({"sinks": [app]})).await;
+    assert!(rig.failing.seen().is_empty());
+}
+
+#[tokio::test]
 async fn out_of_retries() {
     let keys = json!({"retry": {"base_ms": 1, "max_attempts": 2}});
     check_first_hook("Out of retries", Answer::status(500), keys, json!({})).await;

@@ -31,6 +31,11 @@ impl Ingest {
             return self.discarded(source, &envelope, &selection, flagged.as_ref());
         }
 
+        // No dead letter can keep the hook, so its provider has to.
+        if selection.is_undecided() {
+            return self.not_published(source, &selection, DirectFailure::Filter.into());
+        }
+
         let traced = self.traced(source, &envelope);
         let publishing = direct.publish(Arc::clone(source), envelope, selection.clone(), reply);
         if let Err(error) = publishing.instrument(spans::commit("none")).await {
@@ -52,7 +57,7 @@ impl Ingest {
     ) -> Decision {
         let NotPublished { reason, retry_after_ms } = error;
         self.events.emit(&Event::Direct(DirectEvent::Failed(reason)));
-        if selection.needs_archive() {
+        if selection.needs_archive() || selection.is_undecided() {
             self.count_problems(source, selection);
         }
 
@@ -64,6 +69,7 @@ impl Ingest {
             DirectFailure::BreakerOpen
             | DirectFailure::CheckIn
             | DirectFailure::Sink
+            | DirectFailure::Filter
             | DirectFailure::NotRunning => Decision::new(
                 IngestOutcome::StoreUnavailable,
                 Answer::not_published(retry_after_ms),

@@ -44,7 +44,7 @@ impl<'a> ReplyWait<'a> {
         flagged: Option<&Unverified>,
     ) -> Option<ReplyRequest> {
         let source = &admitted.source;
-        let rule = source.answers.reply.filter(|rule| selection.contains(rule.sink))?;
+        let rule = source.answers.reply.filter(|rule| selection.is_sure_of(rule.sink))?;
 
         // An interactive hook runs only while its request waits, so it waits even if it is flagged.
         let is_interactive = source.selector().is_interactive(hook);

@@ -172,7 +172,6 @@ kinds! {
          dedupe key, with dedupe_per_endpoint: true. The dropped hooks were not stored, so have the provider resend them, unless its \
          log shows that they were retries. Then {dismiss}.";
     SourceMatchingNone "source_matching_none", "sinks", "sources", Sources("delivering no hooks"), Source, FILTER;
-    SourceUnfiltered "source_unfiltered", "sinks", "sources", Sources("unable to evaluate its filters"), Source, FILTER;
     SinksLate "sinks_late", "sinks", "sources", Sinks("late"), Worker, RETRY;
     SinksStalled "sinks_stalled", "sinks", "sources", Sinks("making no progress"), Worker, RETRY;
     SinksUnknown "sinks_unknown", "sinks", "sources", Sinks("in an unknown state"), Node, TREE;

@@ -457,13 +457,12 @@ fn filters(source: &SourceHealth, finder: &mut Finder<'_>) {
     let subject = Subject::Source(id);
     let last_ms = source.last_accepted_at.unwrap_or(0);
     let source_filters = FilterFingerprint(results.fingerprint);
-    let is_unfiltered = !results.matches_none() && results.undecided >= MANY_UNMATCHED;
 
     for (sink_id, problems) in &source.filter_problems {
         let SinkProblems { mismatched, unparsed, advice, .. } = problems;
         let detail = if *mismatched > 0 {
             format!("it did not fit {}: {advice}", count(*mismatched, "hook"))
-        } else if *unparsed >= MANY_UNMATCHED && !is_unfiltered {
+        } else if *unparsed >= MANY_UNMATCHED {
             format!("it could not read {unparsed} hooks: {advice}")
         } else {
             continue;
@@ -485,14 +484,6 @@ fn filters(source: &SourceHealth, finder: &mut Finder<'_>) {
         } else {
             finding.dismissible(results.unmatched, last_ms);
         }
-    } else if is_unfiltered {
-        let hooks = results.undecided;
-        let unparsed = source.filter_problems.iter().find(|(_, problems)| problems.unparsed > 0);
-        let advice =
-            unparsed.map(|(_, problems)| format!(" {}.", problems.advice)).unwrap_or_default();
-        finder.add(Kind::SourceUnfiltered, Warning, subject)
-            .detail(format!("None of the last {hooks} bodies could be parsed, so its sinks get hooks that they may not want.{advice}"))
-            .dismissible(hooks, last_ms);
     } else {
         for (sink_id, hooks) in
             source.unselected.iter().filter(|(_, hooks)| *hooks >= MANY_UNSELECTED)

@@ -9,6 +9,10 @@ pub(super) const UNSIGNED: &str = "The node does not sign a hook that the source
 const IGNORED: &str = "The worker has accepted other hooks since, so the sink's URL works. If it ignores these hooks on purpose, add \
     its response to the sink's accepted_responses, and run `ankusa ctl reload`. Otherwise add a handler for them.";
 
+const UNDECIDED: &str = "The worker never got these hooks, because the sink's filter could not decide them. If it should get one, run \
+    `ankusa ctl resend ID`, and otherwise `ankusa ctl purge --id ID`. To let the filter decide such hooks, add a test of \
+    content_type or of a header, and run `ankusa ctl reload`.";
+
 const OTHER_HOST: &str = "The worker gets the public name in Host. If it accepts only its own name, allow the public one there, \
     or set the sink's `keep_host: false` and run `ankusa ctl reload`.";
 
@@ -44,6 +48,7 @@ const fn of_cause(cause: FailureCause, accepts_others: bool) -> Option<&'static 
         FailureCause::Template => {
             Some("Correct the sink's transform, and run `ankusa ctl reload`.")
         }
+        FailureCause::Filter => Some(UNDECIDED),
         FailureCause::Disabled => {
             Some("Enable the source and the sink, and run `ankusa ctl reload`.")
         }

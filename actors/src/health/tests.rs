@@ -249,23 +249,17 @@ fn filters_are_judged_by_the_hooks_since_they_last_changed() {
     let fingerprint = with_sinks(json!([http("paid")])).selector().fingerprint();
     let none = "warning source_matching_none";
     let paid = || json!([http("paid")]);
-    for (sinks, has_matched, [unmatched, undecided, unselected], expected) in [
-        (paid(), false, [49, 0, 49], ""),
-        (paid(), false, [50, 0, 50], none),
-        (paid(), true, [999, 0, 999], ""),
-        (paid(), true, [1_000, 0, 1_000], none),
-        (paid(), true, [0, 50, 0], "warning source_unfiltered"),
-        (paid(), true, [0, 0, 1_000], "warning sinks_unselected"),
-        (json!([{"type": "log"}, http("paid")]), false, [50, 0, 50], none),
-        (json!([http("sent")]), false, [50, 0, 50], ""),
+    for (sinks, has_matched, [unmatched, unselected], expected) in [
+        (paid(), false, [49, 49], ""),
+        (paid(), false, [50, 50], none),
+        (paid(), true, [999, 999], ""),
+        (paid(), true, [1_000, 1_000], none),
+        (paid(), true, [0, 1_000], "warning sinks_unselected"),
+        (json!([{"type": "log"}, http("paid")]), false, [50, 50], none),
+        (json!([http("sent")]), false, [50, 50], ""),
     ] {
-        let selections = FilterSelections {
-            fingerprint,
-            has_matched,
-            unmatched,
-            undecided,
-            unselected: vec![unselected],
-        };
+        let selections =
+            FilterSelections { fingerprint, has_matched, unmatched, unselected: vec![unselected] };
         let tally = SourceTally { selections, ..SourceTally::default() };
         let source = SourceHealth::new(&with_sinks(sinks), tally, true);
         assert_eq!(list(|it| it.sources = vec![source]), expected);

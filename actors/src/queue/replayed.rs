@@ -40,7 +40,7 @@ pub(crate) struct ReplayedHook {
 pub(crate) struct ReplayEncoder {
     pub(crate) replay_id: HookId,
     pub(crate) version: ValueVersion,
-    /// The request names its hooks. No other replay runs an interactive or a superseded hook.
+    /// The request names its hooks. No other replay runs an interactive, a superseded or an undecided hook.
     pub(crate) is_by_hand: bool,
 }
 
@@ -89,7 +89,10 @@ impl ReplayEncoder {
         let replay_id = self.replay_id.as_str();
         let is_copy = origin == Origin::Copy;
         let lanes = source.lanes.lanes(&source.id, &envelope.headers, &envelope.body);
-        // A release from the quarantine is a hook's first delivery, and so no rollback.
+        let selection = source.selector().select(envelope);
+
+        // A release from the quarantine is a hook's first delivery, so it is no rollback, and overrides no filter.
+        let overrides_filter = self.is_by_hand && is_copy;
         let is_by_hand = |sink: usize| {
             let is_rollback = is_copy && source.lanes.is_latest(sink);
             self.is_by_hand && (is_rollback || source.interactive_sink(envelope) == Some(sink))
@@ -100,13 +103,14 @@ impl ReplayEncoder {
                 replay: Some(replay_id.to_owned()),
                 ..DeliveryRow::pending(module, &source.id, stored_size(&value), 0)
             };
-            let row = row.with_by_hand(is_by_hand(sink.into()));
+            let is_undecided = selection.is_undecided_for(sink.into()) && !overrides_filter;
+            let row = row.with_by_hand(is_by_hand(sink.into())).with_undecided(is_undecided);
             let name = source.sinks.get(usize::from(sink)).and_then(|sink| sink.name());
             (sink, PendingRow::replayed(row, name, is_copy, self.version))
         };
 
         // The summary shows the result of the filters, also for the sinks that this replay leaves out.
-        let selected = source.selected(&source.selector().select(envelope));
+        let selected = source.selected(&selection);
         let is_selected = |sink| selected.iter().any(|(index, _)| *index == sink);
         let summary = summary_row(envelope, Some(source), Some(replay_id), is_selected);
 

@@ -1,6 +1,5 @@
 //! The deliveries of a hook that was accepted by another store.
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use super::Source;
@@ -43,9 +42,8 @@ impl Source {
 
     /// Returns the present sink of each recorded one. A sink without a name is found by its address, because another host may
     /// list it elsewhere. If its address has changed, a sink of its type takes its place, provided that it selects the hook.
-    fn bind(&self, hook: &Envelope, recorded: &[Selected<'_>]) -> Vec<Option<RowSink<'_>>> {
-        let mut binder =
-            SinkBinder { source: self, hook, selection: OnceCell::new(), taken: BTreeSet::new() };
+    fn bind(&self, selection: &Selection, recorded: &[Selected<'_>]) -> Vec<Option<RowSink<'_>>> {
+        let mut binder = SinkBinder { source: self, selection, taken: BTreeSet::new() };
 
         // Bind every unchanged sink first, so that no substitute takes one of them.
         let mut bound: Vec<_> = recorded.iter().map(|wanted| binder.take_same(wanted)).collect();
@@ -67,15 +65,17 @@ impl Source {
         at_ms: u64,
     ) -> Vec<(u16, DeliveryRow)> {
         let lanes = self.lanes.lanes(&self.id, &hook.headers, &hook.body);
+        let selection = self.selector().select(hook);
         let recorded = selected.sinks();
         let mut unused_indexes = u16::try_from(self.modules.len()).unwrap_or(u16::MAX)..u16::MAX;
 
         let mut rows = Vec::new();
-        for (present, wanted) in self.bind(hook, &recorded).into_iter().zip(&recorded) {
+        for (present, wanted) in self.bind(&selection, &recorded).into_iter().zip(&recorded) {
             let Some(module) = wanted.sink.module else { continue };
             let row = DeliveryRow::pending(module, &self.id, size, at_ms);
             if let Some(RowSink { index, name, .. }) = present {
                 let lane = lanes.get(usize::from(index)).copied().flatten();
+                let row = row.with_undecided(selection.is_undecided_for(index.into()));
                 rows.push((index, DeliveryRow { lane, ..row }.with_sink_name(name)));
             } else if let Some(index) = unused_indexes.next() {
                 let name = match wanted.sink.name {
@@ -94,9 +94,8 @@ impl Source {
 /// Assigns the present sinks of a source to the recorded sinks of one hook, each at most once.
 struct SinkBinder<'s, 'h> {
     source: &'s Source,
-    hook: &'h Envelope,
-    /// The result of the present filters. They are evaluated only if it is needed.
-    selection: OnceCell<Selection>,
+    /// The result of the present filters.
+    selection: &'h Selection,
     /// The indexes of the sinks that are assigned.
     taken: BTreeSet<u16>,
 }
@@ -137,13 +136,11 @@ impl<'s> SinkBinder<'s, '_> {
             .filter(|present| present.sink.module.is_some_and(|module| wanted.allows(module)))
             .filter(|present| is_candidate(present) && !self.taken.contains(&present.sink.index))
             .map(|present| present.sink)
-            // Unlike `min_by_key`, this evaluates no filter for a single candidate.
-            .min_by(|left, right| rank(left).cmp(&rank(right)))
+            .min_by_key(rank)
     }
 
     fn selects(&self, sink: &RowSink<'_>) -> bool {
-        let selection = self.selection.get_or_init(|| self.source.selector().select(self.hook));
-        selection.contains(sink.index.into())
+        self.selection.contains(sink.index.into())
     }
 }
 
@@ -159,6 +156,17 @@ mod tests {
     use crate::model::ids::HookId;
     use crate::ports::sim::SimSink;
     use crate::sources::Answers;
+
+    #[test]
+    fn a_recovered_row_is_marked_if_its_filter_is_undecided() {
+        let source = source(&[("a", "paid")]);
+        for (body, is_undecided) in [(r#"{"type":"paid"}"#, false), ("<paid/>", true)] {
+            let hook = Envelope::new(HookId::v7(1, 2), "a", body);
+            let record = source.record(&source.selector().select(&hook));
+            let rows = source.recovered_rows(&hook, &record, 1, 0);
+            assert_eq!(rows[0].1.is_undecided(), is_undecided, "{body}");
+        }
+    }
 
     /// Each unnamed sink is given by the path of its URL and the event type that it selects.
     fn source(sinks: &[(&str, &str)]) -> Source {

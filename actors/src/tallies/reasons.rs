@@ -37,7 +37,7 @@ pub(crate) fn explain(reason: &str) -> &str {
         "ip_denied" => "an IP rule denies the client's address",
         "overload" => "the node was overloaded",
         "store_unavailable" => "the node could not store the hook",
-        "not_published" => "a sink did not confirm the hook",
+        "not_published" => "a sink did not confirm the hook, or its filter could not decide it",
         "intake_unavailable" => "the intake log was unavailable",
         "intake_pending" => "an earlier copy was still waiting for the intake log",
         "unknown" => "the node could not confirm that the hook was stored",

@@ -164,9 +164,8 @@ pub(crate) struct FilterSelections {
     /// [`Selector::fingerprint`] of those filters.
     pub(crate) fingerprint: u64,
     pub(crate) has_matched: bool,
-    /// The hooks since the last one that matched, and since the last one that could be decided.
+    /// The hooks since the last one that matched.
     pub(crate) unmatched: u64,
-    pub(crate) undecided: u64,
     /// For each of [`Selector::keepers`], the hooks since it was last selected.
     pub(crate) unselected: Vec<u64>,
 }
@@ -191,12 +190,6 @@ impl FilterSelections {
             must_store |= reset(&mut self.unmatched);
         } else if selection.is_missed() {
             must_store |= increment(&mut self.unmatched);
-        }
-
-        if selection.is_undecided() {
-            must_store |= increment(&mut self.undecided);
-        } else {
-            must_store |= reset(&mut self.undecided);
         }
 
         for (hooks, sink) in self.unselected.iter_mut().zip(keepers) {

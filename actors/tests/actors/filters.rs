@@ -6,6 +6,7 @@ use std::time::Duration;
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, Fetched, LocalSearch};
 use ankusa_actors::direct::DirectConfig;
+use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::edge::{Answer, Outgoing, RequestHead};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::dedupe::DedupeSpec;
@@ -126,7 +127,7 @@ async fn flush(node: &Node) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_selected_sinks_get_a_row_and_an_unparsed_body_selects_them() {
+async fn only_selected_and_undecided_sinks_get_a_row() {
     let mut rig = Rig::new("archive", true);
     rig.bench.settings.roles.dispatch = false;
     let node = rig.bench.start().await;
@@ -137,6 +138,62 @@ async fn only_selected_sinks_get_a_row_and_an_unparsed_body_selects_them() {
     let rows = rows.iter().filter_map(|(key, _)| DeliveryKey::decode(key));
     let rows: Vec<_> = rows.map(|row| (row.seq.0, row.sink)).collect();
     assert_eq!(rows, [(1, 0), (2, 1), (4, 0), (4, 1)]);
+}
+
+/// Returns the class of each dead letter's reason.
+async fn dead_classes(rig: &Rig, node: &Node) -> Vec<Value> {
+    secs(10).await;
+    let dead = rig.admin(node).dlq(&DeadFilter::default(), None, 10).await.unwrap();
+    dead["entries"].as_array().unwrap().iter().map(|it| it["reason_class"].clone()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undecided_hook_is_a_dead_letter_until_a_filter_selects_it() {
+    let mut rig = Rig::new("discard", true);
+    let node = rig.bench.start().await;
+    assert_eq!(status(&node, UNPARSED).await, 201);
+    assert_eq!(dead_classes(&rig, &node).await, ["filter", "filter"]);
+    rig.replay(&node, &json!({"kind": "dlq"})).await;
+    assert_eq!(dead_classes(&rig, &node).await, ["filter", "filter"]);
+    assert!(node.stop(Duration::from_secs(60)).await);
+
+    let decisive = ["1", "2"].map(|key| json!({"header.x-key": key}));
+    rig.set_source(["push", "release"], |source| source.answers = filtering(&decisive, "discard"));
+    let node = rig.bench.start().await;
+    rig.replay(&node, &json!({"kind": "dlq"})).await;
+    assert_eq!(dead_classes(&rig, &node).await, ["filter"]);
+    assert_eq!(rig.received(), [vec![UNPARSED], vec![]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undecided_hook_runs_neither_after_a_release_nor_as_a_copy_unless_it_is_named() {
+    let mut rig = Rig::new("archive", true);
+    let verify: VerifySpec = from_value(json!({"type": "github", "secret": "s"})).unwrap();
+    rig.set_source(["push", "release"], |source| {
+        source.verifier = verify.build().unwrap();
+        source.on_verify_failure = OnVerifyFailure::Quarantine;
+    });
+    let node = rig.bench.start().await;
+    assert_eq!(status(&node, UNPARSED).await, 202);
+    rig.replay(&node, &json!({"kind": "quarantine", "source_id": "src", "force": true})).await;
+    rig.replay(&node, &json!({"kind": "archive", "from": EPOCH_MS, "to": EPOCH_MS + 1_000})).await;
+    assert_eq!(dead_classes(&rig, &node).await, ["filter"; 4]);
+
+    let dead = rig.admin(&node).dlq(&DeadFilter::default(), None, 1).await.unwrap();
+    let id = HookId::parse(dead["entries"][0]["id"].as_str().unwrap()).unwrap();
+    let fetched = node.handles().archive.fetch(id, LocalSearch::Nearby).await.unwrap();
+    let Fetched::Found(hook) = fetched else { panic!("{fetched:?}") };
+    rig.admin(&node).redeliver_to(&hook, Some("http:1")).await.unwrap();
+    secs(1).await;
+    assert_eq!(rig.received(), [vec![], vec![UNPARSED]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undecided_hook_gets_503_in_direct_mode() {
+    let rig = Rig::direct("discard", DirectConfig::default());
+    let node = rig.bench.start().await;
+    assert_eq!((status(&node, UNPARSED).await, status(&node, PUSH).await), (503, 201));
+    assert_eq!(rig.received(), [vec![PUSH], vec![]]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,7 +272,9 @@ async fn each_result_of_the_filters_has_its_event() {
 
 #[tokio::test(start_paused = true)]
 async fn a_delivery_has_the_event_type_of_its_hook() {
-    for rig in [Rig::new("archive", true), Rig::direct("archive", DirectConfig::default())] {
+    for mut rig in [Rig::new("archive", true), Rig::direct("archive", DirectConfig::default())] {
+        let of_any_body = filtering(&[json!({"header.x-key": "1"}), Value::Null], "archive");
+        rig.set_source(["push", "release"], |source| source.answers = of_any_body);
         let node = rig.bench.start().await;
         for body in [PUSH, UNPARSED] {
             send(&node, body).await;

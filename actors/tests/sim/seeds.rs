@@ -117,7 +117,7 @@ fn every_promise_is_kept_whatever_happens() {
         [committed, delivered, held, power_cuts, losses, archived, evicted, dlq_full, summarized];
     assert!(all.iter().all(|count| *count > 0), "runs that do nothing prove nothing");
     let results: Vec<_> = filtered.into_keys().collect();
-    assert_eq!(results, ["discarded", "selected", "unmatched", "unparsed"]);
+    assert_eq!(results, ["discarded", "selected", "unmatched"]);
 }
 
 #[test]

@@ -8,14 +8,14 @@ use crate::load::sink;
 /// The ordered sink of both sources.
 pub(crate) const ORDERED_SINK: &str = "second";
 
-/// The end of a body, and the sinks that get it. The last body is not JSON.
+/// The end of a body, and the sinks that get it.
 const CASES: [(&str, &[&str]); 6] = [
     (r#""type":"order.paid","sum":10}"#, &["first", ORDERED_SINK]),
     (r#""sum":100}"#, &["first"]),
     (r#""type":"order.sent","sum":9}"#, &[ORDERED_SINK]),
     (r#""type":"user.added","sum":9}"#, &[]),
     (r#""type":null}"#, &[]),
-    (r#""type":"user.added","sum":9"#, &["first", ORDERED_SINK]),
+    (r#""type":"order.placed","sum":11}"#, &["first", ORDERED_SINK]),
 ];
 
 /// The sinks of both sources.
@@ -80,7 +80,6 @@ impl Filtered {
         match self.sinks() {
             [] if self.discards => "filtered_discarded",
             [] => "filtered_unmatched",
-            _ if self.case == CASES.len() - 1 => "filtered_unparsed",
             _ => "filtered_selected",
         }
     }

@@ -54,7 +54,6 @@ impl Filters {
         for filtered in requests(plan, answers) {
             let name = match filtered {
                 FilteredRequest { is_discarded: true, .. } => "filtered_discarded",
-                FilteredRequest { is_unparsed: true, .. } => "filtered_unparsed",
                 FilteredRequest { selected: [false, false], .. } => "filtered_unmatched",
                 FilteredRequest { .. } => "filtered_selected",
             };

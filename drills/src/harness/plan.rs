@@ -248,12 +248,11 @@ impl LoadPlan {
     }
 }
 
-/// Builds a body of about `length` bytes for the filters. One in six lacks its last byte, and so cannot be parsed.
+/// Builds a body of about `length` bytes for the filters.
 fn json_body(name: &str, length: usize, rng: &mut Rng) -> Vec<u8> {
     let event_type = ["order.paid", "order.test", "user.added", "user.left"][rng.up_to(3)];
-    let (pad, sum, end) =
-        ("x".repeat(length), rng.below(200), if rng.below(6) == 0 { "" } else { "}" });
-    format!(r#"{{"name":"{name}","type":"{event_type}","pad":"{pad}","data":{{"sum":{sum}}}{end}"#)
+    let (pad, sum) = ("x".repeat(length), rng.below(200));
+    format!(r#"{{"name":"{name}","type":"{event_type}","pad":"{pad}","data":{{"sum":{sum}}}}}"#)
         .into_bytes()
 }
 

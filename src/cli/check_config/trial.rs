@@ -212,8 +212,8 @@ impl Display for HookReport {
 
 impl Display for SinkReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SinkTrial { index, name, kind, selected, reason } = &self.trial;
-        let result = if *selected { "selected" } else { "not selected" };
+        let SinkTrial { index, name, kind, reason, .. } = &self.trial;
+        let result = self.trial.result();
         writeln!(f, "  sinks[{index}] ({}): {result}", name.as_ref().unwrap_or(kind))?;
         if let Some(reason) = reason {
             writeln!(f, "    {reason}")?;

@@ -107,9 +107,9 @@ fn text(trial: &Reply<Trial>) -> String {
 
 /// Formats whether a sink is selected, and what its templates render.
 fn sink_text(tried: &TriedSink) -> String {
-    let SinkTrial { index, name, kind, selected, reason } = &tried.sink;
+    let SinkTrial { index, name, kind, reason, .. } = &tried.sink;
     let name = printable(name.as_ref().unwrap_or(kind));
-    let result = if *selected { "selected" } else { "not selected" };
+    let result = tried.sink.result();
     let mut text = format!("  sinks[{index}] ({name}): {result}\n");
 
     let preview = &tried.preview;

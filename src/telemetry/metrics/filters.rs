@@ -32,7 +32,7 @@ impl FilterFamilies {
             ),
             undecided: to.counters(
                 "ankusa_filter_undecided",
-                "Hooks selected for a sink only because their body cannot be parsed",
+                "Hooks that become a dead letter of a sink because its filter cannot parse their body",
             ),
             mismatched: to.counters(
                 "ankusa_filter_mismatched",
@@ -40,7 +40,7 @@ impl FilterFamilies {
             ),
             unparsed: to.counters(
                 "ankusa_filter_unparsed",
-                "Hooks that the sink gets only because its filter cannot read them",
+                "Hooks that the sink's filter cannot read, and that become its dead letters",
             ),
         }
     }

@@ -17,6 +17,7 @@ use crate::dispatch::rows::inflight::{InflightRows, SinkFlow};
 use crate::dispatch::rows::job::gives_way;
 use crate::dispatch::rows::targets::SinkTarget;
 use crate::dispatch::rows::timing::Timing;
+use crate::dispatch::rows::undecided::filter_failure;
 use crate::dispatch::shares::RowsAndBytes;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
@@ -85,10 +86,10 @@ impl<'a> PageFiling<'a> {
         let Some(target) = self.target(due, &row, source_id) else { return false };
 
         // A pull queue returns a row with an unreadable hook to the claim, which must not file it again. And only the
-        // hook shows whether it is interactive, superseded or delayed.
+        // hook shows whether it is interactive, superseded, delayed or still undecided.
         let needs_hook =
             target.has_interactive() || target.is_latest() || target.policy.delay_ms.is_some();
-        if target.queue.is_some() || needs_hook {
+        if target.queue.is_some() || needs_hook || row.is_undecided() {
             return false;
         }
         self.file_for(target, due, &row, ops, results)
@@ -103,7 +104,10 @@ impl<'a> PageFiling<'a> {
     ) -> bool {
         let Some(ReadableRow { due, row, hook }) = loaded.readable() else { return false };
         let Some(target) = self.target(due, row, &hook.source_id) else { return false };
-        if Timing::of(target.sink_ref(), row, hook) == Timing::Interactive {
+        let sink = target.sink_ref();
+        if Timing::of(sink, row, hook) == Timing::Interactive
+            || filter_failure(sink, row, hook).is_some()
+        {
             return false;
         }
         self.file_for(target, due, row, ops, results)

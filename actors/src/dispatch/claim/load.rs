@@ -21,6 +21,7 @@ use crate::dispatch::rows::pauses::PAUSED_MS;
 use crate::dispatch::rows::sink_ref::stored_sink_id;
 use crate::dispatch::rows::targets::{SinkTargets, UnboundReason};
 use crate::dispatch::rows::timing::Timing;
+use crate::dispatch::rows::undecided::filter_failure;
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, DeliveryRowError, RowState};
 use crate::model::envelope::{Envelope, EnvelopeError};
@@ -443,8 +444,15 @@ impl RowClaimer<'_> {
             self.targets.bind(&envelope.source_id, RowSink::of(claimed.sink, &row))
         };
 
+        // An undecided filter leaves the row without a sink, until it is corrected.
+        let target = target.and_then(|target| {
+            let failure = filter_failure(target.sink_ref(), &row, &envelope);
+            failure.map_or(Ok(target), |reason| Err(UnboundReason::Gone(reason)))
+        });
+
         match target {
             Ok(target) => {
+                let row = row.with_undecided(false);
                 let timing = Timing::of(target.sink_ref(), &row, &envelope);
                 let target = Arc::clone(target);
                 Ok(DeliveryJob {

@@ -200,8 +200,8 @@ pub(crate) struct ReplayBuilder<'a> {
     pub(crate) to_sink: Option<&'a str>,
     /// See [`ReplayScope::moves_unrouted`].
     pub(crate) moves_unrouted: bool,
-    /// The request names its hook, or the reason `interactive`. No other replay runs an interactive or a superseded
-    /// hook.
+    /// The request names its hook, or the reason `interactive`. No other replay runs an interactive, a superseded
+    /// or an undecided hook.
     pub(crate) is_by_hand: bool,
 }
 
@@ -409,6 +409,8 @@ impl ReplayBuilder<'_> {
                     revived.chunk.skipped += 1;
                     return Ok(());
                 };
+                let is_undecided = row.is_undecided() && !self.is_by_hand;
+                let row = row.with_undecided(is_undecided);
                 let is_by_hand = self.is_by_hand && self.needs_mark_by_hand(&dead.source_id);
                 let row = DeliveryRow {
                     state: RowState::Pending,

@@ -36,6 +36,7 @@ impl FailureKind {
             | FailureCause::ProgramFailed => Self::Handler,
             FailureCause::TimedOut => Self::TimedOut,
             FailureCause::Template
+            | FailureCause::Filter
             | FailureCause::Disabled
             | FailureCause::Suspected(_)
             | FailureCause::Unknown => Self::Unknown,

@@ -15,3 +15,4 @@ pub(crate) mod sink_ref;
 pub(crate) mod stored;
 pub(super) mod targets;
 pub(crate) mod timing;
+pub(super) mod undecided;

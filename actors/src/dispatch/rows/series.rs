@@ -3,6 +3,7 @@
 use super::delay::{continued_burst_start_ms, delay_end_ms};
 use super::sink_ref::SinkRef;
 use super::stored::is_test_hook;
+use super::undecided::filter_failure;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
 use crate::model::ids::HookId;
@@ -75,6 +76,11 @@ impl SeriesRow {
         if !source.lanes.is_latest(index) || source.interactive_sink(hook) == Some(index) {
             return None;
         }
+        // A hook that the sink may not want must not replace one that it wants.
+        if filter_failure(sink, row, hook).is_some() {
+            return None;
+        }
+
         let event_type = source.selector().event_type(hook).unwrap_or_default();
         let series = source.lanes.series(index, hook, &event_type)?;
         let of_query = LaneRules::series_of_query(series, hook);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::{BufferedHook, NewHook, SubmitOptions};
-use crate::model::delivery::PendingRow;
+use crate::model::delivery::{DeliveryRow, PendingRow};
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
 use crate::model::ids::DEFAULT_TENANT;
@@ -63,7 +63,13 @@ impl HookEncoder {
             if selection.contains(index) {
                 let lane = lanes.get(index).copied().flatten();
                 let name = source.as_ref().and_then(|source| source.sinks.get(index)?.name());
-                let row = PendingRow::named(name, lane, module, &envelope.source_id, size, version);
+                let row = if selection.is_undecided_for(index) {
+                    let row = DeliveryRow::pending(module, &envelope.source_id, size, 0);
+                    let row = DeliveryRow { lane, ..row }.with_sink_name(name);
+                    PendingRow::of(row.with_undecided(true), version)
+                } else {
+                    PendingRow::named(name, lane, module, &envelope.source_id, size, version)
+                };
                 rows.push((sink, row));
             }
         }

@@ -42,7 +42,6 @@ const COVERED: &[&str] = &[
     "filtered_discarded",
     "filtered_selected",
     "filtered_unmatched",
-    "filtered_unparsed",
     "flips_in_buckets",
     "flips_in_volumes",
     "gaps_accepted",

@@ -19,7 +19,7 @@ const CASES: [(&str, &[usize]); 7] = [
     (r#""type":"a.x","sum":10}"#, &[0, 1]),
     (r#""type":"b.x","sum":9}"#, &[]),
     (r#""type":"a.y"}"#, &[1]),
-    (r#""type":"b.x","sum":9"#, &[0, 1]),
+    (r#""type":"a.z","sum":11}"#, &[0, 1]),
     (r#""sum":100}"#, &[0]),
     (r#""type":null}"#, &[]),
     (r#""type":"a.x","sum":-10}"#, &[1]),
@@ -69,8 +69,7 @@ impl FilteredHook {
         match self.selected {
             [] if self.discards => "discarded",
             [] => "unmatched",
-            _ if self.body.ends_with('}') => "selected",
-            _ => "unparsed",
+            _ => "selected",
         }
     }
 

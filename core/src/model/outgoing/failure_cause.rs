@@ -25,6 +25,8 @@ pub enum FailureCause {
     ProgramFailed,
     /// The sink's `transform` has failed, so nothing was sent.
     Template,
+    /// The sink's filter could not decide the hook, so nothing was sent.
+    Filter,
     /// The source or the sink is disabled.
     Disabled,
     /// The error of a broker's client mentions this obstacle. That suggests a repair, but does not show what was sent.

@@ -7,6 +7,7 @@ mod interactive;
 mod replayed;
 mod response;
 mod runs;
+mod undecided;
 mod waiting_since;
 
 use std::borrow::Cow;

@@ -14,6 +14,9 @@ pub const INTERACTIVE: &str = "interactive";
 #[doc(hidden)]
 pub const INTERACTIVE_PREFIX: &str = "interactive: ";
 
+/// The beginning of the reasons of [`ReasonClass::Filter`].
+pub const FILTER_PREFIX: &str = "filter: ";
+
 /// Returns the name under which operators see and select a stored reason.
 pub fn class_name(reason: &str) -> &'static str {
     if reason.starts_with(REASON_PREFIX) {
@@ -40,12 +43,14 @@ pub enum ReasonClass {
     Timeout,
     /// The sink panicked.
     Panicked,
+    /// The sink's filter could not decide the hook, so nothing was sent.
+    Filter,
     /// Any other error from the sink.
     Sink,
 }
 
 /// The message prefixes of each class, as written by this implementation and by the Elixir one.
-const PREFIXES: [(ReasonClass, &[&str]); 6] = [
+const PREFIXES: [(ReasonClass, &[&str]); 7] = [
     (ReasonClass::SourceGone, &["source gone: ", "{:source_gone,"]),
     (ReasonClass::SinkGone, &["sink gone: ", "{:sink_gone,"]),
     (ReasonClass::Disabled, &["source disabled: ", "sink disabled: "]),
@@ -67,16 +72,18 @@ const PREFIXES: [(ReasonClass, &[&str]); 6] = [
         &["attempt timed out after ", "attempt cancelled after ", "{:attempt_timeout,"],
     ),
     (ReasonClass::Panicked, &["the sink panicked"]),
+    (ReasonClass::Filter, &[FILTER_PREFIX]),
 ];
 
 impl ReasonClass {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::SourceGone,
         Self::SinkGone,
         Self::Disabled,
         Self::Unreadable,
         Self::Timeout,
         Self::Panicked,
+        Self::Filter,
         Self::Sink,
     ];
 
@@ -88,6 +95,7 @@ impl ReasonClass {
             Self::Unreadable => "unreadable",
             Self::Timeout => "timeout",
             Self::Panicked => "panicked",
+            Self::Filter => "filter",
             Self::Sink => "sink",
         }
     }
@@ -127,6 +135,7 @@ mod tests {
             ("no answer from worker:80 within 5000 ms", ReasonClass::Sink),
             ("{:attempt_timeout, 30000}", ReasonClass::Timeout),
             ("the sink panicked", ReasonClass::Panicked),
+            ("filter: the body cannot be parsed", ReasonClass::Filter),
             ("worker answered 410", ReasonClass::Sink),
             ("the source gone: is a sink's own words", ReasonClass::Sink),
             ("", ReasonClass::Sink),

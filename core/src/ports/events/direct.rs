@@ -22,10 +22,12 @@ pub enum DirectFailure {
     Sink,
     /// The actor is restarting.
     NotRunning,
+    /// A sink's filter could not decide the hook.
+    Filter,
 }
 
 impl DirectFailure {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::MaxInflight,
         Self::MaxInflightBytes,
         Self::SinkConcurrency,
@@ -34,10 +36,12 @@ impl DirectFailure {
         Self::CheckIn,
         Self::Sink,
         Self::NotRunning,
+        Self::Filter,
     ];
 
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::Filter => "filter",
             Self::MaxInflight => "max_inflight",
             Self::MaxInflightBytes => "max_inflight_bytes",
             Self::SinkConcurrency => "sink_concurrency",

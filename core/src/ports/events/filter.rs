@@ -9,7 +9,7 @@ pub enum FilterEvent<'a> {
     Matched { source_id: &'a str },
     /// No durable sink gets the hook. It is archived, or else discarded.
     Unmatched { source_id: &'a str, is_discarded: bool },
-    /// A sink gets the hook only because its body cannot be parsed.
+    /// A sink's delivery becomes a dead letter, because its filter cannot parse the body.
     Undecided { source_id: &'a str },
     /// The result of a sink's filter depends on a path that does not fit the body, or else on a body that cannot be parsed.
     Problem { source_id: &'a str, sink: &'a str, is_mismatch: bool },

@@ -20,12 +20,12 @@ pub fn sink_filters() -> [Value; 2] {
     ]
 }
 
-/// Returns the result of each of the [`sink_filters`], or `None` if the body is not JSON.
-fn results(body: &[u8]) -> Option<[bool; 2]> {
-    let body: Value = serde_json::from_slice(body).ok()?;
+/// Returns the result of each of the [`sink_filters`]. Neither sink may get a body that is not JSON.
+fn results(body: &[u8]) -> [bool; 2] {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let event_type = body["type"].as_str().unwrap_or_default();
     let is_large = body["data"]["sum"].as_i64().is_some_and(|sum| sum >= 100);
-    Some([event_type.starts_with("order."), is_large && event_type != "order.test"])
+    [event_type.starts_with("order."), is_large && event_type != "order.test"]
 }
 
 /// A request to a source with the [`sink_filters`].
@@ -34,7 +34,6 @@ pub struct FilteredRequest {
     pub request: Request,
     /// Whether each sink must get it.
     pub selected: [bool; 2],
-    pub is_unparsed: bool,
     pub is_discarded: bool,
 }
 
@@ -42,10 +41,9 @@ impl FilteredRequest {
     /// `discards` is whether the source has `unmatched: discard`.
     #[must_use]
     pub fn new(request: Request, body: &[u8], discards: bool) -> Self {
-        let results = results(body);
-        let selected = results.unwrap_or([true; 2]);
+        let selected = results(body);
         let is_discarded = discards && selected == [false; 2];
-        Self { request, selected, is_unparsed: results.is_none(), is_discarded }
+        Self { request, selected, is_discarded }
     }
 }
 
@@ -120,7 +118,7 @@ mod tests {
             (other, true, [true, true], &["I2", "I2"]),
             (order, true, [true, false], &["I1"]),
             (order, true, [false, true], &["I2", "I1", "I1"]),
-            ("{", true, [true, false], &["I1", "I1"]),
+            ("{", true, [true, false], &["I2"]),
         ] {
             let (id, digest) = ("a".to_owned(), Digest::of(body.as_bytes()));
             let delivery = Delivery { id: id.clone(), body: digest, attempt: 1, accepted: true };

@@ -12,8 +12,8 @@
 //!   and some again later, across kills and restarts. Each event must become one hook, whose id every duplicate receives.
 //! * Quarantine: one request in sixteen is forged, and must stay in the pen.
 //! * Rate limits: one tenant exceeds its limit, and its rejected hooks must not be stored.
-//! * Filters, on two sources with two sinks each, one of them ordered. A hook must reach exactly the sinks that select it,
-//!   and both if its body cannot be parsed. A hook that neither selects is archived by one source and discarded by the other.
+//! * Filters, on two sources with two sinks each, one of them ordered. A hook must reach exactly the sinks that select it.
+//!   A hook that neither selects is archived by one source and discarded by the other.
 //! * Pull: the source with lanes named by its clients, and the one that deduplicates for fifty tenants, have pull sinks. Their
 //!   consumers crash, stall past their leases and delete late, also with receipts from before a kill.
 //!

@@ -20,9 +20,9 @@ const rendered = ({ error, body: text, content_type, headers, truncated }) => [
   h('p.muted', {}, [content_type, headers.length > 0 && `headers: ${headers.join(', ')}`, truncated && 'only the start is shown'].filter(Boolean).join(' · '))];
 
 /** Shows whether each sink gets the hook, with the test that failed or the rendered body. @param {Trial['sinks']} sinks */
-export const verdicts = (sinks) => h('ul.verdicts', {}, sinks.map(({ index, name, type, selected, reason, preview }) => h('li', {},
+export const verdicts = (sinks) => h('ul.verdicts', {}, sinks.map(({ index, name, type, selected, undecided, reason, preview }) => h('li', {},
   h('div.verdict', {}, h('strong.wrap', {}, name ?? `${type}:${index}`),
-    preview?.error ? h('span.badge.bad', {}, 'template fails') : h(`span.badge.${selected ? 'good' : 'plain'}`, {}, selected ? 'selected' : 'not selected')),
+    preview?.error || undecided ? h('span.badge.bad', {}, undecided ? 'undecided: dead letter' : 'template fails') : h(`span.badge.${selected ? 'good' : 'plain'}`, {}, selected ? 'selected' : 'not selected')),
   reason && h('samp', {}, reason), preview && rendered(preview))));
 
 /** @param {Trial} trial */

@@ -117,7 +117,7 @@ interface Source {
 }
 interface Trial {
   id: string; source_id: string; event_type: string | null; unmatched: 'archived' | 'discarded' | 'kept' | null; warnings: string[];
-  sinks: { index: number; name: string | null; type: string; selected: boolean; reason: string | null; preview?: Preview }[];
+  sinks: { index: number; name: string | null; type: string; selected: boolean; undecided: boolean; reason: string | null; preview?: Preview }[];
 }
 interface Preview { content_type: string | null; headers: string[]; body: string | null; truncated: boolean; error: string | null }
 interface Rejection { at: number; status: number | null; message: string; peer: string | null; client: string | null; quarantined: boolean }

@@ -60,6 +60,8 @@ impl FailureCause {
             Self::BrokenResponse
         } else if class_name(reason) == TRANSFORM {
             Self::Template
+        } else if class == ReasonClass::Filter {
+            Self::Filter
         } else if class == ReasonClass::Disabled {
             Self::Disabled
         } else {

@@ -3,9 +3,10 @@
 //! The selected sinks depend only on the source and the *stored* envelope. Ingest, direct mode, replay, quarantine release and
 //! recovery therefore select the same sinks for the same hook.
 //!
-//! A filter has three results. It is *undecided* if its result depends on a body that cannot be parsed, and the sink is then
-//! selected: an unwanted delivery is visible, and a missing one is not. A result is *mismatched* if it depends on a
-//! path that does not fit the body's shape, and has never fitted. The value counts as absent, but the hook is never discarded.
+//! A filter has three results. It is *undecided* if its result depends on a body that cannot be parsed. The sink then gets a
+//! delivery, which becomes a dead letter without an attempt, so that the hook neither runs nor is lost.
+//!
+//! A result is *mismatched* if it depends on a path that does not fit the body's shape, and has never fitted. The value counts as absent, but the hook is never discarded.
 
 mod event_type;
 mod field;
@@ -79,7 +80,8 @@ pub struct Selector {
 pub struct Selection {
     /// By sink index. Empty if no sink has a filter.
     selected: Vec<bool>,
-    is_undecided: bool,
+    /// The indexes of the selected sinks whose filters are undecided.
+    undecided: Vec<usize>,
     is_matched: bool,
     /// `None` if a durable sink is selected.
     fate: Option<MissedFate>,
@@ -202,9 +204,8 @@ impl Selector {
                 }
             };
 
-            // An undecided filter selects its sink.
             selection.selected.push(truth != Truth::Fails);
-            selection.is_undecided |= truth == Truth::Undecided;
+            selection.undecided.extend((truth == Truth::Undecided).then_some(sink));
             selection.is_matched |= truth == Truth::Holds && self.keepers.contains(&sink);
         }
 
@@ -414,9 +415,19 @@ impl FilterProblem {
 }
 
 impl Selection {
-    /// Whether the sink at this index gets the hook.
+    /// Whether the sink at this index gets a delivery. Its filter may be undecided.
     pub fn contains(&self, sink: usize) -> bool {
         self.selected.get(sink).is_none_or(|is_selected| *is_selected)
+    }
+
+    /// Whether the sink at this index has no filter, or one that holds.
+    pub fn is_sure_of(&self, sink: usize) -> bool {
+        self.contains(sink) && !self.is_undecided_for(sink)
+    }
+
+    /// Whether the filter of the sink at this index is undecided.
+    pub fn is_undecided_for(&self, sink: usize) -> bool {
+        self.undecided.contains(&sink)
     }
 
     /// Whether every sink has a filter that fails.
@@ -472,8 +483,8 @@ impl Selection {
         matches!(self.fate, Some(MissedFate::Discarded))
     }
 
-    /// Whether a sink is selected only because the body cannot be parsed.
+    /// Whether the filter of any sink is undecided.
     pub const fn is_undecided(&self) -> bool {
-        self.is_undecided
+        !self.undecided.is_empty()
     }
 }

@@ -66,8 +66,9 @@ impl PendingRow {
         if let Some(name) = sink_name {
             unknown.push(encode_pair(SINK_NAME, |value| value.text(name)));
         }
-        let is_by_hand = row.is_by_hand();
-        Self::of(DeliveryRow { unknown, ..row }.with_by_hand(is_by_hand), version)
+        let (is_by_hand, is_undecided) = (row.is_by_hand(), row.is_undecided());
+        let row = DeliveryRow { unknown, ..row };
+        Self::of(row.with_by_hand(is_by_hand).with_undecided(is_undecided), version)
     }
 
     /// Creates the one row of a hook whose source is unknown.

@@ -13,7 +13,7 @@ import { described } from '../zone.js';
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [
   ['source_id', 'Source', 'any'], ['tenant_id', 'Tenant', 'any'],
-  ['reason', 'Reason', ['sink', 'timeout', 'panicked', 'transform', 'interactive', 'source_gone', 'sink_gone', 'disabled', 'unreadable']],
+  ['reason', 'Reason', ['sink', 'timeout', 'panicked', 'transform', 'filter', 'interactive', 'source_gone', 'sink_gone', 'disabled', 'unreadable']],
   ...RANGE,
 ];
 
