@@ -1,6 +1,5 @@
 # The container image's default configuration: one unauthenticated source whose hooks are written to the log. Mount your
 # own file over it, or set ANKUSA_CONFIG. config/reference.yml documents every key.
-edition: 2027
 
 node:
   data_dir: /var/lib/ankusa
@@ -9,9 +8,7 @@ admin:
   enabled: true
   port: 4002
 
-# Archives every hook to <data_dir>/default/segments. Use a bucket to survive the loss of the volume: docs/operate/storage.md.
-storage:
-  type: local
+# The node archives every hook to <data_dir>/default/segments. Use a bucket to survive the loss of the volume: docs/operate/storage.md.
 
 sources:
   demo:

@@ -12,20 +12,19 @@
 # may also have a unit of their own, as in 10s or 8MiB. A *_ms value is at most one day, unless its comment gives another
 # bound. docs/reference/configuration.md#spellings lists the accepted spellings.
 
-# Selects newer defaults for retries, the quarantine, history, the archive, health and sinks, and allows a source's provider.
-# 2027 is the only edition. docs/reference/provider-defaults.md lists its defaults, which replace those below. Default: none.
+# Has no effect. Earlier releases needed it to select their newer defaults.
 #edition: 2027
 
 node:
   # The node's roles, at least one: edge receives and commits hooks, dispatch delivers them, storage archives them,
   # claim_check serves claims to consumers. A node with only claim_check opens no store.
-  # Default [edge, dispatch], plus storage if the configuration has a storage or archive section.
-  roles: [edge, dispatch]
+  # Default [edge, dispatch, storage], without storage if the file has `archive: false`.
+  roles: [edge, dispatch, storage]
   # The directory under data_dir and the `instance` label of every metric: 1 to 64 of A-Z a-z 0-9 _ -. Changing it starts
   # the node with a new, empty store.
   instance: default
-  # The store is <data_dir>/<instance>/store. Relative to the working directory. Losing this directory loses every
-  # undelivered hook.
+  # The store is <data_dir>/<instance>/store. A relative path is relative to this file. The default for a file under /etc is
+  # /var/lib/ankusa. Losing this directory loses every undelivered hook.
   data_dir: ./data
   # Threads of the main runtime, 1 to 1024; null for one per core not used by dispatch_workers. Too few leave cores idle;
   # more threads than cores contend.
@@ -47,7 +46,7 @@ http:
   ip: 0.0.0.0
   # Maximum body size, in bytes, 1 to 268435456 and at most batcher.max_queue_bytes. A larger body gets 413, which
   # providers do not retry, so too low a limit loses hooks. One request can use this much memory. A source's own
-  # max_body_bytes overrides it. If this key is absent, github sources accept 26214400 bytes.
+  # max_body_bytes overrides it. If this key is absent, some types of verification have a larger default.
   max_body_bytes: 8000000
   # path: POST <prefix>/<source_id>. tenant_path: POST <prefix>/<tenant_id>/<source_id>; the URL determines the tenant.
   routing: path
@@ -191,7 +190,8 @@ tracing:
 wal:
   # The storage that makes an accepted hook durable. disk: the local store, fsynced before the 201. dual: the local store
   # and the replicated log of the section intake. none: the sinks, which confirm each hook inside its request (direct
-  # mode); the roles dispatch and storage do not run. The other keys of this section apply only to none.
+  # mode); the roles dispatch and storage do not run. The other keys of this section apply only to none. The default is dual if
+  # the file has intake.type or intake.kafka.
   type: disk
   # The deadline for the check-in of a large body and all sinks together, in milliseconds, 1 to 600000. Keep it below the
   # providers' timeouts and shutdown.drain_ms.
@@ -215,7 +215,7 @@ health:
   # The delivery target, in milliseconds, > 0. A delivery, the archive, an erase or a job that has waited longer needs attention.
   late_after_ms: 900000
   # The number of refused, quarantined or dead hooks of one source or sink that is critical after that target, 1 to 1000000.
-  critical_from: 10
+  critical_from: 1
   # Up to 8 URLs that get a message when an entry of the attention list begins, becomes critical or ends
   # (docs/reference/notifications.md), as in [{url: "https://chat.example/hooks/KEY"}]. Each can also have min_severity
   # (warning, the default, or critical), and the headers and the transform of an HTTP sink. The egress rules apply.
@@ -359,10 +359,10 @@ store:
   resume_free_bytes: 134217728
   # An empty volume that finds its name in use by a running node records that, and exits 78 at every start until you confirm
   # the replacement. Otherwise a copy of this file takes over when that node restarts. Needs intake.node_id. Read at each start.
-  confirm_replacement: false
+  confirm_replacement: true
   # A store that is older than the latest backup skips the deliveries that this backup shows as done. Needs backups and
   # history. Read at each start and drain. Turn it off to repeat the deliveries after a deliberate rollback.
-  skip_delivered: false
+  skip_delivered: true
 
 dedupe:
   # Maximum dedupe keys on this node, 1 to 10000000000. At the limit, a hook with a new key gets 503 dedupe_quota and is
@@ -406,9 +406,9 @@ quarantine:
   # Burst size of unverified hooks per source, quarantined or accepted with a flag, 1 to 1000000. Above it, hooks get 429
   # quarantine_rate_limited. A low limit loses hooks of a source whose secret is wrong; a high one lets forged hooks fill
   # the pen.
-  burst: 100
+  burst: 10000
   # Sustained rate of those hooks, per second, 0.000001 to 1000000, with the same trade-off.
-  rate: 20
+  rate: 200
   # Capacity of the pen for all sources together, in bytes, 1 to 1099511627776. A hook that does not fit gets 503
   # quarantine_full; nothing is evicted for it.
   max_bytes: 1073741824
@@ -427,11 +427,11 @@ audit:
   # Rows by which the lifecycle sinks may fall behind, 1 to 10000000000. At this backlog, changes get 503 audit_backlog.
   outbox_max_backlog: 100000
 
-# A record of each accepted hook and its delivery attempts, without bodies (docs/reference/operations.md#history). Off by default: this section
-# turns it on, even if it is empty or `history: true`. Without it, or with `history: false`, the node deletes its history.
+# A record of each accepted hook and its delivery attempts, without bodies (docs/reference/operations.md#history). With
+# `history: false`, the node records nothing, and deletes its history.
 history:
   # Days after which a hook leaves history, 1 to 36500.
-  retention_days: 7
+  retention_days: 30
   # Size on disk above which the oldest hooks leave history, in bytes, 1048576 to 1125899906842624. They also leave it
   # when disk space is short.
   max_bytes: 2147483648
@@ -453,7 +453,7 @@ dispatch:
   max_inflight_bytes: 134217728
   # An attempt that lasts longer is aborted and counts as failed, in milliseconds, > 0. A short timeout repeats deliveries
   # that the sink did accept; a long one lets an attempt hold a slot and delay a stop. The default does not apply to an
-  # http sink with a longer timeout_ms. A value that you set does, even if it equals the default.
+  # http sink with a longer timeout_ms. A value that you set does, and is also the timeout of an http sink that has none.
   attempt_timeout_ms: 30000
   # Concurrent attempts per sink of a source, 1 to concurrency; null for no limit other than the tenant's share. A high
   # limit sends many concurrent requests to a slow sink; with a low one it never catches up.
@@ -472,15 +472,17 @@ dispatch:
     base_ms: 100
     # The longest wait, in milliseconds, >= base_ms.
     max_ms: 300000
-    # Attempts before a delivery becomes a dead letter, 1 to 1000000. With these defaults they take three to six hours.
-    max_attempts: 84
+    # Attempts before a delivery becomes a dead letter, 1 to 1000000. Without a time limit, the default is 84, which takes
+    # three to six hours with the default waits.
+    max_attempts: 1000000
     # Limits retries by time: an attempt that fails this long after the delivery's first failure is its last. In
-    # milliseconds, 1 to 31536000000, as in 3d. With it, max_attempts applies only if you set that too. null: no time limit.
-    max_elapsed_ms: null
+    # milliseconds, 1 to 31536000000, as in 3d. null: no time limit. The default does not apply if you set max_attempts, or
+    # waits with which 84 attempts take longer.
+    max_elapsed_ms: 259200000
     # Waits longer after a failure in which the worker may have run: a status other than 429, 502 and 503, a timeout or a
-    # closed connection. The waits are 5 s, 30 s, 2 min, 10 min, 30 min, 1 h, 2 h, and then 6 h. A sink with its own
-    # retry.base_ms or retry.max_ms keeps those. If false, a worker that fails after its work repeats that work often.
-    slow_repeats: false
+    # closed connection. The waits are 5 s, 30 s, 2 min, 10 min, 30 min, 1 h, 2 h, and then 6 h. It is off if you set base_ms or
+    # max_ms without this key, and for a sink that sets them. If false, a worker that fails after its work repeats that work often.
+    slow_repeats: true
     # Scales each wait by a random factor from 0.5 to 1. If false, hooks that failed together are retried together.
     jitter: true
   # Fair sharing of dispatch capacity between tenants.
@@ -557,7 +559,7 @@ shutdown:
 # The sources, by id: 1 to 64 of A-Z a-z 0-9 _ -. Default: none. Together, these examples show every key.
 sources:
   github:
-    # Selects the provider's defaults for the source and its HTTP sinks, and needs edition. The names are those of `ankusa init`.
+    # Selects the provider's defaults for the source and its HTTP sinks. The names are those of `ankusa init`.
     # false then turns off dedupe, event_type, handshake, reply, response or store_headers. Default: none.
     #provider: github
     # The tenant that owns the hooks. A source of the tenant `default` is shared: it serves every tenant's URLs and stores
@@ -577,7 +579,8 @@ sources:
       # a certificate. Use a reference instead of writing the secret here. Empty entries of a list are skipped.
       secret: ["${GITHUB_SECRET}", "${GITHUB_SECRET_OLD}"]
     # Maximum body size, in bytes, 1 to 268435456 and at most batcher.max_queue_bytes and http.max_body_memory_bytes.
-    # Default: http.max_body_bytes, or 26214400 for github if that key is absent.
+    # Default: http.max_body_bytes. If that key is absent, 25 MiB for github, and 60 MiB for the types with which mail can
+    # arrive: none, basic, bearer, hmac, mailgun and sendgrid.
     max_body_bytes: 26214400
     # The methods of hooks, of POST, PUT, PATCH, DELETE and GET. Others get 404. Default: POST; POST and GET for hubspot and
     # twilio; all five for zendesk.
@@ -634,7 +637,7 @@ sources:
     sinks:
       # http: a request to a worker. log: a log line, for testing. kafka, nats, rabbitmq, redis, sqs, google_pubsub: a
       # message to a broker, with the keys that the source `brokers` shows. pull: a queue that consumers poll, with the keys
-      # that the source `pulled` shows. Required, except that with edition a sink with url is http.
+      # that the source `pulled` shows. Required, except that a sink with url is http.
       - type: http
         # 1 to 64 of A-Z a-z 0-9 _ -, unique in the source. Deliveries bind to it, so named sinks can be reordered and
         # removed safely. Required for pull. Default: none; deliveries bind to the position in this list.
@@ -648,8 +651,9 @@ sources:
         # Sent with every delivery. Default: none.
         headers: {x-environment: production}
         # Timeout of one attempt, in milliseconds, 1 to 600000. A short timeout repeats deliveries that the worker did
-        # accept; a long one holds a slot. If you set dispatch.attempt_timeout_ms, the smaller value applies.
-        timeout_ms: 5000
+        # accept; a long one holds a slot. A written dispatch.attempt_timeout_ms replaces the default, and caps this
+        # key. In direct mode the default is 5000, or a changed wal.publish_timeout_ms.
+        timeout_ms: 300000
         # Sends each verified hook as its provider would, so that an existing handler accepts it: with the provider's method and
         # query, and a new signature or the token from verify (docs/reference/delivering.md#as-the-provider). With it, secret is
         # optional, and the default of permanent_statuses omits 400, 401 and 403. It excludes transform.
@@ -769,8 +773,8 @@ sources:
       type: stripe
       secret: "${STRIPE_SECRET}"
       # Maximum difference between the signed timestamp and the node's clock, in either direction, in seconds, 1 to 604800.
-      # Default 300, but 32400 for mailgun, 86400 for aws_sns and 345600 for paypal. A small tolerance rejects hooks after
-      # network delay or clock drift; a captured hook can be replayed for this long.
+      # Default 300, but 900 for discord, 28800 for linear, 32400 for mailgun, 86400 for aws_sns and sendgrid, and 345600 for
+      # paypal. A small tolerance rejects hooks after network delay or clock drift; a captured hook can be replayed for this long.
       tolerance_seconds: 300
     # Forward only these of the provider's headers to sinks. Default: all except credentials and hop-by-hop headers, which
     # are never forwarded. content-encoding is always forwarded.
@@ -1179,8 +1183,8 @@ lifecycle:
   # at least once.
   sinks: [{type: log}]
 
-# The object store, and when the archive writes segments to it (docs/operate/storage.md). Unless node.roles is set, this section
-# turns the role storage on. No ack waits for the archive, and a node starts while the archive is unreachable.
+# The object store, and when the archive writes segments to it (docs/operate/storage.md). No ack waits for the archive,
+# and a node starts while the archive is unreachable.
 # `ankusa blob-check` tests it without a node.
 storage:
   # local, s3 (also MinIO, R2 and other S3-compatible object stores), gcs, azure or oci. The block of that name is used, and the
@@ -1334,7 +1338,7 @@ storage:
     # The service at which an instance principal exchanges its certificate for a token; null for the region's.
     federation_endpoint: null
 
-# Unless node.roles is set, this section turns the role storage on.
+# `archive: false` turns the archive off, unless node.roles is set.
 archive:
   # Age at which segments are deleted from the object store, 1 to 36500 and at most storage.catalogue_retention_days. A
   # segment stays while one of its hooks has a pending or dead delivery. Default null: keep them.
@@ -1414,7 +1418,8 @@ intake:
     # 1 to 1099511627776. Default 268435456 (256 MiB).
     max_bytes: 268435456
   # The size limit of a record, 1 to 536870912: at least http.max_body_bytes + 65536, and at most the topic's
-  # max.message.bytes, or 67108864 in a bucket. It also caps the body limit of every source. Default 10000000.
+  # max.message.bytes, or 67108864 in a bucket. It also caps the body limit of every source. Default 10000000, and
+  # 67108864 in a bucket.
   max_record_bytes: 10000000
   # Replay the log over a restored store at boot. With false, that boot fails until `ankusa recover` has run. Default true.
   recover_on_boot: true
@@ -1423,7 +1428,8 @@ intake:
 
 # Checkpoints of the store in an object store. See docs/operate/lost-host.md#backups.
 backup:
-  # Take backups, and restore the latest at boot if the store does not exist. Default false.
+  # Take backups, and restore the latest at boot if the store does not exist. Default: true if the file has this section or an
+  # intake log.
   enabled: false
   # Time between the starts of two backups, in milliseconds, > 0. A lost host loses the hooks of up to one
   # interval plus one upload. Default 60000.

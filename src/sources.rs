@@ -218,8 +218,8 @@ impl SourceRules {
         }
     }
 
-    /// Adds the defaults of the edition and of the provider to a source that is submitted through the API. A stored source thus
-    /// has all its values, and keeps them if the edition changes.
+    /// Adds the defaults to a source that is submitted through the API. A stored source thus has all its values, and keeps them
+    /// if a release changes a default.
     ///
     /// # Errors
     /// The source's provider is unknown, or needs a choice or a value that the source lacks.

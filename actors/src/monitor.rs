@@ -40,7 +40,7 @@ impl Default for HealthSettings {
     fn default() -> Self {
         Self {
             late_after: Duration::from_secs(900),
-            critical_from: 10,
+            critical_from: 1,
             places: Places::default(),
             is_monitored: true,
         }

@@ -1,5 +1,4 @@
 # A node that delivers to each kind of broker. Create the topics, the stream and the queues first.
-edition: 2027
 
 node:
   data_dir: /var/lib/ankusa

@@ -1,6 +1,5 @@
 # A node that only serves claims. It has no store and no volume, so run as many as you need behind a load balancer. The
 # nodes that write the claims need the same store and signing keys.
-edition: 2027
 
 node:
   roles: [claim_check]

@@ -1,5 +1,4 @@
 # Workers in the same container network. They use plain HTTP and private addresses, which egress must allow.
-edition: 2027
 
 node:
   data_dir: /var/lib/ankusa

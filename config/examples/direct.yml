@@ -1,5 +1,4 @@
 # Direct mode: no queue. A hook gets its 201 once every sink has confirmed it, so replicas need no persistent volume.
-edition: 2027
 
 node:
   data_dir: /var/lib/ankusa

@@ -1,6 +1,5 @@
 # A node that loses no acked hook with its host: each 201 also waits for a replicated Kafka topic.
 # `ankusa intake check` tests the topic, and prints the command that creates it. See docs/reference/durability.md#set-up-the-log-on-kafka.
-edition: 2027
 
 node:
   data_dir: /var/lib/ankusa

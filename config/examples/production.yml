@@ -4,7 +4,6 @@
 # After a change, run `ankusa check-config --production`, and then `ankusa ctl reload`.
 
 # Selects the defaults, such as three days of retries, a quarantine and history. `ankusa print-config` shows them.
-edition: 2027
 
 # The store. It must be on a persistent volume.
 node: {data_dir: "/var/lib/ankusa"}

@@ -1,6 +1,5 @@
 # A node that shares its buckets with other nodes. Segments and backups go to MinIO under the node's own prefix. Claim
 # packs go to a cloud bucket, or to a local directory if the bucket is unreachable.
-edition: 2027
 
 node:
   data_dir: /var/lib/ankusa

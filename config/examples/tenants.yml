@@ -1,5 +1,4 @@
 # Several tenants on one node: the URL names the tenant, POST /webhooks/<tenant>/<source>.
-edition: 2027
 
 node:
   data_dir: /var/lib/ankusa

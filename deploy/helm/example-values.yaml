@@ -13,16 +13,13 @@ prometheusRule:
 topologySpreadConstraints:
   - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway}
 config:
-  edition: 2027
   storage:
     type: s3
     roll_ms: 10m
     s3: {bucket: example-hooks, region: us-east-1}
   archive: {retention_days: 30}
-  # Replaces the chart's own default, which would win over the edition's.
-  history: {retention_days: 30, max_bytes: 2GiB}
   wal: {type: dual}
-  intake: {type: bucket, when_down: accept, bucket: {interval_ms: 250}, max_record_bytes: 33MiB}
+  intake: {type: bucket, when_down: accept, bucket: {interval_ms: 250}}
   backup:
     enabled: true
     signing_key: "${file:/etc/ankusa/BACKUP_KEY}"

@@ -1,6 +1,5 @@
 # A starting point: one unauthenticated source on loopback, whose hooks are written to the log. `ankusa init` generates a
 # configuration for a provider, and /usr/share/doc/ankusa/config/reference.yml documents every key.
-edition: 2027
 
 node:
   data_dir: /var/lib/ankusa

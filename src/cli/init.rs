@@ -15,7 +15,6 @@ mod store_test;
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -26,10 +25,10 @@ use clap::{ArgGroup, Args};
 use super::output::shell_word;
 use super::{EXIT_USAGE, print_error, print_result};
 use crate::config::sections::backup::on_store_disk;
-use crate::config::{Config, ConfigText, EDITION, EDITION_KEY, Environment, urls};
+use crate::config::{Config, Environment, urls};
 use crate::sources::provider_block::{
-    self, NameLookup, PrintedSources, ProviderSource, SINK_SECRET, SourceForm, missing_egress,
-    quoted, with_file,
+    self, NameLookup, PrintedSources, ProviderSource, SINK_SECRET, missing_egress, quoted,
+    with_file,
 };
 use crate::sources::{as_provider, recommended};
 use layout::FileLayout;
@@ -95,8 +94,8 @@ pub(super) struct InitArgs {
     #[arg(long, requires = "addition")]
     #[arg(conflicts_with_all = ["peers", "data_dir", "notify", "heartbeat", "public_url", "print"])]
     add: bool,
-    /// Only print the provider's source, indented for the section `sources` of an existing file. It has `provider` if that
-    /// file has `edition`, and otherwise every value. Its secrets are files if the file has a directory for them, and otherwise variables
+    /// Only print the provider's source, indented for the section `sources` of an existing file. Its secrets are files if
+    /// that file has a directory for them, and otherwise variables
     #[arg(long, requires = "provider", conflicts_with_all = ["store", "peers", "data_dir"])]
     print: bool,
     /// The file to create, or to change with --add
@@ -169,12 +168,7 @@ fn file_name(variable: &str, sources: &[ProviderSource]) -> String {
 /// Returns the sources, and prints what they need to standard error. Their secrets are files if those of the configuration are.
 fn print_sources(args: &InitArgs, sources: &[ProviderSource]) -> String {
     let secrets_dir = args.config.with_extension("secrets").canonicalize().ok();
-    // The full form works in any file, so it is also right for one that cannot be read.
-    let file = args.config.is_file().then(|| File::open(&args.config).ok()).flatten();
-    let text = file.and_then(|file| ConfigText::read(file).ok());
-    let form = SourceForm::for_file(text.is_some_and(|text| text.has_section(EDITION_KEY)));
-
-    let printed = PrintedSources::new(sources, form, secrets_dir.as_deref());
+    let printed = PrintedSources::new(sources, secrets_dir.as_deref());
     for note in &printed.notes {
         print_error(format_args!("note: {note}"));
     }
@@ -251,7 +245,7 @@ fn configuration(
     layout: &FileLayout,
 ) -> String {
     let storage = match &args.store {
-        None => format!("{LOCAL_COMMENT}\nstorage: {{type: local}}\n"),
+        None => LOCAL_COMMENT.to_owned(),
         Some(store) if args.peers => peers::storage(store, recommended::with_store()),
         Some(store) => store.settings(),
     };
@@ -274,13 +268,12 @@ fn configuration(
             MUST_STAY_SECRET.to_owned()
         }
         "COMMIT" => MAY_BE_COMMITTED.to_owned(),
-        "EDITION" => EDITION.to_string(),
         "DATA_DIR" => quoted(&layout.data_dir.to_string_lossy()),
         "CONTROL" => if layout.has_room_for_socket() { "" } else { SHORT_SOCKET }.to_owned(),
         "HTTP" => if args.peers { peers::HTTP } else { HTTP }.to_owned(),
         "SETTINGS" => format!("{storage}\n{}", recommended::for_every_node()),
         "EGRESS" => egress.clone(),
-        "SOURCES" => sources.iter().map(|source| source.text(SourceForm::Short)).collect(),
+        "SOURCES" => sources.iter().map(ProviderSource::text).collect(),
         text => text.to_owned(),
     });
     filled.collect()

@@ -14,8 +14,8 @@ use super::load::shape::number::Unit;
 use super::load::shape::text::ALIASES;
 use super::reloadable;
 use super::schema::{
-    self, CLAIM, EVENT_TYPE, FILTER, HISTORY, INTERACTIVE, Kind, PROVIDER_SWITCHES, Place, SOURCE,
-    join,
+    self, ARCHIVE, CLAIM, EVENT_TYPE, FILTER, HISTORY, INTERACTIVE, Kind, PROVIDER_SWITCHES, Place,
+    SOURCE, join,
 };
 use super::sections::object_store::STORES;
 use super::sections::sinks::PUBSUB_AUTH;
@@ -115,13 +115,13 @@ fn section(pattern: &str, descriptions: &BTreeMap<String, String>) -> Value {
     }
 
     // These kinds of section accept more than their rows in the table show.
-    if pattern == HISTORY {
+    if [ARCHIVE, HISTORY].contains(&pattern) {
         schema["type"] = json!(["object", "boolean", "string", "null"]);
         schema["pattern"] = leaf(pattern, Kind::Flag)["pattern"].clone();
     }
     if pattern.ends_with(".sinks[]") {
         add_other_forms(&mut schema["properties"]);
-        // With an edition, `url` implies the type.
+        // `url` implies the type.
         schema["type"] = json!("object");
         schema["anyOf"] = json!([{"required": ["type"]}, {"required": ["url"]}]);
     }

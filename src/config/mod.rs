@@ -1,9 +1,10 @@
 //! The configuration: defaults, overridden by the file, overridden by the environment. It is fully validated before
 //! anything is opened.
 //!
-//! `load` adds the defaults of the edition, merges the layers and checks each key against the schema. `sections` has each section's struct, schema rows, checks
-//! and warnings; the `preflight` module adds the checks that build an adapter. Each error is one line that names its dotted
-//! key, and each validation pass reports all of its errors together. `config/reference.yml` documents every key for operators.
+//! `load` adds the defaults, merges the layers and checks each key against the schema. `sections` has each section's struct,
+//! schema rows, checks and warnings; the `preflight` module adds the checks that build an adapter. Each error is one line that
+//! names its dotted key, and each validation pass reports all of its errors together. `config/reference.yml` documents every key
+//! for operators.
 
 mod elixir;
 mod error;
@@ -28,8 +29,9 @@ use ankusa_actors::edge::{QuarantineConfig, RateLimitsConfig};
 use ankusa_actors::health::HealthSettings;
 use ankusa_actors::history::HistoryConfig;
 use ankusa_actors::model::archive::Codecs;
+use ankusa_actors::model::sink_policy::MAX_COUNT;
 use ankusa_actors::model::source::SourceSpec;
-use ankusa_actors::model::units::millis;
+use ankusa_actors::model::units::{DAY_MS, millis};
 use ankusa_actors::ports::BlobScope;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
@@ -38,15 +40,14 @@ pub use crate::credentials::CredentialFiles;
 pub(crate) use error::NAME;
 pub use error::{ConfigError, ConfigErrors};
 pub use json_schema::{config_schema, source_schema};
+pub(crate) use load::TextOrigin;
 pub(crate) use load::body::{
     DefinitionKind, filter_of, json_object, stored_source, submitted_source,
 };
+pub(crate) use load::data_dir::{ORIGIN_FILE, SERVICE_DATA_DIR, file_identity, is_of_service};
+pub use load::defaults::AddedDefaults;
+pub(crate) use load::defaults::{PROVIDERS, ProviderTable, SourceDefaults};
 pub(crate) use load::edit::{ConfigText, MergedKeys};
-#[doc(hidden)]
-pub use load::edition::AddedDefaults;
-pub(crate) use load::edition::{
-    EDITION, EDITION_KEY, PROVIDERS, ProviderTable, SourceDefaults, text_with_edition,
-};
 pub use load::environment::Environment;
 #[doc(hidden)]
 pub use load::file::Text;
@@ -97,14 +98,13 @@ pub const DEFAULT_PATH: &str = "/etc/ankusa/ankusa.yml";
 /// The exit code for an invalid configuration: EX_CONFIG.
 pub const EXIT_CONFIG: u8 = 78;
 
-/// The complete configuration of a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The default of `dispatch.retry.max_elapsed_ms`. Three days outlast a weekend.
+pub(crate) const DEFAULT_MAX_ELAPSED_MS: u64 = 3 * DAY_MS;
+
+/// The complete configuration of a node. Its default is that of an empty file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The edition whose defaults the loader has applied. Setting it in a program applies none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
-    pub edition: Option<u16>,
     pub node: NodeConfig,
     pub log: LogConfig,
     pub http: HttpConfig,
@@ -143,7 +143,7 @@ pub struct Config {
     pub quarantine: QuarantineConfig,
     pub audit: AuditConfig,
     /// Without it, the node keeps no history, and deletes any that it finds.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryConfig>,
     pub dispatch: DispatchConfig,
     /// The key `dispatch.retry.max_elapsed_ms`. It is here because the struct of its section cannot gain a field.
@@ -154,6 +154,10 @@ pub struct Config {
     #[serde(skip)]
     #[doc(hidden)]
     pub slow_repeats: bool,
+    /// Not a key: the file sets `dispatch.retry.max_elapsed_ms`, even if to its default.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub retry_max_elapsed_is_set: bool,
     /// Not a key: the file or a variable sets `dispatch.attempt_timeout_ms`, even if to its default.
     #[serde(skip)]
     #[doc(hidden)]
@@ -207,6 +211,66 @@ pub struct Config {
     pub text: Text,
 }
 
+impl Default for Config {
+    fn default() -> Self {
+        // The time limit ends the retries.
+        let mut dispatch = DispatchConfig::default();
+        dispatch.retry.max_attempts = MAX_COUNT;
+
+        Self {
+            node: NodeConfig::default(),
+            log: LogConfig::default(),
+            http: HttpConfig::default(),
+            admin: AdminConfig::default(),
+            control: ControlConfig::default(),
+            metrics: MetricsConfig::default(),
+            tracing: TracingConfig::default(),
+            wal: WalConfig::default(),
+            health: HealthConfig::default(),
+            late_after_ms: None,
+            critical_from: None,
+            notify: NotifyConfig::default(),
+            batcher: BatcherConfig::default(),
+            queue: QueueConfig::default(),
+            store: StoreConfig::default(),
+            confirms_replacement: true,
+            skips_delivered: true,
+            tenants: TenantsConfig::default(),
+            dedupe: DedupeConfig::default(),
+            rate_limits: RateLimitsConfig::default(),
+            quarantine: QuarantineConfig::default(),
+            audit: AuditConfig::default(),
+            history: Some(HistoryConfig::default()),
+            dispatch,
+            retry_max_elapsed_ms: Some(DEFAULT_MAX_ELAPSED_MS),
+            slow_repeats: true,
+            retry_max_elapsed_is_set: false,
+            attempt_timeout_is_set: false,
+            pull: None,
+            egress: EgressSection::default(),
+            shutdown: ShutdownConfig::default(),
+            source_store: SourceStoreConfig::default(),
+            secrets: SecretsConfig::default(),
+            routes: RoutesConfig::default(),
+            lifecycle: None,
+            storage: StorageConfig::default(),
+            codecs: Codecs::default(),
+            archive: ArchiveRetention::default(),
+            intake: IntakeConfig::default(),
+            intake_bucket: IntakeBucket::default(),
+            accepts_without_log: false,
+            has_peers: false,
+            backup: BackupConfig::default(),
+            claim_check: ClaimCheckConfig::default(),
+            sources: BTreeMap::new(),
+            sources_lacking_sinks: BTreeSet::new(),
+            credential_files: CredentialFiles::default(),
+            added_defaults: AddedDefaults::default(),
+            text: Text::default(),
+        }
+    }
+}
+
 impl Config {
     /// Returns the keys and their values. Sources and object stores are not redacted.
     pub(crate) fn to_json(&self) -> serde_json::Value {
@@ -214,9 +278,7 @@ impl Config {
         let mut json = serde_json::to_value(self).unwrap_or_default();
 
         // `Serialize` skips the keys that are fields of `Config` instead of their section. Put them in their sections.
-        if let Some(max_elapsed_ms) = self.retry_max_elapsed_ms {
-            json["dispatch"]["retry"]["max_elapsed_ms"] = max_elapsed_ms.into();
-        }
+        json["dispatch"]["retry"]["max_elapsed_ms"] = self.retry_max_elapsed_ms.into();
         json["dispatch"]["retry"]["slow_repeats"] = self.slow_repeats.into();
         json["health"]["late_after_ms"] = millis(self.health_settings().late_after).into();
         json["health"]["critical_from"] = self.health_settings().critical_from.into();
@@ -229,19 +291,9 @@ impl Config {
         if self.intake_bucket.is_selected {
             json["intake"]["type"] = "bucket".into();
         }
-
-        // The output for a file of release 0.5.0 must not gain these keys.
-        if self.notify.public_url.is_some() {
-            json["http"]["public_url"] = serde_json::json!(self.notify.public_url);
-        }
-        for (key, is_on) in [
-            ("confirm_replacement", self.confirms_replacement),
-            ("skip_delivered", self.skips_delivered),
-        ] {
-            if is_on || self.edition.is_some() {
-                json["store"][key] = is_on.into();
-            }
-        }
+        json["http"]["public_url"] = serde_json::json!(self.notify.public_url);
+        json["store"]["confirm_replacement"] = self.confirms_replacement.into();
+        json["store"]["skip_delivered"] = self.skips_delivered.into();
         json
     }
 

@@ -9,7 +9,6 @@ pub(crate) type Reloadable = (&'static str, fn(&mut Config, &Config));
 
 /// The keys that a reload reports by their own names.
 pub(crate) const SETTINGS: &[Reloadable] = &[
-    ("edition", |to, from| to.edition = from.edition),
     ("log.level", |to, from| to.log.level = from.log.level),
     ("admin.tokens", |to, from| to.admin.tokens.clone_from(&from.admin.tokens)),
     ("admin.allowed_hosts", |to, from| {
@@ -38,6 +37,7 @@ pub(crate) const LIFETIMES: &[Reloadable] = &[
     ("dispatch.retry", |to, from| {
         to.dispatch.retry = from.dispatch.retry;
         to.retry_max_elapsed_ms = from.retry_max_elapsed_ms;
+        to.retry_max_elapsed_is_set = from.retry_max_elapsed_is_set;
         to.slow_repeats = from.slow_repeats;
     }),
     ("archive.retention_days", |to, from| to.archive.retention_days = from.archive.retention_days),

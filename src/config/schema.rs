@@ -142,7 +142,8 @@ pub(super) fn is_later_word(pattern: &str, word: &str) -> bool {
     LATER_WORDS.iter().any(|(key, words)| *key == pattern && words.contains(&word))
 }
 
-/// The section that is on if it is present. It can also be a boolean.
+/// The sections that can also be a boolean, so that `false` turns them off.
+pub(super) const ARCHIVE: &str = "archive";
 pub(super) const HISTORY: &str = "history";
 
 /// The pattern of one source.

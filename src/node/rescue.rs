@@ -159,7 +159,12 @@ async fn run_child(config: &Config, job: &Job) -> Result<Outcome, String> {
         ..RescueTask::default()
     };
     let orders = commands_to_send.borrow().clone();
-    let request = RescueRequest { config: config.text.0.clone().unwrap_or_default(), task, orders };
+    let request = RescueRequest {
+        config: config.text.0.clone().unwrap_or_default(),
+        data_dir: config.node.data_dir.clone(),
+        task,
+        orders,
+    };
 
     let mut child = spawn(&job.node)?;
     let (Some(mut input), Some(output), Some(log)) =

@@ -14,7 +14,8 @@ use crate::config::key::child;
 use crate::config::sections::sources::{check_id, check_spec, report_lacking_sinks};
 use crate::config::sections::{self, AdapterChecks};
 use crate::config::{
-    self, Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, Needs, TlsConfig,
+    self, Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, Needs, TextOrigin,
+    TlsConfig,
 };
 use crate::front::api::hosts;
 use crate::front::http::tls;
@@ -49,9 +50,9 @@ impl Config {
         path: &Path,
         environment: &Environment,
     ) -> Result<(Self, Vec<String>), ConfigErrors> {
-        let name = path.display().to_string();
-        let text = config::read(path).map_err(|text| ConfigError::at(&name, text))?;
-        Self::checked(needs, &text, &name, environment)
+        let origin = TextOrigin::File(path);
+        let text = config::read(path).map_err(|text| origin.error(text))?;
+        Self::checked(needs, &text, origin, environment)
     }
 
     /// Parses and validates `text`. `name` identifies the text in YAML syntax errors.
@@ -59,17 +60,17 @@ impl Config {
     /// # Errors
     /// Every configuration error found.
     pub fn parse(text: &str, name: &str, environment: &Environment) -> Result<Self, ConfigErrors> {
-        Ok(Self::checked(Needs::All, text, name, environment)?.0)
+        Ok(Self::checked(Needs::All, text, TextOrigin::Named(name), environment)?.0)
     }
 
     /// Like [`Self::load_for`], for a text that has already been read.
     pub(crate) fn checked(
         needs: Needs,
         text: &str,
-        name: &str,
+        origin: TextOrigin<'_>,
         environment: &Environment,
     ) -> Result<(Self, Vec<String>), ConfigErrors> {
-        let (config, warnings) = Self::parse_keys(text, name, environment, needs)?;
+        let (config, warnings) = Self::parse_keys(text, origin, environment, needs)?;
         let checked = sections::check(&config, &Preflight { config: &config, environment });
 
         // An error in a key that the caller does not use is ignored.
@@ -84,10 +85,10 @@ impl Config {
     /// failing, so that the caller can compare two versions of a file.
     pub(crate) fn with_errors(
         text: &str,
-        name: &str,
+        origin: TextOrigin<'_>,
         environment: &Environment,
     ) -> Result<(Self, Vec<ConfigError>), ConfigErrors> {
-        let (config, _warnings) = Self::parse_keys(text, name, environment, Needs::Store)?;
+        let (config, _warnings) = Self::parse_keys(text, origin, environment, Needs::Store)?;
         let checked = sections::check(&config, &Preflight { config: &config, environment });
         Ok((config, checked.err().map(ConfigErrors::into_vec).unwrap_or_default()))
     }
@@ -182,12 +183,20 @@ mod tests {
             (claims, Needs::Backups, Needs::ObjectStores),
             ("intake: {kafka: {brokers: '${X}'}}", Needs::Store, Needs::Intake),
         ] {
-            let check = |needs| Config::checked(needs, text, "test", &Environment::default()).err();
+            let check = |needs| {
+                Config::checked(needs, text, TextOrigin::Named("test"), &Environment::default())
+                    .err()
+            };
             assert_eq!(check(unused_by), None, "{text}");
             assert!(check(used_by).is_some(), "{text}");
         }
         for text in ["node: {data_dir: '${X}'}", "bakcup: {}", "http: {prot: 1}"] {
-            let checked = Config::checked(Needs::Store, text, "test", &Environment::default());
+            let checked = Config::checked(
+                Needs::Store,
+                text,
+                TextOrigin::Named("test"),
+                &Environment::default(),
+            );
             assert!(checked.is_err(), "{text}");
         }
     }
@@ -196,7 +205,9 @@ mod tests {
     fn an_unused_key_that_cannot_be_omitted_reports_its_variable() {
         let text = "sources: {a: {sinks: [{type: kafka, brokers: k.test, topic: t, \
                     sasl: {mechanism: '${M}', username: u, password: p}}]}}";
-        let errors = Config::checked(Needs::Store, text, "test", &Environment::default()).err();
+        let errors =
+            Config::checked(Needs::Store, text, TextOrigin::Named("test"), &Environment::default())
+                .err();
         let expected = ConfigError::at("sources.a.sinks[0].sasl.mechanism", "${M} is not set");
         assert_eq!(errors, Some(ConfigErrors::from(expected)));
     }

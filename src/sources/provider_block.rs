@@ -1,7 +1,6 @@
 //! The entry of `sources` that `ankusa init` writes for a provider. Each of its secrets is a variable, which the caller can
 //! replace with a file.
 
-mod full_form;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -12,7 +11,6 @@ use aws_lc_rs::error::Unspecified;
 use serde_json::Value;
 use url::Url;
 
-use self::full_form::FullForm;
 pub(crate) use self::worker::{NameLookup, missing_egress, worker_url};
 use crate::config::ProviderTable;
 
@@ -48,21 +46,6 @@ const SUFFIX_BYTES: usize = 16;
 
 /// The URL in the sink of a source that has no worker yet.
 const EXAMPLE_WORKER: &str = "http://127.0.0.1:8080/hooks";
-
-/// The way in which a source is written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SourceForm {
-    /// With `provider`, for a file that has an edition.
-    Short,
-    /// With every value, for any file.
-    Full,
-}
-
-impl SourceForm {
-    pub(crate) const fn for_file(has_edition: bool) -> Self {
-        if has_edition { Self::Short } else { Self::Full }
-    }
-}
 
 pub(crate) struct ProviderSource {
     pub(crate) id: String,
@@ -127,25 +110,15 @@ impl ProviderSource {
     /// Returns the entry of `sources`. Without a worker, it logs its hooks, and has the worker's sink as a comment.
     ///
     /// A sink has one key on each line, so that the user can add a key as another line.
-    pub(crate) fn text(&self, form: SourceForm) -> String {
+    pub(crate) fn text(&self) -> String {
         let (comments, written): (Vec<_>, Vec<_>) =
             self.lines.iter().cloned().partition(|line| line.starts_with('#'));
-        let mut keys = [vec![format!("provider: {}", self.provider)], written].concat();
-        let mut worker_sink = vec![
+        let keys = [vec![format!("provider: {}", self.provider)], written].concat();
+        let worker_sink = [
             "name: worker".to_owned(),
             format!("url: {}", quoted(self.worker.as_ref().map_or(EXAMPLE_WORKER, Url::as_str))),
             format!("secret: \"${{{SINK_SECRET}}}\""),
         ];
-
-        if form == SourceForm::Full {
-            let expand =
-                |sinks: Vec<String>| FullForm::of(&[keys.clone(), sinks].concat().join("\n"));
-            // Without a worker, `reply` must name no sink. It then applies as soon as the user adds one.
-            let source = expand(self.sinks(&worker_sink));
-            worker_sink =
-                expand([vec!["sinks:".to_owned()], list_item(&worker_sink, "")].concat()).sink;
-            keys = source.keys;
-        }
 
         let lines = [comments, keys, self.sinks(&worker_sink)].concat();
         format!("  {}:\n    {}\n", self.id, lines.join("\n    "))
@@ -213,12 +186,8 @@ pub(crate) struct PrintedSources {
 
 impl PrintedSources {
     /// The secrets are files in `secrets_dir`, or else variables. May block on DNS.
-    pub(crate) fn new(
-        sources: &[ProviderSource],
-        form: SourceForm,
-        secrets_dir: Option<&Path>,
-    ) -> Self {
-        let mut text: String = sources.iter().map(|source| source.text(form)).collect();
+    pub(crate) fn new(sources: &[ProviderSource], secrets_dir: Option<&Path>) -> Self {
+        let mut text: String = sources.iter().map(ProviderSource::text).collect();
         let mut notes = Vec::new();
 
         let names: BTreeSet<String> = variables(&text).map(str::to_owned).collect();

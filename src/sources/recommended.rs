@@ -1,4 +1,4 @@
-//! The recommended settings that no edition has, because they delete data or need an object store. `init` writes them, and
+//! The recommended settings that are no defaults, because they delete data or need an object store. `init` writes them, and
 //! `check-config --production` quotes them. Tests generate the production example from `init`, and compare the others with it.
 
 /// Each section is on one line. The second document needs an object store.

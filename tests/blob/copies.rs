@@ -13,7 +13,6 @@ fn node_at(bucket_port: u16, bucket: &str) -> TestNode {
     let mut s3 = spec(bucket_port, bucket);
     s3.transport.retries = 0;
     TestNode::new(json!({
-        "edition": 2027,
         "storage": {"type": "s3", "s3": s3},
         "intake": {"node_id": "a"},
         "backup": {"enabled": true},

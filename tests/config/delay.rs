@@ -15,7 +15,7 @@ const HTTP: &str = "type: http, url: 'https://worker.example/', allow_unsigned: 
 const VERIFY: &str = "verify: {secret: 0123456789abcdef0123456789abcdef}";
 
 fn parse(settings: &str, source: &str) -> Result<Config, String> {
-    let text = format!("edition: 2027\n{settings}\nsources: {{a: {{{source}}}}}");
+    let text = format!("{settings}\nsources: {{a: {{{source}}}}}");
     Config::parse(&text, "test.yml", &Environment::default()).map_err(|errors| errors.to_string())
 }
 

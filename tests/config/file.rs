@@ -1138,7 +1138,7 @@ fn the_reference_shows_every_key_with_its_default() {
         assert!(schema.remove(inside), "{inside}");
         schema.insert(list.to_owned());
     }
-    // These two would change the other defaults, so they are commented out.
+    // These two are commented out: one has no effect, and the other would change the defaults.
     for (key, line) in
         [("edition", "\n#edition: 2027\n"), ("sources.*.provider", " #provider: github\n")]
     {
@@ -1155,11 +1155,11 @@ fn the_reference_shows_every_key_with_its_default() {
     let mut defaults = serde_json::to_value(Config::default()).unwrap();
     reference.as_object_mut().unwrap().remove("sources").unwrap();
     reference.as_object_mut().unwrap().remove("lifecycle").unwrap();
-    defaults["dispatch"]["retry"]["max_elapsed_ms"] = Value::Null;
-    defaults["dispatch"]["retry"]["slow_repeats"] = json!(false);
-    defaults["health"]["critical_from"] = json!(10);
-    defaults["store"]["confirm_replacement"] = json!(false);
-    defaults["store"]["skip_delivered"] = json!(false);
+    defaults["dispatch"]["retry"]["max_elapsed_ms"] = json!(259_200_000);
+    defaults["dispatch"]["retry"]["slow_repeats"] = json!(true);
+    defaults["health"]["critical_from"] = json!(1);
+    defaults["store"]["confirm_replacement"] = json!(true);
+    defaults["store"]["skip_delivered"] = json!(true);
     defaults["health"]["late_after_ms"] = json!(900_000);
     defaults["health"]["notify"] = json!([]);
     defaults["health"]["heartbeat_url"] = Value::Null;
@@ -1168,7 +1168,6 @@ fn the_reference_shows_every_key_with_its_default() {
     defaults["intake"]["when_down"] = json!("reject");
     defaults["intake"]["bucket"] = json!({"interval_ms": 100, "keep_ms": 86_400_000});
     defaults["pull"] = json!(parse("pull: {}").unwrap().pull);
-    defaults["history"] = json!(parse("history: true").unwrap().history);
     defaults.as_object_mut().unwrap().remove("sources").unwrap();
     // The reference also shows the blocks of store types that are not selected, although they have no effect.
     let transport = serde_json::to_value(TransportOptions::default()).unwrap();
@@ -1724,8 +1723,8 @@ fn a_shown_configuration_hides_what_is_secret_and_nothing_else() {
     assert!(!shown.to_string().contains("whsec_"), "{shown}");
 
     let mut expected = serde_json::to_value(Config::default()).unwrap();
-    expected["dispatch"]["retry"]["slow_repeats"] = json!(false);
-    expected["health"]["critical_from"] = json!(10);
+    expected["dispatch"]["retry"]["slow_repeats"] = json!(true);
+    expected["health"]["critical_from"] = json!(1);
     expected["health"]["late_after_ms"] = json!(900_000);
     expected["health"]["notify"] = json!([]);
     expected["health"]["heartbeat_url"] = json!(null);

@@ -32,14 +32,14 @@ fn a_source_without_sinks_needs_an_empty_list_and_the_archive() {
     const NO_ARCHIVE: Result<&str, &str> = Err("is empty and this node does not archive");
     for (node, source, expected) in [
         (ARCHIVE, "sinks: []", ONLY_ARCHIVED),
-        ("edition: 2027", "provider: slack, verify: {secret: s}, sinks: []", ONLY_ARCHIVED),
+        ("", "provider: slack, verify: {secret: s}, sinks: []", ONLY_ARCHIVED),
         ("node: {roles: [dispatch]}", "sinks: []", ONLY_ARCHIVED),
         (ARCHIVE, "", LACKS_SINKS),
         (ARCHIVE, "sinks: ", LACKS_SINKS),
         (ARCHIVE, "sinks: [null]", LACKS_SINKS),
         ("", "", LACKS_SINKS),
         ("", "sinks: []", NO_ARCHIVE),
-        ("edition: 2027\nnode: {roles: [edge, dispatch]}", "sinks: []", NO_ARCHIVE),
+        ("node: {roles: [edge, dispatch]}", "sinks: []", NO_ARCHIVE),
         ("wal: {type: none}", "sinks: []", Err("is empty and wal.type none has no archive")),
         (ARCHIVE, "unmatched: discard, sinks: []", Err("is empty, so `unmatched: discard`")),
     ] {

@@ -5,7 +5,7 @@ use ankusa_actors::model::filter::Selector;
 use ankusa_actors::model::ids::HookId;
 use serde_json::from_value;
 
-use crate::editions::short_forms;
+use crate::defaults::sources_of_init;
 
 /// A provider, and a body that may be followed by `?` and a query.
 const INTERACTIVE: &[(&str, &str)] = &[
@@ -66,7 +66,7 @@ fn hook(sample: &'static str) -> Envelope {
 
 #[test]
 fn commands_and_the_steps_of_a_call_are_interactive_and_everything_else_is_an_event() {
-    let sources = short_forms();
+    let sources = sources_of_init();
     for (samples, is_interactive) in [(INTERACTIVE, true), (EVENTS, false)] {
         for &(provider, sample) in samples {
             let selector = Selector::of(&from_value(sources[provider].clone()).unwrap()).unwrap();

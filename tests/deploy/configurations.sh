@@ -127,9 +127,8 @@ done
 ! helm template test "$chart" --set config.backup.final_timeout_ms=2m >/dev/null 2>&1 ||
   fail "a shutdown period with a unit was counted as zero"
 [[ $effective == *'"history":{'* ]] || fail "history is off"
-[[ $(helm template test "$chart" --set config.history=null) != *history:* ]] || fail "history cannot be turned off"
 [[ $(configuration --values "$example") == *'"history":{'*'"retention_days":30'* ]] || fail "the example's history is shorter than its archive"
-[[ $(configuration --set config.edition=2027,config.history=null) != *'"history":{'* ]] || fail "an edition turns history on again"
+[[ $(configuration --set config.history=null) != *'"history":{'* ]] || fail "history cannot be turned off"
 pulled=$(helm template test "$chart" --set config.pull.port=1)
 [[ $pulled == *'containerPort: 4005'* && $pulled == *'targetPort: pull'* && $pulled != *'port: 1'* ]] ||
   fail "the section pull does not open port 4005"
@@ -160,14 +159,10 @@ without=(--set={peers,prometheusRule,podLabels,podSecurityContext,securityContex
 [ "$(render --set existingSecret=a "${without[@]}")" = "$(render --set existingSecret=a)" ] ||
   fail "the values of an earlier chart render differently"
 
-backups=(--set-json 'config.backup={"enabled": true, "store": {"type": "s3", "s3": {"bucket": "backups", "region": "us-east-1"}}}')
+backups=(--set-json 'config.backup={"store": {"type": "s3", "s3": {"bucket": "backups", "region": "us-east-1"}}}')
 effective=$(configuration "${backups[@]}" --set replicaCount=2)
 [[ $effective == *'"key_prefix":"ankusa-1/"'* ]] || fail "pods share the prefix of backup.store"
-[[ $effective == *'"roles":["edge","dispatch"]'* ]] || fail "the prefix turns the archive on"
-[[ $(configuration "${backups[@]}" --set replicaCount=2 --set config.archive.retention_days=7) == *'"dispatch","storage"]'* ]] ||
-  fail "the prefix turns the archive off"
-[[ $(configuration "${backups[@]}" --set replicaCount=2,config.edition=2027) == *'"dispatch","storage"]'* ]] ||
-  fail "the prefix turns the archive of an edition off"
+[[ $effective == *'"dispatch","storage"]'* ]] || fail "the prefix turns the archive off"
 [[ $(configuration "${backups[@]}") == *'"key_prefix":""'* ]] || fail "a single pod no longer finds its backups"
 by_variables=$(render --set replicaCount=2,config.backup.enabled=true,secrets.ANKUSA_STORAGE_TYPE=s3)
 [[ $by_variables == *key_prefix:* && $by_variables != *roles:* ]] || fail "pods share the prefix of a store that variables select"
@@ -200,7 +195,7 @@ done
 [[ $(render --values "$example" --set config.http.prefix=/in) == *'host: "hooks.example.com"'*'path: "/in"'* ]] ||
   fail "the Ingress does not follow http.prefix"
 ingress=ingress.enabled=true,ingress.host=a
-[[ $(render --set "$ingress,ingress.annotations=null") == *'proxy-body-size: 32m'* ]] || fail "the Ingress has no body limit"
+[[ $(render --set "$ingress,ingress.annotations=null") == *'proxy-body-size: 60m'* ]] || fail "the Ingress has no body limit"
 [[ $(render --set "$ingress" --set-json 'ingress.annotations={"nginx.ingress.kubernetes.io/proxy-body-size": "0"}') == *'proxy-body-size: "0"'* ]] ||
   fail "the body limit of the Ingress cannot be changed"
 for invalid in ingress.enabled=true ingress.hots=a replicaCount=many service.type=Public tolerations.key=a podLabels.a=1 \
@@ -240,15 +235,14 @@ for wrong in storage=null backup.enabled=false "storage.key_prefix=\${POD_NAME}/
   [[ $(render --values "$example" --set "config.$wrong" 2>&1) == *'): peers '* ]] || fail "peers were accepted with $wrong"
 done
 
-ephemeral=(--set 'persistence.ephemeral=true,config.intake.type=bucket,config.backup.enabled=true')
-logged=("${ephemeral[@]}" "${backups[@]}" --set config.wal.type=dual)
+ephemeral=(--set 'persistence.ephemeral=true,config.intake.type=bucket,config.archive=false')
+logged=("${ephemeral[@]}" "${backups[@]}")
 [[ $(configuration "${logged[@]}") == *'"type":"bucket"'* && $(render "${logged[@]}") != *volumeClaimTemplates* ]] ||
   fail "a pod with a log in its bucket needs a persistent volume"
-! render "${ephemeral[@]}" "${backups[@]}" >/dev/null 2>&1 || fail "a pod has neither a persistent volume nor a log"
+! render "${logged[@]}" --set config.wal.type=disk >/dev/null 2>&1 || fail "a pod has neither a persistent volume nor a log"
 ! render "${ephemeral[@]}" --set config.wal.type=dual >/dev/null 2>&1 || fail "a pod has its log on an ephemeral volume"
 ! render "${logged[@]}" --set 'config.node.roles={edge,storage}' >/dev/null 2>&1 || fail "a pod has its archive on an ephemeral volume"
-! render "${logged[@]}" --set config.edition=2027 >/dev/null 2>&1 || fail "a pod has the archive of an edition on an ephemeral volume"
-render "${logged[@]}" --set 'config.edition=2027,config.node.roles={edge,dispatch}' >/dev/null || fail "an edition needs an archive"
+! render "${logged[@]}" --set config.archive=true >/dev/null 2>&1 || fail "a pod has the default archive on an ephemeral volume"
 ! render "${logged[@]}" --set config.intake.when_down=accept >/dev/null 2>&1 || fail "a pod accepts hooks on an ephemeral volume alone"
 in_directory=("${ephemeral[@]}" --set 'config.wal.type=dual,config.backup.store.type=local,config.backup.store.local.root=/mnt/a/b')
 in_directory+=(--set-json 'extraVolumeMounts=[{"name": "a", "mountPath": "/mnt/a"}]')

@@ -379,7 +379,7 @@ async fn after_any_child_has_crashed_the_node_takes_hooks_again() {
 #[tokio::test]
 async fn each_name_in_the_tree_of_the_readme_crashes_its_actor() {
     let worker = taking().await;
-    let mut node = keeping(&worker, json!({"edition": 2027, "backup": {"enabled": true}})).await;
+    let mut node = keeping(&worker, json!({"backup": {"enabled": true}})).await;
     let branches = include_str!("../../README.md").lines().filter_map(|line| line.rsplit_once('─'));
     let names = Vec::from_iter(branches.filter_map(|(_, rest)| rest.split(' ').next()));
     assert!(names.contains(&"DlqReaper"), "{names:?}");

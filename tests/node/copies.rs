@@ -13,7 +13,6 @@ const REFUSAL: &str = "data/default/name-in-use";
 
 fn node_of(bucket: &Path, worker: &Worker) -> TestNode {
     TestNode::new(json!({
-        "edition": 2027,
         "intake": {"node_id": "a"},
         "storage": {"type": "local", "local": {"root": bucket}, "key_prefix": "a/"},
         "backup": {"enabled": true},

@@ -11,7 +11,6 @@ use crate::common::{TestNode, until};
 
 fn node_of(bucket: &Path, sources: &Value) -> TestNode {
     TestNode::new(json!({
-        "edition": 2027,
         "intake": {"node_id": "a"},
         "storage": {"type": "local", "local": {"root": bucket}, "key_prefix": "a/"},
         "backup": {"enabled": true},

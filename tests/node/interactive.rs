@@ -16,7 +16,7 @@ async fn slack_node(worker: &Worker) -> TestNode {
         "provider": "slack", "verify": {"secret": "s"}, "reply": {"within_ms": "50s"},
         "sinks": [{"name": "app", "url": worker.url("/slack")}],
     });
-    TestNode::start(json!({"edition": 2027, "sources": {"slack": slack}})).await
+    TestNode::start(json!({"sources": {"slack": slack}})).await
 }
 
 async fn send_command(node: &TestNode) -> Told {

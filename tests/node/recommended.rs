@@ -50,11 +50,11 @@ fn assert_current(name: &str, expected: &str) {
 #[tokio::test]
 async fn the_source_blocks_of_the_manual_are_those_of_init() {
     let (node, mut count) = (TestNode::new(json!({})), 0);
-    node.file("ankusa.yml", "edition: 2027\n");
+    node.file("ankusa.yml", "");
     let name = "docs/reference/provider-blocks.md";
     let mut parts: Vec<String> = shipped(name).split("```").map(str::to_owned).collect();
     for block in &mut parts {
-        let Some(rest) = block.strip_prefix("yaml\nedition: 2027\nsources:\n  ") else { continue };
+        let Some(rest) = block.strip_prefix("yaml\nsources:\n  ") else { continue };
         let id = rest.split(':').next().unwrap();
         // These are alternatives to a provider's first block.
         if !["asymmetric", "gitlab_signed"].contains(&id) {
@@ -66,8 +66,7 @@ async fn the_source_blocks_of_the_manual_are_those_of_init() {
             if !printed.out.starts_with(&format!("  {id}:\n")) {
                 lines = lines.replace("    sinks:\n", "    subpaths: false\n    sinks:\n");
             }
-            (*block, count) =
-                (format!("yaml\nedition: 2027\nsources:\n  {id}:\n{lines}"), count + 1);
+            (*block, count) = (format!("yaml\nsources:\n  {id}:\n{lines}"), count + 1);
         }
     }
     assert_current(name, &parts.join("```"));
@@ -92,7 +91,6 @@ async fn the_examples_have_the_settings_of_init() {
     let (file, chart) =
         (parse(&text), parse(&shipped("deploy/helm/example-values.yaml"))["config"].take());
     for example in [&chart, &parse(&shipped("deploy/compose/ankusa/ankusa.yml"))] {
-        assert_eq!(example["edition"], file["edition"]);
         assert_eq!(example["storage"]["roll_ms"], file["storage"]["roll_ms"]);
         for section in ["archive", "wal", "intake", "backup"] {
             for (key, value) in file[section].as_object().unwrap() {
@@ -112,15 +110,13 @@ async fn the_production_check_passes_that_file_and_fails_for_each_way_to_lose_ho
     let passed = ankusa(&node, "check-config --production --config ankusa.yml").await;
     assert_eq!((passed.code, passed.err.as_str()), (Some(0), ""), "{passed:?}");
     let local = format!("type: local, local: {{root: {}}}", node.path("").display());
-    let data_dir = text.lines().find(|line| line.starts_with("node: ")).unwrap();
     let sinks = &text[text.rfind("    sinks:").unwrap()..];
     for (from, to, key) in [
         ("type: dual", "type: disk", "wal.type"),
-        (data_dir, "", "node.data_dir"),
         (r#"type: s3, key_prefix: "node-a/", s3: {bucket: "example-hooks"}"#, &local, "storage"),
         ("type: s3", "type: s3, probe: false", "storage.probe"),
         ("\narchive:", "\nquarantine: {burst: 100}\narchive:", "quarantine.burst"),
-        (", max_record_bytes: 33MiB", "", "intake.max_record_bytes"),
+        ("when_down", "max_record_bytes: 10MB, when_down", "intake.max_record_bytes"),
         (
             "provider: github",
             "provider: github\n    on_verify_failure: reject",
@@ -227,36 +223,25 @@ async fn the_production_check_reports_braces_that_are_sent_literally() {
 }
 
 #[tokio::test]
-async fn the_lines_of_the_production_check_turn_a_released_file_into_that_of_init() {
+async fn the_lines_of_the_production_check_end_the_advice_that_they_come_from() {
     let node = TestNode::new(json!({}));
     let parse = |text: &str| serde_saphyr::from_str::<Value>(text).unwrap();
     production(&node).await;
     let directory = node.path("").canonicalize().unwrap().display().to_string();
     let text = shipped("tests/fixtures/init-0189cf43.yml").replace("/srv/ankusa", &directory);
-    let check = async |text: &str| {
+    let lines_for = async |text: &str| {
         node.file("old.yml", text);
         let checked = ankusa(&node, "check-config --production --config old.yml").await;
         assert_eq!(checked.code, Some(0), "{checked:?}");
-        checked.out
+        let lines = checked.out.lines().filter_map(|line| line.strip_prefix("  "));
+        lines.map(str::to_owned).collect::<Vec<_>>()
     };
-    let effective =
-        async |name: &str| ankusa(&node, &format!("print-config --config {name}")).await.value();
 
-    let report = check(&text).await;
-    for change in [
-        "write edition: 2027, which sets health.critical_from to 1, ",
-        "write provider: github, which sets ",
-        "subpaths to true",
-    ] {
-        assert!(report.contains(change), "{change}: {report}");
-    }
+    let lines = lines_for(&text).await;
+    assert!(!lines.is_empty());
     let mut file = parse(&text);
-    for line in report.lines().filter_map(|line| line.strip_prefix("  ")) {
+    for line in lines {
         let (path, entries) = line.split_once(": ").unwrap();
-        if path == "edition" {
-            file[path] = parse(entries);
-            continue;
-        }
         let parts = path.trim_end_matches(']').split(['.', '[']);
         let parent = parts.fold(&mut file, |it, part| match part.parse::<usize>() {
             Ok(index) => &mut it[index],
@@ -266,21 +251,8 @@ async fn the_lines_of_the_production_check_turn_a_released_file_into_that_of_ini
             parent[key] = value.clone();
         }
     }
-    // `init` cannot invent Stripe's secret, a token for catch-up, or the public URL and those for paging. The other two depend on the machine.
-    let allowed = [
-        "advice: sources.stripe.verify.secret: is the placeholder",
-        "advice: sources.github.catch_up:",
-        "advice: health.notify:",
-        "advice: health.heartbeat_url:",
-        "advice: http.public_url:",
-        "advice: host:",
-        "advice: node.data_dir:",
-        "not checked:",
-        "production OK:",
-    ];
-    let left = check(&file.to_string()).await;
-    assert!(left.lines().all(|line| allowed.iter().any(|it| line.starts_with(it))), "{left}");
-    assert_eq!(effective("old.yml").await, effective("ankusa.yml").await);
+
+    assert_eq!(lines_for(&file.to_string()).await, [""; 0]);
 }
 
 #[tokio::test]
@@ -509,7 +481,6 @@ async fn the_production_check_recognizes_the_provider_and_does_not_guess_the_han
         let line = checked.out.lines().find(|line| line.starts_with(&start)).unwrap_or_default();
         assert!(texts.iter().all(|text| line.contains(text)), "{id}: {checked:?}");
     }
-    // The edition turns the archive on.
     assert!(checked.out.contains("advice: archive.retention_days: "), "{checked:?}");
 }
 

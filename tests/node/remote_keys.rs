@@ -117,7 +117,7 @@ async fn the_blocks_of_the_manual_accept_the_tokens_of_their_senders() {
             sources[id]["on_verify_failure"] = json!("reject");
         }
     }
-    let node = TestNode::start(json!({"edition": 2027, "sources": sources})).await;
+    let node = TestNode::start(json!({"sources": sources})).await;
     for (id, header, token) in [
         ("fusionauth", "X-FusionAuth-Signature-JWT", "fusionauth/HS256"),
         ("livekit", "Authorization", "livekit"),

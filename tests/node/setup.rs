@@ -27,7 +27,7 @@ async fn init_writes_a_private_file_with_fresh_secrets_and_never_overwrites() {
     assert_eq!(ankusa(&node, &["init"]).await.code, Some(0));
     let first = read("ankusa.yml");
     let file: Value = serde_saphyr::from_str(&first).unwrap();
-    assert_eq!((&file["edition"], &file["archive"]["retention_days"]), (&json!(2027), &json!(30)));
+    assert_eq!(file["archive"]["retention_days"], 30);
     let mode = |name: &str| node.path(name).metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!((mode("ankusa.yml"), mode("ankusa.secrets")), (0o600, 0o700));
     let again = ankusa(&node, &["init", "--provider", "github"]).await;
@@ -174,7 +174,7 @@ async fn send_signs_for_every_source_that_init_writes() {
         let suffix = id.strip_prefix(name).unwrap();
         assert_eq!(suffix.len(), if source["verify"]["type"] == "none" { 33 } else { 0 }, "{id}");
         dedupes.push((id.clone(), source.get("dedupe").is_some() || name == "mailgun"));
-        node.configure(json!({"edition": 2027, "sources": file["sources"]}));
+        node.configure(json!({"sources": file["sources"]}));
     }
     node.boot().await;
     for (id, has_dedupe) in dedupes {
@@ -232,7 +232,7 @@ async fn an_unlisted_provider_gets_200_or_the_reply_and_the_status_names_its_mis
     let text = std::fs::read_to_string(node.path("ankusa.yml")).unwrap();
     let text = text.replace("within_ms: 2500", "within_ms: 60s");
     let file: Value = serde_saphyr::from_str(&text).unwrap();
-    node.configure(json!({"edition": 2027, "sources": file["sources"]}));
+    node.configure(json!({"sources": file["sources"]}));
     node.boot().await;
 
     let mut ids = file["sources"].as_object().unwrap().keys();

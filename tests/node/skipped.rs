@@ -39,7 +39,6 @@ impl Machine {
 
         let bucket = tempfile::tempdir().unwrap();
         let mut node = TestNode::new(json!({
-            "edition": 2027,
             "intake": {"node_id": "a"},
             "storage": {"type": "local", "local": {"root": bucket.path()}, "key_prefix": "a/"},
             "backup": {"enabled": true},

@@ -12,11 +12,10 @@ const INTRODUCTION: &str = "\
 If the column \"Default\" is empty, the description states the default or the key has none. A `*_ms` value is at most one day,
 unless its description gives another bound. The end of `reference.yml` lists the environment variables that override keys.
 
-The files of `ankusa init` have the key `edition`. If that changes a default, the column has both values. A source's `provider`
-[changes further defaults](provider-defaults.md) of that source and its sinks.
+A source's `provider` [changes the defaults](provider-defaults.md) of that source and its sinks.
 
 The column \"Change\" shows whether a [reload](configuration.md#reload) applies a new value, or only a restart does. A reload also
-applies the new content of a credential file. Adding or removing the section `history` or `pull` needs a restart.
+applies the new content of a credential file. Turning `history` or `pull` on or off needs a restart.
 ";
 
 /// A nested mapping with this many keys gets a table of its own.
@@ -32,8 +31,6 @@ struct Key<'a> {
     forms: Vec<&'a Value>,
     /// The key's values in `config/reference.yml`, which shows several sources and sinks.
     shown: Vec<&'a Value>,
-    /// The key's default with `edition`, if that sets one.
-    of_edition: Option<&'a Value>,
     is_required: bool,
     reloads: bool,
     children: Vec<Self>,
@@ -43,13 +40,7 @@ struct Key<'a> {
 fn the_keys_page_is_current() {
     let schema: Value = serde_json::from_str(&read("config/ankusa.schema.json")).unwrap();
     let reference: Value = serde_saphyr::from_str(&read("config/reference.yml")).unwrap();
-    let edition = edition_defaults();
-    let mut root = Key {
-        forms: vec![&schema],
-        shown: vec![&reference],
-        of_edition: Some(&edition),
-        ..Key::default()
-    };
+    let mut root = Key { forms: vec![&schema], shown: vec![&reference], ..Key::default() };
     root.add_children();
     let all: Vec<&Key<'_>> = root.children.iter().flat_map(Key::with_descendants).collect();
     let sections: Vec<String> = root.children.iter().map(|section| section.link(&all)).collect();
@@ -61,14 +52,6 @@ fn the_keys_page_is_current() {
     }
     let source = "[`reference.yml`](../../config/reference.yml) and the JSON Schema";
     check("keys", "Configuration keys", source, &page);
-}
-
-/// Returns the edition's defaults by the names in the paths of their keys, without `*` and `[]`.
-fn edition_defaults() -> Value {
-    let tables: Value = serde_saphyr::from_str(&read("src/config/load/edition/2027.yml")).unwrap();
-    let mut defaults = tables["node"].clone();
-    defaults["sources"]["sinks"] = tables["http_sink"].clone();
-    defaults
 }
 
 impl<'a> Key<'a> {
@@ -91,7 +74,6 @@ impl<'a> Key<'a> {
                     name,
                     forms: forms(schema),
                     shown: shown.iter().filter_map(|value| value.get(name)).collect(),
-                    of_edition: self.of_edition.and_then(|defaults| defaults.get(name)),
                     is_required: elements(&mapping["required"]).any(|it| it == name),
                     reloads: self.reloads || schema["x-reload"] == true,
                     children: Vec::new(),
@@ -189,10 +171,6 @@ impl<'a> Key<'a> {
             if is_text || plain.contains("Default") || plain.contains("Required") {
                 default.clear();
             }
-        }
-        if let Some(value) = self.of_edition.filter(|value| !value.is_object()) {
-            let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            default += &format!("; with `edition`: `{value}`");
         }
         let name = if self.has_table() { self.link(all) } else { format!("`{}`", self.path) };
         [name, kind(&self.forms), default, self.change(), description]

@@ -1,53 +1,43 @@
-//! The page of the edition's defaults, from its tables and from the full form that `ankusa init` prints for each provider.
+//! The page of the providers' defaults, from their tables.
 
-use std::process::Command;
-
-use serde_json::Value;
-
-use crate::{check, members, read};
+use crate::{check, read};
 
 const INTRODUCTION: &str = "\
-[Configuration](configuration.md#editions-and-providers) has the rules for these defaults, and `ankusa print-config` shows their
-effect on your file.
-
-## Edition 2027
-
-`node` has the defaults of the file's sections, and `http_sink` those of each HTTP sink.
-";
-
-const PROVIDERS: &str = "\
-## Providers
-
-Each block is the full form of a source with that `provider` and one HTTP sink, which also works in a file without `edition`.
+[Configuration](configuration.md#providers) has the rules for these defaults, and `ankusa print-config` shows their effect on your file.
 [Provider blocks](provider-blocks.md) shows the values that you supply.
+
+Each table has keys of a source, and up to four of its own:
+
+| Key | Meaning |
+| --- | --- |
+| `http_sink` | The defaults of each HTTP sink |
+| `worker` | The defaults of the one HTTP sink that is the provider's handler |
+| `required` | The keys that you must write, because the source would otherwise accept the hooks of the provider's other customers |
+| `is_generic` | The table is for providers that are not listed |
 ";
 
 #[test]
 fn the_page_of_the_defaults_is_current() {
-    let text = read("src/config/load/edition/2027.yml");
-    let start = text.find("node:").unwrap();
-    let end = text.find("\n# A table has").unwrap();
-    let mut page = format!("{INTRODUCTION}\n```yaml\n{}```\n\n{PROVIDERS}", &text[start..end]);
+    let tables = read("src/config/load/defaults/tables.yml");
+    let (_, tables) = tables.split_once("\nevery_provider:\n").unwrap();
+    let (common, providers) = tables.split_once("\nproviders:\n").unwrap();
 
-    let tables: Value = serde_saphyr::from_str(&text).unwrap();
-    for (provider, table) in members(&tables["providers"]) {
-        // `init` also writes a `response` that is no default.
-        let is_default =
-            |line: &&str| !line.starts_with("response:") || table.get("response").is_some();
-        let keys: String = full_form(provider).split_inclusive('\n').filter(is_default).collect();
-        page += &format!("\n### {provider}\n\n```yaml\n{keys}```\n");
+    let mut page = format!("{INTRODUCTION}\n## Every provider\n{}", block(common.lines(), "  "));
+    page += "\n## Providers\n\nEach table overrides the one above.\n";
+    let mut lines = providers.lines();
+    while let Some(line) = lines.next() {
+        if !line.starts_with("   ") {
+            let name = line.trim().trim_end_matches(':');
+            page += &format!("\n### {name}\n{}", block(lines.clone(), "    "));
+        }
     }
+
     assert!(page.contains("\ndedupe: github\n"), "{page}");
-    check("provider-defaults", "Provider defaults", "the tables of the edition", &page);
+    check("provider-defaults", "Provider defaults", "the providers' tables", &page);
 }
 
-/// Returns the keys of the provider's source, without their indentation and the comments.
-fn full_form(provider: &str) -> String {
-    let mut init = Command::new(env!("CARGO_BIN_EXE_ankusa"));
-    init.args(["init", "--print", "--config", "/dev/null", "--provider", provider]);
-    let printed = init.args(["--worker", "https://worker.example/hooks"]).output().unwrap();
-
-    let printed = String::from_utf8(printed.stdout).unwrap();
-    let lines = printed.split_inclusive('\n').filter_map(|line| line.strip_prefix("    "));
-    lines.filter(|line| !line.starts_with('#')).collect()
+/// Returns a block of YAML with the first lines that have this indentation.
+fn block<'a>(lines: impl Iterator<Item = &'a str>, indentation: &str) -> String {
+    let keys: Vec<_> = lines.map_while(|line| line.strip_prefix(indentation)).collect();
+    format!("\n```yaml\n{}\n```\n", keys.join("\n"))
 }

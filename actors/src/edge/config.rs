@@ -73,7 +73,8 @@ impl QuarantineConfig {
 
 impl Default for QuarantineConfig {
     fn default() -> Self {
-        let rate = Rate::whole(20).unwrap_or(Rate::MIN);
-        Self { burst: 100, rate, max_bytes: 1 << 30, retention_days: Some(30) }
+        // A provider that resends its backlog while the secret is wrong exceeds a smaller burst.
+        let rate = Rate::whole(200).unwrap_or(Rate::MIN);
+        Self { burst: 10_000, rate, max_bytes: 1 << 30, retention_days: Some(30) }
     }
 }

@@ -15,6 +15,6 @@ pub struct HistoryConfig {
 
 impl Default for HistoryConfig {
     fn default() -> Self {
-        Self { retention_days: 7, max_bytes: 2 << 30 }
+        Self { retention_days: 30, max_bytes: 2 << 30 }
     }
 }

@@ -1,5 +1,3 @@
-edition: 2027
-
 admin:
   ip: 0.0.0.0
   tokens:
@@ -20,7 +18,7 @@ storage:
 # The settings of `ankusa init`. config/examples/production.yml explains them.
 archive: {retention_days: 30}
 wal: {type: dual}
-intake: {type: bucket, node_id: node-a, when_down: accept, bucket: {interval_ms: 250}, max_record_bytes: 33MiB}
+intake: {type: bucket, node_id: node-a, when_down: accept, bucket: {interval_ms: 250}}
 backup: {enabled: true, signing_key: "${BACKUP_KEY}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}
 
 # The worker has an http:// URL, and a private address that Docker chooses.

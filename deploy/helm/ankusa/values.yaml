@@ -21,8 +21,7 @@ config:
   # Keeps accepting hooks until the pod has left the Service's endpoints.
   shutdown: {lame_duck_ms: 5000}
   # Records each hook and its delivery attempts, for `ankusa ctl search` and the console. `history: null` turns it off.
-  # These values also apply with `edition`.
-  history: {retention_days: 7, max_bytes: 1GiB}
+  history: {max_bytes: 1GiB}
   sources: {}
 
 # Variables for ${NAME} in the configuration. The chart stores them in a Secret, together with ANKUSA_ADMIN_TOKEN and
@@ -40,9 +39,8 @@ persistence:
   size: 10Gi
   # Default: the cluster's default class. It must honour fsync.
   storageClass: ""
-  # Use an emptyDir instead of a persistent volume. It needs the intake log: config.wal.type dual, and
-  # config.intake.when_down reject. Every new pod then restores
-  # the latest backup, and repeats the deliveries since that backup unless its predecessor stopped cleanly.
+  # Use an emptyDir instead of a persistent volume. It needs the intake log, with config.intake.when_down reject. Every new pod
+  # then restores the latest backup, and repeats the deliveries since that backup unless its predecessor stopped cleanly.
   ephemeral: false
 
 service:
@@ -59,7 +57,7 @@ ingress:
   # The name of the Secret with the host's certificate.
   tlsSecret: ""
   # Providers do not retry a 413, and ingress-nginx allows only 1 MiB by default. So the chart adds
-  # nginx.ingress.kubernetes.io/proxy-body-size: 32m unless it is set here. Raise another controller's limit too.
+  # nginx.ingress.kubernetes.io/proxy-body-size: 60m unless it is set here. Raise another controller's limit too.
   # With `peers`, the chart likewise makes ingress-nginx retry a POST on another pod: see docs/reference/process.md#the-helm-chart.
   annotations: {}
 

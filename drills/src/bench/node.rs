@@ -249,6 +249,7 @@ pub(super) fn settings(serves: Serves) -> Value {
     json!({
         "node": {"roles": roles},
         "log": {"level": "warning"},
+        "history": false,
         "egress": {"allow_private": true, "allow_http": true},
         "rate_limits": {"default": limit, "client_ip": limit, "node": limit},
         // Segments are not part of what these benches measure.

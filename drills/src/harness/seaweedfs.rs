@@ -123,7 +123,7 @@ impl SeaweedFs {
     /// Configures the bucket as a node's `storage`.
     #[must_use]
     pub fn config(&self) -> serde_json::Value {
-        serde_json::json!({"storage": {"type": "s3", "s3": {
+        serde_json::json!({"archive": true, "storage": {"type": "s3", "s3": {
             "bucket": BUCKET,
             "region": REGION,
             "endpoint": self.endpoint(),

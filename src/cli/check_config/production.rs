@@ -2,7 +2,6 @@
 //!
 //! To add a point, add an `if` to [`node`] or [`source`]. Within a level, findings are printed in the order of their checks.
 
-mod edition;
 mod findings;
 mod node;
 mod secret;
@@ -24,12 +23,7 @@ use crate::sources::denied_workers;
 
 /// Exits 1 if hooks could be lost. `text` is the file, as far as it can be read again.
 pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitCode {
-    // Access for strangers is the first advice.
-    let mut findings = Findings::default();
-    for (id, spec) in &config.sources {
-        source::check_subpaths(id, spec, &mut findings);
-    }
-    findings.append(check_with_edition(config, file, text));
+    let mut findings = check(config, file, text);
     check_worker_names(config, &mut findings);
     findings.all.sort_by_key(|finding| finding.level);
     let is_ok = !findings.has_loss();
@@ -49,21 +43,13 @@ pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitC
     if is_ok { printed } else { ExitCode::FAILURE }
 }
 
-/// Returns the losses of the file as it is, and the advice that would remain with `edition` and `provider`.
-fn check_with_edition(config: &Config, file: &Path, text: &str) -> Findings {
-    let mut findings = Findings::default();
-    let current = check(config, file, text);
-    match edition::advise(config, &mut findings) {
-        Some(advised) => {
-            findings.append(current.with_advice_of(check(&advised.config, file, text)))
-        }
-        None => findings.append(current),
-    }
-    findings
-}
-
 fn check(config: &Config, file: &Path, text: &str) -> Findings {
+    // Access for strangers is the first advice.
     let mut findings = Findings::default();
+    for (id, spec) in &config.sources {
+        source::check_subpaths(id, spec, &mut findings);
+    }
+
     node::check_host(config, &mut findings);
     node::check_directories(config, file, &mut findings);
 
@@ -113,9 +99,7 @@ fn to_text(config: &Config, findings: &Findings, unchecked: &[&str]) -> String {
     if !findings.entries.is_empty() {
         text += "for the settings of `ankusa init`, merge these keys into their sections, check again, and reload or restart:\n";
         for (parent, entries) in &findings.entries {
-            let entries = entries.join(", ");
-            let line = if parent.is_empty() { entries } else { format!("{parent}: {{{entries}}}") };
-            text += &format!("  {line}\n");
+            text += &format!("  {parent}: {{{}}}\n", entries.join(", "));
         }
     }
     for what in unchecked {

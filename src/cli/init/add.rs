@@ -16,11 +16,10 @@ use super::replace::{FileAccess, NewPaths, ReplaceableFile};
 use super::{MAY_BE_COMMITTED, MUST_STAY_SECRET, provider_steps, row, secrets};
 use crate::cli::output::shell_word;
 use crate::cli::print_error;
-use crate::config::{Config, ConfigError, ConfigText, Environment};
+use crate::config::{Config, ConfigError, ConfigText, Environment, TextOrigin};
 use crate::host::file_user::other_user;
 use crate::sources::provider_block::{
-    NameLookup, ProviderSource, SINK_SECRET, SourceForm, file_name, missing_egress, variables,
-    with_file,
+    NameLookup, ProviderSource, SINK_SECRET, file_name, missing_egress, variables, with_file,
 };
 
 /// Changes the file at `path`, and returns the instructions.
@@ -37,8 +36,7 @@ pub(super) fn run(path: &Path, sources: &[ProviderSource]) -> io::Result<String>
     check_workers(&config, sources)?;
 
     // Edit the text in memory.
-    let form = SourceForm::for_file(config.edition.is_some());
-    let mut entries: String = sources.iter().map(|source| source.text(form)).collect();
+    let mut entries: String = sources.iter().map(ProviderSource::text).collect();
     let secrets = SecretFiles::choose(path, text.as_str(), &entries)?;
     for (variable, secret) in &secrets.by_variable {
         entries = with_file(&entries, variable, secret);
@@ -122,8 +120,7 @@ fn check_workers(config: &Config, sources: &[ProviderSource]) -> io::Result<()> 
 }
 
 fn load(path: &Path, text: &ConfigText) -> io::Result<(Config, Vec<ConfigError>)> {
-    let name = path.display().to_string();
-    Config::with_errors(text.as_str(), &name, &Environment::of_the_process())
+    Config::with_errors(text.as_str(), TextOrigin::File(path), &Environment::of_the_process())
         .map_err(|errors| io::Error::other(format!("it has errors:\n{errors}")))
 }
 

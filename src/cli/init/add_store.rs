@@ -22,7 +22,9 @@ use crate::cli::check_config::{file_access, sandbox};
 use crate::cli::output::shell_word;
 use crate::cli::{print_error, run_to_completion};
 use crate::config::sections::backup::on_store_disk;
-use crate::config::{Config, ConfigText, Environment, MergedKeys, Role, WalType};
+use crate::config::{
+    Config, ConfigText, Environment, MergedKeys, Needs, Role, TextOrigin, WalType,
+};
 use crate::host::file_user::remove_empty_directories;
 use crate::sources::provider_block::with_file;
 
@@ -86,9 +88,13 @@ fn load(
     problem: &str,
     variables: &NodeVariables,
 ) -> io::Result<Config> {
-    let loaded =
-        Config::parse(text.as_str(), &path.display().to_string(), &Environment::of_the_process());
-    loaded.map_err(|errors| {
+    let loaded = Config::checked(
+        Needs::All,
+        text.as_str(),
+        TextOrigin::File(path),
+        &Environment::of_the_process(),
+    );
+    loaded.map(|(config, _warnings)| config).map_err(|errors| {
         let mut message = format!("{problem}:\n{errors}");
         if text.as_str().split("${").skip(1).any(|reference| !reference.starts_with("file:")) {
             let _ = write!(message, "\n{}", variables.explanation());
@@ -201,10 +207,15 @@ impl StoreAddition<'_> {
     }
 
     fn edited(&self, settings: &str) -> io::Result<ChangedFile> {
-        // The comment of `init` above `storage` becomes that of the settings.
+        // The comment of `init` is no longer true. A new section `storage` brings the comment of the settings along.
         let mut text = self.text.clone();
         let comment = settings.split_once("\nstorage:").map_or("", |(comment, _)| comment);
-        text.replace_comment(LOCAL_COMMENT, comment).map_err(io::Error::other)?;
+        let replaced = if text.has_section("storage") {
+            text.replace_comment(LOCAL_COMMENT, comment)
+        } else {
+            text.replace_comment(&format!("{LOCAL_COMMENT}\n"), "")
+        };
+        replaced.map_err(io::Error::other)?;
 
         let settings = self
             .key

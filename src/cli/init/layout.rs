@@ -6,9 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::super::node_user;
-
-/// The data directory of the package and the image.
-const SYSTEM_DATA_DIR: &str = "/var/lib/ankusa";
+use crate::config::{SERVICE_DATA_DIR, is_of_service};
 
 /// The permissions of a new directory and of a new file: for their owner only.
 pub(super) const DIRECTORY_MODE: u32 = 0o700;
@@ -180,14 +178,10 @@ fn hide_from_git(directory: &Path) -> io::Result<()> {
     create_file(&directory.join(".gitignore"), "*\n")
 }
 
-fn is_of_service(config: &Path) -> bool {
-    config.starts_with("/etc")
-}
-
 /// Two files in one directory get separate stores, except those of the service, which has only one.
 fn default_data_dir(config: &Path) -> PathBuf {
     if is_of_service(config) {
-        SYSTEM_DATA_DIR.into()
+        SERVICE_DATA_DIR.into()
     } else if config.ends_with("ankusa.yml") {
         config.with_file_name("data")
     } else {

@@ -1,8 +1,6 @@
 # The configuration of an Ankusa node. @COMMIT@
 # After a change, run `ankusa check-config --production`, and then `ankusa ctl reload`.
-
-# Selects the defaults, such as three days of retries, a quarantine and history. `ankusa print-config` shows them.
-edition: @EDITION@
+# `ankusa print-config` shows the defaults, such as three days of retries, a quarantine and history.
 
 # The store. It must be on a persistent volume.
 node: {data_dir: @DATA_DIR@}

@@ -8,7 +8,7 @@ use url::Url;
 use crate::sources::provider_block::quoted;
 use crate::sources::recommended;
 
-/// The comments above `storage`. `--add` finds the first in the files of earlier releases too.
+/// The comments about the archive. `--add` finds the first in the files of earlier releases too.
 pub(super) const LOCAL_COMMENT: &str = "# The archive is under data_dir, and there are no backups. With `ankusa init --store`, a node survives the loss of its host.";
 const STORE_COMMENT: &str = "# Holds the archive, the backups and the intake log. Each node needs its own place and node_id.";
 const BACKUPS_ONLY_COMMENT: &str = "# The archive is under data_dir. Each node needs its own key_prefix and node_id in the bucket of its backups.";

@@ -16,9 +16,9 @@ use bytes::Bytes;
 use super::recorded::RecordedHook;
 use crate::cli::listen::PROVIDER_VARIABLE;
 use crate::cli::secret::NO_RANDOMNESS;
-use crate::config::{Config, ConfigError, EDITION, Environment, HttpConfig, ProviderTable};
+use crate::config::{Config, ConfigError, Environment, HttpConfig, ProviderTable};
 use crate::host::HostClock;
-use crate::sources::provider_block::{ProviderSource, SourceForm, placeholder_key};
+use crate::sources::provider_block::{ProviderSource, placeholder_key};
 use crate::sources::test_request::{Sample, TestRequest};
 
 pub(super) struct OutgoingHook {
@@ -71,7 +71,7 @@ impl LocalSource {
         let variables: Result<Environment, _> =
             source.variables().into_iter().map(variable).collect();
 
-        let text = format!("edition: {EDITION}\nsources:\n{}", source.text(SourceForm::Short));
+        let text = format!("sources:\n{}", source.text());
         let config = Config::parse(&text, "--provider", &variables?);
         let config = config.map_err(|errors| {
             // The user has never seen the keys of this configuration.

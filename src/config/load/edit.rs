@@ -57,8 +57,8 @@ impl ConfigText {
 
     /// Replaces a text in the comments, if the file has it.
     pub(crate) fn replace_comment(&mut self, old: &str, new: &str) -> Result<(), String> {
-        let new = new.replace('\n', self.line_break());
-        self.replace(self.text.replace(old, &new), self.tree.clone())
+        let [old, new] = [old, new].map(|text| text.replace('\n', self.line_break()));
+        self.replace(self.text.replace(&old, &new), self.tree.clone())
     }
 
     /// Inserts `entries` as the first sources. The start of the section is certain, but comments and long strings blur its end.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use figment::value::{Dict, Value};
 
-use super::{file, interpolate, yaml};
+use super::{data_dir, file, has_data_dir, interpolate, yaml};
 use crate::config::error::Findings;
 use crate::config::schema::{self, Place};
 use crate::config::{Config, ConfigError, ConfigErrors, Environment};
@@ -54,7 +54,13 @@ impl Config {
         let mut tree = tree.map_err(|text| ConfigError::at(path.display().to_string(), text))?;
         retain(&mut tree, "", keys);
         interpolate::interpolate(&mut tree, environment)?;
-        Self::layered(tree, &environment.overriding_only(keys), &mut Findings::default())
+
+        let has_data_dir = has_data_dir(&tree);
+        let environment = environment.overriding_only(keys);
+        let mut config = Self::layered(tree, &environment, &mut Findings::default())?;
+        // With two stores no node can start, so one that runs has the file's own.
+        let _two_stores = data_dir::resolve(&mut config, path, has_data_dir, &environment);
+        Ok(config)
     }
 }
 

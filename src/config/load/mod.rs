@@ -3,8 +3,10 @@
 pub(super) mod body;
 mod broker_url;
 mod credential_files;
+pub(super) mod data_dir;
+pub(super) mod defaults;
+mod dependent;
 pub(super) mod edit;
-pub(super) mod edition;
 pub(super) mod environment;
 pub(super) mod file;
 pub(super) mod interpolate;
@@ -18,8 +20,8 @@ mod stores;
 mod yaml;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use ankusa_actors::model::sink_policy::MAX_COUNT;
 use figment::error::Kind as FigmentKind;
 use figment::providers::Serialized;
 use figment::value::{Dict, Map, Value};
@@ -27,10 +29,9 @@ use figment::{Figment, Metadata, Profile, Provider};
 use serde::Deserialize;
 
 use super::error::Findings;
-use super::sections::{admin, claim_check, dispatch, health, intake, store, wal};
+use super::sections::{admin, claim_check, dispatch, health, intake, store};
 use super::{
-    ClientAuth, Config, ConfigError, ConfigErrors, Environment, IntakeBucket, LifecycleConfig,
-    Role, SourceStoreType, WalType, key,
+    Config, ConfigError, ConfigErrors, Environment, IntakeBucket, LifecycleConfig, WalType, key,
 };
 use interpolate::Expansion;
 use needs::Needs;
@@ -40,17 +41,35 @@ use shape::{Shaper, TreeOrigin};
 const DEFAULTS: &str = "defaults";
 const FILE: &str = "file";
 
+/// Where the text of a configuration comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum TextOrigin<'a> {
+    /// A file, to which `node.data_dir` is relative.
+    File(&'a Path),
+    /// A program, which gives the text this name in syntax errors.
+    Named(&'a str),
+}
+
+impl TextOrigin<'_> {
+    pub(crate) fn error(self, text: String) -> ConfigError {
+        match self {
+            Self::File(path) => ConfigError::at(path.display().to_string(), text),
+            Self::Named(name) => ConfigError::at(name, text),
+        }
+    }
+}
+
 impl Config {
     /// Merges the layers and checks each key against the schema. Also returns the warnings about how the file and the
     /// environment are written, and about each reference that `needs` leaves unexpanded. [`Self::parse`] also runs the
     /// remaining checks.
     pub(crate) fn parse_keys(
         text: &str,
-        name: &str,
+        origin: TextOrigin<'_>,
         environment: &Environment,
         needs: Needs,
     ) -> Result<(Self, Vec<String>), ConfigErrors> {
-        let mut file = yaml::parse(text, "").map_err(|text| ConfigError::at(name, text))?;
+        let mut file = yaml::parse(text, "").map_err(|text| origin.error(text))?;
 
         // A reference that cannot be expanded is an error only in a key that the command uses.
         let Expansion { files: references, errors } = interpolate::expand(&mut file, environment);
@@ -65,9 +84,13 @@ impl Config {
         intake::rename_tls_flag(&mut file);
 
         overridden::warn(&file, environment, &mut findings);
-        let added_defaults = edition::add_defaults(&mut file, environment, &mut findings)?;
+        let added_defaults = defaults::add_to_sources(&mut file, environment, &mut findings);
+        let has_data_dir = has_data_dir(&file);
         let mut config = Self::layered(file, environment, &mut findings)?;
         config.added_defaults = added_defaults;
+        if let TextOrigin::File(path) = origin {
+            data_dir::resolve(&mut config, path, has_data_dir, environment)?;
+        }
 
         // An offline command can work without the bucket, with `ANKUSA_WAL_TYPE=disk`.
         if needs != Needs::All && config.wal.kind != WalType::Dual {
@@ -102,11 +125,10 @@ impl Config {
     ) -> Result<Self, ConfigErrors> {
         // Once the defaults are merged in, a key that the operator has set looks like any other.
         let given = with_overrides(file, environment, findings);
-        let explicit = ExplicitKeys::of(&given);
         let archive_only = archive_only_sources(&given);
         warn_about_blocks_without_type(&given, findings);
 
-        let figment = Figment::from(DefaultsLayer).merge(given);
+        let figment = Figment::from(DefaultsLayer).merge(&given);
         let merged = figment.find_value("").map_err(|error| at_path(&error, None))?;
         let shaper = Shaper { origin: TreeOrigin::Boot, figment: &figment, findings };
         let mut tree = shaper.tree(merged, "");
@@ -114,6 +136,11 @@ impl Config {
 
         ConfigErrors::none_of(stores::select(&mut tree))?;
         ConfigErrors::none_of(stores::complete(&mut tree, &environment.of_stores()))?;
+
+        // The schema has checked this key, which selects nothing.
+        if let Value::Dict(_, root) = &mut tree {
+            root.remove("edition");
+        }
 
         let detached = DetachedKeys::take_from(&mut tree);
         let notify =
@@ -135,38 +162,13 @@ impl Config {
             }
         }
 
-        config.add_dependent_defaults(&explicit);
-        wal::drop_queue_roles(&mut config, explicit.roles, findings);
+        dependent::apply(&mut config, &given, findings);
         Ok(config)
     }
+}
 
-    /// Applies the defaults that depend on other keys.
-    fn add_dependent_defaults(&mut self, explicit: &ExplicitKeys) {
-        self.http.max_body_bytes_is_set = explicit.max_body_bytes;
-        self.attempt_timeout_is_set = explicit.attempt_timeout;
-        intake::add_bucket_defaults(self, explicit.publish_timeout);
-
-        // The layer of defaults lacks this optional section.
-        if let Some(pull) = &mut self.pull
-            && !explicit.pull_client_auth
-        {
-            pull.tls.client_auth = ClientAuth::Required;
-        }
-
-        if self.source_store.url.is_some() && !explicit.source_store_type {
-            self.source_store.kind = SourceStoreType::Redis;
-        }
-
-        // The default number of attempts would end the retries before their time limit.
-        if self.retry_max_elapsed_ms.is_some() && !explicit.max_attempts {
-            self.dispatch.retry.max_attempts = MAX_COUNT;
-        }
-
-        // A node that has no `storage` or `archive` section must not start to fill its own disk with segments.
-        if explicit.storage_or_archive && !explicit.roles {
-            self.node.roles.insert(Role::Storage);
-        }
-    }
+fn has_data_dir(file: &Dict) -> bool {
+    file.get("node").is_some_and(|node| node.find_ref("data_dir").is_some())
 }
 
 /// Returns the layers that the operator has given: the file, and the variables that override its keys.
@@ -204,33 +206,6 @@ fn warn_about_blocks_without_type(given: &Figment, findings: &mut Findings) {
     }
 }
 
-/// Whether the file or a variable sets each of these keys, even if to its default.
-struct ExplicitKeys {
-    roles: bool,
-    storage_or_archive: bool,
-    source_store_type: bool,
-    pull_client_auth: bool,
-    max_body_bytes: bool,
-    publish_timeout: bool,
-    max_attempts: bool,
-    attempt_timeout: bool,
-}
-
-impl ExplicitKeys {
-    fn of(given: &Figment) -> Self {
-        Self {
-            roles: given.contains("node.roles"),
-            storage_or_archive: given.contains("storage") || given.contains("archive"),
-            source_store_type: given.contains("source_store.type"),
-            pull_client_auth: given.contains("pull.tls.client_auth"),
-            max_body_bytes: given.contains("http.max_body_bytes"),
-            publish_timeout: given.contains("intake.publish_timeout_ms"),
-            max_attempts: given.contains("dispatch.retry.max_attempts"),
-            attempt_timeout: given.contains("dispatch.attempt_timeout_ms"),
-        }
-    }
-}
-
 /// The keys that are fields of [`Config`], because the struct of their section cannot gain a field. Serde does not know
 /// them, so they leave the tree before it is deserialized.
 struct DetachedKeys {
@@ -241,8 +216,8 @@ struct DetachedKeys {
     when_down: Option<Value>,
     peers: Option<Value>,
     intake_bucket: IntakeBucket,
-    confirm_replacement: bool,
-    skip_delivered: bool,
+    confirm_replacement: Option<bool>,
+    skip_delivered: Option<bool>,
 }
 
 impl DetachedKeys {
@@ -261,17 +236,20 @@ impl DetachedKeys {
     }
 
     fn store_in(self, config: &mut Config) {
-        config.retry_max_elapsed_ms =
-            self.retry_max_elapsed.and_then(|value| u64::try_from(value.to_u128()?).ok());
-        config.slow_repeats = self.slow_repeats.as_ref().and_then(Value::to_bool) == Some(true);
+        if let Some(limit) = self.retry_max_elapsed {
+            config.retry_max_elapsed_ms = limit.to_u128().and_then(|ms| u64::try_from(ms).ok());
+        }
+        let slow_repeats = self.slow_repeats.as_ref().and_then(Value::to_bool);
+        config.slow_repeats = slow_repeats.unwrap_or(config.slow_repeats);
         config.late_after_ms = self.late_after_ms;
         config.critical_from = self.critical_from;
         config.accepts_without_log =
             self.when_down.as_ref().and_then(Value::as_str) == Some("accept");
         config.has_peers = self.peers.as_ref().and_then(Value::to_bool) == Some(true);
         config.intake_bucket = self.intake_bucket;
-        config.confirms_replacement = self.confirm_replacement;
-        config.skips_delivered = self.skip_delivered;
+        config.confirms_replacement =
+            self.confirm_replacement.unwrap_or(config.confirms_replacement);
+        config.skips_delivered = self.skip_delivered.unwrap_or(config.skips_delivered);
     }
 }
 

@@ -1,7 +1,6 @@
 //! The keys that each offline command uses. Its shell may lack the node's variables and key files, so another key can
 //! keep a reference that is not expanded, and is checked only against the schema.
 
-use super::edition::EDITION_KEY;
 use crate::config::key::{is_within, within_sink};
 use crate::config::sections::health::{HEARTBEAT_URL, NOTIFY};
 
@@ -64,8 +63,8 @@ impl Needs {
             Self::Sending => !is_in(&["storage", "intake"]) && !is_in(NOTIFICATIONS),
             Self::All => true,
         };
-        // A mapping cannot be read without its type, nor a file without its defaults.
-        let is_choice = key == EDITION_KEY || key.ends_with(".type") || key.ends_with(".provider");
+        // A mapping cannot be read without its type, nor a source without its defaults.
+        let is_choice = key.ends_with(".type") || key.ends_with(".provider");
         is_used || is_in(STORE) || is_choice
     }
 }

@@ -14,7 +14,7 @@ use figment::value::{Dict, Empty, Value};
 use crate::config::error::{ConfigError, Findings};
 use crate::config::key::{child, element};
 use crate::config::schema::{
-    self, CLAIM, EVENT_TYPE, FILTER, HISTORY, INTERACTIVE, Kind, Place, SOURCE, join,
+    self, ARCHIVE, CLAIM, EVENT_TYPE, FILTER, HISTORY, INTERACTIVE, Kind, Place, SOURCE, join,
 };
 use crate::config::sections::health::NOTIFY;
 use number::{Unit, exact};
@@ -69,7 +69,9 @@ impl Shaper<'_> {
     fn value(&mut self, value: Value, key: &str, pattern: &str) -> Option<Value> {
         match schema::place(pattern) {
             Place::Leaf(kind) => self.leaf(value, key, pattern, kind),
-            Place::Section if pattern == HISTORY && value.as_dict().is_none() => {
+            Place::Section
+                if [ARCHIVE, HISTORY].contains(&pattern) && value.as_dict().is_none() =>
+            {
                 self.switch(&value, key)
             }
             // A section whose keys are all commented out parses as null.

@@ -3,14 +3,14 @@
 use ankusa_actors::dispatch::{DispatchConfig, RESERVED_PART, ShareConfig};
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::retry::Retries;
-use ankusa_actors::model::sink_spec::{MAX_TIMEOUT_MS, SinkKind};
+use ankusa_actors::model::sink_spec::MAX_TIMEOUT_MS;
 use figment::value::Value;
 
 use super::sources::warn_about_tenants;
 use super::{Warnings, at_least};
-use crate::config::key::{child, element};
+use crate::config::key::child;
 use crate::config::schema::{Kind, MANY, MAX_BUDGET_BYTES, MS, over_zero};
-use crate::config::{Config, ConfigError, NAME, SourceStoreType};
+use crate::config::{Config, ConfigError, DEFAULT_MAX_ELAPSED_MS, NAME};
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[(&str, Kind)] = &[
@@ -50,17 +50,16 @@ impl Config {
     pub(crate) fn retries(&self) -> Retries {
         let mut retries = Retries::new(self.dispatch.retry.into(), self.retry_max_elapsed_ms);
         retries.slow_repeats = self.slow_repeats;
-        retries.max_elapsed_is_default =
-            self.added_defaults.contains("dispatch.retry.max_elapsed_ms");
+        retries.max_elapsed_is_default = !self.retry_max_elapsed_is_set
+            && self.retry_max_elapsed_ms == Some(DEFAULT_MAX_ELAPSED_MS);
         retries
     }
 
-    /// Whether `dispatch.attempt_timeout_ms` caps the timeout of an HTTP sink. It does unless it is the default of a parsed
-    /// file, because a program that builds its configuration cannot mark the key as set.
+    /// Whether `dispatch.attempt_timeout_ms` caps the timeout of an HTTP sink. Its default does not.
     pub(crate) fn caps_http_timeouts(&self) -> bool {
         let is_default =
             self.dispatch.attempt_timeout_ms == DispatchConfig::default().attempt_timeout_ms;
-        self.attempt_timeout_is_set || !is_default || self.text.0.is_none()
+        self.attempt_timeout_is_set || !is_default
     }
 
     /// Returns the longest time of any attempt, in milliseconds. It holds for every sink that a reload or the API may add.
@@ -120,38 +119,9 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     if let Some(rows) = dispatch.tenants.max_inflight {
         warn_if_window_is_small("dispatch.tenants.max_inflight", rows, warnings);
     }
-    warn_if_timeout_is_unused(config, warnings);
-}
 
-/// Reports a written `attempt_timeout_ms` that no sink reaches, because each has the edition's shorter timeout.
-fn warn_if_timeout_is_unused(config: &Config, warnings: &mut Warnings) {
-    let has_other_sinks =
-        config.source_store.kind != SourceStoreType::Static || config.lifecycle.is_some();
-    if !config.attempt_timeout_is_set || has_other_sinks {
-        return;
-    }
-
-    let mut default_ms = None;
-    for (id, source) in &config.sources {
-        let list = child(&child("sources", id), "sinks");
-        for (at, sink) in source.sinks.iter().enumerate() {
-            let key = child(&element(&list, at), "timeout_ms");
-            match sink.kind() {
-                SinkKind::Http(http) if config.added_defaults.contains(&key) => {
-                    default_ms = Some(http.timeout_ms);
-                }
-                SinkKind::Log | SinkKind::Pull(_) => {}
-                // These have a timeout of their own.
-                SinkKind::Http(_) | SinkKind::Broker(_) | _ => return,
-            }
-        }
-    }
-
-    if let Some(timeout_ms) = default_ms.filter(|ms| *ms < config.dispatch.attempt_timeout_ms) {
-        let text = format!(
-            "is only a cap, and each HTTP sink ends an attempt sooner, after the edition's timeout_ms ({timeout_ms}); \
-             write timeout_ms in the sink whose worker needs longer"
-        );
+    if dispatch.attempt_timeout_ms > MAX_TIMEOUT_MS {
+        let text = format!("an HTTP sink ends each attempt after at most {MAX_TIMEOUT_MS} ms");
         warnings.warn("dispatch.attempt_timeout_ms", text);
     }
 }

@@ -11,9 +11,13 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
 ];
 
 pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
+    if config.history.is_none() {
+        return;
+    }
     if config.wal.kind == WalType::None {
-        warnings.unused(&[HISTORY], "wal.type is none, so no hook is stored");
+        warnings.warn(HISTORY, "has no effect: wal.type is none, so no hook is stored");
     } else if !config.has_store() {
-        warnings.unused(&[HISTORY], "a node with only the role claim_check opens no store");
+        let text = "has no effect: a node with only the role claim_check opens no store";
+        warnings.warn(HISTORY, text);
     }
 }

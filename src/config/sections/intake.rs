@@ -7,6 +7,7 @@ use ankusa_actors::intake::IntakeSettings;
 use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkKind, SinkSpec};
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::BucketLogSettings;
+use figment::Figment;
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -18,7 +19,7 @@ use crate::config::{Config, ConfigError, Role, Secret, WalType};
 /// The bytes that a record needs in addition to the body: the request's head, and the record's own headers.
 const RECORD_MARGIN_BYTES: usize = 65_536;
 
-/// The largest `max_record_bytes` of a log in a bucket, which holds a record in one object.
+/// The default and the largest `max_record_bytes` of a log in a bucket, which holds a record in one object.
 const MAX_BUCKET_RECORD_BYTES: usize = 64 << 20;
 
 /// The default of `backup.max_age_ms` with a log in a bucket, unless two intervals are longer.
@@ -363,13 +364,18 @@ pub(in crate::config) fn take_bucket(root: &mut Value) -> Option<IntakeBucket> {
     Some(IntakeBucket { is_selected: kind?.as_str() == Some("bucket"), ..keys })
 }
 
-/// Applies the defaults of a log in a bucket. `has_publish_timeout` is whether `intake.publish_timeout_ms` is set.
-pub(in crate::config) fn add_bucket_defaults(config: &mut Config, has_publish_timeout: bool) {
+/// Applies the defaults of a log in a bucket. `written` has the file and the variables.
+pub(in crate::config) fn add_bucket_defaults(config: &mut Config, written: &Figment) {
     if config.bucket_log().is_none() {
         return;
     }
-    if !has_publish_timeout {
+
+    if !written.contains("intake.publish_timeout_ms") {
         config.intake.publish_timeout_ms = BUCKET_PUBLISH_TIMEOUT_MS;
+    }
+    // Unlike a topic, a bucket has no limit of its own. So the log admits the largest source, also one that a reload adds.
+    if !written.contains("intake.max_record_bytes") {
+        config.intake.max_record_bytes = MAX_BUCKET_RECORD_BYTES;
     }
     let backup = &mut config.backup;
     backup.max_age_ms.get_or_insert(BUCKET_BACKUP_AGE_MS.max(2 * backup.interval_ms));

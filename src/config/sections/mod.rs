@@ -44,7 +44,7 @@ use serde_json::Value;
 
 use super::error::{MAX_TEXT_CHARS, shortened};
 use super::schema::{Kind, join};
-use super::{Config, ConfigError, ConfigErrors, EDITION, EDITION_KEY, PROVIDERS, TlsConfig};
+use super::{Config, ConfigError, ConfigErrors, PROVIDERS, TlsConfig};
 
 /// Returns the rows of every section, with complete keys.
 pub(super) fn keys() -> Vec<(String, Kind)> {
@@ -52,10 +52,8 @@ pub(super) fn keys() -> Vec<(String, Kind)> {
     let object_store: Vec<_> =
         object_store.iter().map(|(key, kind)| (key.as_str(), *kind)).collect();
 
-    let edition = Kind::Whole { min: EDITION.into(), max: EDITION.into() };
-
     let sections: [(&str, &[(&str, Kind)]); _] = [
-        ("", &[(EDITION_KEY, edition)]),
+        ("", &[("edition", Kind::Whole { min: 2027, max: 2027 })]),
         ("node", node::KEYS),
         ("log", log::KEYS),
         ("http", http::KEYS),

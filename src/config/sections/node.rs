@@ -40,13 +40,15 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// At least one role. All roles run in the process that has the store open. If this key is not set, a `storage` or
-    /// `archive` section adds the role `storage` to the default.
+    /// At least one role. All roles run in the process that has the store open.
     pub roles: BTreeSet<Role>,
     /// Names the directory under `data_dir` and the `instance` label of every metric: `[A-Za-z0-9_-]{1,64}`.
     pub instance: String,
-    /// The store is `<data_dir>/<instance>/store`. Relative to the working directory.
+    /// The store is `<data_dir>/<instance>/store`. Loading a file makes a relative path relative to that file.
     pub data_dir: PathBuf,
+    /// Not a key: a start of the same file from another directory would use another `data_dir`.
+    #[serde(skip)]
+    pub follows_working_directory: bool,
     /// Threads of the main runtime, 1 to 1024; `null` for one per core not used by `dispatch_workers`. The store and its
     /// background work have their own threads.
     pub runtime_workers: Option<usize>,
@@ -58,9 +60,10 @@ pub struct NodeConfig {
 impl Default for NodeConfig {
     fn default() -> Self {
         Self {
-            roles: BTreeSet::from([Role::Edge, Role::Dispatch]),
+            roles: BTreeSet::from([Role::Edge, Role::Dispatch, Role::Storage]),
             instance: "default".to_owned(),
             data_dir: PathBuf::from("./data"),
+            follows_working_directory: false,
             runtime_workers: None,
             dispatch_workers: None,
         }

@@ -22,11 +22,11 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("skip_delivered", Kind::Flag),
 ];
 
-/// Removes a flag that the section's struct lacks from a valid tree, and returns whether it is on.
-pub(in crate::config) fn take_flag(root: &mut Value, key: &str) -> bool {
-    let Value::Dict(_, root) = root else { return false };
-    let Some(Value::Dict(_, store)) = root.get_mut("store") else { return false };
-    store.remove(key).and_then(|value| value.to_bool()) == Some(true)
+/// Removes a flag that the section's struct lacks from a valid tree, and returns it.
+pub(in crate::config) fn take_flag(root: &mut Value, key: &str) -> Option<bool> {
+    let Value::Dict(_, root) = root else { return None };
+    let Value::Dict(_, store) = root.get_mut("store")? else { return None };
+    store.remove(key)?.to_bool()
 }
 
 pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {

@@ -13,7 +13,7 @@ use super::router::{Api, unavailable};
 use super::table::{GET, Table};
 use crate::config::{Config, PROVIDERS, ProviderTable};
 use crate::sources::provider_block::{
-    self, NameLookup, ProviderSource, SourceForm, file_name, missing_egress, variables, with_file,
+    self, NameLookup, ProviderSource, file_name, missing_egress, variables, with_file,
 };
 
 pub(super) fn routes() -> Table<Api> {
@@ -25,7 +25,8 @@ async fn providers(
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Refusal> {
     let fields = Fields::read(query.as_deref(), &["provider", "id", "worker", "egress"])?;
-    let asks_for_egress = fields.flag("egress")?;
+    // The response has the egress rules whether or not the caller asks for them.
+    fields.flag("egress")?;
 
     // The user runs `init --add` in another directory.
     let file = api.sources.file.as_deref().and_then(|file| std::path::absolute(file).ok());
@@ -47,17 +48,14 @@ async fn providers(
         .map_err(|_| unavailable(&json!({"error": "no_randomness"})))?;
 
     let config = api.sources.config.now();
-    let form = SourceForm::for_file(config.edition.is_some());
     let secrets_dir = file.map(|file| file.with_extension("secrets"));
     response["source"] = json!({
-        "text": text_of(&source, form, secrets_dir),
+        "text": text_of(&source, secrets_dir),
         "instructions": source.instructions(),
         "exists": config.sources.contains_key(&source.id),
     });
 
-    // A client of an earlier release may reject a field that it does not know.
-    let accepts_egress = config.edition.is_some() || asks_for_egress;
-    if accepts_egress && let Some(rules) = rules_to_add(&config, &source) {
+    if let Some(rules) = rules_to_add(&config, &source) {
         response["source"]["egress"] = rules.into();
     }
     Ok(Json(response))
@@ -70,8 +68,8 @@ fn rules_to_add(config: &Config, source: &ProviderSource) -> Option<String> {
     config.has_chosen_egress().then_some(rules)
 }
 
-fn text_of(source: &ProviderSource, form: SourceForm, secrets_dir: Option<PathBuf>) -> String {
-    let plain = source.text(form);
+fn text_of(source: &ProviderSource, secrets_dir: Option<PathBuf>) -> String {
+    let plain = source.text();
     let Some(directory) = secrets_dir else { return plain };
     variables(&plain).fold(plain.clone(), |text, variable| {
         with_file(&text, variable, &directory.join(file_name(variable)))

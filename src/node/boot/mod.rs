@@ -207,7 +207,7 @@ fn bind(config: &Config, file: Option<&Path>) -> Result<(Sockets, RemoveOnDrop),
     let sockets = Sockets::bind(config)?;
 
     // Only after the bind are the socket file and its record ours to remove.
-    let record = config.instance_dir().join(origin::NAME);
+    let record = config.instance_dir().join(crate::config::ORIGIN_FILE);
     let socket_files = RemoveOnDrop(vec![sockets.control_path.clone(), record]);
     origin::record(config, file);
     Ok((sockets, socket_files))

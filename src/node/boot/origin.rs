@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::config::urls::reachable;
-use crate::config::{self, Config, Environment, Role};
+use crate::config::{
+    self, Config, Environment, ORIGIN_FILE, Role, SERVICE_DATA_DIR, file_identity,
+};
 
 /// Each start replaces the record, and a record that cannot be parsed is ignored.
-pub(super) const NAME: &str = "origin.v1.json";
-
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Origin {
     file: PathBuf,
@@ -42,8 +42,8 @@ pub(crate) fn ready_port(config: &Config) -> Option<SocketAddr> {
 
 /// Writes the record. The control socket must already be bound.
 pub(super) fn record(config: &Config, file: Option<&Path>) {
-    let Some(file) = file.and_then(identity) else { return };
-    let path = config.instance_dir().join(NAME);
+    let Some(file) = file.and_then(file_identity) else { return };
+    let path = config.instance_dir().join(ORIGIN_FILE);
 
     let write = || -> io::Result<()> {
         let socket = std::path::absolute(config.control_socket())?;
@@ -59,9 +59,9 @@ pub(super) fn record(config: &Config, file: Option<&Path>) {
 
 /// Returns the record of the node that runs from `file`, unless several nodes use that file.
 pub(crate) fn find(file: &Path) -> Option<Origin> {
-    let wanted = identity(file)?;
+    let wanted = file_identity(file)?;
     let mut records = instance_dirs(file).into_iter().filter_map(|directory| {
-        let path = directory.join(NAME);
+        let path = directory.join(ORIGIN_FILE);
         let origin: Origin = serde_json::from_str(&config::read(&path).ok()?).ok()?;
         (origin.file == wanted).then_some((path, origin))
     });
@@ -78,12 +78,6 @@ pub(crate) fn find(file: &Path) -> Option<Origin> {
     Some(origin)
 }
 
-/// Resolves only the directory: an update may point the file's own symbolic link elsewhere, as in Kubernetes.
-fn identity(file: &Path) -> Option<PathBuf> {
-    let file = std::path::absolute(file).ok()?;
-    Some(file.parent()?.canonicalize().ok()?.join(file.file_name()?))
-}
-
 /// Returns the directories in which a node that runs from `file` may have its record.
 fn instance_dirs(file: &Path) -> BTreeSet<PathBuf> {
     // A pipe cannot be read twice.
@@ -98,7 +92,7 @@ fn instance_dirs(file: &Path) -> BTreeSet<PathBuf> {
     let text = config::read(file).unwrap_or_default();
     let data_dirs = match std::env::var_os("ANKUSA_DATA_DIR") {
         Some(directory) if !directory.is_empty() => vec![directory.into()],
-        Some(_) | None => guess_data_dirs(&text),
+        Some(_) | None => guess_data_dirs(file, &text),
     };
     let mut directories = BTreeSet::new();
     for data_dir in data_dirs {
@@ -108,10 +102,14 @@ fn instance_dirs(file: &Path) -> BTreeSet<PathBuf> {
     directories
 }
 
-/// Returns each word of the lines that may set `data_dir`, and the default.
-fn guess_data_dirs(text: &str) -> Vec<PathBuf> {
+/// Returns each word of the lines that may set `data_dir`, and the defaults.
+fn guess_data_dirs(file: &Path, text: &str) -> Vec<PathBuf> {
     // Either half of `data_dir` may be misspelled.
     let lines = text.lines().filter(|line| line.contains("data") || line.contains("_dir"));
     let words = lines.flat_map(|line| line.split([':', ',', '{', '}', '"', '\'', '#']));
-    words.map(|word| word.trim().into()).chain([Config::default().node.data_dir]).collect()
+    let defaults = [Config::default().node.data_dir, SERVICE_DATA_DIR.into()];
+
+    // A relative path is relative to the file, or else to the working directory.
+    let paths = words.map(|word| PathBuf::from(word.trim())).chain(defaults);
+    paths.flat_map(|path| [file.with_file_name(&path), path]).collect()
 }

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct RescueRequest {
     /// The text of the node's active configuration. The file may have been edited since.
     pub(crate) config: String,
+    /// The node's `node.data_dir`, which the text may give relative to its file.
+    pub(crate) data_dir: std::path::PathBuf,
     pub(crate) task: RescueTask,
     pub(crate) orders: Orders,
 }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{TurnChannels, turn};
-use crate::config::{Config, Environment, LogFormat, Needs};
+use crate::config::{Config, Environment, LogFormat, Needs, TextOrigin};
 use crate::node::rescue::copy::{CopyDirectory, copies, directory_of};
 use crate::node::rescue::protocol::{RescueRequest, RescueTask};
 use crate::node::rescue::text;
@@ -42,14 +42,20 @@ fn receive<T: DeserializeOwned>() -> Option<T> {
 }
 
 fn serve(switch_user: fn(&Config)) -> Result<Outcome, String> {
-    let RescueRequest { config, task, orders } =
+    let RescueRequest { config, data_dir, task, orders } =
         receive().ok_or("only a node can start this command")?;
     let (changes, commands) = watch::channel(orders);
     let follower = std::thread::Builder::new().name("ankusa-orders".to_owned());
     follower.spawn(move || follow_parent(&changes)).map_err(text)?;
 
-    let loaded = Config::checked(Needs::Queue, &config, "", &Environment::of_the_process());
+    let loaded = Config::checked(
+        Needs::Queue,
+        &config,
+        TextOrigin::Named(""),
+        &Environment::of_the_process(),
+    );
     let (mut config, _warnings) = loaded.map_err(text)?;
+    config.node.data_dir = data_dir;
 
     // Only threads that start after the switch inherit the user, so it precedes the runtime.
     switch_user(&config);

@@ -1,9 +1,9 @@
-# What only the user can know about each provider. The edition's table has the rest of the source.
+# What only the user can know about each provider. The provider's table has the rest of the source.
 #
 # `init` replaces each variable with a fresh secret. It prints the comments, and a default one for a block that has none. If
 # they contain "replace the secret", the fresh secret is marked as a placeholder.
 #
-# The blocks for unlisted providers also have `response`, which the released tables lack. It turns off the table's `reply`, so
+# The blocks for unlisted providers also have `response`, which their tables lack. It turns off the table's `reply`, so
 # they repeat that.
 adyen:
   verify: {secret: "${ADYEN_HMAC_KEY}"}

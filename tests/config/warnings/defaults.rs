@@ -1,11 +1,11 @@
-//! A default of `edition` or `provider` that defeats the file's evident purpose has a warning, which a written key ends.
+//! A default of `provider` that defeats the file's evident purpose has a warning, which a written key ends.
 
 use super::{assert_warns, warnings};
 
 const URL: &str = "url: 'https://worker.example/', allow_unsigned: true";
 
 fn file(sources: &str) -> String {
-    format!("{{edition: 2027, sources: {{{}}}}}", sources.replace("URL", URL))
+    format!("{{sources: {{{}}}}}", sources.replace("URL", URL))
 }
 
 #[test]
@@ -64,29 +64,6 @@ fn a_disabled_sink_that_keeps_the_handlers_role_is_reported() {
 }
 
 #[test]
-fn a_written_wait_that_slow_repeats_replaces_is_reported() {
-    for (key, template, wrong, right) in [
-        (
-            "max_ms",
-            "{edition: 2027, dispatch: {retry: {max_ms: 1s, @}}}",
-            "",
-            "slow_repeats: false",
-        ),
-        ("max_ms", "{edition: 2027, dispatch: {retry: {max_ms: 5m, @}}}", "", "slow_repeats: true"),
-        ("max_ms", "{dispatch: {retry: {max_ms: 1s}}, @}", "edition: 2027", ""),
-        ("base_ms", "{edition: 2027, dispatch: {retry: {@}}}", "base_ms: 1m", "max_attempts: 5"),
-    ] {
-        assert_warns(&format!("dispatch.retry.{key}"), template, wrong, right);
-    }
-}
-
-#[test]
-fn a_written_attempt_timeout_that_no_sink_reaches_is_reported() {
-    let template = |timeout: &str, sink: &str| {
-        format!(
-            "{{edition: 2027, dispatch: {{attempt_timeout_ms: {timeout}}}, sources: {{a: {{sinks: [{{{URL}, {sink}}}]}}}}}}"
-        )
-    };
-    assert_warns("dispatch.attempt_timeout_ms", &template("@", ""), "10m", "1m");
-    assert_warns("dispatch.attempt_timeout_ms", &template("10m", "@"), "", "timeout_ms: 5m");
+fn an_attempt_timeout_that_no_http_sink_reaches_is_reported() {
+    assert_warns("dispatch.attempt_timeout_ms", "dispatch: {attempt_timeout_ms: @}", "11m", "10m");
 }

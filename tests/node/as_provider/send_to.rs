@@ -55,7 +55,7 @@ async fn github_node(more: Value) -> TestNode {
     let mut source =
         json!({"provider": "github", "verify": {"secret": PRODUCTION}, "sinks": [{"type": "log"}]});
     merge(&mut source, more);
-    TestNode::start(json!({"edition": 2027, "sources": {"github": source}})).await
+    TestNode::start(json!({"sources": {"github": source}})).await
 }
 
 async fn push(node: &TestNode, body: &str, secret: &str) -> String {
@@ -105,7 +105,7 @@ fn is_verified(seen: &Seen, id: &str, secret: &str, url: &str) -> bool {
     if let Some(signed) = source.pointer_mut("/verify/url") {
         *signed = json!(url);
     }
-    let file = json!({"edition": 2027, "sources": {id: source}}).to_string();
+    let file = json!({"sources": {id: source}}).to_string();
     let config = Config::parse(&file, "the test", &Environment::default()).unwrap();
 
     let (path, query) = seen.target.split_once('?').unwrap_or((&seen.target, ""));
@@ -142,7 +142,7 @@ async fn for_every_provider_the_piped_request_equals_that_of_a_sink() {
     let handler = Worker::start(Answer::status(200)).await;
     let url = handler.url("/in");
     let sources = provider_sources(PRODUCTION, &url);
-    let node = TestNode::start(json!({"edition": 2027, "sources": sources})).await;
+    let node = TestNode::start(json!({"sources": sources})).await;
     for id in sources.keys() {
         send(&node, id).await;
     }
@@ -462,7 +462,7 @@ async fn a_redacted_export_has_no_credential() {
 async fn a_redacted_body_lacks_the_providers_tokens_and_is_signed_again() {
     let source =
         json!({"provider": "slack", "verify": {"secret": PRODUCTION}, "sinks": [{"type": "log"}]});
-    let node = TestNode::start(json!({"edition": 2027, "sources": {"slack": source}})).await;
+    let node = TestNode::start(json!({"sources": {"slack": source}})).await;
     let body = r#"{"token": "SECRET", "response_url": "https:\/\/a.example\/SECRET"}"#;
     cli(&node, &["send", "slack", "--body", body]).await;
 
@@ -477,7 +477,7 @@ async fn a_redacted_body_lacks_the_providers_tokens_and_is_signed_again() {
 async fn a_signature_that_only_the_provider_can_create_stays_and_needs_no_secret() {
     let verify = json!({"type": "discord", "public_key": hex(ed25519(2).public_key())});
     let sources = json!({"discord": {"verify": verify, "sinks": [{"type": "log"}]}});
-    let node = TestNode::start(json!({"edition": 2027, "sources": sources})).await;
+    let node = TestNode::start(json!({"sources": sources})).await;
     let Hook { target, headers, body } = Providers::new().hook("discord", "a", now_ms());
     let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     node.ask(&request("POST", &target, &headers, &body)).await.unwrap();
@@ -505,7 +505,7 @@ async fn a_signature_that_only_the_provider_can_create_stays_and_needs_no_secret
 async fn a_test_hook_is_signed_with_the_secret_of_the_file_or_of_the_variable() {
     let handler = Worker::start(Answer::status(200)).await;
     let source = json!({"provider": "github", "verify": {"secret": [DEVELOPMENT, PRODUCTION]}, "sinks": [{"type": "log"}]});
-    let stopped = TestNode::new(json!({"edition": 2027, "sources": {"shop": source}}));
+    let stopped = TestNode::new(json!({"sources": {"shop": source}}));
     let file = stopped.config_file();
     let of_file = ["shop", "--config", file.to_str().unwrap()];
 

@@ -4,11 +4,23 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::handshake::{Handshake, Response, TEXT};
-use super::verify::{VerifySpecError, invalid_key};
+use super::verify::{VerifySpecError, VerifyType, invalid_key};
 use crate::model::source::SourceSpec;
 
 /// GitHub's limit on a payload, in bytes. GitHub does not retry, so a 413 loses the hook.
 const GITHUB_MAX_BODY_BYTES: usize = 25 << 20;
+
+/// Room for the largest mail with its attachments, after their encoding. It also fits a record of an intake log in a bucket.
+const MAIL_MAX_BODY_BYTES: usize = 60 << 20;
+
+/// The types of verification that any sender may use, including the services that post inbound mail.
+const OPEN_TO_MAIL: [VerifyType; 5] = [
+    VerifyType::None,
+    VerifyType::Basic,
+    VerifyType::Bearer,
+    VerifyType::Hmac,
+    VerifyType::Sendgrid,
+];
 
 /// The presets whose providers get 200 instead of 201 and 202.
 const PRESETS_THAT_NEED_200: [&str; 5] = ["linear", "mailgun", "meta", "paddle", "twitter"];
@@ -137,6 +149,15 @@ pub(in crate::model) fn preset_response(spec: &SourceSpec) -> Option<Response> {
     Some(Response { status, content_type: Bytes::from(content_type), body: Bytes::from(body) })
 }
 
+/// Returns the largest body of a preset's provider, if that exceeds the default of `http.max_body_bytes`.
+pub fn sent_body_bytes(kind: VerifyType) -> Option<usize> {
+    match kind.as_str() {
+        "github" => Some(GITHUB_MAX_BODY_BYTES),
+        "mailgun" => Some(MAIL_MAX_BODY_BYTES),
+        _other => None,
+    }
+}
+
 /// The node's settings that determine the body limit of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyLimits {
@@ -149,12 +170,10 @@ pub struct BodyLimits {
 impl BodyLimits {
     /// Returns the body limit of a source, in bytes, or `None` if `http.max_body_bytes` applies.
     pub fn of(&self, spec: &SourceSpec) -> Option<usize> {
-        let is_github = spec.verify.kind.as_str() == "github";
-        let limit_bytes = match spec.max_body_bytes {
-            Some(own_bytes) => own_bytes,
-            None if is_github && !self.is_global_set => GITHUB_MAX_BODY_BYTES,
-            None => return None,
-        };
+        let kind = spec.verify.kind;
+        let of_type =
+            sent_body_bytes(kind).or(OPEN_TO_MAIL.contains(&kind).then_some(MAIL_MAX_BODY_BYTES));
+        let limit_bytes = spec.max_body_bytes.or(of_type.filter(|_| !self.is_global_set))?;
         Some(limit_bytes.min(self.ceiling_bytes))
     }
 }

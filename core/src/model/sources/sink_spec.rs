@@ -257,8 +257,9 @@ pub enum HttpSinkMethod {
     Patch,
 }
 
+/// A handler may do its work before it responds, and a retry must not overlap that run.
 const fn default_timeout_ms() -> u64 {
-    5_000
+    300_000
 }
 
 const fn default_max_response_bytes() -> usize {

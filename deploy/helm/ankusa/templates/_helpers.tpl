@@ -35,11 +35,24 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- dig "data" "ankusa.yml" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "ankusa.name" .)) -}}
 {{- end -}}
 
+{{/* The effective wal.type. As in the node, a log in config.intake implies dual. */}}
+{{- define "ankusa.walType" -}}
+{{- $intake := .Values.config.intake | default dict -}}
+{{- (.Values.config.wal).type | default (ternary "dual" "disk" (or (hasKey $intake "type") (hasKey $intake "kafka"))) -}}
+{{- end -}}
+
+{{/* "true" if the pods take backups, or nothing. As in the node, the section backup or an intake log implies them. */}}
+{{- define "ankusa.hasBackups" -}}
+{{- $isImplied := or (kindIs "map" .Values.config.backup) (eq (include "ankusa.walType" .) "dual") -}}
+{{- $hasVariable := include "ankusa.variables" . | splitList " " | has "ANKUSA_BACKUP_ENABLED" -}}
+{{- if or $hasVariable (dig "enabled" $isImplied (.Values.config.backup | default dict)) }}true{{ end -}}
+{{- end -}}
+
 {{/* Where pods could back up to one store without a `storage` section: "variables", "backup", or nothing. */}}
 {{- define "ankusa.sharedBackups" -}}
 {{- $variables := include "ankusa.variables" . | splitList " " -}}
 {{- $backup := .Values.config.backup | default dict -}}
-{{- if and (not .Values.config.storage) (or $backup.enabled (has "ANKUSA_BACKUP_ENABLED" $variables)) -}}
+{{- if and (not .Values.config.storage) (include "ankusa.hasBackups" .) -}}
 {{- if has "ANKUSA_STORAGE_TYPE" $variables }}variables{{ else if or $backup.store $backup.secondary }}backup{{ end -}}
 {{- end -}}
 {{- end -}}
@@ -65,9 +78,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "ankusa.checkPeers" -}}
 {{- $backup := .Values.config.backup | default dict -}}
 {{- $variables := include "ankusa.variables" . | splitList " " -}}
-{{- $hasBackups := or $backup.enabled (has "ANKUSA_BACKUP_ENABLED" $variables) -}}
-{{- if or (has (toString (default "disk" (.Values.config.wal).type)) (list "disk" "none")) (not $hasBackups) (not $backup.signing_key) -}}
-{{- fail "peers needs the intake log and signed backups: set config.wal.type to dual, config.backup.enabled and config.backup.signing_key" -}}
+{{- if or (has (include "ankusa.walType" .) (list "disk" "none")) (not (include "ankusa.hasBackups" .)) (not $backup.signing_key) -}}
+{{- fail "peers needs the intake log and signed backups: set config.intake.type and config.backup.signing_key, and turn neither off" -}}
 {{- end -}}
 {{- if not (or (omit (.Values.config.storage | default dict) "key_prefix") $backup.store (has "ANKUSA_STORAGE_TYPE" $variables)) -}}
 {{- fail "peers needs a bucket that the pods share: set config.storage" -}}
@@ -91,12 +103,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if or .Values.config.storage $shared -}}
 {{- $_ := set $config "storage" (dict "key_prefix" "${POD_NAME}/") -}}
 {{- end -}}
-{{- /* Helm removes the key for `history: null`, and an edition would then turn history on. */ -}}
-{{- if and .Values.config.edition (not (hasKey .Values.config "history")) }}{{ $_ := set $config "history" false }}{{ end -}}
-{{- /* The section that holds the prefix must not turn the archive on. With an edition, the archive is already on. */ -}}
-{{- if and (eq $shared "backup") (not .Values.config.edition) (not (hasKey .Values.config "storage")) (not (hasKey .Values.config "archive")) -}}
-{{- $_ := set $config "node" (dict "roles" (list "edge" "dispatch")) -}}
-{{- end -}}
+{{- /* Helm removes the key for `history: null`, and the node's default would then turn history on. */ -}}
+{{- if not (hasKey .Values.config "history") }}{{ $_ := set $config "history" false }}{{ end -}}
 {{- /* The gateway leaves loopback only if it cannot start without credentials. */ -}}
 {{- $auth := (.Values.config.claim_check).auth | default dict -}}
 {{- $hasToken := or $auth.token $auth.tokens (include "ankusa.variables" . | splitList " " | has "ANKUSA_CLAIM_CHECK_TOKEN") -}}
@@ -144,8 +152,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{/* Without a persistent volume, every copy of a hook that outlives the pod must be elsewhere. */}}
 {{- define "ankusa.checkEphemeral" -}}
 {{- if .Values.persistence.ephemeral -}}
-{{- if ne (toString (.Values.config.wal).type) "dual" -}}
-{{- fail "persistence.ephemeral would lose hooks without the intake log: set config.wal.type to dual, and config.intake.type to bucket" -}}
+{{- if ne (include "ankusa.walType" .) "dual" -}}
+{{- fail "persistence.ephemeral would lose hooks without the intake log: set config.intake.type to bucket, and remove any other config.wal.type than dual" -}}
 {{- end -}}
 {{- if ne (toString (default "reject" (.Values.config.intake).when_down)) "reject" -}}
 {{- fail "persistence.ephemeral would lose the hooks that are accepted while the intake log is down: set config.intake.when_down to reject" -}}
@@ -154,7 +162,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- range .Values.extraVolumes }}{{ if or (hasKey . "emptyDir") (hasKey . "ephemeral") }}{{ $ephemeral = append $ephemeral .name }}{{ end }}{{ end -}}
 {{- $stores := list ((.Values.config.backup).store | default .Values.config.storage | default dict) -}}
 {{- $roles := (.Values.config.node).roles -}}
-{{- if or .Values.config.storage .Values.config.archive (contains "storage" (toString $roles)) (and .Values.config.edition (not $roles)) -}}
+{{- if or (contains "storage" (toString $roles)) (and (not $roles) (ne (toString .Values.config.archive) "false")) -}}
 {{- $stores = append $stores (.Values.config.storage | default dict) -}}
 {{- end -}}
 {{- range $store := $stores -}}
@@ -165,7 +173,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if and (hasPrefix (printf "%s/" (trimSuffix "/" .mountPath)) (printf "%s/" $root)) (gt (len .mountPath) (len $mount.mountPath)) }}{{ $mount = . }}{{ end -}}
 {{- end -}}
 {{- if or (not $mount.name) (has $mount.name $ephemeral) -}}
-{{- fail "persistence.ephemeral would lose the backups or the archive with the pod: set config.storage.type to a bucket's, or put local.root on a persistent volume in extraVolumeMounts" -}}
+{{- fail "persistence.ephemeral would lose the backups or the archive with the pod: set config.storage.type to a bucket's, or put local.root on a persistent volume in extraVolumeMounts. If only the backups have a store, set config.archive to false" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -3,7 +3,7 @@
 {{- $path := include "ankusa.prefix" . | default "/" }}
 {{- if contains "${" $path }}{{ fail "an Ingress cannot expand ${...}: write config.http.prefix as fixed text" }}{{ end }}
 {{- /* Not in values.yaml, because `helm upgrade --reuse-values` ignores new defaults. */}}
-{{- $defaults := dict "nginx.ingress.kubernetes.io/proxy-body-size" "32m" }}
+{{- $defaults := dict "nginx.ingress.kubernetes.io/proxy-body-size" "60m" }}
 {{- if include "ankusa.peers" . }}
 {{- $_ := set $defaults "nginx.ingress.kubernetes.io/load-balance" "ewma" }}
 {{- /* Without non_idempotent, nginx does not retry a POST that it has sent. Two attempts fit GitHub's ten seconds. */}}

@@ -107,7 +107,7 @@ impl MemoryS3 {
     /// archive and none outlasts its turn.
     #[must_use]
     pub fn config(&self) -> Value {
-        json!({"storage": {"type": "s3", "probe": false, "s3": {
+        json!({"archive": true, "storage": {"type": "s3", "probe": false, "s3": {
             "bucket": "drills",
             "endpoint": format!("http://127.0.0.1:{}", self.port),
             "access_key_id": "drills",

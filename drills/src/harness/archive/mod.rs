@@ -34,6 +34,7 @@ const HOOKS_PER_FLUSH: u64 = 8;
 pub fn rolling() -> Value {
     json!({
         "node": {"roles": ["edge", "dispatch", "storage"]},
+        "archive": true,
         "intake": {"node_id": NODE},
         "storage": {"roll_bytes": 128 << 10, "roll_ms": 100, "interval_ms": 20},
     })
@@ -42,7 +43,7 @@ pub fn rolling() -> Value {
 /// Configures a directory as the bucket.
 #[must_use]
 pub fn in_directory(root: &Path) -> Value {
-    json!({"storage": {"type": "local", "local": {"root": root}}})
+    json!({"archive": true, "storage": {"type": "local", "local": {"root": root}}})
 }
 
 /// Starts the stage's node on the bucket in `config`, and has it archive at least this many segments. Returns the running

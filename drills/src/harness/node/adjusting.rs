@@ -22,11 +22,7 @@ impl NodeSetup {
     /// # Errors
     /// The configuration cannot be read or written.
     pub fn without_history(self) -> Result<Self, CannotInject> {
-        self.edit_config(|config| {
-            if let Value::Object(sections) = config {
-                sections.remove("history");
-            }
-        })
+        self.edit_config(|config| config["history"] = false.into())
     }
 
     fn edit_config(self, edit: impl FnOnce(&mut Value)) -> Result<Self, CannotInject> {

@@ -38,6 +38,9 @@ pub fn limits() -> Value {
     }})
 }
 
+/// A worker that hangs must not hold its hooks for the rest of a drill.
+const SINK_TIMEOUT_MS: u64 = 5_000;
+
 /// Configures the load's sources to deliver to `sink_url`. With `lanes`, two of them are ordered.
 pub(super) fn configuration(
     data_dir: &Path,
@@ -62,6 +65,7 @@ pub(super) fn configuration(
                     "type": "http",
                     "url": sink_url,
                     "allow_unsigned": true,
+                    "timeout_ms": SINK_TIMEOUT_MS,
                     "ordered": ordered,
                 }],
             });
@@ -94,6 +98,8 @@ pub(super) fn configuration(
         },
         "quarantine": {"burst": HELD_AT_ONCE, "rate": HELD_AT_ONCE},
         "history": {"retention_days": HISTORY_DAYS},
+        // The checkers must know whether hooks are archived, so a drill asks for that together with its bucket.
+        "archive": false,
         "sources": sources,
     })
 }

@@ -1,6 +1,6 @@
 //! The results of the production checks, and the advice that quotes the [recommended settings](crate::sources::recommended).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 
@@ -24,7 +24,7 @@ pub(super) struct Finding {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) all: Vec<Finding>,
-    /// The advised entries that can be copied unchanged, by the mapping that they belong in. The root has an empty key.
+    /// The advised entries that can be copied unchanged, by the mapping that they belong in.
     pub(super) entries: BTreeMap<String, Vec<String>>,
 }
 
@@ -58,25 +58,6 @@ impl Findings {
 
     pub(super) fn add_entry(&mut self, parent: &str, entry: &str) {
         self.entries.entry(parent.to_owned()).or_default().push(entry.to_owned());
-    }
-
-    pub(super) fn append(&mut self, other: Self) {
-        self.all.extend(other.all);
-        for (parent, entries) in other.entries {
-            self.entries.entry(parent).or_default().extend(entries);
-        }
-    }
-
-    /// Keeps only the losses, and takes the rest from the findings of an improved file. A loss that only that file has is advice.
-    pub(super) fn with_advice_of(mut self, improved: Self) -> Self {
-        self.all.retain(|finding| finding.level == Level::Loss);
-        let losses: BTreeSet<String> = self.all.iter().map(|loss| loss.key.clone()).collect();
-        for Finding { level, key, message } in improved.all {
-            if level == Level::Advice || !losses.contains(&key) {
-                self.advice(&key, message);
-            }
-        }
-        Self { entries: improved.entries, ..self }
     }
 
     pub(super) fn has_loss(&self) -> bool {

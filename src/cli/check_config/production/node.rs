@@ -11,7 +11,7 @@ use crate::config::key::child;
 use crate::config::sections::backup::{has_unprobed_bucket, on_store_disk};
 use crate::config::sections::health::{HEARTBEAT_URL, NOTIFY};
 use crate::config::sections::http::PUBLIC_URL;
-use crate::config::{Config, EDITION, Role, SourceStoreType, WalType, written_text};
+use crate::config::{Config, Role, SourceStoreType, WalType, written_text};
 use crate::node::{limits, memory};
 use crate::sources::recommended;
 
@@ -21,7 +21,7 @@ const MIN_QUARANTINE_BURST: u64 = 1_000;
 /// A smaller `quarantine.max_bytes` is full after such a burst of 16 KiB hooks.
 const MIN_QUARANTINE_BYTES: u64 = 16 << 20;
 
-/// The history of the edition, and the archive of `init`.
+/// The default history, and the archive of `init`.
 const HISTORY_DAYS: u32 = 30;
 
 /// Twice the recommended `intake.bucket.interval_ms`, which can be at most half of `intake.publish_timeout_ms`.
@@ -40,7 +40,7 @@ fn is_volatile(path: &Path) -> bool {
 
 pub(super) fn check_host(config: &Config, findings: &mut Findings) {
     let data_dir = &config.node.data_dir;
-    if config.has_store() && data_dir.is_relative() {
+    if config.has_store() && config.node.follows_working_directory {
         findings.loss(
             "node.data_dir",
             "a start in another directory opens an empty store; write an absolute path",
@@ -190,7 +190,7 @@ pub(super) fn check_request_costs(config: &Config, findings: &mut Findings) {
 /// Checks how long hooks are archived, recorded and retried.
 pub(super) fn check_retention(config: &Config, findings: &mut Findings) {
     if !config.has_role(Role::Storage) {
-        let text = with_recommended_section("a delivered hook cannot be sent again", "archive");
+        let text = "a delivered hook cannot be sent again; remove `archive: false`, or add storage to node.roles";
         findings.advice("archive", text);
     } else if config.archive.retention_days.is_none()
         && config.storage.store.local_root(Path::new("")).is_some()
@@ -214,7 +214,7 @@ pub(super) fn check_retention(config: &Config, findings: &mut Findings) {
     if !outlasts_a_weekend(config.retries()) {
         findings.advice(
             "dispatch.retry",
-            "a worker that is down for a weekend causes dead letters; remove this key, and the edition retries for three days",
+            "a worker that is down for a weekend causes dead letters; remove this key, and the node retries for three days",
         );
     }
 }
@@ -233,13 +233,8 @@ pub(super) fn check_quarantine(config: &Config, findings: &mut Findings) {
 
     let burst = config.quarantine.burst;
     if burst < MIN_QUARANTINE_BURST {
-        let remedy = if config.edition.is_some() {
-            String::new()
-        } else {
-            format!("write edition: {EDITION}, and ")
-        };
         let text = format!(
-            "with a wrong secret, a burst of more than {burst} hooks gets 429; {remedy}remove this key if the file has it"
+            "with a wrong secret, a burst of more than {burst} hooks gets 429; remove this key"
         );
         findings.loss("quarantine.burst", text);
     }

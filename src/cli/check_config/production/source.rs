@@ -1,7 +1,7 @@
 //! The production checks of one source and its sinks. `key` is always the key of the source or the sink, such as
 //! `sources.stripe`.
 
-use ankusa_actors::model::conventions::BodyLimits;
+use ankusa_actors::model::conventions::sent_body_bytes;
 use ankusa_actors::model::dedupe::{COMPLETE_BODY, DedupeBy};
 use ankusa_actors::model::filter::Selector;
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkKind, SinkSpec};
@@ -10,14 +10,14 @@ use ankusa_actors::model::units::millis;
 use ankusa_actors::model::verify::VerifyType;
 use serde_json::json;
 
-use super::findings::{Findings, Level, with_recommended_key};
+use super::findings::{Findings, Level};
 use super::{outlasts_a_weekend, secret};
 use crate::config::key::child;
 use crate::config::sections::sources::open_subpaths;
 use crate::config::{Config, ProviderTable, WalType};
 use crate::sources::source_change::REPEATS_EVENTS;
 
-/// The entries that the advice quotes. The edition has the same values, but a written key overrides them.
+/// The entries that the advice quotes. `provider` has the same values, but a written key overrides them.
 const ON_VERIFY_FAILURE: &str = "on_verify_failure: quarantine";
 const DEDUPE_PER_ENDPOINT: &str = "dedupe_per_endpoint: true";
 const PERMANENT_STATUSES: &str = "permanent_statuses: [410, 413, 422]";
@@ -26,7 +26,7 @@ const TIMEOUT: &str = "timeout_ms: 5m";
 /// The entry that closes the other routes of a worker.
 pub(super) const NO_SUBPATHS: &str = "subpaths: false";
 
-/// The values of an HTTP sink's `timeout_ms` that the operator has probably not chosen: the default, and that of an earlier `init`.
+/// The values of an HTTP sink's `timeout_ms` that the operator has probably not chosen: those of an earlier `init` or `print-config`.
 const UNCHOSEN_TIMEOUTS_MS: [u64; 2] = [5_000, 30_000];
 
 /// The value in [`TIMEOUT`].
@@ -196,17 +196,22 @@ fn check_body_limits(config: &Config, key: &str, source: &SourceSpec, findings: 
     let table = defaults.provider_of(key).and_then(ProviderTable::named).filter(|_| !is_written);
     let of_table =
         table.and_then(|table| usize::try_from(table.value("max_body_bytes").as_u64()?).ok());
-    let unlimited = BodyLimits { ceiling_bytes: usize::MAX, is_global_set: false };
-    let sent_bytes = of_table.or_else(|| unlimited.of(source));
+    let sent_bytes =
+        of_table.or(source.max_body_bytes).or_else(|| sent_body_bytes(source.verify.kind));
 
     // The limit of the intake log.
     if let Some(sent) = sent_bytes
         && let Some(logged) = config.intake_body_limit()
         && sent > logged
     {
-        let text =
-            format!("the provider sends up to {sent} bytes, and hooks above {logged} get 413");
-        let text = with_recommended_key(&text, "intake", "max_record_bytes");
+        let remedy = if config.bucket_log().is_some() {
+            "remove this key"
+        } else {
+            "raise this key and the topic's max.message.bytes"
+        };
+        let text = format!(
+            "the provider sends up to {sent} bytes, and hooks above {logged} get 413; {remedy}"
+        );
         findings.loss("intake.max_record_bytes", text);
     }
 

@@ -223,22 +223,6 @@ fn warn_about_weak_verification(source: &SourceSpec, findings: &mut Findings) {
         findings.warn("verify.webhook_id", text);
     }
 
-    // An explicit tolerance confirms that the operator has weighed this.
-    if matches!(kind, VerifyType::Mailgun | VerifyType::Paypal)
-        && source.verify.tolerance_seconds.is_none()
-    {
-        let signs = if kind == VerifyType::Paypal {
-            "PayPal signs only a CRC-32 of the body"
-        } else {
-            "Mailgun signs no part of the body"
-        };
-        let text = format!(
-            "{signs}, so anyone who captures a hook can send another body with its signature until \
-             verify.tolerance_seconds have passed: use HTTPS, and set that key to end this warning"
-        );
-        findings.warn("verify.type", text);
-    }
-
     if let Some((key, url)) = keys.url()
         && url.scheme() == "http"
         && !is_loopback(&url)

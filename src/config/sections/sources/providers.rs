@@ -125,7 +125,7 @@ impl ProviderRules<'_> {
         }
         Some(format!(
             "verify.tolerance_seconds: Linear retries for 7 hours with the original timestamp, so retries after \
-             {tolerance} seconds fail verification: set it to 28800"
+             {tolerance} seconds fail verification: remove this key"
         ))
     }
 

@@ -19,10 +19,13 @@ const MAX_PEERS: usize = 64;
 const MAX_URL_BYTES: usize = 2_048;
 
 /// The default tolerances that exceed a provider's retries, which may repeat the first timestamp. In seconds.
-const LONG_TOLERANCES: [(VerifyType, u64); 3] = [
+const LONG_TOLERANCES: [(VerifyType, u64); 6] = [
     (VerifyType::AwsSns, 86_400),
+    (VerifyType::Discord, 900),
+    (VerifyType::Linear, 8 * 3_600),
     (VerifyType::Mailgun, 9 * 3_600),
     (VerifyType::Paypal, 4 * 86_400),
+    (VerifyType::Sendgrid, 86_400),
 ];
 
 /// The generic types, whose block describes the signature scheme.

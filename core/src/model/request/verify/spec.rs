@@ -23,7 +23,7 @@ pub struct VerifySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<TextsSpec>,
     /// The maximum difference between the signed timestamp and now, in seconds. Default:
-    /// [`super::DEFAULT_TOLERANCE_SECONDS`], but longer than the provider's retries for `aws_sns`, `mailgun` and `paypal`.
+    /// [`super::DEFAULT_TOLERANCE_SECONDS`], or longer for a provider whose retries repeat the first timestamp.
     /// If it is too small, a slow network or clock drift causes valid hooks to be rejected; a larger value lets a captured
     /// hook be replayed for longer. Has no effect if the scheme signs no timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]

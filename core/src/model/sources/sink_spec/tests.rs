@@ -29,7 +29,7 @@ fn the_defaults_are_the_documented_ones() {
         from_value(json!({"type": "http", "url": "https://worker.example/hooks"})).unwrap();
     assert_eq!(spec, SinkSpec::Http(HttpSinkSpec::new("https://worker.example/hooks")));
     let written = json!({"type": "http", "url": "https://worker.example/hooks", "method": "post",
-        "timeout_ms": 5000, "allow_unsigned": false, "max_response_bytes": 65536});
+        "timeout_ms": 300_000, "allow_unsigned": false, "max_response_bytes": 65536});
     assert_eq!(to_value(&spec).unwrap(), written);
     assert_eq!(
         from_value::<SinkSpec>(json!({"type": "log"})).unwrap(),
@@ -192,7 +192,7 @@ fn nothing_secret_is_printed() {
         spec.secret = Some(SinkSecret::List(vec!["hunter2".into()]));
     });
     let printed = format!("{:?}", SinkSpec::Http(spec));
-    let expected = "Http(HttpSinkSpec { name: None, enabled: true, method: Post, headers: [\"authorization\"], timeout_ms: 5000, \
+    let expected = "Http(HttpSinkSpec { name: None, enabled: true, method: Post, headers: [\"authorization\"], timeout_ms: 300000, \
                     secret: Some(SinkSecret(1 redacted)), allow_unsigned: false, max_response_bytes: 65536, ordered: None, tls: None, .. })";
     assert_eq!(printed, expected);
 }

@@ -84,6 +84,9 @@ impl Shared {
             "http": {"routing": "tenant_path", "prefix": "/webhooks"},
             "source_store": {"type": "persistent"},
             "dispatch": dispatch_config(),
+            "archive": self.setup.has_archive,
+            // The checker knows only the simulation's sequences with these two.
+            "store": {"confirm_replacement": false, "skip_delivered": false},
             "storage": storage,
             "backup": {
                 "enabled": true,

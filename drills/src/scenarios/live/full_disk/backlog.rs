@@ -119,6 +119,7 @@ fn config(variant: &Variant, sink_url: &str) -> Value {
         "sources": {"backlog": {"sinks": [{"type": "http", "url": sink_url, "allow_unsigned": true}]}},
     });
     if variant.shares_volume {
+        config["archive"] = json!(true);
         config["storage"] = json!({"type": "local", "roll_ms": 1_000});
         config["backup"] = json!({"enabled": true, "interval_ms": 500});
     }

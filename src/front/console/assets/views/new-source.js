@@ -51,7 +51,7 @@ function providerForm(providers, file, needsWorker) {
   const show = async () => {
     const own = ++latest;
     const choice = /** @type {Choice} */ (Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim()])));
-    const found = choice.provider ? await get('v1/providers', { ...choice, egress: 'true' }).catch((error) => ({ error })) : {};
+    const found = choice.provider ? await get('v1/providers', choice).catch((error) => ({ error })) : {};
     if (own !== latest) return;
     const { source, error } = found;
     const invalid = source?.exists ? 'id' : error?.body?.field;

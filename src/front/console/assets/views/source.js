@@ -11,7 +11,7 @@ import { sourceCards, sourceRoute } from './sources.js';
 
 /** Fields of a response that are not settings. */
 const SHOWN_ONLY = ['name', 'tenant', 'source_id', 'ingest_path', 'origin', 'revision'];
-const EXAMPLE = { verify: { type: 'github', secret: '' }, dedupe: 'github', event_type: 'github', sinks: [{ name: 'worker', type: 'http', url: '', secret: '' }] };
+const EXAMPLE = { provider: 'github', verify: { secret: '' }, sinks: [{ name: 'worker', url: '', secret: '' }] };
 
 /** @param {string} tenant @param {string[]} name */
 const pathOf = (tenant, ...name) => ['v1', 'tenants', tenant, 'sources', ...name].map(encodeURIComponent).join('/');

@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use figment::value::{Dict, Value};
 
-use super::EDITION_KEY;
 use crate::config::ConfigError;
 use crate::config::key::child;
-use crate::config::load::shape::{is_null, text::flag_of};
-use crate::config::schema::{self, HISTORY, Place, join};
+use crate::config::load::shape::is_null;
+use crate::config::schema::{self, Place, join};
 
-/// What `edition` and `provider` have added to a file.
-#[doc(hidden)]
+/// The keys that `provider` has added to a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddedDefaults {
     /// For each added key, the written key that has selected its table.
@@ -47,10 +45,6 @@ impl AddedDefaults {
         ConfigError::at(origin, text)
     }
 
-    pub(super) fn fill_root(&mut self, file: &mut Dict, table: &Dict) {
-        self.fill(file, table, FillTarget { key: "", pattern: "", origin: EDITION_KEY });
-    }
-
     /// Copies each value of `table` that `mapping` lacks. A section is filled key by key. Any other value, such as that of
     /// `dedupe` or a list, is copied whole or not at all.
     pub(super) fn fill(&mut self, mapping: &mut Dict, table: &Dict, target: FillTarget<'_>) {
@@ -83,6 +77,5 @@ impl AddedDefaults {
 
 /// Whether a written value means the same as none. A section whose keys are all commented out parses as null.
 fn asks_for_defaults(written: &Value, pattern: &str) -> bool {
-    let is_empty = is_null(written) && !matches!(schema::place(pattern), Place::Leaf(_));
-    is_empty || (pattern == HISTORY && flag_of(written) == Some(true))
+    is_null(written) && !matches!(schema::place(pattern), Place::Leaf(_))
 }

@@ -1,42 +1,48 @@
-//! The defaults of one source: those of its provider, and those that the edition has for its sinks.
+//! The defaults of one source: those of its provider, and those that the node's settings imply for its sinks.
 
 use ankusa_actors::model::conventions::BodyLimits;
+use ankusa_actors::model::sink_spec::MAX_TIMEOUT_MS;
 use figment::value::{Dict, Value};
 use serde_json::Map;
 
 use super::added::{AddedDefaults, FillTarget};
-use super::tables::{ProviderTable, TABLES};
+use super::tables::ProviderTable;
 use super::worker::{
     can_act_as_provider, can_keep_host, fit_reply, http_sinks_mut, is_verified_by_authorization,
     is_word, worker_of,
 };
-use super::{EDITION, EDITION_KEY};
 use crate::config::key::{child, element};
 use crate::config::load::shape::text::flag_of;
 use crate::config::load::shape::{canonical, is_null};
 use crate::config::schema::{PROVIDER_SWITCHES, SOURCE, join};
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, WalConfig};
 
 const SINK: &str = "sources.*.sinks[]";
+
+/// The timeout of an HTTP sink in direct mode, in which the provider waits for the sink.
+const DIRECT_TIMEOUT_MS: u64 = 5_000;
 
 /// The settings of a node that decide which defaults its sources get.
 #[derive(Clone, Copy)]
 pub(crate) struct SourceDefaults {
-    has_edition: bool,
     is_direct: bool,
     body_limits: BodyLimits,
-    /// A written `dispatch.attempt_timeout_ms`.
-    attempt_timeout_ms: Option<u64>,
+    /// The timeout of an HTTP sink that has none, unless that is the usual default.
+    sink_timeout_ms: Option<u64>,
 }
 
 impl SourceDefaults {
     pub(crate) fn of(config: &Config) -> Self {
-        let attempt_timeout_ms = config.dispatch.attempt_timeout_ms;
+        // A sink without a timeout uses the limit that the user has chosen for the node.
+        let sink_timeout_ms = match config.direct().map(|direct| direct.publish_timeout_ms) {
+            Some(limit_ms) if limit_ms != WalConfig::default().publish_timeout_ms => Some(limit_ms),
+            Some(_) => Some(DIRECT_TIMEOUT_MS),
+            None => config.caps_http_timeouts().then_some(config.dispatch.attempt_timeout_ms),
+        };
         Self {
-            has_edition: config.edition.is_some(),
             is_direct: config.direct().is_some(),
             body_limits: config.body_limits(),
-            attempt_timeout_ms: config.attempt_timeout_is_set.then_some(attempt_timeout_ms),
+            sink_timeout_ms: sink_timeout_ms.map(|timeout_ms| timeout_ms.min(MAX_TIMEOUT_MS)),
         }
     }
 
@@ -49,10 +55,6 @@ impl SourceDefaults {
         body: Map<String, serde_json::Value>,
         added: &mut AddedDefaults,
     ) -> Result<Map<String, serde_json::Value>, ConfigError> {
-        if !self.has_edition && !body.contains_key("provider") {
-            return Ok(body);
-        }
-
         let invalid = |error: &dyn ToString| ConfigError::at("body", error.to_string());
         let tree = Value::serialize(body).map_err(|error| invalid(&error))?;
         let mut source = tree.into_dict().unwrap_or_default();
@@ -65,17 +67,18 @@ impl SourceDefaults {
     /// Adds the defaults to the source at `key`, and removes its `provider`.
     ///
     /// # Errors
-    /// The provider is unknown or needs an edition, or the source lacks a choice or a value that its table needs.
+    /// The provider is unknown, or the source lacks a choice or a value that its table needs.
     pub(super) fn add_to(
         &self,
         source: &mut Dict,
         key: &str,
         added: &mut AddedDefaults,
     ) -> Result<(), ConfigError> {
-        self.add_to_sinks(source, key, added);
+        self.add_to_sinks(source);
         let Some(provider) = source.remove("provider") else { return Ok(()) };
         let origin = child(key, "provider");
-        let mut table = self.table_of(&provider).map_err(|text| ConfigError::at(&origin, text))?;
+        let table = ProviderTable::find(provider.as_str().unwrap_or_default());
+        let mut table = table.map_err(|text| ConfigError::at(&origin, text))?;
         added.providers.insert(key.to_owned(), table.name);
 
         // Leave out the defaults that the source rejects, and those that do not fit.
@@ -102,34 +105,14 @@ impl SourceDefaults {
         Ok(())
     }
 
-    /// Adds the edition's defaults to the sinks of a source, or of the section `lifecycle`.
-    pub(super) fn add_to_sinks(&self, owner: &mut Dict, key: &str, added: &mut AddedDefaults) {
-        if !self.has_edition {
-            return;
+    /// Adds the defaults that need no provider to the HTTP sinks of a source, or of the section `lifecycle`.
+    pub(super) fn add_to_sinks(&self, owner: &mut Dict) {
+        for (_, sink) in http_sinks_mut(owner) {
+            sink.entry("type").or_insert_with(|| Value::from("http"));
+            if let Some(timeout_ms) = self.sink_timeout_ms {
+                sink.entry("timeout_ms").or_insert_with(|| Value::from(timeout_ms));
+            }
         }
-
-        let mut table = TABLES.http_sink.clone();
-        table.insert("type", "http");
-        if self.is_direct {
-            // The provider waits for the sink, and `wal.publish_timeout_ms` limits that wait.
-            table.remove("timeout_ms");
-        } else if let Some(limit_ms) = self.attempt_timeout_ms {
-            lower(&mut table, SINK, "timeout_ms", limit_ms);
-        }
-
-        for (index, sink) in http_sinks_mut(owner) {
-            let key = element(&child(key, "sinks"), index);
-            added.fill(sink, &table, FillTarget { key: &key, pattern: SINK, origin: EDITION_KEY });
-        }
-    }
-
-    fn table_of(&self, provider: &Value) -> Result<ProviderTable, String> {
-        if !self.has_edition {
-            return Err(format!(
-                "needs the line `{EDITION_KEY}: {EDITION}` at the top of the node's file"
-            ));
-        }
-        ProviderTable::find(provider.as_str().unwrap_or_default())
     }
 
     /// Removes the defaults that would have no effect or be an error, because of another key of the source or the node.

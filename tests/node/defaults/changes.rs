@@ -30,7 +30,7 @@ fn change_warnings(output: &str) -> Vec<&str> {
 
 /// Asserts that `check-config` and a reload have one warning with the expected text for each change, or none if that is empty.
 async fn assert_changes(changes: &[(String, String, &str)]) {
-    let mut node = TestNode::start(json!({"edition": 2027})).await;
+    let mut node = TestNode::start(json!({})).await;
     for (before, after, expected) in changes {
         write_source(&mut node, before);
         let reloaded = cli(&node, &["ctl", "reload", "--force"]).await;
@@ -99,7 +99,7 @@ async fn a_change_of_the_dedupe_keys_is_reported() {
 async fn the_first_start_after_a_change_logs_it_and_the_production_check_announces_it() {
     let stripe =
         parsed("{verify: {type: stripe, secret: s}, dedupe: stripe, sinks: [{type: log}]}");
-    let mut node = TestNode::start(json!({"edition": 2027, "sources": {"a": stripe}})).await;
+    let mut node = TestNode::start(json!({"sources": {"a": stripe}})).await;
     node.stop().await;
     let advice = cli(&node, &["check-config", "--production"]).await.out;
     assert!(change_warnings(&advice)[0].starts_with("advice: sources.a.provider: "), "{advice}");
@@ -114,8 +114,7 @@ async fn the_first_start_after_a_change_logs_it_and_the_production_check_announc
 
 #[tokio::test]
 async fn a_runtime_source_gets_the_warnings_when_it_is_written() {
-    let node =
-        TestNode::start(json!({"edition": 2027, "source_store": {"type": "persistent"}})).await;
+    let node = TestNode::start(json!({"source_store": {"type": "persistent"}})).await;
     let warnings = async |method: &str, name: &str, keys: String| {
         let target = format!("/v1/tenants/acme/sources{name}");
         let body = parsed(&format!("{{name: shop, provider: none, {keys}}}")).to_string();

@@ -1,4 +1,4 @@
-//! The tables of `2027.yml`.
+//! The tables of `tables.yml`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -11,8 +11,8 @@ use crate::config::load::shape::text::{ALIASES, word_of};
 use crate::config::schema::{SOURCE, join};
 
 /// The text is a part of the program, and the tests expand each of its tables.
-pub(super) static TABLES: LazyLock<EditionTables> =
-    LazyLock::new(|| serde_saphyr::from_str(include_str!("2027.yml")).unwrap_or_default());
+static TABLES: LazyLock<ProviderTables> =
+    LazyLock::new(|| serde_saphyr::from_str(include_str!("tables.yml")).unwrap_or_default());
 
 /// The values of `provider`, in alphabetical order.
 pub(crate) static PROVIDERS: LazyLock<Vec<&'static str>> =
@@ -22,9 +22,7 @@ pub(crate) static PROVIDERS: LazyLock<Vec<&'static str>> =
 const MIN_LETTERS_FOR_REPLACEMENT: usize = 6;
 
 #[derive(Default, Deserialize)]
-pub(super) struct EditionTables {
-    pub(super) node: Dict,
-    pub(super) http_sink: Dict,
+struct ProviderTables {
     every_provider: ProviderTable,
     providers: BTreeMap<String, ProviderTable>,
 }

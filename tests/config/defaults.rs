@@ -1,8 +1,8 @@
-//! The keys `edition` and `provider`.
+//! The defaults of the node and of `provider`, and the written values that win over them.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 use ankusa_node::config::{Config, Environment, redacted};
 use serde_json::{Map, Value, json};
@@ -33,9 +33,9 @@ fn parse(text: &str) -> Result<Config, String> {
     Config::parse(text, "test.yml", &environment).map_err(|errors| errors.to_string())
 }
 
-/// Returns the effective configuration of a file with the edition. No default may cause a warning that it has no effect.
+/// Returns the effective configuration. No default may cause a warning that it has no effect.
 fn effective(text: &str) -> Value {
-    let config = parse(&format!("edition: 2027\n{text}")).unwrap();
+    let config = parse(text).unwrap();
     let warnings = config.warnings().join("\n");
     assert!(!warnings.contains("no effect") && !warnings.contains("exceeds"), "{warnings}");
     redacted(&config)
@@ -46,21 +46,22 @@ fn source(keys: &str) -> Value {
 }
 
 fn source_error(keys: &str) -> String {
-    parse(&format!("edition: 2027\nsources: {{a: {{{keys}}}}}")).unwrap_err()
+    parse(&format!("sources: {{a: {{{keys}}}}}")).unwrap_err()
 }
 
-/// Returns the sources that `init` prints for every provider, for the given file, by provider and with their secrets.
-fn sources_of_init(file: &str, settings: &str) -> Map<String, Value> {
+/// Returns the sources that `init` prints for every provider, by provider and with their secrets.
+pub(crate) fn sources_of_init() -> Map<String, Value> {
     let schema = ankusa_node::config::source_schema();
     let providers = schema["properties"]["provider"]["anyOf"][0]["enum"].as_array().unwrap();
     let providers: Vec<&str> = providers.iter().filter_map(Value::as_str).collect();
 
     let mut init = Command::new(env!("CARGO_BIN_EXE_ankusa"));
     init.args(["init", "--print", "--worker", "https://worker.example/hooks", "--config"]);
-    let printed = init.arg(path(file)).args(["--provider", &providers.join(",")]).output().unwrap();
+    let printed =
+        init.arg("/dev/null").args(["--provider", &providers.join(",")]).output().unwrap();
     let printed = String::from_utf8(printed.stdout).unwrap();
 
-    let sources = sources_of(&format!("{settings}\nsources:\n{printed}"));
+    let sources = sources_of(&format!("sources:\n{printed}"));
     assert_eq!(sources.len(), providers.len());
     sources
 }
@@ -75,15 +76,11 @@ fn sources_of(text: &str) -> Map<String, Value> {
     sources.iter().map(|(id, source)| (without_suffix(id), json!(source))).collect()
 }
 
-/// The providers for which `init` writes a `response` that the edition does not have.
+/// The providers for which `init` writes a `response` that their table does not have.
 const UNLISTED: [&str; 5] = ["basic", "bearer", "hmac", "jwt", "none"];
 
-pub(crate) fn short_forms() -> Map<String, Value> {
-    sources_of_init("config/examples/production.yml", "edition: 2027")
-}
-
 #[test]
-fn the_short_form_of_every_provider_means_what_init_of_0_5_0_wrote() {
+fn every_provider_means_what_init_of_0_5_0_wrote() {
     let mut expected =
         sources_of(&fs::read_to_string(path("tests/fixtures/init-sources-e324e27b.yml")).unwrap());
     assert_eq!(expected.len(), 66);
@@ -101,7 +98,13 @@ fn the_short_form_of_every_provider_means_what_init_of_0_5_0_wrote() {
     expected["slack"]["sinks"][0]["accepted_responses"] =
         json!([{"status": 404, "contains": "unhandled request"}]);
 
-    let short = short_forms();
+    // These defaults come with the type of verification.
+    for provider in ["discord", "linear", "mailgun", "paypal", "sendgrid"] {
+        expected[provider]["verify"].as_object_mut().unwrap().remove("tolerance_seconds").unwrap();
+    }
+    expected["mailgun"].as_object_mut().unwrap().remove("max_body_bytes").unwrap();
+
+    let short = sources_of_init();
     for provider in ["discord", "slack", "twilio"] {
         expected[provider]["reply"]["interactive"] =
             short[provider]["reply"]["interactive"].clone();
@@ -112,29 +115,10 @@ fn the_short_form_of_every_provider_means_what_init_of_0_5_0_wrote() {
 }
 
 #[test]
-fn the_full_form_for_a_file_without_an_edition_means_the_same_as_the_short_form() {
-    assert_eq!(sources_of_init("tests/fixtures/init-0189cf43.yml", ""), short_forms());
-}
-
-/// A released edition never changes, so an update of this file may only add providers.
-#[test]
-fn the_edition_has_the_defaults_of_its_golden_file() {
-    let (released, node) = (redacted(&parse("").unwrap()), effective(""));
-    let sections = node.as_object().unwrap().iter();
-    let changed = sections.filter(|(name, section)| released[*name] != **section);
-    let mut providers = short_forms();
-    for unlisted in UNLISTED {
-        providers[unlisted].as_object_mut().unwrap().retain(|key, _| key != "response");
+fn an_empty_file_has_the_defaults_of_a_program_with_or_without_an_edition() {
+    for text in ["", "edition: 2027"] {
+        assert_eq!(parse(text).unwrap(), Config::default(), "{text}");
     }
-    let lines: Vec<_> =
-        changed.chain(&providers).map(|(name, value)| format!("{name}: {value}\n")).collect();
-
-    let golden = path("tests/golden/edition-2027.txt");
-    if env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
-        fs::write(&golden, lines.concat()).unwrap();
-    }
-    let golden = fs::read_to_string(golden).unwrap();
-    assert_eq!(golden.split_inclusive('\n').collect::<Vec<_>>(), lines);
 }
 
 #[test]
@@ -155,6 +139,18 @@ fn a_written_value_wins_and_an_empty_section_keeps_the_defaults() {
         ("dispatch: {retry: {max_attempts: 5000}}", "/dispatch/retry/max_elapsed_ms", Value::Null),
         ("dispatch: {retry: {max_ms: 1d}}", "/dispatch/retry/max_elapsed_ms", Value::Null),
         ("dispatch: {retry: {slow_repeats: no}}", "/dispatch/retry/slow_repeats", json!(false)),
+        ("", "/dispatch/retry/slow_repeats", json!(true)),
+        ("dispatch: {retry: {max_ms: 1s}}", "/dispatch/retry/slow_repeats", json!(false)),
+        ("dispatch: {retry: {base_ms: 1s}}", "/dispatch/retry/slow_repeats", json!(false)),
+        (
+            "dispatch: {retry: {max_ms: 1s, slow_repeats: on}}",
+            "/dispatch/retry/slow_repeats",
+            json!(true),
+        ),
+        ("dispatch: {retry: {max_ms: 1s}}", "/dispatch/retry/max_attempts", json!(1_000_000)),
+        ("dispatch: {retry: {max_ms: 1d}}", "/dispatch/retry/max_attempts", json!(84)),
+        ("archive: false", "/node/roles", json!(["edge", "dispatch"])),
+        ("archive:", "/node/roles", json!(["edge", "dispatch", "storage"])),
         ("", "/node/roles", json!(["edge", "dispatch", "storage"])),
         ("", "/archive/retention_days", Value::Null),
         ("node: {roles: [edge, dispatch]}", "/node/roles", json!(["edge", "dispatch"])),
@@ -164,8 +160,38 @@ fn a_written_value_wins_and_an_empty_section_keeps_the_defaults() {
 }
 
 #[test]
+fn a_file_that_configures_backups_or_a_log_gets_them_unless_it_turns_them_off() {
+    let bucket = "storage: {type: s3, s3: {bucket: hooks}}\nintake: {type: bucket, node_id: a}";
+    for (text, wal_type, has_backups) in [
+        (String::new(), "disk", false),
+        ("backup:".to_owned(), "disk", false),
+        ("intake: {node_id: a}".to_owned(), "disk", false),
+        ("backup: {keep: 5}".to_owned(), "disk", true),
+        ("backup: {keep: 5, enabled: false}".to_owned(), "disk", false),
+        (bucket.to_owned(), "dual", true),
+        (format!("{bucket}\nwal: {{type: disk}}"), "disk", false),
+    ] {
+        let config = parse(&text).unwrap();
+        assert_eq!(
+            (config.wal.kind.as_str(), config.backup.enabled),
+            (wal_type, has_backups),
+            "{text}"
+        );
+    }
+
+    let kafka = parse("intake: {kafka: {brokers: ['kafka:9092']}}").unwrap_err();
+    assert!(kafka.contains("intake.node_id: is required with wal.type dual"), "{kafka}");
+
+    // The log admits the largest mail, unless its limit is written.
+    let mail = "sources: {a: {max_body_bytes: 60MiB, sinks: [{type: log}]}}";
+    assert!(parse(&format!("{bucket}\n{mail}")).is_ok());
+    let limited = bucket.replace("node_id", "max_record_bytes: 33MiB, node_id");
+    assert!(parse(&format!("{limited}\n{mail}")).unwrap_err().contains("intake.max_record_bytes"));
+}
+
+#[test]
 fn a_mapping_merges_by_key_and_a_choice_replaces_the_default_or_turns_it_off() {
-    let usual = &short_forms()["slack"]["reply"]["interactive"];
+    let usual = &sources_of_init()["slack"]["reply"]["interactive"];
     for (keys, key, expected) in [
         ("reply: {within_ms: 2s}", "reply", json!({"within_ms": 2000, "interactive": usual})),
         ("reply: ", "reply", json!({"within_ms": 2500, "interactive": usual})),
@@ -230,13 +256,20 @@ fn only_the_handler_gets_the_token_and_replies() {
 }
 
 #[test]
-fn a_default_that_does_not_fit_is_lowered_or_left_out() {
+fn a_default_of_a_source_follows_the_settings_of_the_node() {
     let gitlab = format!(
         "sources: {{a: {{provider: gitlab, verify: {{secret: s}}, sinks: [{{{WORKER}}}]}}}}"
     );
     for (settings, pointer, expected) in [
         ("", "/sources/a/sinks/0/timeout_ms", json!(300_000)),
         ("dispatch: {attempt_timeout_ms: 20s}", "/sources/a/sinks/0/timeout_ms", json!(20_000)),
+        ("dispatch: {attempt_timeout_ms: 8m}", "/sources/a/sinks/0/timeout_ms", json!(480_000)),
+        ("wal: {type: none}", "/sources/a/sinks/0/timeout_ms", json!(5_000)),
+        (
+            "wal: {type: none, publish_timeout_ms: 9s}",
+            "/sources/a/sinks/0/timeout_ms",
+            json!(9_000),
+        ),
         ("", "/sources/a/max_body_bytes", json!(25 << 20)),
         ("batcher: {max_queue_bytes: 20MiB}", "/sources/a/max_body_bytes", json!(20 << 20)),
         ("http: {max_body_bytes: 1MB}", "/sources/a/max_body_bytes", Value::Null),
@@ -316,26 +349,9 @@ fn an_error_names_a_line_of_the_file() {
         assert!(error.lines().any(|line| line.starts_with(start)), "{keys}: {error}");
     }
 
-    let misspelled = parse("editon: 2027\nsources: {a: {provider: none}}").unwrap_err();
-    assert!(misspelled.contains("\nediton: unknown key"), "{misspelled}");
-    for edition in ["2026", "2028", "latest", ""] {
+    for edition in ["2026", "2028", "latest"] {
         let error = parse(&format!("edition: {edition}")).unwrap_err();
-        assert_eq!(error, "edition: must be 2027, the only edition of this release");
-    }
-}
-
-#[test]
-fn a_file_without_an_edition_gets_none_of_its_forms() {
-    for (keys, start) in [
-        (
-            "provider: none, sinks: [{type: log}]".to_owned(),
-            "sources.a.provider: needs the line `edition: 2027`",
-        ),
-        (format!("sinks: [{{{WORKER}}}]"), "sources.a.sinks[0].type: is required"),
-        ("dedupe: false, sinks: [{type: log}]".to_owned(), "sources.a.dedupe must be"),
-    ] {
-        let error = parse(&format!("sources: {{a: {{{keys}}}}}")).unwrap_err();
-        assert!(error.starts_with(start), "{error}");
+        assert!(error.starts_with("edition"), "{error}");
     }
 }
 

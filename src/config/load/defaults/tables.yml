@@ -1,21 +1,6 @@
-# The defaults of `edition: 2027`. A released edition never changes: a later release adds providers, or another edition.
-# No table has a value that the user must replace, names a sink, shortens a retention or widens an access.
-
-node:
-  # The section turns the archive on. Its retention deletes hooks, so the file must set that itself.
-  archive: {}
-  history: {retention_days: 30, max_bytes: 2GiB}
-  # A provider that resends its backlog while the secret is wrong exceeds a smaller burst.
-  quarantine: {rate: 200, burst: 10000}
-  # Three days outlast a weekend.
-  dispatch: {retry: {max_elapsed_ms: 3d, slow_repeats: true}}
-  health: {critical_from: 1}
-  # A copied file takes no hooks, and an old volume repeats none.
-  store: {confirm_replacement: true, skip_delivered: true}
-
-# A handler may do its work before it responds, and a retry must not overlap that run.
-http_sink: {timeout_ms: 5m}
-
+# The defaults that `provider` selects. No table has a value that the user must replace, names a sink, shortens a retention or
+# widens an access. What belongs to a signature's scheme, such as its tolerance, comes with `verify.type` instead.
+#
 # A table has keys of a source, and four of its own:
 #   is_generic  it is for providers that we do not list, which may not need its reply
 #   http_sink   the keys of each HTTP sink
@@ -74,7 +59,7 @@ providers:
     handshake: {type: cloudevents}
     event_type: cloudevents
   discord:
-    verify: {type: discord, tolerance_seconds: 900}
+    verify: {type: discord}
     handshake: {type: discord}
     dedupe: {json: ".", ttl_seconds: 30d}
     quarantine_status: 401
@@ -148,7 +133,7 @@ providers:
   jwt:
     verify: {type: jwt}
   linear:
-    verify: {type: linear, tolerance_seconds: 28800}
+    verify: {type: linear}
     dedupe: {header: linear-delivery}
     dedupe_per_endpoint: true
     event_type: linear
@@ -172,8 +157,7 @@ providers:
     handshake: {type: mailchimp}
     event_type: mailchimp
   mailgun:
-    verify: {type: mailgun, tolerance_seconds: 9h}
-    max_body_bytes: 32MiB
+    verify: {type: mailgun}
   meta:
     verify: {type: meta}
     handshake: {type: meta}
@@ -216,7 +200,7 @@ providers:
     dedupe_per_endpoint: true
     event_type: paddle
   paypal:
-    verify: {type: paypal, tolerance_seconds: 4d}
+    verify: {type: paypal}
     dedupe: {json: id}
   polar:
     verify: {type: standard_webhooks}
@@ -258,7 +242,7 @@ providers:
     dedupe_per_endpoint: true
     event_type: svix
   sendgrid:
-    verify: {type: sendgrid, tolerance_seconds: 86400}
+    verify: {type: sendgrid}
   shopify:
     verify: {type: shopify}
     dedupe: {preset: shopify, ttl_seconds: 30d}
