@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::common::http::request;
 use crate::common::node::{TestNode, Told, demo, merge, run};
+use crate::common::store::copy_files;
 use crate::common::until;
 use crate::common::worker::{Answer, Worker};
 
@@ -51,6 +52,36 @@ async fn a_stop_archives_the_waiting_hooks() {
     node.accepted(BODY).await;
     assert_eq!(node.stop().await, Some(0));
     assert!(node.path("data/default/segments/archive/v1").is_dir());
+}
+
+#[tokio::test]
+async fn the_steps_of_a_move_by_hand_fail_until_the_copy_is_complete() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({})).await;
+    let (id, oldest) = archived(&node).await;
+    archived(&node).await;
+    assert_eq!(node.stop().await, Some(0));
+
+    let (old, new) = (node.path("data/default/segments"), node.path("copy"));
+    let left_out = new.join(oldest.strip_prefix(&old).unwrap());
+    copy_files(&old, &new);
+    std::fs::remove_file(&left_out).unwrap();
+    node.configure(json!({"storage": {"type": "local", "local": {"root": new}}}));
+    node.boot().await;
+
+    let steps = [["archive", "reconcile"], ["archive", "verify"], ["status", "--check"]];
+    for step in steps {
+        let told = node.ctl(&step).await;
+        assert_eq!(told.code, Some(1), "{step:?}: {told:?}");
+    }
+
+    std::fs::copy(&oldest, &left_out).unwrap();
+    for step in steps {
+        let told = node.ctl(&step).await;
+        assert_eq!(told.code, Some(0), "{step:?}: {told:?}");
+    }
+    std::fs::remove_dir_all(old).unwrap();
+    assert_eq!(node.admin(&format!("/v1/hooks/{id}/body")).await.body, BODY);
 }
 
 #[tokio::test]

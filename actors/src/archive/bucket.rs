@@ -192,6 +192,12 @@ impl Bucket {
         deleted.map_err(|error| ArchiveError::bucket(key, error))
     }
 
+    /// Returns the size of the object under exactly this key.
+    pub(super) async fn size(&self, key: &str) -> Result<u64, ArchiveError> {
+        let found = self.blob.head(&blob_key(key)?, None).await;
+        found.map(|object| object.bytes).map_err(|error| ArchiveError::read(key, error))
+    }
+
     /// Returns a complete listing or an error, never a part of one.
     async fn list(&self, query: BlobListing) -> Result<BucketListing, ArchiveError> {
         let prefix = query.prefix.clone();

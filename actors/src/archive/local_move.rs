@@ -13,7 +13,9 @@
 //! 2. While the row exists, a segment can be read under its old key and its new one, wherever it is. That includes a store
 //!    that was restored from a backup of this period, whose catalogue is behind the bucket.
 //! 3. A local file is deleted only if the bucket lists its copy, and a backup has the row that points at the copy.
-//! 4. Retention waits for the end of the move, because it knows only one place of each segment.
+//! 4. The move ends only when the configured key prefix has every segment that the data directory or the bucket has. After a
+//!    change of the prefix, step 1 copies the segments again. The objects under the earlier prefix stay.
+//! 5. Retention waits for the end of the move, because it knows only one place of each segment.
 
 mod copy;
 mod mover;
@@ -217,10 +219,11 @@ impl Archive {
         Ok(local_move.is_active()?.then(|| local_move.status.borrow().clone()))
     }
 
-    /// Makes the move that this start begins durable. Should run before the Compactor and the first backup.
+    /// Prepares this start for a move, and makes one that it begins durable. Should run before the Compactor and the first
+    /// backup.
     pub(crate) async fn record_move(&self) -> Result<(), ArchiveError> {
         let local_move = &self.bucket.local_move;
-        if !local_move.is_unrecorded() {
+        if !local_move.is_active()? {
             return Ok(());
         }
 

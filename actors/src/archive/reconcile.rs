@@ -11,7 +11,7 @@ use super::compactor::{Adopted, CompactorMsg, Obligation, obligations};
 use super::error::DeferredError;
 use super::lineage::LineageNames;
 use super::unseen::EMPTY_LISTING;
-use super::{Archive, ArchiveError, ArchiveHandle, blocking};
+use super::{Archive, ArchiveError, ArchiveHandle, BadObject, blocking};
 use crate::backup::open_forks;
 use crate::model::archive::{FormatError, Index, Segment, SegmentHeader, SegmentRow, is_same_node};
 use crate::model::cf::Cf;
@@ -46,6 +46,10 @@ pub struct ReconcileReport {
     pub conflicts: u64,
     /// Not catalogued because the segment or its index is missing, corrupt or unreadable.
     pub skipped: u64,
+    /// Catalogued, but not complete in the configured place. Only [`Archive::check_complete`] counts these.
+    pub missing: u64,
+    /// An object of each of the first missing segments.
+    pub bad: Vec<BadObject>,
     pub days_done: usize,
     pub days: usize,
     /// The highest seq in the name of a matching segment, readable or not.

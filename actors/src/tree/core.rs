@@ -79,8 +79,7 @@ impl Tree {
 
     /// Records a move of the archive before any backup or segment is written. After a failure, the catalogue keeper does.
     fn after_move_record(&self, queue: ChildSpec) -> ChildSpec {
-        let archive = self.writable_archive().filter(|_| self.options.begins_archive_move);
-        let Some(archive) = archive else { return queue };
+        let Some(archive) = self.writable_archive() else { return queue };
         queue.after(move || {
             let archive = archive.clone();
             async move { drop(archive.record_move().await) }

@@ -64,7 +64,8 @@ pub(super) enum ArchiveVerb {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
-    /// Rebuild catalogue rows from the segments in the object store; by default this node's segments
+    /// Rebuild catalogue rows from the segments in the object store; by default this node's segments. Exits 1 if one of
+    /// those is missing or short
     Reconcile {
         /// Catalogue this node's segments instead
         #[arg(long, value_name = "NAME")]
@@ -383,6 +384,17 @@ fn finish(mut report: Map<String, Value>, json: bool) -> ExitCode {
                 render::cell(&object["key"]),
                 render::cell(&object["reason"])
             ));
+        }
+        if let missing @ 1.. = number(&report, "missing") {
+            print_error(format_args!(
+                "the configured place of the archive lacks {} of its catalogue. Keep the originals, copy them there, and repeat this command",
+                counted(missing, "segment")
+            ));
+        }
+
+        // A reconcile names only the first of its `missing` segments.
+        if report.contains_key("missing") {
+            report.shift_remove("bad");
         }
         report.retain(|name, _| name != "done" && name != "days_done");
         report.entry("bad").and_modify(|list| *list = bad.len().into());

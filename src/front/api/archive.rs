@@ -294,7 +294,14 @@ async fn reconcile(
     let entry = Entry::new("archive.reconcile", "archive").detail(detail);
     Ok(stream_job(|report| async move {
         let handles = &api.admin.handles;
-        handles.audit.run(entry, archive.reconcile(&handles.archive, &filter, &report)).await
+        let job = async {
+            archive.reconcile(&handles.archive, &filter, &report).await?;
+            match filter {
+                NodeFilter::Own | NodeFilter::All => archive.check_complete(&report).await,
+                NodeFilter::Named(_) => Ok(()),
+            }
+        };
+        handles.audit.run(entry, job).await
     }))
 }
 

@@ -7,7 +7,8 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use ankusa_actors::model::backup::CURRENT;
@@ -23,6 +24,9 @@ use crate::rocks::RESTORE_MARKER;
 
 const ARCHIVE_FILE: &str = "archive-place";
 const HISTORY_FILE: &str = "history-on";
+
+/// The beginning of a recorded place that is a directory.
+const LOCAL: &str = "local ";
 
 /// Returns the warnings about the earlier data that a start with `config` would leave behind.
 pub(crate) fn warnings(config: &Config) -> Vec<String> {
@@ -83,9 +87,55 @@ pub(in crate::node) fn backup_places(config: &Config) -> Vec<String> {
         .collect()
 }
 
+/// Describes the place of the archive. A directory has its absolute path, since the next start may run in another one.
 fn archive_place(config: &Config) -> Option<String> {
-    let archives = config.has_store() && config.has_role(Role::Storage);
-    archives.then(|| config.storage.store.shown(&config.local_root()))
+    if !config.has_store() || !config.has_role(Role::Storage) {
+        return None;
+    }
+    let (store, default) = (&config.storage.store, config.local_root());
+    Some(match store.local_root(&default) {
+        Some(root) => format!("{LOCAL}{}", std::path::absolute(&root).unwrap_or(root).display()),
+        None => store.shown(&default),
+    })
+}
+
+/// Whether a recorded place is `directory`, however its path is spelled.
+fn is_directory(place: &str, directory: &Path) -> bool {
+    let Some(recorded) = place.strip_prefix(LOCAL).map(Path::new) else { return false };
+
+    // Earlier releases recorded a relative path, but not the directory in which they ran.
+    if recorded.is_relative() {
+        let is_name = |part: &Component<'_>| matches!(part, Component::Normal(_));
+        let names: PathBuf = recorded.components().filter(is_name).collect();
+        let resolved = std::path::absolute(directory).unwrap_or_default();
+        if resolved.ends_with(names) && directory.is_dir() {
+            return true;
+        }
+    }
+
+    let inode = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    recorded == directory || inode(recorded).is_some_and(|found| Some(found) == inode(directory))
+}
+
+/// Whether a recorded place is the object store in the data directory. That directory may have been moved, copied or mounted
+/// elsewhere since, together with the record.
+fn is_in_data_dir(place: &str, config: &Config) -> bool {
+    let root = config.local_root();
+    let within_data_dir = root.strip_prefix(&config.node.data_dir).unwrap_or(&root);
+    let is_at_same_position =
+        place.strip_prefix(LOCAL).is_some_and(|path| Path::new(path).ends_with(within_data_dir));
+    is_directory(place, &root) || (is_at_same_position && root.is_dir())
+}
+
+/// Whether a recorded place is the configured one, which `archive_place` describes as `now`.
+fn is_same_place(place: &str, now: &str, config: &Config) -> bool {
+    let default = config.local_root();
+    match config.storage.store.local_root(&default) {
+        _ if place == now => true,
+        Some(root) if root == default => is_in_data_dir(place, config),
+        Some(root) => is_directory(place, &root),
+        None => false,
+    }
 }
 
 fn has_bucket(config: &Config) -> bool {
@@ -102,12 +152,10 @@ pub(in crate::node) fn local_archive(config: &Config) -> Option<Arc<dyn Blob>> {
 /// Whether the last start had its archive in the data directory, and `config` has a bucket. Another directory is not moved:
 /// it may be a mount of that same bucket, whose objects the move would delete.
 pub(super) fn begins_archive_move(config: &Config) -> bool {
-    let is_default = |before: String| {
-        before.strip_prefix("local ").is_some_and(|root| Path::new(root) == config.local_root())
-    };
+    let recorded = fs::read_to_string(config.instance_dir().join(ARCHIVE_FILE));
     archive_place(config).is_some()
         && has_bucket(config)
-        && fs::read_to_string(config.instance_dir().join(ARCHIVE_FILE)).is_ok_and(is_default)
+        && recorded.is_ok_and(|before| is_in_data_dir(&before, config))
 }
 
 /// Claim packs are not moved with the archive.
@@ -134,10 +182,10 @@ fn moved_archive(config: &Config) -> Option<String> {
     let before = match fs::read_to_string(config.instance_dir().join(ARCHIVE_FILE)) {
         Ok(recorded) => recorded,
         // A release that kept no record may have used the default.
-        Err(_) if default.join("archive").exists() => format!("local {}", default.display()),
+        Err(_) if default.join("archive").exists() => format!("{LOCAL}{}", default.display()),
         Err(_) => return None,
     };
-    if before.is_empty() || Path::new(&before) == Path::new(&now) {
+    if before.is_empty() || is_same_place(&before, &now, config) {
         return None;
     }
 
@@ -185,6 +233,31 @@ mod tests {
     use ankusa_actors::history::HistoryConfig;
 
     use super::*;
+
+    #[test]
+    fn a_directory_is_recognized_however_its_path_is_spelled() {
+        let (directory, mut config) = (tempfile::tempdir().unwrap(), Config::default());
+        let base = directory.path();
+        config.node.data_dir = base.join("data");
+        fs::create_dir_all(config.local_root()).unwrap();
+        fs::create_dir(base.join("hooks")).unwrap();
+        std::os::unix::fs::symlink(config.local_root(), base.join("link")).unwrap();
+        let place = |path: &str| format!("local {}", path.replace('~', base.to_str().unwrap()));
+
+        for (path, is_default, is_hooks) in [
+            ("~/data/default/segments", true, false),
+            ("./data/default/segments", true, false),
+            ("~/link", true, false),
+            ("/before/a/move/default/segments", true, false),
+            ("~/data/../hooks/", false, true),
+            ("../hooks", false, true),
+            ("other/hooks", false, false),
+            ("/mnt/hooks", false, false),
+        ] {
+            assert_eq!(is_in_data_dir(&place(path), &config), is_default, "{path}");
+            assert_eq!(is_directory(&place(path), &base.join("hooks")), is_hooks, "{path}");
+        }
+    }
 
     #[test]
     fn turning_history_off_warns_until_the_node_has_started_without_it() {

@@ -18,8 +18,9 @@ pub(super) struct MovingSegment {
     /// The keys that its local files may have.
     originals: Vec<SegmentRow>,
     pub(super) copy: SegmentRow,
-    /// The catalogue has the keys of the copy.
-    is_repointed: bool,
+    /// Its row, unless that has the keys of the copy. It names a local file, or an object under a key prefix that was
+    /// changed during the move.
+    earlier: Option<SegmentRow>,
 }
 
 impl MovingSegment {
@@ -30,10 +31,8 @@ impl MovingSegment {
             Some(SegmentRow { key, idx_key, ..row.clone() })
         };
         let copy = under(to)?;
-        let is_repointed = row.key == copy.key;
-        let originals =
-            if is_repointed { from.iter().filter_map(under).collect() } else { vec![row] };
-        Some(Self { originals, copy, is_repointed })
+        let originals = from.iter().filter_map(under).collect();
+        Some(Self { originals, earlier: (row.key != copy.key).then_some(row), copy })
     }
 
     /// The directory of the copy, with its final `/`.
@@ -69,25 +68,20 @@ impl<'a> TargetDirectory<'a> {
 
     /// Returns false if neither place has the segment.
     pub(super) async fn copy(&self, segment: &MovingSegment) -> Result<bool, ArchiveError> {
-        let MovingSegment { originals, copy, is_repointed } = segment;
+        let MovingSegment { originals, copy, earlier } = segment;
         let is_listed = self.keys.contains(&copy.key);
+        let is_repointed = earlier.is_none();
 
         // Only a verified copy changes the key of a row. With an unchanged key prefix, the row proves nothing.
-        if is_listed && *is_repointed && originals.iter().all(|original| original.key != copy.key) {
+        if is_listed && is_repointed && originals.iter().all(|original| original.key != copy.key) {
             return Ok(true);
-        }
-
-        let mut is_uploaded = false;
-        if let Some(local) = self.local() {
-            for original in originals {
-                is_uploaded = is_uploaded || self.upload(&local.blob, original, copy).await?;
-            }
         }
 
         // An operator may have copied the segment, or the host that this one replaces.
         let bucket = &self.archive.bucket.blob;
-        let is_in_bucket = is_uploaded
-            || (is_listed && (*is_repointed || self.read_own(bucket, copy).await?.is_some()));
+        let is_in_bucket = self.upload_local_file(segment).await?
+            || (is_listed && (is_repointed || self.read_own(bucket, copy).await?.is_some()))
+            || self.upload_earlier_object(segment).await?;
 
         if is_in_bucket && !is_repointed {
             let row = Box::new(copy.clone());
@@ -97,15 +91,43 @@ impl<'a> TargetDirectory<'a> {
         Ok(is_in_bucket)
     }
 
-    /// Returns false if the segment has no local file. No object of the bucket is replaced.
+    /// Returns false if the segment has no local file.
+    async fn upload_local_file(&self, segment: &MovingSegment) -> Result<bool, ArchiveError> {
+        let Some(local) = self.local() else { return Ok(false) };
+        for original in segment.earlier.iter().chain(&segment.originals) {
+            if self.upload(&local.blob, original, &segment.copy).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Copies a segment that only an earlier key prefix of the bucket has: it was written during the move, or its local
+    /// files are deleted. Returns false if there is no such object.
+    async fn upload_earlier_object(&self, segment: &MovingSegment) -> Result<bool, ArchiveError> {
+        let MovingSegment { originals, copy, earlier } = segment;
+        let Some(earlier) = earlier else { return Ok(false) };
+
+        match self.upload(&self.archive.bucket.blob, earlier, copy).await {
+            // A bucket policy may exclude the key of a local file.
+            Err(ArchiveError::Bucket { key, error: BlobError::Forbidden(_) })
+                if originals.iter().any(|original| original.key == key) =>
+            {
+                Ok(false)
+            }
+            uploaded => uploaded,
+        }
+    }
+
+    /// Returns false if `from` lacks the original. No object of the bucket is replaced.
     async fn upload(
         &self,
-        local: &Arc<dyn Blob>,
+        from: &Arc<dyn Blob>,
         original: &SegmentRow,
         copy: &SegmentRow,
     ) -> Result<bool, ArchiveError> {
-        let Some(object) = self.read_own(local, original).await? else { return Ok(false) };
-        let index = read_if_present(local, &original.idx_key).await?;
+        let Some(object) = self.read_own(from, original).await? else { return Ok(false) };
+        let index = read_if_present(from, &original.idx_key).await?;
 
         // The index first: after a restore, the hooks of a segment without one would be delivered again.
         let bucket = &self.archive.bucket;
@@ -116,7 +138,7 @@ impl<'a> TargetDirectory<'a> {
             bucket.create(&copy.key, object).await
         };
         match create.await {
-            // The local file may be the corrupt one.
+            // The original may be the corrupt one.
             Err(ArchiveError::Bucket { error: BlobError::AlreadyExists, .. })
                 if self.is_intact(copy).await =>
             {
@@ -167,8 +189,8 @@ impl<'a> TargetDirectory<'a> {
         &self,
         segment: &MovingSegment,
     ) -> Result<(), ArchiveError> {
-        let MovingSegment { originals, copy, is_repointed } = segment;
-        let has_moved = *is_repointed && self.keys.contains(&copy.key);
+        let MovingSegment { originals, copy, earlier } = segment;
+        let has_moved = earlier.is_none() && self.keys.contains(&copy.key);
         let Some(local) = self.local().filter(|_| has_moved) else { return Ok(()) };
         for original in originals {
             local.delete(&original.key).await?;

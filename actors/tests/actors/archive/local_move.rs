@@ -240,6 +240,41 @@ async fn a_move_that_is_undone_and_repeated_leaves_no_local_file() {
     assert_eq!(rig.body(newest).await.unwrap(), "only in the bucket");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_prefix_that_is_corrected_at_any_point_gets_every_segment() {
+    let mut phases = Vec::new();
+    for corrected_after_ms in (0..400).step_by(19) {
+        let (rig, ids) = with_local_archive().await;
+        let bucket = SimBlob::empty();
+        rig.blob.slow(Duration::from_millis(30));
+        let mistyped = ArchiveConfig { key_prefix: "nwe/".to_owned(), ..in_bucket() };
+        let (mut rig, local) = rig.with_bucket(&bucket, mistyped).await;
+        let [newest] = rig.segment(["only in the bucket"]).await;
+        millis(corrected_after_ms).await;
+        if rig.progress().is_null() {
+            break;
+        }
+        phases.push(rig.progress()["phase"].take());
+
+        let interrupted = rig.accept("in an interrupted upload").await;
+        bucket.fail(down(BlobVerb::PutIfAbsent));
+        rig.flush().await.unwrap_err();
+        rig.bench.options.archive.as_mut().unwrap().config = in_bucket();
+        let rig = rig.power_cycle().await;
+        bucket.heal();
+        secs(60).await;
+        rig.flush().await.unwrap();
+
+        for key in bucket.keys().iter().filter(|key| key.starts_with("nwe/")) {
+            bucket.lose(key);
+        }
+        rig.assert_moved(&local, &ids).await;
+        assert!(rig.body(newest).await.is_some() && rig.body(interrupted).await.is_some());
+    }
+    phases.dedup();
+    assert_eq!(phases, ["copying", "deleting"]);
+}
+
 /// A bucket that gets only the backups gives the local archive a prefix.
 #[tokio::test(start_paused = true)]
 async fn local_files_under_two_prefixes_are_moved() {

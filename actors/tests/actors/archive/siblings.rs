@@ -6,6 +6,7 @@ use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, NodeFilter};
 use ankusa_actors::ports::sim::{BlobFault, SimBlob};
 use ankusa_actors::ports::{BlobError, BlobVerb};
+use tokio::sync::watch;
 
 use super::{Rig, bench, config, down};
 use crate::common::{attention, secs};
@@ -101,6 +102,40 @@ async fn a_copy_under_a_new_prefix_replaces_an_original_that_still_exists() {
     }
     assert!(originals.keys().all(|key| rig.blob.lose(key)));
     assert_eq!((rig.body(id).await.as_deref(), rig.catalogue_rows()), (Some("body"), 1));
+}
+
+/// Reconciles as an operator does, and returns the reason for each segment that the configured place lacks.
+async fn missing(rig: &Rig) -> Vec<&'static str> {
+    rig.reconcile(NodeFilter::Own).await;
+    let report = watch::Sender::default();
+    rig.archive().check_complete(&report).await.unwrap();
+    report.borrow().bad.iter().map(|object| object.reason).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_is_complete_only_with_every_segment_and_index_at_its_full_length() {
+    let rig = Rig::start(config()).await;
+    for _ in 0..5 {
+        rig.segment(["body"]).await;
+    }
+    let (names, originals) = (rig.names(), rig.blob.objects());
+    assert!(rig.blob.lose(&names[0].key()) && rig.blob.lose(&names[1].index_key()));
+    for key in [names[2].key(), names[3].index_key()] {
+        rig.tamper(&key, |object| object.truncate(object.len() - 1));
+    }
+    assert_eq!(missing(&rig).await, ["missing", "missing", "truncated", "sha_mismatch"]);
+
+    originals.into_iter().for_each(|(key, bytes)| rig.blob.plant(&key, bytes));
+    assert_eq!(missing(&rig).await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_only_the_earlier_prefix_has_is_missing_from_the_copy() {
+    let mut rig = Rig::start(config()).await;
+    rig.segment(["not copied"]).await;
+    rig.accept("its fsync covers the catalogue").await;
+    rig.bench.options.archive = Some(ArchiveSetup { blob: rig.blob.clone(), config: under("a/") });
+    assert_eq!(missing(&rig.power_cycle().await).await, ["earlier_prefix"]);
 }
 
 #[tokio::test(start_paused = true)]
