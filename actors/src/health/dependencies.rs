@@ -15,9 +15,11 @@ pub(crate) enum Dependency {
     Backups,
     Claims,
     Restore,
-    /// These four belong to the finding's subject.
+    /// These five belong to the finding's subject.
     Peer,
     Worker,
+    /// The node's side of a sink, which has sent the worker nothing.
+    Sink,
     Secret,
     Source,
     Config,
@@ -50,12 +52,14 @@ impl Health {
             Dependency::Worker | Dependency::Secret | Dependency::Source if id.is_empty() => {
                 finding.kind.name()
             }
-            Dependency::Worker => &match destination {
-                // The sinks of one server fail together.
-                Some(server) => format!("the worker at {server}"),
-                None if finding.is_of_sink => format!("the sink {id} → {}", finding.key.name),
-                None => format!("the source {id}"),
-            },
+            // The sinks of one server fail together.
+            Dependency::Worker if let Some(server) = destination => {
+                &format!("the worker at {server}")
+            }
+            Dependency::Worker if !finding.is_of_sink => &format!("the source {id}"),
+            Dependency::Worker | Dependency::Sink => {
+                &format!("the sink {id} → {}", finding.key.name)
+            }
             Dependency::Secret => &format!("the secret of {id}"),
             Dependency::Source => &format!("the source {id}"),
             Dependency::Peer if finding.key.name.is_empty() => "the fleet",

@@ -357,8 +357,12 @@ impl Health {
             sinks.map(|sink| (sink.source_id.as_str(), sink.sink_id.as_str())).collect();
 
         // A damaged store is critical whichever delivery finds it.
-        for finding in open.iter_mut().filter(|finding| finding.dependency == Dependency::Worker) {
-            if expiring.contains(&(finding.key.source_id.as_str(), finding.sink_id())) {
+        for finding in open {
+            let is_undelivered =
+                matches!(finding.dependency, Dependency::Worker | Dependency::Sink);
+            if is_undelivered
+                && expiring.contains(&(finding.key.source_id.as_str(), finding.sink_id()))
+            {
                 finding.severity = Severity::Warning;
             }
         }

@@ -197,7 +197,6 @@ fn dead_letters(health: &Health, finder: &mut Finder<'_>) {
         let is_broker = !matches!(sink.kind, "http" | "pull" | "log");
         let subject = Subject::Sink(&sink.source_id, &sink.sink_id);
         if let Some(finding) = add_dead_letters(health, subject, backlog, is_broker, finder) {
-            interactions::explain(backlog, finding);
             sink.explain_dead(finding);
             if interactions::are_failing(health, sink) {
                 finding.severity = Critical;

@@ -1,13 +1,15 @@
 //! Explains the undelivered hooks of a sink: the worker's response, and the step that fits the class of the error.
 
+use super::dependencies::Dependency;
 use super::findings::{Finding, WaitingHooks};
 use super::kinds::THEN_RETRY;
 use super::repairs::{SinkEvidence, UNSIGNED, repair};
-use super::{Kind, SinkStatus};
+use super::{Kind, SinkStatus, interactions};
 use crate::dispatch::SinkFailure;
 use crate::dispatch::inspect::failures::{FailureSample, SinkFailures};
 use crate::model::delivery::response_text;
-use crate::model::failure_cause::{FailureCause, RequestPart};
+use crate::model::failure_cause::{FailureCause, Obstacle, RequestPart};
+use crate::model::reason::ReasonClass;
 
 /// The lengths to which an error, a response and an event type are cut.
 const ERROR_CHARS: usize = 120;
@@ -18,6 +20,13 @@ const CHECK_CONSUMER: &str = "Check that the consumer of {source}/{name} and its
 
 /// The further step for a queue with `expire_after_ms`, which is often that of a developer's machine.
 const REMOVE_QUEUE: &str = "If that consumer will not return, remove its sink.";
+
+/// The repair of a failure within the node that has none of its own.
+const READ_LOG: &str = "Look for the cause in the node's log.";
+
+/// The step for dead letters that the worker never got.
+const SEND_DEAD: &str =
+    "To send them, run `ankusa ctl resend --outcome dead --source {source} --sink {name}`.";
 
 pub(super) fn shortened_error(error: &str) -> String {
     error.chars().take(ERROR_CHARS).collect()
@@ -51,6 +60,31 @@ impl<'a> AttemptError<'a> {
 
     const fn is_unsigned(self) -> bool {
         matches!(self.cause, FailureCause::Response { lacked: Some(RequestPart::Signature), .. })
+    }
+
+    /// Whether the node itself has kept the hook from the worker, so that the failure shows nothing about the worker.
+    fn is_of_node(self) -> bool {
+        match self.cause {
+            FailureCause::Template | FailureCause::Filter | FailureCause::Disabled => true,
+            FailureCause::Unreachable(obstacle) => matches!(
+                obstacle,
+                Obstacle::PlainHttpDenied
+                    | Obstacle::AddressDenied
+                    | Obstacle::Credentials
+                    | Obstacle::Loop
+            ),
+            FailureCause::Suspected(_) | FailureCause::Unknown => matches!(
+                ReasonClass::of(self.error),
+                ReasonClass::SourceGone
+                    | ReasonClass::SinkGone
+                    | ReasonClass::Unreadable
+                    | ReasonClass::Panicked
+            ),
+            FailureCause::Response { .. }
+            | FailureCause::BrokenResponse
+            | FailureCause::TimedOut
+            | FailureCause::ProgramFailed => false,
+        }
     }
 
     fn add_notes(self, finding: &mut Finding, label: &'static str) {
@@ -157,11 +191,15 @@ impl SinkStatus {
         };
         failure.add_notes(finding, "Error");
         note_event_type(sample, backlog.owed(), finding);
+        if failure.is_of_node() {
+            finding.about(Dependency::Sink);
+        }
 
         // Without waiting hooks there is nothing to retry, and dead letters have their own step.
         let has_only_dead = backlog.rows == 0 && backlog.dead > 0;
         let oldest = if has_only_dead { &self.failures.dead } else { sample };
-        let step = match repair(failure.cause, self.evidence(oldest, failure)) {
+        let repair = repair(failure.cause, self.evidence(oldest, failure));
+        let step = match repair.or_else(|| failure.is_of_node().then(|| READ_LOG.to_owned())) {
             _ if failure.is_unsigned() => finding.filled(UNSIGNED),
             Some(repair) if has_only_dead => repair,
             Some(repair) => format!("{repair} {}", finding.filled(THEN_RETRY)),
@@ -179,14 +217,21 @@ impl SinkStatus {
     /// Adds the cause and the step to the finding about a sink's dead letters.
     pub(super) fn explain_dead(&self, finding: &mut Finding) {
         let backlog = self.backlog.unwrap_or_default();
+        let sample = &self.failures.dead;
+        let failure = AttemptError::of_sample(sample);
+        if failure.is_some_and(AttemptError::is_of_node) {
+            let step = finding.filled(SEND_DEAD);
+            finding.about(Dependency::Sink).next(step);
+        }
+        interactions::explain(backlog, finding);
+
         let real_hooks = backlog.dead_owed() + backlog.dead_interactions.count;
         if real_hooks == 0 {
             finding.next(dismiss_tests(finding));
             return;
         }
 
-        let sample = &self.failures.dead;
-        let Some(failure) = AttemptError::of_sample(sample) else { return };
+        let Some(failure) = failure else { return };
         failure.add_notes(
             finding,
             if sample.has_other_errors { "Error of the oldest" } else { "Error" },

@@ -67,6 +67,32 @@ fn the_sinks_of_one_worker_share_one_command() {
 }
 
 #[test]
+fn only_a_failure_that_the_worker_may_have_caused_is_blamed_on_it() {
+    for (error, is_of_worker) in [
+        ("transform: json.release.name is undefined", false),
+        ("filter: the body cannot be parsed", false),
+        ("egress denied: 10.0.0.1 is private", false),
+        ("auth: no token", false),
+        ("sink disabled: w", false),
+        ("sink gone: w", false),
+        ("the sink panicked", false),
+        ("connection refused by w:80", true),
+        ("worker answered 422", true),
+    ] {
+        let mut sink = SinkStatus { kind: "http", destination: Some("w:80".into()), ..late_sink() };
+        sink.backlog = sink.backlog.map(|backlog| Backlog { dead: 1, ..backlog });
+        sink.failures.waiting = sample(1, error);
+        sink.failures.dead = sample(1, error);
+
+        let Incident { thing, next, .. } = incident_of(sink);
+        let blames_worker =
+            ["Repair the worker", "the worker accepts"].map(|words| next.contains(words));
+        assert_eq!(thing == "the worker at w:80", is_of_worker, "{error}");
+        assert_eq!(blames_worker, [is_of_worker; 2], "{error}: {next}");
+    }
+}
+
+#[test]
 fn an_incident_says_until_when_the_waiting_hooks_are_retried() {
     for (max_attempts, end) in [(10_000, "at least 1970-01-13T23:59Z"), (5, "the attempts run out")]
     {
