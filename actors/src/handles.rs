@@ -76,7 +76,7 @@ pub struct Handles {
     pub lifecycle: LifecycleHandle,
     pub dlq: DlqHandle,
     /// `queue.dlq.retention_days` at boot.
-    dlq_days: u64,
+    dlq_days: Option<u64>,
     pub erases: EraseHandle,
     /// The receive time of the oldest hook in history, as its sweeper last saw it.
     pub(crate) history_oldest_ms: watch::Sender<Option<u64>>,
@@ -125,7 +125,7 @@ impl Handles {
     }
 
     /// Returns the current `queue.dlq.retention_days`.
-    pub(crate) fn dlq_days(&self) -> u64 {
+    pub(crate) fn dlq_days(&self) -> Option<u64> {
         self.store.lifetime(self.dlq_days, |reloaded| reloaded.dlq_days)
     }
 

@@ -1,5 +1,5 @@
 //! The rule of `claim_check.bucket_expiry_days`. A bucket's lifecycle rule ignores leases, so it must keep a pack through
-//! its hook's retries, its time as a dead letter and the grace period.
+//! its hook's retries and the grace period. A hook that waits longer, such as a dead letter, gets a new pack.
 
 use ankusa_actors::model::retry::Retries;
 use ankusa_actors::model::source::SourceSpec;
@@ -15,8 +15,8 @@ const KEY: &str = "claim_check.bucket_expiry_days";
 pub(super) struct ClaimExpiry {
     days: u64,
     retry: Retries,
-    /// `None` if this node keeps no deliveries.
-    dlq_days: Option<u64>,
+    /// Whether this node keeps deliveries, and so retries them.
+    has_queue: bool,
     grace_days: u64,
 }
 
@@ -26,27 +26,25 @@ impl ClaimExpiry {
         Some(Self {
             days: config.claim_check.bucket_expiry_days?.into(),
             retry: config.retries(),
-            dlq_days: has_queue.then_some(config.queue.dlq.retention_days),
+            has_queue,
             grace_days: config.claim_check.redeem_grace_ms.div_ceil(DAY_MS),
         })
     }
 
     /// Describes the days that a pack is needed for under `retry`, if they exceed the expiry.
     fn excess(&self, retry: Retries) -> Option<String> {
-        let Self { days, dlq_days, grace_days, retry: _ } = *self;
+        let Self { days, has_queue, grace_days, retry: _ } = *self;
         let grace = format!("{grace_days} for claim_check.redeem_grace_ms");
-        let Some(dlq_days) = dlq_days else {
+        if !has_queue {
             return if grace_days > days { Some(grace) } else { None };
-        };
+        }
 
         let retry_days = retry.horizon_ms().div_ceil(DAY_MS);
-        let needed = retry_days.saturating_add(dlq_days).saturating_add(grace_days);
+        let needed = retry_days.saturating_add(grace_days);
         if needed <= days {
             return None;
         }
-        Some(format!(
-            "{needed} ({retry_days} for retries, {dlq_days} for queue.dlq.retention_days, {grace})"
-        ))
+        Some(format!("{needed} ({retry_days} for retries, {grace})"))
     }
 }
 

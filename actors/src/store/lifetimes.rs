@@ -13,7 +13,7 @@ pub struct Lifetimes {
     pub archive_days: Option<u32>,
     pub catalogue_days: u32,
     pub quarantine_days: Option<u64>,
-    pub dlq_days: u64,
+    pub dlq_days: Option<u64>,
     pub audit_days: u64,
     pub history_days: u32,
     pub history_max_bytes: u64,

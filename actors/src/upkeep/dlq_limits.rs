@@ -7,44 +7,25 @@ use tokio::sync::watch;
 
 use crate::dispatch::DlqSize;
 
-/// The caps that apply unless others are configured. They evict and warn, but never reject a hook: a node without an
-/// archive cannot evict anything, and would otherwise stop at a limit that its operator never chose.
-const DEFAULT_CAP: DlqSize = DlqSize { rows: 10_000_000, bytes: 50 << 30 };
-
-/// Section `queue.dlq`. Only dead letters whose hooks are in the archive are ever evicted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Section `queue.dlq`. A dead letter is an undelivered hook, so no limit has a default. Only dead letters whose hooks are in
+/// the archive are ever evicted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DlqConfig {
-    /// Dead letters kept, > 0. Above it the oldest are evicted, and if none can be, hooks get 503 `dlq_full`. `None`
-    /// evicts above 10,000,000 and never rejects hooks.
+    /// Dead letters kept, > 0. Above it the oldest are evicted, and if none can be, hooks get 503 `dlq_full`.
     pub max_rows: Option<u64>,
-    /// The same for the stored size of their hooks, in bytes, > 0. `None` evicts above 50 GiB and never rejects hooks.
+    /// The same for the stored size of their hooks, in bytes, > 0.
     pub max_bytes: Option<u64>,
     /// Days after dead-lettering at which a row is evicted, > 0. An evicted row cannot be replayed.
-    pub retention_days: u64,
-}
-
-impl Default for DlqConfig {
-    fn default() -> Self {
-        Self { max_rows: None, max_bytes: None, retention_days: 30 }
-    }
+    pub retention_days: Option<u64>,
 }
 
 impl DlqConfig {
-    /// The size above which rows are evicted.
-    pub(super) fn evict_above(&self) -> DlqSize {
-        self.or(DEFAULT_CAP)
-    }
-
-    /// The size above which hooks are rejected if nothing can be evicted.
-    pub(super) fn reject_above(&self) -> DlqSize {
-        self.or(DlqSize { rows: u64::MAX, bytes: u64::MAX })
-    }
-
-    fn or(&self, default: DlqSize) -> DlqSize {
+    /// The size above which rows are evicted, and hooks are rejected if none can be.
+    pub(super) fn cap(&self) -> DlqSize {
         DlqSize {
-            rows: self.max_rows.unwrap_or(default.rows),
-            bytes: self.max_bytes.unwrap_or(default.bytes),
+            rows: self.max_rows.unwrap_or(u64::MAX),
+            bytes: self.max_bytes.unwrap_or(u64::MAX),
         }
     }
 }
@@ -98,7 +79,7 @@ pub struct DlqHandle {
 }
 
 impl DlqHandle {
-    /// `Some` while the queue exceeds a configured cap and nothing can be evicted: new hooks are rejected.
+    /// `Some` while the queue exceeds a cap and nothing can be evicted: new hooks are rejected.
     pub fn full(&self) -> Option<Unevictable> {
         *self.full.borrow()
     }

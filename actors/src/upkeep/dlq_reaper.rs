@@ -1,8 +1,8 @@
 //! Keeps the dead-letter queue (DLQ) within `queue.dlq`, by evicting the oldest rows whose hooks are in the archive.
 //!
 //! A pass walks the rows from the oldest: the expired ones, and further for as long as a cap is exceeded. If it reaches
-//! the end with a configured cap still exceeded, the queue is full and hooks are rejected until it is within the caps
-//! again. A dead letter that is not archived is never deleted.
+//! the end with a cap still exceeded, the queue is full and hooks are rejected until it is within the caps
+//! again. A dead letter that is not archived is never deleted, and without a configured limit none is.
 //!
 //! * **Owns:** the full flag in [`DlqHandle`], which outlives it. A pass that is interrupted starts again.
 //! * **Talks to:** the store (reads), the archive (indexes, and the Compactor), Dispatch (which deletes).
@@ -26,10 +26,10 @@ use crate::ports::{Clock, KvError};
 use crate::store::{SOON, scan};
 use crate::supervision::{Crash, told_to_crash};
 
-/// Time between checks with the default caps.
+/// Time between checks without a cap.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// Time between checks with a configured cap, which can be small.
+/// Time between checks with a cap, which can be small.
 const EVERY_WITH_CAP: Duration = Duration::from_secs(1);
 
 /// Every pass has to skip the rows that cannot be evicted. The next one waits this multiple of the time that took.
@@ -38,7 +38,7 @@ const PAUSE_FACTOR: u32 = 20;
 /// The upper limit of that wait, unless hooks are being rejected.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 
-/// Time between warnings about rows that exceed a limit and do not block ingest.
+/// Time between warnings about expired rows that cannot be evicted.
 const WARN_EVERY: Duration = Duration::from_secs(3_600);
 
 /// The rows to read for a segment to be among them, even if the others are sentinels.
@@ -162,19 +162,20 @@ impl DlqReaperState {
         let began = Instant::now();
 
         // Neither a cap nor a purge can delete a new dead letter until its hook is archived.
-        if size != self.size || size.exceeds(self.args.config.reject_above()) {
+        let is_over = size.exceeds(self.args.config.cap());
+        if size != self.size || is_over {
             self.args.evictor.archive.expedite();
         }
         self.size = size;
 
         if self.walk.cursor.is_none() {
-            if size.rows == 0 || began < self.next_pass {
+            let may_evict = is_over || self.expired_ms().is_some();
+            if size.rows == 0 || !may_evict || began < self.next_pass {
                 return Ok(());
             }
             self.begin_pass();
         }
 
-        let is_over = size.exceeds(self.args.config.evict_above());
         self.was_over |= is_over;
         let evicted_before = self.walk.evicted;
         self.evict_chunk(size).await?;
@@ -197,12 +198,18 @@ impl DlqReaperState {
         self.was_over = false;
     }
 
+    /// Rows that died up to this time have expired. `None` without `retention_days`.
+    fn expired_ms(&self) -> Option<u64> {
+        let DlqReaperArgs { config, clock, evictor, .. } = &self.args;
+        let days = evictor.store.lifetime(config.retention_days, |reloaded| reloaded.dlq_days)?;
+        Some(clock.retention_ms().saturating_sub(days.saturating_mul(DAY_MS)))
+    }
+
     /// Above a cap, evicts rows of any age, but only enough to meet the cap. Otherwise it evicts the expired ones.
     async fn evict_chunk(&mut self, size: DlqSize) -> Result<(), DispatchError> {
-        let DlqReaperArgs { config, clock, evictor, .. } = &self.args;
-        let cap = config.evict_above();
-        let days = evictor.store.lifetime(config.retention_days, |reloaded| reloaded.dlq_days);
-        let expired_ms = clock.retention_ms().saturating_sub(days.saturating_mul(DAY_MS));
+        let DlqReaperArgs { config, evictor, .. } = &self.args;
+        let cap = config.cap();
+        let expired_ms = self.expired_ms().unwrap_or(0);
         let rule = EvictRule::Limits { expired_ms, cap };
 
         if size.exceeds(cap) {
@@ -216,7 +223,7 @@ impl DlqReaperState {
     /// Reads the size of the queue, and accepts hooks again if it is within the caps.
     fn check_size(&self) -> Result<DlqSize, KvError> {
         let size = DlqSize::read(&self.args.evictor.store)?;
-        if !size.exceeds(self.args.config.reject_above()) && self.args.handle.set_full(None) {
+        if !size.exceeds(self.args.config.cap()) && self.args.handle.set_full(None) {
             let DlqSize { rows, bytes } = size;
             info!(rows, bytes, "dead-letter queue is within its caps again; accepting hooks");
         }
@@ -240,15 +247,13 @@ impl DlqReaperState {
             info!(rows = evicted.rows, bytes = evicted.bytes, "evicted archived dead letters");
         }
 
-        // A stuck queue is still above a cap. It is full if that cap is a configured one.
         let size = self.check_size()?;
-        let is_stuck = is_complete && size.exceeds(self.args.config.evict_above());
-        let is_full = is_stuck && size.exceeds(self.args.config.reject_above());
+        let is_full = is_complete && size.exceeds(self.args.config.cap());
         let max_pause = if is_full { EVERY } else { MAX_PAUSE };
         self.next_pass = now + (self.skipping * PAUSE_FACTOR).min(max_pause);
 
         // Rows that were skipped only on the way to a cap that is now met may be within every limit.
-        if unarchived == 0 || (self.was_over && !is_stuck) {
+        if unarchived == 0 || (self.was_over && !is_full) {
             return Ok(());
         }
         let why = if !self.args.archives {
@@ -268,7 +273,7 @@ impl DlqReaperState {
             }
         } else if now >= self.next_warning {
             self.next_warning = now + WARN_EVERY;
-            let limit = if is_stuck { "default cap" } else { "retention_days" };
+            let limit = "retention_days";
             warn!(rows, bytes, limit, reason, %advice, "dead letters exceed a limit and cannot be evicted");
         }
         Ok(())

@@ -127,7 +127,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("value_version", Kind::Whole { min: 0, max: 1 }),
     ("dlq.max_rows", Kind::WholeOrNull { min: 1, max: MAX_KEYS }),
     ("dlq.max_bytes", Kind::WholeOrNull { min: 1, max: 1 << 50 }),
-    ("dlq.retention_days", over_zero(MAX_DAYS)),
+    ("dlq.retention_days", Kind::WholeOrNull { min: 1, max: MAX_DAYS }),
     ("rocksdb.block_cache_bytes", over_zero(MAX_BUDGET_BYTES)),
     ("rocksdb.bloom_bits_per_key", Kind::Whole { min: 0, max: 64 }),
     ("rocksdb.max_open_files", Kind::Whole { min: 64, max: MANY }),

@@ -126,8 +126,24 @@ async fn the_byte_cap_evicts_no_more_than_it_takes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn by_default_a_dead_letter_and_its_segment_outlive_the_retention_of_the_archive() {
+    let (mut world, blob) = archiving();
+    world.options.archive.as_mut().unwrap().config.retention_days = Some(30);
+    let node = world.start().await;
+    kill(&world, &node, "acme", 1).await;
+    flush(&node).await;
+    let objects = blob.keys();
+
+    world.clock.step_ms(400 * DAY_MS);
+    secs(7_300).await;
+    assert_eq!((dead_seqs(&node).await, blob.keys()), (vec![1], objects));
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn retention_evicts_expired_rows_that_are_archived_and_never_rejects_a_hook() {
     let (mut world, _blob) = archiving();
+    world.options.dlq.retention_days = Some(30);
     let node = with_unarchived(&mut world, 1).await;
     kill(&world, &node, "acme", 2).await;
     world.clock.step_ms(2 * DAY_MS);

@@ -9,7 +9,7 @@ use crate::common::{Bench, secs};
 
 fn keep_one_day(bench: &mut Bench) {
     bench.settings.quarantine.retention_days = Some(1);
-    bench.options.dlq.retention_days = 1;
+    bench.options.dlq.retention_days = Some(1);
     bench.options.archive.as_mut().unwrap().config.retention_days = Some(1);
 }
 

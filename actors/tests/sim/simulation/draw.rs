@@ -190,7 +190,7 @@ impl Plan {
         self.settings.dlq = DlqConfig {
             max_rows: chance.pick(&[None, None, Some(1), Some(8)]),
             max_bytes: chance.pick(&[None, None, None, Some(2_000)]),
-            retention_days: 1,
+            retention_days: Some(1),
         };
         for _ in 0..self.steps.len() / 4 {
             let at = usize::try_from(chance.below(self.steps.len() as u64)).unwrap();
