@@ -55,10 +55,11 @@ pub struct QuarantineConfig {
     pub burst: u64,
     /// The refill rate of that burst, in hooks per second, > 0.
     pub rate: Rate,
-    /// The capacity of the quarantine across all sources, in bytes, > 0. A hook that does not fit gets 503 `quarantine_full`;
-    /// nothing is evicted for it.
+    /// The capacity of the quarantine across all sources, in bytes, > 0. A hook that does not fit into its source's share gets 503
+    /// `quarantine_full`; nothing is evicted for it.
     pub max_bytes: u64,
-    /// Days after which a quarantined hook is deleted, > 0; `null` keeps it forever.
+    /// Days after which a quarantined hook is deleted, > 0. With `null`, only a hook that got 401 is deleted, after
+    /// [`UNACKNOWLEDGED_DAYS`](crate::model::quarantine::UNACKNOWLEDGED_DAYS).
     pub retention_days: Option<u64>,
 }
 
@@ -75,6 +76,6 @@ impl Default for QuarantineConfig {
     fn default() -> Self {
         // A provider that resends its backlog while the secret is wrong exceeds a smaller burst.
         let rate = Rate::whole(200).unwrap_or(Rate::MIN);
-        Self { burst: 10_000, rate, max_bytes: 1 << 30, retention_days: Some(30) }
+        Self { burst: 10_000, rate, max_bytes: 1 << 30, retention_days: None }
     }
 }

@@ -250,15 +250,15 @@ impl Ingest {
         match (unverified, *path) {
             (Some(unverified), _) if source.on_verify_failure == OnVerifyFailure::Quarantine => {
                 let failure = Some(unverified.reason);
-                let storing = Box::pin(self.quarantine_hook(path, admitted, &envelope, unverified));
-                let decision = storing.instrument(spans::commit("quarantine")).await;
+                let needs_401 = !source.answers.has_response_body
+                    && source.selector().is_interactive(&envelope);
+                let storing =
+                    self.quarantine_hook(path, admitted, &envelope, unverified, needs_401);
+                let decision = Box::pin(storing).instrument(spans::commit("quarantine")).await;
                 if decision.outcome == IngestOutcome::Quarantined {
                     let traced = self.traced(source, &envelope);
                     self.trace(HookStep::Quarantined, source, &traced, failure);
                 }
-
-                let needs_401 = !source.answers.has_response_body
-                    && source.selector().is_interactive(&envelope);
                 Decision { needs_401, ..decision }
             }
             (flagged, AckPath::Sinks(direct)) => {

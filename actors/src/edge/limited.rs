@@ -14,6 +14,7 @@ use crate::model::batch::Batch;
 use crate::model::client_ip::client_ip;
 use crate::model::envelope::{Envelope, VerificationTerm};
 use crate::model::ids::DEFAULT_TENANT;
+use crate::model::quarantine::RequestFacts;
 use crate::model::source::OnVerifyFailure;
 use crate::model::verify::Reason;
 use crate::ports::{Event, IngestOutcome, Lane};
@@ -121,6 +122,7 @@ impl Ingest {
         admitted: &Admitted,
         envelope: &Envelope,
         unverified: Unverified,
+        needs_401: bool,
     ) -> Decision {
         let Unverified { reason, token } = unverified;
 
@@ -136,8 +138,11 @@ impl Ingest {
             log_half = Some(LogHalf { intake, store, value });
         }
 
-        let is_plausible = Some(admitted.traits.is_missing_if_refused());
-        let queued = self.quarantine.submit_judged(envelope, reason.as_str(), is_plausible, token);
+        let facts = RequestFacts {
+            is_plausible: admitted.traits.is_missing_if_refused(),
+            is_acknowledged: !needs_401 && !admitted.source.answers.quarantines_with_401,
+        };
+        let queued = self.quarantine.submit(envelope, reason.as_str(), facts, token);
         let answer = match queued {
             Ok((waiting, deadline)) => waiting.answer(deadline).await,
             Err(PenRefusal::Full) => {

@@ -24,7 +24,8 @@ use tracing::{error, info, warn};
 
 use self::counting::SizeCount;
 pub use self::removal::Recorded;
-use super::quarantine_handle::{PenSize, PendingHook, QuarantineHandle};
+use super::quarantine_handle::{PendingHook, QuarantineHandle};
+use super::quarantine_usage::PenSize;
 use crate::model::batch::Batch;
 use crate::model::failure::FailureClass;
 use crate::model::ids::Seq;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::config::QuarantineConfig;
 use super::quarantine::QuarantineMsg;
+use super::quarantine_usage::{PenSize, QuarantineShare, QuarantineUsage};
 use crate::audit::AuditHandle;
 use crate::model::audit::Entry;
 use crate::model::cf::Cf;
@@ -22,8 +23,8 @@ use crate::model::failure::FailureClass;
 use crate::model::gcra::{Bucket, Gcra, retry_after_s};
 use crate::model::intake::QuarantinedRecord;
 use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
-use crate::model::quarantine::{HeldFilter, HeldKey, StoredSummary, Summary, size_of};
-use crate::model::replay::{JobKind, ReplayJob};
+use crate::model::quarantine::{HeldFilter, HeldKey, RequestFacts, StoredSummary, Summary};
+use crate::model::replay::JobKind;
 use crate::model::value_version::ValueVersion;
 use crate::ports::KvError;
 use crate::ports::lock;
@@ -46,7 +47,7 @@ const CHUNK_ROWS: usize = 500;
 /// The reason that a hook is not put into the quarantine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PenRefusal {
-    /// The hook would exceed `quarantine.max_bytes`.
+    /// The hook does not fit into its share of `quarantine.max_bytes`, or of the free disk space.
     Full,
     /// The quarantine cannot be written now.
     Unavailable(Refusal),
@@ -111,13 +112,13 @@ impl QuarantineHandle {
     /// The size of the quarantine; `None` while it is being counted.
     pub fn size(&self) -> Option<PenSize> {
         let space = self.shared.space();
-        space.is_counted.then_some(space.size)
+        space.is_counted.then_some(space.stored.total)
     }
 
     /// Returns a number that changes after the quarantine's hooks have; `None` if the quarantine is known to be empty.
     pub(crate) fn version(&self) -> Option<u64> {
         let space = self.shared.space();
-        let is_empty = space.is_counted && space.size.entries == 0;
+        let is_empty = space.is_counted && space.stored.total.entries == 0;
         if is_empty { None } else { Some(space.changes) }
     }
 
@@ -147,21 +148,11 @@ impl QuarantineHandle {
     ///
     /// # Errors
     /// See [`PenRefusal`]. No token or space is consumed.
-    pub fn submit(
+    pub(super) fn submit(
         &self,
         envelope: &Envelope,
         reason: &'static str,
-        promise: Promise,
-    ) -> Result<(Waiting, Instant), PenRefusal> {
-        self.submit_judged(envelope, reason, None, promise)
-    }
-
-    /// Like [`Self::submit`], and records whether the hook is plausible.
-    pub(super) fn submit_judged(
-        &self,
-        envelope: &Envelope,
-        reason: &'static str,
-        is_plausible: Option<bool>,
+        facts: RequestFacts,
         promise: Promise,
     ) -> Result<(Waiting, Instant), PenRefusal> {
         let can_write = self.slot.is_running()
@@ -173,8 +164,10 @@ impl QuarantineHandle {
 
         let summary = Summary::of_hook(envelope, reason);
         let value = self.encode(envelope);
-        let (stored, bytes) = summary.encode_judged(reason, is_plausible, value.len());
-        let space = self.reserve_space(bytes)?;
+        let (stored, bytes) = summary.encode_judged(reason, facts, value.len());
+        let source_id = summary.source_id.clone();
+        let share = QuarantineShare { source_id, is_plausible: facts.is_plausible };
+        let space = self.reserve_space(share, bytes)?;
 
         let (reply, waiting) = reply();
         let key = summary.key();
@@ -196,23 +189,29 @@ impl QuarantineHandle {
         envelope.encode(self.version).into()
     }
 
-    fn reserve_space(&self, bytes: u64) -> Result<SpaceReservation, PenRefusal> {
+    fn reserve_space(
+        &self,
+        share: QuarantineShare,
+        bytes: u64,
+    ) -> Result<SpaceReservation, PenRefusal> {
+        // Strangers must not take the disk space that verified hooks need.
+        let capacity_bytes = self.shared.max_bytes.min(self.store.unverified_capacity_bytes());
+
         let mut space = self.shared.space();
         if !space.is_counted {
             return Err(PenRefusal::Unavailable(Refusal::StoreUnavailable));
         }
-        if space.waiting >= MAX_WAITING {
+        if space.reserved.total.entries >= MAX_WAITING as u64 {
             return Err(PenRefusal::Unavailable(Refusal::Overload));
         }
-        let reserved_bytes = space.reserved_bytes.saturating_add(bytes);
-        if space.size.bytes.saturating_add(reserved_bytes) > self.shared.max_bytes {
+        if !space.stored.admits(&space.reserved, &share, bytes, capacity_bytes) {
             return Err(PenRefusal::Full);
         }
 
-        space.reserved_bytes = reserved_bytes;
-        space.waiting += 1;
+        let usage = QuarantineUsage::of_hook(share, bytes);
+        space.reserved.add(&usage);
         drop(space);
-        Ok(SpaceReservation { shared: Arc::clone(&self.shared), bytes })
+        Ok(SpaceReservation { shared: Arc::clone(&self.shared), usage })
     }
 
     /// Deletes up to `limit` quarantined hooks that match `filter`, oldest first, and returns their number and size. The
@@ -221,31 +220,44 @@ impl QuarantineHandle {
     /// # Errors
     /// The store failed. The deletes before the failure still take effect.
     pub async fn purge(&self, filter: &HeldFilter, limit: usize) -> Result<PenSize, KvError> {
-        self.purge_except(filter, limit, &[], filter.purge_entry(limit)).await
+        let is_purged = |_: &[u8], summary: &[u8]| matches(filter, summary);
+        let (gone, _) = self.delete(filter, limit, is_purged, filter.purge_entry(limit)).await?;
+        Ok(gone)
     }
 
-    /// Like [`Self::purge`], but keeps the hooks that a live replay job has yet to examine.
+    /// Like [`Self::purge`], but keeps the hooks that a live replay job has yet to examine, and with `keeps_acknowledged` those
+    /// whose senders may have got a success. Also returns the receive time at which to continue, if it has reached `limit`.
     pub(crate) async fn expire(
         &self,
         filter: &HeldFilter,
         limit: usize,
-    ) -> Result<PenSize, KvError> {
+        keeps_acknowledged: bool,
+    ) -> Result<(PenSize, Option<u64>), KvError> {
         let jobs = self.store.live_replay_jobs(JobKind::Quarantine).await?;
-        self.purge_except(filter, limit, &jobs, Entry::new(RETENTION, "quarantine")).await
+        let is_expired = |key: &[u8], summary: &[u8]| match StoredSummary::decode_judged(summary) {
+            Ok((_, facts)) if facts.is_acknowledged && keeps_acknowledged => false,
+            Ok((StoredSummary { id, source_id, received_at_ms, .. }, _)) => {
+                !jobs.iter().any(|job| job.needs(key, received_at_ms, &source_id, &id))
+            }
+            Err(_corrupt) => !keeps_acknowledged,
+        };
+        self.delete(filter, limit, is_expired, Entry::new(RETENTION, "quarantine")).await
     }
 
-    async fn purge_except(
+    /// Deletes up to `limit` hooks of the filter's period, which `is_selected` chooses by the key and the value of their summary.
+    async fn delete(
         &self,
         filter: &HeldFilter,
         limit: usize,
-        jobs: &[ReplayJob],
+        is_selected: impl Fn(&[u8], &[u8]) -> bool,
         entry: Entry,
-    ) -> Result<PenSize, KvError> {
+    ) -> Result<(PenSize, Option<u64>), KvError> {
         let since = filter.since_ms.unwrap_or(0);
         let until = filter.until_ms.unwrap_or(u64::MAX);
         let mut range = QuarantineKey::between(QuarantinePart::Summary, since, until);
         let mut gone = PenSize::default();
         let mut left = limit;
+        let mut last_ms = None;
 
         // The scan runs on the caller's task. The actor deletes one chunk per message, so new hooks get a turn in between.
         while left > 0 {
@@ -257,10 +269,14 @@ impl QuarantineHandle {
             let keys: Vec<HeldKey> = page
                 .pairs
                 .iter()
-                .filter_map(|(key, value)| key_to_purge(filter, jobs, key, value))
+                .filter(|(key, value)| !is_sentinel(Cf::Quarantine, key, value))
+                .filter(|(key, value)| is_selected(key, value))
+                .filter_map(|(key, _)| QuarantineKey::decode(key))
+                .map(|key| HeldKey { received_at_ms: key.received_at_ms, id: key.id.to_vec() })
                 .take(left)
                 .collect();
-            if !keys.is_empty() {
+            if let Some(last) = keys.last() {
+                last_ms = Some(last.received_at_ms);
                 left -= keys.len();
                 let removed = self.remove_recorded(keys, Some(&entry)).await?;
                 gone.entries += removed.entries;
@@ -271,7 +287,7 @@ impl QuarantineHandle {
                 break;
             }
         }
-        Ok(gone)
+        Ok((gone, last_ms.filter(|_| left == 0)))
     }
 
     /// Recounts the quarantine and adopts the result. Returns the previous size and the counted one.
@@ -351,25 +367,23 @@ impl QuarantineHandle {
         self.shared.space().is_counted = false;
     }
 
-    pub(super) fn set_size(&self, size: PenSize) {
+    pub(super) fn set_size(&self, counted: QuarantineUsage) {
         let mut space = self.shared.space();
-        space.size = size;
+        space.stored = counted;
         space.is_counted = true;
         space.changes += 1;
     }
 
-    pub(super) fn add_to_size(&self, added: PenSize) {
+    pub(super) fn add_to_size(&self, added: &QuarantineUsage) {
         let mut space = self.shared.space();
-        space.size.entries += added.entries;
+        space.stored.add(added);
         space.changes += 1;
-        space.size.bytes = space.size.bytes.saturating_add(added.bytes);
     }
 
-    pub(super) fn take_from_size(&self, gone: PenSize) {
+    pub(super) fn take_from_size(&self, gone: &QuarantineUsage) {
         let mut space = self.shared.space();
-        space.size.entries = space.size.entries.saturating_sub(gone.entries);
+        space.stored.subtract(gone);
         space.changes += 1;
-        space.size.bytes = space.size.bytes.saturating_sub(gone.bytes);
     }
 
     /// Drops every queued hook, which rejects it.
@@ -388,58 +402,22 @@ fn restarting() -> KvError {
     }
 }
 
-/// Returns the key of a quarantined hook if it matches the filter and none of `jobs` needs it.
-fn key_to_purge(
-    filter: &HeldFilter,
-    jobs: &[ReplayJob],
-    key: &[u8],
-    value: &[u8],
-) -> Option<HeldKey> {
-    if is_sentinel(Cf::Quarantine, key, value) {
-        return None;
-    }
-
-    let is_needed = |StoredSummary { id, source_id, received_at_ms, .. }: &StoredSummary| {
-        jobs.iter().any(|job| job.needs(key, *received_at_ms, source_id, id))
-    };
-    let key = QuarantineKey::decode(key)?;
-    let is_purged = match StoredSummary::decode(value) {
-        Ok(summary) => filter.takes(&summary) && !is_needed(&summary),
+fn matches(filter: &HeldFilter, summary: &[u8]) -> bool {
+    match StoredSummary::decode(summary) {
+        Ok(summary) => filter.takes(&summary),
         // Of a corrupt summary only the receive time is known, from its key.
         Err(_corrupt) => filter.is_by_time(),
-    };
-    is_purged.then(|| HeldKey { received_at_ms: key.received_at_ms, id: key.id.to_vec() })
-}
-
-/// The number and size of the hooks that these summary rows describe.
-pub(super) fn size_of_rows<'a>(rows: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> PenSize {
-    let mut size = PenSize::default();
-    for (key, value) in rows {
-        if !is_sentinel(Cf::Quarantine, key, value) {
-            size.entries += 1;
-            size.bytes = size.bytes.saturating_add(size_of(value));
-        }
     }
-    size
-}
-
-/// The size of the quarantine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PenSize {
-    pub entries: u64,
-    pub bytes: u64,
 }
 
 #[derive(Debug, Default)]
 struct QuarantineSpace {
-    size: PenSize,
-    /// Reserved for hooks that are not written yet.
-    reserved_bytes: u64,
-    /// The number of those hooks.
-    waiting: usize,
-    /// Whether `size` is known.
+    stored: QuarantineUsage,
+    /// The hooks that are not written yet.
+    reserved: QuarantineUsage,
+    /// Whether `stored` is known.
     is_counted: bool,
-    /// Counts the changes of `size`.
+    /// Counts the changes of `stored`.
     changes: u64,
 }
 
@@ -507,24 +485,21 @@ impl Drop for Promise {
 /// Space reserved for one hook. Dropping it releases the reservation.
 struct SpaceReservation {
     shared: Arc<SharedQuarantine>,
-    bytes: u64,
+    usage: QuarantineUsage,
 }
 
 impl SpaceReservation {
     /// Adds the written hook to the quarantine's size.
     fn fill(self) {
         let mut space = self.shared.space();
-        space.size.entries += 1;
+        space.stored.add(&self.usage);
         space.changes += 1;
-        space.size.bytes = space.size.bytes.saturating_add(self.bytes);
     }
 }
 
 impl Drop for SpaceReservation {
     fn drop(&mut self) {
-        let mut space = self.shared.space();
-        space.reserved_bytes = space.reserved_bytes.saturating_sub(self.bytes);
-        space.waiting = space.waiting.saturating_sub(1);
+        self.shared.space().reserved.subtract(&self.usage);
     }
 }
 

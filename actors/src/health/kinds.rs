@@ -242,7 +242,7 @@ kinds! {
     QuarantinedHooks "quarantined_hooks", "metrics", "quarantine", Own, Secret,
         "Repair the cause, and run `ankusa ctl quarantine release --source {source}`.";
     QuarantineExpired "quarantine_expired", "metrics", "quarantine",
-        Hooks("expired quarantined hook", "A hook is deleted undelivered after quarantine.retention_days."), Secret,
+        Hooks("expired quarantined hook", "A hook is deleted undelivered after quarantine.retention_days, or by default 30 days after a 401."), Secret,
         "If a provider sent them, have it resend them.";
     ReplayPaused "replay_paused", "replays", "dead-letters", Own, Own, "Run `ankusa ctl replays resume {name}`, or cancel the job.";
     ReplayStuck "replay_stuck", "replays", "dead-letters", Own, Own, "Repair what `ankusa ctl replays show {name}` waits for.";

@@ -52,6 +52,35 @@ fn above_floor(store: &StoreHandle) -> u64 {
 }
 
 impl StoreHandle {
+    /// Returns the most that unverified hooks may have in the store, by the last measurement. It is a fraction of the space above
+    /// `store.resume_free_bytes`, so that even a burst between two measurements leaves the node accepting hooks.
+    pub(crate) fn unverified_capacity_bytes(&self) -> u64 {
+        let state = self.state();
+        match state.room {
+            Some(room) if state.limits.min_free_bytes > 0 => {
+                let usable_bytes = state.limits.usable_bytes(&room);
+                usable_bytes.saturating_sub(state.limits.resume_free_bytes) / MAX_HOOK_COPIES
+            }
+            Some(_) | None => u64::MAX,
+        }
+    }
+
+    /// Measures the disk, and returns the bytes to free until three times `store.resume_free_bytes` are usable. Expiring queues
+    /// and history, which have no other copy, lose data only with less.
+    pub(crate) async fn lacking_headroom_bytes(&self) -> u64 {
+        let lacking_bytes = || {
+            let state = self.state();
+            let wanted_bytes = state.limits.resume_free_bytes.saturating_mul(3);
+            let room = state.room.filter(|_| state.open);
+            room.map_or(0, |room| wanted_bytes.saturating_sub(state.limits.usable_bytes(&room)))
+        };
+        // The last poll can precede a deletion, but far from the floor it is recent enough.
+        if lacking_bytes() > 0 {
+            self.space_for(Demand::Segment(0)).await;
+        }
+        lacking_bytes()
+    }
+
     /// Measures the disk, and returns whether all of `demand` fits.
     pub(crate) async fn has_space_for(&self, demand: Demand) -> bool {
         self.space_for(demand).await == demand.bytes()

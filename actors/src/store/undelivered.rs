@@ -47,10 +47,10 @@ pub(crate) type DismissedHooks = BTreeMap<LossKey, HookSet>;
 /// Returns the group and the mark of a quarantined hook. The group of a plausible hook is named after its reason.
 pub(crate) fn of_quarantined(key: &HeldKey, summary: &[u8]) -> (LossKey, HookMark) {
     let group = match StoredSummary::decode_judged(summary) {
-        Ok((summary, false)) => LossKey::new(&summary.source_id, QUARANTINED, IMPLAUSIBLE),
-        Ok((summary, true)) => {
+        Ok((summary, facts)) if facts.is_plausible => {
             LossKey::new(&summary.source_id, QUARANTINED, summary.reason.trim_start_matches(':'))
         }
+        Ok((summary, _)) => LossKey::new(&summary.source_id, QUARANTINED, IMPLAUSIBLE),
         Err(_corrupt) => LossKey::new("", QUARANTINED, "unreadable"),
     };
     let id_suffix = key.id.last_chunk().copied().map_or(0, u64::from_be_bytes);

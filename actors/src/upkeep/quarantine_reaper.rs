@@ -1,4 +1,5 @@
-//! Deletes quarantined hooks that are older than `quarantine.retention_days`.
+//! Deletes quarantined hooks that are older than `quarantine.retention_days`. Without that key it deletes only those whose
+//! senders got 401: no sender repeats an acknowledged hook, so the quarantine has its only copy.
 //!
 //! A sweep, soon after the start and then hourly, begins at the oldest hook and deletes chunk after chunk until no expired hook is left. It skips
 //! the hooks that a running or paused replay job has yet to examine.
@@ -14,9 +15,9 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tracing::{info, warn};
 
 use crate::edge::{PenSize, QuarantineHandle};
-use crate::model::quarantine::HeldFilter;
+use crate::model::quarantine::{HeldFilter, UNACKNOWLEDGED_DAYS};
 use crate::model::units::DAY_MS;
-use crate::ports::{Clock, Event, Events, KvError, QuarantineDeletion};
+use crate::ports::{Clock, Event, Events, QuarantineDeletion};
 use crate::store::SOON;
 use crate::supervision::{Crash, told_to_crash};
 
@@ -44,16 +45,17 @@ impl Crash for QuarantineReaperMsg {
 
 #[derive(Clone)]
 pub struct QuarantineReaperArgs {
-    /// `None` keeps everything.
+    /// `None` keeps the acknowledged hooks.
     pub retention_days: Option<u64>,
     pub clock: Arc<dyn Clock>,
     pub events: Arc<dyn Events>,
     pub quarantine: QuarantineHandle,
 }
 
-/// Nothing is remembered between chunks.
 pub struct QuarantineReaperState {
     args: QuarantineReaperArgs,
+    /// The receive time at which the sweep continues, so that each chunk does not read the hooks that stay again.
+    since_ms: Option<u64>,
 }
 
 pub struct QuarantineReaper;
@@ -69,7 +71,7 @@ impl Actor for QuarantineReaper {
         args: QuarantineReaperArgs,
     ) -> Result<QuarantineReaperState, ActorProcessingErr> {
         myself.send_after(SOON, || QuarantineReaperMsg::Sweep);
-        Ok(QuarantineReaperState { args })
+        Ok(QuarantineReaperState { args, since_ms: None })
     }
 
     async fn handle(
@@ -91,28 +93,28 @@ impl Actor for QuarantineReaper {
 
 impl QuarantineReaperState {
     /// Sweeps one chunk, and returns the delay before the next.
-    async fn sweep(&self) -> Duration {
+    async fn sweep(&mut self) -> Duration {
         let store = self.args.quarantine.store();
         let days = store.lifetime(self.args.retention_days, |reloaded| reloaded.quarantine_days);
-        let Some(days) = days else { return EVERY };
+        let keeps_acknowledged = days.is_none();
+        let days = days.unwrap_or(UNACKNOWLEDGED_DAYS);
         let kept_ms = days.saturating_mul(DAY_MS);
         // If the retention period reaches back before the epoch, nothing has expired.
         let Some(until_ms) = self.args.clock.retention_ms().checked_sub(kept_ms) else {
             return EVERY;
         };
 
-        let filter = HeldFilter { until_ms: Some(until_ms), ..HeldFilter::default() };
-        let deleted: Result<PenSize, KvError> =
-            self.args.quarantine.expire(&filter, CHUNK_HOOKS).await;
-        match deleted {
-            Ok(PenSize { entries, bytes }) => {
+        let since_ms = self.since_ms.take().filter(|since_ms| *since_ms <= until_ms);
+        let filter = HeldFilter { since_ms, until_ms: Some(until_ms), ..HeldFilter::default() };
+        match self.args.quarantine.expire(&filter, CHUNK_HOOKS, keeps_acknowledged).await {
+            Ok((PenSize { entries, bytes }, next_ms)) => {
                 if entries > 0 {
                     info!(entries, bytes, days, "deleted expired quarantined hooks");
                     let reason = QuarantineDeletion::Retention;
                     self.args.events.emit(&Event::QuarantineDeleted { reason, entries });
                 }
-                let is_full = usize::try_from(entries).is_ok_and(|entries| entries >= CHUNK_HOOKS);
-                if is_full { Duration::ZERO } else { EVERY }
+                self.since_ms = next_ms;
+                if next_ms.is_some() { Duration::ZERO } else { EVERY }
             }
             Err(error) => {
                 warn!(%error, "cannot delete expired quarantined hooks; retrying");

@@ -82,16 +82,21 @@ async fn a_large_hook_that_does_not_fit_does_not_make_readiness_flap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_of_quarantined_hooks_stops_in_time_too() {
+async fn forged_hooks_leave_disk_space_for_verified_ones() {
     let bench = quarantine::bench();
-    let node = start(&bench, 40).await;
-    let burst: Vec<_> = (0..60).map(|_| quarantine::sending(&node, "pen", &body())).collect();
+    let node = start(&bench, 100).await;
     let mut rejected = 0;
-    for sent in burst {
-        rejected += usize::from(sent.await.unwrap() == Answer::unavailable("store_unavailable"));
+    for source in ["pen", "other"].repeat(3) {
+        let burst: Vec<_> = (0..30).map(|_| quarantine::sending(&node, source, &body())).collect();
+        for sent in burst {
+            rejected += usize::from(sent.await.unwrap() == Answer::quarantine_full());
+        }
+        secs(1).await;
     }
-    assert_eq!(bench.rows(Cf::Quarantine), 2 * (60 - rejected));
-    assert_stopped_in_time(&bench, &node);
+
+    assert!(rejected < 180);
+    assert_eq!(bench.rows(Cf::Quarantine), 2 * (180 - rejected));
+    bench.acked(&node, "acme", &body()).await;
 }
 
 fn with_local_archive(config: ArchiveConfig) -> (Bench, Arc<SimBlob>) {

@@ -195,7 +195,7 @@ async fn each_source_has_a_bucket_that_held_and_flagged_hooks_take_from() {
 #[tokio::test(start_paused = true)]
 async fn a_full_pen_refuses_and_evicts_nothing_and_takes_again_after_a_purge() {
     let mut bench = bench();
-    bench.settings.quarantine.max_bytes = 3_000;
+    bench.settings.quarantine.max_bytes = 4_500;
     let node = bench.start().await;
     let body = "x".repeat(500);
     let mut answers = Vec::new();
@@ -207,7 +207,7 @@ async fn a_full_pen_refuses_and_evicts_nothing_and_takes_again_after_a_purge() {
     let held_hooks = answers.iter().filter(|answer| **answer == held()).count();
     assert_eq!((held_hooks, answers.last()), (2, Some(&full)));
     assert_eq!(in_the_pen(&bench).len(), 2, "the oldest are still there");
-    assert_eq!(send(&node, "other", "").await, held(), "a smaller one still fits");
+    assert_eq!(send(&node, "other", "").await, held(), "one source does not fill it");
     assert_eq!(size(&node), size_on_disk(&bench));
     let node = restarted(&bench, node).await;
     assert_eq!(send(&node, "pen", &body).await, full, "a restart makes no room");
@@ -516,7 +516,7 @@ async fn held_hooks_are_deleted_for_their_age_every_hour_and_no_sooner() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_than_a_chunk_goes_at_once_and_without_an_age_nothing_goes() {
+async fn more_than_a_chunk_goes_at_once() {
     let mut bench = bench();
     bench.settings.quarantine.retention_days = Some(1);
     bench.settings.quarantine.burst = 2_500;
@@ -532,11 +532,20 @@ async fn more_than_a_chunk_goes_at_once_and_without_an_age_nothing_goes() {
     secs(61).await;
     assert_eq!(in_the_pen(&bench), ["young"]);
     stop(node).await;
-    bench.settings.quarantine.retention_days = None;
+}
+
+#[tokio::test(start_paused = true)]
+async fn by_default_only_a_hook_that_got_401_expires() {
+    let bench = bench();
     let node = bench.start().await;
-    bench.clock.step_ms(1_000 * DAY_MS);
-    secs(7_300).await;
-    assert_eq!(in_the_pen(&bench), ["young"]);
+    assert_eq!(send(&node, "pen", "acknowledged").await, held());
+    assert_eq!(send(&node, "probed", "rejected").await.status(), Some(401));
+
+    for (days, kept) in [(29, &["acknowledged", "rejected"][..]), (1_000, &["acknowledged"])] {
+        bench.clock.step_ms(days * DAY_MS);
+        secs(3_700).await;
+        assert_eq!(in_the_pen(&bench), kept);
+    }
     stop(node).await;
 }
 

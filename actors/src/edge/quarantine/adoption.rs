@@ -6,7 +6,7 @@ use ractor::ActorRef;
 use tracing::warn;
 
 use super::{QuarantineMsg, QuarantineState};
-use crate::edge::quarantine_handle::PenSize;
+use crate::edge::quarantine_usage::QuarantineUsage;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::intake::QuarantinedRecord;
@@ -28,13 +28,12 @@ impl QuarantineState {
         let found = self.args.store.multi_get(Cf::Quarantine, summaries).await?;
 
         let mut batch = Batch::default();
-        let mut added = PenSize::default();
+        let mut added = QuarantineUsage::default();
         for ((key, hook), found) in hooks.into_iter().zip(found) {
             if found.is_none() && !is_erased(&self.args.store, &hook.envelope)? {
-                let (summary, bytes) = hook.summary();
+                let (summary, _) = hook.summary();
                 key.put(&summary, hook.value, &mut batch);
-                added.entries += 1;
-                added.bytes = added.bytes.saturating_add(bytes);
+                added.add_summary(&summary);
             }
         }
 
@@ -43,7 +42,7 @@ impl QuarantineState {
             self.recount_after_reopen(myself);
             return Err(error);
         }
-        self.args.handle.add_to_size(added);
+        self.args.handle.add_to_size(&added);
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
 //! Counts the quarantine's size from its summaries, one page at a time.
 
-use super::super::quarantine_handle::{PenSize, size_of_rows};
+use crate::edge::quarantine_usage::QuarantineUsage;
 use crate::model::cf::Cf;
-use crate::model::keys::{QuarantineKey, QuarantinePart};
+use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
 use crate::ports::KvError;
 use crate::store::{StoreHandle, after, scan};
 
@@ -13,23 +13,27 @@ const PAGE_ROWS: usize = 1_000;
 pub(super) struct SizeCount {
     /// The key at which the next page starts.
     from: Vec<u8>,
-    so_far: PenSize,
+    so_far: QuarantineUsage,
 }
 
 impl SizeCount {
     pub(super) fn begin() -> Self {
         let from = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX).start;
-        Self { from, so_far: PenSize::default() }
+        Self { from, so_far: QuarantineUsage::default() }
     }
 
     /// Counts one page. Returns the total after the last one.
-    pub(super) async fn page(&mut self, store: &StoreHandle) -> Result<Option<PenSize>, KvError> {
+    pub(super) async fn page(
+        &mut self,
+        store: &StoreHandle,
+    ) -> Result<Option<QuarantineUsage>, KvError> {
         let end = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX).end;
         let page = store.scan(scan(Cf::Quarantine, self.from.clone()..end, PAGE_ROWS)).await?;
-        let rows = page.pairs.iter().map(|(key, value)| (key.as_slice(), value.as_slice()));
-        let seen = size_of_rows(rows);
-        self.so_far.entries += seen.entries;
-        self.so_far.bytes = self.so_far.bytes.saturating_add(seen.bytes);
+        for (key, summary) in &page.pairs {
+            if !is_sentinel(Cf::Quarantine, key, summary) {
+                self.so_far.add_summary(summary);
+            }
+        }
 
         if page.more
             && let Some((last, _)) = page.pairs.last()
@@ -37,6 +41,6 @@ impl SizeCount {
             self.from = after(last);
             return Ok(None);
         }
-        Ok(Some(self.so_far))
+        Ok(Some(std::mem::take(&mut self.so_far)))
     }
 }

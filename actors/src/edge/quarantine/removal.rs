@@ -6,12 +6,13 @@ use tracing::warn;
 
 use super::{QuarantineMsg, QuarantineState};
 use crate::audit::AuditHandle;
-use crate::edge::quarantine_handle::{PenSize, RETENTION};
+use crate::edge::quarantine_handle::RETENTION;
+use crate::edge::quarantine_usage::{PenSize, QuarantineUsage};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::keys::QuarantinePart;
-use crate::model::quarantine::{HeldKey, size_of};
+use crate::model::quarantine::HeldKey;
 use crate::ports::{KvError, Lane};
 use crate::store::losses::{Loss, LossKey, Losses, UNVERIFIED};
 use crate::store::undelivered::{HookSet, IMPLAUSIBLE, of_quarantined, resent_group};
@@ -33,7 +34,7 @@ impl QuarantineState {
         let found = self.args.store.multi_get(Cf::Quarantine, summaries).await?;
 
         let mut batch = Batch::default();
-        let mut gone = PenSize::default();
+        let mut usage = QuarantineUsage::default();
         let mut times = Vec::new();
         let mut losses = Losses::default();
         for (key, summary) in keys.iter().zip(&found) {
@@ -43,9 +44,9 @@ impl QuarantineState {
             }
             key.delete(&mut batch);
             times.push(key.received_at_ms);
-            gone.entries += 1;
-            gone.bytes = gone.bytes.saturating_add(size_of(summary));
+            usage.add_summary(summary);
         }
+        let gone = usage.total;
         if gone.entries == 0 {
             return Ok(gone);
         }
@@ -66,7 +67,7 @@ impl QuarantineState {
             self.recount_after_reopen(myself);
             return Err(error);
         }
-        self.args.handle.take_from_size(gone);
+        self.args.handle.take_from_size(&usage);
         Ok(gone)
     }
 

@@ -14,6 +14,9 @@ use super::envelope::Envelope;
 use super::etf::{EtfError, Reader, TermWriter};
 use super::keys::{QuarantineKey, QuarantinePart};
 
+/// The days for which a hook that got 401 stays, unless `quarantine.retention_days` is set.
+pub const UNACKNOWLEDGED_DAYS: u64 = 30;
+
 /// The maximum length in bytes of a stored reason rendered as text.
 const MAX_REASON_BYTES: usize = 1_024;
 
@@ -44,6 +47,22 @@ pub struct StoredSummary {
     pub reason: String,
     /// The hook's size in the quarantine. See [`Summary::encode`].
     pub size: u64,
+}
+
+/// The facts of a request that the summary of its hook records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestFacts {
+    /// It looked like a provider's.
+    pub is_plausible: bool,
+    /// Its sender got a success, and so will not repeat it.
+    pub is_acknowledged: bool,
+}
+
+impl RequestFacts {
+    /// The facts of a summary that does not record them. A hook whose response is unknown may have been acknowledged.
+    pub fn implied_by(reason: &str) -> Self {
+        Self { is_plausible: reason != UNSIGNED, is_acknowledged: true }
+    }
 }
 
 /// The key of a quarantined hook.
@@ -101,35 +120,39 @@ impl Summary {
     /// Like [`Self::encode`], with a reason that another process recorded.
     #[doc(hidden)]
     pub fn encode_with(&self, reason: &str, envelope_bytes: usize) -> (Vec<u8>, u64) {
-        self.encode_judged(reason, None, envelope_bytes)
+        self.encode_judged(reason, RequestFacts::implied_by(reason), envelope_bytes)
     }
 
-    /// Like [`Self::encode_with`], and records whether the hook looked like a provider's, unless the reason implies that.
+    /// Like [`Self::encode_with`], and records those of `facts` that the reason does not imply.
     #[doc(hidden)]
     pub fn encode_judged(
         &self,
         reason: &str,
-        is_plausible: Option<bool>,
+        facts: RequestFacts,
         envelope_bytes: usize,
     ) -> (Vec<u8>, u64) {
-        let implied = reason != UNSIGNED;
-        let plausible = is_plausible.filter(|is_plausible| *is_plausible != implied);
-
         // The size does not count its own field, so the summary is first encoded without it.
-        let size = self.write(reason, plausible, None).len().saturating_add(envelope_bytes);
+        let size = self.write(reason, facts, None).len().saturating_add(envelope_bytes);
         let size = u64::try_from(size).unwrap_or(u64::MAX);
-        (self.write(reason, plausible, Some(size)), size)
+        (self.write(reason, facts, Some(size)), size)
     }
 
-    fn write(&self, reason: &str, plausible: Option<bool>, size: Option<u64>) -> Vec<u8> {
+    fn write(&self, reason: &str, facts: RequestFacts, size: Option<u64>) -> Vec<u8> {
         const REQUIRED_KEYS: usize = 5;
-        let optional_keys = usize::from(plausible.is_some()) + usize::from(size.is_some());
+        let RequestFacts { is_plausible, is_acknowledged } = facts;
+        let has_plausible = is_plausible != RequestFacts::implied_by(reason).is_plausible;
+        let optional_keys = usize::from(!is_acknowledged)
+            + usize::from(has_plausible)
+            + usize::from(size.is_some());
 
         let mut out = Vec::with_capacity(192);
         TermWriter::versioned(&mut out).map(REQUIRED_KEYS + optional_keys, |map| {
+            if !is_acknowledged {
+                map.key("acknowledged").bool(false);
+            }
             map.key("id").text(&self.id);
-            if let Some(plausible) = plausible {
-                map.key("plausible").bool(plausible);
+            if has_plausible {
+                map.key("plausible").bool(is_plausible);
             }
             map.key("reason").atom(reason);
             map.key("received_at").uint(self.received_at_ms);
@@ -152,9 +175,9 @@ impl StoredSummary {
         Self::decode_judged(value).map(|(summary, _)| summary)
     }
 
-    /// Like [`Self::decode`], and returns whether the hook looked like a provider's.
+    /// Like [`Self::decode`], and returns the facts of the hook's request.
     #[doc(hidden)]
-    pub fn decode_judged(value: &[u8]) -> Result<(Self, bool), EtfError> {
+    pub fn decode_judged(value: &[u8]) -> Result<(Self, RequestFacts), EtfError> {
         let mut id = None;
         let mut source_id = None;
         let mut tenant_id = None;
@@ -162,10 +185,12 @@ impl StoredSummary {
         let mut reason = None;
         let mut size = None;
         let mut plausible = None;
+        let mut acknowledged = None;
 
         let mut reader = Reader::versioned(value)?;
         reader.map(|key, value| {
             match key.as_atom() {
+                Some("acknowledged") => acknowledged = Some(value.bool()?),
                 Some("id") => id = Some(value.text()?.to_owned()),
                 Some("plausible") => plausible = Some(value.bool()?),
                 Some("reason") => reason = Some(value.term()?.text(MAX_REASON_BYTES)),
@@ -190,8 +215,13 @@ impl StoredSummary {
         };
 
         // The formatted atom starts with a colon.
-        let is_signed = summary.reason.strip_prefix(':') != Some(UNSIGNED);
-        Ok((summary, plausible.unwrap_or(is_signed)))
+        let implied =
+            RequestFacts::implied_by(summary.reason.strip_prefix(':').unwrap_or_default());
+        let facts = RequestFacts {
+            is_plausible: plausible.unwrap_or(implied.is_plausible),
+            is_acknowledged: acknowledged.unwrap_or(implied.is_acknowledged),
+        };
+        Ok((summary, facts))
     }
 }
 
@@ -271,7 +301,8 @@ mod tests {
         for tenant_id in [None, Some("acme".to_owned())] {
             let summary = Summary { tenant_id: tenant_id.clone(), ..summary() };
             let (stored, size) = summary.encode(1_000);
-            assert_eq!(size, 1_000 + summary.write(summary.reason, None, None).len() as u64);
+            let facts = RequestFacts::implied_by(summary.reason);
+            assert_eq!(size, 1_000 + summary.write(summary.reason, facts, None).len() as u64);
             let expected = StoredSummary {
                 id: summary.id.clone(),
                 source_id: "github".to_owned(),
@@ -308,13 +339,27 @@ mod tests {
             ("no_match", true, &b"\x77\x09plausible\x77\x05false"[..]),
             (UNSIGNED, false, b"\x77\x09plausible\x77\x04true"),
         ] {
-            let encode = |judged| summary().encode_judged(reason, judged, 9).0;
-            let [old, same, other] = [None, Some(implied), Some(!implied)].map(encode);
+            let facts = |is_plausible| RequestFacts { is_plausible, is_acknowledged: true };
+            let encode = |is_plausible| summary().encode_judged(reason, facts(is_plausible), 9).0;
+            let [same, other] = [implied, !implied].map(encode);
+            let (old, _) = summary().encode_with(reason, 9);
             assert!(old == same && says_its_size(&other, 9));
             assert!(other.windows(golden.len()).any(|it| it == golden));
             let read = [old, other].map(|it| StoredSummary::decode_judged(&it).unwrap().1);
-            assert_eq!(read, [implied, !implied]);
+            assert_eq!(read, [implied, !implied].map(facts));
         }
+    }
+
+    #[test]
+    fn a_hook_is_acknowledged_unless_an_additional_key_denies_it() {
+        let facts = RequestFacts { is_plausible: true, is_acknowledged: false };
+        let (rejected, _) = summary().encode_judged("no_match", facts, 9);
+        assert!(rejected.starts_with(b"\x83\x74\0\0\0\x07\x77\x0cacknowledged\x77\x05false"));
+        assert!(says_its_size(&rejected, 9));
+
+        let read = [summary().encode(9).0, rejected];
+        let read = read.map(|it| StoredSummary::decode_judged(&it).unwrap().1.is_acknowledged);
+        assert_eq!(read, [true, false]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use ankusa_actors::model::dedupe::{COMPLETE_BODY, DedupeBy, DedupePreset};
 use ankusa_actors::model::filter::Selector;
 use ankusa_actors::model::input::{JSON_PATH_FORMS, json_path};
 use ankusa_actors::model::ordering::OrderBy;
+use ankusa_actors::model::quarantine::UNACKNOWLEDGED_DAYS;
 use ankusa_actors::model::sink_policy::timeout_conflict;
 use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec};
 use ankusa_actors::model::source::SourceSpec;
@@ -34,7 +35,7 @@ pub(crate) struct SourceContext {
     attempt_timeout_ms: u64,
     /// The cap on the timeout of an HTTP sink.
     longest_attempt_ms: u64,
-    /// `quarantine.retention_days`, or `None` in direct mode, which has no dedupe keys.
+    /// The days for which the quarantine keeps a hook that got 401, or `None` in direct mode, which has no dedupe keys.
     quarantine_days: Option<u64>,
     /// The node is meant to survive the loss of its volume, but its archive is inside `data_dir`.
     archive_is_exposed: bool,
@@ -44,7 +45,7 @@ impl SourceContext {
     pub(crate) fn of(config: &Config) -> Self {
         let quarantine_days = match config.wal.kind {
             WalType::Disk | WalType::Dual => {
-                Some(config.quarantine.retention_days.unwrap_or(u64::MAX))
+                Some(config.quarantine.retention_days.unwrap_or(UNACKNOWLEDGED_DAYS))
             }
             WalType::None => None,
         };
