@@ -385,3 +385,14 @@ fn an_accepted_response_needs_both_its_status_and_its_text() {
         assert!(error.contains(&format!("accepted_responses[0].{key}")), "{error}");
     }
 }
+
+#[test]
+fn only_a_storage_section_requests_an_archive_that_is_never_trimmed() {
+    let is_requested = |text: &str, variables: &[(&str, &str)]| {
+        let environment = variables.iter().copied().collect();
+        Config::parse(text, "test", &environment).unwrap().storage.is_set
+    };
+    assert!(!is_requested("archive: {retention_days: 30}", &[]));
+    assert!(is_requested("storage: {type: local}", &[]));
+    assert!(is_requested("{}", &[("ANKUSA_STORAGE_TYPE", "local")]));
+}

@@ -1,5 +1,7 @@
 //! Limits and the quarantine pen, end to end: their responses, what is stored, and who may change them.
 
+mod small_volume;
+
 use crate::common::{Answer, Client, TestNode, Told, request, until};
 use serde_json::{Value, json};
 
@@ -136,22 +138,22 @@ async fn a_hook_that_does_not_verify_is_held_for_good_and_not_delivered() {
 
 #[tokio::test]
 async fn the_pen_and_its_buckets_have_an_end_that_a_restart_does_not_move() {
-    let mut node =
-        node(json!({"quarantine": {"burst": 3, "rate": 0.001, "max_bytes": 3200}})).await;
+    let quarantine = json!({"burst": 3, "rate": 0.001, "max_bytes": 9000});
+    let mut node = node(json!({"quarantine": quarantine, "http": {"max_body_bytes": 3000}})).await;
     let send = async |node: &TestNode, body: &[u8]| {
         node.ask(&forged("/webhooks/acme/pen", body)).await.unwrap().sorted()
     };
-    assert_eq!(send(&node, &[b'x'; 1000]).await.status, 202);
+    assert_eq!(send(&node, &[b'x'; 3000]).await.status, 202);
     let full = Answer::json(503, r#"{"error":"quarantine_full"}"#, &[("retry-after", "60")]);
-    assert_eq!(send(&node, &[b'x'; 1000]).await, full, "and it takes no place in the bucket");
+    assert_eq!(send(&node, &[b'x'; 3000]).await, full, "and it takes no place in the bucket");
     assert_eq!(send(&node, b"").await.status, 202);
-    assert_eq!(send(&node, &[b'x'; 1000]).await, full);
+    assert_eq!(send(&node, &[b'x'; 3000]).await, full);
     node.kill();
     node.boot().await;
-    assert_eq!(send(&node, &[b'x'; 1000]).await, full, "what it holds is counted");
+    assert_eq!(send(&node, &[b'x'; 3000]).await, full, "what it holds is counted");
     let purged = node.ctl(&["--json", "quarantine", "purge", "--limit", "1"]).await.value();
     assert_eq!(purged["deleted"], 1);
-    assert!(purged["bytes"].as_u64().unwrap() > 1000);
+    assert!(purged["bytes"].as_u64().unwrap() > 3000);
     for _ in 0..3 {
         assert_eq!(send(&node, b"").await.status, 202);
     }
@@ -166,7 +168,7 @@ async fn the_pen_and_its_buckets_have_an_end_that_a_restart_does_not_move() {
         r#"ankusa_quarantine_full_total{instance="default",source_id="pen"} 1"#,
         r#"ankusa_quarantine_deleted_total{instance="default",reason="purge"} 1"#,
         r#"outcome="quarantined"} 3"#,
-        r#"ankusa_limit{instance="default",name="quarantine.max_bytes"} 3200"#,
+        r#"ankusa_limit{instance="default",name="quarantine.max_bytes"} 9000"#,
     ] {
         assert!(metrics.contains(series), "{series} in {metrics}");
     }

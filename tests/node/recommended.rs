@@ -481,7 +481,7 @@ async fn the_production_check_recognizes_the_provider_and_does_not_guess_the_han
         let line = checked.out.lines().find(|line| line.starts_with(&start)).unwrap_or_default();
         assert!(texts.iter().all(|text| line.contains(text)), "{id}: {checked:?}");
     }
-    assert!(checked.out.contains("advice: archive.retention_days: "), "{checked:?}");
+    assert!(!checked.out.contains("archive.retention_days"), "{checked:?}");
 }
 
 #[tokio::test]

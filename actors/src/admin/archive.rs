@@ -33,6 +33,11 @@ impl Admin {
         Some(self.handles.clock.now_ms().saturating_sub(received_at_ms))
     }
 
+    /// The hooks that the archive has deleted for disk space. `None` if there are none, or while the store is closed.
+    pub(super) fn archive_trim(&self) -> Option<Value> {
+        self.archive().ok()?.trim_report().ok().flatten()
+    }
+
     /// The backlog, the last segment and the last error. It sends no request to the object store.
     ///
     /// # Errors
@@ -52,6 +57,7 @@ impl Admin {
             "last_segment": last_segment,
             "failures": status.failures,
             "last_error": status.last_error,
+            "trimmed": self.archive_trim(),
         }))
     }
 }

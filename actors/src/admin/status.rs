@@ -66,6 +66,9 @@ impl Admin {
         if let Some(Ok(Some(moving))) = self.handles.archive.archive().map(Archive::move_status) {
             status["archive_move"] = moving.report();
         }
+        if let Some(trimmed) = self.archive_trim() {
+            status["archive_trimmed"] = trimmed;
+        }
         if let Some(direct) = &self.handles.direct {
             status["direct"] =
                 json!({"inflight": direct.inflight(), "inflight_bytes": direct.inflight_bytes()});

@@ -1,9 +1,10 @@
 //! Maintains the catalogue in the background: applies retention every hour, and on a new volume catalogues the segments of
 //! the node's predecessor. It also checks whether a store without backups was rolled back, and whether the archive is
 //! still there. After a change from a local archive to a bucket, it [moves](super::local_move) the archive.
+//! While disk space is short, it [trims](super::trim) an expendable one.
 //!
 //! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile`, `m:archive_move`,
-//!   `m:gap:archive_expired`, `m:gap:archive_missing` and, after the boot, `m:gap:store_replaced`.
+//!   `m:archive_trimmed`, `m:gap:archive_expired`, `m:gap:archive_missing` and, after the boot, `m:gap:store_replaced`.
 //! * **Talks to:** the store, the object store, Backup, and the Compactor, which inserts the rows.
 //! * **Supervised by:** `services`, one_for_one. Every job can be interrupted at any point and repeated.
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::local_move::Mover;
@@ -24,6 +26,7 @@ use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::META_ARCHIVE_RECONCILE;
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
+use crate::sources::SourceTable;
 use crate::store::SOON;
 use crate::supervision::{Crash, told_to_crash};
 
@@ -35,12 +38,23 @@ const RECONCILE_RETRY: Duration = Duration::from_secs(60);
 /// The wait after a failed step of a move, and between two checks of retention for the end of the move.
 const MOVE_RETRY: Duration = Duration::from_secs(10);
 
+/// The time between two checks of the disk space, which the store measures as often.
+const TRIM_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A trim that frees too little has read the complete catalogue. The next one waits this multiple of the time that took.
+const TRIM_PAUSE_FACTOR: u32 = 10;
+
+/// The wait after a failed trim.
+const TRIM_RETRY: Duration = Duration::from_secs(10);
+
 const MOVING: &str = "the archive is moving to the bucket; prune it once `ankusa ctl status` no longer shows the move";
 
 pub enum CatalogueKeeperMsg {
     /// Catalogue the predecessor's segments if that is pending, or else check for a rollback.
     Reconcile,
     ApplyRetention,
+    /// Delete the oldest segments if disk space is short.
+    Trim,
     #[doc(hidden)]
     Prune(Prune, RpcReplyPort<Result<(), ArchiveError>>),
     /// Remove the rows of an archive that this node no longer inherits.
@@ -64,6 +78,7 @@ pub struct CatalogueKeeperArgs {
     pub archive: Archive,
     pub events: Arc<dyn Events>,
     pub compactor: ArchiveHandle,
+    pub sources: SourceTable,
     pub stopping: watch::Receiver<bool>,
 }
 
@@ -90,6 +105,10 @@ impl Actor for CatalogueKeeper {
         myself.cast(CatalogueKeeperMsg::Move)?;
         // With a full interval, a node that restarts every hour would never apply it.
         myself.send_after(SOON, || CatalogueKeeperMsg::ApplyRetention);
+        if args.archive.store.shared_volume.is_archive_expendable {
+            myself.cast(CatalogueKeeperMsg::Trim)?;
+        }
+
         // The store reports a failure.
         let slots = args.archive.slots_to_check().await.unwrap_or_default();
         let mover = Mover::new(&args.archive, &args.compactor);
@@ -152,6 +171,10 @@ impl CatalogueKeeperState {
                 let _ = archive.check_present(&[]).await;
                 myself.send_after(RETENTION_INTERVAL, || CatalogueKeeperMsg::ApplyRetention);
             }
+            CatalogueKeeperMsg::Trim => {
+                let wait = if is_moving() { MOVE_RETRY } else { self.trim().await };
+                myself.send_after(wait, || CatalogueKeeperMsg::Trim);
+            }
             CatalogueKeeperMsg::Prune(prune, reply) => {
                 let _ = reply.send(archive.prune(&prune, &**events).await);
             }
@@ -159,6 +182,20 @@ impl CatalogueKeeperState {
                 let _ = reply.send(archive.release(&peer).await);
             }
             CatalogueKeeperMsg::Crash => told_to_crash(),
+        }
+    }
+
+    /// Returns the time until the next trim.
+    async fn trim(&self) -> Duration {
+        let CatalogueKeeperArgs { archive, events, sources, .. } = &self.args;
+        let began = Instant::now();
+        match archive.trim(&sources.now(), &**events).await {
+            Ok(true) => TRIM_INTERVAL,
+            Ok(false) => TRIM_INTERVAL.max(began.elapsed() * TRIM_PAUSE_FACTOR),
+            Err(error) => {
+                warn!(%error, "cannot delete old segments to free disk space; retrying");
+                TRIM_RETRY
+            }
         }
     }
 

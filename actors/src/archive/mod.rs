@@ -4,7 +4,7 @@
 //! * The **catalogue** (`?S`) has one row per segment. It is a cache of the bucket: reconcile rebuilds it.
 //! * The [`compactor`] writes segments and is the only actor that clears obligations.
 //! * The [`catalogue_keeper`] applies retention, and catalogues a predecessor's segments on a new volume. It also
-//!   runs the [move](local_move) of a local archive into a bucket.
+//!   runs the [move](local_move) of a local archive into a bucket, and the [`trim`] that frees disk space.
 //! * In a fleet, the catalogue also has the segments of [`peers`] that are gone.
 //! * Fetch, reconcile and verify run in the caller's task, through [`ArchiveHandle`].
 //!
@@ -43,6 +43,7 @@ mod rescued;
 mod retention;
 mod selection;
 mod survey;
+mod trim;
 mod unseen;
 mod verify;
 

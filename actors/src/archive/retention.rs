@@ -80,7 +80,7 @@ fn is_older_than(row: &SegmentRow, cutoff_ms: u64) -> bool {
     row.newest_ms().is_some_and(|newest_ms| newest_ms < cutoff_ms)
 }
 
-fn is_wanted_by(search: Option<&ArchiveSearch>, row: &SegmentRow) -> bool {
+pub(super) fn is_wanted_by(search: Option<&ArchiveSearch>, row: &SegmentRow) -> bool {
     let Some(search) = search else { return false };
     HookId::parse(&row.max_id).is_some_and(|newest| search.wants(newest, row.last_seq))
 }
@@ -98,6 +98,10 @@ impl Archive {
     }
 
     fn catalogue_cutoff_ms(&self) -> u64 {
+        // A trim finds the segments by their rows.
+        if self.store.shared_volume.is_archive_expendable {
+            return 0;
+        }
         let at_boot = self.config.catalogue_retention_days;
         self.cutoff_ms(self.store.lifetime(at_boot, |reloaded| reloaded.catalogue_days))
     }
@@ -183,7 +187,7 @@ impl Archive {
     }
 
     /// Raises the time before which segments have been pruned, which a verification reads.
-    async fn note_pruned(&self, row: &SegmentRow) -> Result<(), ArchiveError> {
+    pub(super) async fn note_pruned(&self, row: &SegmentRow) -> Result<(), ArchiveError> {
         let before_ms =
             row.newest_ms().map(|ms| ms.saturating_add(1)).max(self.pruned_before_ms()?);
         let mut batch = Batch::default();
@@ -192,7 +196,11 @@ impl Archive {
     }
 
     /// Deletes a segment's row, and records the gap that searches must report.
-    async fn delete_row(&self, row: &SegmentRow, events: &dyn Events) -> Result<(), ArchiveError> {
+    pub(super) async fn delete_row(
+        &self,
+        row: &SegmentRow,
+        events: &dyn Events,
+    ) -> Result<(), ArchiveError> {
         let Some((slot, _)) = self.find_row(row.first_seq, &row.key).await? else { return Ok(()) };
         let mut batch = Batch::default();
         batch.delete(Cf::Archive, &SegmentKey(slot).encode());
@@ -218,7 +226,7 @@ impl Archive {
 
     /// Returns false if the objects remain, for example under an object lock. The wait before the next attempt doubles, so
     /// such segments do not add up to ever longer passes.
-    async fn try_to_delete(
+    pub(super) async fn try_to_delete(
         &self,
         row: &SegmentRow,
         events: &dyn Events,
@@ -246,7 +254,7 @@ impl Archive {
 
     /// Whether a hook in the segment's seq range has a pending or dead delivery. Its dead letter can be evicted only while
     /// the segment is catalogued.
-    async fn has_deliveries(&self, row: &SegmentRow) -> Result<bool, ArchiveError> {
+    pub(super) async fn has_deliveries(&self, row: &SegmentRow) -> Result<bool, ArchiveError> {
         let range =
             DeliveryKey::of_hook(row.first_seq).start..DeliveryKey::of_hook(row.last_seq).end;
         Ok(!self.store.scan(scan(Cf::Deliveries, range, 1)).await?.pairs.is_empty())
@@ -254,7 +262,10 @@ impl Archive {
 
     /// Whether a running or paused archive replay starts before the segment ends. The jobs are read for each segment,
     /// because a pass can take long.
-    async fn is_needed_for_replay(&self, row: &SegmentRow) -> Result<bool, ArchiveError> {
+    pub(super) async fn is_needed_for_replay(
+        &self,
+        row: &SegmentRow,
+    ) -> Result<bool, ArchiveError> {
         let newest_ms = row.newest_ms().unwrap_or(u64::MAX).saturating_add(ID_SLACK_MS);
         let jobs = self.store.live_replay_jobs(JobKind::Archive).await?;
         Ok(jobs.iter().any(|job| job.filter.from.unwrap_or(0) <= newest_ms))

@@ -356,7 +356,10 @@ impl Coverage {
             }
             SearchScope::Archive | SearchScope::Payloads => vec![
                 (Cause::ArchiveOff, off),
-                (Cause::ArchiveExpired, "retention removed their segments from the catalogue"),
+                (
+                    Cause::ArchiveExpired,
+                    "their segments were removed by retention, by a prune or for disk space",
+                ),
             ],
             SearchScope::Unfinished => Vec::new(),
         }

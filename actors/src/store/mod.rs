@@ -31,6 +31,7 @@ pub(crate) mod new_store;
 pub(crate) mod newest;
 mod not_open;
 mod offline;
+pub(crate) mod only_archived;
 mod paging;
 pub mod ready;
 mod recount;

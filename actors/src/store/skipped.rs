@@ -31,7 +31,7 @@ use crate::ports::{KvError, Moment, Pair, Scan};
 const VERSION: u32 = 1;
 
 /// The kind of the item, under which its dismissals are stored.
-const ITEM_KIND: &str = "deliveries_skipped";
+pub(super) const ITEM_KIND: &str = "deliveries_skipped";
 
 /// The names of a sink's two counters.
 const SKIPPED: &str = "skipped";

@@ -364,6 +364,7 @@ impl Tree {
             archive: self.writable_archive()?.backed_up_by(&self.handles.backup),
             events: Arc::clone(&self.ports.events),
             compactor: self.handles.archive.clone(),
+            sources: self.handles.sources.table().clone(),
             stopping: self.handles.stopping.clone(),
         };
         let make = move || (CatalogueKeeper, args.clone());

@@ -55,6 +55,8 @@ impl DiskUsage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SharedVolume {
     pub archive: bool,
+    /// That archive is only a default, so it deletes segments before disk space stops ingest.
+    pub is_archive_expendable: bool,
     pub primary_backup: bool,
     pub secondary_backup: bool,
 }

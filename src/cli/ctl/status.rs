@@ -56,12 +56,15 @@ impl StatusArgs {
         let sources = status.shift_remove(SOURCE_HEALTH).unwrap_or_default();
         let sinks = status.shift_remove(SINKS).unwrap_or_default();
 
-        // The messages about a new store and a move of the archive are shown also without --verbose.
+        // The messages about a new store and about the archive are shown also without --verbose.
         let internals = if self.verbose {
             facts(&status.into())
         } else {
             let message = |name: &str| Some(cell(status.get(name)?.get("message")?) + "\n");
-            ["new_store", "archive_move"].into_iter().filter_map(message).collect()
+            ["new_store", "archive_move", "archive_trimmed"]
+                .into_iter()
+                .filter_map(message)
+                .collect()
         };
         (internals + &source_health(&sources) + &sink_health(&sinks)).trim_start().to_owned()
     }

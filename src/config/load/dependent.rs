@@ -13,6 +13,7 @@ use crate::config::{ClientAuth, Config, Role, SourceStoreType, WalType};
 pub(super) fn apply(config: &mut Config, written: &Figment, findings: &mut Findings) {
     config.http.max_body_bytes_is_set = written.contains("http.max_body_bytes");
     config.attempt_timeout_is_set = written.contains("dispatch.attempt_timeout_ms");
+    config.storage.is_set = written.contains("storage");
 
     // The layer of defaults lacks this optional section.
     if let Some(pull) = &mut config.pull

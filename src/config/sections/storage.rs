@@ -22,6 +22,9 @@ pub struct StorageConfig {
     pub catalogue_retention_days: u32,
     #[serde(flatten)]
     pub store: ObjectStore,
+    /// Not a key: the file or a variable has this section, even if only with its defaults.
+    #[serde(skip)]
+    pub is_set: bool,
 }
 
 impl Default for StorageConfig {
@@ -35,6 +38,7 @@ impl Default for StorageConfig {
             max_segments_per_tick: archive.max_segments_per_tick,
             catalogue_retention_days: archive.catalogue_retention_days,
             store: ObjectStore::default(),
+            is_set: false,
         }
     }
 }

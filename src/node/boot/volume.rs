@@ -71,6 +71,8 @@ pub(super) async fn shared_with(config: &Config, store: &Path) -> SharedVolume {
         let is_created = named.scope == BlobScope::Segments || root == config.local_root();
         *is_shared = device(root, is_created).await == Some(store_device);
     }
+
+    shared.is_archive_expendable = shared.archive && !config.storage.is_set;
     shared
 }
 

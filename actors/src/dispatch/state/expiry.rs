@@ -193,8 +193,9 @@ impl DispatchState {
             early.deleted_bytes = 0;
         }
 
-        // Space is short below one and a half times the amount at which a full node accepts hooks again.
-        let enough_bytes = state.limits.resume_free_bytes.saturating_mul(3) / 2;
+        // Space is short below twice the amount at which a full node accepts hooks again. That leaves the store time to return
+        // the space, and history loses rows only with less.
+        let enough_bytes = state.limits.resume_free_bytes.saturating_mul(2);
         let lacking_bytes = enough_bytes.saturating_sub(state.limits.usable_bytes(&room));
         let lacking_bytes = usize::try_from(lacking_bytes).unwrap_or(usize::MAX);
         early.wanted_bytes = lacking_bytes.saturating_sub(early.deleted_bytes);

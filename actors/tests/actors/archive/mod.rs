@@ -8,6 +8,7 @@ mod local_move;
 mod payloads;
 mod retention;
 mod siblings;
+mod trim;
 
 use std::sync::Arc;
 use std::time::Duration;

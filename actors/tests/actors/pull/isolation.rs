@@ -195,8 +195,8 @@ async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short
             head = Some(rig.one().await);
         }
         let state = rig.node.handles().store.state();
-        let spare = state.limits.usable_bytes(&state.room.unwrap())
-            - state.limits.resume_free_bytes * 3 / 2;
+        let spare =
+            state.limits.usable_bytes(&state.room.unwrap()) - state.limits.resume_free_bytes * 2;
         rig.bench.disk.resize(state.room.unwrap().free_bytes - spare - MIB, 4_096 * MIB);
         secs(2).await;
         assert!(rig.node.handles().store.state().accepting);
@@ -233,7 +233,7 @@ async fn messages_that_wait_for_a_retry_are_deleted_when_space_is_short() {
     assert_eq!(rig.status().await.expired, 0);
     let state = rig.node.handles().store.state();
     let spare =
-        state.limits.usable_bytes(&state.room.unwrap()) - state.limits.resume_free_bytes * 3 / 2;
+        state.limits.usable_bytes(&state.room.unwrap()) - state.limits.resume_free_bytes * 2;
     rig.bench.disk.resize(state.room.unwrap().free_bytes - spare - MIB, 4_096 * MIB);
     secs(5).await;
     assert!(rig.node.handles().store.state().accepting && rig.status().await.expired > 0);

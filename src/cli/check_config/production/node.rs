@@ -193,6 +193,7 @@ pub(super) fn check_retention(config: &Config, findings: &mut Findings) {
         let text = "a delivered hook cannot be sent again; remove `archive: false`, or add storage to node.roles";
         findings.advice("archive", text);
     } else if config.archive.retention_days.is_none()
+        && config.storage.is_set
         && config.storage.store.local_root(Path::new("")).is_some()
     {
         let consequence = "the archive grows until its volume is full";

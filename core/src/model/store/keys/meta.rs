@@ -181,6 +181,8 @@ table! {
     pub const META_ARCHIVE_PEER = b"m:archive_peer:", "archive", Needed, Kept, Kept;
     /// u64: the time before which a prune has deleted segments.
     pub const META_ARCHIVE_PRUNED = b"m:archive_pruned", "archive", Needed, Kept, Kept;
+    /// u64: the receive time of the newest hook whose segment was deleted for disk space.
+    pub const META_ARCHIVE_TRIMMED = b"m:archive_trimmed", "archive", Needed, Kept, Kept;
     /// Followed by the segment key. Two u64: the times of the first and the last failure to delete an expired segment.
     pub const META_ARCHIVE_UNDELETED = b"m:archive_undeleted:", "archive", Needed, Kept, Kept;
 

@@ -86,7 +86,8 @@ function unfinished(queue) {
 function archiveLag(archive) {
   if (!archive) return stat('Archive lag', '–', UNKNOWN);
   if (!archive.enabled) return stat('Archive lag', 'Off', 'The node does not run the role storage');
-  return stat('Archive lag', archive.pending ? duration(archive.oldest_unarchived_age_ms) : 'Up to date', `${count(archive.pending, 'hook')} to archive`);
+  return stat('Archive lag', archive.pending ? duration(archive.oldest_unarchived_age_ms) : 'Up to date',
+    archive.trimmed?.message ?? `${count(archive.pending, 'hook')} to archive`);
 }
 
 /** @param {Backup | null} backup */
