@@ -29,7 +29,7 @@ fn keys_that_contradict_each_other_are_errors() {
 }
 
 #[test]
-fn secrets_are_redacted_and_an_unused_section_is_a_warning() {
+fn secrets_are_redacted() {
     let secondary = format!("{{type: gcs, gcs: {{bucket: b, auth: token, token: {KEY}}}}}");
     let config = parse(&format!("signing_key: [{KEY}], secondary: {secondary}")).unwrap();
     let shown = format!(
@@ -39,7 +39,4 @@ fn secrets_are_redacted_and_an_unused_section_is_a_warning() {
         config.backup_settings()
     );
     assert!(!shown.contains(KEY), "{shown}");
-    let warns =
-        |config: &Config| config.warnings().iter().any(|it| it.contains("backup.enabled is false"));
-    assert!(warns(&config) && !warns(&parse("store: {type: local}").unwrap()));
 }

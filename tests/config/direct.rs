@@ -65,11 +65,15 @@ fn a_section_without_effect_gets_a_warning() {
         ("dispatch: {concurrency: 4}", "dispatch: has no effect"),
         ("archive: {retention_days: 4}", "archive.retention_days has no effect"),
         ("shutdown: {drain_ms: 1s}", "shutdown.drain_ms: is less than wal.publish_timeout_ms"),
-        ("wal: {publish_timeout_ms: 1s}", "sources.a.sinks[1].timeout_ms: has no effect above"),
     ] {
         let (_, warnings) = load(&format!("{text}\n{}", source("", ""))).unwrap();
         assert!(matches!(&warnings[..], [only] if only.starts_with(start)), "{text}: {warnings:?}");
     }
+    let slow =
+        format!("sources: {{a: {{sinks: [{{{HTTP}, timeout_ms: 9s}}]}}}}\nwal: {{type: none}}");
+    let warnings = Config::parse(&slow, "", &Environment::default()).unwrap().warnings();
+    assert!(warnings.concat().contains("sinks[0].timeout_ms: has no effect above"), "{warnings:?}");
+
     let on_disk =
         Config::parse("wal: {publish_timeout_ms: 1s}", "", &Environment::default()).unwrap();
     assert!(

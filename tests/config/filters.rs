@@ -25,23 +25,22 @@ fn with_filter(filter: &str) -> String {
 
 #[test]
 fn a_source_without_sinks_needs_an_empty_list_and_the_archive() {
-    const ARCHIVE: &str = "storage: {type: local}";
     const LACKS_SINKS: Result<&str, &str> = Err("must hold at least one sink, or be []");
     const ONLY_ARCHIVED: Result<&str, &str> =
         Ok("is empty, so this source's hooks are only archived");
     const NO_ARCHIVE: Result<&str, &str> = Err("is empty and this node does not archive");
     for (node, source, expected) in [
-        (ARCHIVE, "sinks: []", ONLY_ARCHIVED),
+        ("", "sinks: []", ONLY_ARCHIVED),
         ("", "provider: slack, verify: {secret: s}, sinks: []", ONLY_ARCHIVED),
         ("node: {roles: [dispatch]}", "sinks: []", ONLY_ARCHIVED),
-        (ARCHIVE, "", LACKS_SINKS),
-        (ARCHIVE, "sinks: ", LACKS_SINKS),
-        (ARCHIVE, "sinks: [null]", LACKS_SINKS),
         ("", "", LACKS_SINKS),
-        ("", "sinks: []", NO_ARCHIVE),
+        ("", "sinks: ", LACKS_SINKS),
+        ("", "sinks: [null]", LACKS_SINKS),
+        ("archive: false", "", LACKS_SINKS),
+        ("archive: false", "sinks: []", NO_ARCHIVE),
         ("node: {roles: [edge, dispatch]}", "sinks: []", NO_ARCHIVE),
         ("wal: {type: none}", "sinks: []", Err("is empty and wal.type none has no archive")),
-        (ARCHIVE, "unmatched: discard, sinks: []", Err("is empty, so `unmatched: discard`")),
+        ("", "unmatched: discard, sinks: []", Err("is empty, so `unmatched: discard`")),
     ] {
         let text = format!("{node}\nsources: {{a: {{{source}}}}}");
         let lines = match (load(&text), expected) {
@@ -61,13 +60,13 @@ fn a_source_that_could_lose_an_unmatched_hook_is_refused() {
     let (with_plain, with_log) =
         (format!("{filtered}, {plain}"), format!("{filtered}, {{type: log}}"));
     for (node, keys, sinks, is_refused) in [
-        ("", "", &filtered, true),
-        ("", "unmatched: archive,", &filtered, true),
-        ("", "unmatched: discard,", &filtered, false),
-        ("", "", &with_plain, false),
-        ("", "", &with_log, true),
-        ("storage: {type: local}", "", &filtered, false),
-        ("storage: {type: local}\nnode: {roles: [edge, dispatch]}", "", &filtered, true),
+        ("archive: false", "", &filtered, true),
+        ("archive: false", "unmatched: archive,", &filtered, true),
+        ("archive: false", "unmatched: discard,", &filtered, false),
+        ("archive: false", "", &with_plain, false),
+        ("archive: false", "", &with_log, true),
+        ("", "", &filtered, false),
+        ("node: {roles: [edge, dispatch]}", "", &filtered, true),
         ("node: {roles: [dispatch]}", "", &filtered, false),
         ("wal: {type: none}", "", &with_log, true),
         ("wal: {type: none}", "unmatched: discard,", &with_log, false),

@@ -14,10 +14,10 @@ fn load(text: &str, variables: &[(&str, &str)]) -> (Option<(u32, u64)>, Vec<Stri
 }
 
 #[test]
-fn history_is_on_if_the_section_is_present_and_not_false() {
-    let defaults = Some((7, 2 << 30));
+fn history_is_on_unless_the_section_is_false() {
+    let defaults = Some((30, 2 << 30));
     for (text, limits) in [
-        ("", None),
+        ("", defaults),
         ("history: false", None),
         ("history: off", None),
         ("history: '${UNSET:-no}'", None),
@@ -26,7 +26,7 @@ fn history_is_on_if_the_section_is_present_and_not_false() {
         ("history: true", defaults),
         ("history: '${UNSET:-on}'", defaults),
         ("history: {retention_days: 48h}", Some((2, 2 << 30))),
-        ("history: {max_bytes: 500MB}", Some((7, 500_000_000))),
+        ("history: {max_bytes: 500MB}", Some((30, 500_000_000))),
     ] {
         assert_eq!(load(text, &[]), (limits, Vec::new()), "{text}");
     }
@@ -57,7 +57,7 @@ fn a_setting_without_effect_is_reported() {
         assert!(warnings.concat().starts_with("history: has no effect"), "{other}: {warnings:?}");
     }
     for name in ["ANKUSA_HISTORY", "ANKUSA_HISTORY_RETENTION_DAYS"] {
-        let (limits, warnings) = load("", &[(name, "1")]);
+        let (limits, warnings) = load("history: false", &[(name, "1")]);
         assert_eq!(limits, None);
         assert!(warnings.concat().starts_with(&format!("{name}: is not read")), "{warnings:?}");
     }

@@ -87,8 +87,7 @@ fn a_tolerance_shorter_than_the_retries_of_linear() {
     let linear = json!({"type": "linear", "secret": "a secret"});
     let tolerance = |s: u64| json!({"verify": with(&linear, json!({"tolerance_seconds": s}))});
     let start = "sources.a.verify.tolerance_seconds: Linear retries for 7 hours";
-    assert_warns(&json!({"verify": linear}), start, [tolerance(28_800)]);
-    assert_warns(&tolerance(21_600), start, []);
+    assert_warns(&tolerance(21_600), start, [tolerance(28_800), json!({"verify": linear})]);
 }
 
 #[test]

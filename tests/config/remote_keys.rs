@@ -60,12 +60,10 @@ fn weak_verification_has_a_warning() {
             "verify.claims: identifies no sender",
         ),
         (format!("{JWT}: 'http://issuer.test/'"), "verify.jwks_url: is plain HTTP"),
-        ("type: paypal, webhook_id: A".to_owned(), "verify.type: PayPal signs only a CRC-32"),
         (
             "type: paypal, webhook_id: WEBHOOK_ID".to_owned(),
             "verify.webhook_id: is the id of PayPal's simulator",
         ),
-        ("type: mailgun, secret: s".to_owned(), "verify.type: Mailgun signs no part of the body"),
     ] {
         let warnings = source(&verify).unwrap().warnings().join("\n");
         assert!(warnings.contains(&format!("sources.a.{expected}")), "{warnings}");

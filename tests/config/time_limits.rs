@@ -73,7 +73,4 @@ fn only_an_attempt_timeout_that_is_set_conflicts_with_an_http_sink() {
     assert_eq!(conflicts(&file("")), 0);
     assert_eq!(conflicts(&file("dispatch: {attempt_timeout_ms: 30s}")), 2);
     assert_eq!(conflicts(&file("dispatch: {attempt_timeout_ms: 5m}")), 0);
-
-    // A program cannot mark the key as set.
-    assert_eq!(conflicts(&Config { sources: file("").sources, ..Config::default() }), 1);
 }

@@ -152,15 +152,6 @@ fn check_signing_keys(backup: &BackupConfig, errors: &mut Vec<ConfigError>) {
 pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     if config.backup.enabled {
         warnings.lines.extend(on_store_disk(config));
-        return;
-    }
-
-    // `store` has its own warning, in `warn_about_store`.
-    let other_keys = BackupConfig { store: None, ..config.backup.clone() };
-    if other_keys != BackupConfig::default() {
-        warnings.push(
-            "the backup section has no effect, and no backups are taken: backup.enabled is false",
-        );
     }
 }
 

@@ -108,7 +108,7 @@ pub(super) fn warn_without_edge(config: &Config, warnings: &mut Warnings) {
 
 pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     let data_dir = config.node.data_dir.to_string_lossy();
-    if data_dir.starts_with('~') || data_dir.trim() != data_dir {
+    if data_dir.split('/').any(|name| name.starts_with('~') || name.trim() != name) {
         let text = format!(
             "{data_dir:?} is used as written: ~ is not expanded and whitespace is not removed"
         );
