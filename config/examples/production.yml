@@ -2,8 +2,7 @@
 #
 # The configuration of an Ankusa node. Its secrets are in the files that it names, so you can commit it.
 # After a change, run `ankusa check-config --production`, and then `ankusa ctl reload`.
-
-# Selects the defaults, such as three days of retries, a quarantine and history. `ankusa print-config` shows them.
+# `ankusa print-config` shows the defaults, such as three days of retries, a quarantine and history.
 
 # The store. It must be on a persistent volume.
 node: {data_dir: "/var/lib/ankusa"}
@@ -24,7 +23,7 @@ storage: {type: s3, key_prefix: "node-a/", s3: {bucket: "example-hooks"}, roll_m
 # Acknowledges a hook once the object store has it too, so that it survives a lost host.
 wal: {type: dual}
 # While the object store is down, hooks are acknowledged on the local disk, and copied later. `reject` responds with 503.
-intake: {type: bucket, node_id: "node-a", when_down: accept, bucket: {interval_ms: 250}, max_record_bytes: 33MiB}
+intake: {type: bucket, node_id: "node-a", when_down: accept, bucket: {interval_ms: 250}}
 # A node that starts this file on an empty volume restores the latest backup.
 backup: {enabled: true, signing_key: "${file:/etc/ankusa/ankusa.secrets/backup-key}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}
 

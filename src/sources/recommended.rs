@@ -17,7 +17,7 @@ pub(crate) fn with_store() -> &'static str {
 
 /// Returns one entry of a section, such as `keep_days: 7`.
 pub(crate) fn entry(name: &str, key: &str) -> &'static str {
-    for part in section(name).trim_end_matches('}').split(", ") {
+    for part in section(name).strip_suffix('}').unwrap_or_default().split(", ") {
         // The first part begins with the section's name.
         if let Some(start) = part.find(&format!("{key}: ")) {
             return &part[start..];

@@ -49,7 +49,7 @@ async fn health_says_what_runs_and_ready_what_is_taken() {
     let node = TestNode::demo(&worker).await;
     let version = env!("CARGO_PKG_VERSION");
     let health = format!(
-        r#"{{"status":"ok","instance":"default","version":"{version}","roles":["dispatch","edge"]}}"#
+        r#"{{"status":"ok","instance":"default","version":"{version}","roles":["dispatch","edge","storage"]}}"#
     );
     assert_eq!(node.admin("/health").await.sorted(), Answer::json(200, &health, &[]));
     let ready = Answer::json(
@@ -96,6 +96,7 @@ async fn metrics_count_what_happened_under_their_documented_names() {
     });
     let config = json!({
         "sources": sources,
+        "archive": false,
         "http": {"max_body_bytes": 100},
         "dispatch": {"retry": {"max_attempts": 3}},
     });
@@ -213,7 +214,7 @@ async fn the_effective_configuration_is_shown_without_its_secrets() {
     }
     let shown = answer.value();
     assert_eq!(shown["http"]["max_body_bytes"], 12_345);
-    assert_eq!(shown["dispatch"]["retry"]["max_attempts"], 84, "defaults are shown too");
+    assert_eq!(shown["dispatch"]["retry"]["max_elapsed_ms"], 259_200_000, "defaults are shown too");
     assert_eq!(
         shown["sources"]["github"]["verify"],
         json!({"type": "github", "secret": "[REDACTED]"})

@@ -88,7 +88,7 @@ async fn the_steps_of_a_move_by_hand_fail_until_the_copy_is_complete() {
 async fn a_prune_deletes_old_segments_except_those_with_deliveries() {
     let worker =
         Worker::deciding(|seen| Answer::status(if seen.body == BODY { 200 } else { 422 })).await;
-    let node = start(&worker, json!({})).await;
+    let node = start(&worker, json!({"history": false})).await;
     let (id, segment) = archived(&node).await;
     node.accepted(b"dead").await;
     assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
@@ -266,7 +266,7 @@ async fn flush_writes_a_partial_segment_and_reports_a_failing_store() {
 async fn lookups_need_their_scope_and_work_without_the_storage_role() {
     let token = |name: &str| json!({"name": name, "token": format!("long-enough-token-{name}"), "scopes": [format!("{name}:read")]});
     let source = json!({"verify": {"type": "github", "secret": "s"}, "on_verify_failure": "quarantine", "sinks": [{"type": "log"}]});
-    let config = json!({"admin": {"tokens": [token("payloads"), token("hooks")]}, "sources": {"held": source}});
+    let config = json!({"archive": false, "admin": {"tokens": [token("payloads"), token("hooks")]}, "sources": {"held": source}});
     let node = TestNode::start(config).await;
     assert_eq!(node.post("/webhooks/held", b"unsigned").await.status, 202);
     let held = node.ctl(&["--json", "quarantine", "list"]).await.value();

@@ -382,7 +382,7 @@ async fn an_old_volume_is_not_current_and_its_hooks_are_drained() {
     assert!(running.code == Some(1) && running.err.contains("stop it first"), "{running:?}");
     assert_eq!(node.stop().await, Some(0));
     let drained = offline(&node, &["drain", "--json"]).await;
-    let nothing = json!({"deliveries": 0, "dead": 0, "unarchived": 0, "quarantined": 0});
+    let nothing = json!({"deliveries": 0, "dead": 0, "unarchived": 0, "quarantined": 0, "skipped_deliveries": 0});
     assert_eq!((drained.code, drained.value()), (Some(0), nothing), "{drained:?}");
     assert!(delivered("only on the old volume"));
     assert_eq!(fs::read_to_string(node.path("primary/backup/LATEST")).unwrap(), newer);

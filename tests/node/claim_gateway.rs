@@ -284,7 +284,7 @@ async fn mode_mtls_requires_a_certificate_for_claims_but_not_for_health() {
 
 #[tokio::test]
 async fn the_port_needs_the_role_and_a_read_creates_no_directory() {
-    let mut node = TestNode::new(json!({}));
+    let mut node = TestNode::new(json!({"archive": false}));
     node.configure(json!({"claim_check": {"port": node.routes_port}}));
     node.boot().await;
     assert!(Client::try_tcp(node.routes_port).await.is_err());

@@ -139,7 +139,7 @@ async fn what_is_no_socket_is_not_replaced() {
 #[tokio::test]
 async fn status_and_tree_say_how_the_node_is() {
     let worker = refusing().await;
-    let node = keeping(&worker, json!({})).await;
+    let node = keeping(&worker, json!({"archive": false, "history": false})).await;
     for body in [&b"1"[..], b"22"] {
         node.accepted(body).await;
     }

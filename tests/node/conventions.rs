@@ -264,15 +264,18 @@ async fn the_body_limit_is_that_of_the_source_then_an_explicit_global_one_then_t
         "github": {"verify": preset("github")},
         "own": {"verify": preset("github"), "max_body_bytes": 10},
         "open": {},
+        "stripe": {"verify": preset("stripe")},
     });
-    for (mut config, github) in [
-        (json!({}), 25 << 20),
-        (json!({"http": {"max_body_bytes": 8_000_000}}), 8_000_000),
-        (json!({"batcher": {"max_queue_bytes": 9_000_000}}), 9_000_000),
+    for (mut config, github, open) in [
+        (json!({}), 25 << 20, 60 << 20),
+        (json!({"http": {"max_body_bytes": 8_000_000}}), 8_000_000, 8_000_000),
+        (json!({"batcher": {"max_queue_bytes": 9_000_000}}), 9_000_000, 9_000_000),
     ] {
         config["sources"] = sources.clone();
         let (node, _worker) = start(config).await;
-        for (source, limit) in [("github", github), ("own", 10), ("open", 8_000_000)] {
+        for (source, limit) in
+            [("github", github), ("own", 10), ("open", open), ("stripe", 8_000_000)]
+        {
             assert_eq!(
                 announce(&node, source, &[], 1 << 30).await.value()["limit"],
                 limit,

@@ -15,6 +15,8 @@ fn member(bucket: &Path, name: &str, prefix: &str) -> TestNode {
         "intake": {"node_id": name},
         "storage": {"type": "local", "local": {"root": bucket}, "key_prefix": prefix},
         "backup": {"enabled": true, "interval_ms": 3_600_000, "keep": 1},
+        // These tests start a refused node again.
+        "store": {"confirm_replacement": false},
         "sources": {"demo": {"sinks": [{"type": "log"}]}},
     }))
 }

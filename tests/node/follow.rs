@@ -157,7 +157,10 @@ async fn without_an_archive_a_stalled_reader_reports_the_hooks_that_it_has_misse
     let worker =
         Worker::deciding(|seen| Answer::status(if seen.body == b"missed"[..] { 200 } else { 500 }))
             .await;
-    let node = TestNode::demo(&worker).await;
+    let node = TestNode::start(
+        json!({"archive": false, "history": false, "sources": crate::common::node::demo(&worker)}),
+    )
+    .await;
     let mut reader = Reader::start(&node, &[]).await;
     assert!(errors(&node).contains("this node has no archive"), "{}", errors(&node));
 

@@ -58,7 +58,7 @@ async fn reaches(node: &TestNode, id: &str, outcome: &str) -> Value {
 #[tokio::test]
 async fn every_kind_of_id_finds_a_delivered_hook_after_a_restart() {
     let worker = Worker::start(Answer::status(200)).await;
-    let mut node = start(&worker, json!({})).await;
+    let mut node = start(&worker, json!({"archive": false})).await;
     assert!(node.ctl(&["search"]).await.out.contains("History is empty."));
     let id = post(&node, "demo", "evt_1", "paid").await;
     reaches(&node, &id, "delivered").await;
@@ -158,13 +158,13 @@ async fn a_log_sink_does_not_make_a_filtered_hook_delivered() {
 #[tokio::test]
 async fn each_command_names_the_time_without_history_and_archive() {
     let worker = Worker::start(Answer::status(200)).await;
-    let mut node = start(&worker, json!({"history": false})).await;
+    let mut node = start(&worker, json!({"history": false, "archive": false})).await;
     let lost = post(&node, "demo", "evt_1", "paid").await;
     until("it is delivered", async || node.hooks().await.is_empty().then_some(())).await;
     let export = node.ctl(&["export"]).await;
     assert!(export.code == Some(1) && export.err.contains("may be missing"), "{export:?}");
     node.stop().await;
-    node.configure(json!({"history": true, "storage": {"type": "local"}}));
+    node.configure(json!({"history": {"retention_days": 7}, "archive": true}));
     node.boot().await;
     let kept = post(&node, "demo", "evt_2", "paid").await;
     for (line, code, is_incomplete) in [

@@ -511,7 +511,7 @@ mod answer {
             sink(&unsigned(format!("http://{}", worker.address))).deliver(&delivery(hook())).await;
         assert_eq!(
             outcome,
-            Outcome::Retry(format!("no answer from {} within 5000 ms", worker.address))
+            Outcome::Retry(format!("no answer from {} within 300000 ms", worker.address))
         );
     }
 

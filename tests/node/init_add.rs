@@ -108,10 +108,7 @@ async fn a_file_that_needs_the_variables_of_its_node_gets_a_directory_for_the_ne
     assert!(added.out.contains("only logged") && !added.out.contains("Worker's"), "{added:?}");
 
     let file: Value = serde_saphyr::from_str(&read(&node, "ankusa.yml")).unwrap();
-    assert_eq!(
-        file["sources"]["bearer"]["on_verify_failure"], "quarantine",
-        "the file has no edition"
-    );
+    assert_eq!(file["sources"]["bearer"]["provider"], "bearer");
     let secret = node.path("ankusa.secrets/bearer-token").canonicalize().unwrap();
     assert_eq!(
         file["sources"]["bearer"]["verify"]["secret"],
@@ -133,8 +130,8 @@ async fn a_file_that_cannot_get_the_source_stays_unchanged_and_nothing_is_left()
         ("no_such_section: {}\n", "no_such_section"),
         ("egress: {allow_http: true}\n", r#"egress: {allow: ["127.0.0.1"]}"#),
         ("x-token: '${file:/nowhere/ankusa.secrets/token}'\n", "where the node runs"),
-        // Direct mode has no dedupe keys.
-        ("wal: {type: none}\n", "the result would be invalid"),
+        // The source reads its event type from this header.
+        ("http: {store_headers: {hash: [x-github-event]}}\n", "the result would be invalid"),
     ] {
         node.file("ankusa.yml", text);
         let failed = ankusa(&node, line).await;

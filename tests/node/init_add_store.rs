@@ -79,7 +79,7 @@ async fn the_keys_of_the_user_stay_unless_they_turn_the_store_off() {
         "storage:\n  roll_ms: 5s # Mine.\nwal: {{type: disk}}\nintake: {{node_id: shop, when_down: reject}}\n\
          backup:\n  enabled: false\n  signing_key: {key}\n  interval_ms: 10s"
     );
-    node.file("ankusa.yml", &text(&node).replace("storage: {type: local}", &own));
+    node.file("ankusa.yml", &text(&node).replace("\narchive: ", &format!("\n{own}\narchive: ")));
 
     let added = add(&node, "volume").await;
     assert!(added.out.contains(" wal.type, backup.enabled\n"), "{added:?}");

@@ -340,7 +340,7 @@ async fn every_preset_refuses_what_is_missing_old_or_of_another() {
                 "zendesk",
             ]
             .contains(&preset);
-            let old = send(&providers.hook(preset, "old", now_ms() - 400_000)).await;
+            let old = send(&providers.hook(preset, "old", now_ms() - 2 * 86_400_000)).await;
             if is_dated {
                 assert_eq!(old, refused("timestamp_out_of_tolerance"), "{preset}");
             } else {

@@ -32,6 +32,8 @@ async fn two_tenants(worker: &Worker) -> TestNode {
             "other": {"tenant": "other", "sinks": [sink(worker)]},
         },
         "dispatch": {"retry": {"base_ms": 3_600_000, "max_ms": 3_600_000}},
+        // A hook then leaves the store with its last delivery.
+        "archive": false,
     });
     TestNode::start(config).await
 }

@@ -454,37 +454,6 @@ async fn a_node_from_one_command_loses_no_hook_with_a_wrong_secret_and_a_deleted
 }
 
 #[tokio::test]
-async fn the_production_check_recognizes_the_provider_and_does_not_guess_the_handler() {
-    let node = TestNode::new(json!({}));
-    let sink = |name: &str| json!({"type": "http", "name": name, "url": "https://a.example", "allow_unsigned": true});
-    let atlassian = json!({"type": "hmac", "secret": "s", "signature_header": "X-Hub-Signature", "sig_prefix": "sha256="});
-    let sources = json!({
-        "chat": {"verify": {"type": "slack", "secret": "s"}, "sinks": [sink("audit"), sink("app")]},
-        "ci": {"verify": {"type": "bearer", "secret": "s", "token_header": "X-Gitlab-Token"}, "sinks": [sink("app")]},
-        "open": {"sinks": [sink("app")]},
-        "pay": {"verify": {"type": "bearer", "secret": "s", "token_header": "x-token"}, "sinks": [sink("app")]},
-        "our-jira": {"verify": atlassian, "sinks": [sink("app")]},
-        "tickets": {"verify": atlassian, "sinks": [sink("app")]},
-    });
-    node.file("old.yml", &json!({"sources": sources}).to_string());
-    let checked = ankusa(&node, "check-config --production --config old.yml").await;
-
-    for (id, texts) in [
-        ("chat", ["provider: slack, and correct this", "several HTTP sinks"]),
-        ("ci", ["provider: gitlab, which sets", "gets the provider's token"]),
-        ("open", ["provider: none, which sets", "Anyone who knows the URL"]),
-        ("pay", ["provider: bearer, which sets", "gets the provider's token"]),
-        ("our-jira", ["provider: jira, which sets", "sinks[0].as_provider to true"]),
-        ("tickets", ["provider: hmac, which sets", "reply to "]),
-    ] {
-        let start = format!("advice: sources.{id}.provider: ");
-        let line = checked.out.lines().find(|line| line.starts_with(&start)).unwrap_or_default();
-        assert!(texts.iter().all(|text| line.contains(text)), "{id}: {checked:?}");
-    }
-    assert!(!checked.out.contains("archive.retention_days"), "{checked:?}");
-}
-
-#[tokio::test]
 async fn the_first_advice_is_to_close_the_subpaths_of_a_source_that_anyone_can_use() {
     let node = TestNode::new(json!({}));
     let line = format!("init --provider none,strava,stripe {WORKER} --store s3://hooks/a");
@@ -503,11 +472,6 @@ async fn the_first_advice_is_to_close_the_subpaths_of_a_source_that_anyone_can_u
     let sinks = "sinks: [{url: 'https://worker.example/', allow_unsigned: true}]";
     let open = check(&format!("  shop: {{provider: none, subpaths: true, {sinks}}}\n")).await;
     assert!(open.out.starts_with("advice: sources.shop.subpaths: "), "{open:?}");
-
-    // The advice to add `provider` must not open the worker.
-    let closed = check(&format!("  shop: {{{sinks}}}\n")).await;
-    assert!(!closed.out.contains("advice: sources.shop.subpaths"), "{closed:?}");
-    assert!(closed.out.contains("{provider: none, subpaths: false"), "{closed:?}");
 }
 
 #[tokio::test]

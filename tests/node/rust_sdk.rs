@@ -22,7 +22,7 @@ async fn what_the_admin_client_asks_is_answered_in_the_shapes_it_reads() {
     let admin = admin(&node);
     let health = admin.health().await.unwrap();
     assert_eq!((health.status.as_str(), health.instance.as_str()), ("ok", "default"));
-    assert_eq!(health.roles, ["dispatch", "edge"]);
+    assert_eq!(health.roles, ["dispatch", "edge", "storage"]);
     assert!(admin.metrics().await.unwrap().contains("ankusa_ingest_requests_total"));
     let config = admin.config().await.unwrap();
     assert_eq!(config["sources"]["demo"]["sinks"][0]["secret"], "[REDACTED]");

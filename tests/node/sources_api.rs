@@ -87,7 +87,7 @@ async fn a_source_is_made_shown_changed_and_removed_and_every_step_counts_at_onc
         "ingest_path": "/webhooks/acme.orders", "origin": "api", "revision": 1, "enabled": true,
         "verify": {"type": "github", "secret": "[REDACTED]"}, "on_verify_failure": "accept_flag",
         "sinks": [{"type": "http", "url": url, "method": "post", "headers": {"x-key": "[REDACTED]"},
-            "timeout_ms": 5000, "allow_unsigned": true, "max_response_bytes": 65536}],
+            "timeout_ms": 300_000, "allow_unsigned": true, "max_response_bytes": 65536}],
         "dedupe": {"header": "x-delivery", "ttl_seconds": 60}, "trust_url_tenant": false,
     });
     let (status, mut body) = said(&created);
@@ -308,7 +308,7 @@ async fn a_source_with_deliveries_goes_only_if_they_may_die() {
 #[tokio::test]
 async fn the_command_line_manages_sources_too() {
     let worker = taking().await;
-    let node = persistent(json!({})).await;
+    let node = persistent(json!({"archive": false})).await;
     let file = node.path("orders.yml");
     let yaml = format!(
         "verify: {{type: github, secret: hunter2}}\nsinks:\n  - {{type: http, url: \"{}\", allow_unsigned: true}}\n",

@@ -67,7 +67,7 @@ impl Rig {
         merge(&mut app, sink_keys);
 
         let source = json!({"verify": {"type": "none"}, "sinks": [app]});
-        let mut node = TestNode::new(json!({"edition": 2027, "sources": {"demo": source}}));
+        let mut node = TestNode::new(json!({"sources": {"demo": source}}));
         node.configure(node_keys);
         node.boot().await;
         Self { node, failing, working }

@@ -207,13 +207,13 @@ impl StoreAddition<'_> {
     }
 
     fn edited(&self, settings: &str) -> io::Result<ChangedFile> {
-        // The comment of `init` is no longer true. A new section `storage` brings the comment of the settings along.
+        // The comment of `init` marks the place of `storage`, and becomes that of the settings.
         let mut text = self.text.clone();
         let comment = settings.split_once("\nstorage:").map_or("", |(comment, _)| comment);
         let replaced = if text.has_section("storage") {
             text.replace_comment(LOCAL_COMMENT, comment)
         } else {
-            text.replace_comment(&format!("{LOCAL_COMMENT}\n"), "")
+            text.replace_with_section(LOCAL_COMMENT, &format!("{comment}\nstorage: {{}}"))
         };
         replaced.map_err(io::Error::other)?;
 

@@ -57,8 +57,24 @@ impl ConfigText {
 
     /// Replaces a text in the comments, if the file has it.
     pub(crate) fn replace_comment(&mut self, old: &str, new: &str) -> Result<(), String> {
-        let [old, new] = [old, new].map(|text| text.replace('\n', self.line_break()));
-        self.replace(self.text.replace(&old, &new), self.tree.clone())
+        let new = new.replace('\n', self.line_break());
+        self.replace(self.text.replace(old, &new), self.tree.clone())
+    }
+
+    /// Puts a section that the text lacks in the place of a line of comment, if the text has that line.
+    pub(crate) fn replace_with_section(
+        &mut self,
+        comment: &str,
+        section: &str,
+    ) -> Result<(), String> {
+        if !self.text.contains(comment) {
+            return Ok(());
+        }
+        let mut expected = self.tree.clone();
+        expected.extend(yaml::parse(section, "")?);
+
+        let section = self.indented(section.lines(), self.root_indent());
+        self.replace(self.text.replacen(comment, section.trim_start(), 1), expected)
     }
 
     /// Inserts `entries` as the first sources. The start of the section is certain, but comments and long strings blur its end.

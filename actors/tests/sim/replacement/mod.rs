@@ -3,7 +3,7 @@
 //!
 //! * The test `no_sequence_of_replacements…` has a Kafka topic in dual mode, and `no_sequence_with_a_bucket_log…` repeats those
 //!   seeds with a log in the primary bucket.
-//! * `no_sequence_around_copies…` has the defaults of an edition, a copied file, and old volumes.
+//! * `no_sequence_around_copies…` has `confirm_replacement` and `skip_delivered`, a copied file, and old volumes.
 //! * `ANKUSA_SEED=7` runs one seed and prints its journal. With `ANKUSA_STEPS=0,4,9`, it runs only those steps.
 //! * `ANKUSA_SEEDS=0..5000` runs a range of seeds, and continues after a failure. `ANKUSA_NO_SHRINK=1` only lists them.
 #![allow(clippy::print_stdout)]
