@@ -267,15 +267,16 @@ batcher:
 queue:
   # The encoding of new rows, 0 or 1; both are always readable. Set 1 only if every release you may roll back to reads it.
   value_version: 0
-  # Limits of the dead-letter queue. Only dead letters whose hooks are in the archive are evicted, oldest first.
+  # Limits of the dead-letter queue. Without them, a dead letter stays until you resend or purge it. Only dead letters whose
+  # hooks are in the archive are evicted, oldest first.
   dlq:
-    # Dead letters kept, 1 to 10000000000. If the queue is above it and nothing can be evicted, hooks get 503 dlq_full.
-    # null evicts above 10000000, and logs a warning instead of rejecting hooks.
+    # Dead letters kept, 1 to 10000000000; null for no limit. If the queue is above it and nothing can be evicted, hooks get
+    # 503 dlq_full.
     max_rows: null
-    # The same for the stored size of their hooks, in bytes, 1 to 1125899906842624. null evicts above 50 GiB.
+    # The same for the stored size of their hooks, in bytes, 1 to 1125899906842624.
     max_bytes: null
-    # Days after which a dead letter is evicted, 1 to 36500. Its hook can then be replayed only from the archive.
-    retention_days: 30
+    # Days after which a dead letter is evicted, 1 to 36500; null for never. Its hook can then be replayed only from the archive.
+    retention_days: null
   # Read at every open and reopen of the store.
   rocksdb:
     # Block cache size, in bytes, 1 to 1099511627776. With a small cache, a backlog is read from disk repeatedly.
@@ -409,11 +410,12 @@ quarantine:
   burst: 10000
   # Sustained rate of those hooks, per second, 0.000001 to 1000000, with the same trade-off.
   rate: 200
-  # Capacity of the pen for all sources together, in bytes, 1 to 1099511627776. A hook that does not fit gets 503
-  # quarantine_full; nothing is evicted for it.
+  # Capacity of the pen for all sources together, in bytes, 1 to 1099511627776. It is smaller while disk space is short, and one
+  # source cannot fill it. A hook that does not fit gets 503 quarantine_full; nothing is evicted for it.
   max_bytes: 1073741824
-  # Days after which a quarantined hook is deleted, 1 to 36500; null keeps them indefinitely. Checked every hour.
-  retention_days: 30
+  # Days after which every quarantined hook is deleted, 1 to 36500. With null, an acknowledged hook stays until you release or
+  # purge it, and a hook that got 401 is deleted after 30 days. Checked every hour.
+  retention_days: null
 
 # The audit trail of administrative changes (docs/operate/security.md#audit-trail). It is always on. The oldest rows are
 # deleted first.
@@ -1184,7 +1186,8 @@ lifecycle:
   sinks: [{type: log}]
 
 # The object store, and when the archive writes segments to it (docs/operate/storage.md). No ack waits for the archive,
-# and a node starts while the archive is unreachable.
+# and a node starts while the archive is unreachable. Without this section, the archive is in the data directory, and deletes
+# its oldest segments before disk space stops ingest. With it, only archive.retention_days and a prune delete segments.
 # `ankusa blob-check` tests it without a node.
 storage:
   # local, s3 (also MinIO, R2 and other S3-compatible object stores), gcs, azure or oci. The block of that name is used, and the
