@@ -63,7 +63,7 @@ async fn a_filter_of_the_wrong_shape_is_reported_and_its_hooks_wait_for_the_corr
         let [mut first, mut second] = [sink(&worker), sink(&worker)];
         first["filter"] = json!({paths[0]: "deploy"});
         second["filter"] = json!({paths[1]: "wip"});
-        json!({"sources": {"s": {"unmatched": "discard", "sinks": [{"type": "log"}, first, second]}}})
+        json!({"archive": false, "sources": {"s": {"unmatched": "discard", "sinks": [{"type": "log"}, first, second]}}})
     };
     let (wrong, right) = ("json.labels.name", "json.labels[*].name");
     let mut node = TestNode::start(with([wrong, wrong])).await;
@@ -118,7 +118,7 @@ async fn a_path_that_has_fitted_skips_other_shapes_after_a_restart_and_a_reload(
         let [mut messages, mut created] = [sink(&worker), sink(&worker)];
         messages["filter"] = json!({"json.channel": channel});
         created["filter"] = json!({"all": [{path: "C2"}, {"json.type": "created"}]});
-        json!({"sources": {"s": {"unmatched": "discard", "sinks": [messages, created]}}})
+        json!({"archive": false, "sources": {"s": {"unmatched": "discard", "sinks": [messages, created]}}})
     };
     let mut node = TestNode::start(with("C1", "json.channel")).await;
     node.post("/webhooks/s", br#"{"type":"message","channel":"C9"}"#).await;

@@ -164,7 +164,9 @@ async fn each_command_names_the_time_without_history_and_archive() {
     let export = node.ctl(&["export"]).await;
     assert!(export.code == Some(1) && export.err.contains("may be missing"), "{export:?}");
     node.stop().await;
-    node.configure(json!({"history": {"retention_days": 7}, "archive": true}));
+    node.configure(
+        json!({"history": {"retention_days": 7}, "archive": true, "storage": {"type": "local"}}),
+    );
     node.boot().await;
     let kept = post(&node, "demo", "evt_2", "paid").await;
     for (line, code, is_incomplete) in [
