@@ -29,8 +29,8 @@
 //! failed write does not repeat the attempt.
 //!
 //! * **Owns:** the claimed rows, their attempts and outcomes. Rows whose state is lost with it are due at the next start.
-//! * **Talks to:** the store, the sinks and the claim stores; receives `Synced` and copies of the hooks from the Syncer.
-//!   The batchers read its linger request.
+//! * **Talks to:** the store, the sinks and the claim stores; receives `Synced` and copies of the hooks from the Syncer,
+//!   which also fsyncs the outcomes. The batchers read its linger request.
 //! * **Supervised by:** `services`, one_for_one; drained for up to the attempt timeout. It runs on dedicated workers if the
 //!   host has them ([`Cpu::dispatch_workers`]).
 
@@ -106,7 +106,7 @@ use crate::claim_check::CheckIn;
 use crate::model::ids::HookId;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Entropy, Events, KvError};
-use crate::queue::SyncedMark;
+use crate::queue::{SyncedMark, SyncerHandle};
 use crate::sources::SourceTable;
 use crate::store::StoreHandle;
 use crate::store::skipped::SkipListing;
@@ -212,6 +212,8 @@ pub struct DispatchArgs {
     pub store: StoreHandle,
     /// Only rows up to this mark may be claimed.
     pub mark: SyncedMark,
+    /// Makes the written outcomes of attempts durable.
+    pub syncer: SyncerHandle,
     /// Rows are delivered with the current definition of their source, not the one at the time of ingest.
     pub sources: SourceTable,
     /// Whether ingest URLs name tenants. Any tenant can then have hooks of a shared source.

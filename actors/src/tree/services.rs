@@ -485,6 +485,7 @@ impl Tree {
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
             mark: self.handles.mark.clone(),
+            syncer: self.handles.syncer.clone(),
             sources: self.handles.sources.table().clone(),
             url_tenants: self.settings.ingest.routing == Routing::TenantPath,
             version: self.settings.value_version,

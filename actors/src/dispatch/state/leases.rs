@@ -296,7 +296,9 @@ impl DispatchState {
         if let Some(record) = settled.record {
             record.write(claimed.seq, ops.batch_mut());
         }
-        self.delete_waiting(vec![deleted], ops).await
+        self.delete_waiting(vec![deleted], ops).await?;
+        self.args.syncer.results_written();
+        Ok(())
     }
 
     /// Writes a batch that deletes unclaimed rows. It also deletes the hooks that have no other obligation, and advances the

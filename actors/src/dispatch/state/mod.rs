@@ -446,8 +446,13 @@ impl DispatchState {
         Ok(())
     }
 
-    /// Schedules the claims that these outcomes make possible, and reports their dead letters.
+    /// Has these outcomes synced, schedules the claims that they make possible, and reports their dead letters.
     fn record_written(&mut self, written: Vec<SettledRow>) {
+        // The loss of any other outcome repeats no attempt.
+        if written.iter().any(SettledRow::was_attempted) {
+            self.args.syncer.results_written();
+        }
+
         for settled in &written {
             self.schedule.row_finished(settled.claimed.tenant);
             if let Some(due_ms) = settled.due_ms() {

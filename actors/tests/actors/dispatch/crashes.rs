@@ -113,7 +113,7 @@ async fn a_power_cut_undoes_claims_and_outcomes_and_loses_no_hook() {
     world.send(&node, "before").await;
     secs(1).await;
     world.send_many(&node, 0, "acme", 5).await;
-    secs(1).await;
+    millis(200).await;
     assert_eq!((world.probe().attempts().len(), world.hooks()), (6, 0));
     world.cut_power();
     world.is_sound();

@@ -36,6 +36,36 @@ async fn assert_drained(world: &World, node: Node) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_result_is_synced_within_a_second_although_no_hook_follows() {
+    let world = World::new(&[1]);
+    let node = world.start().await;
+    world.send(&node, "one").await;
+    secs(1).await;
+
+    lose_unsynced_writes(&world, &node).await;
+    assert_drained(&world, node).await;
+    assert_eq!(world.probe().attempts(), ["one #1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_cost_a_busy_node_no_fsync_and_an_idle_node_only_one() {
+    let world = World::new(&[1]);
+    let node = world.start().await;
+    world.send(&node, "first").await;
+    secs(5).await;
+    let before = world.disk.counts().syncs;
+
+    for _ in 0..20 {
+        world.send(&node, "next").await;
+        millis(300).await;
+    }
+    assert_eq!(world.disk.counts().syncs - before, 20);
+    secs(600).await;
+    assert_eq!(world.disk.counts().syncs - before, 21);
+    assert_drained(&world, node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retry_whose_outcome_was_lost_comes_and_unblocks_its_lane() {
     let mut world = World::new(&[1]);
     world.dispatch.retry.base_ms = 4_000;
@@ -48,7 +78,7 @@ async fn a_retry_whose_outcome_was_lost_comes_and_unblocks_its_lane() {
     world.send(&node, "one").await;
     millis(500).await;
     world.send(&node, "two").await;
-    secs(1).await;
+    millis(700).await;
     assert_eq!(world.count(Field::Scheduled), 1);
 
     lose_unsynced_writes(&world, &node).await;
@@ -95,7 +125,7 @@ async fn no_other_hook_of_a_lane_starts_until_a_cancelled_attempt_would_have_tim
     world.send_all(&node, &["one", "two"]).await;
 
     // The success of the first hook is lost, so it is the head again. The handler of the second has until second 13.
-    secs(6).await;
+    millis(5_200).await;
     lose_unsynced_writes(&world, &node).await;
     secs(30).await;
     assert_eq!(world.probe().attempts(), ["one #1", "two #1", "one #1", "two #2"]);
@@ -114,7 +144,7 @@ async fn a_delivery_that_succeeds_while_the_disk_is_down_is_repeated_only_in_a_l
         world.send_all(&node, &["one", "two"]).await;
 
         // In a lane, the first hook's outcome is written and lost, and the second hook's is never written.
-        secs(if expected.len() == 2 { 1 } else { 3 }).await;
+        millis(if expected.len() == 2 { 1_000 } else { 2_200 }).await;
         world.disk.fill_thin_volume(Some(0));
         assert!(node.handles().store.sync().await.is_err());
         world.disk.fail_writes(IoError);

@@ -42,7 +42,7 @@ pub enum Step {
         tenant: usize,
         sinks: u16,
     },
-    /// The receiver responds to one of the attempts in flight.
+    /// The receiver responds to one of the attempts in flight, and the node syncs that result.
     Deliver(usize),
     Fail(usize),
     Refuse(usize),
@@ -171,9 +171,12 @@ impl Books {
             Step::Deliver(which) => {
                 let key = self.choose(*which).unwrap();
                 self.applied.remove(&key);
+                self.is_synced();
             }
-            Step::Fail(which) => self.failed(*which, false),
-            Step::Refuse(which) => self.failed(*which, true),
+            Step::Fail(which) | Step::Refuse(which) => {
+                self.failed(*which, matches!(step, Step::Refuse(_)));
+                self.is_synced();
+            }
             Step::Advance => self.advance(),
             Step::CrashDispatch => {
                 // Orphaned claims are made due again, with an fsync.

@@ -42,7 +42,7 @@ const HOUR_MS: u64 = 3_600_000;
 /// Enough time for all work that a command triggers.
 const MOMENT: Duration = Duration::from_millis(150);
 
-/// Enough time for the node to detect a clock change, and for the work that a start triggers.
+/// Enough time for the node to detect a clock change or to sync a result, and for the work that a start triggers.
 const WHILE: Duration = Duration::from_millis(1_500);
 
 /// The disk under a node's store.
@@ -259,13 +259,15 @@ impl<D: Disk> World<D> {
             | Step::CommitKeyed { .. }
             | Step::FailSync { .. }
             | Step::FailSyncKeyed { .. }
-            | Step::LoseWrites { .. }
-            | Step::Deliver(_)
+            | Step::LoseWrites { .. } => MOMENT,
+            Step::Deliver(_)
             | Step::Fail(_)
-            | Step::Refuse(_) => MOMENT,
-            Step::Advance | Step::CrashDispatch | Step::Kill | Step::CutPower | Step::StopStart => {
-                WHILE
-            }
+            | Step::Refuse(_)
+            | Step::Advance
+            | Step::CrashDispatch
+            | Step::Kill
+            | Step::CutPower
+            | Step::StopStart => WHILE,
         };
         self.runtime.block_on(async { sleep(lasts).await });
     }
