@@ -1,5 +1,7 @@
 //! `GET /v1/history`, and the history of one hook.
 
+mod names;
+
 use serde_json::Value;
 
 use super::{Admin, AdminError};

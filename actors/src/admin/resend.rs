@@ -5,9 +5,9 @@ use serde_json::Value;
 use super::replays::{ReplayResult, excluded};
 use super::{Admin, AdminError, ReplayRequestError};
 use crate::archive::{FoundHook, HookLocation};
-use crate::dispatch::{Pauses, SinkRef};
+use crate::dispatch::Pauses;
 use crate::history::SearchScope;
-use crate::model::replay::{InvalidField, ReplayJob};
+use crate::model::replay::ReplayJob;
 use crate::replay::{HookResend, ResendOptions, ResendPlan, ResendReport, plan_resend, source_of};
 
 impl Admin {
@@ -49,13 +49,6 @@ impl Admin {
 
         let pauses = Pauses::read(&self.handles.store).await.map_err(AdminError::from)?;
         let sources = self.handles.sources.table().now();
-        let has_sink = |id: &str| {
-            sources.sources.iter().any(|source| SinkRef::all(source).any(|sink| sink.matches(id)))
-        };
-        if request["to_sink"].as_str().is_some_and(|id| !has_sink(id)) {
-            return Err(InvalidField::new("to_sink", "no source has a sink with this id").into());
-        }
-
         let plan = plan_resend(self, &self.handles.store, &draft, &sources, pauses).await;
         let plan = plan.map_err(AdminError::StoreUnavailable)?;
 

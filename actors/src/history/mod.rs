@@ -6,6 +6,7 @@
 mod config;
 mod coverage;
 mod entry;
+mod names;
 mod payloads;
 mod peers;
 mod query;
@@ -18,6 +19,7 @@ pub(crate) use coverage::{Coverage, SearchScope};
 #[doc(hidden)]
 pub use entry::DeliveryEntry;
 pub use entry::{HistoryEntry, Outcome};
+pub use names::{HookPlace, SelectedNames, UnknownName};
 #[doc(hidden)]
 pub use payloads::FollowPosition;
 pub(crate) use payloads::{FollowScan, PayloadHit, PayloadScan};

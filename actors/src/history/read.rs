@@ -244,7 +244,7 @@ impl HistoryView {
         // A plain dedupe key can belong to any source that deduplicates.
         let tenants = match &query.tenant_id {
             Some(tenant) => vec![tenant.clone()],
-            None => tenants(store)?,
+            None => stored_tenants(store)?,
         };
         let sources = || {
             self.sources.sources.iter().filter(|source| {
@@ -291,7 +291,8 @@ fn typed_id(query: &HistoryQuery) -> Option<HookId> {
     HookId::parse_typed(query.key.as_deref()?)
 }
 
-fn tenants(store: &dyn Moment) -> Result<Vec<String>, KvError> {
+/// Returns the first tenants that have had a hook in the queue.
+pub(crate) fn stored_tenants(store: &dyn Moment) -> Result<Vec<String>, KvError> {
     let rows = store.scan(scan(Cf::Tenants, TenantKey::all(), MAX_LOOKUPS))?.pairs;
     Ok(rows.into_iter().filter_map(|(_, id)| String::from_utf8(id).ok()).collect())
 }

@@ -118,13 +118,17 @@ pub(super) struct RetryArgs {
 
 impl DeliveriesArgs {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        SelectedNames::of(self.source.as_deref(), self.tenant.as_deref(), self.sink.as_deref())
+        SelectedNames::of_hooks(
+            self.source.as_deref(),
+            self.tenant.as_deref(),
+            self.sink.as_deref(),
+        )
     }
 }
 
 impl RetryArgs {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        SelectedNames::of(self.source.as_deref(), None, self.sink.as_deref())
+        SelectedNames::of_hooks(self.source.as_deref(), None, self.sink.as_deref())
     }
 }
 
@@ -133,11 +137,12 @@ impl SinksArgs {
         let filter = match &self.verb {
             None => &self.filter,
             Some(SinksVerb::List(filter)) => filter,
-            Some(SinksVerb::Pause(only) | SinksVerb::Resume(only)) => {
-                return SelectedNames::of(Some(&only.source), None, only.sink.as_deref());
+            Some(SinksVerb::Pause(_) | SinksVerb::Resume(_)) => {
+                // The node's error names the known ones, and the pause of a removed source can still be ended.
+                return SelectedNames::default();
             }
         };
-        SelectedNames::of(filter.source.as_deref(), filter.tenant.as_deref(), None)
+        SelectedNames::of_hooks(filter.source.as_deref(), filter.tenant.as_deref(), None)
     }
 
     pub(super) const fn is_listing(&self) -> bool {

@@ -38,7 +38,7 @@ pub(super) struct DlqFilterArgs {
     /// Match only deliveries dead-lettered up to this time, written like --since
     #[arg(long, visible_alias = "to", value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
-    /// Match only this class of reason: source_gone, sink_gone, disabled, unreadable, timeout, panicked, transform, interactive or sink
+    /// Match only this class of reason: source_gone, sink_gone, disabled, unreadable, timeout, panicked, transform, filter, interactive or sink
     #[arg(long, value_name = "CLASS")]
     reason: Option<String>,
 }
@@ -83,13 +83,13 @@ pub(super) struct ReplayArgs {
 
 impl DlqVerb {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        let (filter, sink) = match self {
-            Self::List { filter, .. } | Self::Purge { filter, .. } => (filter, None),
-            // A redirect usually selects a sink that no longer exists.
-            Self::Replay(args) => (&args.filter, args.to_sink.as_deref().or(args.sink.as_deref())),
+        let (filter, sink, to_sink) = match self {
+            Self::List { filter, .. } | Self::Purge { filter, .. } => (filter, None, None),
+            Self::Replay(args) => (&args.filter, args.sink.as_deref(), args.to_sink.as_deref()),
         };
-        SelectedNames::of(filter.source.as_deref(), filter.tenant.as_deref(), sink)
-            .during(filter.since, filter.until)
+        let named =
+            SelectedNames::of_hooks(filter.source.as_deref(), filter.tenant.as_deref(), sink);
+        SelectedNames { to_sink, ..named }.during(filter.since, filter.until)
     }
 }
 

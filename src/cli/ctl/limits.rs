@@ -95,7 +95,7 @@ pub(super) struct QuarantineList {
 
 impl QuarantineList {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        SelectedNames::of(self.source.as_deref(), None, None).during(self.since, self.until)
+        SelectedNames::of_hooks(self.source.as_deref(), None, None).during(self.since, self.until)
     }
 
     fn call(&self) -> ApiCall {
@@ -229,7 +229,7 @@ fn warn_if_none_deleted(purged: &Value) -> Option<ExitCode> {
 
 impl QuarantineFilter {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        SelectedNames::of(self.source.as_deref(), None, None).during(self.since, self.until)
+        SelectedNames::of_hooks(self.source.as_deref(), None, None).during(self.since, self.until)
     }
 
     fn purge(&self, dry_run: bool) -> ApiCall {

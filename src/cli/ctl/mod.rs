@@ -125,7 +125,7 @@ impl NodeArgs {
         let mut clients = Vec::new();
         for url in &self.url {
             let remote = RemoteNode::new(url, &self.credentials).map_err(|why| usage(&why))?;
-            clients.push(NodeClient::Remote(Box::new(remote)));
+            clients.push(NodeClient::Remote(Box::new(remote.among(self.url.len()))));
         }
         Ok(clients)
     }
@@ -146,6 +146,16 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
     named.check_range();
 
     let work = async {
+        if named.selects_hooks
+            && let Some(rejection) = named.rejection(&clients).await
+        {
+            if args.json {
+                super::print_result(&format!("{rejection}\n"));
+            }
+            print_error(render::cell(&rejection["message"]));
+            return ExitCode::FAILURE;
+        }
+
         let result = match clients.as_slice() {
             [client] => args.verb.run(client, args.json).await,
             several => fleet::run(several, &args.verb, args.json).await,
@@ -155,8 +165,10 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
             ExitCode::FAILURE
         });
 
-        // An unknown name is only a warning, and leaves the exit code alone.
-        named.check_names(&clients).await;
+        if !named.selects_hooks {
+            named.check_names(&clients).await;
+        }
+        named.warn_of_values(&clients).await;
         code
     };
     run_to_completion(work).unwrap_or_else(|error| {

@@ -1,7 +1,7 @@
-//! Warns of a selection that is probably a mistake: a name that the node does not know, or a day without a duration.
+//! Finds the mistakes in a selection: a name that the node does not know, or a day without a duration.
 //!
-//! An unknown name is not an error, because hooks outlive their source. A lookup that fails prints nothing: the token may
-//! lack its scope.
+//! The node [decides](crate::front::api::names) whether it knows a source, a tenant or a sink. A lookup that fails prints nothing:
+//! the token may lack its scope, and the node checks the command's own requests too.
 
 use std::time::Duration;
 
@@ -12,17 +12,19 @@ use ankusa_actors::model::units::DAY_MS;
 use futures_util::future::join_all;
 use serde_json::Value;
 
+use super::super::http::read_body;
 use super::super::print_error;
-use super::call::{ApiCall, of_tenant, with_query};
+use super::call::{ApiCall, with_query};
 use super::client::NodeClient;
+use super::render::cell;
 use super::reply::{self, elements};
 use super::time::TimeArg;
 
 /// The timeout of a lookup. A list of sinks can wait two seconds for its backlogs.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The pages of 1,000 tenants that are searched for a similar name.
-const TENANT_PAGES: usize = 100;
+/// The timeout of a check of names, for which the node may read several places.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 const ACTIONS: &str = "archive.flush archive.prune archive.reconcile attention.dismiss backup.discard backup.request \
     backup.take_over blob.delete blob.put config.reload counters.repair deliveries.retry dlq.evict dlq.purge dlq.replay \
@@ -36,8 +38,10 @@ const ACTIONS: &str = "archive.flush archive.prune archive.reconcile attention.d
 pub(super) struct SelectedNames<'a> {
     pub(super) source: Option<&'a str>,
     pub(super) tenant: Option<&'a str>,
-    /// Sink ids, or indexes as numbers.
-    pub(super) sinks: Vec<Value>,
+    pub(super) sink: Option<&'a str>,
+    pub(super) to_sink: Option<&'a str>,
+    /// An unknown name is an error. Otherwise it is a warning, because a setting can precede its tenant or its source.
+    pub(super) selects_hooks: bool,
     pub(super) since: Option<TimeArg>,
     pub(super) until: Option<TimeArg>,
     /// Other fields, each with the value that was typed for it.
@@ -121,13 +125,21 @@ impl KnownSink {
 }
 
 impl<'a> SelectedNames<'a> {
-    pub(super) fn of(source: Option<&'a str>, tenant: Option<&'a str>, sink: Option<&str>) -> Self {
-        Self {
-            source,
-            tenant,
-            sinks: sink.map(Value::from).into_iter().collect(),
-            ..Self::default()
-        }
+    pub(super) fn of(
+        source: Option<&'a str>,
+        tenant: Option<&'a str>,
+        sink: Option<&'a str>,
+    ) -> Self {
+        Self { source, tenant, sink, ..Self::default() }
+    }
+
+    /// The names of a command that finds, sends or deletes hooks.
+    pub(super) fn of_hooks(
+        source: Option<&'a str>,
+        tenant: Option<&'a str>,
+        sink: Option<&'a str>,
+    ) -> Self {
+        Self { selects_hooks: true, ..Self::of(source, tenant, sink) }
     }
 
     pub(super) fn with(mut self, column: ListedField, typed: Option<&'a str>) -> Self {
@@ -155,49 +167,49 @@ impl<'a> SelectedNames<'a> {
         }
     }
 
-    /// Warns of each name that a node does not know.
+    /// Returns the response that rejects one of the names, if every node rejects one. Hooks may be on only some of the nodes.
+    pub(super) async fn rejection(&self, nodes: &[NodeClient]) -> Option<Value> {
+        let rejections = join_all(nodes.iter().map(|node| self.rejection_by(node))).await;
+        rejections.into_iter().collect::<Option<Vec<_>>>()?.into_iter().next()
+    }
+
+    async fn rejection_by(&self, node: &NodeClient) -> Option<Value> {
+        let names = [
+            ("source_id", self.source),
+            ("tenant_id", self.tenant),
+            ("sink", self.sink),
+            ("to_sink", self.to_sink),
+        ];
+        if names.iter().all(|(_, name)| name.is_none()) {
+            return None;
+        }
+
+        let query = names.map(|(field, name)| (field, name.map(str::to_owned)));
+        let call = ApiCall::get(with_query("/v1/names", query)).timeout(CHECK_TIMEOUT);
+        let (_, body) = read_body(call.send(node).await.ok()?).await.ok()?;
+
+        // A name that is not valid has no message, and the command's own request reports it.
+        let body: Value = serde_json::from_slice(&body).ok()?;
+        (body["error"] == "invalid_filter" && body["message"].is_string()).then_some(body)
+    }
+
+    /// Warns of an unknown source, tenant or sink, for a command that is also valid with one.
     pub(super) async fn check_names(&self, nodes: &[NodeClient]) {
-        let unknown = join_all(nodes.iter().map(|node| self.unknown(node))).await;
-        for (node, unknown) in nodes.iter().zip(unknown) {
-            let node = if nodes.len() > 1 { node.to_string() } else { "the node".to_owned() };
-            for what in unknown {
-                print_error(format_args!("warning: {node} has no {what}"));
-            }
+        if let Some(rejection) = self.rejection(nodes).await {
+            print_error(format_args!("warning: {}", cell(&rejection["message"])));
         }
     }
 
-    async fn unknown(&self, node: &NodeClient) -> Vec<String> {
-        let mut unknown = Vec::new();
-        if let Some(source) = self.source {
-            unknown.extend(unknown_source(node, source).await);
-        }
-        if let Some(tenant) = self.tenant.filter(|tenant| *tenant != DEFAULT_TENANT) {
-            unknown.extend(unknown_tenant(node, tenant).await);
-        }
-        unknown.extend(self.unknown_sinks(node).await);
-        for (column, typed) in &self.values {
-            unknown.extend(column.unknown(node, typed).await);
-        }
-        unknown
-    }
-
-    async fn unknown_sinks(&self, node: &NodeClient) -> Vec<String> {
-        let mut unknown = Vec::new();
-        if self.sinks.is_empty() {
-            return unknown;
-        }
-        let Ok(sinks) = known_sinks(node, self.source).await else { return unknown };
-
-        let ids: Vec<String> = sinks.iter().map(|sink| sink.entry.sink.clone()).collect();
-        for typed in &self.sinks {
-            // `*` is the sink of a dead letter that is for every sink.
-            let is_known = *typed == "*" || sinks.iter().any(|sink| sink.matches(typed));
-            if !is_known {
-                let name = owned(typed).unwrap_or_else(|| typed.to_string());
-                unknown.push(described("sink", &name, &ids));
+    /// Warns of each value of a [`ListedField`] that a node does not have.
+    pub(super) async fn warn_of_values(&self, nodes: &[NodeClient]) {
+        for node in nodes {
+            let label = if nodes.len() > 1 { node.to_string() } else { "the node".to_owned() };
+            for (column, typed) in &self.values {
+                if let Some(what) = column.unknown(node, typed).await {
+                    print_error(format_args!("warning: {label} has no {what}"));
+                }
             }
         }
-        unknown
     }
 }
 
@@ -233,49 +245,6 @@ fn owned(text: &Value) -> Option<String> {
 
 fn column(rows: &Value, name: &str) -> Vec<String> {
     elements(rows).filter_map(|row| owned(&row[name])).collect()
-}
-
-/// Returns this field of every source.
-async fn of_sources(node: &NodeClient, field: &str) -> Vec<String> {
-    let health = look_up(node, "/v1/source-health?limit=10000".to_owned()).await;
-    column(&health.unwrap_or_default()["sources"], field)
-}
-
-/// Whether a lookup fails with this error code.
-async fn fails_with(node: &NodeClient, target: String, code: &str) -> bool {
-    look_up(node, target).await.is_err_and(|why| why.starts_with(code))
-}
-
-async fn unknown_source(node: &NodeClient, source: &str) -> Option<String> {
-    let target = with_query("/v1/source-health", [("source_id", Some(source.to_owned()))]);
-    if !fails_with(node, target, "source_not_found").await {
-        return None;
-    }
-    Some(described("source", source, &of_sources(node, "source_id").await))
-}
-
-/// A tenant is known once it has a source, or has had a hook in the queue.
-async fn unknown_tenant(node: &NodeClient, tenant: &str) -> Option<String> {
-    if !fails_with(node, of_tenant(tenant) + "/queue", "tenant_not_found").await {
-        return None;
-    }
-    let mut known = of_sources(node, "tenant_id").await;
-    if known.iter().any(|name| name == tenant) {
-        return None;
-    }
-
-    // Collect the other tenants, to suggest the nearest one.
-    let mut cursor = None;
-    for _ in 0..TENANT_PAGES {
-        let query = [("limit", Some("1000".to_owned())), ("cursor", cursor)];
-        let page = look_up(node, with_query("/v1/queue/tenants", query)).await.unwrap_or_default();
-        known.extend(column(&page["tenants"], "tenant_id"));
-        cursor = owned(&page["next_cursor"]);
-        if cursor.is_none() {
-            break;
-        }
-    }
-    Some(described("queue and no source of the tenant", tenant, &known))
 }
 
 fn described(noun: &str, typed: &str, known: &[String]) -> String {

@@ -42,7 +42,11 @@ pub(super) struct PurgeArgs {
 
 impl PurgeArgs {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        SelectedNames::of(self.source.as_deref(), self.tenant.as_deref(), self.sink.as_deref())
+        SelectedNames::of_hooks(
+            self.source.as_deref(),
+            self.tenant.as_deref(),
+            self.sink.as_deref(),
+        )
     }
 
     fn states(&self) -> &str {

@@ -22,6 +22,7 @@ use url::{Position, Url};
 
 use super::super::http::send_request;
 use super::super::print_error;
+use crate::front::api::names::LENIENT;
 use crate::front::api::route_guard::routes_endpoints;
 use crate::front::api::router::admin_endpoints;
 use crate::front::api::table::Endpoint;
@@ -100,6 +101,8 @@ pub(super) struct RemoteNode {
     url: Url,
     authorization: Option<HeaderValue>,
     tls: Option<ClientTls>,
+    /// A name that this node does not know may belong to another.
+    is_one_of_several: bool,
 }
 
 impl RemoteNode {
@@ -127,7 +130,12 @@ impl RemoteNode {
             return Err("--ca-file, --cert-file and --key-file need an https URL".to_owned());
         };
 
-        Ok(Self { url, authorization: credentials.authorization()?, tls })
+        Ok(Self { url, authorization: credentials.authorization()?, tls, is_one_of_several: false })
+    }
+
+    /// `nodes` is the number of nodes that the command addresses.
+    pub(super) fn among(self, nodes: usize) -> Self {
+        Self { is_one_of_several: nodes > 1, ..self }
     }
 
     pub(super) fn url(&self) -> &str {
@@ -176,13 +184,16 @@ impl RemoteNode {
         Ok(response)
     }
 
-    /// Adds the URL's path prefix, the host and the token.
+    /// Adds the URL's path prefix, the host, the token and the preferences.
     fn address<B>(&self, request: &mut Request<B>) -> Result<(), hyper::http::Error> {
         let prefix = self.url.path().trim_end_matches('/');
         *request.uri_mut() = format!("{prefix}{}", request.uri()).parse()?;
         request.headers_mut().insert(HOST, self.url.authority().parse()?);
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+        }
+        if self.is_one_of_several {
+            request.headers_mut().append("prefer", HeaderValue::from_static(LENIENT));
         }
         Ok(())
     }

@@ -36,13 +36,17 @@ const POLL: Duration = Duration::from_millis(200);
 const SEARCH: &str = JobKind::SEARCH;
 
 /// The names in `skipped_by` that are no [`SkipReason`], and their explanations.
-const OTHER_SKIPS: [(&str, &str); 8] = [
+const OTHER_SKIPS: [(&str, &str); 9] = [
     (
         "delivered",
         "another sink lacks them, so the sinks that have them got no copy; name such a sink with --sink",
     ),
     ("still_queued", "still queued for the sink, or just delivered"),
-    ("purged", "purged since the search"),
+    ("purged", "purged, and sent only by id or with --outcome purged"),
+    (
+        "filter",
+        "the sink's filter cannot decide them, or does not select them; `ankusa ctl try ID` shows why",
+    ),
     ("interactive", "interactive, and sent only by id"),
     ("superseded", "superseded by a newer hook, and sent only by id"),
     ("paused", "the sink is paused, and gets them after `ankusa ctl sinks resume`"),
@@ -247,11 +251,12 @@ impl StartArgs {
     }
 
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        // With --to-sink, --sink can be the former name of a sink.
-        let sinks = self.to_sink.as_ref().map_or_else(|| self.sinks(), |to| vec![json!(to)]);
         self.criteria.add_to(SelectedNames {
             tenant: self.tenant.as_deref(),
-            sinks,
+            sink: self.sink.first().map(String::as_str),
+            to_sink: self.to_sink.as_deref(),
+            // Lifecycle events outlive their source.
+            selects_hooks: self.kind != JobKind::Lifecycle.as_str(),
             ..self.job.named()
         })
     }
@@ -315,7 +320,7 @@ fn without_nulls<const N: usize>(fields: [(&str, Value); N]) -> Map<String, Valu
 
 impl JobArgs {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        SelectedNames::of(self.source.as_deref(), None, None).during(self.since, self.until)
+        SelectedNames::of_hooks(self.source.as_deref(), None, None).during(self.since, self.until)
     }
 
     fn request(&self, kind: &str) -> Map<String, Value> {

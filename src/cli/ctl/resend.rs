@@ -56,13 +56,7 @@ pub(super) enum ResendTarget<'a> {
 
 impl ResendArgs {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        let mut named = self.selection.named();
-
-        // With --to-sink, --sink can be the former name of a sink.
-        if let Some(to_sink) = &self.to_sink {
-            named.sinks = vec![to_sink.as_str().into()];
-        }
-        named
+        SelectedNames { to_sink: self.to_sink.as_deref(), ..self.selection.named() }
     }
 
     /// Returns a usage error if the arguments select every hook.

@@ -118,8 +118,11 @@ impl HookSelection {
     }
 
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        let named =
-            SelectedNames::of(self.source.as_deref(), self.tenant.as_deref(), self.sink.as_deref());
+        let named = SelectedNames::of_hooks(
+            self.source.as_deref(),
+            self.tenant.as_deref(),
+            self.sink.as_deref(),
+        );
         self.criteria.add_to(named.during(self.since, self.until))
     }
 

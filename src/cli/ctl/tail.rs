@@ -39,7 +39,7 @@ pub(super) async fn run(
     let Some(response) = jobs::successful(response, json).await? else {
         return Ok(ExitCode::FAILURE);
     };
-    // Other commands check their names at the end, which this one may never reach.
+    // The source may be added while the stream runs.
     SelectedNames::of(args.source.as_deref(), None, None)
         .check_names(std::slice::from_ref(client))
         .await;

@@ -3,13 +3,16 @@
 use ankusa_actors::admin::SinkError;
 use ankusa_actors::archive::{Fetched, HookLocation, LocalSearch};
 use ankusa_actors::dispatch::{DeliveryFilter, DeliveryStatus, RetryStep, SinkSelection};
+use ankusa_actors::history::{HookPlace, SelectedNames, UnknownName};
 use ankusa_actors::model::ids::{HookId, Seq};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
+use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use serde_json::{Value, json};
 
+use super::names;
 use super::query::{Fields, InvalidFilter, not_empty, tenant_name};
 use super::refusal::Refusal;
 use super::router::{Api, failed, unavailable};
@@ -47,6 +50,19 @@ impl From<SinkError> for Refusal {
     }
 }
 
+/// Returns the result of a request about the sinks of a source. For an unknown source, it names the known ones.
+fn respond(api: &Api, source_id: &str, result: Result<Value, SinkError>) -> Answer {
+    match result {
+        Err(error @ SinkError::SourceNotFound) => {
+            let unknown =
+                UnknownName::of_source(source_id, &api.admin.handles.sources.table().now());
+            let body = json!({"error": error.to_string(), "message": names::describe(&unknown)});
+            Err(Refusal::new(StatusCode::NOT_FOUND, &body))
+        }
+        result => Ok(Json(result?)),
+    }
+}
+
 /// Selects the sink in the field `sink`, or without it every sink of the source.
 fn selection(fields: &Fields, source_id: Option<String>) -> Result<SinkSelection, InvalidFilter> {
     Ok(SinkSelection {
@@ -56,7 +72,7 @@ fn selection(fields: &Fields, source_id: Option<String>) -> Result<SinkSelection
     })
 }
 
-async fn list(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
+async fn list(State(api): State<Api>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
     let names = ["state", "source_id", "tenant_id", "sink", "limit", "cursor"];
     let fields = Fields::read(query.as_deref(), &names)?;
     let filter = DeliveryFilter {
@@ -67,6 +83,7 @@ async fn list(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     };
     let cursor = fields.read_as("cursor")?;
     let limit = fields.limit(LIMIT, MAX_LIMIT)?;
+    names::check_query(&api, &headers, &fields, HookPlace::Queue).await?;
 
     Ok(Json(api.admin.deliveries(filter, cursor, limit).await.map_err(failed)?))
 }
@@ -93,7 +110,8 @@ async fn retry(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) ->
     }
 
     let step = RetryStep { sinks: selection(&fields, source_id)?, hook, cursor };
-    Ok(Json(api.admin.retry(step).await?))
+    let source_id = step.sinks.source_id.clone();
+    respond(&api, &source_id, api.admin.retry(step).await)
 }
 
 /// Finds the seq and the source of a hook in the local store.
@@ -123,21 +141,25 @@ async fn local_hook(
     Err(not_found("the hook is unknown, or has no unfinished delivery"))
 }
 
-async fn sinks(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
+async fn sinks(State(api): State<Api>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
     let fields = Fields::read(query.as_deref(), &["source_id", "tenant_id"])?;
     let source = fields.parsed("source_id", not_empty)?;
     let tenant = fields.parsed("tenant_id", tenant_name)?;
-    Ok(Json(api.admin.sinks(source.as_deref(), tenant.as_deref()).await?))
+    let of_tenant = SelectedNames { tenant_id: tenant.as_deref(), ..SelectedNames::default() };
+    names::check(&api, &headers, of_tenant, HookPlace::Queue).await?;
+
+    let listed = api.admin.sinks(source.as_deref(), tenant.as_deref()).await;
+    respond(&api, &source.unwrap_or_default(), listed)
 }
 
 async fn pause(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
     let fields = Fields::read_without_body(query.as_deref(), &body, &["source_id", "sink"])?;
     let sinks = selection(&fields, fields.parsed("source_id", not_empty)?)?;
-    Ok(Json(api.admin.set_paused(sinks, true).await?))
+    respond(&api, &sinks.source_id, api.admin.set_paused(sinks.clone(), true).await)
 }
 
 async fn resume(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
     let fields = Fields::read_without_body(query.as_deref(), &body, &["source_id", "sink"])?;
     let sinks = selection(&fields, fields.parsed("source_id", not_empty)?)?;
-    Ok(Json(api.admin.set_paused(sinks, false).await?))
+    respond(&api, &sinks.source_id, api.admin.set_paused(sinks.clone(), false).await)
 }

@@ -1,5 +1,6 @@
 //! Admin routes that search history.
 
+use ankusa_actors::history::HookPlace;
 use ankusa_actors::history::{HistoryQuery, Outcome, parse_statuses};
 use axum::Json;
 use axum::extract::{RawQuery, State};
@@ -7,6 +8,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use serde_json::{Value, json};
 
+use super::names;
 use super::payloads::{self, ScanRequest};
 use super::query::{Fields, InvalidFilter, tenant_name};
 use super::refusal::Refusal;
@@ -90,14 +92,18 @@ async fn read_page(api: &Api, parts: &Parts) -> Answer {
     let limit = fields.limit(LIMIT, MAX_LIMIT)?.max(1);
 
     // A filter or a text is matched against the payloads, which history does not have.
-    if fields.text("filter").is_some() || query.text.is_some() {
+    let reads_payloads = fields.text("filter").is_some() || query.text.is_some();
+    if reads_payloads {
         api.authorizer.admit(&parts.uri, &parts.headers, payloads::SCOPE)?;
-        return payloads::search(api, ScanRequest::new(query, &fields, limit)).await;
+    } else {
+        must_keep_history(api)?;
     }
 
-    must_keep_history(api)?;
     // Only the archive has the hooks of a peer that is gone. The response reveals no more of them than history would.
-    if query.inherited_only {
+    let is_scan = reads_payloads || query.inherited_only;
+    let place = if is_scan { HookPlace::Archive } else { HookPlace::History };
+    names::check_query(api, &parts.headers, &fields, place).await?;
+    if is_scan {
         return payloads::search(api, ScanRequest::new(query, &fields, limit)).await;
     }
 

@@ -1,16 +1,19 @@
 //! Rate limits and the quarantine over the admin API.
 
 use ankusa_actors::admin::AdminError;
+use ankusa_actors::history::HookPlace;
 use ankusa_actors::model::quarantine::HeldFilter;
 use ankusa_actors::model::rate_limit::TenantLimit;
 use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Path, RawQuery, State};
+use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde_json::Value;
 
+use super::names;
 use super::query::{Fields, InvalidFilter, not_empty};
 use super::queue::{Answer, tenant};
 use super::router::{Api, failed};
@@ -51,6 +54,7 @@ async fn quarantine(State(api): State<Api>, parts: Parts) -> Answer {
     let filter = quarantine_filter(&fields)?;
     let limit = fields.limit(LIST_LIMIT, LIST_MAX)?;
     let key = fields.parsed("key", not_empty)?;
+    names::check_query(&api, &parts.headers, &fields, HookPlace::Quarantine).await?;
 
     // An event id can come from the body, so showing or searching it needs a second scope.
     let listed = match api.authorizer.admit(&parts.uri, &parts.headers, "history:read") {
@@ -64,7 +68,12 @@ async fn quarantine(State(api): State<Api>, parts: Parts) -> Answer {
     Ok(Json(listed.map_err(failed)?))
 }
 
-async fn purge(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
+async fn purge(
+    State(api): State<Api>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
     let names = ["source_id", "id", "since", "until", "limit", "dry_run"];
     let fields = Fields::read(query.as_deref(), &names)?;
     let filter = quarantine_filter(&fields)?;
@@ -75,6 +84,7 @@ async fn purge(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) ->
     }
 
     let limit = fields.limit(PURGE_LIMIT, PURGE_MAX)?.max(1);
+    names::check_query(&api, &headers, &fields, HookPlace::Quarantine).await?;
     let purged = if fields.flag("dry_run")? {
         api.admin.preview_quarantine_purge(&filter, limit).await
     } else {

@@ -19,6 +19,7 @@ pub(crate) mod hosts;
 mod jobs;
 mod limits;
 mod lines;
+pub(crate) mod names;
 mod payloads;
 mod providers;
 mod query;

@@ -1,6 +1,7 @@
 //! Admin routes that scan payloads: `GET /v1/export`, and `GET /v1/history` with a filter or a text.
 
 use ankusa_actors::admin::{Admin, AdminError, FollowedPage};
+use ankusa_actors::history::HookPlace;
 use ankusa_actors::history::{FollowPosition, HistoryQuery, PayloadCursor, PayloadPage};
 use ankusa_actors::model::filter::HookFilter;
 use axum::Json;
@@ -14,6 +15,7 @@ use tokio::task::JoinError;
 
 use super::history::{PARAMETERS, read_query};
 use super::lines::{LineEditor, LineOptions};
+use super::names;
 use super::query::{Fields, InvalidFilter};
 use super::refusal::Refusal;
 use super::router::{Api, failed, unavailable};
@@ -68,6 +70,7 @@ async fn export(State(api): State<Api>, parts: Parts) -> Result<Response, Refusa
     let mut query = read_query(&fields)?;
     let limit = fields.limit(LIMIT, MAX_LIMIT)?;
     query.archived_only = fields.flag("archived_only")?;
+    names::check_query(&api, &parts.headers, &fields, HookPlace::Archive).await?;
 
     let admin = api.admin.clone();
     let editor = LineEditor::new(&api, options);

@@ -8,7 +8,7 @@ use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::input::{format_instant, instant_ms};
 use ankusa_actors::ports::Clock;
 use axum::body::{Body, HttpBody};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use serde_json::json;
 use url::form_urlencoded;
@@ -51,6 +51,12 @@ pub(super) fn not_empty(text: &str) -> Option<String> {
 
 pub(super) fn tenant_name(text: &str) -> Option<String> {
     is_name(text).then(|| text.to_owned())
+}
+
+/// Whether the header `Prefer` lists this preference.
+pub(super) fn prefers(headers: &HeaderMap, preference: &str) -> bool {
+    let values = headers.get_all("prefer").iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).any(|listed| listed.trim() == preference)
 }
 
 /// The fields of a query string.

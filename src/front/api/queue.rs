@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ankusa_actors::admin::AdminError;
 use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{Purgeable, ReplayStep, SinkSelection};
+use ankusa_actors::history::HookPlace;
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::ids::{HookId, Seq, is_name};
 use ankusa_actors::model::reason::ReasonClass;
@@ -17,6 +18,7 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::caller::acting;
+use super::names;
 use super::query::{Fields, InvalidFilter, not_empty, tenant_name};
 use super::replays::is_by_hand;
 use super::router::{Api, Control, failed, refuse};
@@ -89,16 +91,22 @@ fn dead_filter(fields: &Fields) -> Result<DeadFilter, InvalidFilter> {
     })
 }
 
-async fn dlq(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
+async fn dlq(State(api): State<Api>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
     let names = ["source_id", "tenant_id", "since", "until", "reason", "limit", "cursor"];
     let fields = Fields::read(query.as_deref(), &names)?;
     let filter = dead_filter(&fields)?;
     let after = fields.read_as("cursor")?;
     let limit = fields.limit(LIMIT, MAX_LIMIT)?;
+    names::check_query(&api, &headers, &fields, HookPlace::Queue).await?;
     Ok(Json(api.admin.dlq(&filter, after, limit).await.map_err(failed)?))
 }
 
-async fn purge_dlq(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
+async fn purge_dlq(
+    State(api): State<Api>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
     // A filter in the body would be ignored, and every dead letter deleted.
     if !body.is_end_stream() {
         return Err(InvalidFilter::of("body").into());
@@ -118,6 +126,7 @@ async fn purge_dlq(State(api): State<Api>, RawQuery(query): RawQuery, body: Body
 
     let limit = fields.read_as("limit")?.unwrap_or(PURGE_LIMIT).clamp(1, MAX_PURGE_LIMIT);
     let cursor = fields.read_as("cursor")?;
+    names::check_query(&api, &headers, &fields, HookPlace::Queue).await?;
     let purged = api.admin.purge_dlq(&filter, cursor, limit.unsigned_abs()).await;
     Ok(Json(purged.map_err(failed)?))
 }
@@ -140,6 +149,7 @@ async fn replay(
     let hook_id = fields.parsed("id", HookId::parse_typed)?;
     let sink_id = fields.parsed("sink", not_empty)?;
     let to_sink = fields.parsed("to_sink", not_empty)?;
+    names::check_query(&api, &headers, &fields, HookPlace::Queue).await?;
 
     let (sink_id, to_sink) = (sink_id.as_deref(), to_sink.as_deref());
     let replayed = api.admin.replay_as(step, hook_id, sink_id, to_sink, is_by_hand(&headers)).await;
@@ -187,6 +197,7 @@ async fn purge(
     State(api): State<Api>,
     path: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
+    headers: HeaderMap,
 ) -> Answer {
     let tenant = tenant_of(path)?;
     let fields = Fields::read(query.as_deref(), &["state", "source_id", "sink", "id", "cursor"])?;
@@ -204,6 +215,7 @@ async fn purge(
         (None, None) => None,
     };
 
+    names::check_query(&api, &headers, &fields, HookPlace::Queue).await?;
     let purged = api.admin.purge_selected(&tenant, &wanted, sinks, hook_id, cursor).await;
     Ok(Json(purged.map_err(failed)?))
 }

@@ -1,6 +1,7 @@
 //! Admin routes for replay jobs, and for sending one hook again.
 
 use ankusa_actors::admin::ReplayRequestError;
+use ankusa_actors::history::{HookPlace, SelectedNames};
 use ankusa_actors::model::replay::{InvalidField, JobKind, MAX_LIVE_JOBS};
 use ankusa_actors::model::reply::SKIP_INTERACTIVE;
 use ankusa_actors::replay::{ReplayError, ResendOptions};
@@ -14,8 +15,9 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 use super::archive::find;
+use super::names;
 use super::payloads;
-use super::query::{Fields, InvalidFilter, not_empty};
+use super::query::{Fields, InvalidFilter, not_empty, prefers};
 use super::refusal::Refusal;
 use super::router::{Api, failed, refuse, unavailable};
 use super::table::{GET, PATCH, POST, Table};
@@ -59,6 +61,7 @@ async fn create(State(api): State<Api>, parts: Parts, body: Body) -> Result<Resp
         }
     }
 
+    check_names(&api, &parts.headers, &request).await?;
     if is_dry_run && is_resend {
         let plan = api.admin.plan_resend(&request).await.map_err(rejected)?;
         return Ok(Json(plan).into_response());
@@ -71,6 +74,28 @@ async fn create(State(api): State<Api>, parts: Parts, body: Body) -> Result<Resp
     let (job, is_new) = api.admin.create_replay(&request).await.map_err(rejected)?;
     let status = if is_new { StatusCode::ACCEPTED } else { StatusCode::OK };
     Ok((status, Json(job)).into_response())
+}
+
+/// Checks the names by which a job selects hooks. Lifecycle events have no sinks of a source, and outlive their source.
+async fn check_names(api: &Api, headers: &HeaderMap, request: &Value) -> Result<(), InvalidFilter> {
+    let text = |field: &str| request[field].as_str().filter(|name| !name.trim().is_empty());
+    let place = match text("kind") {
+        Some(JobKind::RESEND | JobKind::SEARCH | "archive") => HookPlace::Archive,
+        Some("dlq") => HookPlace::Queue,
+        Some("quarantine") => HookPlace::Quarantine,
+        Some(_) | None => return Ok(()),
+    };
+    let names = SelectedNames {
+        source_id: text("source_id"),
+        tenant_id: text("tenant_id"),
+        sink: text("sink"),
+        to_sink: text("to_sink"),
+    };
+    names::check(api, headers, names, place).await?;
+
+    // Even a lenient request cannot send hooks to a sink that this node lacks.
+    let receiver = SelectedNames { to_sink: names.to_sink, ..SelectedNames::default() };
+    Ok(api.admin.check_names(receiver, place).await?)
 }
 
 async fn list(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Json<Value>, Refusal> {
@@ -102,6 +127,7 @@ async fn resend(
     State(api): State<Api>,
     id: IdInPath,
     RawQuery(query): RawQuery,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Refusal> {
     // The lookup can take seconds, during which a retry can succeed.
@@ -119,6 +145,13 @@ async fn resend(
     let status = if options.is_dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
 
     let hook = find(&api, id, None).await?;
+
+    // The resend itself checks the sink that gets the hook.
+    let sink = options.sink.as_deref().filter(|_| options.to_sink.is_some());
+    let source_id = sink.map(|_| hook.envelope.source_id.as_str());
+    let names = SelectedNames { source_id, sink, ..SelectedNames::default() };
+    names::check(&api, &headers, names, HookPlace::History).await?;
+
     let report = api.admin.resend(hook, options).await.map_err(rejected)?;
     Ok((status, Json(report)).into_response())
 }
@@ -190,5 +223,5 @@ fn rejected(error: ReplayRequestError) -> Response {
 
 /// Whether a request is about one hook that an operator has named. A client that sends many hooks one by one says so in `Prefer`.
 pub(super) fn is_by_hand(headers: &HeaderMap) -> bool {
-    headers.get("prefer").is_none_or(|value| value != SKIP_INTERACTIVE)
+    !prefers(headers, SKIP_INTERACTIVE)
 }

@@ -120,6 +120,7 @@ fn table(document: fn() -> &'static str) -> Table<Api> {
         .merge(queue::routes())
         .merge(deliveries::routes())
         .merge(super::history::routes())
+        .merge(super::names::routes())
         .merge(archive::routes())
         .merge(replays::routes())
         .merge(super::catch_up::routes())

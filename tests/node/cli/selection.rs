@@ -1,4 +1,4 @@
-//! The filters of the verbs that send hooks again, the warnings for those that match nothing, and the width of tables.
+//! The filters of the verbs that send hooks again, unknown names, the warnings for commands that match nothing, and the width of tables.
 
 use ankusa_actors::model::input::format_instant;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use super::on_terminal;
 use crate::common::node::sink;
 use crate::common::worker::{Answer, Worker};
-use crate::common::{TestNode, Told, until};
+use crate::common::{Client, TestNode, Told, until};
 
 /// Starts a node whose source `demo` has two hooks, each dead for both sinks, and whose source `pen` has a quarantined one.
 async fn filled(billing: &Worker, search: &Worker) -> (TestNode, String) {
@@ -57,9 +57,7 @@ async fn every_replay_selects_a_sink_by_name_and_a_dry_run_counts() {
     for (line, field) in [
         ("replays start archive", "from"),
         ("replays start dlq --tenant acme", "tenant"),
-        ("replays start dlq --source demo --sink serch", "sinks"),
-        // An index needs --sinks, because a name can consist of digits.
-        ("replays start dlq --source demo --sink 0", "sinks"),
+        ("replays start dlq --source demo --sinks serch", "sinks"),
     ] {
         let plan = ctl(&node, &format!("{line} --dry-run")).await;
         let warning = format!("would reject this: invalid_filter (field={field}");
@@ -117,23 +115,19 @@ async fn a_command_that_matches_nothing_warns_and_keeps_its_exit_code() {
         format!("sources put blue orders {}", file.display()),
     );
     for (line, code, warning) in [
-        ("dlq replay --source dmeo", 0, "no dead letter matched"),
-        ("dlq replay --sink serch --json", 0, r#"no sink "serch"; the nearest name is "search""#),
+        ("dlq replay --source shop", 0, "no dead letter matched"),
         ("dlq purge --source pen", 0, "no dead letter matched"),
-        ("dlq list --source dmeo", 0, r#"no source "dmeo"; the nearest name is "demo""#),
-        ("replays start dlq --source dmeo", 0, r#"the nearest name is "demo""#),
-        ("retry --source dmeo", 1, r#"the nearest name is "demo""#),
         ("retry --source shop", 0, "no waiting delivery matched"),
         ("purge default --state inflight", 0, "no delivery matched"),
         ("quarantine purge --source demo", 0, "no quarantined hook matched"),
         ("quarantine release", 0, "every hook was skipped, so nothing was sent"),
-        ("tenants erase Acme", 0, r#"tenant "Acme"; the nearest name is "acme""#),
+        ("tenants erase Acme", 0, r#"unknown tenant "Acme"; known tenants: acme, "#),
         (one_day.as_str(), 0, "this range is one millisecond"),
         ("audit --action SOURCE.CREATED", 0, r#"the nearest name is "source.create""#),
         ("audit --actor sytem", 0, r#"the nearest name is "system""#),
         ("audit --tenant acne", 0, r#"no audit row of the tenant "acne""#),
         (put.as_str(), 0, "`tenant: acme` is ignored"),
-        ("sources get blue order", 1, r#"the nearest name is "blue.orders""#),
+        ("sources get blue order", 1, "known sources: blue.orders, "),
     ] {
         let result = ctl(&node, line).await;
         assert!(result.code == Some(code) && result.err.contains(warning), "{line}: {result:?}");
@@ -141,6 +135,95 @@ async fn a_command_that_matches_nothing_warns_and_keeps_its_exit_code() {
     assert_eq!(ctl(&node, "audit --action route.delete").await.err, "");
     assert_eq!(ctl(&node, "tenants erase blue").await.err, "");
     assert_eq!(node.counter("dead").await, 4);
+}
+
+#[tokio::test]
+async fn an_unknown_name_is_an_error_that_lists_the_known_ones() {
+    const SOURCE: &str = r#"unknown source "dmeo"; known sources: demo, pen, shop"#;
+    const SINK: &str = r#"unknown sink "serch"; known sinks: search, billing"#;
+    const TENANT: &str = r#"unknown tenant "acne"; known tenants: acme, default"#;
+
+    let worker = Worker::start(Answer::status(422)).await;
+    let (node, id) = filled(&worker, &worker).await;
+    for (line, error) in [
+        ("search --source dmeo", SOURCE),
+        ("export --tenant acne", TENANT),
+        ("resend --source demo --outcome dead --to-sink serch", SINK),
+        ("dlq replay --source demo --sink serch --dry-run", SINK),
+        ("purge --source demo --sink serch", SINK),
+        ("quarantine release --source dmeo", SOURCE),
+        ("sinks pause --source dmeo", "known sources: demo"),
+        // An index needs --sinks, because a name can consist of digits.
+        ("replays start dlq --source demo --sink 0", r#"unknown sink "0""#),
+    ] {
+        let result = ctl(&node, line).await;
+        assert!(result.code == Some(1) && result.err.contains(error), "{line}: {result:?}");
+    }
+
+    let of_hook = format!("/v1/hooks/{id}/resend?sink=serch&to_sink=billing");
+    let job = br#"{"kind": "dlq", "source_id": "dmeo"}"#;
+    for (method, target, body, error) in [
+        ("GET", "/v1/history?text=a&source_id=dmeo", &b""[..], SOURCE),
+        ("GET", "/v1/export?tenant_id=acne", b"", TENANT),
+        ("GET", "/v1/deliveries?source_id=demo&sink=serch", b"", SINK),
+        ("GET", "/v1/sinks?tenant_id=acne", b"", TENANT),
+        ("GET", "/v1/dlq?source_id=dmeo", b"", SOURCE),
+        ("DELETE", "/v1/dlq?tenant=acne", b"", TENANT),
+        ("POST", "/v1/dlq/replay?source_id=demo&sink=serch", b"", SINK),
+        ("POST", "/v1/tenants/default/purge?state=dead&source_id=dmeo", b"", SOURCE),
+        ("GET", "/v1/quarantine?source_id=dmeo", b"", SOURCE),
+        ("DELETE", "/v1/quarantine?source_id=dmeo", b"", SOURCE),
+        ("POST", "/v1/replays", job, SOURCE),
+        ("POST", of_hook.as_str(), b"", SINK),
+    ] {
+        let response = Client::once(node.admin_port, method, target, &[], body).await;
+        assert_eq!(
+            (response.status, &response.value()["message"]),
+            (400, &json!(error)),
+            "{target}"
+        );
+    }
+
+    let lenient = [("prefer", "wait=1, handling=lenient")];
+    let listed =
+        Client::once(node.admin_port, "GET", "/v1/dlq?source_id=dmeo", &lenient, b"").await;
+    assert_eq!(listed.value()["entries"], json!([]));
+}
+
+#[tokio::test]
+async fn a_removed_name_is_known_while_a_stored_hook_has_it() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let rejecting = Worker::start(Answer::status(422)).await;
+    let forged = json!({"type": "github", "secret": "key"});
+    for (place, source, node_keys) in [
+        ("queue", json!({"sinks": [sink(&rejecting)]}), json!({})),
+        ("history", json!({"sinks": [sink(&worker)]}), json!({"history": true})),
+        ("archive", json!({"sinks": [sink(&worker)]}), json!({"storage": {"type": "local"}})),
+        (
+            "quarantine",
+            json!({"verify": forged, "on_verify_failure": "quarantine", "sinks": [sink(&worker)]}),
+            json!({}),
+        ),
+    ] {
+        let mut node = TestNode::new(json!({"history": false, "sources": {"old": source}}));
+        node.configure(node_keys);
+        node.boot().await;
+        node.post("/webhooks/old", b"{}").await;
+        until("the attempt", async || {
+            (node.counter("pending").await + node.counter("inflight").await == 0).then_some(())
+        })
+        .await;
+        ctl(&node, "archive flush").await;
+
+        node.configure(json!({"sources": {"old": null, "new": {"sinks": [{"type": "log"}]}}}));
+        node.config_file();
+        assert_eq!(ctl(&node, "reload").await.code, Some(0));
+        assert_eq!(node.admin("/v1/dlq?source_id=old").await.status, 200, "{place}");
+
+        let has_sinks = matches!(place, "queue" | "history");
+        let of_sink = node.admin("/v1/deliveries?sink=http:0").await;
+        assert!(!has_sinks || of_sink.status == 200, "{place}");
+    }
 }
 
 #[tokio::test]
@@ -170,11 +253,8 @@ async fn with_delayed_hook(worker: &Worker) -> TestNode {
 async fn a_resend_mentions_the_delay_that_only_a_retry_by_any_id_ends() {
     let worker = Worker::start(Answer::status(200)).await;
     let node = with_delayed_hook(&worker).await;
-    until("the resend mentions the delay", async || {
-        let resent = ctl(&node, "resend --outcome pending").await;
-        resent.out.contains("now, or when their sink's delay_ms ends").then_some(())
-    })
-    .await;
+    let resent = ctl(&node, "resend --outcome pending").await;
+    assert!(resent.out.contains("Still waiting: 1 hook for a sink's delay_ms."), "{resent:?}");
 
     let unknown = ctl(&node, "retry --id evt_2 --json").await;
     assert_eq!((unknown.code, &unknown.value()["error"]), (Some(1), &json!("hook_not_found")));
@@ -183,14 +263,11 @@ async fn a_resend_mentions_the_delay_that_only_a_retry_by_any_id_ends() {
 }
 
 #[tokio::test]
-async fn a_lookup_and_the_former_name_of_a_sink_get_no_false_warning() {
+async fn a_lookup_gets_no_false_warning() {
     let worker = Worker::start(Answer::status(200)).await;
     let node = with_delayed_hook(&worker).await;
     let found = ctl(&node, "search evt_1").await;
     assert!(found.err.starts_with("the search has stopped at the first match"), "{found:?}");
-
-    let resent = ctl(&node, "resend --outcome dead --sink worker --to-sink billing").await;
-    assert_eq!((resent.code, resent.err.as_str()), (Some(0), ""));
 }
 
 #[tokio::test]

@@ -81,8 +81,8 @@ async fn follow(nodes: &[NodeClient], args: &ExportArgs) -> Result<(), ExportFai
     }
     let covered = followers.iter_mut().flat_map(|follower| follower.export.covered.pop());
     other_nodes::report(&covered.collect::<Vec<_>>());
-    // Other commands check their names at the end, which this one may never reach.
-    args.selection.named().check_names(nodes).await;
+    // Other commands check their values at the end, which this one may never reach.
+    args.selection.named().warn_of_values(nodes).await;
 
     let has_past = parameters.iter().any(|(name, _)| *name == "since");
     let printed = if has_past { print_past(nodes, parameters).await? } else { HashSet::new() };

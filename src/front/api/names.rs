@@ -1,0 +1,106 @@
+//! Rejects a selection with an unknown source, tenant or sink. `GET /v1/names` makes only this check.
+
+use ankusa_actors::history::{HookPlace, SelectedNames, UnknownName};
+use axum::extract::{RawQuery, State};
+use axum::http::{HeaderMap, StatusCode};
+
+use super::query::{Fields, InvalidFilter, not_empty, prefers, tenant_name};
+use super::refusal::Refusal;
+use super::router::Api;
+use super::table::{GET, Table};
+
+/// The preference of RFC 7240 with which an unknown name only selects nothing. A client of several nodes needs it, because only
+/// one of them may know a name.
+pub(crate) const LENIENT: &str = "handling=lenient";
+
+/// The most known names in a message.
+const MAX_NAMED: usize = 20;
+
+pub(super) fn routes() -> Table<Api> {
+    Table::new().row(GET, "/v1/names", check_only, "history:read", &[204, 400])
+}
+
+async fn check_only(
+    State(api): State<Api>,
+    RawQuery(query): RawQuery,
+) -> Result<StatusCode, Refusal> {
+    let fields = Fields::read(query.as_deref(), &["source_id", "tenant_id", "sink", "to_sink"])?;
+    fields.parsed("tenant_id", tenant_name)?;
+    for name in ["source_id", "sink", "to_sink"] {
+        fields.parsed(name, not_empty)?;
+    }
+
+    // The caller may go on to read any place.
+    let checked = api.admin.check_names(of_query(&fields), HookPlace::Archive).await;
+    checked.map_err(InvalidFilter::from)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) fn of_query(fields: &Fields) -> SelectedNames<'_> {
+    SelectedNames {
+        source_id: fields.text("source_id"),
+        tenant_id: fields.text("tenant_id").or(fields.text("tenant")),
+        sink: fields.text("sink"),
+        to_sink: fields.text("to_sink"),
+    }
+}
+
+/// Checks the names in a query, unless it continues an earlier request, which may have removed their last hook.
+pub(super) async fn check_query(
+    api: &Api,
+    headers: &HeaderMap,
+    fields: &Fields,
+    place: HookPlace,
+) -> Result<(), InvalidFilter> {
+    if fields.text("cursor").is_some() || fields.text("after").is_some() {
+        return Ok(());
+    }
+    check(api, headers, of_query(fields), place).await
+}
+
+/// `place` is the last one that the request reads.
+pub(super) async fn check(
+    api: &Api,
+    headers: &HeaderMap,
+    names: SelectedNames<'_>,
+    place: HookPlace,
+) -> Result<(), InvalidFilter> {
+    if prefers(headers, LENIENT) {
+        return Ok(());
+    }
+    Ok(api.admin.check_names(names, place).await?)
+}
+
+impl From<UnknownName> for InvalidFilter {
+    fn from(unknown: UnknownName) -> Self {
+        Self::of(unknown.field).because(describe(&unknown))
+    }
+}
+
+/// Lists the known names that are most similar to the unknown one, in that order.
+pub(super) fn describe(unknown: &UnknownName) -> String {
+    let UnknownName { noun, name, known, .. } = unknown;
+    let typed = name.to_lowercase();
+    let mut known: Vec<&str> = known.iter().map(String::as_str).collect();
+    known.sort_by_cached_key(|known| strsim::osa_distance(&typed, &known.to_lowercase()));
+
+    let list = match known.split_at_checked(MAX_NAMED) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ if known.is_empty() => "none".to_owned(),
+        _ => known.join(", "),
+    };
+    format!("unknown {noun} {name:?}; known {noun}s: {list}")
+}
+
+#[cfg(test)]
+#[test]
+fn a_message_starts_with_the_most_similar_name_and_counts_those_that_it_omits() {
+    let known = (10..35).map(|number| format!("a{number}")).chain(["worker".to_owned()]).collect();
+    let unknown = UnknownName { field: "sink", noun: "sink", name: "Wroker".to_owned(), known };
+    let message = describe(&unknown);
+    assert!(
+        message.starts_with(r#"unknown sink "Wroker"; known sinks: worker, a10, "#),
+        "{message}"
+    );
+    assert!(message.ends_with(", a28 and 6 more"), "{message}");
+}
