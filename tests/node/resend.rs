@@ -1,5 +1,7 @@
 //! `ankusa ctl resend`, its route and its job, which must agree on each state of a hook.
 
+mod counts;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
@@ -247,7 +249,7 @@ const SINK_OPTION_EFFECTS: [(OldDelivery, [ResendEffect; 4]); 6] = [
     (OldDelivery::Waiting,           [(0, "old", ""),  (0, "old", ""),     (0, "new", "scheduled"), (1, "", "scheduled")]),
     (OldDelivery::Dead,              [(0, "old", ""),  (0, "old", ""),     (0, "new", "dead"),      (0, "new", "")]),
     (OldDelivery::WaitingAndRemoved, [(0, "", "dead"), (1, "", "scheduled"), (0, "new", "scheduled"), (1, "", "dead")]),
-    (OldDelivery::DeadAndRemoved,    [(1, "", "dead"), (1, "", "dead"),    (0, "new", ""),          (0, "new", "")]),
+    (OldDelivery::DeadAndRemoved,    [(0, "new", ""),  (1, "", "dead"),    (0, "new", ""),          (0, "new", "")]),
     (OldDelivery::DeadForEverySink,  [(0, "", "dead"), (1, "", "dead"),    (0, "new", ""),          (0, "new", "dead")]),
 ];
 

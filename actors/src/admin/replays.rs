@@ -19,7 +19,7 @@ use crate::model::reply::ONLY_BY_ID;
 use crate::queue::ReplayEncoder;
 use crate::replay::{
     CheckedCopy, CopyError, CopyRequest, CopySender, Created, Exclusion, JobView, KnownDeliveries,
-    RETRIED, ReplayError, SearchContext, SearchCriteria, draft_job,
+    RETRIED, ReplayError, SearchContext, SearchCriteria, StillWaiting, draft_job,
 };
 use crate::sources::Found;
 
@@ -394,6 +394,9 @@ pub struct JobReply {
     /// The waiting deliveries that a job of the kind `resend` has made due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retried: Option<u64>,
+    /// For the same kind, the matches that had to wait when the job reached them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub still_waiting: Option<StillWaiting>,
     pub waiting: Option<String>,
     pub error: Option<String>,
     /// The gaps of the archive. Only the response to the job's creation has them.
@@ -408,6 +411,8 @@ fn describe(view: JobView) -> JobReply {
     let JobView { mut job, waiting } = view;
     let retried = job.counts.skipped_by.remove(RETRIED).unwrap_or(0);
     job.counts.skipped = job.counts.skipped.saturating_sub(retried);
+    let still_waiting = StillWaiting::take_from(&mut job.counts);
+    let is_resend = job.kind_name() == JobKind::RESEND;
 
     let waiting = waiting.map(|(wait, error)| match error {
         Some(error) => format!("{}: {error}", wait.as_str()),
@@ -423,7 +428,8 @@ fn describe(view: JobView) -> JobReply {
         created_at: job.created_at_ms,
         updated_at: job.updated_at_ms,
         finished_at: job.finished_at_ms,
-        retried: (job.kind_name() == JobKind::RESEND).then_some(retried),
+        retried: is_resend.then_some(retried),
+        still_waiting: is_resend.then_some(still_waiting),
         counts: job.counts,
         waiting,
         error: job.error,

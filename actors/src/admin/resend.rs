@@ -6,9 +6,12 @@ use super::replays::{ReplayResult, excluded};
 use super::{Admin, AdminError, ReplayRequestError};
 use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::Pauses;
+use crate::handles::Handles;
 use crate::history::SearchScope;
 use crate::model::replay::ReplayJob;
-use crate::replay::{HookResend, ResendOptions, ResendPlan, ResendReport, plan_resend, source_of};
+use crate::replay::{
+    HookResend, PlanInputs, ResendOptions, ResendPlan, ResendReport, plan_resend, source_of,
+};
 
 impl Admin {
     /// Retries a hook's waiting deliveries now, replays its dead letters, or else sends copies.
@@ -49,7 +52,9 @@ impl Admin {
 
         let pauses = Pauses::read(&self.handles.store).await.map_err(AdminError::from)?;
         let sources = self.handles.sources.table().now();
-        let plan = plan_resend(self, &self.handles.store, &draft, &sources, pauses).await;
+        let Handles { store, archive, .. } = &self.handles;
+        let node = PlanInputs { search: self, store, archive, sources: &sources };
+        let plan = plan_resend(node, &draft, pauses).await;
         let plan = plan.map_err(AdminError::StoreUnavailable)?;
 
         let times = draft.filter.from.unwrap_or(0)..=draft.filter.to.unwrap_or(u64::MAX);

@@ -39,11 +39,13 @@ pub(crate) use handle::draft_job;
 pub use handle::{Created, JobView, ReplayError, ReplayHandle};
 pub(crate) use repair::repair_dead_letters;
 pub(crate) use resend::{
-    CheckedCopy, CopyError, CopyRequest, CopySender, KnownDeliveries, RETRIED, plan_resend,
+    CheckedCopy, CopyError, CopyRequest, CopySender, KnownDeliveries, PlanInputs, RETRIED,
+    plan_resend,
 };
 #[doc(hidden)]
 pub use resend::{
     CheckedRedelivery, HookResend, ResendOptions, ResendPlan, ResendReport, SinkResult,
+    StillWaiting,
 };
 pub use running::ReplayerState;
 pub(crate) use search::{HookSearch, MatchVisitor, SearchContext, SearchCriteria};

@@ -3,6 +3,7 @@
 //! | Module | Subject |
 //! | --- | --- |
 //! | `decision` | The action for each sink of one hook. No I/O |
+//! | `request` | The parts of that decision that need the hook's request |
 //! | `sender` | Carries out those actions |
 //! | `copy` | Commits a copy with its audit row. `/redeliver` uses it without a decision |
 //! | `single` | The request for one hook |
@@ -10,6 +11,7 @@
 //! | `matches` | Finds the hooks of a job |
 //! | `skipped` | The decisions of a job for skipped deliveries |
 //! | `job` | The step of a job |
+//! | `counts` | The hooks that a job leaves out, or that still wait |
 //! | `plan` | Counts what a job would do |
 //!
 //! Invariants:
@@ -19,10 +21,12 @@
 
 mod checked;
 mod copy;
+mod counts;
 mod decision;
 mod job;
 mod matches;
 mod plan;
+mod request;
 mod sender;
 mod single;
 mod skipped;
@@ -31,11 +35,12 @@ pub(crate) use checked::{CheckedCopy, KnownDeliveries};
 pub(crate) use copy::{CopyError, CopyRequest, CopySender};
 pub(crate) use job::RETRIED;
 pub(super) use job::ResendJob;
-pub(crate) use plan::plan_resend;
+pub(crate) use plan::{PlanInputs, plan_resend};
 pub(super) use single::resend_hook;
 #[doc(hidden)]
 pub use {
     checked::CheckedRedelivery,
+    counts::StillWaiting,
     plan::ResendPlan,
     single::{HookResend, ResendOptions, ResendReport, SinkResult},
 };

@@ -7,7 +7,7 @@
 //! The delay counts from the hook's arrival, which is a time of the wall clock. Due times are on the steady clock, so only the
 //! time that is left passes from one to the other.
 
-use crate::model::delivery::DeliveryRow;
+use crate::model::delivery::{DeliveryRow, RowState};
 
 /// With `latest`, a burst is due at most this many delays after its first hook. A steady stream would otherwise never run.
 const MAX_DELAYS_OF_BURST: u64 = 5;
@@ -24,6 +24,18 @@ pub(crate) fn delay_end_ms(delay_ms: u64, row: &DeliveryRow, arrival_ms: u64) ->
     let own_end_ms = arrival_ms.saturating_add(delay_ms);
     let Some(first_arrival_ms) = row.burst_start_ms() else { return own_end_ms };
     own_end_ms.min(first_arrival_ms.saturating_add(delay_ms.saturating_mul(MAX_DELAYS_OF_BURST)))
+}
+
+/// Returns the end of the delay that a waiting row has, or that its first claim will give it at a sink with `delay_ms`.
+pub(crate) fn first_attempt_ms(
+    delay_ms: Option<u64>,
+    row: &DeliveryRow,
+    arrival_ms: u64,
+) -> Option<u64> {
+    if row.state == RowState::Dead || row.attempts > 0 || row.replay.is_some() {
+        return None;
+    }
+    row.delay_end_ms().or_else(|| Some(delay_end_ms(delay_ms?, row, arrival_ms)))
 }
 
 /// Returns the start of the row's burst, if the hook that supersedes the row continues that burst. A pause of a whole delay

@@ -1,6 +1,6 @@
 //! Types and store reads that claim, attempt and settle all use.
 
-pub(super) mod delay;
+pub(crate) mod delay;
 pub(crate) mod due;
 pub(super) mod failure;
 pub(super) mod indexed;

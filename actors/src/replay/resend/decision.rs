@@ -1,13 +1,13 @@
 //! Decides what a resend does at each sink of a hook: retry its waiting delivery now, else replay its dead letter, else
-//! send a copy. With `to_sink`, that sink can take over the dead letter of another.
+//! send a copy. A sink can take over the dead letter of another, if it is `to_sink` or the only successor of a removed sink.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::dispatch::{Pauses, SinkRef};
 use crate::history::{DeliveryEntry, HistoryEntry, HistoryQuery, Outcome};
-use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
-use crate::model::reason::INTERACTIVE;
+use crate::model::reason::{INTERACTIVE, ReasonClass};
 use crate::model::replay::SkipReason;
 use crate::model::reply::ONLY_BY_ID;
 use crate::sources::Source;
@@ -32,6 +32,11 @@ pub(super) enum ResendAction {
         dead_at_ms: Option<u64>,
         /// The sink takes over the dead letter of another, although it has the hook.
         is_repeat: bool,
+    },
+    /// Replay this dead letter only so that Dispatch ends it, because a newer hook has superseded it.
+    EndSuperseded {
+        from_sink: String,
+        dead_at_ms: Option<u64>,
     },
     Copy(CopyReason),
     Leave(LeaveReason),
@@ -61,10 +66,14 @@ pub(super) enum LeaveReason {
     Delivered,
     /// The sink does not select the hook, and the request does not name that sink.
     Filtered,
-    /// An operator has cancelled the delivery since the search.
+    /// The sink's filter cannot decide the hook, or does not select a dead letter that it has never selected.
+    Undecided,
+    /// An operator has cancelled the delivery since the search, or before a job that does not select purged hooks.
     Purged,
     /// The delivery waits for the end of a pause.
     Paused,
+    /// The delivery waits for the end of its sink's delay.
+    Delayed,
     /// The delivery that the sink is to take over is not a dead letter yet.
     WaitsForOtherSink,
     Interactive,
@@ -81,7 +90,9 @@ impl LeaveReason {
             Self::Delivered => "delivered",
             Self::Filtered => "filtered",
             Self::Purged => "purged",
+            Self::Undecided => ReasonClass::Filter.as_str(),
             Self::Paused => "paused",
+            Self::Delayed => "delayed",
             Self::WaitsForOtherSink => "waits_for_other_sink",
             Self::Interactive => INTERACTIVE,
             Self::Superseded => Outcome::Superseded.as_str(),
@@ -96,7 +107,9 @@ impl LeaveReason {
                 "the sink has the hook, or may have it, or its delivery was cancelled; --sink without --undelivered sends it a copy"
             }
             Self::Filtered => "the sink does not select the hook",
+            Self::Undecided => "the sink's filter cannot decide the hook, or does not select it",
             Self::Purged => "an operator has just purged the delivery",
+            Self::Delayed => "the delivery waits for the end of the sink's delay",
             Self::Paused => "the delivery waits for the end of the sink's pause",
             Self::WaitsForOtherSink => {
                 "the delivery still waits for --sink, and only a dead letter can be taken over; repeat the command once it is one, or leave out --sink to send a copy"
@@ -127,7 +140,7 @@ enum Need {
 
 impl ResendAction {
     pub(super) const fn sends(&self) -> bool {
-        !matches!(self, Self::Leave(_))
+        !matches!(self, Self::Leave(_) | Self::EndSuperseded { .. })
     }
 
     /// Whether it sends the hook to a sink that has it, or may have it.
@@ -143,6 +156,7 @@ impl ResendAction {
             Self::Copy(CopyReason::Lost)
             | Self::Retry(_)
             | Self::Replay { .. }
+            | Self::EndSuperseded { .. }
             | Self::Leave(_) => Need::LacksHook,
         }
     }
@@ -159,6 +173,8 @@ pub(super) struct ResendRules {
     pub(super) undelivered_only: bool,
     /// The request lists its hooks, instead of searching for them.
     pub(super) lists_hooks: bool,
+    /// False for the request for one hook, which also sends a hook that is purged or undecided.
+    pub(super) is_job: bool,
     /// A job of the kind `search` moves no dead letter to another sink, and repeats a resend however recent it is.
     pub(super) is_search_job: bool,
     pub(super) replay_id: HookId,
@@ -201,6 +217,34 @@ impl<'a> HookState<'a> {
             && deliveries.iter().all(|delivery| delivery.outcome != Outcome::Delivered)
     }
 
+    /// Whether the sink's last delivery was purged. For a sink that never had one, that of any sink counts.
+    fn is_purged_for(self, sink: &str) -> bool {
+        let last_outcome = |sink: &str| {
+            let outcomes = self.deliveries_to(sink).into_iter().map(|delivery| delivery.outcome);
+            outcomes.rev().find(|outcome| *outcome != Outcome::Filtered)
+        };
+        let is_purged = |other| last_outcome(&self.sink_of(other)) == Some(Outcome::Purged);
+        match last_outcome(sink) {
+            Some(outcome) => outcome == Outcome::Purged,
+            None => self.entry.deliveries.iter().any(is_purged),
+        }
+    }
+
+    /// Returns the sink that has replaced another, if the source has lost exactly one sink and gained exactly one durable sink
+    /// since the hook arrived. Only history shows which sinks it had then.
+    fn successor(self) -> Option<SinkRef<'a>> {
+        let ids = self.entry.deliveries.iter().map(DeliveryEntry::current_sink);
+        let removed: BTreeSet<_> =
+            ids.filter(|id| *id != EVERY_SINK && self.sink(id).is_none()).collect();
+        if removed.len() != 1 || !self.entry.is_recorded() {
+            return None;
+        }
+
+        let mut added = SinkRef::all(self.source)
+            .filter(|sink| sink.sink.is_durable() && self.deliveries_to(&sink.id()).is_empty());
+        added.next().filter(|_| added.next().is_none())
+    }
+
     /// Whether a delivery to this sink could succeed.
     pub(super) fn can_receive(self, id: &str) -> bool {
         let is_on = |sink: SinkRef<'_>| !self.source.switches.sinks_off.contains(&sink.index);
@@ -227,6 +271,14 @@ impl ResendRules {
             }
         }
 
+        let omits_purged =
+            self.is_job && !self.is_search_job && self.query.outcome != Some(Outcome::Purged);
+        for SinkDecision { sink, action } in &mut decisions {
+            if omits_purged && matches!(action, ResendAction::Copy(_)) && hook.is_purged_for(sink) {
+                *action = ResendAction::Leave(LeaveReason::Purged);
+            }
+        }
+
         let hastened = decisions.first().and_then(|decision| self.hasten_death(hook, decision));
         decisions.extend(hastened);
         decisions
@@ -244,14 +296,16 @@ impl ResendRules {
         (!hook.can_receive(&sink)).then_some(SinkDecision { sink, action })
     }
 
-    fn named_sink(&self) -> Option<&str> {
+    pub(super) fn named_sink(&self) -> Option<&str> {
         self.to_sink.as_deref().or(self.query.sink.as_deref())
     }
 
     /// Returns the sink that the request names, or else those whose deliveries it selects, or else all.
     fn sinks(&self, hook: HookState<'_>) -> Vec<String> {
         if let Some(id) = self.named_sink() {
-            return vec![hook.current_id(id)];
+            let id = hook.current_id(id);
+            let selects_dead = self.query.outcome == Some(Outcome::Dead);
+            return vec![if selects_dead { self.receiver_for(hook, id) } else { id }];
         }
 
         // A hook whose source had no sinks is filtered, but has no delivery that the request could select.
@@ -268,12 +322,26 @@ impl ResendRules {
             } else {
                 delivery.is_queued()
             };
-            let id = hook.sink_of(delivery);
+            let id = self.receiver_for(hook, hook.sink_of(delivery));
             if is_wanted && !ids.contains(&id) {
                 ids.push(id);
             }
         }
         ids
+    }
+
+    /// Returns the id of the sink that takes over the dead letter of a removed sink, although the request does not name it.
+    fn successor(&self, hook: HookState<'_>) -> Option<String> {
+        let successor = hook.successor().filter(|_| self.to_sink.is_none() && !self.is_search_job);
+        successor.filter(|sink| can_take_over(*sink)).map(|sink| sink.id())
+    }
+
+    /// Returns `sink`, or its successor if it is removed and has a dead letter.
+    fn receiver_for(&self, hook: HookState<'_>, sink: String) -> String {
+        let is_inherited = sink != EVERY_SINK
+            && hook.sink(&sink).is_none()
+            && hook.deliveries_to(&sink).iter().any(|own| own.outcome == Outcome::Dead);
+        is_inherited.then(|| self.successor(hook)).flatten().unwrap_or(sink)
     }
 
     /// Whether the sink should get the hook, and is paused.
@@ -322,9 +390,7 @@ impl ResendRules {
     fn action(&self, hook: HookState<'_>, sink: &str) -> ResendAction {
         use ResendAction::Leave;
         let deliveries = hook.deliveries_to(sink);
-        let has_become = |outcome| {
-            deliveries.iter().any(|own| own.outcome == outcome && self.has_just_ended(own))
-        };
+        let just_ended = || deliveries.iter().filter(|own| self.has_just_ended(own));
 
         if deliveries.iter().any(|delivery| delivery.is_of_replay(self.replay_id)) {
             Leave(LeaveReason::SentByThisJob)
@@ -334,12 +400,12 @@ impl ResendRules {
             } else {
                 ResendAction::Retry(Seq(waiting.seq))
             }
-        } else if has_become(Outcome::Delivered)
+        } else if just_ended().any(|own| own.outcome == Outcome::Delivered)
             || self.is_sent_by_repeated_job(&deliveries)
             || self.has_copy_of_failure(hook, sink, &deliveries)
         {
             Leave(LeaveReason::AlreadySent)
-        } else if has_become(Outcome::Purged) {
+        } else if just_ended().any(|own| own.outcome == Outcome::Purged) {
             Leave(LeaveReason::Purged)
         } else {
             self.action_after_end(hook, sink, &deliveries)
@@ -384,12 +450,12 @@ impl ResendRules {
         }
     }
 
-    /// Returns the deliveries of other sinks that `sink` is to take over. Only a durable sink with a name can do that.
+    /// Returns the deliveries of other sinks that `sink` is to take over.
     ///
     /// A sink that exists still needs its dead letters, so it loses them only if the request names it.
     fn taken_over<'a>(&self, hook: HookState<'a>, sink: &str) -> Vec<&'a DeliveryEntry> {
-        let can_take = |to: SinkRef<'_>| to.sink.name().is_some() && to.sink.is_durable();
-        if self.is_search_job || self.to_sink.is_none() || !hook.sink(sink).is_some_and(can_take) {
+        let is_chosen = self.to_sink.is_some() || self.successor(hook).is_some_and(|id| id == sink);
+        if self.is_search_job || !is_chosen || !hook.sink(sink).is_some_and(can_take_over) {
             return Vec::new();
         }
 
@@ -417,41 +483,11 @@ impl ResendRules {
         let mut delivered = deliveries.iter().filter(|own| own.outcome == Outcome::Delivered);
         delivered.any(|delivery| self.repeated_jobs.iter().any(|id| delivery.is_of_replay(*id)))
     }
+}
 
-    /// Applies what only the hook's request shows: whether it can be copied, whether the filters select it, and whether it
-    /// is interactive. An interactive hook is sent only if the request `names_hook`.
-    pub(super) fn check_request(
-        &self,
-        decisions: &mut [SinkDecision],
-        state: HookState<'_>,
-        hook: Result<&Envelope, SkipReason>,
-        names_hook: bool,
-    ) {
-        let source = state.source;
-        let interactive = hook.ok().and_then(|hook| source.interactive_sink(hook));
-        let selected = hook.map(|hook| source.selected(&source.selector().select(hook)));
-
-        for SinkDecision { sink, action } in decisions {
-            let index = state.sink(sink).filter(|_| state.can_receive(sink)).map(|sink| sink.index);
-            let is_withheld = index.is_some() && index == interactive && !names_hook;
-            let why = match (&*action, &selected) {
-                (ResendAction::Replay { .. } | ResendAction::Copy(_), _) if is_withheld => {
-                    LeaveReason::Interactive
-                }
-                (ResendAction::Copy(_), Err(reason)) => LeaveReason::Skipped(*reason),
-                (ResendAction::Copy(_), Ok(selected))
-                    if selected.iter().all(|(own, _)| Some(usize::from(*own)) != index) =>
-                {
-                    match self.named_sink() {
-                        Some(_) => LeaveReason::Skipped(SkipReason::NoSink),
-                        None => LeaveReason::Filtered,
-                    }
-                }
-                (_, _) => continue,
-            };
-            *action = ResendAction::Leave(why);
-        }
-    }
+/// A row finds another sink only by its name.
+fn can_take_over(sink: SinkRef<'_>) -> bool {
+    sink.sink.name().is_some() && sink.sink.is_durable()
 }
 
 /// `deliveries` are those to one sink, and none of them is in the queue.
@@ -465,7 +501,10 @@ fn copy_reason(hook: HookState<'_>, deliveries: &[&DeliveryEntry]) -> CopyReason
     let may_be_renamed =
         deliveries.is_empty() && hook.entry.deliveries.iter().any(is_of_former_sink);
 
-    if has(Outcome::Delivered) || may_be_renamed || !hook.entry.is_recorded() {
+    if deliveries.iter().any(|own| own.outcome == Outcome::Delivered)
+        || may_be_renamed
+        || !hook.entry.is_recorded()
+    {
         CopyReason::Repeat
     } else if has(Outcome::Evicted) {
         CopyReason::Lost

@@ -4,10 +4,10 @@
 
 use tokio::task::JoinSet;
 
-use super::decision::{
-    CopyReason, HookState, LeaveReason, ResendAction, ResendRules, SinkDecision,
-};
+use super::counts::{WaitCounter, reasons_left_out};
+use super::decision::{HookState, LeaveReason, ResendAction, ResendRules, SinkDecision};
 use super::matches::{LoadedMatch, Matches};
+use super::request::{HookRequest, JobDecider};
 use super::sender::{ClosedBreakers, ResendSender};
 use super::skipped::{SkipSelection, settle_skips};
 use crate::dispatch::Pauses;
@@ -15,7 +15,7 @@ use crate::model::replay::{JobStatus, ReplayJob, SkipReason};
 use crate::replay::ReplayerArgs;
 use crate::replay::commit::{HookOutcome, JobStep, StepBlocked};
 use crate::replay::jobs::JobTable;
-use crate::replay::search::{JobSearch, SearchCriteria};
+use crate::replay::search::JobSearch;
 use crate::sources::Found;
 
 /// The name under which a job's `skipped_by` stores the waiting deliveries that it has made due. They keep their own replay
@@ -29,7 +29,14 @@ const INCOMPLETE: &str = "the search could not cover or decide some hooks, and t
 pub(in crate::replay) struct ResendJob {
     reading: JoinSet<Result<Matches, StepBlocked>>,
     matches: Matches,
+    sending: SendProgress,
+}
+
+/// What a job remembers of the hooks that it has sent.
+#[derive(Default)]
+struct SendProgress {
     closed: ClosedBreakers,
+    waits: WaitCounter,
 }
 
 impl ResendJob {
@@ -57,12 +64,16 @@ impl ResendJob {
         rules.repeated_jobs = repeated.map(|earlier| earlier.id).collect();
 
         let skips = SkipSelection::of(&step.job, &search);
+        let decider = JobDecider {
+            store: &args.store,
+            rules: &rules,
+            criteria: &search.criteria,
+            skips: skips.as_ref(),
+        };
         for _ in 0..step.limit {
             let Some(next) = self.matches.loaded.front() else { break };
-            let decisions =
-                send(args, next, &search.criteria, skips.as_ref(), &rules, &mut self.closed)
-                    .await?;
-            count(&decisions, &rules, step);
+            self.sending.send(args, &decider, next, step).await?;
+            step.job.counts.scanned += 1;
             step.job.cursor = next.cursor.clone();
             self.matches.loaded.pop_front();
         }
@@ -93,6 +104,7 @@ impl ResendRules {
             keeps_dead_letters: criteria.keep_dead_letters,
             undelivered_only: criteria.undelivered_only && !is_search_job,
             lists_hooks: criteria.has_ids(),
+            is_job: true,
             is_search_job,
             replay_id: job.id,
             repeated_jobs: Vec::new(),
@@ -117,98 +129,70 @@ fn repeats(job: &ReplayJob, earlier: &ReplayJob) -> bool {
         && without_range(earlier) == without_range(job)
 }
 
-/// Sends one match, and returns what was done.
-async fn send(
-    args: &ReplayerArgs,
-    next: &LoadedMatch,
-    criteria: &SearchCriteria,
-    skips: Option<&SkipSelection>,
-    rules: &ResendRules,
-    closed: &mut ClosedBreakers,
-) -> Result<Vec<SinkDecision>, StepBlocked> {
-    // The hook's deliveries may have changed since the search.
-    let id = next.entry.id;
-    let current = args.search.current_entry(id).await.map_err(StepBlocked::by)?;
-    let entry = current.as_ref().unwrap_or(&next.entry);
+impl SendProgress {
+    /// Sends one match, and counts what was done.
+    async fn send(
+        &mut self,
+        args: &ReplayerArgs,
+        decider: &JobDecider<'_>,
+        next: &LoadedMatch,
+        step: &mut JobStep,
+    ) -> Result<(), StepBlocked> {
+        // The hook's deliveries may have changed since the search.
+        let id = next.entry.id;
+        let current = args.search.current_entry(id).await.map_err(StepBlocked::by)?;
+        let entry = current.as_ref().unwrap_or(&next.entry);
 
-    let sources = args.sources.now();
-    let source = match sources.find(&entry.source_id) {
-        Found::Source(source) => source,
-        Found::Unknown => {
-            let action = ResendAction::Leave(LeaveReason::Skipped(SkipReason::UnknownSource));
-            return Ok(vec![SinkDecision { sink: String::new(), action }]);
-        }
-        Found::Unreadable => {
-            return Err(StepBlocked::by(format!(
-                "the source {:?} cannot be read",
-                entry.source_id
-            )));
-        }
-    };
+        let sources = args.sources.now();
+        let source = match sources.find(&entry.source_id) {
+            Found::Source(source) => source,
+            Found::Unknown => {
+                step.job.counts.skip(SkipReason::UnknownSource, 1);
+                return Ok(());
+            }
+            Found::Unreadable => return Err(StepBlocked::by_source(&entry.source_id)),
+        };
 
-    let state = HookState { entry, source };
-    let hook = next.hook.as_ref().map_err(|reason| *reason);
-    let mut decisions = if let Some(skips) = skips {
-        skips.decide(&args.store, rules, state, hook).await.map_err(StepBlocked::by)?
-    } else {
-        let mut decisions = rules.decide(state);
-        rules.check_request(&mut decisions, state, hook, criteria.names(id));
-        decisions
-    };
+        let JobDecider { rules, criteria, skips, .. } = *decider;
+        let state = HookState { entry, source };
+        let request = HookRequest::of(&next.hook);
+        let mut decisions =
+            decider.decide(&sources, state, request).await.map_err(StepBlocked::by)?;
 
-    // A job runs an interactive hook that it names, but it never rolls back a sink with `latest`.
-    let is_interactive = hook.is_ok_and(|hook| source.interactive_sink(hook).is_some());
-    let is_by_hand = is_interactive && criteria.names(id);
-    let sender = ResendSender {
-        args,
-        audit: None,
-        replay_id: rules.replay_id,
-        is_by_hand,
-        ends_delay: criteria.names(id),
-        state,
-    };
-    sender.send(&mut decisions, hook.ok(), closed).await?;
-    settle_skips(&args.store, state, &decisions, skips.is_some()).await.map_err(StepBlocked::by)?;
-    Ok(decisions)
+        let sender = ResendSender {
+            args,
+            audit: None,
+            replay_id: rules.replay_id,
+            is_by_hand: decider.is_by_hand(state, request),
+            ends_delay: criteria.names(id),
+            state,
+        };
+        sender.send(&mut decisions, request.envelope(), &mut self.closed).await?;
+        let settled = settle_skips(&args.store, state, &decisions, skips.is_some()).await;
+        settled.map_err(StepBlocked::by)?;
+
+        count(&decisions, rules, step);
+        self.waits.count(&decisions, state, rules, step.job.rate).store_in(&mut step.job.counts);
+        Ok(())
+    }
 }
 
 /// Counts a hook as moved at most once, and also for each sink that it should have reached and did not.
 fn count(decisions: &[SinkDecision], rules: &ResendRules, step: &mut JobStep) {
-    use {LeaveReason as Why, ResendAction as Action};
-    let counts = &mut step.job.counts;
-    counts.scanned += 1;
+    for reason in reasons_left_out(decisions, rules) {
+        step.job.counts.skip_as(reason);
+    }
 
     let mut moved = None;
     for decision in decisions {
         match decision.action {
-            Action::Replay { .. } | Action::Copy(_) => *moved.get_or_insert(0) += 1,
-            Action::Leave(Why::SentByThisJob) => drop(moved.get_or_insert(0)),
-            Action::Retry(_) | Action::Leave(Why::Paused) if rules.is_search_job => {
-                counts.skip_still_queued()
-            }
-            Action::Retry(_) => counts.skip_as(RETRIED),
-            Action::Leave(Why::AlreadySent) => counts.skip_still_queued(),
-            // The request allows this copy, but another sink has the greater need.
-            Action::Leave(why @ Why::Delivered) if rules.allows_copy(CopyReason::Repeat) => {
-                counts.skip_as(why.as_str());
-            }
-            Action::Leave(Why::Delivered | Why::Filtered) => {}
-            Action::Leave(
-                why @ (Why::Purged
-                | Why::Paused
-                | Why::WaitsForOtherSink
-                | Why::Interactive
-                | Why::Superseded
-                | Why::Skipped(_)),
-            ) => {
-                counts.skip_as(why.as_str());
-            }
+            ResendAction::Replay { .. } | ResendAction::Copy(_) => *moved.get_or_insert(0) += 1,
+            ResendAction::Leave(LeaveReason::SentByThisJob) => drop(moved.get_or_insert(0)),
+            ResendAction::Retry(_) if !rules.is_search_job => step.job.counts.skip_as(RETRIED),
+            ResendAction::Retry(_)
+            | ResendAction::EndSuperseded { .. }
+            | ResendAction::Leave(_) => {}
         }
-    }
-
-    let is_filtered = |decision: &SinkDecision| decision.action == Action::Leave(Why::Filtered);
-    if !decisions.is_empty() && decisions.iter().all(is_filtered) {
-        counts.skip_as(Why::Filtered.as_str());
     }
     if let Some(deliveries) = moved {
         step.count(HookOutcome::Moved { deliveries });

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
 use super::skipped::SkipSelection;
-use crate::archive::{ArchiveError, Fetched, HookLocation, LocalSearch};
+use crate::archive::{ArchiveError, ArchiveHandle, Fetched, HookLocation, LocalSearch};
 use crate::history::queued::QueuedMatch;
 use crate::history::{HistoryEntry, Outcome};
 use crate::model::envelope::Envelope;
@@ -77,7 +77,7 @@ impl Matches {
             && bytes < MAX_STEP_BYTES
             && let Some((id, entry)) = self.waiting.pop_first()
         {
-            let hook = fetch(&args, id).await?;
+            let hook = fetch(&args.archive, id).await?;
             bytes += hook.as_ref().map_or(0, |hook| hook.body.len() as u64);
             self.loaded.push_back(LoadedMatch { entry, hook, cursor: cursor_after(id) });
         }
@@ -132,7 +132,7 @@ async fn walk_skips(
         let id = skips[0].hook_id;
         let hook = match skips.iter().find_map(SkippedDelivery::kept_hook) {
             Some(hook) => Ok(hook),
-            None => fetch(args, id).await?,
+            None => fetch(&args.archive, id).await?,
         };
         bytes += hook.as_ref().map_or(0, |hook| hook.body.len() as u64);
         loaded.push_back(LoadedMatch {
@@ -147,7 +147,7 @@ async fn walk_skips(
 }
 
 /// Returns what is known of a skipped hook if history lacks it.
-fn entry_of(skip: &SkippedDelivery) -> HistoryEntry {
+pub(super) fn entry_of(skip: &SkippedDelivery) -> HistoryEntry {
     let summary = Summary {
         source_id: skip.source_id(),
         tenant: skip.tenant(),
@@ -219,11 +219,11 @@ fn is_undelivered(hook: &HistoryEntry, sink: &str) -> bool {
 }
 
 /// Returns a hook, or the reason that it cannot be copied. Only a failure that may pass blocks the job.
-async fn fetch(
-    args: &ReplayerArgs,
+pub(super) async fn fetch(
+    archive: &ArchiveHandle,
     id: HookId,
 ) -> Result<Result<Envelope, SkipReason>, StepBlocked> {
-    Ok(match args.archive.fetch(id, LocalSearch::Nearby).await {
+    Ok(match archive.fetch(id, LocalSearch::Nearby).await {
         Ok(Fetched::Found(hook)) if hook.location == HookLocation::Quarantine => {
             Err(SkipReason::Unverified)
         }

@@ -23,10 +23,9 @@ pub(super) struct ResendSender<'a> {
     /// The trail of a request for one hook. A job has the audit row of its start instead.
     pub(super) audit: Option<&'a AuditHandle>,
     pub(super) replay_id: HookId,
-    /// An operator has named the hook, so it runs even if it is interactive or superseded.
+    /// An operator has named the hook, so it runs even if it is interactive, superseded or undecided.
     pub(super) is_by_hand: bool,
-    /// An operator has named the hook, so it does not wait for its sink's delay. A search also finds the hook that has only just
-    /// arrived, and that must still not outrun what it waits for.
+    /// An operator has named the hook, so it does not wait for its sink's delay.
     pub(super) ends_delay: bool,
     pub(super) state: HookState<'a>,
 }
@@ -52,6 +51,13 @@ impl ResendSender<'_> {
                 && self.state.is_unreadable_for(&decision.sink)
             {
                 decision.action = ResendAction::Copy(CopyReason::Lost);
+            }
+        }
+
+        for SinkDecision { sink, action } in &*decisions {
+            if let ResendAction::EndSuperseded { from_sink, dead_at_ms } = action {
+                let step = ReplayStep::of_job(self.replay_id, *dead_at_ms);
+                self.replay(step, from_sink, sink).await?;
             }
         }
 

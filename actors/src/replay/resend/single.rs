@@ -3,13 +3,15 @@
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::decision::{HookState, ResendAction, ResendRules, SinkDecision};
+use super::decision::{HookState, LeaveReason, ResendAction, ResendRules, SinkDecision};
+use super::request::HookRequest;
 use super::sender::{ClosedBreakers, ResendSender};
 use super::skipped::settle_skips;
 use crate::archive::FoundHook;
 use crate::audit::AuditHandle;
 use crate::dispatch::Pauses;
 use crate::history::HistoryQuery;
+use crate::model::filter::Selection;
 use crate::model::ids::HookId;
 use crate::replay::commit::StepBlocked;
 use crate::replay::{ReplayError, ReplayerArgs};
@@ -52,13 +54,21 @@ pub struct SinkResult {
 }
 
 impl SinkResult {
-    fn new(decision: SinkDecision, rules: &ResendRules, hook: HookState<'_>) -> Self {
+    fn new(
+        decision: SinkDecision,
+        rules: &ResendRules,
+        hook: HookState<'_>,
+        selection: &Selection,
+    ) -> Self {
         let paused = rules.is_held_by_pause(hook, &decision);
         let is_ordered = hook
             .sink(&decision.sink)
             .and_then(|sink| hook.source.lanes.of_sink(sink.index))
             .is_some();
+        let is_undecided =
+            hook.sink(&decision.sink).is_some_and(|sink| selection.is_undecided_for(sink.index));
         let repeats = decision.action.is_repeat();
+        let left_out = |why: LeaveReason| ("none", Some(why.as_str()), why.explanation());
         let (action, reason, message) = match &decision.action {
             ResendAction::Retry(_) if !hook.can_receive(&decision.sink) => (
                 "retry",
@@ -79,12 +89,18 @@ impl SinkResult {
             ResendAction::Replay { from_sink, .. } if *from_sink != decision.sink => {
                 ("replay", None, "it takes over another sink's dead letter")
             }
+            ResendAction::Replay { .. } if is_undecided => (
+                "replay",
+                None,
+                "its dead letter is queued again, although its filter cannot decide the hook",
+            ),
             ResendAction::Replay { .. } => ("replay", None, "its dead letter is queued again"),
             ResendAction::Copy(_) if repeats => {
                 ("copy", None, "it gets a copy, although it has the hook or may have it")
             }
             ResendAction::Copy(_) => ("copy", None, "it gets a copy"),
-            ResendAction::Leave(why) => ("none", Some(why.as_str()), why.explanation()),
+            ResendAction::EndSuperseded { .. } => left_out(LeaveReason::Superseded),
+            ResendAction::Leave(why) => left_out(*why),
         };
         Self {
             sink: decision.sink,
@@ -118,6 +134,7 @@ pub(in crate::replay) async fn resend_hook(
         keeps_dead_letters: false,
         undelivered_only: options.undelivered_only,
         lists_hooks: true,
+        is_job: false,
         is_search_job: false,
         replay_id: HookId::v7(now_ms, args.entropy.bits()),
         repeated_jobs: Vec::new(),
@@ -126,7 +143,7 @@ pub(in crate::replay) async fn resend_hook(
         pauses: Pauses::read(&args.store).await?,
     };
     let mut decisions = rules.decide(state);
-    rules.check_request(&mut decisions, state, Ok(hook), true);
+    rules.check_request(&mut decisions, state, HookRequest::Read(hook), true);
 
     if !options.is_dry_run {
         let sender = ResendSender {
@@ -149,7 +166,8 @@ pub(in crate::replay) async fn resend_hook(
         }
     }
 
-    let result = |decision| SinkResult::new(decision, &rules, state);
+    let selection = source.selector().select(hook);
+    let result = |decision| SinkResult::new(decision, &rules, state, &selection);
     Ok(ResendReport {
         id: hook.id.to_string(),
         searched_at: rules.searched_at_ms,

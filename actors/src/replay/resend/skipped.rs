@@ -1,6 +1,6 @@
 //! Selects, decides and settles the resend of [skipped deliveries](crate::store::skipped).
 //!
-//! History shows such a delivery as done, so the list decides which sinks get a copy.
+//! The list outlasts history, so it decides which sinks get a copy.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,14 +8,10 @@ use std::ops::RangeInclusive;
 use super::decision::{
     CopyReason, HookState, LeaveReason, ResendAction, ResendRules, SinkDecision,
 };
-use crate::dispatch::rows::series::SeriesRow;
 use crate::history::{DeliveryEntry, Outcome};
 use crate::model::batch::Batch;
-use crate::model::delivery::DeliveryRow;
-use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
-use crate::model::keys::DeliveryKey;
-use crate::model::replay::{ReplayJob, SkipReason};
+use crate::model::replay::ReplayJob;
 use crate::ports::{KvError, Lane};
 use crate::replay::search::JobSearch;
 use crate::store::StoreHandle;
@@ -77,7 +73,6 @@ impl SkipSelection {
         store: &StoreHandle,
         rules: &ResendRules,
         state: HookState<'_>,
-        hook: Result<&Envelope, SkipReason>,
     ) -> Result<Vec<SinkDecision>, KvError> {
         // A hook and an earlier resend of it can both have been skipped. The sink gets one copy.
         let mut last_skips = BTreeMap::<String, Seq>::new();
@@ -93,20 +88,9 @@ impl SkipSelection {
                     ResendAction::Leave(LeaveReason::SentByThisJob)
                 }
                 Some(_) => ResendAction::Leave(LeaveReason::AlreadySent),
-                None if is_superseded(store, rules, state, &sink, hook.ok())? => {
-                    ResendAction::Leave(LeaveReason::Superseded)
-                }
                 None => ResendAction::Copy(CopyReason::Lost),
             };
             decisions.push(SinkDecision { sink, action });
-        }
-        rules.check_request(&mut decisions, state, hook, false);
-
-        // The sink had selected the hook, so leaving it out is a failure.
-        for SinkDecision { action, .. } in &mut decisions {
-            if *action == ResendAction::Leave(LeaveReason::Filtered) {
-                *action = ResendAction::Leave(LeaveReason::Skipped(SkipReason::NoSink));
-            }
         }
         Ok(decisions)
     }
@@ -120,24 +104,6 @@ fn later_copy<'a>(state: HookState<'a>, sink: &str, skipped: Seq) -> Option<&'a 
     })
 }
 
-/// Whether Dispatch would supersede a copy. The job could then not report that it has left the hook out.
-fn is_superseded(
-    store: &StoreHandle,
-    rules: &ResendRules,
-    state: HookState<'_>,
-    sink_id: &str,
-    hook: Option<&Envelope>,
-) -> Result<bool, KvError> {
-    let Some((sink, hook)) = state.sink(sink_id).zip(hook) else { return Ok(false) };
-
-    // The copy would have the newest seq.
-    let key = DeliveryKey { seq: Seq(u64::MAX), sink: 0 };
-    let row = DeliveryRow::pending("", &hook.source_id, 0, rules.now_ms);
-    let row = DeliveryRow { replay: Some(rules.replay_id.to_string()), ..row };
-    let Some(copy) = SeriesRow::of(sink, key, &row, hook) else { return Ok(false) };
-    Ok(copy.successor(store, rules.now_ms)?.is_some())
-}
-
 /// Settles the hook's skips at the sinks that a resend has served. Any resend does so with a copy. One that `is_for_skips`
 /// also settles those that it leaves out on purpose.
 pub(super) async fn settle_skips(
@@ -149,7 +115,9 @@ pub(super) async fn settle_skips(
     let settles = |decision: &&SinkDecision| match decision.action {
         ResendAction::Copy(_) | ResendAction::Leave(LeaveReason::SentByThisJob) => true,
         ResendAction::Leave(why) => is_for_skips && !matches!(why, LeaveReason::Skipped(_)),
-        ResendAction::Retry(_) | ResendAction::Replay { .. } => false,
+        ResendAction::Retry(_)
+        | ResendAction::Replay { .. }
+        | ResendAction::EndSuperseded { .. } => false,
     };
     let sinks: Vec<_> = decisions.iter().filter(settles).map(|decision| &decision.sink).collect();
     if sinks.is_empty() {

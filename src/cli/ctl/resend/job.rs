@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use ankusa_actors::admin::JobReply;
 use ankusa_actors::model::replay::{JobKind, JobStatus, SkipReason};
-use ankusa_actors::replay::ResendPlan;
+use ankusa_actors::replay::{ResendPlan, StillWaiting};
 use serde_json::{Map, Value, json};
 
 use super::{ResendArgs, warn_of_pause};
@@ -19,7 +19,7 @@ use crate::cli::ctl::{other_nodes, replays};
 use crate::cli::{print_error, print_result};
 
 /// The reasons for which a sink lacks a hook until somebody acts.
-const HELD_REASONS: [&str; 2] = ["paused", "waits_for_other_sink"];
+const HELD_REASONS: [&str; 3] = ["paused", "waits_for_other_sink", "filter"];
 
 type SearchParameters = [(&'static str, String)];
 
@@ -93,6 +93,18 @@ fn question(plan: &ResendPlan) -> ActionPlan {
             " (a sink has, or may have, {repeats} of them; --undelivered leaves those out)"
         );
     }
+    let skipped: Vec<_> =
+        plan.skipped_by.iter().map(|(reason, hooks)| format!("{hooks} {reason}")).collect();
+    if !skipped.is_empty() {
+        action += &format!(" (left out: {})", printable(&skipped.join(", ")));
+    }
+    if let Some(causes) = waiting_text(plan.still_waiting) {
+        action += &format!(" (still waiting afterwards: {causes})");
+    }
+    if plan.unchecked > 0 {
+        let unchecked = counted(plan.unchecked, "hook");
+        action += &format!(" ({unchecked} could not be read in time, and may be left out)");
+    }
     ActionPlan::new(action, json!(plan))
 }
 
@@ -160,11 +172,7 @@ pub(super) async fn run(
     print_error(format_args!("the job {id} runs on the node, and continues after Ctrl-C"));
     let job = replays::wait_for_job(node, started, &id).await?;
     replays::explain(&job, &id);
-    let text = if json {
-        format!("{}\n", job.json)
-    } else {
-        result_text(&job, may_have_delayed(node, &job).await)
-    };
+    let text = if json { format!("{}\n", job.json) } else { result_text(&job) };
     let printed = print_result(&text);
 
     let has_skipped = SkipReason::ALL.into_iter().any(|reason| job.counts.skipped_for(reason) > 0);
@@ -174,31 +182,26 @@ pub(super) async fn run(
     Ok(if is_done && !has_skipped && !is_held { printed } else { ExitCode::FAILURE })
 }
 
-/// Whether the job's count of retried hooks may include some that wait for their sink's `delay_ms`, which a job does not end.
-async fn may_have_delayed(node: &NodeClient, job: &Reply<JobReply>) -> bool {
-    if job.retried.unwrap_or(0) == 0 {
-        return false;
-    }
-    let selected = |name| (name, job.filter[name].as_str().map(str::to_owned));
-    let pending = ("state", Some("pending".to_owned()));
-    let query = [pending, selected("source_id"), selected("tenant_id"), selected("sink")];
-    let target = with_query("/v1/deliveries", query);
-    let listed = look_up(node, target).await.unwrap_or_default();
-
-    // Only a delay postpones a first attempt.
-    let job_end_ms = job.json["updated_at"].as_u64();
-    elements(&listed["deliveries"])
-        .any(|row| row["attempts"] == 0 && row["next_attempt_at"].as_u64() > job_end_ms)
-}
-
-fn result_text(job: &JobReply, may_have_delayed: bool) -> String {
-    let when = if may_have_delayed { "now, or when their sink's delay_ms ends" } else { "now" };
-    let error =
-        job.error.as_deref().map(|error| format!("The job reports: {}\n", printable(error)));
+fn result_text(job: &JobReply) -> String {
+    let waiting = job.still_waiting.and_then(waiting_text);
+    let error = job.error.as_deref().map(printable);
     format!(
-        "Retrying {} {when}, and queued {} again. For the results, run: ankusa ctl status\n{}",
+        "Retrying {} now, and queued {} again. For the results, run: ankusa ctl status\n{}{}",
         counted(job.retried.unwrap_or(0), "waiting hook"),
         counted(job.counts.moved, "hook"),
-        error.unwrap_or_default()
+        waiting.map(|causes| format!("Still waiting: {causes}.\n")).unwrap_or_default(),
+        error.map(|error| format!("The job reports: {error}\n")).unwrap_or_default()
     )
+}
+
+/// Returns `None` if no hook waits.
+fn waiting_text(waiting: StillWaiting) -> Option<String> {
+    let StillWaiting { delay, pause, rate_limit } = waiting;
+    let causes = [(delay, "delay_ms"), (pause, "pause"), (rate_limit, "rate_limit")];
+    let parts: Vec<_> = causes
+        .into_iter()
+        .filter(|(hooks, _)| *hooks > 0)
+        .map(|(hooks, cause)| format!("{} for a sink's {cause}", counted(hooks, "hook")))
+        .collect();
+    (!parts.is_empty()).then(|| parts.join(", "))
 }

@@ -24,6 +24,8 @@ const SKIPPED = {
   delivered: 'not copied to a sink that has them, because another sink lacks them',
   purged: 'purged',
   paused: 'waiting for a paused sink',
+  delayed: "waiting for their sink's delay",
+  filter: "not selected by their sink's filter",
   waits_for_other_sink: 'still waiting for their own sink',
   interactive: 'interactive, and sent only if selected',
   superseded: 'superseded by a newer hook',
@@ -45,8 +47,17 @@ const currentAddress = () => location.hash.replace(/[?&]cursor=[^&]*/, '');
 /** @param {Job} job */
 export const isLive = (job) => job.state === 'running' || job.state === 'paused';
 
+/** @param {Record<string, number>} skipped_by */
+export const leftOut = (skipped_by) => Object.entries(skipped_by).filter(([, n]) => n).map(([reason, n]) => `${number(n)} ${SKIPPED[reason] ?? `skipped (${words(reason)})`}`);
+
+/** Describes the waiting hooks that `leftOut` lacks. @param {Pick<Job, 'still_waiting' | 'skipped_by'>} counts */
+export function queuedWaits({ still_waiting, skipped_by }) {
+  const [paused, limited] = [(still_waiting?.pause ?? 0) - (skipped_by.paused ?? 0), still_waiting?.rate_limit ?? 0];
+  return [paused > 0 && `${number(paused)} queued for a paused sink`, limited > 0 && `${number(limited)} waiting for their sink's rate limit`].filter(Boolean);
+}
+
 /** @param {Job} job */
-const skips = (job) => Object.entries(job.skipped_by).filter(([, n]) => n).map(([reason, n]) => `${number(n)} ${SKIPPED[reason] ?? `skipped (${words(reason)})`}`);
+const skips = (job) => [...leftOut(job.skipped_by), ...queuedWaits(job)];
 
 /**
  * A job that sent nothing, or not everything, is no success. Nor is one whose hooks are still waiting, or one that has retried some: it does
@@ -59,7 +70,7 @@ function verdict({ kind, state, moved, retried = 0, delivered, skipped_by, dead,
   const sent = [moved > 0 && count(moved, kind === 'lifecycle' ? 'event' : 'hook'), retried > 0 && count(retried, 'waiting delivery', 'waiting deliveries')].filter(Boolean);
   const done = `${sent.join(' and ') || 'Nothing was'} ${verb}`;
   if (state !== 'done') return ['warn', `${words(state).replace(/^./, (first) => first.toUpperCase())}: ${done.toLowerCase()}`];
-  const hasLeftSome = Object.entries(skipped_by).some(([reason, n]) => n && reason !== 'still_queued');
+  const hasLeftSome = Object.entries(skipped_by).some(([reason, n]) => n && !['still_queued', 'delayed'].includes(reason));
   if (sent.length === 0 || hasLeftSome || dead || error) return ['warn', done];
   return [delivered >= moved && retried === 0 ? 'good' : 'plain', done];
 }

@@ -4,7 +4,7 @@ import { confirm, toast } from './actions.js';
 import { change, submit } from './api.js';
 import { h, patch } from './dom.js';
 import { count, explain, number, prose } from './format.js';
-import { startJobs } from './jobs.js';
+import { leftOut, queuedWaits, startJobs } from './jobs.js';
 import { resendWithoutPlan } from './resend-without-job.js';
 
 /** @typedef {import('./actions.js').Result} Result */
@@ -69,7 +69,7 @@ class Plan {
     })));
   }
 
-  /** @param {'matched' | 'retry' | 'replay' | 'copy' | 'repeats'} name */
+  /** @param {'matched' | 'retry' | 'replay' | 'copy' | 'repeats' | 'unchecked'} name */
   sum = (name) => this.parts.reduce((sum, { counts }) => sum + counts[name], 0);
 
   /** Returns the number of hooks that it sends at most. A hook with several sinks can be in several counts. @param {boolean} hasRepeats */
@@ -90,13 +90,17 @@ class Plan {
 function effects(plan, hasRepeats) {
   const [retry, replay, repeats] = [plan.sum('retry'), plan.sum('replay'), plan.sum('repeats')];
   const [copies, unsent] = [plan.sum('copy') - repeats, plan.sum('matched') - plan.size(true)];
+  const unchecked = plan.sum('unchecked');
+  const others = plan.parts.flatMap(({ counts }) => [...leftOut(counts.skipped_by), ...queuedWaits(counts)]);
   return [
     hasRepeats && repeats > 0 && warning(`A sink already has, or may have, ${number(repeats)} of them, and gets ${repeats === 1 ? 'it' : 'them'} again.`),
     plan.parts.some(({ counts }) => counts.incomplete) && warning('The search could not cover or decide every hook, so others may match too.'),
     h('p', {}, retry > 0 && `${count(retry, 'waiting hook is', 'waiting hooks are')} retried now. `,
       replay > 0 && `${count(replay, 'hook leaves', 'hooks leave')} the dead-letter queue. `,
       copies > 0 && `${count(copies, 'hook goes to a sink that lacks it', 'hooks go to a sink that lacks them')}. `,
-      unsent > 0 && `${count(unsent, 'match is', 'matches are')} left out: just delivered, filtered, or for a sink that is paused or gone. `,
+      unsent > 0 && `${count(unsent, 'match is', 'matches are')} left out. `,
+      others.length > 0 && `Of the matches: ${others.join(', ')}. `,
+      unchecked > 0 && `${count(unchecked, 'hook')} could not be read in time, and may be left out. `,
       plan.size(hasRepeats) > 0 && 'You can close this tab afterwards.')];
 }
 

@@ -94,11 +94,12 @@ interface Quarantined extends Stuck {
 }
 interface Job {
   id: string; kind: string; state: string; filter: Record<string, unknown>; created_at: number; finished_at: number | null; moved: number;
-  retried?: number; scanned: number; total: number; skipped_by: Record<string, number>; delivered: number; dead: number;
+  retried?: number; still_waiting?: { delay: number; pause: number; rate_limit: number };
+  scanned: number; total: number; skipped_by: Record<string, number>; delivered: number; dead: number;
   waiting: string | null; error: string | null;
 }
 interface SinkPlan { sink: string; action: 'retry' | 'replay' | 'copy' | 'none'; repeats: boolean; paused: boolean; reason: string | null; message: string }
-interface ResendCounts extends Record<'matched' | 'retry' | 'replay' | 'copy' | 'repeats', number> {
+interface ResendCounts extends Record<'matched' | 'retry' | 'replay' | 'copy' | 'repeats' | 'unchecked', number>, Pick<Job, 'skipped_by' | 'still_waiting'> {
   searched_at: number; since: number | null; until: number | null; sinks: string[]; incomplete: boolean; more: boolean;
 }
 interface Sink {

@@ -9,6 +9,7 @@ use super::{CopyReason, HookState, LeaveReason, ResendAction, ResendRules};
 use crate::dispatch::Pauses;
 use crate::history::{HistoryQuery, Outcome};
 use crate::model::ids::HookId;
+use crate::model::replay::SkipReason;
 use crate::ports::{self, Delivery, Sink};
 use crate::sources::Source;
 
@@ -47,6 +48,7 @@ fn rules() -> ResendRules {
         keeps_dead_letters: false,
         undelivered_only: false,
         lists_hooks: false,
+        is_job: true,
         is_search_job: false,
         replay_id: HookId::v7(1, 1),
         repeated_jobs: Vec::new(),
@@ -111,6 +113,40 @@ fn a_copy_goes_only_to_the_sinks_with_the_greatest_need() {
     ] {
         let deliveries = [ended("worker", outcomes[0], 5), ended("audit", outcomes[1], 5)];
         assert_eq!(actions(rules, &deliveries), expected, "{outcomes:?}");
+    }
+}
+
+#[test]
+fn a_job_omits_a_purged_hook_unless_it_selects_that_outcome() {
+    const PURGED: ResendAction = ResendAction::Leave(LeaveReason::Purged);
+    let query = HistoryQuery { outcome: Some(Outcome::Purged), ..HistoryQuery::default() };
+    let purged = ended("worker", "purged", 5);
+    let both = [purged.clone(), ended("audit", "delivered", 5)];
+    assert_eq!(actions(&rules(), &both), [PURGED, REPEAT]);
+    assert_eq!(actions(&ResendRules { query, ..rules() }, &both), [REPEAT]);
+    assert_eq!(actions(&ResendRules { is_job: false, ..rules() }, &both), [REPEAT, REPEAT]);
+
+    let resent = [purged.clone(), ended("worker", "delivered", 6)];
+    assert_eq!(actions(&rules(), &resent), [REPEAT, FILTERED]);
+
+    let to_new_sink = ResendRules { to_sink: Some("audit".to_owned()), ..rules() };
+    assert_eq!(actions(&to_new_sink, &[purged]), [PURGED]);
+}
+
+#[test]
+fn only_a_sole_successor_takes_over_the_dead_letter_of_a_removed_sink() {
+    const NO_SINK: ResendAction = ResendAction::Leave(LeaveReason::Skipped(SkipReason::NoSink));
+    let query = HistoryQuery { outcome: Some(Outcome::Dead), ..HistoryQuery::default() };
+    let rules = ResendRules { query, ..rules() };
+    for (others, expected) in [
+        (&["audit"][..], replay("old", false)),
+        (&[], NO_SINK),
+        (&["audit", "worker"], NO_SINK),
+        (&["audit", "older"], NO_SINK),
+    ] {
+        let mut deliveries = vec![ended("old", "dead", 5)];
+        deliveries.extend(others.iter().map(|sink| ended(sink, "delivered", 5)));
+        assert_eq!(actions(&rules, &deliveries), [expected], "{others:?}");
     }
 }
 

@@ -295,12 +295,6 @@ impl JobCounts {
         self.add_skipped("undecided", 1);
     }
 
-    /// Counts a hook that a search job leaves alone, because its sink gets it anyway.
-    #[doc(hidden)]
-    pub fn skip_still_queued(&mut self) {
-        self.add_skipped("still_queued", 1);
-    }
-
     /// Counts a hook under a name that [`SkipReason`] may lack.
     #[doc(hidden)]
     pub fn skip_as(&mut self, reason: &str) {
