@@ -188,7 +188,10 @@ async fn a_purge_over_the_admin_port_says_what_it_did_and_refuses_what_makes_no_
     assert_eq!((&told["left"]["dead"], &told["left"]["scheduled"]), (&json!(0), &json!(3)));
     let told = node.ctl(&["purge", "nobody", "--state", "dead"]).await;
     let error = told.err.lines().next();
-    assert_eq!((told.code, error), (Some(1), Some("tenant_not_found (tenant_id=nobody)")));
+    assert_eq!(
+        (told.code, error),
+        (Some(1), Some(r#"unknown tenant "nobody"; known tenants: other, acme, default"#))
+    );
     assert_eq!(node.ctl(&["purge", "acme"]).await.code, Some(2), "which rows is always said");
     node.assert_sound().await;
 }

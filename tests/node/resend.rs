@@ -291,7 +291,7 @@ async fn wrong_effects(state: OldDelivery, effects: [ResendEffect; 4]) -> Vec<St
 
     // With an archive, a hook that a filter does not fit would be no dead letter.
     let mut node = if state == OldDelivery::DeadForEverySink {
-        TestNode::start(json!({"history": true, "sources": first_sources})).await
+        TestNode::start(json!({"history": true, "archive": false, "sources": first_sources})).await
     } else {
         start(first_sources, true).await
     };

@@ -53,7 +53,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::Value;
 
-use super::{ConfigFile, EXIT_USAGE, print_error, run_to_completion};
+use super::{ConfigFile, EXIT_USAGE, print_error, print_result, run_to_completion};
 use client::NodeClient;
 use remote::{CredentialArgs, RemoteNode};
 use render::OutputShape;
@@ -150,7 +150,7 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
             && let Some(rejection) = named.rejection(&clients).await
         {
             if args.json {
-                super::print_result(&format!("{rejection}\n"));
+                let _ = print_result(&format!("{rejection}\n"));
             }
             print_error(render::cell(&rejection["message"]));
             return ExitCode::FAILURE;

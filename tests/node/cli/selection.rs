@@ -150,7 +150,7 @@ async fn an_unknown_name_is_an_error_that_lists_the_known_ones() {
         ("export --tenant acne", TENANT),
         ("resend --source demo --outcome dead --to-sink serch", SINK),
         ("dlq replay --source demo --sink serch --dry-run", SINK),
-        ("purge --source demo --sink serch", SINK),
+        ("purge --source demo --sink serch --state dead", SINK),
         ("quarantine release --source dmeo", SOURCE),
         ("sinks pause --source dmeo", "known sources: demo"),
         // An index needs --sinks, because a name can consist of digits.
@@ -161,20 +161,20 @@ async fn an_unknown_name_is_an_error_that_lists_the_known_ones() {
     }
 
     let of_hook = format!("/v1/hooks/{id}/resend?sink=serch&to_sink=billing");
-    let job = br#"{"kind": "dlq", "source_id": "dmeo"}"#;
+    let job = r#"{"kind": "dlq", "source_id": "dmeo"}"#;
     for (method, target, body, error) in [
-        ("GET", "/v1/history?text=a&source_id=dmeo", &b""[..], SOURCE),
-        ("GET", "/v1/export?tenant_id=acne", b"", TENANT),
-        ("GET", "/v1/deliveries?source_id=demo&sink=serch", b"", SINK),
-        ("GET", "/v1/sinks?tenant_id=acne", b"", TENANT),
-        ("GET", "/v1/dlq?source_id=dmeo", b"", SOURCE),
-        ("DELETE", "/v1/dlq?tenant=acne", b"", TENANT),
-        ("POST", "/v1/dlq/replay?source_id=demo&sink=serch", b"", SINK),
-        ("POST", "/v1/tenants/default/purge?state=dead&source_id=dmeo", b"", SOURCE),
-        ("GET", "/v1/quarantine?source_id=dmeo", b"", SOURCE),
-        ("DELETE", "/v1/quarantine?source_id=dmeo", b"", SOURCE),
+        ("GET", "/v1/history?text=a&source_id=dmeo", "", SOURCE),
+        ("GET", "/v1/export?tenant_id=acne", "", TENANT),
+        ("GET", "/v1/deliveries?source_id=demo&sink=serch", "", SINK),
+        ("GET", "/v1/sinks?tenant_id=acne", "", TENANT),
+        ("GET", "/v1/dlq?source_id=dmeo", "", SOURCE),
+        ("DELETE", "/v1/dlq?tenant=acne", "", TENANT),
+        ("POST", "/v1/dlq/replay?source_id=demo&sink=serch", "", SINK),
+        ("POST", "/v1/tenants/default/purge?state=dead&source_id=dmeo", "", SOURCE),
+        ("GET", "/v1/quarantine?source_id=dmeo", "", SOURCE),
+        ("DELETE", "/v1/quarantine?source_id=dmeo", "", SOURCE),
         ("POST", "/v1/replays", job, SOURCE),
-        ("POST", of_hook.as_str(), b"", SINK),
+        ("POST", of_hook.as_str(), "", SINK),
     ] {
         let response = Client::once(node.admin_port, method, target, &[], body).await;
         assert_eq!(
@@ -185,8 +185,7 @@ async fn an_unknown_name_is_an_error_that_lists_the_known_ones() {
     }
 
     let lenient = [("prefer", "wait=1, handling=lenient")];
-    let listed =
-        Client::once(node.admin_port, "GET", "/v1/dlq?source_id=dmeo", &lenient, b"").await;
+    let listed = Client::once(node.admin_port, "GET", "/v1/dlq?source_id=dmeo", &lenient, "").await;
     assert_eq!(listed.value()["entries"], json!([]));
 }
 
