@@ -121,12 +121,19 @@ impl Machine {
         commands.find(|command| command.starts_with("resend --skipped")).unwrap().to_owned()
     }
 
-    /// Asserts that history shows the hook as delivered, and returns the sinks that its page marks as skipped.
-    async fn delivered_with_skips(&self, id: &str) -> Vec<Value> {
+    /// Asserts that a search has the same outcome as the hook's page, and returns the sinks that the page marks as skipped.
+    async fn open_skips(&self, id: &str) -> Vec<Value> {
         let hook = self.node.admin(&format!("/v1/hooks/{id}")).await.value();
-        assert_eq!(hook["history"]["outcome"], "delivered");
+        let outcome = hook["history"]["outcome"].as_str().unwrap();
+        let found =
+            self.ctl(&format!("search --key {id} --outcome {outcome} --json")).await.value();
+        assert_eq!(found["hooks"][0]["id"], id);
+
         let deliveries = hook["history"]["deliveries"].as_array().unwrap().iter();
-        deliveries.filter(|it| it["skipped"] == true).map(|it| it["sink"].clone()).collect()
+        let skips = deliveries.filter(|it| it["skipped"] == true).map(|it| it["sink"].clone());
+        let skips = Vec::from_iter(skips);
+        assert_eq!(outcome, if skips.is_empty() { "delivered" } else { "skipped" });
+        skips
     }
 
     async fn until_no_item(&self) {
@@ -171,7 +178,7 @@ async fn the_printed_command_sends_each_skipped_delivery_once() {
 
     machine.start_again().await;
     machine.command_for(2).await;
-    assert_eq!(machine.delivered_with_skips(&dead_id).await, ["app"]);
+    assert_eq!(machine.open_skips(&dead_id).await, ["app"]);
     let text = machine.ctl(&format!("hook {dead_id}")).await.out;
     let outcomes = text.lines().filter_map(|line| line.strip_prefix("outcome ")).map(str::trim);
     assert_eq!(Vec::from_iter(outcomes), ["skipped", "skipped", "delivered"], "{text}");
@@ -184,7 +191,7 @@ async fn the_printed_command_sends_each_skipped_delivery_once() {
     machine.ctl(&command).await;
     machine.ctl(&command).await;
     assert_eq!(machine.new_requests().await, ["/app dead", "/app waiting"]);
-    assert!(machine.delivered_with_skips(&dead_id).await.is_empty());
+    assert!(machine.open_skips(&dead_id).await.is_empty());
     machine.until_no_item().await;
 
     machine.take_over().await;

@@ -114,11 +114,7 @@ impl Admin {
     /// # Errors
     /// The store cannot be read.
     pub async fn history_of(&self, id: HookId) -> Result<Option<HistoryEntry>, AdminError> {
-        let mut entry = self.history_of_all(vec![id]).await?.pop().flatten();
-        if let Some(entry) = &mut entry {
-            entry.mark_open_skips(&SkippedDelivery::of_hook(&self.handles.store, id).await?);
-        }
-        Ok(entry)
+        Ok(self.history_of_all(vec![id]).await?.pop().flatten())
     }
 
     pub(crate) async fn history_of_all(
@@ -148,8 +144,12 @@ impl Admin {
         let store = &self.handles.store;
         let mark = self.handles.mark.get();
         let sources = self.handles.sources.table().now();
-        let view = HistoryView { mark, erased: read_erased(store).await?, sources };
-        Ok(store.read_snapshot(move |store| read(&view, store)).await?)
+        let erased = read_erased(store).await?;
+        let read = move |store: &dyn Moment| {
+            let has_skips = SkippedDelivery::is_any_listed(store)?;
+            read(&HistoryView { mark, erased, sources, has_skips }, store)
+        };
+        Ok(store.read_snapshot(read).await?)
     }
 }
 

@@ -31,6 +31,8 @@ pub enum Outcome {
     Delivered,
     /// A newer hook has replaced it, at a sink with `latest`.
     Superseded,
+    /// This store made no attempt, because a backup shows that another copy of it has made the delivery.
+    Skipped,
     /// Waiting for its first attempt.
     Pending,
     Retrying,
@@ -46,7 +48,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Delivered,
         Self::Pending,
         Self::Retrying,
@@ -57,6 +59,7 @@ impl Outcome {
         Self::Filtered,
         Self::Unknown,
         Self::Superseded,
+        Self::Skipped,
     ];
 
     pub const fn as_str(self) -> &'static str {
@@ -64,6 +67,7 @@ impl Outcome {
             Self::Filtered => "filtered",
             Self::Delivered => "delivered",
             Self::Superseded => "superseded",
+            Self::Skipped => "skipped",
             Self::Pending => "pending",
             Self::Retrying => "retrying",
             Self::Unknown => "unknown",
@@ -136,7 +140,7 @@ pub struct DeliveryEntry {
     /// The id of the newer hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub superseded_by: Option<String>,
-    /// Another copy of the store has made it, and no resend has followed. Only the read of a single hook sets it.
+    /// It is skipped, and no resend has followed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     skipped: bool,
     pub ended_at: Option<u64>,
@@ -157,6 +161,11 @@ impl DeliveryEntry {
 
     pub(crate) fn current_sink(&self) -> &str {
         self.bound_to.as_ref().or(self.replayed_to.as_ref()).unwrap_or(&self.sink)
+    }
+
+    /// Whether this store or another copy of it has made the delivery, so that the sink may have the hook.
+    pub(crate) const fn has_succeeded(&self) -> bool {
+        matches!(self.outcome, Outcome::Delivered | Outcome::Skipped)
     }
 
     pub(crate) const fn is_waiting(&self) -> bool {
@@ -227,6 +236,8 @@ pub(super) struct HookRows<'a> {
     pub(super) ends: Vec<(DeliveryKey, End, Option<&'a str>)>,
     /// A row was left out, because it cannot be decoded.
     pub(super) has_undecodable: bool,
+    /// The hook's rows in the list of skipped deliveries.
+    pub(super) skips: Vec<SkippedDelivery>,
 }
 
 type DeliveryEntries = BTreeMap<DeliveryKey, DeliveryEntry>;
@@ -260,14 +271,6 @@ impl HistoryEntry {
         self.seq.is_some()
     }
 
-    pub(crate) fn mark_open_skips(&mut self, skips: &[SkippedDelivery]) {
-        for delivery in &mut self.deliveries {
-            delivery.skipped = skips.iter().any(|skip| {
-                skip.is_open() && skip.seq().0 == delivery.seq && skip.sink_id == delivery.sink
-            });
-        }
-    }
-
     /// Adds the unfinished deliveries of a hook without history.
     pub(crate) fn add_rows(&mut self, rows: &[(DeliveryKey, DeliveryRow)], sources: &SourceSet) {
         let mut all = DeliveryEntries::new();
@@ -289,6 +292,7 @@ impl HistoryEntry {
     ) -> Result<Option<Self>, KvError> {
         let Some((first_seq, first_summary)) = rows.summaries.first() else { return Ok(None) };
         let mut deliveries = recorded(rows);
+        mark_skips(&mut deliveries, &rows.skips);
 
         // The queue has the deliveries whose end history has not recorded.
         let unrouted: Vec<_> =
@@ -391,14 +395,15 @@ struct SinkOutcome {
 
 impl SinkOutcome {
     fn add(&mut self, delivery: &DeliveryEntry) {
-        if delivery.outcome == Outcome::Delivered {
-            self.outcome = Outcome::Delivered;
+        if delivery.has_succeeded() {
+            self.outcome = delivery.outcome;
             self.delivered_at = self.delivered_at.max(delivery.ended_at);
             return;
         }
 
         // A copy that was superseded changes nothing about an earlier delivery.
-        if delivery.outcome == Outcome::Superseded && self.outcome == Outcome::Delivered {
+        let has_succeeded = matches!(self.outcome, Outcome::Delivered | Outcome::Skipped);
+        if delivery.outcome == Outcome::Superseded && has_succeeded {
             return;
         }
 
@@ -458,6 +463,24 @@ fn recorded(rows: &HookRows<'_>) -> DeliveryEntries {
         delivery.attempts.sort_by_key(|attempt| run_starts.get(&attempt.replay_id).copied());
     }
     deliveries
+}
+
+/// History has a skipped delivery as the successful attempt of the other copy. If the hook was recovered again, a second delivery
+/// has the same attempt, and the list has only the first.
+fn mark_skips(deliveries: &mut DeliveryEntries, skips: &[SkippedDelivery]) {
+    for skip in skips {
+        let mut successes: Vec<_> = deliveries
+            .values_mut()
+            .filter(|delivery| delivery.sink == skip.sink_id && delivery.has_succeeded())
+            .collect();
+        let listed = successes.iter().find(|delivery| delivery.seq == skip.seq().0);
+        let Some(ended_at) = listed.map(|delivery| delivery.ended_at) else { continue };
+
+        for delivery in successes.iter_mut().filter(|delivery| delivery.ended_at == ended_at) {
+            delivery.outcome = Outcome::Skipped;
+            delivery.skipped = skip.is_open();
+        }
+    }
 }
 
 /// Replaces the unrouted delivery of a recovered hook by the rows that Dispatch has made of it, if it has.

@@ -20,6 +20,7 @@ use crate::model::keys::{DedupeKey, DeliveryKey, Held, HookKey, TenantKey};
 use crate::ports::{Direction, KvError, Moment, Pair, Scan};
 use crate::sources::SourceSet;
 use crate::store::scan;
+use crate::store::skipped::SkippedDelivery;
 
 /// Rows read at a time. A corrupt row hides the rest of its chunk.
 const CHUNK_ROWS: usize = 256;
@@ -53,6 +54,8 @@ pub(crate) struct HistoryView {
     pub(crate) mark: Seq,
     pub(crate) erased: Erased,
     pub(crate) sources: Arc<SourceSet>,
+    /// False if the list of skipped deliveries is empty, which saves a read for each hook.
+    pub(crate) has_skips: bool,
 }
 
 impl HistoryView {
@@ -88,7 +91,19 @@ impl HistoryView {
         id: HookId,
     ) -> Result<Option<HistoryEntry>, KvError> {
         let rows = rows_of_hook(store, id)?;
-        HistoryEntry::read(store, &self.sources, id, &self.decode(id, &rows))
+        self.entry(store, id, self.decode(id, &rows))
+    }
+
+    fn entry(
+        &self,
+        store: &dyn Moment,
+        id: HookId,
+        mut rows: HookRows<'_>,
+    ) -> Result<Option<HistoryEntry>, KvError> {
+        if self.has_skips {
+            rows.skips = SkippedDelivery::read_of_hook(store, id)?;
+        }
+        HistoryEntry::read(store, &self.sources, id, &rows)
     }
 
     /// A search by key first returns the hooks that point reads find. Its scan then skips them.
@@ -184,7 +199,7 @@ impl HistoryView {
         if rows.has_undecodable {
             report_unreadable(id, &mut page.unreadable);
         }
-        let entry = HistoryEntry::read(store, &self.sources, id, &rows)?;
+        let entry = self.entry(store, id, rows)?;
         page.hooks.extend(entry.filter(|entry| entry.has_deliveries(query)));
         Ok(ENTRY_COST)
     }

@@ -146,6 +146,16 @@ impl SkippedDelivery {
         let page = store.scan(scan(Cf::Default, rows_of_hook(id), usize::MAX)).await?;
         Ok(decode_all(&page.pairs))
     }
+
+    /// Like [`Self::of_hook`], from a snapshot.
+    pub(crate) fn read_of_hook(store: &dyn Moment, id: HookId) -> Result<Vec<Self>, KvError> {
+        Ok(decode_all(&store.scan(scan(Cf::Default, rows_of_hook(id), usize::MAX))?.pairs))
+    }
+
+    /// Whether the list has any row.
+    pub(crate) fn is_any_listed(store: &dyn Moment) -> Result<bool, KvError> {
+        Ok(!store.scan(scan(Cf::Default, rows_under(META_SKIPPED), 1))?.pairs.is_empty())
+    }
 }
 
 /// Returns the hook in the key of a proof or a skip, which has this `prefix`.

@@ -190,7 +190,7 @@ pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
     let headers = hook.shift_remove("headers").unwrap_or_default();
     let deliveries = hook.shift_remove("deliveries").unwrap_or_default();
     let mut history = hook.shift_remove("history").unwrap_or_default();
-    show_skips_as_outcomes(&mut history);
+    explain_skips(&mut history);
     if let Some(key) = hook.get("dedupe_key").filter(|key| !key.is_null()) {
         hook.insert("event_id".to_owned(), super::search::provider_event_id(key));
     }
@@ -212,21 +212,13 @@ pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
     text
 }
 
-/// History records a delivery that only another copy of the store has made as `delivered`, with the mark `skipped`. The
-/// worker may lack that hook, so the text must not call it delivered.
-fn show_skips_as_outcomes(history: &mut Value) {
+/// Replaces the mark of each skipped delivery that no resend has followed by its meaning.
+fn explain_skips(history: &mut Value) {
     let Some(Value::Array(deliveries)) = history.get_mut("deliveries") else { return };
-    let mut has_skip = false;
     for delivery in deliveries.iter_mut().filter(|delivery| delivery["skipped"] == true) {
-        delivery["outcome"] = json!("skipped");
         delivery["skipped"] = json!(
             "another copy of the store has made these attempts; if the worker lacks the hook, resend it"
         );
-        has_skip = true;
-    }
-
-    if has_skip && history["outcome"] == "delivered" {
-        history["outcome"] = json!("skipped");
     }
 }
 

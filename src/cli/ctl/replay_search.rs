@@ -161,8 +161,11 @@ impl SearchReplay<'_> {
 
     fn plan(&self, hooks: &[FoundHook], is_partial: bool) -> ActionPlan {
         let matched = hooks.len() as u64;
-        let delivered =
-            hooks.iter().filter(|hook| has_delivery(hook, self.sink, Outcome::Delivered)).count();
+        let may_have = |hook: &&FoundHook| {
+            let successes = [Outcome::Delivered, Outcome::Skipped];
+            successes.into_iter().any(|outcome| has_delivery(hook, self.sink, outcome))
+        };
+        let delivered = hooks.iter().filter(may_have).count();
         let waiting = hooks.iter().filter(|hook| is_queued(hook, self.sink)).count();
 
         let action = format!(

@@ -214,7 +214,7 @@ impl<'a> HookState<'a> {
     pub(super) fn is_unreadable_for(self, sink: &str) -> bool {
         let deliveries = self.deliveries_to(sink);
         deliveries.iter().any(|delivery| delivery.is_unreadable())
-            && deliveries.iter().all(|delivery| delivery.outcome != Outcome::Delivered)
+            && deliveries.iter().all(|delivery| !delivery.has_succeeded())
     }
 
     /// Whether the sink's last delivery was purged. For a sink that never had one, that of any sink counts.
@@ -382,7 +382,7 @@ impl ResendRules {
         deliveries: &[&DeliveryEntry],
     ) -> bool {
         self.copies_failures()
-            && deliveries.iter().any(|own| own.is_copy() && own.outcome == Outcome::Delivered)
+            && deliveries.iter().any(|own| own.is_copy() && own.has_succeeded())
             && deliveries.iter().all(|own| own.outcome != Outcome::Dead)
             && self.taken_over(hook, sink).is_empty()
     }
@@ -400,7 +400,7 @@ impl ResendRules {
             } else {
                 ResendAction::Retry(Seq(waiting.seq))
             }
-        } else if just_ended().any(|own| own.outcome == Outcome::Delivered)
+        } else if just_ended().any(|own| own.has_succeeded())
             || self.is_sent_by_repeated_job(&deliveries)
             || self.has_copy_of_failure(hook, sink, &deliveries)
         {
@@ -439,8 +439,7 @@ impl ResendRules {
             skip(SkipReason::NoSink)
         } else if let Some(dead) = newest_dead {
             let from_sink = hook.sink_of(dead);
-            let is_repeat =
-                from_sink != sink && deliveries.iter().any(|own| own.outcome == Outcome::Delivered);
+            let is_repeat = from_sink != sink && deliveries.iter().any(|own| own.has_succeeded());
             if is_repeat && self.undelivered_only {
                 return ResendAction::Leave(LeaveReason::Delivered);
             }
@@ -472,7 +471,7 @@ impl ResendRules {
     }
 
     fn has_just_ended(&self, delivery: &DeliveryEntry) -> bool {
-        let is_repeat = delivery.outcome == Outcome::Delivered && delivery.was_sent_again();
+        let is_repeat = delivery.has_succeeded() && delivery.was_sent_again();
         let margin_ms = if is_repeat && !self.is_search_job { SAME_RESEND_MS } else { 0 };
         let recent: RangeInclusive<u64> = self.searched_at_ms.saturating_sub(margin_ms)
             ..=self.now_ms.saturating_add(MAX_CLOCK_STEP_MS);
@@ -480,7 +479,7 @@ impl ResendRules {
     }
 
     fn is_sent_by_repeated_job(&self, deliveries: &[&DeliveryEntry]) -> bool {
-        let mut delivered = deliveries.iter().filter(|own| own.outcome == Outcome::Delivered);
+        let mut delivered = deliveries.iter().filter(|own| own.has_succeeded());
         delivered.any(|delivery| self.repeated_jobs.iter().any(|id| delivery.is_of_replay(*id)))
     }
 }
@@ -495,13 +494,12 @@ fn copy_reason(hook: HookState<'_>, deliveries: &[&DeliveryEntry]) -> CopyReason
     let has = |outcome| deliveries.iter().any(|delivery| delivery.outcome == outcome);
 
     // A sink without a delivery may have received the hook under its former name.
-    let is_of_former_sink = |other: &DeliveryEntry| {
-        other.outcome == Outcome::Delivered && hook.sink(other.current_sink()).is_none()
-    };
+    let is_of_former_sink =
+        |other: &DeliveryEntry| other.has_succeeded() && hook.sink(other.current_sink()).is_none();
     let may_be_renamed =
         deliveries.is_empty() && hook.entry.deliveries.iter().any(is_of_former_sink);
 
-    if deliveries.iter().any(|own| own.outcome == Outcome::Delivered)
+    if deliveries.iter().any(|own| own.has_succeeded())
         || may_be_renamed
         || !hook.entry.is_recorded()
     {

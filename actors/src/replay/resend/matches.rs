@@ -215,7 +215,7 @@ fn is_undelivered(hook: &HistoryEntry, sink: &str) -> bool {
     let deliveries = || hook.deliveries.iter().filter(|delivery| delivery.current_sink() == sink);
     deliveries().any(|delivery| {
         delivery.is_queued() || matches!(delivery.outcome, Outcome::Evicted | Outcome::Expired)
-    }) && deliveries().all(|delivery| delivery.outcome != Outcome::Delivered)
+    }) && deliveries().all(|delivery| !delivery.has_succeeded())
 }
 
 /// Returns a hook, or the reason that it cannot be copied. Only a failure that may pass blocks the job.

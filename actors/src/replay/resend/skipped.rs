@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use super::decision::{
     CopyReason, HookState, LeaveReason, ResendAction, ResendRules, SinkDecision,
 };
-use crate::history::{DeliveryEntry, Outcome};
+use crate::history::DeliveryEntry;
 use crate::model::batch::Batch;
 use crate::model::ids::{HookId, Seq};
 use crate::model::replay::ReplayJob;
@@ -99,7 +99,7 @@ impl SkipSelection {
 /// Returns a copy that has not settled the skip: that of a replay of the archive, or of a step that a crash has interrupted.
 fn later_copy<'a>(state: HookState<'a>, sink: &str, skipped: Seq) -> Option<&'a DeliveryEntry> {
     state.deliveries_to(sink).into_iter().find(|delivery| {
-        let is_sent = delivery.is_queued() || delivery.outcome == Outcome::Delivered;
+        let is_sent = delivery.is_queued() || delivery.has_succeeded();
         is_sent && delivery.is_copy() && Seq(delivery.seq) > skipped
     })
 }

@@ -13,6 +13,7 @@ const ENDINGS = {
   evicted: 'Not delivered. The dead letter was deleted at a limit of the dead-letter queue.',
   expired: "Not delivered. No consumer received it within the sink's expire_after_ms, or before disk space was short.",
   filtered: "Not sent. The sink's filter did not select this hook.",
+  skipped: 'This store made no attempt. The attempt below is that of another copy of the store.',
   unknown: 'The end of this delivery was not recorded.',
 };
 

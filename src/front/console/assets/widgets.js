@@ -8,7 +8,7 @@ import { clock, offset, presets, toInstants, toLocal, toShort } from './zone.js'
 
 const TONES = {
   good: ['ok', 'ready', 'running', 'accepted', 'delivered', 'done', 'live', 'latest'],
-  warn: ['paused', 'unpolled', 'scheduled', 'retrying', 'failed', 'quarantined', 'quarantine', 'draining', 'starting', 'dropped', 'interrupted', 'half_open', 'rejecting', 'silent', 'matching_none', 'stalled', 'impaired', 'unready', 'stopped'],
+  warn: ['skipped', 'paused', 'unpolled', 'scheduled', 'retrying', 'failed', 'quarantined', 'quarantine', 'draining', 'starting', 'dropped', 'interrupted', 'half_open', 'rejecting', 'silent', 'matching_none', 'stalled', 'impaired', 'unready', 'stopped'],
   bad: ['failing', 'dead', 'purged', 'evicted', 'expired', 'down', 'rejected', 'unavailable', 'unreachable', 'open', 'accepting_none', 'late'],
 };
 

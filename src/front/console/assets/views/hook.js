@@ -53,7 +53,7 @@ function verdict({ history, deliveries, location, source_id, verification }) {
     return [notice('plain', 'No unfinished deliveries', 'History does not have this hook, so it may have been delivered, filtered or purged.'), unverified];
   }
   const outcome = history ? outcomeOf(history) : has('dead') ? 'dead' : deliveries.some((own) => own.attempts) ? 'retrying' : 'pending';
-  const skipped = outcome === 'delivered' && history?.deliveries.find((own) => own.skipped);
+  const skipped = outcome === 'skipped' && history?.deliveries.findLast((own) => own.outcome === 'skipped');
   if (skipped) {
     return [notice('warn', 'Skipped: delivered by another copy of the store',
       `The latest backup showed the delivery to ${skipped.sink} as done. If that worker's data was reset too, resend the hook.`), unverified];

@@ -18,7 +18,7 @@ const PAGE_REQUESTS = 8;
 /** The waits between the refreshes after a resend. A search in the bodies is too costly to repeat indefinitely. */
 const FOLLOW_UP_MS = [0, 1000, 2000, 4000, 8000, 16_000, 32_000];
 const UNREADABLE_SHOWN = 10;
-const OUTCOMES = ['delivered', 'pending', 'retrying', 'dead', 'purged', 'evicted', 'expired', 'filtered', 'superseded', 'unknown'];
+const OUTCOMES = ['delivered', 'pending', 'retrying', 'dead', 'purged', 'evicted', 'expired', 'filtered', 'superseded', 'skipped', 'unknown'];
 const HOOK_ID = /^[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[89ab][\da-f]{3}-[\da-f]{12}$/i;
 const SHORT_ID = /^[.…]*([\da-f]{12})$/;
 
