@@ -601,9 +601,8 @@ sources:
     # a tenant and source. A hook without a key is stored, and a flagged hook has no key. Default: none, so every retry is
     # stored as a new hook.
     dedupe: github
-    # Keeps each copy of an event that the provider sends to several endpoints with one id: the key then also depends on the
-    # URL's query, and for some providers on a header or a field (docs/reference/receiving.md#several-endpoints). If false, the
-    # node drops the later copies, and reports them. Default: false.
+    # If false, the id alone is the dedupe key, so the node drops another endpoint's copy and another event with that id
+    # (docs/reference/receiving.md#dedupe-keys). Default: true, except for Discord, Mailgun, PayPal and Xero.
     dedupe_per_endpoint: true
     # Asks GitHub to redeliver the hooks that the node missed (docs/integrate/catch-up.md). Requires dedupe: github. Default: none.
     catch_up:

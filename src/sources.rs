@@ -399,7 +399,6 @@ impl SourceRules {
         let dedupe = if self.is_direct { spec.dedupe.clone() } else { spec.effective_dedupe() };
         let Some(dedupe) = dedupe else { return Ok(None) };
         let rule = dedupe.build().map_err(|error| format!("dedupe.{error}"))?;
-        let is_per_endpoint = spec.dedupe_per_endpoint == Some(true);
-        Ok(Some(rule.verified_by(spec.verify.kind).per_endpoint(is_per_endpoint)))
+        Ok(Some(rule.for_source(spec)))
     }
 }

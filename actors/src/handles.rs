@@ -230,7 +230,7 @@ impl Handles {
             return rejection;
         }
 
-        let mut reply = ReplyWait::new(&self.dispatch);
+        let mut reply = ReplyWait::new(&self.dispatch, self.ingest.sources.tallies());
         let usual =
             self.ingest.finish_on(path, Some(&self.keys), &mut reply, admitted, head, body).await;
         reply.respond(usual).await

@@ -3,9 +3,11 @@
 //! The input is GitHub's webhook id, the subpath, the query and the body, separated by zero bytes.
 #![no_main]
 
-use ankusa_actors::model::dedupe::{DedupeSpec, event_id};
+use ankusa_actors::model::dedupe::event_id;
+use ankusa_actors::model::envelope::Envelope;
+use ankusa_actors::model::ids::HookId;
+use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::subpath::SUBPATH_HEADER;
-use ankusa_actors::model::verify::VerifyType;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 
@@ -21,14 +23,27 @@ fuzz_target!(|bytes: &[u8]| {
         .map(|(name, value)| (Bytes::from(name), Bytes::copy_from_slice(value)));
     let query = String::from_utf8_lossy(query);
 
-    let spec: DedupeSpec = serde_json::from_str(r#""github""#).unwrap();
-    let rule = spec.build().unwrap().verified_by(VerifyType::Github).per_endpoint(true);
-    let key_with = |query: &str| rule.scoped(EVENT_ID.into(), &headers, Some(query), body);
+    // GitHub's event id, and an id whose key includes the content.
+    for dedupe in [r#""github""#, r#"{"header": "x-order"}"#] {
+        let source = format!(r#"{{"verify": {{"type": "github"}}, "dedupe": {dedupe}}}"#);
+        let source: SourceSpec = serde_json::from_str(&source).unwrap();
+        let rule = source.effective_dedupe().unwrap().build().unwrap().for_source(&source);
+        let key_with = |query: &str| {
+            let mut hook = Envelope {
+                headers: headers.to_vec(),
+                query: Some(query.to_owned()),
+                dedupe_key: Some(EVENT_ID.into()),
+                ..Envelope::new(HookId::v7(1, 1), "s", body.to_vec())
+            };
+            rule.complete_key(&mut hook);
+            hook.dedupe_key.unwrap()
+        };
 
-    let key = key_with(&query);
-    assert_ne!(key, EVENT_ID);
-    assert_eq!(event_id(&key), EVENT_ID);
+        let key = key_with(&query);
+        assert_ne!(key, EVENT_ID);
+        assert_eq!(event_id(&key), EVENT_ID);
 
-    let reversed: Vec<&str> = query.rsplit('&').collect();
-    assert_eq!(key_with(&format!("{}&attempt=2", reversed.join("&"))), key);
+        let reversed: Vec<&str> = query.rsplit('&').collect();
+        assert_eq!(key_with(&format!("{}&attempt=2", reversed.join("&"))), key);
+    }
 });

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::key::child;
 
 /// The consequence of a change to the dedupe keys.
-pub(crate) const REPEATS_EVENTS: &str = "an event that has already arrived can be delivered again, under another \
+const REPEATS_EVENTS: &str = "an event that has already arrived can be delivered again, under another \
     idempotency key, if the provider repeats it";
 
 /// The settings of a source that the warnings compare. It contains no secret.
@@ -21,6 +21,7 @@ pub(crate) const REPEATS_EVENTS: &str = "an event that has already arrived can b
 pub(crate) struct SourceSummary {
     /// The place of the dedupe key in a hook, such as `the header webhook-id`.
     dedupe_by: Option<String>,
+    /// Unused, but release 0.7.0 requires it in the stored summary.
     dedupe_per_endpoint: bool,
     http_sinks: Vec<SinkRoles>,
 }
@@ -51,7 +52,7 @@ impl SourceSummary {
         });
         Self {
             dedupe_by: source.effective_dedupe().map(|dedupe| place_of(&dedupe.by)),
-            dedupe_per_endpoint: source.dedupe_per_endpoint == Some(true),
+            dedupe_per_endpoint: source.dedupes_per_endpoint(),
             http_sinks: http_sinks.collect(),
         }
     }
@@ -71,20 +72,11 @@ impl SourceSummary {
     /// A source that had no dedupe keys knows no event, and one that has none now gets another warning.
     fn dedupe_warning(&self, before: &Self, key: &str) -> Option<String> {
         let (old, new) = (before.dedupe_by.as_ref()?, self.dedupe_by.as_ref()?);
-        if old != new {
-            return Some(format!(
+        (old != new).then(|| {
+            format!(
                 "{}: this change reads the dedupe key from {new} instead of {old}, so {REPEATS_EVENTS}; to keep the \
                  keys, write the previous dedupe",
                 child(key, "dedupe")
-            ));
-        }
-
-        let previous = before.dedupe_per_endpoint;
-        (previous != self.dedupe_per_endpoint).then(|| {
-            format!(
-                "{}: this change alters the dedupe key of each hook that has a query, a subpath or the provider's mark of \
-                 its endpoint, so {REPEATS_EVENTS}; to keep the keys, write dedupe_per_endpoint: {previous}",
-                child(key, "dedupe_per_endpoint")
             )
         })
     }

@@ -26,7 +26,7 @@ pub async fn run(broker: &mut impl Broker, missing: &str) {
 
 /// Starts a node whose source `demo` has this sink and deduplicates on `x-event`. It never stops retrying.
 pub async fn node(sink: Value) -> TestNode {
-    let source = json!({"tenant": "acme", "dedupe": {"header": "x-event"}, "sinks": [sink]});
+    let source = json!({"tenant": "acme", "dedupe": {"header": "x-event"}, "dedupe_per_endpoint": false, "sinks": [sink]});
     let dispatch = json!({"retry": {"max_ms": 500, "max_attempts": 100_000}});
     TestNode::start(json!({"dispatch": dispatch, "sources": {"demo": source}})).await
 }

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use ankusa_actors::model::envelope::Envelope;
+use ankusa_actors::model::ids::HookId;
 use ankusa_node::config::{Config, Environment, redacted};
 use serde_json::{Map, Value, json};
 
@@ -99,6 +101,9 @@ fn every_provider_means_what_init_of_0_5_0_wrote() {
         json!([{"status": 404, "contains": "unhandled request"}]);
 
     // These defaults come with the type of verification.
+    for source in expected.values_mut() {
+        source.as_object_mut().unwrap().remove("dedupe_per_endpoint");
+    }
     for provider in ["discord", "linear", "mailgun", "paypal", "sendgrid"] {
         expected[provider]["verify"].as_object_mut().unwrap().remove("tolerance_seconds").unwrap();
     }
@@ -111,6 +116,23 @@ fn every_provider_means_what_init_of_0_5_0_wrote() {
     }
     for (provider, source) in &expected {
         assert_eq!(short[provider], *source, "{provider}");
+    }
+}
+
+/// A known event id gets no digest of the content, and so no new idempotency key.
+#[test]
+fn every_provider_keeps_the_dedupe_keys_that_init_of_0_5_0_gave_it() {
+    let text = fs::read_to_string(path("tests/fixtures/init-sources-e324e27b.yml")).unwrap();
+    for (id, source) in &parse(&text).unwrap().sources {
+        let Some(dedupe) = source.effective_dedupe() else { continue };
+        let mut source = source.clone();
+        let was_per_endpoint = source.dedupe_per_endpoint.take() == Some(true);
+        assert_eq!(source.dedupes_per_endpoint(), was_per_endpoint, "{id}");
+
+        let mut hook = Envelope::new(HookId::v7(1, 1), id, "{}");
+        hook.dedupe_key = Some("evt_1".into());
+        dedupe.build().unwrap().for_source(&source).complete_key(&mut hook);
+        assert_eq!(hook.dedupe_key.unwrap(), "evt_1", "{id}");
     }
 }
 
@@ -204,7 +226,6 @@ fn a_mapping_merges_by_key_and_a_choice_replaces_the_default_or_turns_it_off() {
         ("reply: off", "reply", Value::Null),
         ("dedupe: {header: x-id}", "dedupe", json!({"header": "x-id", "ttl_seconds": 259_200})),
         ("dedupe: false", "dedupe", Value::Null),
-        ("dedupe: false", "dedupe_per_endpoint", Value::Null),
         ("handshake: false", "handshake", Value::Null),
         ("event_type: {header: x-type}", "event_type", json!({"header": "x-type"})),
         ("subpaths: false", "subpaths", json!(false)),

@@ -91,15 +91,6 @@ fn a_tolerance_shorter_than_the_retries_of_linear() {
 }
 
 #[test]
-fn several_github_webhooks_on_one_source() {
-    let github =
-        |secret| json!({"verify": {"type": "github", "secret": secret}, "dedupe": "github"});
-    let start = "sources.a.dedupe: GitHub sends one x-github-delivery id";
-    let fixes = [github(json!("one app")), json!({"dedupe_per_endpoint": true})];
-    assert_warns(&github(json!(["one app", "another app"])), start, fixes);
-}
-
-#[test]
 fn an_unsigned_id_header() {
     let hmac = json!({"type": "hmac", "secret": "a secret", "signature_header": "x-s"});
     let start = "sources.a.dedupe: the signature covers neither the header";

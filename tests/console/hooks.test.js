@@ -12,7 +12,7 @@ const NEVER = { base_ms: 3_600_000, max_ms: 3_600_000, jitter: false };
 after(stopAll);
 const worker = await startWorker();
 const sink = (name, more) => worker.sink(`/${name}`, { name, permanent_statuses: [422], ...more });
-const source = (...sinks) => ({ dedupe: { header: 'x-id' }, event_type: { header: 'x-type' }, sinks });
+const source = (...sinks) => ({ dedupe: { header: 'x-id' }, dedupe_per_endpoint: false, event_type: { header: 'x-type' }, sinks });
 const signed = (on_verify_failure) => ({ verify: { type: 'github', secret: 'a-secret' }, on_verify_failure, sinks: [sink('signed')] });
 const event = (id, type = 'invoice.paid') => ({ 'x-id': id, 'x-type': type, 'content-type': 'application/json' });
 const sources = {

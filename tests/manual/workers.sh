@@ -65,7 +65,7 @@ export WORKER_PORT SINK_SECRET ANKUSA_CONFIG=$work/ankusa.yml
 
 # Posts standard input to a source, with a dedupe key, and prints the hook's id.
 post() {
-  curl --silent --fail --noproxy '*' "http://127.0.0.1:$ingest/webhooks/$1" -H "x-event-id: $2" --data-binary @- |
+  curl --silent --fail --noproxy '*' "http://127.0.0.1:$ingest/webhooks/$1" -H "idempotency-key: $2" --data-binary @- |
     cut -d'"' -f4
 }
 
@@ -83,7 +83,7 @@ storage: {type: local}
 egress: {allow_http: true, allow: [127.0.0.1]}
 sources:
   right:
-    dedupe: {header: x-event-id}
+    dedupe: {header: idempotency-key}
     sinks: [{type: http, url: "http://127.0.0.1:$WORKER_PORT/hooks", secret: "$SINK_SECRET"}]
   wrong:
     sinks: [{type: http, url: "http://127.0.0.1:$WORKER_PORT/hooks", secret: "$(ankusa secret new)"}]

@@ -51,7 +51,7 @@ async fn a_retry_gets_the_id_of_the_first_and_is_neither_stored_nor_delivered() 
     });
     let node = TestNode::start(config).await;
     let first = send(&node, "/webhooks/demo", "evt-1", b"once").await.id();
-    for body in [&b"once"[..], b"and changed"] {
+    for body in [&b"once"[..], b"once&attempt=2"] {
         let again = send(&node, "/webhooks/demo", "evt-1", body).await;
         assert_eq!(again.sorted(), duplicate_of(&first));
     }
@@ -62,9 +62,10 @@ async fn a_retry_gets_the_id_of_the_first_and_is_neither_stored_nor_delivered() 
     bodies.sort();
     assert_eq!(bodies, [&b"no key"[..], b"once"]);
     let delivered = worker.seen().into_iter().find(|seen| seen.body.as_ref() == b"once").unwrap();
-    assert_eq!(delivered.header("x-ankusa-dedupe-key").as_deref(), Some("evt-1"));
+    let key = delivered.header("x-ankusa-dedupe-key").unwrap();
+    assert!(key.starts_with("evt-1@"), "{key}");
     let idempotency = delivered.header("x-ankusa-idempotency-key");
-    assert_eq!(idempotency.as_deref(), Some("default:demo:evt-1"));
+    assert_eq!(idempotency, Some(format!("default:demo:{key}")));
     assert_eq!(node.counter("dedupe").await, 1);
     let outcome = |word: &str, n: u64| {
         format!(
@@ -119,6 +120,7 @@ async fn a_key_is_kept_apart_by_tenant_and_source() {
     let worker = taking().await;
     let source = json!({
         "dedupe": {"json": "event.id"},
+        "dedupe_per_endpoint": false,
         "trust_url_tenant": true,
         "sinks": [sink(&worker)],
     });
@@ -149,7 +151,8 @@ async fn of_many_that_send_one_key_at_once_one_is_stored_and_all_are_told_its_id
         for n in 0..16 {
             let (node, key) = (std::sync::Arc::clone(&node), key.clone());
             sending.spawn(async move {
-                let answer = send(&node, "/webhooks/demo", &key, format!("{n}").as_bytes()).await;
+                let answer =
+                    send(&node, "/webhooks/demo", &key, format!("attempt={n}").as_bytes()).await;
                 (answer.id(), answer.text().contains("duplicate"))
             });
         }
@@ -192,8 +195,7 @@ async fn past_the_cap_a_new_key_is_503_and_what_has_expired_makes_room() {
 #[tokio::test]
 async fn a_key_outlives_a_kill_and_its_delivered_hook() {
     let worker = taking().await;
-    let config =
-        json!({"sources": {"demo": {"dedupe": {"header": "x-id"}, "sinks": [sink(&worker)]}}});
+    let config = json!({"archive": false, "sources": {"demo": {"dedupe": {"header": "x-id"}, "sinks": [sink(&worker)]}}});
     let mut node = TestNode::start(config).await;
     let first = send(&node, "/webhooks/demo", "a", b"a").await.id();
     node.drained().await;
@@ -207,7 +209,7 @@ async fn a_key_outlives_a_kill_and_its_delivered_hook() {
 #[tokio::test]
 async fn a_key_that_different_events_share_is_listed_across_restarts_until_it_is_dismissed() {
     let worker = taking().await;
-    let source = json!({"dedupe": {"header": "x-id"}, "sinks": [sink(&worker)]});
+    let source = json!({"dedupe": {"header": "x-id"}, "dedupe_per_endpoint": false, "sinks": [sink(&worker)]});
     let config = json!({"health": {"critical_from": 1}, "sources": {"demo": source}});
     let mut node = TestNode::start(config).await;
     let listed = async |node: &TestNode| {
@@ -236,10 +238,10 @@ async fn the_copy_for_a_second_endpoint_is_delivered_or_else_reported() {
     let worker = taking().await;
     let source = |secret: &str| {
         json!({"verify": {"type": "github", "secret": secret}, "on_verify_failure": "quarantine",
-            "dedupe": "github", "dedupe_per_endpoint": true, "sinks": [sink(&worker)]})
+            "dedupe": "github", "sinks": [sink(&worker)]})
     };
     let mut older = source("key");
-    older.as_object_mut().unwrap().remove("dedupe_per_endpoint");
+    older["dedupe_per_endpoint"] = json!(false);
     let sources = json!({"demo": source("wrong"), "older": older});
     let mut node = TestNode::start(json!({"history": true, "sources": sources})).await;
     let post = async |node: &TestNode, target: &str| {
@@ -307,4 +309,86 @@ async fn the_copy_for_a_second_github_webhook_is_stored_or_else_reported() {
         let listed = node.ctl(&["--json", "attention"]).await.out;
         assert_eq!(listed.contains("dedupe_collision"), is_reported, "{source} {webhook}");
     }
+}
+
+/// Posts an event, and returns whether the node has stored it.
+async fn is_new(node: &TestNode, target: &str, id: &str, body: &str) -> bool {
+    let headers = [("webhook-id", id), ("x-order", id)];
+    let hook = request("POST", &format!("/webhooks/{target}"), &headers, body.as_bytes());
+    node.ask(&hook).await.unwrap().value()["duplicate"] != true
+}
+
+#[tokio::test]
+async fn other_events_of_an_order_and_copies_for_other_endpoints_are_delivered() {
+    let worker = taking().await;
+    let source = |dedupe: Value| json!({"dedupe": dedupe, "sinks": [sink(&worker)]});
+    let sources =
+        json!({"orders": source(json!({"header": "x-order"})), "svix": source(json!("svix"))});
+    let node = TestNode::start(json!({"sources": sources})).await;
+
+    // The first copy shows no endpoint, so its key is the plain id.
+    let hooks = [("orders", "paid"), ("orders", "shipped"), ("svix", "a"), ("svix?app=2", "a")];
+    for attempt in [1, 2] {
+        for (target, event) in hooks {
+            let body = json!({"event": event, "attempt": attempt}).to_string();
+            assert_eq!(is_new(&node, target, "7", &body).await, attempt == 1, "{target} {body}");
+        }
+    }
+    node.drained().await;
+    let key = |seen: &worker::Seen| seen.header("x-ankusa-idempotency-key").unwrap();
+    let keys: BTreeSet<_> = worker.seen().iter().map(key).collect();
+    assert_eq!((keys.len(), worker.seen().len()), (4, 4), "{keys:?}");
+}
+
+/// With `dedupe_per_endpoint: false`, the node stores the keys that release 0.7.0 has stored by default.
+#[tokio::test]
+async fn a_stored_key_matches_after_the_form_of_the_keys_has_changed() {
+    let sources = |is_per_endpoint: bool| {
+        let source = |dedupe: Value| json!({"dedupe": dedupe, "dedupe_per_endpoint": is_per_endpoint, "sinks": [{"type": "log"}]});
+        json!({"sources": {"orders": source(json!({"header": "x-order"})), "svix": source(json!("svix"))}})
+    };
+    let mut node = TestNode::start(sources(false)).await;
+
+    for (id, is_per_endpoint_next) in [("1", true), ("2", false)] {
+        for target in ["orders", "svix?app=1"] {
+            assert!(is_new(&node, target, id, "{}").await, "{target} {id}");
+        }
+        node.stop().await;
+        node.configure(sources(is_per_endpoint_next));
+        node.boot().await;
+        for target in ["orders", "svix?app=1"] {
+            assert!(!is_new(&node, target, id, "{}").await, "{target} {id}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_release_from_the_quarantine_finds_the_retry_under_an_earlier_form_of_its_key() {
+    let worker = taking().await;
+    let source = json!({"verify": {"type": "github", "secret": "wrong"}, "on_verify_failure": "quarantine",
+        "quarantine_status": 401, "dedupe": "github", "dedupe_per_endpoint": false, "sinks": [sink(&worker)]});
+    let signed = signature(b"{}");
+    let headers = [("x-github-delivery", "evt-1"), ("x-hub-signature-256", signed.as_str())];
+    let hook = request("POST", "/webhooks/demo?app=1", &headers, b"{}");
+
+    let mut node = TestNode::start(json!({"sources": {"demo": source}})).await;
+    for (status, change) in
+        [(401, json!({"verify": {"secret": "key"}})), (201, json!({"dedupe_per_endpoint": true}))]
+    {
+        assert_eq!(node.ask(&hook).await.unwrap().status, status);
+        node.drained().await;
+        node.stop().await;
+        node.configure(json!({"sources": {"demo": change}}));
+        node.boot().await;
+    }
+
+    for release in [
+        &["quarantine", "release", "--force", "--source", "demo", "--yes"][..],
+        &["quarantine", "release"],
+    ] {
+        let released = node.ctl(release).await;
+        assert!(released.out.contains("duplicate"), "{released:?}");
+    }
+    node.drained().await;
+    assert_eq!(worker.seen().len(), 1);
 }

@@ -184,3 +184,29 @@ async fn a_hook_whose_request_waits_survives_a_kill() {
     let seen = until("the hook is delivered", async || worker.seen().pop()).await;
     assert_eq!(recorded_reply(&node, &seen.header("x-ankusa-id").unwrap()).await, "late");
 }
+
+#[tokio::test]
+async fn a_constant_reply_stands_in_for_a_failing_handler_also_after_a_restart() {
+    let worker = Worker::deciding(|seen| match &*seen.body {
+        b"fails" => Answer::status(500).body("error"),
+        _handled => Answer::status(200).header("content-type", "text/xml").body("<Ack/>"),
+    })
+    .await;
+    let mut node = TestNode::new(config(&worker.url("/in"), 20_000));
+    node.configure(json!({"sources": {"demo": {"dedupe": {"json": "."}}}}));
+    node.boot().await;
+    for body in ["1", "2", "3"] {
+        node.post("/webhooks/demo", body.as_bytes()).await;
+    }
+    node.stop().await;
+    node.boot().await;
+    node.ctl(&["attention"]).await;
+
+    // The second request is a duplicate.
+    for _ in 0..2 {
+        let response = node.post("/webhooks/demo", b"fails").await;
+        assert_eq!((response.status, response.text()), (200, "<Ack/>".to_owned()));
+        let headers = ["content-type", "x-ankusa-reply"].map(|name| response.header(name));
+        assert_eq!(headers, [Some("text/xml"), None]);
+    }
+}

@@ -59,6 +59,7 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
         "serde",
         "serde_json",
         "subtle",
+        "twox_hash",
         "thiserror",
         "time",
         "url",

@@ -132,7 +132,8 @@ impl DirectState {
                 self.publishing.insert(request.envelope.id, Arc::clone(&request.source));
                 let events = Arc::clone(&self.args.events);
                 let check_in = self.args.check_in.clone();
-                let publish = Publish { request, probes, events, check_in };
+                let tallies = self.args.sources.tallies().clone();
+                let publish = Publish { request, probes, events, tallies, check_in };
                 self.tasks.spawn("publish", publish.run(myself, reply));
             }
             Err(refusal) => _ = reply.send(Err(refusal)),

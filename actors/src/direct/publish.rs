@@ -19,12 +19,14 @@ use crate::dispatch::replies::ReplyReport;
 use crate::model::delivery::response_text;
 use crate::model::failure_cause::FailureCause;
 use crate::model::ids::HookId;
+use crate::model::reply::WorkerReply;
 use crate::model::units::millis;
 use crate::ports::{
     Attempted, Delivery, DeliveryResult, DirectEvent, DirectFailure, Event, Events, HookDetails,
     Outcome, ReplyTerms, Sink,
 };
 use crate::spans;
+use crate::tallies::Tallies;
 
 /// The longest that a request waits for a probe. A slower probe continues, and its request gets 503.
 const PROBE_WAIT: Duration = Duration::from_secs(1);
@@ -104,6 +106,7 @@ pub(super) struct Publish {
     /// The indexes of the sinks whose circuit breakers this publish probes.
     pub(super) probes: Vec<usize>,
     pub(super) events: Arc<dyn Events>,
+    pub(super) tallies: Tallies,
     pub(super) check_in: Option<CheckIn>,
 }
 
@@ -210,6 +213,13 @@ impl Publish {
         if self.probes.contains(&sink) { CallRound::Probes } else { CallRound::Others }
     }
 
+    /// Passes the reply of the sink that replies to the hook's request, if that still waits.
+    fn pass_on(&self, reply: WorkerReply, delivery: &Delivery) -> ReplyReport {
+        let answers = &self.request.source.answers;
+        let is_constant = self.tallies.learn_reply(answers, &delivery.envelope, &reply);
+        ReplyReport::of_passing(reply, self.request.reply.as_ref()).with_constant(is_constant)
+    }
+
     /// Calls one sink. Its panic, or the end of the deadline, is a failure like any other.
     async fn attempt(
         &self,
@@ -255,8 +265,7 @@ impl Publish {
         let failure = match ended {
             Ok(Ok(mut attempted)) => {
                 status = attempted.status;
-                reply =
-                    attempted.reply.take().map(|reply| ReplyReport::of_passing(*reply, waiting));
+                reply = attempted.reply.take().map(|reply| self.pass_on(*reply, delivery));
                 PublishFailure::of(sink, attempted)
             }
             Ok(Err(_panic)) => Some(PublishFailure::unreachable("the sink panicked")),

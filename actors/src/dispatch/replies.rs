@@ -115,7 +115,7 @@ impl PendingReply {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplyReport {
     pub(crate) outcome: ReplyOutcome,
-    /// The reply is one of [`ACKNOWLEDGEMENTS`].
+    /// The reply is one of [`ACKNOWLEDGEMENTS`], or the handler's constant one.
     is_empty: bool,
     has_cookies: bool,
 }
@@ -124,6 +124,11 @@ impl ReplyReport {
     /// Whether a provider would miss this reply.
     pub(crate) const fn has_content(self) -> bool {
         !self.is_empty || self.has_cookies
+    }
+
+    /// Records whether the reply is the handler's constant one, which the edge has sent if this one came late.
+    pub(crate) const fn with_constant(self, is_constant: bool) -> Self {
+        Self { is_empty: self.is_empty || is_constant, ..self }
     }
 
     /// Passes `reply` to `request`, if there is one and it still waits.

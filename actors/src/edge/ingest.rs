@@ -25,6 +25,7 @@ use super::reply::ReplyWait;
 use super::report::TracedHook;
 use super::request_head::RequestHead;
 use crate::direct::DirectHandle;
+use crate::model::dedupe::KeyAliases;
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
 use crate::model::forward::{DropReason, TEST_HOOK_HEADER};
@@ -98,6 +99,7 @@ struct CheckedRequest {
 /// A hook that is within its rate limits, in the form in which it is stored.
 struct PreparedHook {
     envelope: Envelope,
+    aliases: KeyAliases,
     /// As in [`NewHook`].
     lanes: Vec<Option<u128>>,
     /// It has passed verification, and is not a test hook.
@@ -240,7 +242,7 @@ impl Ingest {
         request: CheckedRequest,
     ) -> Decision {
         let source = &admitted.source;
-        let PreparedHook { envelope, lanes, is_of_provider, unverified } =
+        let PreparedHook { envelope, aliases, lanes, is_of_provider, unverified } =
             match self.prepare(source, request) {
                 Ok(hook) => hook,
                 Err(rejected) => return rejected,
@@ -287,7 +289,9 @@ impl Ingest {
                 }
                 let sinks = Arc::clone(&source.modules);
                 let hook = NewHook { envelope, sinks, lanes, key_ttl_ms };
-                reply.decided(pin!(self.commit(path, source, hook, selection, flagged))).await
+                reply
+                    .decided(pin!(self.commit(path, source, hook, aliases, selection, flagged)))
+                    .await
             }
         }
     }
@@ -323,9 +327,6 @@ impl Ingest {
 
         let headers = spans::carry(self.headers_to_store(source, head.headers));
         let query = head.query.as_deref().and_then(|query| source.stored_headers.query(query));
-        let dedupe_key = dedupe_key
-            .zip(source.dedupe.as_ref())
-            .map(|(key, rule)| rule.scoped(key, &headers, query.as_deref(), &body));
 
         let mut envelope = Envelope {
             id,
@@ -341,6 +342,8 @@ impl Ingest {
             dedupe_key,
             verification: Some(verification),
         };
+        let rule = source.dedupe.as_ref();
+        let aliases = rule.map(|rule| rule.complete_key(&mut envelope)).unwrap_or_default();
         envelope.headers.extend(evidence);
 
         // An interactive hook passes any backlog, so it joins no lane.
@@ -350,7 +353,7 @@ impl Ingest {
         {
             *lane = None;
         }
-        Ok(PreparedHook { envelope, lanes, is_of_provider, unverified })
+        Ok(PreparedHook { envelope, aliases, lanes, is_of_provider, unverified })
     }
 
     /// Applies the source's `store_headers`, and counts the headers that it removes.
@@ -381,6 +384,7 @@ impl Ingest {
         path: &mut AckPath<'_>,
         source: &Arc<Source>,
         hook: NewHook,
+        aliases: KeyAliases,
         mut selection: Selection,
         flagged: Option<Unverified>,
     ) -> Decision {
@@ -402,6 +406,7 @@ impl Ingest {
             source: Some(Arc::clone(source)),
             selection: selection.clone(),
             summary: keeps_history.then(|| history_summary(source, &hook, &selection)),
+            aliases,
         };
 
         let mode = if matches!(path, AckPath::StoreAndLog(..)) { "dual" } else { "disk" };

@@ -82,7 +82,8 @@ fn released(source: &Source, mut hook: Envelope) -> Envelope {
 /// Returns the envelope that ingest would have stored if `source` had had its current settings when the hook arrived.
 /// The client certificate and dropped headers are not stored, so a check that needs them fails.
 ///
-/// `remote` is the result for a source whose keys are fetched.
+/// `remote` is the result for a source whose keys are fetched. The caller
+/// [completes](crate::model::dedupe::DedupeRule::complete_key) the dedupe key.
 pub(crate) fn verified_again(
     source: &Source,
     hook: Envelope,
@@ -108,12 +109,9 @@ pub(crate) fn verified_again(
         return Err(SkipReason::Handshake);
     }
 
-    // The key reads the headers as they were quarantined, and its endpoint the query as it is stored from now on.
-    let key = source.dedupe.as_ref().and_then(|rule| rule.key(&hook.headers, &hook.body));
+    // The id is read from the headers as they were quarantined.
+    let dedupe_key = source.dedupe.as_ref().and_then(|rule| rule.key(&hook.headers, &hook.body));
     let hook = released(source, hook);
-    let dedupe_key = key
-        .zip(source.dedupe.as_ref())
-        .map(|(key, rule)| rule.scoped(key, &hook.headers, hook.query.as_deref(), &hook.body));
     Ok(Envelope { dedupe_key, verification: Some(source.passed.clone()), ..hook })
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The wait begins only when the usual response is ready. So a reply cannot precede the ack, and a waiting request holds
 //! neither its body nor any capacity of the commit.
+//!
+//! If the reply does not come, the provider gets the handler's constant reply, if it has one.
 
 use std::pin::Pin;
 
@@ -14,15 +16,19 @@ use crate::dispatch::DispatchHandle;
 use crate::dispatch::replies::{AttemptNews, PendingReply, ReplyRequest};
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
+use crate::model::handshake::Response;
 use crate::model::reply::{REPLY_HEADER, scoped_to_node};
 use crate::ports::IngestOutcome;
 use crate::sources::Source;
+use crate::tallies::Tallies;
 
 /// One request's wait for a reply. The default, for a caller without dispatch, never waits in the queue modes.
 #[derive(Default)]
 pub(crate) struct ReplyWait<'a> {
     dispatch: Option<&'a DispatchHandle>,
+    tallies: Option<&'a Tallies>,
     pending: Option<Box<PendingReply>>,
+    constant_reply: Option<Box<Response>>,
     passes_cookies: bool,
     /// The sender of a flagged hook may be anyone, and must not read the reply.
     is_flagged: bool,
@@ -31,8 +37,8 @@ pub(crate) struct ReplyWait<'a> {
 }
 
 impl<'a> ReplyWait<'a> {
-    pub(crate) fn new(dispatch: &'a DispatchHandle) -> Self {
-        Self { dispatch: Some(dispatch), ..Self::default() }
+    pub(crate) fn new(dispatch: &'a DispatchHandle, tallies: &'a Tallies) -> Self {
+        Self { dispatch: Some(dispatch), tallies: Some(tallies), ..Self::default() }
     }
 
     /// Returns the request for the reply to `hook`, if its source has a replying sink and that sink gets the hook.
@@ -57,6 +63,8 @@ impl<'a> ReplyWait<'a> {
         let since = if is_interactive { admitted.arrived_at } else { admitted.started };
         let (request, pending) = ReplyRequest::new(hook, since + rule.within, is_interactive);
         self.pending = Some(Box::new(pending));
+        self.constant_reply =
+            self.tallies.and_then(|it| it.constant_reply(&source.answers, hook)).map(Box::new);
         self.passes_cookies = source.stored_headers.passes_cookies();
         Some(request)
     }
@@ -81,11 +89,20 @@ impl<'a> ReplyWait<'a> {
         if decision.outcome != IngestOutcome::Committed {
             self.pending = None;
         }
+
+        // The sender of a duplicate needs the reply too, or else it repeats the hook again.
+        if !matches!(decision.outcome, IngestOutcome::Committed | IngestOutcome::Duplicate) {
+            self.constant_reply = None;
+        }
         decision
     }
 
-    /// Returns the worker's reply if it comes in time, 502 if an interactive hook was not handled, and otherwise `usual`.
-    pub(crate) async fn respond(self, usual: Outgoing) -> Outgoing {
+    /// Returns the worker's reply if it comes in time, 502 if an interactive hook was not handled, and otherwise the
+    /// constant reply or `usual`.
+    pub(crate) async fn respond(self, mut usual: Outgoing) -> Outgoing {
+        if let Some(reply) = self.constant_reply {
+            usual.answer = Answer::said(&reply);
+        }
         let Some(mut pending) = self.pending else { return usual };
         Box::pin(pending.wait()).await;
 

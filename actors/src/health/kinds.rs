@@ -169,7 +169,7 @@ kinds! {
         "Check that the webhook is enabled at the provider, and its URL. If a pause this long is normal, raise expect_every_ms.";
     DedupeCollision "dedupe_collision", "sinks", "sources", Sources("dropping different hooks as duplicates"), Source,
         "If several bots, accounts or shops post to this source, give each its own source. Otherwise make the provider's event id the \
-         dedupe key, with dedupe_per_endpoint: true. The dropped hooks were not stored, so have the provider resend them, unless its \
+         dedupe key, without dedupe_per_endpoint: false. The dropped hooks were not stored, so have the provider resend them, unless its \
          log shows that they were retries. Then {dismiss}.";
     SourceMatchingNone "source_matching_none", "sinks", "sources", Sources("delivering no hooks"), Source, FILTER;
     SinksLate "sinks_late", "sinks", "sources", Sinks("late"), Worker, RETRY;

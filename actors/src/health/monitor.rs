@@ -22,7 +22,9 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::erase::{EraseKey, Erased};
 use crate::model::ids::Seq;
-use crate::model::keys::meta::{META_COLLISIONS, META_FITS, META_OWED, META_REQUESTS, rows_under};
+use crate::model::keys::meta::{
+    META_COLLISIONS, META_FITS, META_OWED, META_REPLIES, META_REQUESTS, rows_under,
+};
 use crate::model::keys::{DedupeKey, Held, META_NEXT_SEQ, read_u64};
 use crate::model::units::{DAY_MS, millis};
 use crate::ports::{Clock, Engine, KvError, Lane, Moment, Pair};
@@ -436,6 +438,7 @@ fn load_tallies(
     }
     rows.extend(read_rows(store, META_FITS)?);
     rows.extend(read_rows(store, META_COLLISIONS)?);
+    rows.extend(read_rows(store, META_REPLIES)?);
 
     let mut deletions = RowChanges::new();
     for (key, value) in rows {

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use crate::model::cf::Cf;
 use crate::model::dedupe::DedupeRule;
 use crate::model::envelope::Envelope;
-use crate::model::keys::{DedupeKey, Held, QuarantineKey, QuarantinePart, is_sentinel};
+use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
 use crate::model::quarantine::{HeldKey, size_of};
 use crate::ports::{Direction, KvError, Moment, Scan};
+use crate::queue::KeyClaim;
 use crate::sources::SourceSet;
 use crate::store::damage::or_empty;
 use crate::store::scan;
@@ -32,8 +33,8 @@ pub(super) struct SearchPosition {
 /// A cache for the search among the newest [`MAX_RESENT`] quarantined hooks.
 #[derive(Debug, Default)]
 pub(super) struct ResentSearch {
-    /// The key in the dedupe index that each hook would have, if any.
-    index_keys: BTreeMap<HeldKey, Option<Vec<u8>>>,
+    /// The dedupe key that each hook would claim, if any.
+    claims: BTreeMap<HeldKey, Option<Box<KeyClaim>>>,
     /// The position of the last search, unless that has left hooks unread.
     pub(super) completed_at: Option<SearchPosition>,
 }
@@ -51,7 +52,7 @@ impl ResentSearch {
             Scan { direction: Direction::Reverse, ..scan(Cf::Quarantine, all, MAX_RESENT) };
         let summaries = store.scan(newest)?.pairs;
 
-        let mut cached = std::mem::take(&mut self.index_keys);
+        let mut cached = std::mem::take(&mut self.claims);
         let mut read_bytes = 0_u64;
         let mut resent = BTreeMap::<String, Vec<HookMark>>::new();
         self.completed_at = Some(position);
@@ -65,11 +66,11 @@ impl ResentSearch {
             let source = sources.sources.get(&group.source_id);
             let Some(rule) = source.and_then(|source| source.dedupe.as_ref()) else { continue };
 
-            let index_key = match cached.remove(&key) {
-                Some(index_key) => index_key,
+            let claim = match cached.remove(&key) {
+                Some(claim) => claim,
                 None if read_bytes < READ_BYTES => {
                     read_bytes = read_bytes.saturating_add(size_of(summary));
-                    read_index_key(store, &key, rule)?
+                    read_claim(store, &key, rule)?
                 }
                 None => {
                     self.completed_at = None;
@@ -77,31 +78,26 @@ impl ResentSearch {
                 }
             };
 
-            if let Some(index_key) = &index_key {
-                let held = Held::read(store.get(Cf::Index, index_key)?.as_deref());
-                if held.live_at(key.received_at_ms).is_some() {
-                    resent.entry(group.source_id).or_default().push(mark);
-                }
+            if let Some(claim) = &claim
+                && claim.is_taken(key.received_at_ms, |row| store.get(Cf::Index, row))?
+            {
+                resent.entry(group.source_id).or_default().push(mark);
             }
-            self.index_keys.insert(key, index_key);
+            self.claims.insert(key, claim);
         }
         changed_rows(store, resent)
     }
 }
 
-/// Returns the key in the dedupe index that a quarantined hook would get at its release.
-fn read_index_key(
+/// Returns the claim that a quarantined hook would have at its release.
+fn read_claim(
     store: &dyn Moment,
     key: &HeldKey,
     rule: &DedupeRule,
-) -> Result<Option<Vec<u8>>, KvError> {
+) -> Result<Option<Box<KeyClaim>>, KvError> {
     let value = or_empty(store.get(Cf::Quarantine, &key.of(QuarantinePart::Body)))?;
     let hook = value.and_then(|value| Envelope::decode_shared(&Bytes::from(value)).ok());
-    Ok(hook.and_then(|hook| {
-        let event_id = rule.key(&hook.headers, &hook.body)?;
-        let scoped = rule.scoped(event_id, &hook.headers, hook.query.as_deref(), &hook.body);
-        Some(DedupeKey::new(hook.tenant(), &hook.source_id, &scoped)?.encode())
-    }))
+    Ok(hook.and_then(|hook| KeyClaim::of_quarantined(hook, rule)))
 }
 
 /// Adds the `resent` hooks of each source id to the stored ones, and returns the rows that differ.

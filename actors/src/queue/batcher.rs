@@ -21,20 +21,18 @@ use tracing::warn;
 
 pub use self::args::BatcherArgs;
 use self::encode::HookEncoder;
-pub(super) use self::encode::claim;
 use super::admission::{Admission, Permit};
 use super::config::BatcherConfig;
 use super::inbox::Inbox;
+use super::key_claim::{KeyClaim, look_up};
 use super::ledger::Ledger;
-use super::recent_keys::KeyClaim;
 use super::reply::{Refusal, Reply, Waiting, reply};
 use super::summary::summary_row;
 use super::writer_handle::{CommitEntry, WriterHandle};
-use crate::model::cf::Cf;
+use crate::model::dedupe::KeyAliases;
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
 use crate::model::history::Record;
-use crate::model::keys::Held;
 use crate::sources::Source;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
@@ -76,6 +74,7 @@ pub(crate) struct SubmitOptions {
     pub(crate) selection: Selection,
     /// The hook's row for history.
     pub(crate) summary: Option<Record>,
+    pub(crate) aliases: KeyAliases,
 }
 
 struct BufferedHook {
@@ -296,7 +295,7 @@ pub(super) async fn prefetch_keys(
     store: &StoreHandle,
     writer: &WriterHandle,
 ) {
-    let claims: Vec<&mut KeyClaim> =
+    let mut claims: Vec<&mut KeyClaim> =
         entries.iter_mut().filter_map(|entry| entry.key.as_deref_mut()).collect();
     if claims.is_empty() {
         return;
@@ -304,17 +303,11 @@ pub(super) async fn prefetch_keys(
 
     // The epoch must precede the read, so that the Writer can add every change that the read may have missed.
     let seen = writer.look_at_keys();
-    let wanted = claims.iter().map(|claim| claim.key.to_vec()).collect();
-    match store.multi_get(Cf::Index, wanted).await {
-        Ok(found) => {
-            for (claim, found) in claims.into_iter().zip(found) {
-                claim.held = Held::read(found.as_deref());
-                claim.seen = seen;
-            }
-        }
-        Err(error) => {
-            warn!(%error, "cannot read dedupe keys; rejecting their hooks");
-            entries.retain(|entry| entry.key.is_none());
-        }
+    for claim in &mut claims {
+        claim.seen = seen;
+    }
+    if let Err(error) = look_up(&mut claims, store).await {
+        warn!(%error, "cannot read dedupe keys; rejecting their hooks");
+        entries.retain(|entry| entry.key.is_none());
     }
 }

@@ -7,9 +7,10 @@ use super::arrivals::Arrivals;
 use super::canary;
 use super::dual::logged::{LoggedGroup, LoggedHook};
 use super::feed::SyncedHook;
+use super::key_claim::KeyClaim;
 use super::key_quota::KeyQuota;
 use super::ledger::{Caller, Group};
-use super::recent_keys::{KeyClaim, RecentKeys};
+use super::recent_keys::RecentKeys;
 use super::reply::{CommitAnswer, Refusal};
 use super::requeue::MAX_TENANTS;
 use super::synced::Hints;
@@ -276,11 +277,23 @@ impl GroupBuilder<'_> {
             }
             return KeyCheck::Duplicate { original, seq };
         }
+        if let Some(duplicate) = self.check_aliases(claim) {
+            return duplicate;
+        }
         let adds_a_key = held == Held::Nothing;
         if adds_a_key && !is_survivor && !quota.admits(tenants.known(&entry.tenant)) {
             return KeyCheck::OverQuota;
         }
         KeyCheck::New(held)
+    }
+
+    /// Returns `Duplicate` if the lookup has found the hook's original under an alias, and that key is unchanged.
+    fn check_aliases(&self, claim: &KeyClaim) -> Option<KeyCheck> {
+        claim.aliases.iter().find_map(|alias| {
+            let DedupeValue { original, .. } = alias.held.live_at(self.plan.keys_ms)?;
+            let (held, seq) = self.loaded.keys.now(&alias.key, alias.held);
+            (held == alias.held).then_some(KeyCheck::Duplicate { original, seq })
+        })
     }
 
     /// Makes the caller of a duplicate wait until its original is durable. `seq` is as in [`KeyCheck::Duplicate`].
@@ -338,7 +351,7 @@ impl GroupBuilder<'_> {
         let Some(key) = DedupeKey::decode(&claim.key) else { return };
         let expires_at_ms = self.plan.ttl_from_ms.saturating_add(claim.ttl_ms);
         let value = DedupeValue { expires_at_ms, original: claim.hook };
-        self.ops.take_key(tenant, key, value, held);
+        self.ops.take_key_as(tenant, key, value, held, claim.is_exact);
         if held == Held::Nothing {
             self.loaded.quota.took(tenant);
         }

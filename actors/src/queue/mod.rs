@@ -12,6 +12,7 @@ mod fence;
 mod group;
 mod inbox;
 mod joined;
+mod key_claim;
 mod key_quota;
 mod ledger;
 mod mark;
@@ -41,6 +42,7 @@ pub(crate) use erased::{
 pub(crate) use feed::{ENTRY_BYTES, HookFeed, HookReceiver, MAX_COPIED_BYTES, SyncedHook};
 pub(crate) use inbox::Inbox;
 pub use joined::{Joined, JoinedLanes};
+pub(crate) use key_claim::KeyClaim;
 pub use ledger::{Ledger, LedgerTotals};
 pub use mark::SyncedMark;
 pub(crate) use replayed::{ReplayCommitter, ReplayEncoder, ReplayedHook};

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use crate::model::ids::{HookId, Seq};
+use crate::model::ids::Seq;
 use crate::model::keys::Held;
 
 /// Keys kept even though they are synced. More than are committed while a batch waits for its group.
@@ -35,20 +35,6 @@ impl KeyEpoch {
     fn publish(&self, epoch: u64) {
         self.0.store(epoch, Ordering::Release);
     }
-}
-
-/// The dedupe key of a hook on its way to the Writer, and the result of its lookup.
-#[derive(Clone, Debug)]
-pub struct KeyClaim {
-    /// The encoded store key.
-    pub key: Bytes,
-    /// The hook that claims the key.
-    pub hook: HookId,
-    /// The key's lifetime from the commit of its hook, in milliseconds.
-    pub ttl_ms: u64,
-    pub held: Held,
-    /// The epoch that was published before the lookup.
-    pub seen: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -166,6 +152,7 @@ impl RecentKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::ids::HookId;
     use crate::model::keys::DedupeValue;
 
     fn by(expires_at_ms: u64) -> Held {

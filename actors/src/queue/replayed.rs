@@ -8,11 +8,12 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::admission::Admission;
-use super::batcher::{claim, prefetch_keys};
-use super::recent_keys::KeyClaim;
+use super::batcher::prefetch_keys;
+use super::key_claim::KeyClaim;
 use super::reply::{CommitAnswer, Refusal, reply};
 use super::summary::summary_row;
 use super::writer_handle::{CommitEntry, Origin, WriterHandle};
+use crate::model::dedupe::KeyAliases;
 use crate::model::delivery::{DeliveryRow, PendingRow};
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
@@ -64,6 +65,7 @@ impl ReplayEncoder {
     pub(crate) fn release(
         self,
         envelope: &Envelope,
+        aliases: &KeyAliases,
         source: &Source,
         selection: &Selection,
     ) -> ReplayedHook {
@@ -73,7 +75,7 @@ impl ReplayEncoder {
         let key = source
             .dedupe
             .as_ref()
-            .and_then(|rule| claim(envelope, rule.ttl_ms(), &mut BytesMut::new()));
+            .and_then(|rule| KeyClaim::of(envelope, aliases, rule.ttl_ms(), &mut BytesMut::new()));
         ReplayedHook { key, ..self.encode(Origin::Release, envelope, value, source, |_| true) }
     }
 

@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::batcher::claim;
-use super::recent_keys::KeyClaim;
+use super::key_claim::KeyClaim;
 use super::replayed::{ReplayCommitter, ReplayedHook};
 use super::reply::{CommitAnswer, Refusal};
 use super::summary::summary_row;
 use super::tenants::{Resolved, Tenants};
 use super::writer_handle::Origin;
 use crate::model::cf::Cf;
+use crate::model::dedupe::KeyAliases;
 use crate::model::delivery::{DeliveryRow, PendingRow};
 use crate::model::envelope::Envelope;
 use crate::model::failure::FailureClass;
@@ -149,7 +149,10 @@ impl Survivor {
         if ttl_ms == 0 {
             return None;
         }
-        claim(&self.envelope, ttl_ms, &mut BytesMut::new())
+
+        // It keeps the key with which it was acked, and no alias can make it a duplicate.
+        let aliases = KeyAliases { keys: Vec::new(), is_exact: rule.has_exact_key(&self.envelope) };
+        KeyClaim::of(&self.envelope, &aliases, ttl_ms, &mut BytesMut::new())
     }
 }
 
@@ -261,7 +264,8 @@ impl Requeuer {
             && self.taken_keys.insert(claim.key.clone())
         {
             let expires_at_ms = now_ms.saturating_add(claim.ttl_ms);
-            ops.take_key(tenant, key, DedupeValue { expires_at_ms, original: claim.hook }, held);
+            let value = DedupeValue { expires_at_ms, original: claim.hook };
+            ops.take_key_as(tenant, key, value, held, claim.is_exact);
         }
         Ok(())
     }

@@ -13,13 +13,14 @@ use crate::edge::plausible::event_id;
 use crate::edge::recheck::{Arrival, flagged, verified_again};
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
-use crate::model::keys::{DedupeKey, Held, QuarantineKey, QuarantinePart, is_sentinel};
+use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
 use crate::model::quarantine::{HeldKey, StoredSummary};
 use crate::model::replay::{JobCursor, JobStatus, SkipReason};
 use crate::model::verify::{Reason, Request};
 use crate::ports::{Direction, KvError, Scan};
-use crate::queue::ReplayEncoder;
+use crate::queue::{KeyClaim, ReplayEncoder};
 use crate::sources::SourceSet;
+use crate::store::damage::or_empty;
 use crate::store::{after, scan};
 use crate::tallies::Tallies;
 
@@ -141,7 +142,7 @@ async fn precheck(
     let error_ms = step.job.clock_error_ms().unwrap_or(0);
     let mut checked = Vec::new();
     for QuarantinedHook { key, value } in hooks {
-        let is_retried = force && is_retried(args, value).await.map_err(StepBlocked::by)?;
+        let is_retried = force && is_retried(args, value).map_err(StepBlocked::by)?;
         let arrival = Arrival::of_quarantined(key.received_at_ms, args.clock.now_ms(), error_ms);
         let verified = if force {
             Ok(None)
@@ -178,7 +179,7 @@ impl Releaser {
 
         let hook = Envelope::decode_shared(&checked.value).map_err(|_| SkipReason::Unreadable)?;
         let source = source_of(sources, &hook)?;
-        let hook = if self.force {
+        let mut hook = if self.force {
             flagged(source, hook)
         } else {
             verified_again(
@@ -190,8 +191,9 @@ impl Releaser {
             )?
         };
 
+        let aliases = source.dedupe.as_ref().map(|rule| rule.complete_key(&mut hook));
         let selection = source.select_tallied(&self.tallies, &hook);
-        let encoded = encoder.release(&hook, source, &selection);
+        let encoded = encoder.release(&hook, &aliases.unwrap_or_default(), source, &selection);
         // Neither a durable sink nor the archive would keep the hook.
         let may_lack_sink = source.selector().has_filters() || source.only_archives();
         let is_archived = may_lack_sink && source.keeps_unmatched(self.archives);
@@ -223,24 +225,20 @@ fn is_accepted(outcome: &Result<HookOutcome, StepBlocked>, force: bool) -> bool 
 
 /// Whether the node has accepted the provider's retry of a hook that got 401. A forced hook takes no dedupe key, so its
 /// commit cannot show that.
-async fn is_retried(args: &ReplayerArgs, value: &Bytes) -> Result<bool, KvError> {
-    let Some(key) = dedupe_key_of_retry(args, value) else { return Ok(false) };
-    let value = args.store.read_each(Cf::Index, || vec![key.clone()]).await?.pop().flatten();
-    Ok(Held::read(value.as_deref()).live_at(args.clock.now_ms()).is_some())
+fn is_retried(args: &ReplayerArgs, value: &Bytes) -> Result<bool, KvError> {
+    let Some(claim) = claim_of_retry(args, value) else { return Ok(false) };
+    claim.is_taken(args.clock.now_ms(), |row| or_empty(args.store.get(Cf::Index, row)))
 }
 
-/// Returns the index key that a retry of the hook would have, if its source responds to quarantined hooks with 401.
-fn dedupe_key_of_retry(args: &ReplayerArgs, value: &Bytes) -> Option<Vec<u8>> {
+/// Returns the claim that a retry of the hook would have, if its source responds to quarantined hooks with 401.
+fn claim_of_retry(args: &ReplayerArgs, value: &Bytes) -> Option<Box<KeyClaim>> {
     let sources = args.sources.now();
     let hook = Envelope::decode_shared(value).ok()?;
     let source = source_of(&sources, &hook).ok()?;
     if !source.answers.quarantines_with_401 {
         return None;
     }
-    let rule = source.dedupe.as_ref()?;
-    let key = rule.key(&hook.headers, &hook.body)?;
-    let key = rule.scoped(key, &hook.headers, hook.query.as_deref(), &hook.body);
-    Some(DedupeKey::new(hook.tenant(), &hook.source_id, &key)?.encode())
+    KeyClaim::of_quarantined(hook, source.dedupe.as_ref()?)
 }
 
 /// Verifies a hook whose source fetches its keys. Returns `None` for any other hook.

@@ -52,6 +52,7 @@ impl SourceTable {
         let set = self.now();
         self.0.tallies.sources.retain(|id, _| !matches!(set.find(id), Found::Unknown));
         self.0.tallies.bodies.retain(|id, _| !matches!(set.find(id), Found::Unknown));
+        self.0.tallies.replies.retain(|id, _| !matches!(set.find(id), Found::Unknown));
         self.0.tallies.fits.retain(|id, _| !matches!(set.find(id), Found::Unknown));
     }
 
@@ -111,6 +112,7 @@ impl SourceTable {
         tallies.fits.remove(&source_id);
         tallies.bodies.remove(&source_id);
         tallies.collisions.remove(&source_id);
+        tallies.replies.remove(&source_id);
         tallies.missing_hooks().remove(&source_id);
     }
 

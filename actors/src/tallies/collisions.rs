@@ -1,8 +1,8 @@
-//! Finds *collisions*: hooks that were dropped as duplicates, although they are other events than their originals, or
-//! copies for other endpoints.
+//! Finds *collisions*: hooks that were dropped as duplicates, although they may be other events than their originals.
 //!
-//! A dedupe key has no digest of its hook, because that would slow every ack. Instead, each source keeps the digests of a
-//! sample of its hooks. The sample has every hook of a quiet source, and a wrong key of a busy one soon hits it.
+//! The [dedupe key](crate::model::dedupe) keeps most events apart. It cannot if they differ only in a time, if several accounts
+//! use one range of event ids, or with `dedupe_per_endpoint: false`. To report these, each source keeps the digests of a sample
+//! of its hooks. The sample has every hook of a quiet source, and a wrong key of a busy one soon hits it.
 
 use std::collections::VecDeque;
 
@@ -74,8 +74,8 @@ impl ComparedBody {
         bytes
     }
 
-    fn content(&self, rule: &DedupeRule) -> Option<u32> {
-        rule.content(self.bytes()).as_deref().map(digest)
+    fn content(&self, rule: &DedupeRule) -> Option<u64> {
+        rule.retry_content(self.bytes())
     }
 
     fn endpoint(&self, rule: &DedupeRule) -> u32 {
@@ -101,8 +101,9 @@ struct BodySample {
     minute: u32,
     /// The digest of the latest body with this key.
     bytes: u32,
-    /// The digest of the first body's [content](DedupeRule::content).
-    content: Option<u32>,
+    /// The digest of the first body's [content](DedupeRule::retry_content). Older samples have another digest, as `content`.
+    #[serde(rename = "content_v2", default, skip_serializing_if = "Option::is_none")]
+    content: Option<u64>,
     /// The duplicates with new bytes whose content did not show a collision.
     changes: u32,
     /// The digest of the first hook's [endpoint](DedupeRule::endpoint), or 0 if it has none. Older samples lack it.
@@ -190,7 +191,7 @@ impl BodySamples {
 mod tests {
     use super::*;
     use crate::model::dedupe::DedupeSpec;
-    use crate::model::verify::VerifyType;
+    use crate::model::source::SourceSpec;
 
     fn add(
         bodies: &mut BodySamples,
@@ -251,16 +252,19 @@ mod tests {
         add(&mut bodies, (7, true), r#"{"b":1,"attempt":1,"a":2}"#.to_owned(), 5);
         assert_eq!(serde_json::to_string(&bodies).unwrap(), golden);
 
-        for row in [golden, include_str!("../../../tests/golden/bodies.json")] {
+        // The content of an older sample is unknown.
+        for (row, expected) in [(golden, 1), (include_str!("../../../tests/golden/bodies.json"), 0)]
+        {
             let mut bodies = serde_json::from_str(row).unwrap();
-            assert_eq!(add(&mut bodies, (7, false), "{}".to_owned(), 6), 1);
+            assert_eq!(add(&mut bodies, (7, false), "{}".to_owned(), 6), expected);
         }
     }
 
     #[test]
     fn the_copy_for_another_endpoint_is_counted_and_a_retry_with_another_body_is_not() {
         let rule = serde_json::from_str::<DedupeSpec>(r#""stripe""#).unwrap().build().unwrap();
-        let rule = rule.verified_by(VerifyType::Stripe);
+        let source: SourceSpec = serde_json::from_str(r#"{"verify":{"type":"stripe"}}"#).unwrap();
+        let rule = rule.for_source(&source);
         for padding in [String::new(), " ".repeat(MAX_BODY_BYTES)] {
             let mut bodies = BodySamples::default();
             let mut is_counted = |version: &str, query: &'static str, pending: u32| {

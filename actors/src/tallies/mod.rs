@@ -8,12 +8,14 @@
 //! | [`missing_hooks`] | The plausible hooks that were refused, and have not come again |
 //! | [`ready_peer`] | The evidence that a peer was ready while this node failed |
 //! | [`collisions`] | The hooks that were dropped as duplicates of other events |
+//! | [`constant_replies`] | The reply that a source's handler gives to every hook |
 //! | [`reasons`] | The explanation of each reason for a refusal |
 //! | [`table`] | The map that holds one kind of tally, and tracks its unsaved changes |
 //!
 //! A path or a sender gets an entry only when it delivers a genuine hook, so a scanner allocates none.
 
 pub(crate) mod collisions;
+mod constant_replies;
 pub(crate) mod missing_hooks;
 pub(crate) mod ready_peer;
 pub(crate) mod reasons;
@@ -26,12 +28,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use self::collisions::BodySamples;
+use self::constant_replies::SourceReplies;
 use self::missing_hooks::{FailedRequest, MissingHooksTable, Origin, SourcePath};
 use self::requests::{FailureBurst, FilterFits, HookCount, PathTally, RequestTally, SourceTally};
 pub(crate) use self::table::RowChanges;
 use self::table::{TallyTable, Unsaved};
 use crate::model::cf::Cf;
-use crate::model::keys::meta::{META_COLLISIONS, META_FITS, META_REQUESTS};
+use crate::model::keys::meta::{META_COLLISIONS, META_FITS, META_REPLIES, META_REQUESTS};
 use crate::ports::{KvError, Moment, Pair, lock};
 
 /// The limits on the entries. Beyond them, the entry that was used least recently is dropped.
@@ -71,6 +74,8 @@ pub(crate) struct TallyTables {
     pub(crate) bodies: TallyTable<String, BodySamples>,
     /// By source id. A rollback must keep these counts, because it keeps those of their dismissals.
     pub(crate) collisions: TallyTable<String, HookCount>,
+    /// By source id.
+    pub(crate) replies: TallyTable<String, SourceReplies>,
     /// Without a trailing slash.
     pub(crate) paths: TallyTable<String, PathTally>,
     /// By [`network`]. Their failures are the connections that ended before a request was read.
@@ -91,6 +96,7 @@ impl Default for TallyTables {
             fits: TallyTable::new(META_FITS, "v1", usize::MAX),
             bodies: TallyTable::new(META_COLLISIONS, "bodies_v1", usize::MAX),
             collisions: TallyTable::new(META_COLLISIONS, "count_v1", usize::MAX),
+            replies: TallyTable::new(META_REPLIES, "v1", usize::MAX),
             paths: TallyTable::new(META_REQUESTS, "path", MAX_PATHS),
             senders: TallyTable::new(META_REQUESTS, "sender", MAX_SENDERS),
             port: TallyTable::new(META_REQUESTS, "port", usize::MAX),
@@ -268,6 +274,7 @@ impl TallyTables {
         self.fits.take_changes(at_least, into);
         self.bodies.take_changes(at_least, into);
         self.collisions.take_changes(at_least, into);
+        self.replies.take_changes(at_least, into);
         self.paths.take_changes(at_least, into);
         self.senders.take_changes(at_least, into);
         self.port.take_changes(at_least, into);
@@ -280,6 +287,7 @@ impl TallyTables {
             || self.fits.load(key, value)
             || self.bodies.load(key, value)
             || self.collisions.load(key, value)
+            || self.replies.load(key, value)
             || self.paths.load(key, value)
             || self.senders.load(key, value)
             || self.port.load(key, value)

@@ -76,17 +76,17 @@ fn the_digests_are_those_of_the_golden_status() {
 
 #[test]
 fn a_setting_that_decides_the_result_of_a_hook_is_named() {
-    for (pointer, value, key) in [
+    for (pointer, value, keys) in [
         ("/verify/secret", json!(["new", "newer"]), "verify.secret"),
         ("/verify/type", json!("github"), "verify"),
-        ("/dedupe", json!({"header": "x-id"}), "dedupe"),
+        ("/dedupe", json!({"header": "x-id"}), "dedupe dedupe_per_endpoint"),
         ("/on_verify_failure", json!("quarantine"), "on_verify_failure"),
         ("/sinks/0/filter", json!({"json.a": 1}), "sinks.worker.filter"),
         ("/sinks/0/ordered", json!(true), "sinks.worker.ordered"),
         ("/sinks/0/delay_ms", json!(4_000), "sinks.worker.delay_ms"),
     ] {
-        let expected = MismatchedPart::Setting { key: key.to_owned() };
-        assert_eq!(parts(shop(), shop_with(pointer, value)), [expected]);
+        let expected = keys.split(' ').map(|key| MismatchedPart::Setting { key: key.to_owned() });
+        assert_eq!(parts(shop(), shop_with(pointer, value)), Vec::from_iter(expected));
     }
 }
 

@@ -348,6 +348,9 @@ pub fn index(key: &[u8], value: &[u8]) -> Result<Index, Refusal> {
             let expires_at = fields.u64()?;
             let key = std::mem::take(&mut fields.0);
             dedupe_tenant(key)?;
+            if !matches!(std::mem::take(&mut of_value.0), [] | [1]) {
+                return Err("has an unknown mark".to_owned());
+            }
             Index::DedupeExpiry { key: key.to_vec(), expires_at }
         }
         tag => return Err(format!("has the unknown tag {tag:#04x}")),

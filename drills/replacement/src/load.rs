@@ -34,7 +34,7 @@ pub(crate) fn configured_sources(url: &str) -> Value {
     json!({
         PLAIN: {"trust_url_tenant": true, "sinks": [sink]},
         "ordered": {"trust_url_tenant": true, "sinks": [ordered]},
-        "keyed": {"trust_url_tenant": true, "dedupe": {"header": "x-key"}, "sinks": [sink]},
+        "keyed": {"trust_url_tenant": true, "dedupe": {"header": "idempotency-key"}, "sinks": [sink]},
         "strict": {
             "verify": {"type": "github", "secret": "no hook is signed with this"},
             "on_verify_failure": "quarantine",
@@ -102,7 +102,7 @@ impl Kind {
             Self::Plain { tenant } => (format!("{tenant}/{PLAIN}"), None),
             Self::Quarantined { tenant } => (format!("{tenant}/strict"), None),
             Self::Ordered { lane } => ("default/ordered".to_owned(), Some(("x-lane", lane))),
-            Self::Keyed { key } => ("default/keyed".to_owned(), Some(("x-key", key))),
+            Self::Keyed { key } => ("default/keyed".to_owned(), Some(("idempotency-key", key))),
             Self::Api { source } => (format!("{API_TENANT}/{API_TENANT}.{source}"), None),
             Self::Pulled => (format!("default/{PULLED}"), None),
             Self::Filtered(hook) => (format!("default/{}", hook.source()), None),

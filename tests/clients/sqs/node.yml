@@ -17,4 +17,5 @@ sources:
     sinks: [{type: pull, name: hooks, visibility_timeout_ms: 600000, ordered: {by: {header: x-lane}}}]
   java:
     dedupe: {header: x-event-id}
+    dedupe_per_endpoint: false
     sinks: [{type: pull, name: hooks, visibility_timeout_ms: 600000}]

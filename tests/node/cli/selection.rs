@@ -242,7 +242,7 @@ async fn with_delayed_hook(worker: &Worker) -> TestNode {
     let mut delayed = sink(worker);
     delayed["name"] = json!("billing");
     delayed["delay_ms"] = json!(3_600_000);
-    let source = json!({"dedupe": {"json": "id"}, "sinks": [delayed]});
+    let source = json!({"dedupe": "stripe", "sinks": [delayed]});
     let node = TestNode::start(json!({"history": {}, "sources": {"demo": source}})).await;
     node.accepted(br#"{"id": "evt_1"}"#).await;
     node

@@ -84,8 +84,8 @@ async fn a_change_of_the_dedupe_keys_is_reported() {
         format!("{{verify: {{type: stripe, secret: s}}, sinks: [{{type: log}}], {keys}}}")
     };
     let changes = [
-        ("dedupe: stripe", "provider: stripe", "write dedupe_per_endpoint: false"),
-        ("provider: stripe", "dedupe: stripe", "write dedupe_per_endpoint: true"),
+        ("dedupe: stripe", "provider: stripe", ""),
+        ("provider: stripe", "dedupe: stripe", ""),
         ("provider: stripe, dedupe: {json: a.b}", "provider: stripe", "instead of the field a.b"),
         ("dedupe: stripe", "provider: stripe, dedupe_per_endpoint: false", ""),
         ("dedupe: stripe", "dedupe: {json: /id, ttl_seconds: 9d}", ""),
@@ -96,17 +96,15 @@ async fn a_change_of_the_dedupe_keys_is_reported() {
 }
 
 #[tokio::test]
-async fn the_first_start_after_a_change_logs_it_and_the_production_check_announces_it() {
+async fn the_first_start_after_a_change_logs_it() {
     let stripe =
         parsed("{verify: {type: stripe, secret: s}, dedupe: stripe, sinks: [{type: log}]}");
     let mut node = TestNode::start(json!({"sources": {"a": stripe}})).await;
     node.stop().await;
-    let advice = cli(&node, &["check-config", "--production"]).await.out;
-    assert!(change_warnings(&advice)[0].starts_with("advice: sources.a.provider: "), "{advice}");
 
-    node.configure(json!({"sources": {"a": {"provider": "stripe"}}}));
+    node.configure(json!({"sources": {"a": {"dedupe": "svix"}}}));
     node.boot().await;
-    let warning = "sources.a.dedupe_per_endpoint: this change";
+    let warning = "sources.a.dedupe: this change";
     until("the warning is logged", async || node.log().contains(warning).then_some(())).await;
     node.stop().await;
     assert!(!cli(&node, &["check-config"]).await.err.contains(warning));

@@ -42,6 +42,7 @@ use crate::ports::lock;
 use crate::ports::{Clock, DispatchEvent, Event, Events};
 use crate::queue::SyncedMark;
 use crate::supervision::Tasks;
+use crate::tallies::Tallies;
 
 /// Fixed, because operators filter logs by it.
 const LOG_TARGET: &str = "ankusa_actors::dispatch::attempts";
@@ -83,6 +84,7 @@ pub(crate) struct AttemptCounts {
 pub(crate) struct AttemptRunnerArgs {
     pub(crate) scheduler: Scheduler<usize, DeliveryJob>,
     pub(crate) waiting: WaitingRequests,
+    pub(crate) tallies: Tallies,
     pub(crate) timeouts: AttemptTimeouts,
     pub(crate) keeps_history: bool,
     pub(crate) clock: Arc<dyn Clock>,
@@ -108,6 +110,7 @@ struct RunnerState {
 /// The part of the runner that the actor shares with the tasks.
 struct SharedRunner {
     inner: Mutex<RunnerState>,
+    tallies: Tallies,
     timeouts: AttemptTimeouts,
     keeps_history: bool,
     clock: Arc<dyn Clock>,
@@ -127,6 +130,7 @@ impl AttemptRunner {
         let AttemptRunnerArgs {
             scheduler,
             waiting,
+            tallies,
             timeouts,
             keeps_history,
             clock,
@@ -144,8 +148,16 @@ impl AttemptRunner {
         };
         let inner = Mutex::new(inner);
         let tasks = Tasks::of(&owner);
-        let shared =
-            Arc::new(SharedRunner { inner, timeouts, keeps_history, clock, events, mark, owner });
+        let shared = Arc::new(SharedRunner {
+            inner,
+            tallies,
+            timeouts,
+            keeps_history,
+            clock,
+            events,
+            mark,
+            owner,
+        });
         Self { shared, tasks }
     }
 
@@ -468,7 +480,12 @@ impl SharedRunner {
         {
             content.cookies.clear();
         }
-        self.inner().waiting.end(&job.envelope, reply)
+
+        let answers = &job.target.source.answers;
+        let is_constant =
+            reply.as_ref().is_some_and(|it| self.tallies.learn_reply(answers, &job.envelope, it));
+        let report = self.inner().waiting.end(&job.envelope, reply)?;
+        Some(report.with_constant(is_constant))
     }
 
     /// Records the end of an attempt in the scheduler, and buffers its result for the actor.

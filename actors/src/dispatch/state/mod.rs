@@ -151,6 +151,7 @@ impl DispatchState {
         let reply_requests = args.handle.reply_requests.subscribe();
         let attempts = AttemptRunner::new(AttemptRunnerArgs {
             waiting: WaitingRequests::new(reply_requests, args.max_waiting_requests),
+            tallies: args.sources.tallies().clone(),
             scheduler: Scheduler::new(slot_limits(config), BreakerPolicy::new(config)),
             timeouts: rules.timeouts,
             keeps_history: args.store.keeps_history,

@@ -7,19 +7,14 @@ use bytes::{Bytes, BytesMut};
 
 use super::{BufferedHook, NewHook, SubmitOptions};
 use crate::model::delivery::{DeliveryRow, PendingRow};
-use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
 use crate::model::ids::DEFAULT_TENANT;
-use crate::model::keys::{DedupeKey, Held};
 use crate::model::ops::{UNROUTED_SINK, stored_size};
 use crate::model::selected::SelectedSinks;
 use crate::model::value_version::ValueVersion;
-use crate::queue::recent_keys::KeyClaim;
+use crate::queue::key_claim::KeyClaim;
 use crate::queue::writer_handle::{CommitEntry, Origin};
 use crate::sources::Source;
-
-/// The size of a buffer that dedupe keys share. It is small, because each key that the Writer remembers keeps its buffer.
-const KEY_BUFFER_BYTES: usize = 1_000;
 
 pub(super) struct HookEncoder {
     version: ValueVersion,
@@ -42,7 +37,7 @@ impl HookEncoder {
 
     pub(super) fn encode(&mut self, buffered: BufferedHook) -> CommitEntry {
         let BufferedHook { hook, options, reply, permit, deadline } = buffered;
-        let SubmitOptions { share_percent: _, source, selection, summary } = options;
+        let SubmitOptions { share_percent: _, source, selection, summary, aliases } = options;
         let NewHook { mut envelope, sinks, lanes, key_ttl_ms } = hook;
         let version = self.version;
 
@@ -81,7 +76,8 @@ impl HookEncoder {
         }
 
         // The key contains the tenant, so it is built before the tenant is moved out of the envelope.
-        let key = key_ttl_ms.and_then(|ttl_ms| claim(&envelope, ttl_ms, &mut self.keys));
+        let key =
+            key_ttl_ms.and_then(|ttl_ms| KeyClaim::of(&envelope, &aliases, ttl_ms, &mut self.keys));
         let tenant = envelope.tenant_id.take().map_or(Cow::Borrowed(DEFAULT_TENANT), Cow::Owned);
         CommitEntry {
             origin: Origin::Ingest,
@@ -110,27 +106,12 @@ impl HookEncoder {
     }
 }
 
-/// The key claim of a hook that has a dedupe key, before the lookup. The key is taken from the capacity of `buffer`.
-pub(in crate::queue) fn claim(
-    envelope: &Envelope,
-    ttl_ms: u64,
-    buffer: &mut BytesMut,
-) -> Option<Box<KeyClaim>> {
-    let key = envelope.dedupe_key.as_deref()?;
-    let key = DedupeKey::new(envelope.tenant(), &envelope.source_id, key)?;
-    if buffer.capacity() < key.encoded_len() {
-        *buffer = BytesMut::with_capacity(key.encoded_len().max(KEY_BUFFER_BYTES));
-    }
-    key.encode_to(buffer);
-    let key = buffer.split().freeze();
-    Some(Box::new(KeyClaim { key, hook: envelope.id, ttl_ms, held: Held::Nothing, seen: 0 }))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+    use crate::model::envelope::Envelope;
     use crate::model::filter::Selector;
     use crate::model::ids::HookId;
 

@@ -11,8 +11,8 @@ use crate::model::batch::Batch;
 use crate::model::delivery::PendingRow;
 use crate::model::history::Record;
 use crate::model::ids::{HookId, Seq};
+use crate::queue::key_claim::KeyClaim;
 use crate::queue::ledger::{Caller, Ledger};
-use crate::queue::recent_keys::KeyClaim;
 use crate::queue::reply::{CommitAnswer, Refusal};
 use crate::queue::writer_handle::{CommitEntry, Origin};
 

@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 use super::super::config::DedupeConfig;
 use super::super::group::{BuiltGroup, GroupPlan, LoadedState};
+use super::super::key_claim::KeyClaim;
 use super::super::key_quota::KeyQuota;
-use super::super::recent_keys::KeyClaim;
 use super::super::reply::{CommitAnswer, Refusal, Waiting};
 use super::super::writer_handle::CommitEntry;
 use super::{entry, known, open, put};
@@ -51,7 +51,15 @@ fn key_of(tenant: &'static str, key: &'static str) -> DedupeKey<'static> {
 fn keyed(tenant: &'static str, key: &'static str, n: u128, held: Held) -> (CommitEntry, Waiting) {
     let (mut entry, waiting) = entry(tenant, "", Instant::now() + Duration::from_secs(2));
     let key = key_of(tenant, key).encode().into();
-    entry.key = Some(Box::new(KeyClaim { key, hook: id(n), ttl_ms: TTL_MS, held, seen: 0 }));
+    entry.key = Some(Box::new(KeyClaim {
+        key,
+        is_exact: false,
+        aliases: Vec::new(),
+        hook: id(n),
+        ttl_ms: TTL_MS,
+        held,
+        seen: 0,
+    }));
     (entry, waiting)
 }
 

@@ -9,14 +9,13 @@ use tracing::warn;
 
 use super::{WriterMsg, WriterState};
 use crate::model::batch::Batch;
-use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::{DedupeKey, Held};
 use crate::model::ops::Ops;
 use crate::ports::KvError;
 use crate::queue::group::LoadedState;
+use crate::queue::key_claim::{KeyClaim, look_up};
 use crate::queue::ledger::Group;
-use crate::queue::recent_keys::KeyClaim;
 use crate::queue::writer_handle::{CommitEntry, Ended, ExpiredKey, ExpiredKeys, Origin};
 use crate::store::losses::Losses;
 
@@ -44,17 +43,13 @@ impl WriterState {
         let Some(LoadedState { tenants, keys, quota }) = &mut self.loaded else { return Ok(()) };
 
         // Rare: the lookup preceded a fence, or was long ago.
-        let stale: Vec<&mut KeyClaim> = entries
+        let mut stale: Vec<&mut KeyClaim> = entries
             .iter_mut()
             .filter_map(|entry| entry.key.as_deref_mut())
             .filter(|claim| !keys.completes(claim.seen))
             .collect();
         if !stale.is_empty() {
-            let wanted = stale.iter().map(|claim| claim.key.to_vec()).collect();
-            let found = self.args.store.multi_get(Cf::Index, wanted).await?;
-            for (claim, found) in stale.into_iter().zip(found) {
-                claim.held = Held::read(found.as_deref());
-            }
+            look_up(&mut stale, &self.args.store).await?;
         }
 
         let keyed = entries.iter().filter(|entry| entry.key.is_some());

@@ -34,7 +34,7 @@ pub fn source(discards: bool, source: Source) -> Source {
         id: unmatched(discards).to_owned(),
         tenant: TENANT.to_owned(),
         answers: filtering(&filters, unmatched(discards)),
-        dedupe: Some(dedupe.build().unwrap()),
+        dedupe: Some(dedupe.build().unwrap().per_endpoint(false)),
         ..source
     }
 }

@@ -56,6 +56,11 @@ impl ComparedSettings {
         source.sort_all_objects();
         let mut settings = Self::default();
 
+        // The default of this flag depends on the release, so its effective value is compared.
+        if spec.effective_dedupe().is_some() {
+            source["dedupe_per_endpoint"] = spec.dedupes_per_endpoint().into();
+        }
+
         // Each secret gets its own hash, and the rest of the block is one setting.
         if let Some(verify) = source.get_mut("verify").and_then(Value::as_object_mut) {
             for (key, setting) in ROTATED {
@@ -80,7 +85,7 @@ impl ComparedSettings {
         settings
     }
 
-    /// Treats `false` as absent, because it is the default of each compared flag.
+    /// Treats `false` as absent, as earlier releases do.
     fn add(&mut self, sink: Option<usize>, key: &'static str, value: &Value) {
         if !matches!(value, Value::Null | Value::Bool(false)) {
             let [a, b, c, d, ..] = sha256(value.to_string());

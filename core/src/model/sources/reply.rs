@@ -8,9 +8,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::sink_spec::{SinkKind, SinkSpec};
+use super::source::SourceSpec;
+use crate::model::digest::sha256_hex;
 use crate::model::envelope::Envelope;
 use crate::model::handshake::Response;
-use crate::model::verify::{Reason, VerifySpecError, inflated, inflated_start, invalid_key};
+use crate::model::verify::{
+    Reason, VerifySpecError, VerifyType, inflated, inflated_start, invalid_key,
+};
 
 /// The header that marks a response as a worker's reply. Its value is the hook's id.
 pub const REPLY_HEADER: &str = "x-ankusa-reply";
@@ -53,6 +57,24 @@ pub struct ReplyRule {
     /// The index of the sink that replies.
     pub sink: usize,
     pub within: Duration,
+}
+
+impl ReplyRule {
+    /// Returns the digest of the handler's URL, if the node may repeat that handler's constant reply.
+    ///
+    /// A written response wins. The chat and phone providers execute a reply, for example as a message to a person, and they
+    /// accept the usual response instead.
+    pub(super) fn constant_replies_of(self, source: &SourceSpec) -> Option<String> {
+        let verify = &source.verify;
+        let executes_replies =
+            matches!(verify.kind, VerifyType::Discord | VerifyType::Slack | VerifyType::Twilio)
+                || verify.reads_header("x-telegram-bot-api-secret-token");
+        if executes_replies || source.has_response_body() {
+            return None;
+        }
+        let SinkKind::Http(sink) = source.sinks.get(self.sink)?.kind() else { return None };
+        Some(sha256_hex(sink.url.as_bytes()))
+    }
 }
 
 impl ReplySpec {

@@ -74,7 +74,7 @@ pub struct SourceSpec {
     /// The key that distinguishes a provider's retries from new hooks. If absent, each retry is stored as a new hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dedupe: Option<DedupeSpec>,
-    /// Whether the copies of an event for different endpoints of the provider are different hooks. Default: false.
+    /// With `false`, the id alone is the dedupe key. See [`Self::dedupes_per_endpoint`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub dedupe_per_endpoint: Option<bool>,
@@ -159,6 +159,8 @@ pub struct Answers {
     pub quarantines_with_401: bool,
     #[doc(hidden)]
     pub reply: Option<ReplyRule>,
+    /// See [`ReplyRule::constant_replies_of`].
+    pub constant_replies_of: Option<String>,
     /// The source sets `response.body`, which the provider then gets even if an interactive hook has not run.
     #[doc(hidden)]
     pub has_response_body: bool,
@@ -259,7 +261,8 @@ impl SourceSpec {
             selector: Selector::of(self)?,
             quarantines_with_401: self.quarantines_with_401(),
             reply,
-            has_response_body: self.response.as_ref().is_some_and(|spec| !spec.body.is_empty()),
+            constant_replies_of: reply.and_then(|rule| rule.constant_replies_of(self)),
+            has_response_body: self.has_response_body(),
             keeps_host: self
                 .sinks
                 .iter()
@@ -270,6 +273,10 @@ impl SourceSpec {
             rotation: Rotation::of(&self.verify, &self.remote_keys).unwrap_or_default(),
         };
         Ok(Protocol { verifier, answers })
+    }
+
+    pub(super) fn has_response_body(&self) -> bool {
+        self.response.as_ref().is_some_and(|spec| !spec.body.is_empty())
     }
 
     /// Returns `dedupe`, or else the default of the verification type.

@@ -74,7 +74,7 @@ fn the_verified_token_is_the_default_dedupe_key_in_every_encoding() {
     const FORM: &str = "application/x-www-form-urlencoded";
     let spec = json!({"verify": {"type": "mailgun", "secret": KEY}});
     let spec: SourceSpec = serde_json::from_value(spec).unwrap();
-    let rule = spec.effective_dedupe().unwrap().build().unwrap().verified_by(spec.verify.kind);
+    let rule = spec.effective_dedupe().unwrap().build().unwrap().for_source(&spec);
     let form = format!("timestamp={NOW}&token=%74oken&signature={}", signature(KEY, NOW));
     let event = json!({"signature": proof(KEY, NOW)}).to_string();
     let parts = form.replace("%74", "t").replace('=', "\"\r\n\r\n");

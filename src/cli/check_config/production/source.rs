@@ -2,7 +2,6 @@
 //! `sources.stripe`.
 
 use ankusa_actors::model::conventions::sent_body_bytes;
-use ankusa_actors::model::dedupe::{COMPLETE_BODY, DedupeBy};
 use ankusa_actors::model::filter::Selector;
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkKind, SinkSpec};
 use ankusa_actors::model::source::{OnVerifyFailure, SourceSpec};
@@ -15,11 +14,9 @@ use super::{outlasts_a_weekend, secret};
 use crate::config::key::child;
 use crate::config::sections::sources::open_subpaths;
 use crate::config::{Config, ProviderTable, WalType};
-use crate::sources::source_change::REPEATS_EVENTS;
 
 /// The entries that the advice quotes. `provider` has the same values, but a written key overrides them.
 const ON_VERIFY_FAILURE: &str = "on_verify_failure: quarantine";
-const DEDUPE_PER_ENDPOINT: &str = "dedupe_per_endpoint: true";
 const PERMANENT_STATUSES: &str = "permanent_statuses: [410, 413, 422]";
 const TIMEOUT: &str = "timeout_ms: 5m";
 
@@ -51,14 +48,6 @@ pub(super) fn check(config: &Config, key: &str, source: &SourceSpec, findings: &
             "GitHub does not retry while the node is down; write catch_up: {type: github, hook: repos/OWNER/REPO/hooks/ID, token: TOKEN}",
         );
     }
-    if has_queue && source.dedupe_per_endpoint.is_none() && may_share_event_ids(source) {
-        let text = format!(
-            "if the provider sends an event to two endpoints of this URL, one copy is dropped as a duplicate; write \
-             {DEDUPE_PER_ENDPOINT}. That changes dedupe keys, so {REPEATS_EVENTS}"
-        );
-        findings.advice(&child(key, "dedupe_per_endpoint"), text);
-        findings.add_entry(key, DEDUPE_PER_ENDPOINT);
-    }
     check_reply(key, source, findings);
     check_body_limits(config, key, source, findings);
 
@@ -89,19 +78,6 @@ pub(super) fn check_subpaths(id: &str, source: &SourceSpec, findings: &mut Findi
         findings.advice(&child(&key, "subpaths"), problem);
         findings.add_entry(&key, NO_SUBPATHS);
     }
-}
-
-/// Whether the source's dedupe key may be the same for several endpoints of its provider.
-fn may_share_event_ids(source: &SourceSpec) -> bool {
-    // Mailgun has a key per request, and PayPal signs the id of the source's only webhook. That key also stops a captured hook.
-    const WITHOUT_COPIES: [VerifyType; 2] = [VerifyType::Mailgun, VerifyType::Paypal];
-
-    let Some(dedupe) = source.effective_dedupe() else { return false };
-    let is_by_body = matches!(&dedupe.by, DedupeBy::Json(path) if path == COMPLETE_BODY);
-    // Without a signed timestamp, only the body's digest stops a captured hook.
-    let is_dated =
-        source.verify.timestamp_header.is_some() || source.verify.timestamp_pair.is_some();
-    (!is_by_body || is_dated) && !WITHOUT_COPIES.contains(&source.verify.kind)
 }
 
 /// Checks that the `reply` of a source suits its provider.

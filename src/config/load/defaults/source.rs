@@ -153,9 +153,6 @@ fn drop_rejected(table: &mut ProviderTable, source: &mut Dict) {
         if source.get(name).and_then(flag_of) == Some(false) {
             source.remove(name);
             table.source.remove(name);
-            if name == "dedupe" {
-                table.source.remove("dedupe_per_endpoint");
-            }
         }
     }
 

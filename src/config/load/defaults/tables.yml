@@ -26,7 +26,6 @@ providers:
     handshake: {type: asana}
   aws_sns:
     verify: {type: aws_sns}
-    dedupe_per_endpoint: true
   basic:
     is_generic: true
     verify: {type: basic}
@@ -47,12 +46,10 @@ providers:
       timestamp_pair: t
       signed: "{ts}.{body}"
     dedupe: {json: "."}
-    dedupe_per_endpoint: true
     event_type: {json: event}
   clerk:
     verify: {type: svix}
     dedupe: svix
-    dedupe_per_endpoint: true
     event_type: svix
   cloudevents:
     verify: {type: bearer}
@@ -80,26 +77,21 @@ providers:
   forgejo:
     verify: {type: hmac, signature_header: x-forgejo-signature}
     dedupe: {header: x-forgejo-delivery}
-    dedupe_per_endpoint: true
     event_type: {header: x-forgejo-event}
   fusionauth:
     verify: {type: jwt, token_header: x-fusionauth-signature-jwt, body_hash_claim: request_body_sha256}
     dedupe: {json: event.id}
-    dedupe_per_endpoint: true
   gitea:
     verify: {type: hmac, signature_header: x-gitea-signature}
     dedupe: {header: x-gitea-delivery}
-    dedupe_per_endpoint: true
     event_type: {header: x-gitea-event}
   github:
     verify: {type: github}
     dedupe: github
-    dedupe_per_endpoint: true
     event_type: github
   gitlab:
     verify: {type: bearer, token_header: x-gitlab-token}
     dedupe: {header: idempotency-key}
-    dedupe_per_endpoint: true
     max_body_bytes: 25MiB
     event_type: gitlab
   google_pubsub:
@@ -109,7 +101,6 @@ providers:
       issuer: "https://accounts.google.com"
       claims: {email_verified: true}
     dedupe: {json: message.messageId}
-    dedupe_per_endpoint: true
     max_body_bytes: 16MiB
     required: [verify.audience, verify.claims.email]
   hmac:
@@ -121,12 +112,10 @@ providers:
   intercom:
     verify: {type: intercom}
     dedupe: {json: id}
-    dedupe_per_endpoint: true
     event_type: intercom
   jira:
     verify: {type: hmac, signature_header: x-hub-signature, sig_prefix: sha256=}
     dedupe: {header: x-atlassian-webhook-identifier}
-    dedupe_per_endpoint: true
     response: {status: 200}
     max_body_bytes: 25MiB
     event_type: {json: webhookEvent}
@@ -135,7 +124,6 @@ providers:
   linear:
     verify: {type: linear}
     dedupe: {header: linear-delivery}
-    dedupe_per_endpoint: true
     event_type: linear
   linkedin:
     verify: {type: hmac, signature_header: x-li-signature, signed: "hmacsha256={body}"}
@@ -143,7 +131,6 @@ providers:
   livekit:
     verify: {type: jwt, token_header: authorization, body_hash_claim: sha256}
     dedupe: {json: id}
-    dedupe_per_endpoint: true
     store_headers: {drop: [proxy-authorization, cookie, x-api-key]}
   mailchimp:
     verify:
@@ -181,23 +168,19 @@ providers:
   notion:
     verify: {type: hmac, signature_header: x-notion-signature, sig_prefix: sha256=}
     dedupe: {json: id}
-    dedupe_per_endpoint: true
     response: {status: 200}
     event_type: {json: type}
   okta:
     verify: {type: basic}
     handshake: {type: okta}
     dedupe: {json: eventId}
-    dedupe_per_endpoint: true
   openai:
     verify: {type: standard_webhooks}
     dedupe: standard_webhooks
-    dedupe_per_endpoint: true
     event_type: standard_webhooks
   paddle:
     verify: {type: paddle}
     dedupe: {json: event_id}
-    dedupe_per_endpoint: true
     event_type: paddle
   paypal:
     verify: {type: paypal}
@@ -205,7 +188,6 @@ providers:
   polar:
     verify: {type: standard_webhooks}
     dedupe: standard_webhooks
-    dedupe_per_endpoint: true
     event_type: standard_webhooks
   polar_legacy:
     verify:
@@ -217,43 +199,36 @@ providers:
       timestamp_header: webhook-timestamp
       signed: "{header:webhook-id}.{ts}.{body}"
     dedupe: standard_webhooks
-    dedupe_per_endpoint: true
     event_type: standard_webhooks
   qstash:
     verify: {type: jwt, token_header: upstash-signature, issuer: Upstash, body_hash_claim: body}
     # The limit of the pay-as-you-go plan.
     max_body_bytes: 10MiB
     dedupe: {header: upstash-message-id}
-    dedupe_per_endpoint: true
     required: [verify.claims.sub]
   razorpay:
     verify: {type: hmac, signature_header: x-razorpay-signature}
     dedupe: {header: x-razorpay-event-id}
-    dedupe_per_endpoint: true
     event_type: {json: event}
   replicate:
     verify: {type: standard_webhooks}
     dedupe: standard_webhooks
-    dedupe_per_endpoint: true
     event_type: {json: status}
   resend:
     verify: {type: svix}
     dedupe: svix
-    dedupe_per_endpoint: true
     event_type: svix
   sendgrid:
     verify: {type: sendgrid}
   shopify:
     verify: {type: shopify}
     dedupe: {preset: shopify, ttl_seconds: 30d}
-    dedupe_per_endpoint: true
     quarantine_status: 401
     event_type: shopify
   slack:
     verify: {type: slack}
     handshake: {type: slack}
     dedupe: {json: event_id}
-    dedupe_per_endpoint: true
     event_type: slack
     reply:
       within_ms: 2500
@@ -268,13 +243,11 @@ providers:
   square:
     verify: {type: square}
     dedupe: {json: event_id}
-    dedupe_per_endpoint: true
     event_type: square
   standard_webhooks:
     verify: {type: standard_webhooks}
     handshake: {type: standard_webhooks}
     dedupe: standard_webhooks
-    dedupe_per_endpoint: true
     event_type: standard_webhooks
   strava:
     verify: {type: none}
@@ -282,29 +255,24 @@ providers:
   stream:
     verify: {type: stream}
     dedupe: {header: x-webhook-id}
-    dedupe_per_endpoint: true
     event_type: stream
   stripe:
     verify: {type: stripe}
     dedupe: stripe
-    dedupe_per_endpoint: true
     event_type: stripe
   svix:
     verify: {type: svix}
     dedupe: svix
-    dedupe_per_endpoint: true
     event_type: svix
   telegram:
     verify: {type: bearer, token_header: x-telegram-bot-api-secret-token}
     dedupe: {json: update_id}
-    dedupe_per_endpoint: true
     # Telegram waits for a minute, but many load balancers for only 30 seconds.
     reply: {within_ms: 25s}
   trello:
     verify: {type: hmac, signature_header: x-trello-webhook, hash: sha1, encoding: base64, signed: "{body}{url}"}
     handshake: {type: trello}
     dedupe: {json: action.id}
-    dedupe_per_endpoint: true
     event_type: trello
   twilio:
     verify: {type: twilio}
@@ -347,19 +315,16 @@ providers:
       tolerance_seconds: 600
     handshake: {type: twitch}
     dedupe: {header: twitch-eventsub-message-id}
-    dedupe_per_endpoint: true
   twitter:
     verify: {type: twitter}
     handshake: {type: twitter_crc}
   typeform:
     verify: {type: hmac, signature_header: typeform-signature, sig_prefix: sha256=, encoding: base64}
     dedupe: {json: event_id}
-    dedupe_per_endpoint: true
     event_type: {json: event_type}
   vercel:
     verify: {type: hmac, signature_header: x-vercel-signature, hash: sha1}
     dedupe: {json: id}
-    dedupe_per_endpoint: true
     event_type: {json: type}
   woocommerce:
     verify: {type: hmac, signature_header: x-wc-webhook-signature, encoding: base64}
@@ -375,7 +340,6 @@ providers:
       timestamp_format: milliseconds
       signed: "{ts}.{body}"
     dedupe: {json: id}
-    dedupe_per_endpoint: true
     response: {status: 200}
     event_type: {json: event}
   xero:
@@ -386,7 +350,6 @@ providers:
   zendesk:
     verify: {type: zendesk}
     dedupe: {header: x-zendesk-webhook-invocation-id}
-    dedupe_per_endpoint: true
     event_type: zendesk
   zoom:
     verify:

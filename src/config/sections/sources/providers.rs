@@ -2,12 +2,11 @@
 
 use ankusa_actors::model::dedupe::{DEFAULT_TTL_SECONDS, DedupeBy, DedupePreset};
 use ankusa_actors::model::forward::CONTENT_ENCODING;
-use ankusa_actors::model::input::trimmed;
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkKind};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_headers::StoredHeaders;
 use ankusa_actors::model::verify::{
-    BodyForm, Piece, SecretSpec, SignatureVerifier, TimestampSource, Verifier, VerifyType,
+    BodyForm, Piece, SignatureVerifier, TimestampSource, Verifier, VerifyType,
 };
 use url::Url;
 
@@ -53,7 +52,7 @@ pub(super) fn provider_warnings(source: &SourceSpec, http: &HttpConfig) -> Vec<S
     let stored = StoredHeaders::new(&http.store_headers, source, &verifier);
     let rules = ProviderRules { source, http, signature, stored };
 
-    let of_source = [rules.linear_retries(), rules.shared_github_ids(), rules.unsigned_id()];
+    let of_source = [rules.linear_retries(), rules.unsigned_id()];
     let mut warnings: Vec<String> = of_source.into_iter().flatten().collect();
     for (index, sink) in source.sinks.iter().enumerate() {
         let SinkKind::Http(sink) = sink.kind() else { continue };
@@ -129,21 +128,6 @@ impl ProviderRules<'_> {
         ))
     }
 
-    /// Several secrets are the only sign in a configuration that several webhooks share the source.
-    fn shared_github_ids(&self) -> Option<String> {
-        let Some(SecretSpec::List(list)) = &self.source.verify.secret else { return None };
-        let first = trimmed(list.first()?);
-        let has_several = list.iter().any(|secret| trimmed(secret) != first);
-        let keeps_copies = self.source.dedupe_per_endpoint == Some(true);
-        if !has_several || keeps_copies || !self.dedupes_by("x-github-delivery") {
-            return None;
-        }
-        let text = "dedupe: GitHub sends one x-github-delivery id to every webhook and app that receives an event, so only \
-                    the first of their hooks is stored: unless the secrets in verify.secret are a rotation, write \
-                    dedupe_per_endpoint: true";
-        Some(text.to_owned())
-    }
-
     /// With a signed timestamp, the tolerance limits replays. A provider's usual id header is reported only with a TTL
     /// longer than its retries and releases need, which suggests that the TTL is meant to stop replays.
     fn unsigned_id(&self) -> Option<String> {
@@ -167,7 +151,8 @@ impl ProviderRules<'_> {
 
         Some(format!(
             "dedupe: the signature covers neither the header {name} nor a timestamp, so dedupe stops retries but not \
-             replays: a captured hook is accepted again with another id. If the body has an id, use dedupe.json"
+             replays: a captured hook is accepted again with another id. If the body has an id, use dedupe.json with \
+             dedupe_per_endpoint: false"
         ))
     }
 

@@ -1,110 +1,215 @@
 //! The *content* of a body: the part that a provider's retry repeats.
+//!
+//! It excludes the fields that describe the attempt, the order of the fields, white space in JSON, and the boundary of a
+//! multipart body. Its digest takes one pass over the body, and builds no tree, because the ack waits for it.
+//!
+//! Dedupe keys contain the digest, so its computation must not change.
 
-use serde_json::Value;
+use std::fmt;
 
-use super::super::verify::VerifyType;
-use super::{DedupeRule, KeyLocation};
+use memchr::memmem;
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use twox_hash::XxHash3_64;
 
 /// A field whose name contains one of these words may describe the attempt, and not the event.
-const ATTEMPT_WORDS: [&str; 7] =
-    ["attempt", "retry", "retries", "redeliver", "timestamp", "sentat", "deliveredat"];
+const ATTEMPT_WORDS: [&[u8]; 7] =
+    [b"attempt", b"retry", b"retries", b"redeliver", b"timestamp", b"sentat", b"deliveredat"];
 
 /// So may a field with one of these names.
-const ATTEMPT_NAMES: [&str; 9] = [
-    "pendingwebhooks",
-    "deliveryid",
-    "deliverycount",
-    "createdat",
-    "eventtime",
-    "time",
-    "ts",
-    "nonce",
-    "signature",
+const ATTEMPT_NAMES: [&[u8]; 9] = [
+    b"pendingwebhooks",
+    b"deliveryid",
+    b"deliverycount",
+    b"createdat",
+    b"eventtime",
+    b"time",
+    b"ts",
+    b"nonce",
+    b"signature",
 ];
 
-/// The `verify.type` and the JSON path of each known event id.
-const EVENT_IDS: [(VerifyType, &str); 5] = [
-    (VerifyType::Stripe, "id"),
-    (VerifyType::Intercom, "id"),
-    (VerifyType::Paypal, "id"),
-    (VerifyType::Paddle, "event_id"),
-    // Trello, which has no preset.
-    (VerifyType::Hmac, "action.id"),
-];
+/// Only this many letters and digits of a field's name are compared with those lists.
+const MAX_NAME_BYTES: usize = 64;
 
-impl KeyLocation {
-    /// Whether this is the event id of a provider whose retries can differ in other fields too.
-    pub(super) fn is_event_id_of(&self, kind: VerifyType) -> bool {
-        match self {
-            Self::Json(path) => EVENT_IDS.contains(&(kind, &path.steps().join("."))),
-            Self::MailgunToken(_) => true,
-            Self::Header(_) | Self::FirstOf(_) | Self::Body(_) => false,
-        }
+/// The maximum length of a multipart delimiter: two hyphens and the 70 characters of RFC 2046.
+const MAX_DELIMITER_BYTES: usize = 72;
+
+/// The seeds that keep the kinds of values apart.
+#[derive(Clone, Copy)]
+enum Seed {
+    Null = 1,
+    Boolean,
+    Unsigned,
+    Signed,
+    Float,
+    Text,
+    Array,
+    Object,
+    Form,
+    Multipart,
+}
+
+/// Returns the digest of a body's content. A body that is neither JSON nor multipart is read as a form.
+pub(super) fn content_digest(body: &[u8]) -> u64 {
+    match serde_json::from_slice::<JsonContent>(body) {
+        Ok(json) => json.digest,
+        Err(_) => multipart_digest(body).unwrap_or_else(|| form_digest(body)),
     }
 }
 
-impl DedupeRule {
-    /// Returns a substitute for a body that is too large to keep or to parse: its length and its CRC-32.
-    #[doc(hidden)]
-    pub fn abridge(body: &[u8]) -> String {
-        let mut crc = flate2::Crc::new();
-        crc.update(body);
-        format!("{} {}", body.len(), crc.sum())
-    }
-
-    /// Returns the content of a body, which is JSON or else is read as a form. Returns `None` if the key is known to
-    /// identify the event.
-    #[doc(hidden)]
-    pub fn content(&self, body: &[u8]) -> Option<Vec<u8>> {
-        if self.is_event_id {
-            return None;
-        }
-        match serde_json::from_slice::<Value>(body) {
-            Ok(json) => Some(json_content(json)),
-            Err(_) => Some(form_content(body)),
-        }
-    }
+/// Extends a digest by `bytes`.
+pub(super) fn chain(digest: u64, bytes: &[u8]) -> u64 {
+    XxHash3_64::oneshot_with_seed(digest, bytes)
 }
 
-/// Returns the JSON text without the fields of the attempt, and with sorted members.
-fn json_content(mut json: Value) -> Vec<u8> {
-    remove_attempt_fields(&mut json);
-    json.sort_all_objects();
-    json.to_string().into_bytes()
+/// Returns `None` unless the body starts with a delimiter. A sender chooses a new one for each attempt.
+fn multipart_digest(body: &[u8]) -> Option<u64> {
+    let line_end = body.iter().take(MAX_DELIMITER_BYTES + 1).position(|byte| *byte == b'\r')?;
+    let delimiter = Some(&body[..line_end]).filter(|line| line.starts_with(b"--"))?;
+
+    let mut digest = Seed::Multipart as u64;
+    let mut part_start = 0;
+    for part_end in memmem::find_iter(body, delimiter) {
+        digest = chain(digest, &body[part_start..part_end]);
+        part_start = part_end + delimiter.len();
+    }
+    Some(chain(digest, &body[part_start..]))
 }
 
-/// Returns the form without the fields of the attempt, and with sorted fields.
-fn form_content(body: &[u8]) -> Vec<u8> {
-    let is_kept = |field: &&[u8]| match field.iter().position(|byte| *byte == b'=') {
-        Some(name_end) => !may_describe_attempt(&field[..name_end]),
+/// The fields' digests are added, so their order does not matter.
+fn form_digest(body: &[u8]) -> u64 {
+    let is_kept = |field: &&[u8]| match memchr::memchr(b'=', field) {
+        Some(name_end) => !may_describe_attempt(innermost_name(&field[..name_end])),
         None => true,
     };
-    let mut fields: Vec<_> = body.split(|byte| *byte == b'&').filter(is_kept).collect();
-    fields.sort_unstable();
-    fields.join(&b'&')
+    let fields = body.split(|byte| *byte == b'&').filter(is_kept);
+    fields.map(|field| chain(Seed::Form as u64, field)).fold(0, u64::wrapping_add)
 }
 
-/// Removes only scalars: an object such as `payment_attempt` can be the event. The parser has limited the depth.
-fn remove_attempt_fields(json: &mut Value) {
-    if let Value::Object(fields) = json {
-        fields.retain(|name, value| {
-            value.is_object() || value.is_array() || !may_describe_attempt(name.as_bytes())
-        });
-        fields.values_mut().for_each(remove_attempt_fields);
-    } else if let Value::Array(items) = json {
-        items.iter_mut().for_each(remove_attempt_fields);
-    }
+/// A form nests its fields as `outer[inner]`, usually with escaped brackets.
+fn innermost_name(name: &[u8]) -> &[u8] {
+    let name = memmem::rfind(name, b"%5B").map_or(name, |at| &name[at + "%5B".len()..]);
+    let name = name.rsplit(|byte| *byte == b'[').next().unwrap_or_default();
+    name.strip_suffix(b"%5D").unwrap_or(name)
 }
 
 /// Whether a field with this name may differ between the attempts of one event.
 fn may_describe_attempt(name: &[u8]) -> bool {
-    // A form nests its fields as `outer[inner]`.
-    let name = String::from_utf8_lossy(name).replace("%5B", "[");
-    let inner = name.rsplit('[').next().unwrap_or_default().trim_end_matches("%5D");
-
     // `sent_at`, `sentAt` and `Sent-At` are one name.
-    let letters = inner.bytes().filter(u8::is_ascii_alphanumeric);
-    let name: String = letters.map(|letter| char::from(letter.to_ascii_lowercase())).collect();
+    let mut buffer = [0; MAX_NAME_BYTES];
+    let mut len = 0;
+    for letter in name.iter().filter(|byte| byte.is_ascii_alphanumeric()).take(MAX_NAME_BYTES) {
+        buffer[len] = letter.to_ascii_lowercase();
+        len += 1;
+    }
+    let letters = &buffer[..len];
 
-    ATTEMPT_NAMES.contains(&name.as_str()) || ATTEMPT_WORDS.iter().any(|word| name.contains(word))
+    let has_word_at = |at: usize| ATTEMPT_WORDS.iter().any(|word| letters[at..].starts_with(word));
+    ATTEMPT_NAMES.contains(&letters) || (0..len).any(has_word_at)
+}
+
+/// The content of one JSON value. The parser limits the depth.
+struct JsonContent {
+    digest: u64,
+    /// Only a scalar can describe the attempt: an object such as `payment_attempt` can be the event.
+    is_scalar: bool,
+}
+
+impl JsonContent {
+    fn scalar(seed: Seed, bytes: &[u8]) -> Self {
+        Self { digest: chain(seed as u64, bytes), is_scalar: true }
+    }
+
+    fn container(seed: Seed, members: u64) -> Self {
+        Self { digest: chain(seed as u64, &members.to_be_bytes()), is_scalar: false }
+    }
+}
+
+impl<'de> Deserialize<'de> for JsonContent {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(ContentVisitor)
+    }
+}
+
+struct ContentVisitor;
+
+impl<'de> Visitor<'de> for ContentVisitor {
+    type Value = JsonContent;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<JsonContent, E> {
+        Ok(JsonContent::scalar(Seed::Null, &[]))
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<JsonContent, E> {
+        Ok(JsonContent::scalar(Seed::Boolean, &[u8::from(value)]))
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<JsonContent, E> {
+        Ok(JsonContent::scalar(Seed::Unsigned, &value.to_be_bytes()))
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<JsonContent, E> {
+        Ok(JsonContent::scalar(Seed::Signed, &value.to_be_bytes()))
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<JsonContent, E> {
+        Ok(JsonContent::scalar(Seed::Float, &value.to_be_bytes()))
+    }
+
+    fn visit_str<E: Error>(self, value: &str) -> Result<JsonContent, E> {
+        Ok(JsonContent::scalar(Seed::Text, value.as_bytes()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<JsonContent, A::Error> {
+        let mut digest = 0;
+        while let Some(item) = items.next_element::<JsonContent>()? {
+            digest = chain(digest, &item.digest.to_be_bytes());
+        }
+        Ok(JsonContent::container(Seed::Array, digest))
+    }
+
+    /// The members' digests are added, so their order does not matter.
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<JsonContent, A::Error> {
+        let mut sum = 0_u64;
+        while let Some((name, value)) = members.next_entry::<MemberName, JsonContent>()? {
+            if !(value.is_scalar && name.may_describe_attempt) {
+                sum = sum.wrapping_add(chain(name.digest, &value.digest.to_be_bytes()));
+            }
+        }
+        Ok(JsonContent::container(Seed::Object, sum))
+    }
+}
+
+/// The name of an object's member, which is read without a copy.
+struct MemberName {
+    digest: u64,
+    may_describe_attempt: bool,
+}
+
+impl<'de> Deserialize<'de> for MemberName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(NameVisitor)
+    }
+}
+
+struct NameVisitor;
+
+impl Visitor<'_> for NameVisitor {
+    type Value = MemberName;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the name of a member")
+    }
+
+    fn visit_str<E: Error>(self, name: &str) -> Result<MemberName, E> {
+        let name = name.as_bytes();
+        Ok(MemberName {
+            digest: chain(Seed::Text as u64, name),
+            may_describe_attempt: may_describe_attempt(name),
+        })
+    }
 }

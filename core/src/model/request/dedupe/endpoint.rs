@@ -9,11 +9,10 @@
 use bytes::Bytes;
 
 use super::super::verify::VerifyType;
-use super::{DedupeRule, JsonPath, KeyLocation, bounded};
+use super::{DedupeRule, JsonPath, KeyLocation};
 use crate::model::digest::sha256_hex;
-use crate::model::subpath::Subpath;
 
-/// Separates the event id of a key from the digest of its endpoint.
+/// Separates the event id of a key from its digest.
 #[doc(hidden)]
 pub const ENDPOINT_SEPARATOR: u8 = b'@';
 
@@ -45,7 +44,7 @@ pub fn endpoint_prefix(header: &[u8]) -> String {
 
 impl KeyLocation {
     /// Returns the header's name or the path, or an empty text for any other location.
-    fn id_name(&self) -> String {
+    pub(super) fn id_name(&self) -> String {
         match self {
             Self::Header(name) => name.to_ascii_lowercase(),
             Self::Json(path) => path.steps().join("."),
@@ -81,7 +80,7 @@ impl KeyLocation {
 }
 
 impl DedupeRule {
-    /// Applies the source's `dedupe_per_endpoint`.
+    /// Sets `dedupe_per_endpoint`, for a rule without a [`SourceSpec`](crate::model::source::SourceSpec).
     #[doc(hidden)]
     #[must_use]
     pub const fn per_endpoint(mut self, is_per_endpoint: bool) -> Self {
@@ -109,7 +108,8 @@ impl DedupeRule {
     ) -> Option<String> {
         // A query has no line break, and neither have the providers' ids.
         let mut text = query.map(query_content).unwrap_or_default();
-        for value in self.endpoint_fields.iter().filter_map(|field| field.find(body)) {
+        let present = self.endpoint_fields.iter().filter(|field| field.may_be_in(body));
+        for value in present.filter_map(|field| field.find(body)) {
             text.push(b'\n');
             text.extend(value.bytes());
         }
@@ -125,30 +125,9 @@ impl DedupeRule {
         digest.push_str(&sha256_hex(&text)[digest.len()..DIGEST_CHARS]);
         Some(digest)
     }
-
-    /// Returns the key to store for the result of [`Self::key`]. With `dedupe_per_endpoint`, it includes the endpoint.
-    #[doc(hidden)]
-    pub fn scoped(
-        &self,
-        key: Bytes,
-        headers: &[(Bytes, Bytes)],
-        query: Option<&str>,
-        body: &[u8],
-    ) -> Bytes {
-        if !self.is_per_endpoint {
-            return key;
-        }
-        let subpath = Subpath::in_headers(headers).map(Subpath::as_str);
-        match self.endpoint(self.endpoint_header(headers), subpath, query, body) {
-            Some(endpoint) => {
-                bounded([&key[..], &[ENDPOINT_SEPARATOR], endpoint.as_bytes()].concat().into())
-            }
-            None => key,
-        }
-    }
 }
 
-/// Returns a stored key without its endpoint.
+/// Returns a stored key without its digest.
 #[doc(hidden)]
 pub fn event_id(key: &[u8]) -> &[u8] {
     match key.split_last_chunk::<DIGEST_CHARS>() {

@@ -45,6 +45,12 @@ impl JsonPath {
         Self(steps.map(str::to_owned).to_vec())
     }
 
+    /// Returns false if the body lacks the path's first name, as it is spelled without escapes. This is many times faster than
+    /// [`Self::find`].
+    pub(super) fn may_be_in(&self, body: &[u8]) -> bool {
+        self.0.first().is_some_and(|name| memchr::memmem::find(body, name.as_bytes()).is_some())
+    }
+
     /// Returns the value at the path: a string unchanged, or an integer of any size in decimal. Returns `None` for an empty
     /// string or any other type.
     ///

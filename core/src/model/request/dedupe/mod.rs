@@ -1,10 +1,12 @@
 //! Extracts dedupe keys, which distinguish a provider's retries from new events.
 //!
-//! A source configures the key's location and TTL. Keys are scoped to a tenant and source. Only a verified hook may have a
-//! key; the edge enforces that.
+//! A source configures the location of a hook's id, and the key's TTL. [`hook_key`] completes the id to the key. Keys are scoped
+//! to a tenant and source. Only a verified hook may have a key; the edge enforces that.
 
 mod content;
 mod endpoint;
+mod event_ids;
+mod hook_key;
 mod json_path;
 
 use std::fmt;
@@ -17,11 +19,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub(crate) use endpoint::query_content;
 #[doc(hidden)]
 pub use endpoint::{ENDPOINT_SEPARATOR, endpoint_prefix, event_id};
+use hook_key::EVENT_TYPE_HEADERS;
+pub use hook_key::{KeyAliases, request_digest};
 pub use json_path::{JsonPath, PATH_EXPECTED};
 
 use super::header_name::is_header_name;
 use super::verify::{VerifyType, mailgun_token};
 use crate::model::digest::sha256_hex;
+use crate::model::source::SourceSpec;
 
 /// The default TTL of a key: three days, the retry period of most providers.
 pub const DEFAULT_TTL_SECONDS: u64 = 259_200;
@@ -202,14 +207,17 @@ impl DedupeSpec {
             },
         };
 
-        // Only `DedupeRule::verified_by` knows the provider, and so whether the key is its event id.
+        // A preset or a header can name its provider. Only `DedupeRule::for_source` can recognize any other.
+        let is_preset = matches!(self.by, DedupeBy::Preset(_));
         Ok(DedupeRule {
+            is_event_id: is_preset || location.is_event_id_of(&SourceSpec::open(Vec::new())),
             location,
             ttl_ms: self.ttl_seconds * 1_000,
-            is_event_id: false,
+            has_changing_retries: false,
+            event_type_header: None,
             endpoint_header: None,
             endpoint_fields: Vec::new(),
-            is_per_endpoint: false,
+            is_per_endpoint: true,
         })
     }
 }
@@ -239,6 +247,10 @@ pub struct DedupeRule {
     ttl_ms: u64,
     /// See [`KeyLocation::is_event_id_of`].
     is_event_id: bool,
+    /// See [`KeyLocation::has_changing_retries`].
+    has_changing_retries: bool,
+    /// The header that the source's `event_type` names, unless it is one of [`EVENT_TYPE_HEADERS`].
+    event_type_header: Option<String>,
     /// See [`KeyLocation::endpoint_header`].
     endpoint_header: Option<&'static str>,
     /// See [`KeyLocation::endpoint_fields`].
@@ -247,20 +259,40 @@ pub struct DedupeRule {
 }
 
 impl DedupeRule {
-    /// Adapts the rule to a source's verification. With `mailgun`, the path `signature.token` reads the token that was
+    /// Adapts the rule to its source's other settings. With `mailgun`, the path `signature.token` reads the token that was
     /// verified, so that neither a form nor another spelling of the body avoids the key.
     #[must_use]
-    pub fn verified_by(mut self, kind: VerifyType) -> Self {
+    pub fn for_source(mut self, source: &SourceSpec) -> Self {
+        let kind = source.verify.kind;
         if kind == VerifyType::Mailgun
             && let KeyLocation::Json(path) = &self.location
             && path.steps() == ["signature", "token"]
         {
             self.location = KeyLocation::MailgunToken(path.clone());
         }
-        self.is_event_id = self.location.is_event_id_of(kind);
+
+        self.is_event_id |= self.location.is_event_id_of(source);
+        self.has_changing_retries = self.location.has_changing_retries(kind);
         self.endpoint_header = self.location.endpoint_header(kind);
         self.endpoint_fields = self.location.endpoint_fields(kind);
+        self.is_per_endpoint = source.dedupes_per_endpoint();
+
+        let header = source.event_type.as_ref().and_then(|place| place.get("header")?.as_str());
+        let header = header.map(|name| name.trim().to_ascii_lowercase());
+        self.event_type_header = header.filter(|name| !EVENT_TYPE_HEADERS.contains(&name.as_str()));
         self
+    }
+
+    /// Returns a substitute for a body that is too large to keep: its length and its CRC-32.
+    pub fn abridge(body: &[u8]) -> String {
+        let mut crc = flate2::Crc::new();
+        crc.update(body);
+        format!("{} {}", body.len(), crc.sum())
+    }
+
+    /// Returns the digest of a body's [content], or `None` if a retry may have another.
+    pub fn retry_content(&self, body: &[u8]) -> Option<u64> {
+        (!self.has_changing_retries).then(|| content::content_digest(body))
     }
 
     pub(super) fn position(&self) -> KeyPosition<'_> {
@@ -284,8 +316,8 @@ impl DedupeRule {
         self.ttl_ms
     }
 
-    /// Returns a hook's key, of at most [`MAX_KEY_BYTES`] bytes. Returns `None` if the key is missing or empty; the hook is
-    /// then stored without one.
+    /// Returns a hook's id, of at most [`MAX_KEY_BYTES`] bytes, for [`Self::complete_key`]. Returns `None` if the id is missing
+    /// or empty; the hook is then stored without a key.
     pub fn key(&self, headers: &[(Bytes, Bytes)], body: &[u8]) -> Option<Bytes> {
         let header = |name: &str| {
             let named = |(key, _): &&(Bytes, Bytes)| key.eq_ignore_ascii_case(name.as_bytes());
@@ -305,6 +337,13 @@ impl DedupeRule {
         };
 
         if key.is_empty() { None } else { Some(bounded(key)) }
+    }
+}
+
+impl SourceSpec {
+    /// Returns `dedupe_per_endpoint`, or else its default.
+    pub fn dedupes_per_endpoint(&self) -> bool {
+        self.dedupe_per_endpoint.unwrap_or_else(|| !event_ids::has_one_endpoint(&self.verify))
     }
 }
 

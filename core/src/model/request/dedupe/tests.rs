@@ -1,7 +1,10 @@
 use proptest::prelude::*;
 use serde_json::{Value, from_value, json, to_value};
 
+use super::content::content_digest;
 use super::*;
+use crate::model::envelope::Envelope;
+use crate::model::ids::HookId;
 
 fn spec(value: Value) -> Result<DedupeSpec, String> {
     from_value(value).map_err(|error| error.to_string())
@@ -256,7 +259,6 @@ proptest! {
 
 #[test]
 fn a_retry_has_the_content_of_its_original_and_another_event_does_not() {
-    let by_id = rule(json!({"json": "id"}));
     for (first, second, is_same) in [
         (
             r#"{"id":1,"a":2,"pending_webhooks":2}"#,
@@ -273,9 +275,15 @@ fn a_retry_has_the_content_of_its_original_and_another_event_does_not() {
         ("attempt%5Bstatus%5D=1", "attempt%5Bstatus%5D=2", false),
         ("meta%5Bts%5D=1", "meta%5Bts%5D=2", true),
         ("one", "two", false),
+        (r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, false),
+        (r#"{"a":"1"}"#, r#"{"a":1}"#, false),
+        (r#"{"a":"\u00e9"}"#, r#"{"\u0061":"é"}"#, true),
+        ("[1,2]", "[2,1]", false),
+        ("--a1\r\npaid\r\n--a1--", "--b22\r\npaid\r\n--b22--", true),
+        ("--a1\r\npaid\r\n--a1--", "--a1\r\nsent\r\n--a1--", false),
     ] {
         assert_eq!(
-            by_id.content(first.as_bytes()) == by_id.content(second.as_bytes()),
+            content_digest(first.as_bytes()) == content_digest(second.as_bytes()),
             is_same,
             "{second}"
         );
@@ -283,14 +291,36 @@ fn a_retry_has_the_content_of_its_original_and_another_event_does_not() {
     for (kind, path, is_compared) in
         [("stripe", "id", false), ("stripe", "data.object.id", true), ("shopify", "id", true)]
     {
-        let rule = rule(json!({"json": path})).verified_by(from_value(json!(kind)).unwrap());
-        assert_eq!(rule.content(b"{}").is_some(), is_compared, "{kind} {path}");
+        let rule = rule_for(json!({"verify": {"type": kind}, "dedupe": {"json": path}}));
+        assert_eq!(rule.retry_content(b"{}").is_some(), is_compared, "{kind} {path}");
     }
 }
 
 fn rule_of(kind: &str, dedupe: &str) -> DedupeRule {
     let dedupe = if dedupe == kind { json!(kind) } else { json!({"json": dedupe}) };
-    rule(dedupe).verified_by(from_value(json!(kind)).unwrap())
+    rule_for(json!({"verify": {"type": kind}, "dedupe": dedupe}))
+}
+
+fn rule_for(source: Value) -> DedupeRule {
+    let source: SourceSpec = from_value(source).unwrap();
+    source.effective_dedupe().unwrap().build().unwrap().for_source(&source)
+}
+
+/// Returns the key and the aliases of a hook with the id `e`.
+fn completed(
+    rule: &DedupeRule,
+    all: &[(&'static str, &'static str)],
+    query: Option<&str>,
+    body: &str,
+) -> (Bytes, KeyAliases) {
+    let mut hook = Envelope {
+        headers: headers(all),
+        query: query.map(str::to_owned),
+        dedupe_key: Some("e".into()),
+        ..Envelope::new(HookId::v7(1, 1), "s", body.to_owned())
+    };
+    let aliases = rule.complete_key(&mut hook);
+    (hook.dedupe_key.unwrap(), aliases)
 }
 
 #[test]
@@ -327,24 +357,83 @@ fn the_copies_of_an_event_have_different_endpoints_and_a_retry_has_its_own() {
 }
 
 #[test]
-fn only_a_key_per_endpoint_gets_a_suffix_whose_value_is_fixed() {
-    let scoped = |is_on, query: Option<&str>, body: &str| {
-        let rule = rule_of("stripe", "stripe").per_endpoint(is_on);
-        rule.scoped("evt_1".into(), &[], query, body.as_bytes())
-    };
+fn a_known_event_id_gets_only_the_suffix_of_its_endpoint() {
+    let stripe = rule_of("stripe", "stripe");
     let body = r#"{"api_version":"2024-04-10"}"#;
-    assert_eq!(scoped(false, Some("version=new"), body), "evt_1");
-    assert_eq!(scoped(true, None, "{}"), "evt_1");
-
-    let key = scoped(true, Some("version=new"), body);
-    assert_eq!(key, "evt_1@fff9cc0ad17e531e");
-    assert_eq!(event_id(&key), b"evt_1");
+    let (key, aliases) = completed(&stripe, &[], Some("version=new"), body);
+    assert_eq!(key, "e@fff9cc0ad17e531e");
+    assert_eq!(aliases, KeyAliases { keys: vec!["e".into()], is_exact: false });
+    assert_eq!(event_id(&key), b"e");
     assert_eq!(event_id(b"mail@a-long-name.test"), b"mail@a-long-name.test");
 
-    let rule = rule(json!("svix")).per_endpoint(true);
-    assert!(
-        rule.scoped("k".repeat(MAX_KEY_BYTES).into(), &[], Some("a"), b"").len() <= MAX_KEY_BYTES
-    );
+    let exact = KeyAliases { keys: Vec::new(), is_exact: true };
+    assert_eq!(completed(&stripe, &[], None, r#"{"n":1}"#), ("e".into(), exact));
+
+    let plain = completed(&stripe.per_endpoint(false), &[], Some("version=new"), body);
+    assert_eq!(plain, ("e".into(), KeyAliases { keys: vec![key], is_exact: false }));
+}
+
+#[test]
+fn any_other_id_gets_the_digest_of_its_endpoint_its_type_and_its_content() {
+    let order = rule_for(json!({"dedupe": {"json": "n"}, "event_type": {"header": "X-Kind"}}));
+    let paid = r#"{"event":"paid","total":1.5,"items":[-1,true,null],"attempt":1}"#;
+    let keys = [
+        completed(&order, &[], None, paid),
+        completed(&order, &[], None, &paid.replace("paid", "shipped")),
+        completed(&order, &[], Some("app=2"), paid),
+        completed(&order, &[("X-Shopify-Topic", "orders/paid")], None, paid),
+        completed(&order, &[("x-kind", "a")], None, paid),
+        completed(&order, &[("x-kind", "b")], None, paid),
+        completed(&order, &[], None, "event=paid&retry=1"),
+        completed(&order, &[], None, "--a\r\npaid\r\n--a--"),
+    ];
+    // Stored keys and idempotency keys have these digests.
+    let expected = [
+        "e@79a34f35db0a0707",
+        "e@c8cd40650f40fef2",
+        "e@d71e2edf4fe5b46e",
+        "e@4d47cfb036ba38c3",
+        "e@2d446503015618da",
+        "e@b9dd1457e55be69f",
+        "e@530357d6ede46f4e",
+        "e@6b17321d8e03375f",
+    ];
+    assert_eq!(keys.clone().map(|(key, _)| key), expected);
+    assert!(keys.iter().all(|(_, aliases)| aliases.keys.contains(&"e".into())));
+    assert!(keys[4].1.keys.contains(&keys[0].0), "the key from before `event_type` was written");
+
+    let retry = paid.replace(r#""attempt":1"#, r#""attempt":2"#);
+    assert_eq!(completed(&order, &[], None, &retry), keys[0]);
+}
+
+#[test]
+fn the_digest_of_a_body_gets_a_suffix_only_for_an_endpoint_or_a_type() {
+    let by_body = rule(json!({"json": "."}));
+    assert_eq!(completed(&by_body, &[], None, "{}").0, "e");
+    assert_ne!(completed(&by_body, &[("x-shopify-topic", "orders/paid")], None, "{}").0, "e");
+}
+
+#[test]
+fn a_generic_scheme_has_an_event_id_only_with_its_providers_header() {
+    for (header, is_event_id) in [("X-Vercel-Signature", true), ("x-wc-webhook-signature", false)] {
+        let verify = json!({"type": "hmac", "signature_header": header});
+        let rule = rule_for(json!({"verify": verify, "dedupe": {"json": "id"}}));
+        assert_eq!(completed(&rule, &[], None, "{}").0 == "e", is_event_id, "{header}");
+    }
+}
+
+#[test]
+fn a_query_does_not_let_a_captured_mailgun_token_pass_again() {
+    let rule = rule_for(json!({"verify": {"type": "mailgun"}}));
+    assert_eq!(completed(&rule, &[], Some("again"), "other=body").0, "e");
+}
+
+#[test]
+fn a_key_with_its_suffix_is_bounded() {
+    let mut hook = Envelope::new(HookId::v7(1, 1), "s", "{}");
+    hook.dedupe_key = Some("k".repeat(MAX_KEY_BYTES).into());
+    rule(json!({"header": "x-id"})).complete_key(&mut hook);
+    assert!(hook.dedupe_key.unwrap().len() <= MAX_KEY_BYTES);
 }
 
 #[test]
@@ -352,14 +441,11 @@ fn a_header_names_the_endpoint_and_determines_the_start_of_its_digest() {
     for (kind, dedupe, name) in
         [("github", "github", "X-GitHub-Hook-ID"), ("square", "event_id", "square-subscription-id")]
     {
-        let scoped = |is_on, webhook: &'static str, query| {
-            let rule = rule_of(kind, dedupe).per_endpoint(is_on);
-            rule.scoped("e".into(), &[(name.into(), webhook.into())], query, b"{}")
-        };
-        assert_eq!(scoped(false, "1", None), "e");
-        assert_eq!(scoped(true, "1", None), "e@6b86b27398fc1c14");
-        assert_eq!(scoped(true, "2", None), "e@d4735e3a98fc1c14");
-        assert_eq!(scoped(true, "1", Some("a")), "e@6b86b273ca1bbdca");
+        let rule = rule_of(kind, dedupe);
+        let key = |webhook, query| completed(&rule, &[(name, webhook)], query, "{}").0;
+        assert_eq!(key("1", None), "e@6b86b27398fc1c14");
+        assert_eq!(key("2", None), "e@d4735e3a98fc1c14");
+        assert_eq!(key("1", Some("a")), "e@6b86b273ca1bbdca");
     }
     assert_eq!(endpoint_prefix(b"1"), "6b86b273");
 }

@@ -140,7 +140,7 @@ impl Held {
     }
 }
 
-/// `?e`: the expiry time of a dedupe key. The value is empty.
+/// `?e`: the expiry time of a dedupe key. The value is empty, or [`Self::EXACT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpiryKey<'a> {
     /// Unix milliseconds.
@@ -150,6 +150,10 @@ pub struct ExpiryKey<'a> {
 
 impl<'a> ExpiryKey<'a> {
     pub const TAG: u8 = b'e';
+
+    /// The value for a key that [is exact](crate::model::dedupe::KeyAliases::is_exact). Release 0.7.0 ignores it here, but
+    /// could not read a longer [`DedupeValue`].
+    pub const EXACT: &'static [u8] = &[1];
 
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(size_of::<u64>() + self.dedupe.encoded_len());

@@ -124,6 +124,8 @@ table! {
     /// Followed by `bodies_v1:` or `count_v1:`, and the source id. JSON: the digests of its bodies, or its collisions.
     #[doc(hidden)]
     pub const META_COLLISIONS = b"m:collisions:", "health", Housekeeping, Kept, DeletedByOwner;
+    /// Followed by `v1:` and the source id. JSON: the digests of its handler's recent replies, and the constant ones.
+    pub const META_REPLIES = b"m:replies:", "health", Housekeeping, Kept, DeletedByOwner;
     /// Followed by `v1:` or `strangers_v1:`, the source id, a NUL and a path. JSON: the refused hooks that have not come again.
     #[doc(hidden)]
     pub const META_OWED = b"m:owed:", "health", Housekeeping, Kept, DeletedByOwner;

@@ -18,6 +18,18 @@ impl Ops {
         value: DedupeValue,
         held: Held,
     ) {
+        self.take_key_as(tenant, key, value, held, false);
+    }
+
+    /// Like [`Self::take_key`], and records whether the key [is exact](ExpiryKey::EXACT).
+    pub fn take_key_as(
+        &mut self,
+        tenant: TenantOrd,
+        key: DedupeKey<'_>,
+        value: DedupeValue,
+        held: Held,
+        is_exact: bool,
+    ) {
         match held {
             Held::Nothing => self.count(tenant, &[(Field::Dedupe, 1)]),
             // The old expiry time is unknown, so the sweep deletes that entry when it expires.
@@ -25,8 +37,9 @@ impl Ops {
             Held::By(before) => self.delete_expiry(key, before.expires_at_ms),
         }
         let expiry = ExpiryKey { expires_at_ms: value.expires_at_ms, dedupe: key };
+        let mark = if is_exact { ExpiryKey::EXACT } else { &[] };
         self.batch.put_under(Cf::Index, |out| key.encode_to(out), &value.encode());
-        self.batch.put_under(Cf::Index, |out| expiry.encode_to(out), &[]);
+        self.batch.put_under(Cf::Index, |out| expiry.encode_to(out), mark);
     }
 
     /// Deletes an existing key and its entry for `expires_at_ms`. If the tenant has no ordinal, the key is counted only in
