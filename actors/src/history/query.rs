@@ -115,7 +115,8 @@ fn is_id(typed: &str, id: HookId) -> bool {
     [start, end].into_iter().flatten().any(|part| part.eq_ignore_ascii_case(typed))
 }
 
-/// Whether `typed` is the hook's dedupe key, or its idempotency key `<tenant>:<source>:<key or digest>`.
+/// Whether `typed` is the hook's dedupe key, or its idempotency key `<tenant>:<source>:<key or digest>`. The event id can
+/// replace the key.
 fn is_key(typed: &str, hook: &Summary<'_>) -> bool {
     let Some(key) = hook.dedupe_key else { return false };
     let equals_key = |text: &str| text.as_bytes() == key || text.trim().as_bytes() == key;
@@ -126,7 +127,8 @@ fn is_key(typed: &str, hook: &Summary<'_>) -> bool {
     let Some(unscoped) = strip_scope(typed, hook) else { return false };
     let is_digest =
         |text: &str| text.starts_with("sha256:") && *header_form(key) == *text.as_bytes();
-    equals_key(unscoped) || is_digest(unscoped.trim())
+    let is_event_id = unscoped.trim().as_bytes() == event_id(key);
+    equals_key(unscoped) || is_event_id || is_digest(unscoped.trim())
 }
 
 /// Removes the hook's `<tenant>:<source>:` from the start of `typed`.

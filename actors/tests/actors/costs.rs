@@ -39,12 +39,12 @@ impl Sink for Idle {
     }
 }
 
-fn head(number: usize) -> RequestHead {
+fn head(id_header: &'static str, number: usize) -> RequestHead {
     RequestHead {
         method: "POST".to_owned(),
         path: "/webhooks/src".to_owned(),
         query: None,
-        headers: vec![("x-key".into(), number.to_string().into())],
+        headers: vec![(id_header.into(), number.to_string().into())],
         content_length: None,
         remote: None,
         peer: None,
@@ -52,10 +52,10 @@ fn head(number: usize) -> RequestHead {
 }
 
 /// Returns the rows written, the rows read and the allocations per hook, rounded, for `per_ms` hooks per millisecond.
-async fn costs(delivers: bool, per_ms: usize) -> [usize; 3] {
+async fn costs(id_header: &'static str, delivers: bool, per_ms: usize) -> [usize; 3] {
     let (mut bench, rows) = (Bench::default(), Rows::default());
     bench.settings.roles.dispatch = delivers;
-    let dedupe: DedupeSpec = from_value(json!({"header": "x-key"})).unwrap();
+    let dedupe: DedupeSpec = from_value(json!({"header": id_header})).unwrap();
     let source = Source { dedupe: dedupe.build().ok(), ..Source::new("src", vec![Arc::new(Idle)]) };
     let sources = SourceSetup { configured: Arc::new([source].into_iter().collect()), store: None };
     let engine = Arc::new(Counting(SimEngine::on(&bench.disk), rows.clone()));
@@ -65,7 +65,7 @@ async fn costs(delivers: bool, per_ms: usize) -> [usize; 3] {
     // The tasks are created first, because a connection's task is no cost of its hooks.
     let began = tokio::time::Instant::now();
     let send = |number: usize| {
-        let (handles, head) = (Arc::clone(&handles), head(number));
+        let (handles, head) = (Arc::clone(&handles), head(id_header, number));
         let at = began + std::time::Duration::from_millis(1 + (number / per_ms) as u64);
         tokio::spawn(async move {
             tokio::time::sleep_until(at).await;
@@ -89,11 +89,15 @@ async fn costs(delivers: bool, per_ms: usize) -> [usize; 3] {
 
 #[tokio::test(start_paused = true)]
 async fn a_hook_keeps_its_cost() {
-    // Acks alone and with deliveries in large groups, and both at 2,000 hooks per second.
-    for (delivers, per_ms, most) in
-        [(false, 256, [5, 1, 12]), (true, 256, [10, 2, 31]), (true, 2, [12, 2, 53])]
-    {
-        let counts = costs(delivers, per_ms).await;
+    // Acks alone and with deliveries in large groups, and both at 2,000 hooks per second. An id that is not a known event id
+    // also needs a digest, and the lookup of its alias.
+    for (id_header, delivers, per_ms, most) in [
+        ("webhook-id", false, 256, [5, 1, 12]),
+        ("webhook-id", true, 256, [10, 2, 31]),
+        ("webhook-id", true, 2, [12, 2, 53]),
+        ("x-order", false, 256, [5, 2, 19]),
+    ] {
+        let counts = costs(id_header, delivers, per_ms).await;
         let is_within = counts.iter().zip(most).all(|(count, most)| (1..=most).contains(count));
         assert!(is_within, "{counts:?} exceeds {most:?}");
     }

@@ -40,7 +40,8 @@ impl Site {
         let verify: VerifySpec = from_value(json!({"type": kind, "secret": "a:b"})).unwrap();
         let dedupe: DedupeSpec = from_value(json!({"header": ID.0})).unwrap();
         let source = |id| {
-            let (verifier, dedupe) = (verify.build().unwrap(), Some(dedupe.build().unwrap()));
+            let (verifier, dedupe) =
+                (verify.build().unwrap(), Some(dedupe.build().unwrap().per_endpoint(false)));
             Source { verifier, dedupe, on_verify_failure, ..open_source(id, "default", &[HTTP]) }
         };
         let mut bench = Bench::default();

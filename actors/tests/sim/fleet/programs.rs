@@ -200,7 +200,7 @@ pub fn sources(host: Host, file: SourceFile, ledger: &Arc<Mutex<Ledger>>) -> Sou
     let source = |id: &str| {
         let sink: Arc<dyn Sink> =
             if id == PULLED { Arc::new(SimSink::pull("q", policy)) } else { Arc::clone(&worker) };
-        let dedupe = (id == SOURCES[0]).then(|| dedupe.build().unwrap());
+        let dedupe = (id == SOURCES[0]).then(|| dedupe.build().unwrap().per_endpoint(false));
         Source { dedupe, trust_url_tenant: true, ..Source::new(id, vec![sink]) }
     };
     let app = interactive_source(APP, Arc::clone(&worker), json!({}));

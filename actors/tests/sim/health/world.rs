@@ -214,7 +214,7 @@ impl World {
                     serde_json::from_value(json!({"type": provider, "secret": secrets})).unwrap();
                 (source.verifier, source.on_verify_failure) = (spec.build().unwrap(), on_failure);
             }
-            Source { dedupe: Some(dedupe.build().unwrap()), ..source }
+            Source { dedupe: Some(dedupe.build().unwrap().per_endpoint(false)), ..source }
         };
         self.bench.sources = Arc::new(SOURCES.map(source).into_iter().collect());
     }

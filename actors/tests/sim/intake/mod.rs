@@ -95,7 +95,7 @@ impl World {
         let dedupe: DedupeSpec = from_value(json!({"header": "x-id"})).unwrap();
         let source = Source {
             sinks: vec![sink.clone()],
-            dedupe: Some(dedupe.build().unwrap()),
+            dedupe: Some(dedupe.build().unwrap().per_endpoint(false)),
             trust_url_tenant: true,
             ..open_source("src", "default", &[HTTP])
         };
