@@ -633,15 +633,15 @@ sources:
     # A hook that no sink selects: archive stores it for a later replay, and needs the role storage. discard acknowledges
     # it without storing it.
     unmatched: archive
-    # The destinations. A delivery is bound to its sink's name, or without one to its position in this list. Name the
-    # sinks before you reorder or remove one. With [], the source only archives its hooks, which needs the role storage.
+    # The destinations. A sink keeps its deliveries when it is moved, renamed or given a new URL. With [], the source only
+    # archives its hooks, which needs the role storage.
     sinks:
       # http: a request to a worker. log: a log line, for testing. kafka, nats, rabbitmq, redis, sqs, google_pubsub: a
       # message to a broker, with the keys that the source `brokers` shows. pull: a queue that consumers poll, with the keys
       # that the source `pulled` shows. Required, except that a sink with url is http.
       - type: http
-        # 1 to 64 of A-Z a-z 0-9 _ -, unique in the source. Deliveries bind to it, so named sinks can be reordered and
-        # removed safely. Required for pull. Default: none; deliveries bind to the position in this list.
+        # 1 to 64 of A-Z a-z 0-9 _ -, unique in the source. It identifies the sink in commands, in metrics and across
+        # changes. Required for pull. Default: none; the sink's id is then its type and position, such as http:0.
         name: worker
         # https://, or http:// with egress.allow_http. Required.
         url: https://worker.example/hooks

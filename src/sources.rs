@@ -24,6 +24,8 @@ use ankusa_actors::model::dedupe::DedupeRule;
 use ankusa_actors::model::forward::ForwardPolicy;
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::message::with_distinct_ids;
+use ankusa_actors::model::sink_change::SinkSummary;
+use ankusa_actors::model::sink_lineage::SinkLineage;
 use ankusa_actors::model::sink_spec::{SinkAuth, SinkKind, SinkSpec, SinkSpecError};
 use ankusa_actors::model::source::{Protocol, SourceSpec};
 use ankusa_actors::model::stored_headers::{StoreHeadersConfig, StoredHeaders};
@@ -370,6 +372,7 @@ impl SourceRules {
             trust_url_tenant: spec.trust_url_tenant,
             rate_limit,
             switches: Switches::of(spec),
+            lineage: Some(Arc::new(SinkLineage::of(&SinkSummary::of_source(spec)))),
         })
     }
 

@@ -60,7 +60,6 @@ pub use peers::{FleetReport, NodeReport, NodeState};
 #[doc(hidden)]
 pub use quarantine::{QuarantineEntry, QuarantineList};
 pub use recount::recounted;
-pub use reload::SinkEffect;
 #[doc(hidden)]
 pub use replays::JobReply;
 pub use replays::ReplayRequestError;

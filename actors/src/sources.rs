@@ -4,6 +4,7 @@
 //! publishes a new [`SourceSet`] in the [`SourceTable`]. A lookup takes no lock and never waits, and the set that it
 //! returns is immutable.
 
+mod lineages;
 mod recovered;
 mod table;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub(crate) use lineages::LineagesBySource;
 pub use table::SourceTable;
 
 use crate::model::dedupe::DedupeRule;
@@ -24,6 +26,7 @@ use crate::model::keys::SourceKey;
 pub use crate::model::ordering::LaneRules;
 use crate::model::rate_limit::Limits;
 use crate::model::reply::cookie_header;
+use crate::model::sink_lineage::SinkLineage;
 use crate::model::source::SourceSpec;
 pub use crate::model::source::{Answers, OnVerifyFailure};
 use crate::model::stored_headers::StoredHeaders;
@@ -37,6 +40,7 @@ use crate::tallies::Tallies;
 const RECENT_CHANGES: usize = 1_024;
 
 /// A source, with its verifier and sinks built.
+#[derive(Clone)]
 pub struct Source {
     /// The source's name in ingest URLs and stored hooks.
     pub id: String,
@@ -48,7 +52,7 @@ pub struct Source {
     pub on_verify_failure: OnVerifyFailure,
     /// The responses to the provider that are specific to this source, and its filters.
     pub answers: Answers,
-    /// In config order: a delivery row identifies its sink by its module, and by its name or this index.
+    /// In config order.
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The modules of `sinks`, in the same order: see [`Source::modules_of`].
     pub modules: Arc<[&'static str]>,
@@ -65,6 +69,8 @@ pub struct Source {
     /// The rate limits on its verified hooks.
     pub rate_limit: Limits,
     pub switches: Switches,
+    /// The past of `sinks`. Without it, a row belongs to the sink with its name, or else at its position.
+    pub lineage: Option<Arc<SinkLineage>>,
 }
 
 /// The disabled parts of a source (`enabled: false`).
@@ -103,6 +109,7 @@ impl Source {
             trust_url_tenant: false,
             rate_limit: Limits::default(),
             switches: Switches::default(),
+            lineage: None,
         }
     }
 

@@ -63,6 +63,7 @@ fn source(id: &str, verify: &str) -> Source {
         trust_url_tenant: false,
         rate_limit: Limits::default(),
         switches: Switches::default(),
+        lineage: None,
     }
 }
 

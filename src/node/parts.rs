@@ -12,7 +12,7 @@ use ankusa_actors::node::{Mode, NodeOptions, NodeSettings, Roles};
 use ankusa_actors::sources::{BuildSource, SourceSetup, Sources, StoreSetup};
 use ankusa_actors::store::Lifetimes;
 
-use super::stores;
+use super::{sink_history, stores};
 use crate::config::{CompactionStyle, Config, LifecycleConfig, Role, SourceStoreType, WalType};
 use crate::rocks::{Compaction, RocksOptions, WriteBuffers};
 use crate::sources::SourceRules;
@@ -148,8 +148,13 @@ pub(crate) fn rocks_options(config: &Config) -> RocksOptions {
 
 /// Builds the sources from the configuration, and the settings of the store for sources created through the API.
 pub(super) fn sources(config: &Config, rules: &Arc<SourceRules>) -> Result<SourceSetup, String> {
-    let source = |(id, spec): (&String, &SourceSpec)| {
-        rules.build(id, spec).map_err(|error| format!("sources.{id}.{error}"))
+    let previous = sink_history::previous_lineages(config);
+    let source = |(id, spec): (&String, &SourceSpec)| -> Result<_, String> {
+        let source = rules.build(id, spec).map_err(|error| format!("sources.{id}.{error}"))?;
+        Ok(match previous.get(id) {
+            Some(earlier) => source.following(earlier),
+            None => source,
+        })
     };
     let configured = config.sources.iter().map(source).collect::<Result<Sources, _>>()?;
 

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::{Admin, SinkEffect};
+use ankusa_actors::admin::Admin;
 use ankusa_actors::audit::AuditHandle;
 use ankusa_actors::lifecycle::LifecycleSink;
 use ankusa_actors::model::audit::Entry;
-use ankusa_actors::model::sink_change::{SinkChange, SinkSummary};
+use ankusa_actors::model::sink_change::{SinkChange, SinkEffect, SinkSummary};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::notify::NotifySetup;
 use ankusa_actors::sources::{BuildSource, SourceTable, Sources};
@@ -149,7 +149,7 @@ impl Reloader {
         let denied = denied_workers::find(&config, &SystemLookup, has_changed).await;
         warnings.extend(denied.iter().map(|worker| format!("{}: {}", worker.key, worker.message)));
 
-        // The record only feeds warnings, and logs its own errors.
+        // The record logs its own errors.
         let _ =
             timeout(PREPARE_WITHIN, spawn_blocking(move || sink_history::record(&config))).await;
         Ok(Reloaded { changed, warnings })
@@ -163,7 +163,7 @@ impl Reloader {
         let mut prepared =
             loaded.map_err(|_| ReloadError::Unavailable("reading the file failed"))??;
 
-        let mut redirects = Vec::new();
+        let mut ambiguous = Vec::new();
         for (id, before) in &old.sources {
             let Some(after) = prepared.config.sources.get(id) else {
                 prepared.warnings.push(sink_history::removed(id));
@@ -173,20 +173,20 @@ impl Reloader {
                 let (old, new) = (SourceSummary::of(before), SourceSummary::of(after));
                 prepared.warnings.extend(new.warnings_since(&old, &child("sources", id)));
             }
-            for SinkEffect { text, misdelivers } in self.sink_effects(id, before, after).await? {
+            for SinkEffect { text, is_ambiguous } in self.sink_effects(id, before, after).await? {
                 let text = format!("sources.{id}.sinks: {text}");
-                if misdelivers && !force {
-                    redirects.push(text);
+                if is_ambiguous && !force {
+                    ambiguous.push(text);
                 } else {
                     prepared.warnings.push(text);
                 }
             }
         }
 
-        if redirects.is_empty() {
+        if ambiguous.is_empty() {
             Ok(prepared)
         } else {
-            Err(ReloadError::RedirectsDeliveries(redirects))
+            Err(ReloadError::AmbiguousSinks(ambiguous))
         }
     }
 
@@ -198,8 +198,8 @@ impl Reloader {
     ) -> Result<Vec<SinkEffect>, ReloadError> {
         let before = SinkSummary::of_source(before);
         let after = SinkSummary::of_source(after);
-        let change = SinkChange { before: &before, after: &after };
-        self.admin.sink_effects(id, change).await.map_err(ReloadError::Queue)
+        let change = SinkChange::new(&before, &after);
+        self.admin.sink_effects(id, &change).await.map_err(ReloadError::Queue)
     }
 
     /// Returns the credentials outside `sources` whose files have changed.

@@ -1,9 +1,10 @@
-//! Warns when a changed configuration would dead-letter pending deliveries, send them to another sink, or
+//! Warns when a changed configuration would dead-letter pending deliveries, or
 //! [alter what a handler gets](crate::sources::source_change).
 //!
 //! Each start and reload records a summary of the configured sources in the instance directory, and the next start compares its
 //! configuration with it. The record is outside the store, so that `check-config` can warn before the restart, while
-//! the old node still has the store open. It only feeds warnings: a missing or corrupt file is ignored.
+//! the old node still has the store open. It also begins the lineages of a store that has none. A missing or corrupt file
+//! is ignored.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,6 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use ankusa_actors::model::sink_change::{SinkChange, SinkSummary};
+use ankusa_actors::model::sink_lineage::SinkLineage;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::warn;
@@ -35,13 +37,21 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let previous: SinksBySource = read(&path(config));
     for (id, after) in &summaries(config) {
         let before = previous.get(id).map(Vec::as_slice).unwrap_or_default();
-        let found = SinkChange { before, after }.possible_warnings();
-        warnings.extend(found.iter().map(|text| format!("sources.{id}.sinks: {text}")));
+        let effects = SinkChange::new(before, after).possible_effects();
+        warnings
+            .extend(effects.iter().map(|effect| format!("sources.{id}.sinks: {}", effect.text)));
     }
 
     let gone = previous.keys().filter(|id| !config.sources.contains_key(*id));
     warnings.extend(gone.map(|id| removed(id)));
     warnings
+}
+
+/// Returns the sinks of the last start or reload, by source id. The rows of an earlier release were written for those, so they
+/// follow their sinks even if the list changes together with the upgrade.
+pub(super) fn previous_lineages(config: &Config) -> BTreeMap<String, SinkLineage> {
+    let previous: SinksBySource = read(&path(config));
+    previous.into_iter().map(|(id, sinks)| (id, SinkLineage::of(&sinks))).collect()
 }
 
 /// Returns the warning about a source that the configuration no longer has.

@@ -84,6 +84,7 @@ mod rust_sdk;
 mod salvage;
 mod secrets;
 mod setup;
+mod sink_changes;
 mod sink_health;
 mod sink_limits;
 mod sink_settings;

@@ -337,7 +337,7 @@ async fn a_failed_reload_changes_nothing_and_names_the_key() {
 }
 
 #[tokio::test]
-async fn a_reload_does_not_send_pending_deliveries_to_another_sink() {
+async fn a_reload_refuses_only_an_ambiguous_change_of_sinks_that_have_pending_deliveries() {
     let up = async || Worker::start(worker::Answer::status(200)).await;
     let (down, other, repaired) =
         (Worker::start(worker::Answer::status(500)).await, up().await, up().await);
@@ -345,51 +345,25 @@ async fn a_reload_does_not_send_pending_deliveries_to_another_sink() {
         let sinks: Vec<_> = workers.iter().map(|worker| sink(worker)).collect();
         json!({"sources": {"demo": {"sinks": sinks}}, "dispatch": {"retry": {"max_attempts": 10_000}}})
     };
-    let mut node = TestNode::start(sinks(&[&down, &other])).await;
-    let reordered = reload(&mut node, sinks(&[&other, &down])).await;
-    assert_eq!(reordered.value()["error"], "redirects_deliveries", "even with an empty queue");
+    let mut node = TestNode::start(sinks(&[&repaired])).await;
+    assert_eq!(reload(&mut node, sinks(&[&down, &other])).await.status, 200, "nothing is pending");
 
-    let id = node.accepted(b"pending").await;
-    let removed = reload(&mut node, sinks(&[&other])).await;
-    assert_eq!(removed.status, 409);
-    assert!(removed.text().contains("redirects 1 pending delivery of the previous sinks[0]"));
+    let id = node.accepted(b"follows").await;
+    assert_eq!(reload(&mut node, sinks(&[&other, &down])).await.status, 200);
+    let ambiguous = reload(&mut node, sinks(&[&repaired, &other])).await;
+    assert_eq!(ambiguous.value()["error"], "redirects_deliveries");
+    assert!(ambiguous.text().contains("1 pending delivery of the previous sinks[1]"));
 
-    assert_eq!(reload(&mut node, sinks(&[&repaired, &other])).await.status, 200);
+    assert_eq!(reload(&mut node, sinks(&[&other, &repaired])).await.status, 200);
     node.drained().await;
     assert_eq!((repaired.last().header("x-ankusa-id"), other.seen().len()), (Some(id), 1));
 
-    assert_eq!(reload(&mut node, sinks(&[&other, &repaired])).await.status, 409);
-    let forced = node.ctl(&["reload", "--force"]).await;
-    assert!(forced.code == Some(0) && forced.out.contains("redirects"), "{forced:?}");
-    assert_eq!(reload(&mut node, sinks(&[&repaired])).await.status, 200, "nothing is pending");
-}
-
-#[tokio::test]
-async fn a_reload_warns_if_it_redirects_dead_letters_or_a_pause() {
-    let down = Worker::start(worker::Answer::status(500)).await;
-    let up = Worker::start(worker::Answer::status(200)).await;
-    let sinks = |first: &Value, second: &Value| json!({"sources": {"demo": {"sinks": [first, second]}}, "dispatch": {"retry": {"max_attempts": 1}}});
-    let (mut search, mut billing) = (sink(&down), sink(&up));
-    let mut node = TestNode::start(sinks(&search, &billing)).await;
-    node.accepted(b"dead").await;
-    until("only a dead letter is left", async || {
-        let queue = node.control("GET", "/v1/queue").await.unwrap().value();
-        let counts =
-            ["pending", "scheduled", "inflight", "dead"].map(|it| queue["queue"][it].as_u64());
-        (counts == [0_u64, 0, 0, 1].map(Some)).then_some(())
-    })
-    .await;
-    let paused = node.control("POST", "/v1/sinks/pause?source_id=demo&sink=http:1").await;
-    assert_eq!(paused.unwrap().status, 200);
-    search["name"] = json!("search");
-    billing["name"] = json!("billing");
-    let warnings =
-        ["redirects dead letters of the previous sinks[0]", "the pause from the previous sinks[1]"];
-    for (change, warns) in [(sinks(&search, &billing), false), (sinks(&billing, &search), true)] {
-        let reloaded = reload(&mut node, change).await;
-        let found = warnings.map(|warning| reloaded.text().contains(warning));
-        assert_eq!((reloaded.status, found), (200, [warns; 2]));
-    }
+    assert_eq!(reload(&mut node, sinks(&[&other, &down])).await.status, 200);
+    node.accepted(b"dies").await;
+    assert_eq!(reload(&mut node, sinks(&[&repaired, &other])).await.status, 409);
+    assert_eq!(node.ctl(&["reload", "--force"]).await.code, Some(0));
+    node.drained().await;
+    assert_eq!((node.counter("dead").await, repaired.seen().len(), other.seen().len()), (1, 1, 2));
 }
 
 #[tokio::test]

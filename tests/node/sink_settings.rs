@@ -1,6 +1,6 @@
 //! A sink's `name` and `tls`, `egress.proxy` and header forwarding, on a running node.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::common::node::{run, sink};
 use crate::common::tls::Authority;
@@ -8,12 +8,6 @@ use crate::common::worker::{Answer, Worker};
 use crate::common::{Client, TestNode, request, until};
 
 const SOURCES: &str = "/v1/tenants/acme/sources";
-
-fn named(name: &str, worker: &Worker) -> Value {
-    let mut sink = sink(worker);
-    sink["name"] = json!(name);
-    sink
-}
 
 async fn received(worker: &Worker, count: usize) {
     until("the worker has its requests", async || (worker.seen().len() >= count).then_some(()))
@@ -26,95 +20,6 @@ async fn check_config(node: &TestNode, variables: &[(&str, &str)]) -> String {
     command.args(["check-config", "--config"]).arg(node.config_file());
     command.envs(variables.iter().copied());
     run(command).await.err
-}
-
-/// Creates or replaces the source `acme.s` with `ctl`, and returns its warnings.
-async fn put(node: &TestNode, sinks: &[Value]) -> Value {
-    let file = node.file("source.json", &json!({"sinks": sinks}).to_string());
-    let put = node.ctl(&["--json", "sources", "put", "acme", "s", file.to_str().unwrap()]).await;
-    put.value()["warnings"].clone()
-}
-
-#[tokio::test]
-async fn a_backlog_follows_its_named_sink_across_a_restart_and_keeps_its_order() {
-    let down = Worker::start(Answer::status(503)).await;
-    let (billing, mail) =
-        (Worker::start(Answer::status(200)).await, Worker::start(Answer::status(200)).await);
-    let ordered = |worker| {
-        let mut sink = named("billing", worker);
-        sink["ordered"] = json!(true);
-        sink
-    };
-    let sinks = |sinks: [Value; 2]| json!({"sources": {"demo": {"sinks": sinks}}});
-    let mut node = TestNode::new(json!({"dispatch": {"retry": {"max_attempts": 100_000}}}));
-    node.configure(sinks([ordered(&down), named("mail", &mail)]));
-    node.boot().await;
-    node.accepted(b"1").await;
-    received(&mail, 1).await;
-    node.stop().await;
-
-    node.configure(sinks([named("mail", &mail), ordered(&down)]));
-    assert!(!check_config(&node, &[]).await.contains("pending deliveries"));
-    node.boot().await;
-    node.accepted(b"2").await;
-    received(&mail, 2).await;
-    assert_eq!(node.counter("lane_members").await, 1, "hook 2 waits behind hook 1");
-    node.stop().await;
-
-    node.configure(sinks([named("mail", &mail), ordered(&billing)]));
-    node.boot().await;
-    node.drained().await;
-    let bodies = |worker: &Worker| {
-        let mut bodies: Vec<_> = worker.seen().into_iter().map(|seen| seen.body).collect();
-        // A delivery that a stop interrupts is repeated.
-        bodies.dedup();
-        bodies
-    };
-    assert_eq!([bodies(&billing), bodies(&mail)], [["1", "2"]; 2]);
-}
-
-#[tokio::test]
-async fn check_config_and_the_next_start_warn_that_a_removal_redirects_deliveries() {
-    let (a, b) =
-        (Worker::start(Answer::status(200)).await, Worker::start(Answer::status(200)).await);
-    let mut node =
-        TestNode::start(json!({"sources": {"demo": {"sinks": [sink(&a), sink(&b)]}}})).await;
-    node.stop().await;
-    node.configure(json!({"sources": {"demo": {"sinks": [sink(&b)]}}}));
-    let warning =
-        "sources.demo.sinks: this change redirects any pending deliveries of the previous sinks[0]";
-    assert!(check_config(&node, &[]).await.contains(warning));
-    node.boot().await;
-    until("the warning is logged", async || node.log().contains(warning).then_some(())).await;
-    node.stop().await;
-    assert!(!check_config(&node, &[]).await.contains(warning));
-}
-
-#[tokio::test]
-async fn replacing_an_api_source_warns_about_the_pending_deliveries_that_it_affects() {
-    let (a, b) =
-        (Worker::start(Answer::status(503)).await, Worker::start(Answer::status(503)).await);
-    let retry = json!({"max_attempts": 100_000});
-    let config = json!({"source_store": {"type": "persistent"}, "dispatch": {"retry": retry}});
-    let node = TestNode::start(config).await;
-    put(&node, &[sink(&b), sink(&a)]).await;
-    assert_eq!(put(&node, &[sink(&a), named("b", &b)]).await, Value::Null, "nothing is pending");
-    for body in [b"1", b"2"] {
-        node.post("/webhooks/acme.s", body).await.id();
-    }
-
-    let warnings = put(&node, &[sink(&b)]).await;
-
-    let expected = [
-        "this change redirects 2 pending deliveries of the previous sinks[0] to a different sink",
-        "this change moves 2 pending deliveries of the sink b to the dead-letter queue",
-    ];
-    assert_eq!(warnings.as_array().unwrap().len(), 2, "{warnings}");
-    for (at, start) in expected.iter().enumerate() {
-        assert!(warnings[at].as_str().unwrap().starts_with(start), "{warnings}");
-    }
-    until("the named rows are dead", async || (node.counter("dead").await == 2).then_some(()))
-        .await;
 }
 
 #[tokio::test]

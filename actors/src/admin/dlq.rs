@@ -227,7 +227,7 @@ fn describe_dead_letter(dead: &DeadEntry, dead_row: &DeadRow, sources: &SourceSe
     let row = row.as_ref();
     let stored = match row {
         Some(row) => RowSink::of(*index, row),
-        None => RowSink { index: *index, module: None, name: None },
+        None => RowSink { index: *index, module: None, name: None, digest: None },
     };
     let (sink, destination) = describe_sink(sources, &dead.source_id, stored);
     let content_type = dead.content_type.as_ref().map(|value| String::from_utf8_lossy(value));

@@ -3,150 +3,65 @@
 use std::time::Duration;
 
 use super::{Admin, AdminError};
-use crate::dispatch::dlq::{DeadFilter, find};
-use crate::dispatch::{Pauses, SinkChoice, SinkRef};
+use crate::dispatch::{SinkChoice, SinkRef};
 use crate::edge::RateLimitsConfig;
 use crate::edge::source_store::SourceStoreMsg;
 use crate::lifecycle::LifecycleSink;
-use crate::model::cf::Cf;
-use crate::model::delivery::DeliveryRow;
-use crate::model::sink_binding::RowSink;
-use crate::model::sink_change::SinkChange;
-use crate::ports::Direction;
+use crate::model::sink_change::{SinkChange, SinkEffect};
 use crate::sources::Sources;
 use crate::store::Lifetimes;
-
-/// The most pages of dead letters that a change of sinks examines, and the rows in each.
-const DEAD_PAGES: usize = 64;
-const DEAD_PAGE_ROWS: usize = 512;
 
 /// The tries to reach a source store that is restarting, and the wait after each.
 const REBUILD_TRIES: usize = 50;
 const REBUILD_WAIT: Duration = Duration::from_millis(100);
 
-/// An effect that a change to a source's sinks has on its deliveries.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SinkEffect {
-    /// A description for the operator.
-    pub text: String,
-    /// Whether deliveries would reach another sink than the one they were created for.
-    pub misdelivers: bool,
-}
-
 impl Admin {
-    /// Returns the effects of a change to the sinks of a configured source. Reads the queue only if that decides whether
-    /// the change misdelivers.
+    /// Returns the effects of a change to the sinks of a configured source. Reads the queue only if the change is ambiguous.
     ///
     /// # Errors
     /// The queue cannot be read.
     pub async fn sink_effects(
         &self,
         source_id: &str,
-        change: SinkChange<'_>,
+        change: &SinkChange<'_>,
     ) -> Result<Vec<SinkEffect>, AdminError> {
-        if let Some(index) = change.displaced_sink() {
-            let text = format!(
-                "this change moves the unnamed sinks[{index}] and redirects its deliveries to a different sink"
-            );
-            return Ok(vec![SinkEffect { text, misdelivers: true }]);
-        }
-
-        if change.may_redirect_rows() {
+        let mut effects = change.possible_effects();
+        if effects.iter().any(|effect| effect.is_ambiguous) {
             // Any tenant may have rows: the source may be shared, or may have had another owner.
             let tenants = self.tenants_with_rows().await?;
-            let mut effects = self.effects_on_rows(tenants, source_id, change).await?;
-            // A rejection would also prevent the change that undoes a swap.
-            let warnings = self.position_warnings(source_id, change).await?;
-            effects
-                .extend(warnings.into_iter().map(|text| SinkEffect { text, misdelivers: false }));
-            return Ok(effects);
+            effects = self.rows_of(tenants, source_id).await?.effects(change);
         }
-
-        let warnings = change.possible_warnings().into_iter();
-        Ok(warnings.map(|text| SinkEffect { text, misdelivers: false }).collect())
+        effects.extend(self.effects_on_jobs(source_id, change));
+        Ok(effects)
     }
 
-    /// Returns warnings for the dead letters, pauses and jobs that `change` moves to another sink.
-    pub(super) async fn position_warnings(
+    /// Returns an effect for each replay job that selects a position which `change` gives to another sink.
+    pub(super) fn effects_on_jobs(
         &self,
         source_id: &str,
-        change: SinkChange<'_>,
-    ) -> Result<Vec<String>, AdminError> {
-        if !change.may_redirect_rows() {
-            return Ok(Vec::new());
-        }
-
-        let mut warnings = Vec::from_iter(self.dead_letter_warning(source_id, change).await?);
-
-        let pauses = Pauses::read(&self.handles.store).await?;
-        let views = self.handles.replays.list().unwrap_or_default();
-        let mut jobs: Vec<_> = views.into_iter().map(|view| view.job).collect();
-        jobs.retain(|job| {
-            job.state.is_live() && job.filter.source_id.as_deref().is_none_or(|id| id == source_id)
-        });
-
+        change: &SinkChange<'_>,
+    ) -> Vec<SinkEffect> {
         let set = self.handles.sources.table().now();
-        let Some(source) = set.sources.get(source_id) else { return Ok(warnings) };
-        for (index, sink) in (0..).zip(SinkRef::all(source)) {
-            if !change.redirects(RowSink { index, module: Some(sink.sink.module()), name: None }) {
-                continue;
-            }
+        let sinks = set.sources.get(source_id).into_iter().flat_map(|source| SinkRef::all(source));
+        let replaced: Vec<_> = sinks.filter(|sink| change.replaces_position(sink.index)).collect();
 
-            let mut moved = Vec::new();
-            for job in &jobs {
-                if SinkChoice::of(job).is_some_and(|sinks| sinks.has_position_of(&sink)) {
-                    moved.push(format!("the replay job {}", job.id));
-                }
-            }
-            if pauses.has_position_of(&sink) {
-                moved.push("the pause".to_owned());
-            }
-            for what in moved {
-                warnings.push(format!(
-                    "this change moves {what} from the previous sinks[{index}] to a different sink, because it is \
-                     bound by position; end it, and start it again with the sink's name"
-                ));
+        let mut effects = Vec::new();
+        for job in self.handles.replays.list().unwrap_or_default().into_iter().map(|view| view.job)
+        {
+            if job.state.is_live()
+                && job.filter.source_id.as_deref().is_none_or(|id| id == source_id)
+                && let Some(choice) = SinkChoice::of(&job)
+                && let Some(sink) = replaced.iter().find(|sink| choice.has_position_of(sink))
+            {
+                let text = format!(
+                    "this change puts another sink at sinks[{}], which the replay job {} selects. Cancel the job, or wait \
+                     for its end",
+                    sink.index, job.id
+                );
+                effects.push(SinkEffect { text, is_ambiguous: true });
             }
         }
-        Ok(warnings)
-    }
-
-    /// Returns a warning if a replay after `change` would send dead letters to another sink. Reads the oldest first, because
-    /// only those from before their sink was named are affected.
-    async fn dead_letter_warning(
-        &self,
-        source_id: &str,
-        change: SinkChange<'_>,
-    ) -> Result<Option<String>, AdminError> {
-        let filter = DeadFilter { source_id: Some(source_id.to_owned()), ..DeadFilter::default() };
-        let store = &self.handles.store;
-        let mut after = None;
-        for _ in 0..DEAD_PAGES {
-            let (found, next) =
-                find(store, &filter, Direction::Forward, after, DEAD_PAGE_ROWS).await?;
-            let keys = || found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
-            let rows = store.read_each(Cf::Deliveries, keys).await?;
-
-            for (dead, row) in found.iter().zip(rows) {
-                let Some(Ok(row)) = row.as_deref().map(DeliveryRow::decode) else { continue };
-                if change.redirects(RowSink::of(dead.key.sink, &row)) {
-                    return Ok(Some(format!(
-                        "this change redirects dead letters of the previous sinks[{}] to a different sink, because they \
-                         are bound by position; replay them only while the list is as it was when they were accepted",
-                        dead.key.sink
-                    )));
-                }
-            }
-
-            if next.is_none() {
-                return Ok(None);
-            }
-            after = next;
-        }
-
-        let text =
-            "this change may redirect dead letters of unnamed sinks; there are too many to check";
-        Ok(Some(text.to_owned()))
+        effects
     }
 
     /// Replaces the configured sources and rate limits. They survive the restart of any actor. A source that is the same

@@ -5,27 +5,28 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-use super::{Admin, AdminError, SinkEffect};
-use crate::dispatch::rows_by_sink;
+use super::{Admin, AdminError};
+use crate::dispatch::{SinkRef, rows_by_sink};
 use crate::edge::SourceStoreError;
 use crate::model::ids::TenantOrd;
 use crate::model::shared_source;
-use crate::model::sink_binding::RowSink;
-use crate::model::sink_change::SinkChange;
+use crate::model::sink_binding::{OwnedRowSink, RowSink};
+use crate::model::sink_change::{SinkChange, SinkEffect};
 use crate::model::stored_source::SourceName;
 use crate::ports::PeerResponder;
+use crate::sources::SourceSet;
 
 /// The query between nodes is this word and a source id. The response is [`SourceRows`] as JSON.
 const QUERY: &str = "rows ";
 
-/// The index, module and name of the sink that rows were written for. Nodes exchange it as a JSON array.
-type StoredSink = (u16, Option<String>, Option<String>);
+/// The current index, module and name of the sink of some rows. Nodes exchange it as a JSON array.
+type CurrentSink = (u16, Option<String>, Option<String>);
 
 /// Row counts by sink. A sink may be listed more than once.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SourceRows {
-    pending: Vec<(StoredSink, u64)>,
-    inflight: Vec<(StoredSink, u64)>,
+    pending: Vec<(CurrentSink, u64)>,
+    inflight: Vec<(CurrentSink, u64)>,
 }
 
 impl SourceRows {
@@ -39,19 +40,28 @@ impl SourceRows {
         self.inflight.iter().map(|(_, rows)| rows).sum()
     }
 
-    /// The effect of `change` on each group that it affects.
-    pub(super) fn effects(self, change: SinkChange<'_>) -> Vec<SinkEffect> {
-        let mut groups = BTreeMap::new();
-        for (sink, rows) in self.pending.into_iter().chain(self.inflight) {
-            *groups.entry(sink).or_insert(0_u64) += rows;
+    /// The effect of `change` on each sink whose rows it affects.
+    pub(super) fn effects(self, change: &SinkChange<'_>) -> Vec<SinkEffect> {
+        let mut by_position = BTreeMap::new();
+        for ((index, module, name), rows) in self.pending.into_iter().chain(self.inflight) {
+            let row =
+                RowSink { index, module: module.as_deref(), name: name.as_deref(), digest: None };
+            if let Some(position) = change.previous_position(row) {
+                *by_position.entry(position).or_insert(0_u64) += rows;
+            }
         }
-        let effects = groups.iter().filter_map(|((index, module, name), rows)| {
-            let row = RowSink { index: *index, module: module.as_deref(), name: name.as_deref() };
-            let text = change.warning(row, Some(*rows))?;
-            Some(SinkEffect { text, misdelivers: change.redirects(row) })
-        });
-        effects.collect()
+        let sinks = by_position.into_iter();
+        sinks.filter_map(|(position, rows)| change.effect(position, Some(rows))).collect()
     }
+}
+
+/// Returns the sink that these rows have now. One that no longer exists has no module.
+fn current_sink(sources: &SourceSet, source_id: &str, stored: &OwnedRowSink) -> CurrentSink {
+    let Some(found) = SinkRef::of_row(sources, source_id, stored.as_row()) else {
+        return (stored.index, None, None);
+    };
+    let index = u16::try_from(found.index).unwrap_or(u16::MAX);
+    (index, Some(found.sink.module().to_owned()), found.sink.name().map(str::to_owned))
 }
 
 impl Admin {
@@ -63,8 +73,10 @@ impl Admin {
         let mut rows = SourceRows::default();
         for tenant in tenants {
             let [pending, inflight] = rows_by_sink(&self.handles.store, tenant, source_id).await?;
-            rows.pending.extend(pending);
-            rows.inflight.extend(inflight);
+            let set = self.handles.sources.table().now();
+            let current = |(stored, count)| (current_sink(&set, source_id, &stored), count);
+            rows.pending.extend(pending.into_iter().map(current));
+            rows.inflight.extend(inflight.into_iter().map(current));
         }
         Ok(rows)
     }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use super::{Admin, AdminError, SinkEffect};
+use super::{Admin, AdminError};
 use crate::dispatch::PullStep;
 use crate::edge::{SourceChange, SourceStoreError};
 use crate::model::ids::{DEFAULT_TENANT, TenantOrd};
-use crate::model::sink_change::{SinkChange, SinkSummary};
+use crate::model::sink_change::{SinkChange, SinkEffect, SinkSummary};
 use crate::model::source::SourceSpec;
 use crate::model::stored_source::SourceName;
 use crate::sources::{SourceSet, StoredSource};
@@ -30,6 +30,9 @@ pub enum SourceError {
     /// The source has unfinished rows.
     #[error("source_has_deliveries")]
     HasDeliveries { pending: u64, inflight: u64 },
+    /// The change of the sinks is ambiguous, for these reasons.
+    #[error("redirects_deliveries")]
+    Ambiguous(Vec<String>),
     #[error(transparent)]
     Admin(#[from] AdminError),
 }
@@ -59,61 +62,59 @@ impl Admin {
         Ok(self.handles.sources.change(change).await?)
     }
 
-    /// Replaces a source. Also returns and logs a warning for each group of pending rows that the new sinks redirect,
-    /// dead-letter or reorder.
+    /// Replaces a source. Also returns and logs a warning for each sink whose pending rows do not simply follow it.
     ///
     /// # Errors
-    /// The queue cannot be read, or the source store rejected the change or failed.
+    /// The change of the sinks is ambiguous and not forced, the queue cannot be read, or the source store rejected the change or
+    /// failed.
     pub async fn replace_source(
         &self,
         name: SourceName,
         spec: Box<SourceSpec>,
         expected: Option<u64>,
+        force: bool,
     ) -> Result<(Option<Arc<StoredSource>>, Vec<String>), SourceError> {
         // Counted first, because the change lets Dispatch settle these rows.
-        let warnings = self.sink_warnings(&name, &spec).await?;
+        let effects = self.effects_of_replacement(&name, &spec).await?;
+        let ambiguous = effects.iter().filter(|effect| effect.is_ambiguous && !force);
+        let reasons: Vec<_> = ambiguous.map(|effect| effect.text.clone()).collect();
+        if !reasons.is_empty() {
+            return Err(SourceError::Ambiguous(reasons));
+        }
+
         let source = name.source_id();
         let replaced = self.change_source(SourceChange::Replace { name, spec, expected }).await?;
+        let warnings: Vec<_> = effects.into_iter().map(|effect| effect.text).collect();
         for warning in &warnings {
             warn!(%source, "{warning}");
         }
         Ok((replaced, warnings))
     }
 
-    async fn sink_warnings(
+    async fn effects_of_replacement(
         &self,
         name: &SourceName,
         spec: &SourceSpec,
-    ) -> Result<Vec<String>, AdminError> {
+    ) -> Result<Vec<SinkEffect>, AdminError> {
         let before = self.sources()?.stored.get(name).map(|old| SinkSummary::of_source(&old.spec));
         let before = before.unwrap_or_default();
         let after = SinkSummary::of_source(spec);
-        let change = SinkChange { before: &before, after: &after };
-        if !change.may_affect_rows() {
-            return Ok(Vec::new());
-        }
+        let change = SinkChange::new(&before, &after);
 
         let source_id = name.source_id();
+        let mut effects = self.effects_on_jobs(&source_id, &change);
+        if change.possible_effects().is_empty() {
+            return Ok(effects);
+        }
+
         let mut rows = self.rows_of(self.tenants_of(name).await?, &source_id).await?;
         let peers_counted = self.add_rows_of_peers(name, &mut rows).await;
-
-        let mut warnings: Vec<_> =
-            rows.effects(change).into_iter().map(|effect| effect.text).collect();
-        warnings.extend(self.position_warnings(&source_id, change).await?);
+        effects.extend(rows.effects(&change));
         if let Err(why) = peers_counted {
-            warnings.push(format!("the pending deliveries of other nodes were not checked: {why}"));
+            let text = format!("the pending deliveries of other nodes were not checked: {why}");
+            effects.push(SinkEffect { text, is_ambiguous: false });
         }
-        Ok(warnings)
-    }
-
-    /// Reads the unfinished rows of a source, and returns the effect of `change` on each group that it affects.
-    pub(super) async fn effects_on_rows(
-        &self,
-        tenants: Vec<TenantOrd>,
-        source_id: &str,
-        change: SinkChange<'_>,
-    ) -> Result<Vec<SinkEffect>, AdminError> {
-        Ok(self.rows_of(tenants, source_id).await?.effects(change))
+        Ok(effects)
     }
 
     /// Deletes a source. With [`Deliveries::DeadLetter`], its waiting rows are made due now, and are dead-lettered when

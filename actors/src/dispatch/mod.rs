@@ -248,6 +248,12 @@ impl Actor for Dispatch {
         args: DispatchArgs,
     ) -> Result<DispatchState, ActorProcessingErr> {
         args.handle.wakeup.answered();
+
+        // Ingest starts after this actor, and derives the lanes of new hooks from the lineages.
+        if let Ok(stored) = state::read_lineages(&args.store).await {
+            args.sources.restore_lineages(&stored);
+        }
+
         // Start even if the store is closed: the first turn waits for it.
         myself.cast(DispatchMsg::Timer)?;
         Ok(DispatchState::new(args, myself))

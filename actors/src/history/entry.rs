@@ -18,7 +18,7 @@ use crate::model::ops::UNROUTED_SINK;
 use crate::model::reason::{INTERACTIVE, ReasonClass, class_name};
 use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Moment};
-use crate::sources::SourceSet;
+use crate::sources::{Source, SourceSet};
 use crate::store::skipped::SkippedDelivery;
 
 /// The state of a delivery or a hook. A hook has the last state in this order that one of its sinks has.
@@ -131,7 +131,7 @@ pub struct DeliveryEntry {
     /// For a sink without a name, the ids of all sinks at the commit. Among other sinks its position can be another's.
     #[serde(skip)]
     among: String,
-    /// For a delivery in the queue, the id of the sink that would get it now.
+    /// The id that its sink has now.
     #[serde(skip)]
     bound_to: Option<String>,
     pub(crate) seq: u64,
@@ -293,6 +293,9 @@ impl HistoryEntry {
         let Some((first_seq, first_summary)) = rows.summaries.first() else { return Ok(None) };
         let mut deliveries = recorded(rows);
         mark_skips(&mut deliveries, &rows.skips);
+        if let Some(source) = sources.sources.get(first_summary.source_id) {
+            follow_sinks(&mut deliveries, rows, source);
+        }
 
         // The queue has the deliveries whose end history has not recorded.
         let unrouted: Vec<_> =
@@ -479,6 +482,23 @@ fn mark_skips(deliveries: &mut DeliveryEntries, skips: &[SkippedDelivery]) {
         for delivery in successes.iter_mut().filter(|delivery| delivery.ended_at == ended_at) {
             delivery.outcome = Outcome::Skipped;
             delivery.skipped = skip.is_open();
+        }
+    }
+}
+
+/// Binds the deliveries to their sinks as those are now, so that a moved or renamed sink is known to have had the hook.
+fn follow_sinks(deliveries: &mut DeliveryEntries, rows: &HookRows<'_>, source: &Source) {
+    let Some(lineage) = &source.lineage else { return };
+    for (seq, summary) in &rows.summaries {
+        for sink in &summary.sinks {
+            let name = Some(&*sink.id).filter(|id| !id.contains(':'));
+            let recorded = RowSink { index: sink.index, module: None, name, digest: sink.digest };
+            if let Some(delivery) = deliveries.get_mut(&DeliveryKey { seq: *seq, sink: sink.index })
+                && delivery.replayed_to.is_none()
+                && let Some(index) = lineage.position_of_form(recorded)
+            {
+                delivery.bound_to = SinkRef::all(source).nth(index).map(|sink| sink.id());
+            }
         }
     }
 }

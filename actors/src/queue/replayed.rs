@@ -107,8 +107,7 @@ impl ReplayEncoder {
             };
             let is_undecided = selection.is_undecided_for(sink.into()) && !overrides_filter;
             let row = row.with_by_hand(is_by_hand(sink.into())).with_undecided(is_undecided);
-            let name = source.sinks.get(usize::from(sink)).and_then(|sink| sink.name());
-            (sink, PendingRow::replayed(row, name, is_copy, self.version))
+            (sink, PendingRow::replayed(source.assign(row, sink.into()), is_copy, self.version))
         };
 
         // The summary shows the result of the filters, also for the sinks that this replay leaves out.

@@ -21,14 +21,20 @@ pub(crate) fn summary_row(
 
     if is_selected(UNROUTED_SINK) {
         let id = Cow::Borrowed("*");
-        summary.sinks.push(SinkSummary { index: UNROUTED_SINK, id, is_selected: true });
+        summary.sinks.push(SinkSummary {
+            index: UNROUTED_SINK,
+            id,
+            is_selected: true,
+            digest: None,
+        });
     } else if let Some(source) = source {
         summary.sinks.extend((0..).zip(&source.sinks).map(|(index, sink)| {
             let id = match sink.name() {
                 Some(name) => Cow::Borrowed(name),
                 None => Cow::Owned(format!("{}:{index}", sink.kind())),
             };
-            SinkSummary { index, id, is_selected: is_selected(index) }
+            let digest = source.sink_digest(index.into());
+            SinkSummary { index, id, is_selected: is_selected(index), digest }
         }));
     }
     Record::summary(hook.id, &summary)

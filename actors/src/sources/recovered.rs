@@ -15,7 +15,7 @@ impl Source {
         (0..).zip(self.modules.iter()).map(|(index, module)| {
             let name = self.sinks.get(usize::from(index)).and_then(|sink| sink.name());
             let address = self.selector().address(index.into());
-            Selected { sink: RowSink { index, module: Some(module), name }, address }
+            Selected { sink: RowSink { index, module: Some(module), name, digest: None }, address }
         })
     }
 
@@ -73,10 +73,10 @@ impl Source {
         for (present, wanted) in self.bind(&selection, &recorded).into_iter().zip(&recorded) {
             let Some(module) = wanted.sink.module else { continue };
             let row = DeliveryRow::pending(module, &self.id, size, at_ms);
-            if let Some(RowSink { index, name, .. }) = present {
+            if let Some(RowSink { index, .. }) = present {
                 let lane = lanes.get(usize::from(index)).copied().flatten();
                 let row = row.with_undecided(selection.is_undecided_for(index.into()));
-                rows.push((index, DeliveryRow { lane, ..row }.with_sink_name(name)));
+                rows.push((index, self.assign(DeliveryRow { lane, ..row }, index.into())));
             } else if let Some(index) = unused_indexes.next() {
                 let name = match wanted.sink.name {
                     Some(name) => name.to_owned(),

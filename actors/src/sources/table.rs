@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use arc_swap::ArcSwap;
 
+use super::lineages::{KnownLineages, LineagesBySource};
 use super::{Found, SourceSet, Sources, StoredSource};
 use crate::model::stored_source::SourceName;
 use crate::ports::lock;
@@ -23,16 +24,25 @@ pub struct SourceTable(Arc<SourceSets>);
 
 struct SourceSets {
     current: ArcSwap<SourceSet>,
-    /// Oldest first. Only writers take this lock, which also serializes them.
-    spares: Mutex<VecDeque<Arc<SourceSet>>>,
+    /// Only writers take this lock, which also serializes them.
+    writers: Mutex<WriterState>,
     tallies: Tallies,
+}
+
+#[derive(Default)]
+struct WriterState {
+    /// Oldest first.
+    spares: VecDeque<Arc<SourceSet>>,
+    lineages: KnownLineages,
 }
 
 impl SourceTable {
     pub fn new(set: SourceSet) -> Self {
+        let mut writers = WriterState::default();
+        let set = writers.lineages.continue_all(set, &SourceSet::default());
         Self(Arc::new(SourceSets {
             current: ArcSwap::from_pointee(set),
-            spares: Mutex::default(),
+            writers: Mutex::new(writers),
             tallies: Tallies::default(),
         }))
     }
@@ -82,17 +92,27 @@ impl SourceTable {
         });
     }
 
+    /// Continues the lineages that the store has with the current sinks. Only the first call has an effect.
+    pub(crate) fn restore_lineages(&self, stored: &LineagesBySource) {
+        let is_first = self.writers().lineages.restore(stored);
+        if is_first && !stored.is_empty() {
+            self.rebuild(SourceSet::clone);
+        }
+    }
+
     /// Adds, replaces or removes one API-managed source, which must not be an unreadable one. The spares keep its old
     /// definition until [`Self::update_spares`].
     pub(crate) fn publish_one(&self, name: &SourceName, source: Option<&Arc<StoredSource>>) {
-        let mut spares = self.spares();
+        let mut writers = self.writers();
+        let WriterState { spares, lineages } = &mut *writers;
         let current = self.now();
+        let source = source.map(|source| lineages.of_stored(source, &current));
 
         // Build the next set from a free spare, or else from a copy.
         let spare = spares.iter().position(is_free).and_then(|at| spares.remove(at));
         let spare = spare.and_then(|spare| caught_up(spare, &current));
         let mut next = spare.unwrap_or_else(|| SourceSet::clone(&current));
-        next.set_stored(name, source);
+        next.set_stored(name, source.as_ref());
         self.0.current.store(Arc::new(next));
 
         // The replaced set becomes a spare.
@@ -102,6 +122,7 @@ impl SourceTable {
         spares.push_back(current);
 
         if source.is_none() {
+            lineages.remove(&name.source_id());
             self.remove_tallies(name.source_id());
         }
     }
@@ -119,7 +140,8 @@ impl SourceTable {
     /// Releases the replaced and deleted sources in the spares, so that their sinks close their connections. Returns false
     /// if a reader still holds a spare.
     pub(crate) fn update_spares(&self) -> bool {
-        let mut spares = self.spares();
+        let mut writers = self.writers();
+        let spares = &mut writers.spares;
         let current = self.now();
 
         let (free, held): (VecDeque<_>, VecDeque<_>) = spares.drain(..).partition(is_free);
@@ -131,14 +153,16 @@ impl SourceTable {
     }
 
     fn rebuild(&self, build: impl FnOnce(&SourceSet) -> SourceSet) {
-        let mut spares = self.spares();
-        self.0.current.store(Arc::new(build(&self.now())));
-        spares.clear();
+        let mut writers = self.writers();
+        let current = self.now();
+        let next = writers.lineages.continue_all(build(&current), &current);
+        self.0.current.store(Arc::new(next));
+        writers.spares.clear();
         self.prune_tallies();
     }
 
-    fn spares(&self) -> MutexGuard<'_, VecDeque<Arc<SourceSet>>> {
-        lock(&self.0.spares)
+    fn writers(&self) -> MutexGuard<'_, WriterState> {
+        lock(&self.0.writers)
     }
 }
 
@@ -193,7 +217,7 @@ mod tests {
         let table = SourceTable::new(SourceSet::default());
         put(&table, 0);
         // This marks the spare. A copy of the current set would have the current set's mark.
-        Arc::get_mut(&mut table.spares()[0]).unwrap().is_loading = true;
+        Arc::get_mut(&mut table.writers().spares[0]).unwrap().is_loading = true;
         for number in 1..2 * RECENT_CHANGES {
             put(&table, number);
             let set = table.now();

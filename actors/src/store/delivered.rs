@@ -156,6 +156,7 @@ mod tests {
     /// The key of a delivery to `sink_id`, whose row was committed for the first of `sinks`.
     fn key(sink_id: &str, sinks: &[&str], replay_id: Option<&str>) -> Option<String> {
         let sinks = (0..).zip(sinks).map(|(index, id)| SinkSummary {
+            digest: None,
             index,
             id: (*id).into(),
             is_selected: true,

@@ -493,7 +493,7 @@ async fn a_hook_keeps_its_recorded_sinks_and_one_without_a_record_is_counted() {
     let mut rig = Rig::new();
     rig.bench.settings.roles.dispatch = true;
     let sink = rig.filter("release", "discard");
-    let present = RowSink { index: 1, module: Some(HTTP), name: None };
+    let present = RowSink { index: 1, module: Some(HTTP), name: None, digest: None };
     let selected = SelectedSinks::new(
         &[RowSink { index: 0, name: Some("gone"), ..present }, present]
             .map(|sink| Selected { sink, address: None }),

@@ -33,8 +33,8 @@ pub use sources::compared_settings;
 #[doc(hidden)]
 pub use sources::reply;
 pub use sources::{
-    kek, retry, secret_fields, shared_source, sink_binding, sink_change, sink_policy, sink_spec,
-    source, stored_secrets, stored_source,
+    kek, retry, secret_fields, shared_source, sink_binding, sink_change, sink_lineage, sink_policy,
+    sink_spec, source, stored_secrets, stored_source,
 };
 #[doc(hidden)]
 pub use store::expectation;

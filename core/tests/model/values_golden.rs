@@ -116,7 +116,7 @@ fn a_delivery_row_is_written_and_read_as_the_golden_bytes() {
 fn the_row_of_a_named_sink_is_written_and_read_as_the_golden_bytes() {
     for (version, stored) in versions(ROWS, "pending_named") {
         let (name, module) = (Some("billing"), "Elixir.Ankusa.Sink.Http");
-        let new = PendingRow::named(name, None, module, "github", 1234, version);
+        let new = PendingRow::of_sink(name, None, None, module, "github", 1234, version);
         assert_eq!(new.bytes(1_688_169_000_086), stored, "{version:?}");
         let row = DeliveryRow::decode(&stored).unwrap();
         assert_eq!((row.sink_name(), row.encode(version)), (name, stored), "{version:?}");

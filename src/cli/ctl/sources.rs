@@ -56,6 +56,9 @@ pub(super) struct PutArgs {
     /// Replace the source only if it is at this revision
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
+    /// Also apply a change that does not show whether a sink was removed or got a new URL. Its deliveries become dead letters
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Debug, Args)]
@@ -160,7 +163,7 @@ pub(super) async fn rejections(
 }
 
 async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, String> {
-    let PutArgs { source, file, no_expand, revision } = args;
+    let PutArgs { source, file, no_expand, revision, force } = args;
     let environment = if *no_expand { None } else { Some(Environment::of_the_process()) };
     let spec = read_part(file, DefinitionKind::Source, environment.as_ref())?;
     warn_of_ignored(&spec, "tenant", &source.tenant);
@@ -168,8 +171,8 @@ async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode
 
     // PUT only replaces a source. If there is none, create it with POST, unless a revision was required.
     let body = Value::Object(spec.clone());
-    let replaced =
-        request_json(client, Method::PUT, &source.path(), *revision, Some(&body)).await?;
+    let target = with_query(&source.path(), [("force", force.then(|| "true".to_owned()))]);
+    let replaced = request_json(client, Method::PUT, &target, *revision, Some(&body)).await?;
     let is_new = replaced.status == StatusCode::NOT_FOUND && revision.is_none();
     let mut stored = if is_new {
         let mut spec = spec;

@@ -148,7 +148,7 @@ pub(super) enum CtlVerb {
     /// Reload sources, secrets, egress rules, retries, retention, rate limits, tokens and the log level from the
     /// configuration file, like SIGHUP. Changes nothing if the file is invalid or needs a restart
     Reload {
-        /// Also apply a change to unnamed sinks that sends pending deliveries to a different sink, or egress rules that
+        /// Also apply a change that does not show whether a sink was removed or got a new URL, or egress rules that
         /// make a runtime source unusable
         #[arg(long)]
         force: bool,

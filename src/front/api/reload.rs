@@ -18,7 +18,7 @@ use super::table::{GET, POST, Table};
 use crate::config::{Config, redacted};
 
 pub(crate) enum ReloaderMsg {
-    /// Read the file and apply it. `force` also applies a change that redirects deliveries.
+    /// Read the file and apply it. `force` also applies an ambiguous change of sinks.
     Reload { force: bool, caller: Caller, reply: oneshot::Sender<Result<Reloaded, ReloadError>> },
     /// Panic, for a drill.
     Crash,
@@ -45,10 +45,10 @@ pub(crate) enum ReloadError {
     #[error("these keys change only with a restart: {}{}", .0.join(", "), seed_note(.0))]
     RestartRequired(Vec<String>),
     #[error(
-        "{}. Give each sink a name, reload, and change the list once the earlier deliveries are done; or force the reload",
+        "{}; or force the reload",
         .0.join("; ")
     )]
-    RedirectsDeliveries(Vec<String>),
+    AmbiguousSinks(Vec<String>),
     #[error("the node was not started from a regular configuration file")]
     NoFile,
     #[error("cannot check the pending deliveries of a changed source: {0}")]
@@ -121,7 +121,7 @@ fn refusal(error: ReloadError) -> Refusal {
             body["keys"] = json!(keys);
             Refusal::new(StatusCode::CONFLICT, &body)
         }
-        ReloadError::RedirectsDeliveries(_) => {
+        ReloadError::AmbiguousSinks(_) => {
             Refusal::new(StatusCode::CONFLICT, &body("redirects_deliveries"))
         }
         ReloadError::NoFile => Refusal::new(StatusCode::CONFLICT, &body("no_config_file")),

@@ -170,7 +170,7 @@ async fn replace(
     body: Body,
 ) -> Answer {
     let name = full_name(path)?;
-    Fields::read(query.as_deref(), &[])?;
+    let force = Fields::read(query.as_deref(), &["force"])?.flag("force")?;
 
     refresh(&api).await?;
     check_before_continue(&api, &name, &headers)?;
@@ -197,7 +197,7 @@ async fn replace(
     }
 
     let (replaced, delivery_warnings) =
-        api.admin.replace_source(name, Box::new(spec), expected).await.map_err(refused)?;
+        api.admin.replace_source(name, Box::new(spec), expected, force).await.map_err(refused)?;
     warnings.extend(delivery_warnings);
     Ok(source_response(StatusCode::OK, &api, replaced.as_deref(), &warnings))
 }
@@ -399,6 +399,12 @@ fn refused(error: SourceError) -> Refusal {
         SourceError::HasDeliveries { pending, inflight } => {
             let error = "source_has_deliveries";
             let body = json!({"error": error, "pending": pending, "inflight": inflight});
+            Refusal::new(StatusCode::CONFLICT, &body)
+        }
+        SourceError::Ambiguous(reasons) => {
+            let message =
+                format!("nothing was changed: {}; or force the change", reasons.join("; "));
+            let body = json!({"error": "redirects_deliveries", "message": message});
             Refusal::new(StatusCode::CONFLICT, &body)
         }
         SourceError::Admin(error) => failed(error),

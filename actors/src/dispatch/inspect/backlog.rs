@@ -25,7 +25,7 @@ use crate::model::counters::{self, Field};
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::ids::{HookId, Seq, TenantOrd};
 use crate::model::keys::{CounterKey, DeadKey, DeadValue};
-use crate::model::sink_binding::RowSink;
+use crate::model::sink_binding::{OwnedRowSink, RowSink};
 use crate::ports::{Direction, KvError, Moment, Pair, Scan};
 use crate::sources::SourceSet;
 use crate::store::losses::LossKey;
@@ -116,25 +116,17 @@ impl Backlog {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct StoredSink {
     source_id: String,
-    index: u16,
-    module: Option<String>,
-    name: Option<String>,
+    sink: OwnedRowSink,
     replay: Option<String>,
 }
 
 impl StoredSink {
     fn new(source_id: String, index: u16, row: &DeliveryRow) -> Self {
-        Self {
-            source_id,
-            index,
-            module: row.module.clone(),
-            name: row.sink_name().map(str::to_owned),
-            replay: row.replay.clone(),
-        }
+        Self { source_id, sink: OwnedRowSink::of(index, row), replay: row.replay.clone() }
     }
 
     fn row(&self) -> RowSink<'_> {
-        RowSink { index: self.index, module: self.module.as_deref(), name: self.name.as_deref() }
+        self.sink.as_row()
     }
 
     /// A replayed row is not delayed.
@@ -145,9 +137,10 @@ impl StoredSink {
 
     /// The key under which a dismissal of these rows is stored.
     fn group(&self, kind: &str) -> LossKey {
-        let parts =
-            [&self.module, &self.name, &self.replay].map(|part| part.as_deref().unwrap_or(""));
-        LossKey::new(&self.source_id, kind, &format!("{}/{}", self.index, parts.join("/")))
+        let OwnedRowSink { index, module, name, digest } = &self.sink;
+        let parts = [module, name, &self.replay].map(|part| part.as_deref().unwrap_or(""));
+        let digest = digest.map(|digest| format!("/{digest}")).unwrap_or_default();
+        LossKey::new(&self.source_id, kind, &format!("{index}/{}{digest}", parts.join("/")))
     }
 }
 

@@ -14,6 +14,7 @@ use crate::model::ids::TenantOrd;
 use crate::model::keys::{ClaimedKey, DeliveryKey, DueKey, HookKey, LaneMemberKey};
 use crate::model::ops::Ops;
 use crate::model::pull::QueueId;
+use crate::model::sink_binding::OwnedRowSink;
 use crate::ports::{KvError, Moment};
 use crate::store::damage::{or_empty, read_each};
 use crate::store::{RowWriter, StoreHandle, scan};
@@ -37,8 +38,8 @@ pub(crate) struct ExpeditedChunk {
     pub(crate) next: Option<Vec<u8>>,
 }
 
-/// The number of rows for each stored sink index, module and sink name.
-type RowsBySink = BTreeMap<(u16, Option<String>, Option<String>), u64>;
+/// The number of rows for each stored sink.
+type RowsBySink = BTreeMap<OwnedRowSink, u64>;
 
 /// Counts a source's pending rows and its rows in flight, by sink. Reads the tenant's entire queue.
 pub(crate) async fn rows_by_sink(
@@ -75,9 +76,8 @@ fn count(
         let page = store.scan(scan(Cf::Index, range.clone(), CHUNK))?;
         let keys: Vec<_> = page.pairs.iter().filter_map(|(key, _)| row_of_key(key)).collect();
         for (key, row) in rows_of_source(store, &keys, source_id)? {
-            let name = row.as_ref().and_then(DeliveryRow::sink_name).map(str::to_owned);
-            let module = row.and_then(|row| row.module);
-            *counts.entry((key.sink, module, name)).or_default() += 1;
+            let sink = row.map(|row| OwnedRowSink::of(key.sink, &row));
+            *counts.entry(sink.unwrap_or_default()).or_default() += 1;
         }
 
         let Some(next) = next_page_start(&page) else { return Ok(()) };

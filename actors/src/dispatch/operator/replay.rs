@@ -471,7 +471,7 @@ impl ReplayBuilder<'_> {
         }
 
         let module = Some(to.sink.module().to_owned());
-        Ok(Some(DeliveryRow { module, lane, ..row.with_sink_name(Some(name)) }))
+        Ok(Some(DeliveryRow { module, lane, ..source.assign(row, to.index) }))
     }
 
     /// Reads the hook only if it was unreadable at dead-lettering, which may have been under another release or before a

@@ -1,4 +1,4 @@
-//! Finds the waiting rows that a retry request or a resume makes due now, one chunk at a time.
+//! Finds the waiting rows that a retry request, a resume or the removal of a sink makes due now, one chunk at a time.
 //!
 //! The walk is in seq order. In order of due time it would meet a row again after that row has failed, and use up its
 //! attempts.
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::dispatch::rows::due::DueRow;
 use crate::dispatch::rows::pauses::Pauses;
-use crate::dispatch::rows::sink_ref::SinkRef;
+use crate::dispatch::rows::sink_ref::{SinkRef, is_of_removed_sink};
 use crate::dispatch::rows::stored::{RowCursor, next_seq, read_hook, source_of, tenant_of};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
@@ -59,6 +59,8 @@ pub(crate) enum SelectedSinks {
     Recovered(SinkSelection),
     /// Those whose pauses have ended.
     Resumed,
+    /// Those that no longer exist. Their claim makes the rows dead letters.
+    Removed,
     /// These queues, by source id and sink id, also if they are paused.
     Expiring(BTreeSet<(String, String)>),
 }
@@ -103,19 +105,23 @@ impl RetryFinder {
                 break;
             }
             let source_id = source_of(store, key.seq, &row)?;
-            let sink = SinkRef::of_row(&self.sources, &source_id, RowSink::of(key.sink, &row));
+            let stored = RowSink::of(key.sink, &row);
+            let sink = SinkRef::of_row(&self.sources, &source_id, stored);
             let may_run_early = row.runs() > 0 && row.regular_run_ms().is_none();
-            if !self.selects(&source_id, sink) || (self.sinks.run_early() && !may_run_early) {
+            if !self.selects(&source_id, stored, sink) || (self.sinks.run_early() && !may_run_early)
+            {
                 continue;
             }
 
-            // Only dispatch writes an error, so a row that has one is synced.
-            let waits_for_retry = row.at_ms > self.now_ms && row.error.is_some();
+            // Only dispatch writes an error or the end of a delay, so a row that has one is synced.
+            let ends_delay =
+                matches!(self.sinks, SelectedSinks::Removed) && row.delay_end_ms().is_some();
+            let waits = row.at_ms > self.now_ms && (row.error.is_some() || ends_delay);
             if row.state == RowState::Dead {
                 chunk.dead += 1;
             } else if self.is_held_by_pause(sink) {
                 chunk.paused += 1;
-            } else if waits_for_retry && let Some(due) = keys.find(store, key, &row)? {
+            } else if waits && let Some(due) = keys.find(store, key, &row)? {
                 chunk.made_due += 1;
                 found.push(WaitingRow { due, row });
             }
@@ -128,13 +134,14 @@ impl RetryFinder {
         !ignores_pauses && sink.is_some_and(|sink| self.pauses.paused_at(sink).is_some())
     }
 
-    fn selects(&self, source_id: &str, sink: Option<SinkRef<'_>>) -> bool {
+    fn selects(&self, source_id: &str, stored: RowSink<'_>, sink: Option<SinkRef<'_>>) -> bool {
         match &self.sinks {
             SelectedSinks::Requested(only) | SelectedSinks::Recovered(only) => {
                 only.source_id == source_id
                     && sink.map_or(only.sink_id.is_empty(), |sink| sink.matches(&only.sink_id))
             }
             SelectedSinks::Resumed => self.pauses.is_resuming(source_id, sink),
+            SelectedSinks::Removed => is_of_removed_sink(&self.sources, source_id, stored),
             SelectedSinks::Expiring(queues) => {
                 sink.is_some_and(|sink| queues.contains(&(source_id.to_owned(), sink.id())))
             }

@@ -98,8 +98,8 @@ impl StoredQueues {
     pub(crate) fn new(targets: &SinkTargets) -> Self {
         let mut queues = Self::default();
         queues.follow(&TargetChanges {
-            removed: Vec::new(),
             added: targets.all().cloned().collect(),
+            ..TargetChanges::default()
         });
         queues
     }

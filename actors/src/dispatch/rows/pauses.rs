@@ -3,14 +3,18 @@
 //! A claim parks each row of a paused sink for [`PAUSED_MS`], so a paused backlog takes no memory or slot and delays no
 //! other sink. A resume has to make those rows due again. Until it has, the pause stays stored as *resuming*, so that a
 //! restart finishes the work.
+//!
+//! A pause is stored under its sink's current id, and [moves](Pauses::follow) when a change of the source alters that id.
 
 use std::collections::BTreeMap;
 
-use super::sink_ref::SinkRef;
+use super::sink_ref::{SinkRef, stored_sink_id};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::pause::{Pause, PauseKey};
 use crate::model::retry::RETRY_AFTER_MAX_MS;
+use crate::model::sink_binding::RowSink;
+use crate::model::sink_lineage::{SinkLineage, SinkMove};
 use crate::ports::KvError;
 use crate::sources::Source;
 use crate::store::{StoreHandle, scan};
@@ -58,12 +62,6 @@ impl Pauses {
         active.map(|(_, pause)| pause.at_ms).min()
     }
 
-    /// Whether the sink has a pause from the time when it had no name.
-    pub(crate) fn has_position_of(&self, sink: &SinkRef<'_>) -> bool {
-        let position = sink.positional_id();
-        self.of_source(&sink.source.id).any(|(id, pause)| !pause.is_resuming && *id == position)
-    }
-
     /// Whether a pause that has ended may have parked the rows of this source and sink.
     pub(crate) fn is_resuming(&self, source_id: &str, sink: Option<SinkRef<'_>>) -> bool {
         self.of_source(source_id)
@@ -102,6 +100,41 @@ impl Pauses {
         }
     }
 
+    /// Moves the pauses of `source` from the ids that its sinks had in an `earlier` state of its lineage to their current ids.
+    ///
+    /// The pause of a removed sink stays only under a name, for the sink's return. Its position may belong to another sink.
+    pub(crate) fn follow(&mut self, source: &Source, earlier: &SinkLineage, batch: &mut Batch) {
+        let (Some(lineage), Some(stored)) = (&source.lineage, self.0.get_mut(&source.id)) else {
+            return;
+        };
+
+        // Take all pauses before any is put back, because two sinks may have exchanged their ids.
+        let mut moved = Vec::new();
+        for SinkMove { from, to } in lineage.moves_since(earlier) {
+            let sink = to.and_then(|index| SinkRef::all(source).nth(index));
+            let must_move = |id: &str| match sink {
+                Some(sink) => had_id(from, id) && !sink.matches(id),
+                None => had_id(from, id) && from.name != Some(id),
+            };
+            for (id, pause) in stored.extract_if(.., |id, _| must_move(id)) {
+                batch.delete(
+                    Cf::Default,
+                    &PauseKey { source_id: &source.id, sink_id: &id }.encode(),
+                );
+                moved.extend(sink.map(|sink| (sink.id(), pause)));
+            }
+        }
+        if stored.is_empty() {
+            self.0.remove(&source.id);
+        }
+
+        // If two pauses get one id, the one that has not ended is written last.
+        moved.sort_by_key(|(_, pause)| !pause.is_resuming);
+        for (sink_id, pause) in moved {
+            self.put(PauseKey { source_id: &source.id, sink_id: &sink_id }, pause, batch);
+        }
+    }
+
     /// Deletes the pauses that have ended.
     pub(crate) fn remove_resuming(&mut self, batch: &mut Batch) {
         self.0.retain(|source_id, pauses| {
@@ -116,4 +149,9 @@ impl Pauses {
         batch.put(Cf::Default, &key.encode(), &pause.encode());
         self.0.entry(key.source_id.to_owned()).or_default().insert(key.sink_id.to_owned(), pause);
     }
+}
+
+/// Whether `id` selected this sink. The type in a sink id can have an underscore that its module lacks.
+fn had_id(sink: RowSink<'_>, id: &str) -> bool {
+    sink.name == Some(id) || id.replace('_', "") == stored_sink_id(RowSink { name: None, ..sink })
 }

@@ -4,7 +4,7 @@ use crate::model::ops::UNROUTED_SINK;
 use crate::model::replay::ReplayJob;
 use crate::model::sink_binding::RowSink;
 use crate::ports::Sink;
-use crate::sources::{Source, SourceSet};
+use crate::sources::{Found, Source, SourceSet};
 
 /// One sink of one source.
 #[derive(Clone, Copy)]
@@ -26,9 +26,8 @@ impl<'a> SinkRef<'a> {
         source_id: &str,
         row: RowSink<'_>,
     ) -> Option<Self> {
-        let sinks = Self::all(sources.sources.get(source_id)?);
-        let candidates = sinks.map(|found| (found.sink.module(), found.sink.name(), found));
-        row.bind(source_id, candidates).ok()
+        let source = sources.sources.get(source_id)?;
+        Self::all(source).nth(source.position_of(row).ok()?)
     }
 
     /// The position of this sink in another definition of its source. Limits protect a receiver, so a sink with a new
@@ -60,12 +59,22 @@ impl<'a> SinkRef<'a> {
         self.sink.name().map_or_else(|| self.positional_id(), str::to_owned)
     }
 
+    /// The id that the sink had at its beginning. No other sink of the source has had it since.
+    pub(crate) fn first_id(&self) -> String {
+        let lineage = self.source.lineage.as_ref();
+        match lineage.and_then(|lineage| lineage.origins().nth(self.index)) {
+            Some((_, Some(name))) => name.to_owned(),
+            Some((number, None)) => format!("{}:{number}", self.sink.kind()),
+            None => self.id(),
+        }
+    }
+
     pub(crate) fn positional_id(&self) -> String {
         format!("{}:{}", self.sink.kind(), self.index)
     }
 
     /// Whether `id` selects this sink. The empty id selects every sink. A positional id still selects a sink that has
-    /// gained a name, so that naming a sink does not end its pause.
+    /// a name.
     pub(crate) fn matches(&self, id: &str) -> bool {
         id.is_empty() || self.sink.name() == Some(id) || self.positional_id() == id
     }
@@ -115,6 +124,17 @@ pub(crate) fn stored_sink_id(row: RowSink<'_>) -> String {
     // The type is the last part of a module such as `Elixir.Ankusa.Sink.Pull`.
     let kind = row.module.and_then(|module| module.rsplit('.').next()).unwrap_or("unknown");
     format!("{}:{}", kind.to_lowercase(), row.index)
+}
+
+/// Whether the sink of a row, or its source, has been removed.
+pub(crate) fn is_of_removed_sink(sources: &SourceSet, source_id: &str, row: RowSink<'_>) -> bool {
+    match sources.find(source_id) {
+        // An unrouted row has no sink yet.
+        _ if row.index == UNROUTED_SINK => false,
+        Found::Source(source) => source.position_of(row).is_err(),
+        Found::Unknown => true,
+        Found::Unreadable => false,
+    }
 }
 
 /// Whether `id` selects a row's sink, by its stored id if it no longer exists. The empty id selects every sink.

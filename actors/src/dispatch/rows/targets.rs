@@ -103,6 +103,8 @@ pub(crate) struct SinkTargets {
 /// The difference between two sets of sources. A changed source has targets in both lists.
 #[derive(Default)]
 pub(crate) struct TargetChanges {
+    /// The ids of the sources that were added, changed or removed.
+    pub(crate) source_ids: Vec<String>,
     pub(crate) removed: Vec<Arc<SinkTarget>>,
     pub(crate) added: Vec<Arc<SinkTarget>>,
 }
@@ -153,6 +155,8 @@ impl SinkTargets {
             if old.map(Arc::as_ptr) == new.map(Arc::as_ptr) {
                 continue;
             }
+            changes.source_ids.push(id.clone());
+
             // Remove first, so that the new targets can get the same queues.
             if let Some(old) = old {
                 changes.removed.extend(self.remove(old));
@@ -211,12 +215,16 @@ impl SinkTargets {
         let key = self.next_key;
         self.next_key += 1;
 
-        let id = SinkRef { source, index, sink: sink.as_ref() }.id();
-        let overflows = OverflowQueues {
-            live: self.new_queue(&source.id, id.clone()),
-            giving_way: self.new_queue(&source.id, format!("{id}/replayed")),
-        };
+        let sink_ref = SinkRef { source, index, sink: sink.as_ref() };
+        let id = sink_ref.id();
         let is_pulled = sink.pulled().is_some() && sink.name().is_some();
+
+        // A consumer knows a pull queue by its name. The queues of another sink stay the same when it is moved or renamed.
+        let queue_name = if is_pulled { id.clone() } else { sink_ref.first_id() };
+        let overflows = OverflowQueues {
+            live: self.new_queue(&source.id, queue_name.clone()),
+            giving_way: self.new_queue(&source.id, format!("{queue_name}/replayed")),
+        };
 
         Arc::new(SinkTarget {
             key,
@@ -306,6 +314,11 @@ impl SinkTargets {
         self.by_source.get(source_id).map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// The sources that were adopted last.
+    pub(crate) const fn set(&self) -> &Arc<SourceSet> {
+        &self.set
+    }
+
     pub(crate) fn source(&self, id: &str) -> Option<&Source> {
         self.set.sources.get(id).map(Arc::as_ref)
     }
@@ -330,7 +343,7 @@ impl SinkTargets {
         replying.is_some_and(|target| target.is_enabled() && !self.is_paused(target))
     }
 
-    /// Finds a row's sink, by the rules of [`RowSink::bind`].
+    /// Finds a row's sink, wherever it is in its source now.
     ///
     /// # Errors
     /// The reason that there is no such sink.
@@ -339,7 +352,8 @@ impl SinkTargets {
         source_id: &str,
         row: RowSink<'_>,
     ) -> Result<&Arc<SinkTarget>, UnboundReason> {
-        let Some(targets) = self.by_source.get(source_id) else {
+        let (Some(source), Some(targets)) = (self.source(source_id), self.by_source.get(source_id))
+        else {
             return Err(match self.set.find(source_id) {
                 Found::Unreadable => UnboundReason::Waits("the source cannot be read"),
                 Found::Source(_) | Found::Unknown => UnboundReason::Gone(format!(
@@ -348,8 +362,8 @@ impl SinkTargets {
             });
         };
 
-        let sinks = targets.iter().map(|target| (target.sink.module(), target.sink.name(), target));
-        let target = row.bind(source_id, sinks).map_err(UnboundReason::Gone)?;
+        let index = source.position_of(row).map_err(UnboundReason::Gone)?;
+        let target = targets.get(index).ok_or(UnboundReason::Waits("the source cannot be read"))?;
 
         if target.source.switches.is_off {
             Err(UnboundReason::Gone(format!("source disabled: {source_id:?} has enabled: false")))
@@ -374,7 +388,7 @@ mod tests {
     use crate::ports::sim::SimSink;
     use crate::sources::{Answers, LaneRules, SourceTable, Sources, StoredSource, Switches};
 
-    const FIRST_A: RowSink<'_> = RowSink { index: 0, module: Some("A"), name: None };
+    const FIRST_A: RowSink<'_> = RowSink { index: 0, module: Some("A"), name: None, digest: None };
 
     fn set(sources: impl IntoIterator<Item = Arc<Source>>) -> Arc<SourceSet> {
         let none = BTreeMap::new();
@@ -401,6 +415,7 @@ mod tests {
             trust_url_tenant: false,
             rate_limit: Limits::default(),
             switches: Switches::default(),
+            lineage: None,
         })
     }
 
@@ -414,7 +429,9 @@ mod tests {
         module: Option<&str>,
     ) -> Result<usize, UnboundReason> {
         let targets = SinkTargets::new(set([source("s", modules)]));
-        targets.bind("s", RowSink { index: sink, module, name: None }).map(|target| target.key)
+        targets
+            .bind("s", RowSink { index: sink, module, name: None, digest: None })
+            .map(|target| target.key)
     }
 
     #[test]
@@ -474,7 +491,7 @@ mod tests {
         let stored = Arc::new(StoredSource { name: name.clone(), revision: 1, spec, source });
         for (source, expected) in [(Some(&stored), (0, 2, 3)), (None, (2, 0, 1))] {
             table.publish_one(&name, source);
-            let TargetChanges { removed, added } = targets.follow(table.now()).unwrap();
+            let TargetChanges { removed, added, .. } = targets.follow(table.now()).unwrap();
             let owned = targets.by_tenant["default"].len();
             assert_eq!((removed.len(), added.len(), owned), expected);
             assert_eq!(targets.bind("acme.s", FIRST_A).is_ok(), source.is_some());

@@ -5,6 +5,7 @@ mod claiming;
 mod expiry;
 mod leases;
 mod lifecycle;
+mod lineages;
 mod operator;
 mod overflow;
 mod pull;
@@ -28,10 +29,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
 
+pub(super) use self::lineages::read_lineages;
 pub use self::recoveries::{decode_failing_sinks, encode_failing_sinks};
 
 use self::expiry::EarlyExpiry;
 use self::lifecycle::TurnTimer;
+use self::lineages::StoredLineages;
 use self::recoveries::Recoveries;
 use self::sinks::ResumeWalk;
 use super::attempt::breaker::BreakerPolicy;
@@ -103,6 +106,7 @@ pub struct DispatchState {
     health: SinkHealthTable,
     resuming: ResumeWalk,
     recoveries: Recoveries,
+    lineages: StoredLineages,
     writer: RowWriter,
     /// The trail of the request in progress.
     pub(super) audit: Option<AuditHandle>,
@@ -183,6 +187,7 @@ impl DispatchState {
             health: SinkHealthTable::default(),
             resuming: ResumeWalk::Nothing,
             recoveries: Recoveries::new(args.mark.get()),
+            lineages: StoredLineages::default(),
             writer: RowWriter::new(args.store.clone()),
             inflight: InflightRows::default(),
             outcomes: OutcomeBuffer::default(),
@@ -297,6 +302,8 @@ impl DispatchState {
             return Ok(TurnResult::StoreNotReady);
         }
         self.restore_markers().await?;
+        self.store_lineages().await?;
+        self.continue_removals().await?;
         self.continue_resuming().await?;
         self.continue_recoveries().await?;
         self.load_queues().await?;
@@ -332,6 +339,7 @@ impl DispatchState {
             || self.lanes.is_sweeping()
             || self.resuming != ResumeWalk::Nothing
             || self.recoveries.is_walking()
+            || self.lineages.has_work()
             || self.outcomes.is_urgent();
         Ok(if has_more { TurnResult::MoreWork } else { TurnResult::Done })
     }
@@ -377,6 +385,7 @@ impl DispatchState {
         let now_ms = self.clock.now_ms();
         for done in &results {
             self.replays.attempted(done);
+            self.check_for_removed_sink(done);
             // The attempt may have been a probe, which the rows of both queues wait for.
             self.overflow.wake_held(&done.job.target, &self.pull, now_ms);
         }

@@ -3,7 +3,6 @@
 use tracing::{info, warn};
 
 use super::DispatchState;
-use crate::dispatch::rows::pauses::Pauses;
 use crate::dispatch::settle::recover::{
     recover_claims, reset_future_rows, restore_markers, was_clock_set_back,
 };
@@ -30,6 +29,8 @@ impl DispatchState {
         let written = self.outcomes.forget_written(self.writer.store(), &mut self.inflight).await?;
         self.record_written(written);
 
+        self.load_lineages().await?;
+
         // Load the leases first, so that their claims are not taken for orphans.
         let now_ms = self.clock.now_ms();
         self.reload_queues(now_ms).await?;
@@ -49,7 +50,7 @@ impl DispatchState {
             self.load_failing_periods()?;
             self.started = true;
         }
-        let pauses = Pauses::read(self.writer.store()).await?;
+        let pauses = self.read_pauses().await?;
         self.adopt_pauses(pauses);
 
         // Memory matches the store again. The following turns look for anything else that was left unfinished.

@@ -35,6 +35,7 @@ impl DispatchState {
         step: RetryStep,
     ) -> Result<RetryChunk, KvError> {
         self.write_outcomes().await?;
+        self.adopt_sources();
         let RetryStep { sinks, hook, cursor } = step;
         let is_first_chunk = cursor.is_none();
         let breakers_closed = if is_first_chunk { self.close_breakers(&sinks) } else { 0 };
@@ -98,6 +99,8 @@ impl DispatchState {
         is_paused: bool,
     ) -> Result<(), KvError> {
         self.write_outcomes().await?;
+        self.adopt_sources();
+        self.store_lineages().await?;
 
         // Change a copy, which takes effect only after the write.
         let key = PauseKey { source_id: &sinks.source_id, sink_id: &sinks.sink_id };
@@ -106,8 +109,7 @@ impl DispatchState {
         if is_paused {
             pauses.pause(key, self.clock.shown_ms(self.clock.now_ms()), &mut batch);
         } else {
-            let set = self.args.sources.now();
-            pauses.resume(key, set.sources.get(key.source_id).map(Arc::as_ref), &mut batch);
+            pauses.resume(key, self.targets.source(key.source_id), &mut batch);
         }
         if batch.is_empty() {
             return Ok(());
@@ -146,6 +148,7 @@ impl DispatchState {
             return Ok(());
         }
 
+        self.store_lineages().await?;
         let mut pauses = Pauses::clone(&self.targets.pauses);
         let mut batch = Batch::default();
         pauses.remove_resuming(&mut batch);
@@ -221,7 +224,7 @@ impl DispatchState {
             sinks,
             now_ms: self.clock.now_ms(),
             pauses: Arc::clone(&self.targets.pauses),
-            sources: self.args.sources.now(),
+            sources: Arc::clone(self.targets.set()),
         };
         self.writer.store().read_live(move |store| finder.find(store, cursor)).await
     }

@@ -1,5 +1,7 @@
 //! Handles changes to sources that have unfinished rows.
 
+use std::sync::Arc;
+
 use tracing::warn;
 
 use super::DispatchState;
@@ -34,9 +36,11 @@ impl DispatchState {
     /// Adopts the current sources. Queued rows of a changed sink are bound to its new definition; attempts in progress
     /// finish with the old one.
     pub(super) fn adopt_sources(&mut self) {
+        let before = Arc::clone(self.targets.set());
         let Some(changes) = self.targets.follow(self.args.sources.now()) else {
             return;
         };
+        self.follow_lineages(&changes.source_ids, &before);
         self.must_route = true;
         self.new_addresses_since_ms = Some(self.clock.shown_ms(self.clock.now_ms()));
         if changes.added.iter().any(|target| target.is_latest()) {

@@ -58,12 +58,22 @@ impl HookEncoder {
             if selection.contains(index) {
                 let lane = lanes.get(index).copied().flatten();
                 let name = source.as_ref().and_then(|source| source.sinks.get(index)?.name());
+                let digest = source.as_ref().and_then(|source| source.sink_digest(index));
                 let row = if selection.is_undecided_for(index) {
                     let row = DeliveryRow::pending(module, &envelope.source_id, size, 0);
-                    let row = DeliveryRow { lane, ..row }.with_sink_name(name);
+                    let row =
+                        DeliveryRow { lane, ..row }.with_sink_name(name).with_sink_digest(digest);
                     PendingRow::of(row.with_undecided(true), version)
                 } else {
-                    PendingRow::named(name, lane, module, &envelope.source_id, size, version)
+                    PendingRow::of_sink(
+                        name,
+                        digest,
+                        lane,
+                        module,
+                        &envelope.source_id,
+                        size,
+                        version,
+                    )
                 };
                 rows.push((sink, row));
             }

@@ -228,6 +228,7 @@ pub fn open_source(id: &str, tenant: &str, modules: &[&'static str]) -> Source {
         trust_url_tenant: false,
         rate_limit: Limits::default(),
         switches: Switches::default(),
+        lineage: None,
     }
 }
 

@@ -497,6 +497,7 @@ fn of_sinks(id: String, sinks: Vec<Arc<dyn Sink>>) -> Source {
         trust_url_tenant: false,
         rate_limit: Limits::default(),
         switches: Switches::default(),
+        lineage: None,
     }
 }
 

@@ -165,6 +165,7 @@ fn source(sinks: u16, asked: &Asked) -> Source {
         trust_url_tenant: false,
         rate_limit: Limits::default(),
         switches: Switches::default(),
+        lineage: None,
     }
 }
 

@@ -48,7 +48,7 @@ async fn request(admin: Admin, kind: u64, n: u64) -> bool {
     let spec = Box::new(from_value(json!({"sinks": [{"type": "log"}]})).unwrap());
     match kind {
         0 => admin.change_source(SourceChange::Create { name: source, spec }).await.is_ok(),
-        1 => admin.replace_source(source, spec, None).await.is_ok(),
+        1 => admin.replace_source(source, spec, None, false).await.is_ok(),
         2 => {
             admin.change_source(SourceChange::Delete { name: source, expected: None }).await.is_ok()
         }

@@ -24,6 +24,7 @@ use crate::model::digest::sha256_hex;
 use crate::model::envelope::Envelope;
 use crate::model::input::{JSON_PATH_FORMS, json_path};
 use crate::model::json_lookup::Lookup;
+use crate::model::sink_lineage::SinkLineage;
 use crate::model::sink_spec::{SinkSpec, SinkSpecError};
 use crate::model::verify::fields;
 
@@ -159,8 +160,8 @@ impl OrderBy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LaneRules {
     rules: Vec<Option<OrderBy>>,
-    /// The sinks' names, in the same order. May be empty if no sink is named.
-    names: Vec<Option<String>>,
+    /// The number and the name from which each sink's lanes are derived, in the same order. If it is empty, the positions are.
+    origins: Vec<(u16, Option<String>)>,
     /// In the same order. May be empty if no sink has any.
     options: Vec<LaneOptions>,
 }
@@ -170,13 +171,19 @@ impl LaneRules {
         Self { rules: of_sinks.into_iter().collect(), ..Self::default() }
     }
 
-    /// Reads the rules of `sinks`. A named sink keeps its lanes at any position.
+    /// Reads the rules of `sinks`.
     pub fn of(sinks: &[SinkSpec]) -> Self {
         Self {
             rules: sinks.iter().map(|sink| sink.ordered().cloned()).collect(),
-            names: sinks.iter().map(|sink| sink.name().map(str::to_owned)).collect(),
+            origins: (0..).zip(sinks.iter().map(|sink| sink.name().map(str::to_owned))).collect(),
             options: sinks.iter().map(|sink| sink.lane_options().clone()).collect(),
         }
+    }
+
+    /// Gives each sink the lanes that it has had since its beginning, whatever its position and its name are now.
+    pub fn follow(&mut self, lineage: &SinkLineage) {
+        let origins = lineage.origins().map(|(number, name)| (number, name.map(str::to_owned)));
+        self.origins = origins.collect();
     }
 
     /// Returns the rule of the sink at this position, if it is ordered.
@@ -235,9 +242,10 @@ impl LaneRules {
     }
 
     fn lane_of_sink(&self, source_id: &str, sink: u16, key: &[u8]) -> u128 {
-        match self.names.get(usize::from(sink)) {
-            Some(Some(name)) => named_lane(source_id, name, key),
-            Some(None) | None => lane(source_id, sink, key),
+        match self.origins.get(usize::from(sink)) {
+            Some((_, Some(name))) => named_lane(source_id, name, key),
+            Some((number, None)) => lane(source_id, *number, key),
+            None => lane(source_id, sink, key),
         }
     }
 }

@@ -11,6 +11,8 @@ pub mod secret_fields;
 pub mod shared_source;
 pub mod sink_binding;
 pub mod sink_change;
+pub mod sink_lineage;
+mod sink_pairing;
 pub mod sink_policy;
 pub mod sink_spec;
 pub mod source;

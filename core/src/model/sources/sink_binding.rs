@@ -1,4 +1,4 @@
-//! Finds the sink of a delivery row among the current sinks of its source.
+//! The sink of a delivery row, and its place in a list of sinks whose [past](super::sink_lineage) is unknown.
 
 use crate::model::delivery::DeliveryRow;
 use crate::model::sink_spec::LOG_MODULE;
@@ -9,6 +9,30 @@ pub struct RowSink<'a> {
     pub index: u16,
     pub module: Option<&'a str>,
     pub name: Option<&'a str>,
+    /// A digest of the sink's destination and rules. The rows of earlier releases have none.
+    pub digest: Option<u16>,
+}
+
+/// A [`RowSink`] that outlives its row.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OwnedRowSink {
+    pub index: u16,
+    pub module: Option<String>,
+    pub name: Option<String>,
+    pub digest: Option<u16>,
+}
+
+impl OwnedRowSink {
+    /// Reads the sink of `row`, whose key contains `index`.
+    pub fn of(index: u16, row: &DeliveryRow) -> Self {
+        let name = row.sink_name().map(str::to_owned);
+        Self { index, module: row.module.clone(), name, digest: row.sink_digest() }
+    }
+
+    pub fn as_row(&self) -> RowSink<'_> {
+        let Self { index, module, name, digest } = self;
+        RowSink { index: *index, module: module.as_deref(), name: name.as_deref(), digest: *digest }
+    }
 }
 
 /// A sink that a row might bind to.
@@ -22,7 +46,8 @@ struct CurrentSink<'a, T> {
 impl<'a> RowSink<'a> {
     /// Reads the sink of `row`, whose key contains `index`.
     pub fn of(index: u16, row: &'a DeliveryRow) -> Self {
-        Self { index, module: row.module.as_deref(), name: row.sink_name() }
+        let module = row.module.as_deref();
+        Self { index, module, name: row.sink_name(), digest: row.sink_digest() }
     }
 
     /// Whether the row can bind to a sink of this module.
@@ -44,7 +69,7 @@ impl<'a> RowSink<'a> {
         source_id: &str,
         sinks: impl Iterator<Item = (&'s str, Option<&'s str>, T)> + Clone,
     ) -> Result<T, String> {
-        let Self { index, module, name } = self;
+        let Self { index, module, name, .. } = self;
         let Some(module) = module else {
             return Err(format!("sink gone: sink {index} was stored without a module"));
         };
@@ -90,8 +115,9 @@ mod tests {
             (LOG_MODULE, Some("audit"), 2),
             ("B", Some("retyped"), 3),
         ];
-        let bind =
-            |name| RowSink { index: 0, module: Some("A"), name }.bind("s", sinks.into_iter());
+        let bind = |name| {
+            RowSink { index: 0, module: Some("A"), name, digest: None }.bind("s", sinks.into_iter())
+        };
         assert_eq!(bind(Some("mail")), Ok(1));
         assert_eq!(bind(Some("retyped")), Ok(3));
         assert_eq!(bind(None), Ok(0));

@@ -26,6 +26,9 @@ const KIND: [u8; 2] = *b"AD";
 /// The key of the sink's name. Only rows of named sinks have it.
 const SINK_NAME: &str = "sink_name";
 
+/// The key of the sink's digest. The rows of earlier releases lack it.
+const SINK_DIGEST: &str = "sink_digest";
+
 /// The stored state of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowState {
@@ -113,6 +116,16 @@ impl DeliveryRow {
         self.with_extra_text(SINK_NAME, name)
     }
 
+    /// Returns the digest by which [the lineage](crate::model::sink_lineage) of its source recognizes the row's sink.
+    pub fn sink_digest(&self) -> Option<u16> {
+        Reader::bare(self.extra_value(SINK_DIGEST)?).uint().ok()?.try_into().ok()
+    }
+
+    #[must_use]
+    pub fn with_sink_digest(self, digest: Option<u16>) -> Self {
+        self.with_extra(SINK_DIGEST, digest.map(encode_sink_digest))
+    }
+
     /// Encodes the row deterministically, with keys in alphabetical order.
     pub fn encode(&self, version: ValueVersion) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
@@ -150,6 +163,10 @@ impl DeliveryRow {
             }
         }
     }
+}
+
+fn encode_sink_digest(digest: u16) -> EncodedPair {
+    encode_pair(SINK_DIGEST, |value| value.uint(digest.into()))
 }
 
 /// The borrowed fields of a row, for encoding.
@@ -329,12 +346,13 @@ impl PendingRow {
         size: u32,
         version: ValueVersion,
     ) -> Self {
-        Self::named(None, lane, module, source_id, size, version)
+        Self::of_sink(None, None, lane, module, source_id, size, version)
     }
 
-    /// Creates a row that binds to `sink_name`, if its sink has a name.
-    pub fn named(
+    /// Creates a row with the name and the digest of its sink.
+    pub fn of_sink(
         sink_name: Option<&str>,
+        sink_digest: Option<u16>,
         lane: Option<u128>,
         module: &str,
         source_id: &str,
@@ -342,10 +360,12 @@ impl PendingRow {
         version: ValueVersion,
     ) -> Self {
         /// Space for everything except the two names: keys, tags, lengths and numbers.
-        const FIXED: usize = 128;
+        const FIXED: usize = 144;
         let mut encoded = Vec::with_capacity(FIXED + module.len() + source_id.len());
 
         let sink_name = sink_name.map(|name| encode_pair(SINK_NAME, |value| value.text(name)));
+        let unknown: Vec<_> =
+            sink_digest.map(encode_sink_digest).into_iter().chain(sink_name).collect();
         let row = RowFields {
             module: Some(module),
             state: RowState::Pending,
@@ -356,7 +376,7 @@ impl PendingRow {
             size,
             source_id: Some(source_id),
             replay: None,
-            unknown: sink_name.as_slice(),
+            unknown: &unknown,
         };
         row.encode_into(version, &mut encoded);
         Self { encoded, due_time_offset: version.prefix_bytes() + DUE_TIME_OFFSET, lane }

@@ -58,7 +58,7 @@ fn decode(term: &[u8]) -> Result<Vec<Selected<'_>>, EtfError> {
         let name = name_or_address.as_binary().and_then(|name| std::str::from_utf8(name).ok());
         let address = name_or_address.as_u64().and_then(|address| u16::try_from(address).ok());
 
-        sinks.push(Selected { sink: RowSink { index, module, name }, address });
+        sinks.push(Selected { sink: RowSink { index, module, name, digest: None }, address });
         Ok::<_, EtfError>(())
     })?;
     Ok(sinks)
@@ -73,8 +73,14 @@ mod tests {
     use crate::model::value_version::ValueVersion;
 
     const SINKS: [Selected<'_>; 2] = [
-        Selected { sink: RowSink { index: 0, module: Some("A"), name: None }, address: Some(7) },
-        Selected { sink: RowSink { index: 2, module: Some("B"), name: Some("c") }, address: None },
+        Selected {
+            sink: RowSink { index: 0, module: Some("A"), name: None, digest: None },
+            address: Some(7),
+        },
+        Selected {
+            sink: RowSink { index: 2, module: Some("B"), name: Some("c"), digest: None },
+            address: None,
+        },
     ];
 
     /// The last pair of the hook's map.

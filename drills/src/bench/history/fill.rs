@@ -87,7 +87,7 @@ fn add_hook(id: HookId, number: u64, batch: &mut Batch) {
         verification: Some(VerificationStatus::Ok),
         failure: None,
         replay_id: None,
-        sinks: vec![SinkSummary { index: 0, id: SINK.into(), is_selected: true }],
+        sinks: vec![SinkSummary { index: 0, id: SINK.into(), is_selected: true, digest: None }],
         subpath: None,
     };
     Record::summary(id, &summary).write(seq, batch);

@@ -237,6 +237,7 @@ fn source(id: &str, sink: Arc<dyn Sink>) -> Source {
         trust_url_tenant: false,
         rate_limit: Limits::default(),
         switches: Switches::default(),
+        lineage: None,
     }
 }
 

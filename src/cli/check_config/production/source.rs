@@ -218,10 +218,6 @@ fn check_body_limits(config: &Config, key: &str, source: &SourceSpec, findings: 
 fn check_sinks(config: &Config, key: &str, source: &SourceSpec, findings: &mut Findings) {
     for (at, sink) in source.sinks.iter().enumerate() {
         let key = format!("{key}.sinks[{at}]");
-        if sink.name().is_none() {
-            let text = "a change of the list can redirect its deliveries; write name: NAME";
-            findings.advice(&key, text);
-        }
         if let SinkKind::Http(http) = sink.kind() {
             check_http_sink(config, &key, source, http, findings);
         }

@@ -69,6 +69,7 @@ export function explain(error) {
     case 'role_not_enabled': return ['Not available on this node', `The node does not run the role ${role}.`];
     case 'source_store_read_only': return ['This node has no runtime sources', 'Set source_store.type to persistent or redis, and restart it.'];
     case 'invalid_filter': return [`Invalid value for ${field}`, message];
+    case 'redirects_deliveries': return ['This change of the sinks is ambiguous', message];
     case 'invalid_id': return ['Not a hook id', message];
     case 'hook_not_found': return ['Hook not found', message || 'A finished hook can be found only while history or the archive has it.'];
     case 'gone': return ['Hook erased', message];

@@ -1,7 +1,7 @@
 //! The delivery rows of hooks that a replay or a recovery commits.
 
 use super::extra_keys::encode_pair;
-use super::{DUE_TIME_OFFSET, DeliveryRow, PendingRow, SINK_NAME};
+use super::{DUE_TIME_OFFSET, DeliveryRow, PendingRow};
 use crate::model::selected::SelectedSinks;
 use crate::model::value_version::ValueVersion;
 
@@ -51,24 +51,10 @@ impl DeliveryRow {
 }
 
 impl PendingRow {
-    /// Prepares `row`, which has its replay id and its lane, for a commit.
-    pub fn replayed(
-        row: DeliveryRow,
-        sink_name: Option<&str>,
-        is_copy: bool,
-        version: ValueVersion,
-    ) -> Self {
-        // The keys are sorted by name.
-        let mut unknown = Vec::new();
-        if is_copy {
-            unknown.push(encode_pair(COPY, |value| value.bool(true)));
-        }
-        if let Some(name) = sink_name {
-            unknown.push(encode_pair(SINK_NAME, |value| value.text(name)));
-        }
-        let (is_by_hand, is_undecided) = (row.is_by_hand(), row.is_undecided());
-        let row = DeliveryRow { unknown, ..row };
-        Self::of(row.with_by_hand(is_by_hand).with_undecided(is_undecided), version)
+    /// Prepares a new `row`, which has its replay id, its lane and its sink, for a commit.
+    pub fn replayed(row: DeliveryRow, is_copy: bool, version: ValueVersion) -> Self {
+        let mark = is_copy.then(|| encode_pair(COPY, |value| value.bool(true)));
+        Self::of(row.with_extra(COPY, mark), version)
     }
 
     /// Creates the one row of a hook whose source is unknown.

@@ -78,7 +78,7 @@ impl<'a> FieldReader<'a> {
         self.optional_bytes()?.map(str::from_utf8).transpose().ok()
     }
 
-    /// Reads a string that is written only if it is present, as the last field. Release 0.4.0 ignores it.
+    /// Reads a string that is written only if it or a later field is present. Release 0.4.0 ignores it.
     pub(super) fn trailing_text(&mut self) -> Option<Option<&'a str>> {
         if self.0.is_empty() { Some(None) } else { self.optional_text() }
     }

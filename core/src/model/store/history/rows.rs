@@ -35,6 +35,8 @@ pub struct SinkSummary<'a> {
     pub id: Cow<'a, str>,
     /// Whether its filter selected the hook. It then got a delivery, unless a replay was for other sinks.
     pub is_selected: bool,
+    /// As in its delivery rows. All sinks of a summary have one, or none has.
+    pub digest: Option<u16>,
 }
 
 impl<'a> Summary<'a> {
@@ -75,8 +77,14 @@ impl<'a> Summary<'a> {
         for sink in &self.sinks {
             out.number(sink.index).text(&*sink.id).number(sink.is_selected);
         }
-        if let Some(subpath) = &self.subpath {
-            out.text(&**subpath);
+
+        // Earlier releases ignore the fields that follow.
+        let mut digests = self.sinks.iter().filter_map(|sink| sink.digest).peekable();
+        if self.subpath.is_some() || digests.peek().is_some() {
+            out.text(self.subpath.as_deref());
+        }
+        for digest in digests {
+            out.number(digest);
         }
         out.finish()
     }
@@ -108,9 +116,13 @@ impl<'a> Summary<'a> {
                 index: fields.number()?,
                 id: Cow::Borrowed(fields.text()?),
                 is_selected: fields.number::<u8>()? != 0,
+                digest: None,
             });
         }
         summary.subpath = fields.trailing_text()?.map(Cow::Borrowed);
+        for sink in &mut summary.sinks {
+            sink.digest = fields.number();
+        }
         Some(summary)
     }
 }

@@ -22,7 +22,7 @@ fn summary() -> Summary<'static> {
         verification: Some(VerificationStatus::Failed),
         failure: Some("bad".into()),
         replay_id: None,
-        sinks: vec![SinkSummary { index: 1, id: "ci".into(), is_selected: true }],
+        sinks: vec![SinkSummary { index: 1, id: "ci".into(), is_selected: true, digest: None }],
         subpath: None,
     }
 }

@@ -88,6 +88,10 @@ table! {
     /// JSON, version 1, with history: the address of each configured sink at the last attempt, by `SOURCE/SINK`.
     #[doc(hidden)]
     pub const META_ADDRESSES = b"m:addresses", "dispatch", Housekeeping, Kept, Kept;
+    /// Followed by the source id. JSON, version 1: its sinks, with their earlier positions, names and digests.
+    pub const META_SINKS = b"m:sinks:", "dispatch", Needed, Kept, Deleted;
+    /// Empty. Present while a removed sink may still have deliveries that are not due.
+    pub const META_SINK_REMOVED = b"m:sink_removed", "dispatch", Needed, Kept, Kept;
     /// Followed by the source id, a NUL and a series in hexadecimal. JSON, version 1: its newest hook, for a sink with `latest`.
     #[doc(hidden)]
     pub const META_NEWEST = b"m:newest:", "dispatch", Needed, Kept, Deleted;

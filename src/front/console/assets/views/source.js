@@ -1,6 +1,6 @@
 // One source: its health, its rejected requests, its settings and a trial of them. A runtime source can be created and edited here.
 
-import { toast } from '../actions.js';
+import { confirm, toast } from '../actions.js';
 import { ApiError, get, send } from '../api.js';
 import { h, patch } from '../dom.js';
 import { count, eventId, explain } from '../format.js';
@@ -42,6 +42,17 @@ function rejection(error, stored) {
     h('p', {}, isStale ? `Nothing was saved. Copy your edits, press Cancel to load revision ${error.body.revision}, and apply them again.` : advice)));
 }
 
+/** Replaces a source. An ambiguous change of its sinks needs a confirmation. @param {Source} stored @param {Definition} definition */
+async function replace(stored, definition) {
+  const init = { body: JSON.stringify(definition), headers: { 'if-match': `"${pretty(stored.revision)}"` } };
+  const put = (query = {}) => send('PUT', pathOf(stored.tenant, stored.name), query, init);
+  return put().catch(async (error) => {
+    if (error.body?.error !== 'redirects_deliveries') throw error;
+    if (!await confirm('Force', ['Force this change of the sinks?', h('p', {}, error.body.message)], 'danger')) throw error;
+    return put({ force: true });
+  });
+}
+
 /**
  * The form for a stored source, or for a new one. The node keeps each secret that is still redacted, and rejects a
  * redaction that it cannot match. `If-Match` makes it reject the change if the source is no longer the one that was loaded.
@@ -53,7 +64,7 @@ function form(stored, tried) {
   const button = h('button.primary', {}, stored ? 'Save' : 'Create');
   const save = async (/** @type {Definition} */ definition) => {
     const response = await (stored
-      ? send('PUT', pathOf(stored.tenant, stored.name), {}, { body: JSON.stringify(definition), headers: { 'if-match': `"${pretty(stored.revision)}"` } })
+      ? replace(stored, definition)
       : send('POST', pathOf(names.tenant.value), {}, { body: JSON.stringify({ ...definition, name: names.name.value }) }));
     const { source_id, revision, warnings = [] } = await response.json();
     tenants.exist ||= !source_id.startsWith('default.');
