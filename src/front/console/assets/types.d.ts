@@ -28,6 +28,7 @@ type Counted = 'acks' | 'quarantined' | 'refused' | 'no_source' | 'delivered' | 
 interface Hour extends Record<Counted, number> { from: number; to: number; partial: boolean }
 interface Archive {
   enabled: boolean; pending: number; oldest_unarchived_age_ms: number | null; failures: number; last_error: string | null;
+  trimmed: { until: string; message: string } | null;
 }
 interface Backup {
   enabled: boolean; targets: string[]; age_ms: number | null; fresh: boolean | null; running: boolean; failures: number;
