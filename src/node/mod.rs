@@ -318,9 +318,7 @@ fn log_banner(config: &Config) {
         let node = config.archive_config().node;
         info!("archiving hooks to {store} as node {node}");
     } else if config.wal.kind != WalType::None {
-        info!(
-            "hooks are not archived: the storage role is off; a storage section turns it on unless node.roles is set"
-        );
+        info!("hooks are not archived: the file has `archive: false`, or node.roles lacks storage");
     }
 }
 

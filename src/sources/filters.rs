@@ -12,7 +12,7 @@ const WITHOUT_QUEUE: &str = "every durable sink has a filter, and wal.type none 
     would be lost. Add a durable sink without a filter, or accept the loss with `unmatched: discard`";
 
 const WITHOUT_ARCHIVE: &str = "every durable sink has a filter and this node does not archive, so a hook that none selects \
-    would be lost. Add a storage section (and the role storage, if node.roles is set), or accept the loss with \
+    would be lost. Remove `archive: false` (or add storage to node.roles), or accept the loss with \
     `unmatched: discard`";
 
 impl SourceRules {
@@ -27,8 +27,8 @@ impl SourceRules {
         } else if self.is_direct {
             "is empty and wal.type none has no archive, so nothing would keep a hook. Add a durable sink"
         } else if !self.keeps_unmatched {
-            "is empty and this node does not archive, so nothing would keep a hook. Add a sink, or turn the archive on with a \
-             storage section, such as `storage: {type: local}` (and the role storage, if node.roles is set)"
+            "is empty and this node does not archive, so nothing would keep a hook. Add a sink, or remove `archive: false` \
+             (or add storage to node.roles)"
         } else if source.unmatched == Some(Unmatched::Discard) {
             "is empty, so `unmatched: discard` would discard every hook. Add a sink, or remove that key to archive the hooks"
         } else {

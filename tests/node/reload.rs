@@ -220,7 +220,15 @@ async fn egress_and_retries_follow_a_reload_for_every_kind_of_source() {
 
     node.configure(json!({"dispatch": {"retry": {"max_attempts": 2}}, "sources": {"s": {"sinks": [sink(&worker)]}}}));
     let changed = reload(&mut node, egress(true)).await.value()["changed"].take();
-    assert_eq!(changed, json!(["egress", "dispatch.retry.max_attempts", "sources.s"]));
+    assert_eq!(
+        changed,
+        json!([
+            "egress",
+            "dispatch.retry.max_attempts",
+            "dispatch.retry.max_elapsed_ms",
+            "sources.s"
+        ])
+    );
     assert_eq!(
         (create().await, hook(&node, "s", "").await, hook(&node, "acme.api", "").await),
         (201, 201, 201)

@@ -111,7 +111,12 @@ fn a_source_is_judged_by_its_owed_hooks() {
         // The quarantine no longer has them.
         ("qqq", "", ""),
     ] {
-        let at = |age_ms| list(|it| send(it, ("a", ""), letters, age_ms));
+        let at = |age_ms| {
+            list(|it| {
+                it.settings.critical_from = 10;
+                send(it, ("a", ""), letters, age_ms);
+            })
+        };
         assert_eq!([at(0), at(DAY_MS)], [at_once, a_day_later], "{letters}");
     }
 }

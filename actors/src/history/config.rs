@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct HistoryConfig {
-    /// The age of the oldest hook, in days; default 7.
+    /// The age of the oldest hook, in days; default 30.
     pub retention_days: u32,
     /// The size on disk, in bytes; default 2 GiB.
     pub max_bytes: u64,

@@ -387,7 +387,7 @@ async fn retention_deletes_old_hooks_only_once_a_jump_of_the_clock_has_settled()
     let rig = Rig::new();
     let (node, admin) = rig.start().await;
     let old = push(&node, "1").await;
-    rig.bench.clock.jump_ms(8 * DAY_MS);
+    rig.bench.clock.jump_ms(31 * DAY_MS);
     let new = push(&node, "2").await;
     secs(60).await;
     assert_eq!(search(&admin, |_| {}).await, [new, old]);
@@ -402,7 +402,7 @@ async fn deleted_history_is_expired_only_if_it_is_older_than_the_configured_rete
     let mut rig = Rig::new();
     let (node, _) = rig.start().await;
     let old = push(&node, "1").await;
-    rig.bench.clock.step_ms(8 * DAY_MS);
+    rig.bench.clock.step_ms(31 * DAY_MS);
     secs(60).await;
     assert!(node.stop(Duration::from_secs(60)).await);
     for (days, is_expired) in [(7, true), (9, false)] {
@@ -431,7 +431,7 @@ async fn a_scan_finds_a_dead_letter_that_is_older_than_history() {
     rig.sink.answer_otherwise(Outcome::Permanent("no".to_owned()));
     let dead = push(&node, "2").await;
     node.handles().archive.flush(&watch::Sender::default()).await.unwrap();
-    rig.bench.clock.step_ms(8 * DAY_MS);
+    rig.bench.clock.step_ms(31 * DAY_MS);
     secs(60).await;
     assert_eq!(rig.rows(), 0);
     let mut query = HistoryQuery::default();

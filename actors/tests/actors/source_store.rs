@@ -176,7 +176,14 @@ fn rows_are_the_golden_bytes() {
         let (tenant, of) = (text("tenant"), text("source"));
         let key = SourceKey { tenant, name: of }.encode();
         assert_eq!(hex(&key), text("source_key"));
-        let spec: SourceSpec = from_value(vector["spec"].clone()).unwrap();
+        let mut spec = vector["spec"].clone();
+        // The vectors were written when this was the default.
+        for sink in
+            spec["sinks"].as_array_mut().unwrap().iter_mut().filter(|sink| sink["type"] == "http")
+        {
+            sink.as_object_mut().unwrap().entry("timeout_ms").or_insert(5_000.into());
+        }
+        let spec: SourceSpec = from_value(spec).unwrap();
         let spec = SourceSpec { tenant: tenant.to_owned(), ..spec };
         let value = stored_source::encode(&spec);
         assert_eq!(String::from_utf8(value.clone()).unwrap(), text("source_value"));
