@@ -189,6 +189,7 @@ async fn a_hook_whose_request_waits_survives_a_kill() {
 async fn a_constant_reply_stands_in_for_a_failing_handler_also_after_a_restart() {
     let worker = Worker::deciding(|seen| match &*seen.body {
         b"fails" => Answer::status(500).body("error"),
+        b"rejected" => Answer::status(403),
         _handled => Answer::status(200).header("content-type", "text/xml").body("<Ack/>"),
     })
     .await;
@@ -201,6 +202,8 @@ async fn a_constant_reply_stands_in_for_a_failing_handler_also_after_a_restart()
     node.stop().await;
     node.boot().await;
     node.ctl(&["attention"]).await;
+
+    assert_ne!(node.post("/webhooks/demo", b"rejected").await.text(), "<Ack/>");
 
     // The second request is a duplicate.
     for _ in 0..2 {

@@ -50,6 +50,8 @@ const ACKNOWLEDGEMENTS: [&str; 9] = [
 pub(crate) enum AttemptNews {
     /// The attempt has not started, or has ended without a 2xx.
     NotHandled,
+    /// The handler has rejected an event with a 4xx.
+    Rejected,
     /// The attempt is running, or has got a 2xx without a reply to pass on.
     Started,
     Replied(ReplyContent),
@@ -282,6 +284,13 @@ impl WaitingRequests {
     pub(crate) fn report_not_handled(&mut self, hook: &Envelope) {
         if let Some(waiter) = self.waiter(hook) {
             let _ = waiter.request.port.try_send(AttemptNews::NotHandled);
+        }
+    }
+
+    /// Records that the handler has rejected the hook.
+    pub(crate) fn report_rejected(&mut self, hook: &Envelope) {
+        if let Some(waiter) = self.waiter(hook) {
+            let _ = waiter.request.port.try_send(AttemptNews::Rejected);
         }
     }
 

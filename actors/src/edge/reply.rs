@@ -99,11 +99,12 @@ impl<'a> ReplyWait<'a> {
 
     /// Returns the worker's reply if it comes in time, 502 if an interactive hook was not handled, and otherwise the
     /// constant reply or `usual`.
-    pub(crate) async fn respond(self, mut usual: Outgoing) -> Outgoing {
-        if let Some(reply) = self.constant_reply {
-            usual.answer = Answer::said(&reply);
-        }
-        let Some(mut pending) = self.pending else { return usual };
+    pub(crate) async fn respond(self, usual: Outgoing) -> Outgoing {
+        let expected = |usual| match &self.constant_reply {
+            Some(reply) => Outgoing { answer: Answer::said(reply), ..usual },
+            None => usual,
+        };
+        let Some(mut pending) = self.pending else { return expected(usual) };
         Box::pin(pending.wait()).await;
 
         let hook = pending.hook;
@@ -112,8 +113,10 @@ impl<'a> ReplyWait<'a> {
             AttemptNews::NotHandled if self.reports_failure => {
                 return Outgoing { answer: Answer::not_handled(hook), ..usual };
             }
+            // The handler is neither slow nor down, and has not given its constant reply.
+            AttemptNews::Rejected => return usual,
             AttemptNews::Replied(_) | AttemptNews::NotHandled | AttemptNews::Started => {
-                return usual;
+                return expected(usual);
             }
         };
 

@@ -3,15 +3,16 @@
 //! Some senders repeat a hook until the response has a particular body. The node has stored the hook, so it may send that body
 //! itself, but only if the handler would have sent it too:
 //!
-//! * A reply counts only for its *route*: the sink's URL, the tenant, the method and the subpath.
+//! * A reply counts only for its *route*: the sink's URL, the tenant, the method, the subpath and the query.
 //! * The route's recent successes all had this reply. One other reply ends that.
-//! * Their hooks differed. Otherwise the reply may quote its hook, and only a repeat of that hook gets it.
+//! * Their hooks differed, and the reply has no value of its hook. Otherwise only a repeat of those hooks gets it.
 //!
 //! Only the status, the content type and the body are kept. The row of a source has no reply that may quote a hook.
 
 use serde::{Deserialize, Serialize};
 
 use super::TallyTables;
+use super::quotes::shares_value;
 use crate::model::dedupe::request_digest;
 use crate::model::digest::sha256;
 use crate::model::envelope::Envelope;
@@ -96,18 +97,21 @@ impl RouteReplies {
             let missing = EQUAL_REPLIES_AFTER_CHANGE;
             *self = Self { route: self.route, latest, missing, ..Self::default() };
         }
-        if reply.is_none() {
-            return;
-        }
+        let Some(reply) = reply else { return };
 
         self.missing = self.missing.saturating_sub(1);
         if self.hooks.len() < EQUAL_REPLIES && !self.has_hook(hook) {
             self.hooks.push(request_digest(hook));
         }
-        match (self.missing, self.hooks.len()) {
-            (0, EQUAL_REPLIES) => self.for_any_hook = reply,
-            (0, _) => self.for_repeats = reply,
-            (_, _) => {}
+        if self.missing > 0 || self.for_any_hook.is_some() {
+            return;
+        }
+
+        // Several events of one order differ, and can all get a reply that names the order.
+        if self.hooks.len() == EQUAL_REPLIES && !shares_value(&reply.body, &hook.body) {
+            self.for_any_hook = Some(reply);
+        } else {
+            self.for_repeats = Some(reply);
         }
     }
 }
@@ -195,7 +199,9 @@ fn route_of(answers: &Answers, hook: &Envelope) -> Option<u64> {
         return None;
     }
     let subpath = Subpath::in_headers(&hook.headers).map_or("", Subpath::as_str);
-    Some(digest(&[handler, hook.tenant(), &hook.method, subpath]))
+    let mut parts = vec![handler, hook.tenant(), &hook.method, subpath];
+    parts.extend(hook.query.as_deref());
+    Some(digest(&parts))
 }
 
 fn digest(parts: &[&str]) -> u64 {
@@ -277,6 +283,17 @@ mod tests {
     }
 
     #[test]
+    fn a_reply_that_names_the_order_of_several_events_reaches_no_other_hook() {
+        let (answers, tallies) = (source(json!({})), Tallies::default());
+        for event in ["created", "updated", "paid", "shipped"] {
+            let body = json!({"order": "A", "event": event}).to_string().into();
+            let approval = reply(r#"{"approved":true,"order":"A"}"#);
+            tallies.learn_reply(&answers, &Envelope { body, ..hook(1) }, &approval);
+        }
+        assert_eq!(tallies.constant_reply(&answers, &hook(2)), None);
+    }
+
+    #[test]
     fn a_reply_counts_only_for_its_route_and_never_for_an_interactive_hook() {
         let answers = source(json!({"reply": {"interactive": {"json.n": 5}}}));
         let tallies = taught(&answers);
@@ -289,6 +306,7 @@ mod tests {
             with_header(SUBPATH_HEADER),
             with_header(TEST_HOOK_HEADER),
             Envelope { method: "GET".to_owned(), ..hook(9) },
+            Envelope { query: Some("shop=b".to_owned()), ..hook(9) },
             Envelope { tenant_id: Some("acme".to_owned()), ..hook(9) },
         ] {
             assert_eq!(tallies.constant_reply(&answers, &other), None, "{other:?}");

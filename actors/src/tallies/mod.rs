@@ -17,6 +17,7 @@
 pub(crate) mod collisions;
 mod constant_replies;
 pub(crate) mod missing_hooks;
+mod quotes;
 pub(crate) mod ready_peer;
 pub(crate) mod reasons;
 pub(crate) mod requests;

@@ -160,6 +160,8 @@ async fn attempt(shared: &SharedRunner, started: StartedItem<DeliveryJob>, timer
 
     if is_interactive && !result.is_handled(&response) {
         shared.inner().waiting.report_not_handled(&job.envelope);
+    } else if job.has_reply() && !result.is_success() && response.status.is_some_and(is_rejection) {
+        shared.inner().waiting.report_rejected(&job.envelope);
     }
     response.reply = shared.end_reply(&job, reply.filter(|_| result.is_success()));
 
@@ -174,6 +176,11 @@ async fn attempt(shared: &SharedRunner, started: StartedItem<DeliveryJob>, timer
     spans::attempted(&span, outcome);
     shared.end(job, &permit, result, response, took);
     shared.events.emit(&Event::Delivered { sink: sink.kind(), result: delivery_result, took });
+}
+
+/// Whether a handler has refused a request, rather than being slow, busy or down.
+fn is_rejection(status: u16) -> bool {
+    (400..500).contains(&status) && !matches!(status, 408 | 429)
 }
 
 #[cfg(test)]
