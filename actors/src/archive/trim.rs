@@ -14,11 +14,14 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::HookId;
 use crate::model::input::format_instant;
-use crate::model::keys::meta::META_ARCHIVE_TRIMMED;
+use crate::model::keys::meta::{META_ARCHIVE_SINKLESS, META_ARCHIVE_TRIMMED};
 use crate::model::keys::{read_u64, u64_value};
 use crate::ports::{Events, Lane};
 use crate::sources::SourceSet;
 use crate::store::only_archived::OnlyArchived;
+
+/// The value of [`META_ARCHIVE_SINKLESS`] while a source has no sinks.
+const NOT_ENDED: u64 = u64::MAX;
 
 /// The segments that a pass of a trim may delete.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,13 +37,14 @@ impl Archive {
         sources: &SourceSet,
         events: &dyn Events,
     ) -> Result<bool, ArchiveError> {
+        self.record_sinkless_sources(sources).await?;
+
         let mut lacking_bytes = self.store.lacking_headroom_bytes().await;
         if lacking_bytes == 0 {
             return Ok(true);
         }
 
-        // The archive is the destination of a source without sinks, and any segment may have its hooks.
-        if sources.is_loading || sources.sources.iter().any(|source| source.only_archives()) {
+        if sources.is_loading || self.sinkless_until_ms()? == Some(NOT_ENDED) {
             return Ok(false);
         }
 
@@ -61,6 +65,25 @@ impl Archive {
         Ok(false)
     }
 
+    /// Records until when a source had no sinks. The archive is the destination of such a source, and any segment of that time may
+    /// have its hooks.
+    async fn record_sinkless_sources(&self, sources: &SourceSet) -> Result<(), ArchiveError> {
+        let had_one = self.sinkless_until_ms()? == Some(NOT_ENDED);
+        let has_one = sources.sources.iter().any(|source| source.only_archives());
+        if sources.is_loading || has_one == had_one {
+            return Ok(());
+        }
+
+        let until_ms = if has_one { NOT_ENDED } else { self.clock.now_ms() };
+        let mut batch = Batch::default();
+        batch.put(Cf::Default, META_ARCHIVE_SINKLESS, &u64_value(until_ms));
+        Ok(self.store.apply(batch, Lane::Background).await?)
+    }
+
+    fn sinkless_until_ms(&self) -> Result<Option<u64>, ArchiveError> {
+        Ok(self.store.get(Cf::Default, META_ARCHIVE_SINKLESS)?.and_then(|value| read_u64(&value)))
+    }
+
     async fn may_trim(&self, row: &SegmentRow, pass: TrimPass) -> Result<bool, ArchiveError> {
         if pass == TrimPass::WithoutDeliveries && self.has_deliveries(row).await? {
             return Ok(false);
@@ -76,8 +99,12 @@ impl Archive {
             return Ok(false);
         }
 
-        // Last, and for each segment: the batch that deletes an undelivered hook from the store records its loss.
         let oldest_ms = HookId::parse(&row.min_id).map_or(0, |id| id.at_ms());
+        if self.sinkless_until_ms()?.is_some_and(|until_ms| oldest_ms <= until_ms) {
+            return Ok(false);
+        }
+
+        // Last, and for each segment: the batch that deletes an undelivered hook from the store records its loss.
         let period = oldest_ms..=row.newest_ms().unwrap_or(u64::MAX);
         Ok(!OnlyArchived::read(&self.store).await?.overlaps(&period))
     }

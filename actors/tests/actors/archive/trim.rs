@@ -101,6 +101,23 @@ async fn an_archive_stays_if_it_was_requested_or_is_the_destination_of_a_source(
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_hooks_of_a_source_without_sinks_stay_after_it_has_got_one() {
+    let mut rig = start(&Setup { sinks: &[], ..TRIMMED }).await;
+    rig.segment(["captured"]).await;
+    secs(5).await;
+    rig.node.handles().store.sync().await.unwrap();
+
+    rig.bench.sources = Arc::new([open_source("src", "acme", &[HTTP])].into_iter().collect());
+    let rig = rig.power_cycle().await;
+    secs(5).await;
+    rig.bench.clock.step_ms(DAY_MS);
+    rig.segment(["delivered"]).await;
+
+    leave_free(&rig, 60).await;
+    assert_eq!(rig.ranges(), [(1, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_only_copy_of_an_undelivered_hook_stays_until_its_item_is_dismissed() {
     // An eviction has the time of the dead letter, so its hook may be in any earlier segment.
     let evicted = ("dead_letters_evicted", &[(1, 1), (2, 2)][..]);

@@ -187,6 +187,8 @@ table! {
     pub const META_ARCHIVE_PEER = b"m:archive_peer:", "archive", Needed, Kept, Kept;
     /// u64: the time before which a prune has deleted segments.
     pub const META_ARCHIVE_PRUNED = b"m:archive_pruned", "archive", Needed, Kept, Kept;
+    /// u64: the time until which a source had no sinks, or the largest value while one has none.
+    pub const META_ARCHIVE_SINKLESS = b"m:archive_sinkless", "archive", Needed, Kept, Kept;
     /// u64: the receive time of the newest hook whose segment was deleted for disk space.
     pub const META_ARCHIVE_TRIMMED = b"m:archive_trimmed", "archive", Needed, Kept, Kept;
     /// Followed by the segment key. Two u64: the times of the first and the last failure to delete an expired segment.
