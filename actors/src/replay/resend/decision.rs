@@ -231,7 +231,7 @@ impl<'a> HookState<'a> {
     }
 
     /// Returns the sink that has replaced another, if the source has lost exactly one sink and gained exactly one durable sink
-    /// since the hook arrived. Only history shows which sinks it had then.
+    /// since the hook arrived, both in one change. Only history shows which sinks it had then.
     fn successor(self) -> Option<SinkRef<'a>> {
         let ids = self.entry.deliveries.iter().map(DeliveryEntry::current_sink);
         let removed: BTreeSet<_> =
@@ -242,7 +242,11 @@ impl<'a> HookState<'a> {
 
         let mut added = SinkRef::all(self.source)
             .filter(|sink| sink.sink.is_durable() && self.deliveries_to(&sink.id()).is_empty());
-        added.next().filter(|_| added.next().is_none())
+        let only = added.next().filter(|_| added.next().is_none())?;
+
+        // A sink that was added on another occasion is probably an unrelated worker.
+        let lineage = self.source.lineage.as_ref();
+        lineage.is_none_or(|lineage| lineage.is_replacement(only.index)).then_some(only)
     }
 
     /// Whether a delivery to this sink could succeed.

@@ -36,6 +36,9 @@ struct KnownSink {
     /// `None` if the sink began without a name, or with the first name of another sink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     first_name: Option<String>,
+    /// The change that added the sink also removed another.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_replacement: bool,
     /// The latest ones.
     traits: SinkTraits,
     /// Oldest first. The last is that of `traits`.
@@ -71,7 +74,13 @@ pub struct SinkMove<'a> {
 
 impl KnownSink {
     fn new(number: u16, first_name: Option<String>, traits: &SinkTraits) -> Self {
-        Self { number, first_name, traits: traits.clone(), forms: Vec::new() }
+        Self {
+            number,
+            first_name,
+            is_replacement: false,
+            traits: traits.clone(),
+            forms: Vec::new(),
+        }
     }
 
     /// Returns the sink once it has these traits and this position.
@@ -142,9 +151,11 @@ impl SinkLineage {
             }
         }
 
+        let is_replacement = next.removed.len() > self.removed.len();
         for ((index, traits), kept) in (0..).zip(&after).zip(kept) {
             let sink = kept.cloned().or_else(|| next.take_removed(traits));
-            let sink = sink.unwrap_or_else(|| self.new_sink(&next, traits));
+            let sink = sink
+                .unwrap_or_else(|| KnownSink { is_replacement, ..self.new_sink(&next, traits) });
             next.sinks.push(sink.changed_to(index, traits));
         }
         forget_oldest(&mut next.removed);
@@ -177,6 +188,11 @@ impl SinkLineage {
 
     fn position_of(&self, number: u16) -> Option<usize> {
         self.sinks.iter().position(|sink| sink.number == number)
+    }
+
+    /// Whether the sink at this position was added by a change that removed another sink.
+    pub fn is_replacement(&self, index: usize) -> bool {
+        self.sinks.get(index).is_some_and(|sink| sink.is_replacement)
     }
 
     /// The digest that a new row of the sink at this position stores.
@@ -327,6 +343,14 @@ mod tests {
         let last = states("x=a b c|b y=a|d x=e z=f y=a b").pop().unwrap();
         let origins = [(3, None), (4, None), (5, Some("z")), (0, Some("x")), (1, None)];
         assert_eq!(last.origins().collect::<Vec<_>>(), origins);
+    }
+
+    #[test]
+    fn only_a_sink_that_comes_while_another_goes_is_a_replacement() {
+        for (lists, is_replacement) in [("x=a y=b|y=b z=c", true), ("x=a y=b|y=b|y=b z=c", false)] {
+            let last = states(lists).pop().unwrap();
+            assert_eq!([last.is_replacement(0), last.is_replacement(1)], [false, is_replacement]);
+        }
     }
 
     #[test]
