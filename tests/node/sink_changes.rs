@@ -187,3 +187,21 @@ async fn a_put_keeps_a_backlog_with_its_sink_and_needs_force_for_an_ambiguous_ch
     until_dead(&node, 1).await;
     assert_eq!((bodies(&mail).len(), new.seen().len()), (1, 0));
 }
+
+#[tokio::test]
+async fn the_results_of_a_sink_move_with_it() {
+    let (gone, mail) = (worker(410).await, worker(200).await);
+    let mut node = TestNode::start(sinks(&[sink(&gone), sink(&mail)])).await;
+    let has_failed = async |node: &TestNode| {
+        let listed = node.admin("/v1/sinks").await.value();
+        [0, 1].map(|at| !listed["sinks"][at]["last_error"].is_null())
+    };
+    node.accepted(b"1").await;
+    until("the first fails", async || (has_failed(&node).await == [true, false]).then_some(()))
+        .await;
+
+    reload(&mut node, &[sink(&mail), sink(&gone)]).await;
+
+    until("it is the second", async || (has_failed(&node).await == [false, true]).then_some(()))
+        .await;
+}

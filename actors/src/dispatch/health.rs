@@ -11,10 +11,14 @@ use super::pull::requests::QueueStatus;
 use super::replies::DroppedReplies;
 use super::rows::job::FinishedAttempt;
 use super::rows::outcome::DeadLetter;
+use super::rows::pauses::had_id;
+use super::rows::sink_ref::SinkRef;
 use super::rows::stored::is_test_hook;
 use crate::model::failure_cause::FailureCause;
 use crate::model::ids::{HookId, Seq, TenantOrd};
 use crate::model::retry::Retries;
+use crate::model::sink_lineage::{SinkLineage, SinkMove};
+use crate::sources::Source;
 use crate::spans;
 
 /// Fixed, because operators filter logs by it.
@@ -170,6 +174,23 @@ impl SinkHealthTable {
             return change(entry);
         }
         change(self.0.entry(source.to_owned()).or_default().entry(sink_id.to_owned()).or_default());
+    }
+
+    /// Moves the records of `source` from the ids that its sinks had in an `earlier` state of its lineage to their current ids.
+    pub(super) fn follow(&mut self, source: &Source, earlier: &SinkLineage) {
+        let (Some(lineage), Some(records)) = (&source.lineage, self.0.get_mut(&source.id)) else {
+            return;
+        };
+
+        // Take all records before any is put back, because two sinks may have exchanged their ids.
+        let mut moved = Vec::new();
+        for SinkMove { from, to } in lineage.moves_since(earlier) {
+            let sink = to.and_then(|index| SinkRef::all(source).nth(index));
+            for (_, record) in records.extract_if(.., |id, _| had_id(from, id)) {
+                moved.extend(sink.map(|sink| (sink.id(), record)));
+            }
+        }
+        records.extend(moved);
     }
 
     pub(super) fn of(&self, source: &str, sink_id: &str) -> SinkHealth {

@@ -152,6 +152,6 @@ impl Pauses {
 }
 
 /// Whether `id` selected this sink. The type in a sink id can have an underscore that its module lacks.
-fn had_id(sink: RowSink<'_>, id: &str) -> bool {
+pub(in crate::dispatch) fn had_id(sink: RowSink<'_>, id: &str) -> bool {
     sink.name == Some(id) || id.replace('_', "") == stored_sink_id(RowSink { name: None, ..sink })
 }

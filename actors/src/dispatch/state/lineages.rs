@@ -162,6 +162,7 @@ impl DispatchState {
             {
                 has_removed |= lineage.moves_since(&earlier).any(|sink| sink.to.is_none());
                 pauses.follow(source, &earlier, &mut batch);
+                self.health.follow(source, &earlier);
                 batch.put(Cf::Default, &key(id), &lineage.encode());
                 self.lineages.stored.insert(id.clone(), Arc::clone(lineage));
             } else {
