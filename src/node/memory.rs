@@ -343,9 +343,8 @@ mod tests {
 
     #[test]
     fn an_archive_and_an_intake_log_take_no_memory_from_ingest() {
-        let plain = Config::default();
-        let mut with_store = plain.clone();
-        with_store.node.roles.insert(Role::Storage);
+        let (mut plain, mut with_store) = (Config::default(), Config::default());
+        plain.node.roles.remove(&Role::Storage);
         with_store.wal.kind = WalType::Dual;
 
         for limit in (512..2_048).step_by(16).map(|mib| mib << 20) {
@@ -359,6 +358,9 @@ mod tests {
     fn only_default_budgets_shrink_and_the_largest_body_still_fits() {
         let mut config = Config::default();
         assert_eq!(fit(&config, 2 << 30), config);
+        assert!(budget(&fit(&config, 384 << 20)) <= 384 << 20);
+
+        config.node.roles.remove(&Role::Storage);
         for limit in [384 << 20, 512 << 20, 1 << 30] {
             assert!(budget(&fit(&config, limit)) < limit * 3 / 4, "{limit}");
         }

@@ -94,7 +94,7 @@ mod tests {
         };
         assert_eq!(conflict("storage: {type: local}"), None);
         for (text, cause) in [
-            ("sources: {}", "this node does not archive"),
+            ("archive: false", "this node does not archive"),
             ("wal: {type: none}", "wal.type none has no archive"),
             (
                 "{storage: {type: local}, http: {store_headers: {drop: [x-kind]}}}",

@@ -11,14 +11,33 @@ use tempfile::TempDir;
 
 /// Responds to one request with `answer` and returns the request line.
 fn answering<S: Read + Write>(mut connection: S, answer: &str) -> String {
+    let line = request_line(&mut connection);
+    connection.write_all(answer.as_bytes()).unwrap();
+    line
+}
+
+fn request_line(connection: &mut impl Read) -> String {
     let mut request = Vec::new();
     let mut byte = [0];
     while !request.ends_with(b"\r\n\r\n") && connection.read(&mut byte).unwrap() == 1 {
         request.push(byte[0]);
     }
-    connection.write_all(answer.as_bytes()).unwrap();
     let request = String::from_utf8(request).unwrap();
     request.lines().next().unwrap().to_owned()
+}
+
+/// Responds to the next request with `answer`, and returns its line. Every name that `ctl` checks before is known.
+fn answering_next(listener: &UnixListener, answer: &str) -> String {
+    loop {
+        let (mut connection, _) = listener.accept().unwrap();
+        let line = request_line(&mut connection);
+        let is_check = line.starts_with("GET /v1/names?");
+        let answer = if is_check { "HTTP/1.1 204 No Content\r\n\r\n" } else { answer };
+        connection.write_all(answer.as_bytes()).unwrap();
+        if !is_check {
+            return line;
+        }
+    }
 }
 
 fn json(status: &str, body: &str) -> String {
@@ -38,7 +57,7 @@ impl Socket {
     fn that_answers(answer: String) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(folder.path().join("control.sock")).unwrap();
-        let serving = thread::spawn(move || answering(listener.accept().unwrap().0, &answer));
+        let serving = thread::spawn(move || answering_next(&listener, &answer));
         Self { folder, serving }
     }
 
@@ -172,9 +191,8 @@ fn a_purge_goes_on_until_nothing_is_left_and_says_how_far_it_has_come() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("control.sock");
         let listener = UnixListener::bind(&path).unwrap();
-        let serving = thread::spawn(move || {
-            answers.map(|answer| answering(listener.accept().unwrap().0, &answer))
-        });
+        let serving =
+            thread::spawn(move || answers.map(|answer| answering_next(&listener, &answer)));
         let args = ["purge", "acme", "--state", "pending,dead"];
         let output = ankusa(&["ctl", "--socket"]).arg(&path).args(args).output().unwrap();
         (serving.join().unwrap(), told(&output))

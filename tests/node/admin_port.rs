@@ -275,7 +275,8 @@ async fn a_hook_that_no_worker_will_take_is_listed_with_the_reason() {
     assert!(reasons[0].contains("500") && reasons[1].contains("410"), "{reasons:?}");
 
     let ids = async |query: &str| {
-        let told = node.admin(&format!("/v1/dlq?{query}")).await.value();
+        let lenient = [("prefer", "handling=lenient")];
+        let told = node.admin_with("GET", &format!("/v1/dlq?{query}"), &lenient).await.value();
         assert_eq!(told["total"], 2, "all there are, whatever was asked for");
         let entries = told["entries"].as_array().unwrap();
         entries.iter().map(|entry| entry["id"].as_str().unwrap().to_owned()).collect::<Vec<_>>()

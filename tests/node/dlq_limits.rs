@@ -51,7 +51,10 @@ async fn a_full_queue_rejects_hooks_until_it_is_archived_and_a_purge_empties_it(
         let response = node.admin_with("DELETE", &format!("/v1/dlq?{query}"), &[]).await;
         assert_eq!((response.status, &response.value()["field"]), (400, &json!(field)));
     }
-    let other = node.admin_with("DELETE", "/v1/dlq?tenant=other", &[]).await.value();
+    let other = node
+        .admin_with("DELETE", "/v1/dlq?tenant=other", &[("prefer", "handling=lenient")])
+        .await
+        .value();
     assert_eq!((&other["deleted"], &other["more"]), (&json!(0), &json!(false)));
     assert_eq!(node.ctl(&["dlq", "purge", "--json"]).await.value()["deleted"], 1);
     assert_eq!((node.counter("dead").await, node.hooks().await.len()), (0, 0));

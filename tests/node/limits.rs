@@ -192,7 +192,7 @@ async fn held_hooks_are_listed_and_purged_over_the_admin_port_and_by_ctl() {
         1
     );
     for (query, count) in
-        [("source_id=pen&since=1h", 3), ("source_id=other", 0), ("until=2020-01-01", 0)]
+        [("source_id=pen&since=1h", 3), ("source_id=open", 0), ("until=2020-01-01", 0)]
     {
         let listed = node.admin(&format!("/v1/quarantine?{query}")).await.value();
         assert_eq!(listed["entries"].as_array().unwrap().len(), count, "{query}");

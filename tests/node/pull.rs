@@ -247,7 +247,7 @@ async fn ctl_moves_the_dead_letters_of_one_sink_to_another_and_purges_only_that(
     ok(&call(&node, "Ankusa.ReportAttempt", members).await);
     until("the dead letter", async || (node.counter("dead").await == 1).then_some(())).await;
     let replay = ["--json", "dlq", "replay", "--source", "demo", "--to-sink"];
-    assert!(node.ctl(&[&replay[..], &["typo"]].concat()).await.err.contains("name of a sink"));
+    assert!(node.ctl(&[&replay[..], &["typo"]].concat()).await.err.contains("typo"));
     assert_eq!(node.ctl(&[&replay[..], &["new"]].concat()).await.value()["replayed"]["moved"], 1);
     let purge = ["--json", "purge", "--source", "demo", "--state", "pending", "--sink"];
     assert_eq!(

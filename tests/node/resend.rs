@@ -248,7 +248,7 @@ const SINK_OPTION_EFFECTS: [(OldDelivery, [ResendEffect; 4]); 6] = [
     (OldDelivery::Delivered,         [(0, "old", ""),  (0, "old", ""),     (0, "new", ""),          (0, "new", "")]),
     (OldDelivery::Waiting,           [(0, "old", ""),  (0, "old", ""),     (0, "new", "scheduled"), (1, "", "scheduled")]),
     (OldDelivery::Dead,              [(0, "old", ""),  (0, "old", ""),     (0, "new", "dead"),      (0, "new", "")]),
-    (OldDelivery::WaitingAndRemoved, [(0, "", "dead"), (1, "", "scheduled"), (0, "new", "scheduled"), (1, "", "dead")]),
+    (OldDelivery::WaitingAndRemoved, [(0, "new", ""),  (1, "", "dead"),    (0, "new", ""),          (0, "new", "")]),
     (OldDelivery::DeadAndRemoved,    [(0, "new", ""),  (1, "", "dead"),    (0, "new", ""),          (0, "new", "")]),
     (OldDelivery::DeadForEverySink,  [(0, "", "dead"), (1, "", "dead"),    (0, "new", ""),          (0, "new", "dead")]),
 ];

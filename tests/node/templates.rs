@@ -44,7 +44,7 @@ async fn a_failed_template_is_a_dead_letter_that_a_replay_delivers_after_a_reloa
     assert_eq!(failed[0]["reason"], "transform: body: line 2: undefined value: json.titel");
     assert_eq!(failed[0]["reason_class"], "transform");
     assert_eq!(dead(&node, &["--reason", "sink"]).await.len(), 1);
-    assert!(dead(&node, &["--reason", "transform", "--source", "other"]).await.is_empty());
+    assert!(dead(&node, &["--reason", "transform", "--until", "2020-01-01"]).await.is_empty());
 
     let printed = node.ctl(&["hook", &id, "--with-body"]).await.value().to_string();
     let mut check = node.command();

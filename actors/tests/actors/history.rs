@@ -405,7 +405,7 @@ async fn deleted_history_is_expired_only_if_it_is_older_than_the_configured_rete
     rig.bench.clock.step_ms(31 * DAY_MS);
     secs(60).await;
     assert!(node.stop(Duration::from_secs(60)).await);
-    for (days, is_expired) in [(7, true), (9, false)] {
+    for (days, is_expired) in [(30, true), (32, false)] {
         rig.bench.options.history.as_mut().unwrap().retention_days = days;
         let (node, admin) = rig.start().await;
         let mut query = HistoryQuery::default();

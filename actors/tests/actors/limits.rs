@@ -195,6 +195,7 @@ async fn whoever_forges_hooks_uses_up_nobody_s_limit_and_makes_no_bucket() {
         "node": {"rate": 1, "burst": 1}
     }));
     bench.settings.quarantine.rate = Rate::from_f64(0.001).unwrap();
+    bench.settings.quarantine.burst = 100;
     let node = bench.start().await;
     for ix in 0..300 {
         let tenant = format!("tenant-{ix}");

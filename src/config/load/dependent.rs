@@ -65,7 +65,7 @@ fn drop_unused_parts(config: &mut Config, written: &Figment, findings: &mut Find
 
 /// Removes the defaults of `dispatch.retry` that would override a written key.
 fn yield_to_written_retries(config: &mut Config, written: &Figment) {
-    let is_written = |name| written.contains(&format!("dispatch.retry.{name}"));
+    let is_written = |name| written.contains(format!("dispatch.retry.{name}"));
 
     // Written waits apply to every failure.
     if (is_written("base_ms") || is_written("max_ms")) && !is_written("slow_repeats") {

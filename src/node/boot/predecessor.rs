@@ -261,7 +261,8 @@ mod tests {
 
     #[test]
     fn turning_history_off_warns_until_the_node_has_started_without_it() {
-        let (directory, mut off) = (tempfile::tempdir().unwrap(), Config::default());
+        let (directory, mut off) =
+            (tempfile::tempdir().unwrap(), Config { history: None, ..Config::default() });
         off.node.data_dir = directory.path().to_owned();
         let on = Config { history: Some(HistoryConfig::default()), ..off.clone() };
         let store = off.instance_dir().join("store");

@@ -84,7 +84,9 @@ async fn large_bodies_are_packed_per_tenant_and_small_ones_are_not() {
     world.send_all(&node, &["large 0", "small", "large 1"]).await;
     world.send_to(&node, 0, "other", "large 2").await;
     rest().await;
-    let claims = references(&world, 0);
+    // Two tenants have no order.
+    let mut claims = references(&world, 0);
+    claims.sort_by(|a, b| a.tenant.cmp(&b.tenant));
     assert_eq!(claims.iter().map(|it| redeem(&blob, it)).collect::<Vec<_>>(), large(3));
     assert_eq!(claims.iter().map(|it| &it.tenant).collect::<Vec<_>>(), ["acme", "acme", "other"]);
     assert_eq!((blob.keys().len(), world.probe().attempts().len()), (2, 4));

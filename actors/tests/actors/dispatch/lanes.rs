@@ -150,9 +150,9 @@ async fn sinks_of_one_source_do_not_wait_for_each_other_and_tenants_do_not_eithe
         world.probes[0].asked(),
         ["0 acme0 #1", "3 blue0 #1", "1000 acme1 #1", "1003 blue1 #1"]
     );
-    // The first is claimed alone, the others by the next scan.
-    assert_eq!(world.probes[1].times(), [0, 3, 3, 3]);
-    assert_eq!(world.probes[1].script.in_flight_max(), 3);
+    // The first scan claims the hooks of acme, and the next those of blue.
+    assert_eq!(world.probes[1].times(), [0, 0, 3, 3]);
+    assert_eq!(world.probes[1].script.in_flight_max(), 2);
     for probe in &world.probes[1..] {
         assert!(probe.times().iter().all(|ms| *ms <= 3), "{:?}", probe.asked());
     }

@@ -193,7 +193,15 @@ fn dated_vectors_verify_in_their_window_and_undated_ones_at_any_time() {
     for sent in golden() {
         let at = |now_unix_s| Sent { now_unix_s, ..sent.clone() }.answer();
         let then = sent.now_unix_s;
-        for (now, beyond) in [(then - 300, then - 301), (then + 300, then + 301)] {
+        let window = match sent.name.split(['_', ' ']).next() {
+            Some("discord") => 900,
+            Some("linear") => 28_800,
+            Some("sendgrid") => 86_400,
+            _other => 300,
+        };
+        for (now, beyond) in
+            [(then - window, then - window - 1), (then + window, then + window + 1)]
+        {
             let expected =
                 if sent.is_dated { Err(Reason::TimestampOutOfTolerance) } else { Ok(()) };
             assert_eq!((at(now), at(beyond)), (Ok(()), expected), "{}", sent.name);

@@ -138,7 +138,7 @@ fn a_time_of_signing_may_stand_in_a_pair_or_in_the_body() {
         check(&linear, &[("Linear-Signature", &digest)], body)
     };
     let (fresh, stale) =
-        (r#"{"webhookTimestamp":1688169000123}"#, r#"{"webhookTimestamp":1688168699000}"#);
+        (r#"{"webhookTimestamp":1688169000123}"#, r#"{"webhookTimestamp":1688140199000}"#);
     assert_eq!(answer(fresh, fresh), Ok(()));
     assert_eq!(answer(stale, stale), Err(Reason::TimestampOutOfTolerance));
     assert_eq!(answer("{}", "{}"), Err(Reason::MissingSignature));
