@@ -55,6 +55,8 @@ async fn a_lame_duck_reports_draining_and_serves_until_its_time_or_a_second_sign
     let worker = taking().await;
     let config = json!({"sources": demo(&worker), "shutdown": {"lame_duck_ms": 3_600_000}});
     let mut node = TestNode::start(config).await;
+    // The control socket is ready shortly before the end of the startup, during which a signal has no lame duck.
+    node.logged("started took_ms").await;
     node.signal(Signal::TERM);
     draining(&node).await;
     assert_eq!(node.get("/ready").await.status, 503);
