@@ -128,6 +128,8 @@ async fn markers_that_were_unreachable_at_the_start_are_adopted_later() {
 async fn a_store_from_the_middle_of_an_erase_takes_its_end_from_the_marker() {
     let (world, targets) = (World::start().await, [SimBlob::empty(), SimBlob::empty()]);
     world.fill(4).await;
+    // The fsync of pending results would fail after the cut, and this node would then reopen its store and end the erase.
+    secs(2).await;
     assert_eq!(world.admin().erase_tenant(GONE).await, Ok(true));
     world.bench.disk.cut_power();
     let at_ms = world.bench.clock.now_ms() + 10;
