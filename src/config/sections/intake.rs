@@ -407,9 +407,9 @@ fn check_dual_mode(config: &Config, errors: &mut Vec<ConfigError>) {
     let is_kafka = !config.intake_bucket.is_selected;
 
     if is_kafka && !cfg!(feature = "kafka") {
-        let text = "dual needs the Kafka client, which this build lacks; set intake.type to bucket, or build with \
+        let text = "needs the Kafka client, which this build lacks; set intake.type to bucket, or build with \
                     --features kafka";
-        fail("wal.type", text);
+        fail("intake.kafka", text);
     }
     if !config.has_role(Role::Edge) {
         fail("node.roles", "must include edge with wal.type dual");
