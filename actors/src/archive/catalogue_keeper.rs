@@ -4,7 +4,8 @@
 //! While disk space is short, it [trims](super::trim) an expendable one.
 //!
 //! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile`, `m:archive_move`,
-//!   `m:archive_trimmed`, `m:gap:archive_expired`, `m:gap:archive_missing` and, after the boot, `m:gap:store_replaced`.
+//!   `m:archive_deleting`, `m:archive_trimmed`, `m:gap:archive_expired`, `m:gap:archive_missing` and, after the boot,
+//!   `m:gap:store_replaced`.
 //! * **Talks to:** the store, the object store, Backup, and the Compactor, which inserts the rows.
 //! * **Supervised by:** `services`, one_for_one. Every job can be interrupted at any point and repeated.
 

@@ -91,7 +91,10 @@ impl Archive {
             BadObject { key: row.key.clone(), reason: EARLIER_PREFIX }
         };
 
-        // Retention or a prune may have deleted the segment since its row was read.
+        // Retention, a prune or a trim may have deleted the segment since its row was read.
+        if self.is_being_deleted(&row.key)? {
+            return Ok(None);
+        }
         let current = self.find_row(row.first_seq, &row.key).await?;
         Ok(current.filter(|_| !self.is_expired(row)).map(|(slot, _)| (slot, object)))
     }

@@ -11,7 +11,9 @@ use crate::model::archive::{Directory, SegmentName, SegmentRow};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::HookId;
-use crate::model::keys::meta::{META_ARCHIVE_PRUNED, META_ARCHIVE_UNDELETED};
+use crate::model::keys::meta::{
+    META_ARCHIVE_DELETING, META_ARCHIVE_PRUNED, META_ARCHIVE_UNDELETED,
+};
 use crate::model::keys::{DeliveryKey, SegmentKey, read_u64, u64_value};
 use crate::model::replay::JobKind;
 use crate::model::units::DAY_MS;
@@ -168,7 +170,6 @@ impl Archive {
                 if !prune.is_dry_run {
                     self.delete_objects(&row).await?;
                     self.delete_row(&row, events).await?;
-                    self.note_pruned(&row).await?;
                 }
                 prune.report.send_modify(|report| {
                     report.segments += 1;
@@ -186,11 +187,19 @@ impl Archive {
         Ok(self.store.get(Cf::Default, META_ARCHIVE_PRUNED)?.and_then(|value| read_u64(&value)))
     }
 
-    /// Raises the time before which segments have been pruned, which a verification reads.
-    pub(super) async fn note_pruned(&self, row: &SegmentRow) -> Result<(), ArchiveError> {
+    /// Whether the objects of the segment `key` may be gone although its row is still there.
+    pub(super) fn is_being_deleted(&self, key: &str) -> Result<bool, ArchiveError> {
+        let deleting = self.store.get(Cf::Default, META_ARCHIVE_DELETING)?;
+        Ok(deleting.as_deref() == Some(key.as_bytes()))
+    }
+
+    /// Records that the segment's objects are about to go, so that a concurrent check does not report them as lost. One
+    /// key is enough, because only the CatalogueKeeper deletes segments, one at a time.
+    async fn announce_deletion(&self, row: &SegmentRow) -> Result<(), ArchiveError> {
         let before_ms =
             row.newest_ms().map(|ms| ms.saturating_add(1)).max(self.pruned_before_ms()?);
         let mut batch = Batch::default();
+        batch.put(Cf::Default, META_ARCHIVE_DELETING, row.key.as_bytes());
         batch.put(Cf::Default, META_ARCHIVE_PRUNED, &u64_value(before_ms.unwrap_or(0)));
         Ok(self.store.apply(batch, Lane::Background).await?)
     }
@@ -272,6 +281,9 @@ impl Archive {
     }
 
     async fn delete_objects(&self, row: &SegmentRow) -> Result<(), ArchiveError> {
+        // The store reports a failure. If the cause is a full disk, the deletion may be what ends it.
+        let _ = self.announce_deletion(row).await;
+
         self.bucket.delete(&row.key).await?;
         self.bucket.delete(&row.idx_key).await?;
 

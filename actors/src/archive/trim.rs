@@ -124,7 +124,6 @@ impl Archive {
         let mut batch = Batch::default();
         batch.put(Cf::Default, META_ARCHIVE_TRIMMED, &u64_value(until_ms));
         self.store.apply(batch, Lane::Background).await?;
-        self.note_pruned(row).await?;
         self.delete_row(row, events).await?;
 
         info!(key = row.key, hooks = row.count, "disk space is short; deleted an old segment");

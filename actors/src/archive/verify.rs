@@ -139,7 +139,7 @@ impl ArchiveVerifier<'_> {
 
         let expected = self.segments(directory, &segments, counted_through).await?;
 
-        // Retention and a prune delete a day's segments one by one and its manifest last.
+        // Retention, a prune and a trim delete a day's segments one by one and its manifest last.
         let cutoff_ms = self.archive.pruned_before_ms()?.max(self.archive.object_cutoff_ms());
         if cutoff_ms.is_some_and(|cutoff_ms| directory.day.start_ms() < cutoff_ms) {
             return Ok(());
@@ -200,9 +200,17 @@ impl ArchiveVerifier<'_> {
         // Both are read even if the first is bad, so that the report names each.
         let codec_name = row.as_ref().and_then(SegmentRow::codec_name);
         let segment = self.reader.segment(&key, codec_name).await;
+        if segment.as_ref().is_err_and(ArchiveError::is_missing) && self.was_deleted(name).await? {
+            return Ok(None);
+        }
         let segment = self.check(segment).await?;
+
         let index = self.reader.index(&name.index_key()).await;
+        if index.as_ref().is_err_and(ArchiveError::is_missing) && self.was_deleted(name).await? {
+            return Ok(None);
+        }
         let index = self.check(index).await?;
+
         self.report.send_modify(|report| report.segments += 1);
         let (Some(segment), Some(index)) = (segment, index) else { return Ok(None) };
 
@@ -223,6 +231,18 @@ impl ArchiveVerifier<'_> {
             });
         }
         Ok(index)
+    }
+
+    /// Whether a segment that lacks an object has been deleted on purpose since it was listed.
+    async fn was_deleted(&self, name: &SegmentName) -> Result<bool, ArchiveError> {
+        let key = name.key();
+        if self.archive.is_being_deleted(&key)? {
+            return Ok(true);
+        }
+
+        // A deletion begins with the segment, so an uncatalogued segment that is still there has lost its index.
+        Ok(self.archive.find_row(name.first, &key).await?.is_none()
+            && self.archive.bucket.header(&key).await.is_err_and(|error| error.is_missing()))
     }
 
     /// Verifies the catalogued segments that no listing returned: deleted ones, those under an earlier `key_prefix`, and

@@ -1,6 +1,7 @@
 //! The trim of an archive on the store's volume. The simulated disk gets no space back, so a trim deletes all that it may.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::ArchiveConfig;
@@ -9,7 +10,10 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::input::format_instant;
 use ankusa_actors::ports::sim::{SimBlob, SimEngine};
 use ankusa_actors::ports::{Lane, SharedVolume};
+use futures_util::future::join_all;
 use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 use super::{DAY_MS, Rig, bench, config};
 use crate::common::{HTTP, open_source, secs};
@@ -76,6 +80,34 @@ async fn the_oldest_delivered_hooks_go_first_while_hooks_are_still_accepted() {
     assert_eq!(admin(&rig).status()["archive_trimmed"]["until"], format_instant(newer.at_ms()));
     rig.bench.clock.step_ms(31 * DAY_MS);
     assert!(admin(&rig).status().get("archive_trimmed").is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_during_a_trim_reports_no_deleted_segment_as_missing() {
+    const REQUEST_TIME: Duration = Duration::from_millis(100);
+    let rig = start(&TRIMMED).await;
+    for body in ["first", "second", "third"] {
+        rig.segment([body]).await;
+    }
+    rig.blob.slow(REQUEST_TIME);
+
+    // The checks start before, during and after the trim, so that they meet each of its steps.
+    let check = async |step| {
+        sleep(REQUEST_TIME / 3 * step).await;
+        let (verified, reconciled) = (watch::Sender::default(), watch::Sender::default());
+        let archive = rig.archive();
+        tokio::try_join!(archive.verify(None, &verified), archive.check_complete(&reconciled))
+            .unwrap();
+        [verified.borrow().bad.clone(), reconciled.borrow().bad.clone()].concat()
+    };
+    let trim = async {
+        secs(2).await;
+        leave_free(&rig, 60).await;
+    };
+    let (bad, ()) = tokio::join!(join_all((0..200).map(check)), trim);
+
+    assert_eq!(bad.concat(), []);
+    assert_eq!(rig.ranges(), []);
 }
 
 #[tokio::test(start_paused = true)]

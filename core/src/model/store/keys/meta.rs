@@ -185,7 +185,9 @@ table! {
     /// Followed by the name of a peer that is gone. JSON: the progress of cataloguing its segments.
     #[doc(hidden)]
     pub const META_ARCHIVE_PEER = b"m:archive_peer:", "archive", Needed, Kept, Kept;
-    /// u64: the time before which a prune has deleted segments.
+    /// The key of the segment whose deletion began last.
+    pub const META_ARCHIVE_DELETING = b"m:archive_deleting", "archive", Housekeeping, Kept, Kept;
+    /// u64: the time before which segments may have been deleted.
     pub const META_ARCHIVE_PRUNED = b"m:archive_pruned", "archive", Needed, Kept, Kept;
     /// u64: the time until which a source had no sinks, or the largest value while one has none.
     pub const META_ARCHIVE_SINKLESS = b"m:archive_sinkless", "archive", Needed, Kept, Kept;
