@@ -174,7 +174,7 @@ impl WaitFacts {
 
             Hold::Paused => "because the sink is paused",
             Hold::Consumer => "for a consumer to receive it from the sink's queue",
-            Hold::Breaker => "for the failing worker to recover",
+            Hold::Breaker => "for the failing sink to recover",
             Hold::SinkInflight => "because the sink's earlier deliveries fill its share of `dispatch.max_inflight`",
             Hold::CheckIn => "for its body to reach the claim store, because the body exceeds the sink's `inline_max_bytes`",
 
@@ -232,7 +232,7 @@ impl WaitFacts {
             Hold::Breaker => {
                 let when = self.time_left().map_or("soon".to_owned(), |left| format!("in {left}"));
                 format!(
-                    "the node tries the worker again {when}, and `ankusa ctl retry {of_sink}` tries now"
+                    "the node tries it again {when}, and `ankusa ctl retry {of_sink}` tries now"
                 )
             }
             Hold::Throttled => {

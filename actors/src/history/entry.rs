@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Value, json};
 
-use super::HistoryQuery;
+use super::{HistoryQuery, Outcome};
 use crate::dispatch::rows::sink_ref::{SinkRef, stored_sink_id};
 use crate::dispatch::rows::stored::{RowCursor, decode_row};
 use crate::model::cf::Cf;
@@ -20,75 +20,6 @@ use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Moment};
 use crate::sources::{Source, SourceSet};
 use crate::store::skipped::SkippedDelivery;
-
-/// The state of a delivery or a hook. A hook has the last state in this order that one of its sinks has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Outcome {
-    /// The sink's filter skipped the hook.
-    Filtered,
-    Delivered,
-    /// A newer hook has replaced it, at a sink with `latest`.
-    Superseded,
-    /// This store made no attempt, because a backup shows that another copy of it has made the delivery.
-    Skipped,
-    /// Waiting for its first attempt.
-    Pending,
-    Retrying,
-    /// History did not record its end.
-    Unknown,
-    /// An operator deleted it undelivered.
-    Purged,
-    /// A limit of the dead-letter queue deleted it undelivered.
-    Evicted,
-    /// A pull queue deleted it undelivered.
-    Expired,
-    Dead,
-}
-
-impl Outcome {
-    pub const ALL: [Self; 11] = [
-        Self::Delivered,
-        Self::Pending,
-        Self::Retrying,
-        Self::Dead,
-        Self::Purged,
-        Self::Evicted,
-        Self::Expired,
-        Self::Filtered,
-        Self::Unknown,
-        Self::Superseded,
-        Self::Skipped,
-    ];
-
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Filtered => "filtered",
-            Self::Delivered => "delivered",
-            Self::Superseded => "superseded",
-            Self::Skipped => "skipped",
-            Self::Pending => "pending",
-            Self::Retrying => "retrying",
-            Self::Unknown => "unknown",
-            Self::Purged => "purged",
-            Self::Evicted => "evicted",
-            Self::Expired => "expired",
-            Self::Dead => "dead",
-        }
-    }
-
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|outcome| outcome.as_str().eq_ignore_ascii_case(name.trim()))
-    }
-}
-
-/// An outcome of a later release is unknown.
-impl<'de> Deserialize<'de> for Outcome {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(Self::parse(&String::deserialize(from)?).unwrap_or(Self::Unknown))
-    }
-}
 
 /// A hook, as the admin API returns it. Times are Unix milliseconds.
 #[derive(Debug, Serialize, Deserialize)]
@@ -124,16 +55,14 @@ fn as_text<S: Serializer>(id: &HookId, serializer: S) -> Result<S::Ok, S::Error>
 #[derive(Debug, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct DeliveryEntry {
+    /// The id that the sink has now. A removed sink has the id that it had at the commit.
     pub sink: String,
     /// The other sink that a replay has sent it to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed_to: Option<String>,
-    /// For a sink without a name, the ids of all sinks at the commit. Among other sinks its position can be another's.
+    /// For a removed sink without a name, the ids of all sinks at the commit. Among other sinks its position can be another's.
     #[serde(skip)]
     among: String,
-    /// The id that its sink has now.
-    #[serde(skip)]
-    bound_to: Option<String>,
     pub(crate) seq: u64,
     replay_id: Option<String>,
     pub outcome: Outcome,
@@ -160,7 +89,7 @@ impl DeliveryEntry {
     }
 
     pub(crate) fn current_sink(&self) -> &str {
-        self.bound_to.as_ref().or(self.replayed_to.as_ref()).unwrap_or(&self.sink)
+        self.replayed_to.as_ref().unwrap_or(&self.sink)
     }
 
     /// Whether this store or another copy of it has made the delivery, so that the sink may have the hook.
@@ -345,6 +274,20 @@ impl HistoryEntry {
         outcomes.max() == Some(Outcome::Filtered)
     }
 
+    /// Whether the sink's last delivery was purged. For a sink that never had one, that of any sink counts.
+    pub fn is_purged_for(&self, sink: &str) -> bool {
+        let last_outcome = |sink: &str| {
+            let own = self.deliveries.iter().filter(|delivery| delivery.current_sink() == sink);
+            own.map(|delivery| delivery.outcome).rfind(|outcome| *outcome != Outcome::Filtered)
+        };
+        let is_purged =
+            |other: &DeliveryEntry| last_outcome(other.current_sink()) == Some(Outcome::Purged);
+        match last_outcome(sink) {
+            Some(outcome) => outcome == Outcome::Purged,
+            None => self.deliveries.iter().any(is_purged),
+        }
+    }
+
     /// Applies the sink, the outcome and the statuses of a search.
     pub(crate) fn has_deliveries(&self, query: &HistoryQuery) -> bool {
         let sink = query.sink.as_deref();
@@ -486,7 +429,7 @@ fn mark_skips(deliveries: &mut DeliveryEntries, skips: &[SkippedDelivery]) {
     }
 }
 
-/// Binds the deliveries to their sinks as those are now, so that a moved or renamed sink is known to have had the hook.
+/// Gives the deliveries the ids that their sinks have now, so that a moved or renamed sink is known to have had the hook.
 fn follow_sinks(deliveries: &mut DeliveryEntries, rows: &HookRows<'_>, source: &Source) {
     let Some(lineage) = &source.lineage else { return };
     for (seq, summary) in &rows.summaries {
@@ -494,10 +437,10 @@ fn follow_sinks(deliveries: &mut DeliveryEntries, rows: &HookRows<'_>, source: &
             let name = Some(&*sink.id).filter(|id| !id.contains(':'));
             let recorded = RowSink { index: sink.index, module: None, name, digest: sink.digest };
             if let Some(delivery) = deliveries.get_mut(&DeliveryKey { seq: *seq, sink: sink.index })
-                && delivery.replayed_to.is_none()
                 && let Some(index) = lineage.position_of_form(recorded)
+                && let Some(current) = SinkRef::all(source).nth(index)
             {
-                delivery.bound_to = SinkRef::all(source).nth(index).map(|sink| sink.id());
+                delivery.rename_sink(current.id());
             }
         }
     }
@@ -528,7 +471,6 @@ fn get_or_insert<'a>(
         sink: sink.to_owned(),
         replayed_to: None,
         among: String::new(),
-        bound_to: None,
         seq: key.seq.0,
         replay_id: None,
         outcome: Outcome::Unknown,
@@ -583,14 +525,26 @@ impl DeliveryEntry {
         self.replayed_to = (id != self.sink && !id.contains(':')).then(|| id.to_owned());
     }
 
+    fn rename_sink(&mut self, id: String) {
+        self.replayed_to.take_if(|other| *other == id);
+        self.sink = id;
+        self.among.clear();
+    }
+
     /// Takes the state of an unfinished or dead delivery from its row in the queue, which `sink` would get now.
     fn apply_row(&mut self, row: DeliveryRow, sink: Option<SinkRef<'_>>) {
-        self.bound_to = sink.map(|sink| sink.id());
         if row.replay.is_some()
             && let Some(name) = row.sink_name()
         {
             self.note_sink(name);
         }
+        match (sink.map(|sink| sink.id()), &mut self.replayed_to) {
+            (None, _) => {}
+            (Some(id), _) if id == self.sink => self.replayed_to = None,
+            (Some(id), Some(other)) => *other = id,
+            (Some(id), None) => self.rename_sink(id),
+        }
+
         self.outcome = match row.state {
             RowState::Dead => Outcome::Dead,
             RowState::Pending if row.attempts > 0 => Outcome::Retrying,

@@ -7,6 +7,7 @@ mod config;
 mod coverage;
 mod entry;
 mod names;
+mod outcome;
 mod payloads;
 mod peers;
 mod query;
@@ -18,8 +19,9 @@ pub use config::HistoryConfig;
 pub(crate) use coverage::{Coverage, SearchScope};
 #[doc(hidden)]
 pub use entry::DeliveryEntry;
-pub use entry::{HistoryEntry, Outcome};
+pub use entry::HistoryEntry;
 pub use names::{HookPlace, SelectedNames, UnknownName};
+pub use outcome::Outcome;
 #[doc(hidden)]
 pub use payloads::FollowPosition;
 pub(crate) use payloads::{FollowScan, PayloadHit, PayloadScan};

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::CoveredNodes;
-use super::entry::{HistoryEntry, Outcome};
+use super::{HistoryEntry, Outcome};
 use crate::model::dedupe::event_id;
 use crate::model::history::Summary;
 use crate::model::idempotency::header_form;

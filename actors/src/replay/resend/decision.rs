@@ -217,19 +217,6 @@ impl<'a> HookState<'a> {
             && deliveries.iter().all(|delivery| !delivery.has_succeeded())
     }
 
-    /// Whether the sink's last delivery was purged. For a sink that never had one, that of any sink counts.
-    fn is_purged_for(self, sink: &str) -> bool {
-        let last_outcome = |sink: &str| {
-            let outcomes = self.deliveries_to(sink).into_iter().map(|delivery| delivery.outcome);
-            outcomes.rev().find(|outcome| *outcome != Outcome::Filtered)
-        };
-        let is_purged = |other| last_outcome(&self.sink_of(other)) == Some(Outcome::Purged);
-        match last_outcome(sink) {
-            Some(outcome) => outcome == Outcome::Purged,
-            None => self.entry.deliveries.iter().any(is_purged),
-        }
-    }
-
     /// Returns the sink that has replaced another, if the source has lost exactly one sink and gained exactly one durable sink
     /// since the hook arrived, both in one change. Only history shows which sinks it had then.
     fn successor(self) -> Option<SinkRef<'a>> {
@@ -275,10 +262,12 @@ impl ResendRules {
             }
         }
 
-        let omits_purged =
-            self.is_job && !self.is_search_job && self.query.outcome != Some(Outcome::Purged);
+        let omits_purged = self.is_job && self.query.outcome != Some(Outcome::Purged);
         for SinkDecision { sink, action } in &mut decisions {
-            if omits_purged && matches!(action, ResendAction::Copy(_)) && hook.is_purged_for(sink) {
+            if omits_purged
+                && matches!(action, ResendAction::Copy(_))
+                && hook.entry.is_purged_for(sink)
+            {
                 *action = ResendAction::Leave(LeaveReason::Purged);
             }
         }

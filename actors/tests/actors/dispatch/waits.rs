@@ -182,7 +182,7 @@ const CASES: &[Case] = &[
         },
         steps: &[Send(20), Sleep(40_000)],
         sentence: Some(
-            "Waits for the failing worker to recover; the node tries the worker again in 21 seconds, and \
+            "Waits for the failing sink to recover; the node tries it again in 21 seconds, and \
              `ankusa ctl retry --source s0 --sink http:0` tries now.",
         ),
         ..BASE

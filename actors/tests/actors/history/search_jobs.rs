@@ -68,8 +68,8 @@ async fn a_job_does_not_undo_a_purge() {
     assert_eq!(job["skipped_by"], json!({"purged": 1}));
 
     // A later search has shown the hook as purged.
-    assert_eq!(run(&admin, json!({"undelivered_only": true})).await["moved"], 0);
-    assert_eq!(run(&admin, json!({})).await["moved"], 1);
+    assert_eq!(run(&admin, json!({})).await["moved"], 0);
+    assert_eq!(run(&admin, json!({"outcome": "purged"})).await["moved"], 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -123,6 +123,7 @@ fn a_job_omits_a_purged_hook_unless_it_selects_that_outcome() {
     let purged = ended("worker", "purged", 5);
     let both = [purged.clone(), ended("audit", "delivered", 5)];
     assert_eq!(actions(&rules(), &both), [PURGED, REPEAT]);
+    assert_eq!(actions(&ResendRules { is_search_job: true, ..rules() }, &both), [PURGED, REPEAT]);
     assert_eq!(actions(&ResendRules { query, ..rules() }, &both), [REPEAT]);
     assert_eq!(actions(&ResendRules { is_job: false, ..rules() }, &both), [REPEAT, REPEAT]);
 
