@@ -345,9 +345,19 @@ impl Ledger {
             return;
         }
         self.stores[store].parent = Some((self.backups[backup].store, self.backups[backup].begun));
-        self.stores[store].may_take_over = [Link::Primary, Link::Secondary].into();
         self.restores.push(Restore { store, backup, at: self.now });
         self.note(format!("store {store} is restored from {id}"));
+
+        // The node's log is read only between steps. After a slow step, the run has already used its right to take over.
+        let began = self.runs.iter().rfind(|run| run.store == store).map(|run| run.began);
+        for bucket in [Link::Primary, Link::Secondary] {
+            let is_of_run =
+                |it: &&mut Backup| (it.store, it.bucket) == (store, bucket) && it.published > began;
+            match self.backups.iter_mut().find(is_of_run) {
+                Some(first) => first.takes_over = true,
+                None => drop(self.stores[store].may_take_over.insert(bucket)),
+            }
+        }
     }
 
     /// Returns the journal, with the milliseconds since its first line.
@@ -511,6 +521,25 @@ fn directory_and_name(key: &str) -> Option<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restore_that_is_entered_late_still_excuses_only_the_first_backup() {
+        let ledger = SharedLedger::new(|| 0);
+        let publish = |host, id: &str| {
+            ledger.enter().wrote(host, Link::Primary, &format!("backup/{id}/{MANIFEST}"));
+            ledger.enter().wrote(host, Link::Primary, "backup/LATEST");
+        };
+        ledger.enter().launched(0, Program::Node);
+        publish(0, "restored");
+
+        ledger.enter().launched(1, Program::Node);
+        publish(1, "first");
+        ledger.enter().restored(1, "restored");
+        publish(1, "second");
+
+        let takes_over: Vec<_> = ledger.enter().backups.iter().map(|it| it.takes_over).collect();
+        assert_eq!(takes_over, [false, true, false]);
+    }
 
     #[test]
     fn a_flip_excuses_only_the_backups_that_descend_from_its_volume() {
