@@ -139,12 +139,12 @@ admin:
   # stale values.
   gauge_interval_ms: 15000
   # Bearer tokens. Each has a unique name for the logs, a token of at least 16 bytes, and scopes: `<resource>:read`,
-  # `<resource>:write`, `<resource>:*` or `*`. If empty, requests are not authenticated and ip must be loopback.
+  # `<resource>:write`, `<resource>:*` or `*`. If empty, ip must be loopback, and only root and the node's user are admitted.
   #   tokens: [{name: prometheus, token: "${ANKUSA_METRICS_TOKEN}", scopes: ["metrics:read"]}]
   tokens: []
   # Hosts besides loopback that a request to this port or the routes port may name in its Host or Origin header, as in
   # [ankusa.internal, "localhost:3000"]. "*" accepts any Host. Other requests get 403, except for health checks and
-  # metrics. With tokens and an empty list, any Host and Origin are accepted.
+  # metrics. With tokens and an empty list, any Host is accepted, but no request from another site's page.
   allowed_hosts: []
   # TLS on this port, as in http.tls, except that client certificates are required by default if client_ca_file is set.
   tls:
@@ -777,8 +777,9 @@ sources:
       # Default 300, but 900 for discord, 28800 for linear, 32400 for mailgun, 86400 for aws_sns and sendgrid, and 345600 for
       # paypal. A small tolerance rejects hooks after network delay or clock drift; a captured hook can be replayed for this long.
       tolerance_seconds: 300
-    # Forward only these of the provider's headers to sinks. Default: all except credentials and hop-by-hop headers, which
-    # are never forwarded. content-encoding is always forwarded.
+    # Forward only these of the provider's headers to sinks. Default: "*", which is all except credentials and hop-by-hop headers;
+    # those are never forwarded. content-encoding is always forwarded. A listed header also reaches the sinks that lack it by default
+    # (docs/reference/delivering.md#other-sinks).
     forward_headers: [stripe-version]
     # Makes sinks with as_provider, and `ankusa listen --as-provider`, spell header names as they arrived
     # (docs/reference/delivering.md#the-spelling-of-header-names). If false, the names are in lower case. Default: false.
@@ -1050,8 +1051,8 @@ sources:
       issuer: https://accounts.google.com
       # jwt: the same for the claim aud.
       audience: https://hooks.example/webhooks/issued
-      # jwt: up to 64 more claims that a token must have, each with a value or a list. Without them, every customer of a
-      # shared issuer is accepted. Default: none.
+      # jwt: up to 64 more claims that a token must have, each with a value or a list. Required with a public key, unless
+      # body_hash_claim is set; {} accepts every token of the issuer. Google, GitHub and GitLab need a claim that names the sender.
       claims: {email: push@shop.iam.gserviceaccount.com}
     sinks: [{type: log}]
   # A JSON Web Token that is signed with a secret, and covers the body.
@@ -1556,7 +1557,7 @@ claim_check:
 #   ANKUSA_LOG_LEVEL                        log.level
 #   ANKUSA_HTTP_PORT, else PORT             http.port
 #   ANKUSA_ADMIN_PORT, ANKUSA_ADMIN_IP      admin.port, admin.ip
-#   ANKUSA_ADMIN_TOKEN                      a token with all scopes, if admin.ip is not loopback and admin.tokens is empty
+#   ANKUSA_ADMIN_TOKEN                      a token with all scopes, if admin.tokens is empty
 #   ANKUSA_CLAIM_CHECK_PORT                 claim_check.port
 #   ANKUSA_CLAIM_CHECK_IP                   claim_check.ip
 #   ANKUSA_CLAIM_CHECK_TOKEN                claim_check.auth.token

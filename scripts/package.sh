@@ -37,10 +37,13 @@ put usr/share/doc/ankusa/copyright <LICENSE
 put usr/share/ankusa/ankusa.yml <deploy/systemd/ankusa.yml
 put usr/share/ankusa/environment <deploy/systemd/environment
 install -d "$root/etc/ankusa"
+# Only the tarball has this file. The package sets the same mode once, so that dpkg-statoverride can change it.
+put usr/lib/tmpfiles.d/ankusa.conf <deploy/systemd/ankusa.tmpfiles
 
 name=ankusa-$version-$(uname -m)-linux
 tar --create --gzip --owner=0 --group=0 --sort=name --transform "s|^|$name/|" --directory "$root" \
   --file "$output/$name.tar.gz" etc usr
+rm --recursive "$root/usr/lib/tmpfiles.d"
 
 # dpkg-shlibdeps requires a source package's control file, but reads nothing that it needs from it.
 touch "$work/debian/control"

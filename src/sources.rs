@@ -31,6 +31,7 @@ use ankusa_actors::model::source::{Protocol, SourceSpec};
 use ankusa_actors::model::stored_headers::{StoreHeadersConfig, StoredHeaders};
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::ports::{Clock, Events, Sink};
+use ankusa_actors::secret_ids;
 use ankusa_actors::sources::{BuildSource, LaneRules, Source, Sources, StoredSource, Switches};
 use serde_json::{Map, Value};
 use tokio::sync::watch;
@@ -105,6 +106,8 @@ impl SourceRules {
     }
 
     fn with_routes(config: &Config, routes: Arc<EgressRoutes>) -> Self {
+        config.sources.iter().for_each(|(id, source)| secret_ids::add(id, source));
+
         let is_direct = config.direct().is_some();
         let archives = config.has_role(Role::Storage) && !is_direct;
         Self {
@@ -227,11 +230,12 @@ impl SourceRules {
     /// The source's provider is unknown, or needs a choice or a value that the source lacks.
     pub(crate) fn with_defaults(
         &self,
+        id: &str,
         body: Map<String, Value>,
     ) -> Result<(Map<String, Value>, AddedDefaults), ConfigErrors> {
         let defaults = self.reloadable.borrow().source_defaults;
         let mut added = AddedDefaults::default();
-        Ok((defaults.expanded(body, &mut added)?, added))
+        Ok((defaults.expanded(id, body, &mut added)?, added))
     }
 
     /// Parses a source submitted through the API, and returns it with its warnings. References to variables and files are
@@ -314,6 +318,8 @@ impl SourceRules {
         spec: &SourceSpec,
         files: &CredentialFiles,
     ) -> Result<Source, String> {
+        secret_ids::add(id, spec);
+
         // A source of the configuration has passed `check`. A stored one may date from another configuration.
         let origin = SourceOrigin::of_id(id);
         let reviewed;

@@ -52,7 +52,7 @@ pub use drain::Remaining;
 pub use drain::Unreleased;
 pub use dump::{Dump, DumpCursor};
 pub use erase::EraseError;
-pub use hooks::describe_hook;
+pub use hooks::{describe_hook, hide_source_id, mask_secrets};
 #[doc(hidden)]
 pub use payloads::FollowedPage;
 #[doc(hidden)]

@@ -73,6 +73,7 @@ pub mod replay;
 #[doc(hidden)]
 pub mod rescue;
 mod restore;
+pub mod secret_ids;
 mod settings;
 pub mod sources;
 pub mod spans;

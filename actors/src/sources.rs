@@ -21,6 +21,7 @@ use crate::model::dedupe::DedupeRule;
 use crate::model::envelope::Envelope;
 use crate::model::filter::{EVENT_TYPE_HEADER, Selection, Selector};
 use crate::model::forward::{self, ForwardPolicy};
+use crate::model::hook_secrets::HookSecrets;
 use crate::model::ids::DEFAULT_TENANT;
 use crate::model::keys::SourceKey;
 pub use crate::model::ordering::LaneRules;
@@ -33,7 +34,7 @@ use crate::model::stored_headers::StoredHeaders;
 use crate::model::stored_source::{self, SourceName, StoredSourceError};
 use crate::model::subpath::Subpath;
 use crate::model::verify::Verifier;
-use crate::ports::Sink;
+use crate::ports::{Delivery, Sink};
 use crate::tallies::Tallies;
 
 /// The changes of single sources that a set remembers. A reader that has missed more compares all sources.
@@ -120,21 +121,28 @@ impl Source {
         (self.tenant == DEFAULT_TENANT || self.tenant == tenant).then_some(tenant)
     }
 
-    /// Returns the provider's headers of `envelope` that this source's sinks receive, and the headers with its event type and its
-    /// subpath.
-    pub fn forwarded_headers(&self, envelope: &Envelope) -> Vec<(Bytes, Bytes)> {
-        let mut headers = forward::headers(envelope, &self.forward);
-        headers.retain(|(name, _)| !self.stored_headers.withholds(name));
-        let event_type = self.selector().event_type(envelope);
-        headers.extend(event_type.map(|value| (EVENT_TYPE_HEADER.into(), value.into())));
-        headers.extend(Subpath::of_hook(envelope).map(Subpath::header));
-        headers
+    pub const fn secrets(&self) -> HookSecrets<'_> {
+        HookSecrets::new(&self.answers.secrets, &self.stored_headers)
     }
 
-    /// Returns the `Cookie` header for the sink at this index. Only the sink whose replies set the cookies gets them.
-    pub(crate) fn cookies_for(&self, sink: usize, envelope: &Envelope) -> Option<(Bytes, Bytes)> {
-        let gets_cookies = self.stored_headers.passes_cookies() && self.replies_through(sink);
-        if gets_cookies { cookie_header(envelope) } else { None }
+    /// Returns the first attempt to deliver a hook to the sink at this index, without the secrets that this sink must not get.
+    pub fn delivery(&self, sink: usize, hook: &Arc<Envelope>) -> Delivery {
+        let mut forwarded = forward::headers(hook, &self.forward);
+        forwarded.retain(|(name, _)| !self.stored_headers.withholds(name));
+        let masked = self.secrets().withhold(sink, hook, &mut forwarded);
+
+        let event_type = self.selector().event_type(hook);
+        forwarded.extend(event_type.map(|value| (EVENT_TYPE_HEADER.into(), value.into())));
+        if Subpath::of_hook(hook).is_some() {
+            let sent = masked.as_ref().unwrap_or(hook);
+            forwarded.extend(Subpath::in_headers(&sent.headers).map(Subpath::header));
+        }
+
+        // Only the sink whose replies set the cookies gets them.
+        if self.stored_headers.passes_cookies() && self.replies_through(sink) {
+            forwarded.extend(cookie_header(hook));
+        }
+        Delivery { forwarded, ..Delivery::new(masked.map_or_else(|| Arc::clone(hook), Arc::new)) }
     }
 
     /// Whether the sink at this index is that of the source's `reply`.
@@ -320,6 +328,11 @@ impl SourceSet {
             }
             None => Found::Unknown,
         }
+    }
+
+    /// Returns the secrets in the hooks of a source, which may no longer exist.
+    pub fn secrets_of(&self, id: &str) -> HookSecrets<'_> {
+        self.sources.get(id).map_or_else(HookSecrets::of_unknown_source, |source| source.secrets())
     }
 
     /// Returns the sources that have changed since `earlier`, or `None` if any source may have.

@@ -23,6 +23,7 @@ use tracing::{Instrument, Span};
 use crate::model::envelope::Envelope;
 use crate::model::trace::{self, OWN_PARENT, PARENT, STATE};
 use crate::ports::{Delivery, Outcome, Sink};
+use crate::secret_ids;
 
 /// The `tracing` target of all spans.
 pub const TARGET: &str = "spans";
@@ -73,7 +74,7 @@ pub struct Attributes<'a>(&'a SpanRef<'a>);
 
 impl Attributes<'_> {
     pub fn text(&self, key: &'static str, value: impl std::fmt::Display) {
-        self.0.set_attribute(KeyValue::new(key, value.to_string()));
+        self.0.set_attribute(KeyValue::new(key, secret_ids::hide(&value.to_string()).into_owned()));
     }
 
     pub fn count(&self, key: &'static str, value: impl TryInto<i64>) {

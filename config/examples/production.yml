@@ -24,6 +24,8 @@ storage: {type: s3, key_prefix: "node-a/", s3: {bucket: "example-hooks"}, roll_m
 wal: {type: dual}
 # While the object store is down, hooks are acknowledged on the local disk, and copied later. `reject` responds with 503.
 intake: {type: bucket, node_id: "node-a", when_down: accept, bucket: {interval_ms: 250}}
+# Encrypts the secrets of the sources that are created through the API, so that a backup does not reveal them.
+secrets: {kek: "${file:/etc/ankusa/ankusa.secrets/kek}"}
 # A node that starts this file on an empty volume restores the latest backup.
 backup: {enabled: true, signing_key: "${file:/etc/ankusa/ankusa.secrets/backup-key}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use ankusa_actors::ports::BlobScope;
+use ankusa_actors::secret_ids;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, Command};
 
@@ -141,7 +142,7 @@ pub(super) fn print_locations(config: &Config, needs: Needs) {
 /// Prints the errors, with advice for those that a new installation meets, and returns the exit code.
 pub(super) fn invalid(errors: ConfigErrors) -> ExitCode {
     let text = errors.to_string();
-    print_error(&text);
+    print_error(secret_ids::hide(&text));
 
     if text.starts_with(DEFAULT_PATH) && is_default_missing() {
         print_error(format_args!(

@@ -35,7 +35,12 @@ pub(super) fn reloadable(old: &Config, new: &Config) -> Vec<String> {
 /// Returns the changed keys that need a restart: all that are not [`reloadable`].
 pub(super) fn needing_restart(old: &Config, new: &Config) -> Vec<String> {
     // With the old values of all reloadable keys, every remaining difference needs a restart.
-    let new = &copied(new, old, all());
+    let mut new = copied(new, old, all());
+    // These describe the directories at the start, which has since linked them.
+    new.node.follows_working_directory = old.node.follows_working_directory;
+    new.node.instance_dir_of_file.clone_from(&old.node.instance_dir_of_file);
+    let new = &new;
+
     let mut keys = Vec::new();
     collect_differences("", &old.to_json(), &new.to_json(), &mut keys);
 

@@ -9,13 +9,14 @@ use ankusa_actors::lifecycle::LifecycleSink;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{Mode, NodeOptions, NodeSettings, Roles};
-use ankusa_actors::sources::{BuildSource, SourceSetup, Sources, StoreSetup};
+use ankusa_actors::sources::{BuildSource, Source, SourceSetup, Sources, StoreSetup};
 use ankusa_actors::store::Lifetimes;
 
 use super::{sink_history, stores};
 use crate::config::{CompactionStyle, Config, LifecycleConfig, Role, SourceStoreType, WalType};
 use crate::rocks::{Compaction, RocksOptions, WriteBuffers};
 use crate::sources::SourceRules;
+use crate::sources::source_change::Handover;
 
 /// Returns the settings for `Node::start`, for a program that embeds the actors.
 pub fn settings(config: &Config) -> NodeSettings {
@@ -146,11 +147,30 @@ pub(crate) fn rocks_options(config: &Config) -> RocksOptions {
     }
 }
 
+/// Builds a source without the roles of `handovers`, which then make it misconfigured.
+fn build_withholding(
+    rules: &SourceRules,
+    id: &str,
+    mut spec: SourceSpec,
+    handovers: &[Handover],
+) -> Result<Source, String> {
+    handovers.iter().for_each(|handover| handover.withhold(&mut spec));
+    let mut source = rules.build(id, &spec)?;
+    source.answers.secrets.assume_handler();
+    source.answers.selector.set_conflict(handovers.first().map(ToString::to_string));
+    Ok(source)
+}
+
 /// Builds the sources from the configuration, and the settings of the store for sources created through the API.
 pub(super) fn sources(config: &Config, rules: &Arc<SourceRules>) -> Result<SourceSetup, String> {
     let previous = sink_history::previous_lineages(config);
+    let handovers = sink_history::handovers(config);
     let source = |(id, spec): (&String, &SourceSpec)| -> Result<_, String> {
-        let source = rules.build(id, spec).map_err(|error| format!("sources.{id}.{error}"))?;
+        let source = match handovers.get(id) {
+            Some(handovers) => build_withholding(rules, id, spec.clone(), handovers),
+            None => rules.build(id, spec),
+        };
+        let source = source.map_err(|error| format!("sources.{id}.{error}"))?;
         Ok(match previous.get(id) {
             Some(earlier) => source.following(earlier),
             None => source,

@@ -227,7 +227,15 @@ impl Reloader {
         if !keys.is_empty() {
             return Err(ReloadError::RestartRequired(keys));
         }
-        warnings.extend(removed_credentials(old, &config));
+        if config.claim_check.auth.is_open() && !old.claim_check.auth.is_open() {
+            warnings.push("claim_check.auth now requires no credential".to_owned());
+        }
+
+        let handovers: Vec<_> = sink_history::handovers(&config).into_values().flatten().collect();
+        if !handovers.is_empty() {
+            let texts: Vec<_> = handovers.iter().map(ToString::to_string).collect();
+            return Err(ReloadError::Invalid(texts.join("\n")));
+        }
 
         // New egress rules also apply to the sinks that the file does not change.
         let rules = self
@@ -253,7 +261,8 @@ impl Reloader {
         Ok(PreparedReload { config: Arc::new(config), rules, sources, lifecycle, notify, warnings })
     }
 
-    /// Builds the sources of `new`. Reuses a running source, unless it or the egress rules have changed.
+    /// Builds the sources of `new`. Reuses a running source, unless it or the egress rules have changed, or the start has withheld
+    /// one of its roles.
     fn build_sources(
         &self,
         old: &Config,
@@ -272,6 +281,7 @@ impl Reloader {
             if is_same
                 && is_same_egress
                 && let Some(unchanged) = running.sources.get(id)
+                && unchanged.selector().conflict().is_none()
             {
                 return Ok(Arc::clone(unchanged));
             }
@@ -308,19 +318,6 @@ impl Reloader {
             "{text}; change those sources first, or force the reload"
         )))
     }
-}
-
-/// Returns a warning for each port that no longer requires a credential.
-fn removed_credentials(old: &Config, new: &Config) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if new.admin.tokens.is_empty() && !old.admin.tokens.is_empty() {
-        warnings
-            .push("admin.tokens is now empty: every local user can use the admin API".to_owned());
-    }
-    if new.claim_check.auth.is_open() && !old.claim_check.auth.is_open() {
-        warnings.push("claim_check.auth now requires no credential".to_owned());
-    }
-    warnings
 }
 
 /// Returns the configuration in `file`, and its warnings.

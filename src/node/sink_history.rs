@@ -1,4 +1,4 @@
-//! Warns when a changed configuration would dead-letter pending deliveries, or
+//! Finds the changes to a configuration that would dead-letter pending deliveries, or
 //! [alter what a handler gets](crate::sources::source_change).
 //!
 //! Each start and reload records a summary of the configured sources in the instance directory, and the next start compares its
@@ -20,7 +20,7 @@ use tracing::warn;
 
 use crate::config::Config;
 use crate::config::key::child;
-use crate::sources::source_change::SourceSummary;
+use crate::sources::source_change::{Handover, SourceSummary};
 
 /// The sinks of each configured source, by source id.
 type SinksBySource = BTreeMap<String, Vec<SinkSummary>>;
@@ -34,6 +34,8 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
         }
     }
 
+    warnings.extend(handovers(config).values().flatten().map(ToString::to_string));
+
     let previous: SinksBySource = read(&path(config));
     for (id, after) in &summaries(config) {
         let before = previous.get(id).map(Vec::as_slice).unwrap_or_default();
@@ -45,6 +47,20 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let gone = previous.keys().filter(|id| !config.sources.contains_key(*id));
     warnings.extend(gone.map(|id| removed(id)));
     warnings
+}
+
+/// Returns the roles that would pass to another sink unasked, for each source that has any. A reload refuses those, and a start
+/// withholds them.
+pub(super) fn handovers(config: &Config) -> BTreeMap<String, Vec<Handover>> {
+    let of_source = |(id, before): (String, SourceSummary)| {
+        let handovers = before.handovers(
+            config.sources.get(&id)?,
+            &child("sources", &id),
+            &config.added_defaults,
+        );
+        (!handovers.is_empty()).then_some((id, handovers))
+    };
+    read(&sources_path(config)).into_iter().filter_map(of_source).collect()
 }
 
 /// Returns the sinks of the last start or reload, by source id. The rows of an earlier release were written for those, so they
@@ -67,8 +83,14 @@ pub(super) fn removed(id: &str) -> String {
 pub(super) fn record(config: &Config) {
     write_if_changed(&path(config), &summaries(config));
 
-    let sources = config.sources.iter().map(|(id, source)| (id.clone(), SourceSummary::of(source)));
-    write_if_changed(&sources_path(config), &sources.collect());
+    // The record of a source with a withheld role stays, so that the next start withholds it too.
+    let withheld = handovers(config);
+    let mut sources: BTreeMap<String, SourceSummary> = read(&sources_path(config));
+    sources.retain(|id, _| withheld.contains_key(id));
+    for (id, source) in &config.sources {
+        sources.entry(id.clone()).or_insert_with(|| SourceSummary::of(source));
+    }
+    write_if_changed(&sources_path(config), &sources);
 }
 
 fn write_if_changed<T>(path: &Path, current: &BTreeMap<String, T>)

@@ -30,3 +30,16 @@ pub(crate) fn entry(name: &str, key: &str) -> &'static str {
 pub(crate) fn section(name: &str) -> &'static str {
     SETTINGS.lines().find(|line| line.split(':').next() == Some(name)).unwrap_or_default()
 }
+
+/// Removes a section from some of these `settings`, together with the comment above it.
+pub(crate) fn without_section(settings: &str, name: &str) -> String {
+    let mut kept: Vec<&str> = Vec::new();
+    for line in settings.split_inclusive('\n') {
+        if line.split(':').next() == Some(name) {
+            kept.pop_if(|above| above.starts_with('#'));
+        } else {
+            kept.push(line);
+        }
+    }
+    kept.concat()
+}

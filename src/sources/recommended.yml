@@ -7,5 +7,7 @@ storage: {roll_ms: 10m}
 wal: {type: dual}
 # While the object store is down, hooks are acknowledged on the local disk, and copied later. `reject` responds with 503.
 intake: {type: bucket, node_id: node-a, when_down: accept, bucket: {interval_ms: 250}}
+# Encrypts the secrets of the sources that are created through the API, so that a backup does not reveal them.
+secrets: {kek: "${KEK}"}
 # A node that starts this file on an empty volume restores the latest backup.
 backup: {enabled: true, signing_key: "${BACKUP_KEY}", keep_days: 7, verify_interval_ms: 1d, max_age_ms: 5m}

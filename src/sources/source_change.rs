@@ -1,20 +1,25 @@
-//! The warnings about a change to a source that alters what its handler gets: other dedupe keys, or another sink in its role.
+//! The changes to a source that alter what its handler gets: other dedupe keys, or another sink in its role.
 //!
 //! `provider` derives both from other keys, so the edited line need not show the effect. The effects on pending deliveries
 //! are in [`sink_change`](ankusa_actors::model::sink_change).
 
+use std::fmt;
+
 use ankusa_actors::model::dedupe::{COMPLETE_BODY, DedupeBy, DedupePreset};
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::model::input::json_path;
-use ankusa_actors::model::sink_spec::SinkKind;
+use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec};
 use ankusa_actors::model::source::SourceSpec;
 use serde::{Deserialize, Serialize};
 
-use crate::config::key::child;
+use crate::config::AddedDefaults;
+use crate::config::key::{child, element};
 
 /// The consequence of a change to the dedupe keys.
 const REPEATS_EVENTS: &str = "an event that has already arrived can be delivered again, under another \
     idempotency key, if the provider repeats it";
+
+const OF_PROVIDER: &str = "the provider's signature or token, the subpath and the public host";
 
 /// The settings of a source that the warnings compare. It contains no secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +40,51 @@ struct SinkRoles {
     url_sha256: String,
     as_provider: bool,
     replies: bool,
+}
+
+/// A role of the provider's handler that a change would give to another sink, although the source does not say so.
+pub(crate) enum Handover {
+    /// `key` is the one to write, and `sink` the position of the sink that would get the role.
+    AsProvider {
+        key: String,
+        sink: usize,
+    },
+    Reply {
+        key: String,
+        sink: usize,
+    },
+}
+
+impl Handover {
+    /// Gives the role to no sink.
+    pub(crate) fn withhold(&self, source: &mut SourceSpec) {
+        match self {
+            Self::AsProvider { sink, .. } => {
+                if let Some(SinkSpec::Http(http)) = source.sinks.get_mut(*sink) {
+                    http.as_provider = false;
+                    http.keep_host = false;
+                }
+            }
+            Self::Reply { .. } => source.reply = None,
+        }
+    }
+}
+
+impl fmt::Display for Handover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AsProvider { key, .. } => write!(
+                f,
+                "{key}: must be written, because this sink would get {OF_PROVIDER} in place of another; write true in the \
+                 provider's handler, or false here"
+            ),
+            Self::Reply { key, sink } => write!(
+                f,
+                "{key}: must be written, because the provider would get the reply of sinks[{sink}] in place of another sink's; \
+                 name a sink, or remove the reply, with `reply: false` if the source has provider"
+            ),
+        }
+    }
 }
 
 impl SourceSummary {
@@ -61,12 +111,60 @@ impl SourceSummary {
     /// the API.
     pub(crate) fn warnings_since(&self, before: &Self, key: &str) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.dedupe_warning(before, key));
-        for old in &before.http_sinks {
-            let Some(new) = self.successor_of(old) else { continue };
-            let Some(text) = self.role_warning(before, old, new) else { continue };
-            warnings.push(format!("{}[{}]: {text}", child(key, "sinks"), new.index));
+        let handlers = before.http_sinks.iter().filter(|old| old.as_provider);
+        for new in handlers.filter_map(|old| self.successor_of(old)).filter(|new| !new.as_provider)
+        {
+            warnings.push(format!(
+                "{}: after this change, this sink no longer has as_provider. It loses {OF_PROVIDER}; if it is the provider's \
+                 handler, write as_provider: true in it",
+                element(&child(key, "sinks"), new.index)
+            ));
         }
         warnings
+    }
+
+    /// Returns the roles that a default, and not the text of `source`, moves to another sink. `added` has its defaults.
+    pub(crate) fn handovers(
+        &self,
+        source: &SourceSpec,
+        key: &str,
+        added: &AddedDefaults,
+    ) -> Vec<Handover> {
+        let after = Self::of(source);
+        let as_provider =
+            |sink: &SinkRoles| child(&element(&child(key, "sinks"), sink.index), "as_provider");
+        let is_written_handler =
+            |sink: &SinkRoles| sink.as_provider && !added.contains(&as_provider(sink));
+        let mut handovers = Vec::new();
+
+        if let Some(heir) = after.heir(self, |sink| sink.as_provider)
+            && !is_written_handler(heir)
+        {
+            handovers.push(Handover::AsProvider { key: as_provider(heir), sink: heir.index });
+        }
+
+        let key = child(&child(key, "reply"), "sink");
+        let is_written =
+            source.reply.as_ref().is_some_and(|reply| reply.names_sink()) && !added.contains(&key);
+        if let Some(heir) = after.heir(self, |sink| sink.replies)
+            && !is_written
+            && !is_written_handler(heir)
+        {
+            handovers.push(Handover::Reply { key, sink: heir.index });
+        }
+        handovers
+    }
+
+    /// Returns the sink that has a role of another sink of `before`. A new sink in the place of a removed one is that sink.
+    fn heir(&self, before: &Self, has_role: fn(&SinkRoles) -> bool) -> Option<&SinkRoles> {
+        let holders = || before.http_sinks.iter().filter(|old| has_role(old));
+        holders().next()?;
+
+        let is_holder = |new: &SinkRoles| holders().any(|old| self.successor_of(old) == Some(new));
+        let heir = self.http_sinks.iter().find(|new| has_role(new) && !is_holder(new))?;
+        let is_kept = before.http_sinks.iter().any(|old| self.successor_of(old) == Some(heir));
+        let is_holder_kept = holders().any(|old| self.successor_of(old).is_some());
+        (is_kept || is_holder_kept).then_some(heir)
     }
 
     /// A source that had no dedupe keys knows no event, and one that has none now gets another warning.
@@ -90,40 +188,6 @@ impl SourceSummary {
         let alike =
             self.http_sinks.iter().filter(|new| !matches!(likeness(new), (false, false, _)));
         alike.max_by_key(|new| likeness(new))
-    }
-
-    /// Describes a role that a kept sink loses, or inherits from a sink that was removed.
-    fn role_warning(&self, before: &Self, old: &SinkRoles, new: &SinkRoles) -> Option<String> {
-        const OF_PROVIDER: &str =
-            "the provider's signature or token, the subpath and the public host";
-
-        if old.as_provider && !new.as_provider {
-            let heir = self.http_sinks.iter().find(|sink| sink.as_provider);
-            let heir = heir.map(|heir| format!(", and sinks[{}] has it", heir.index));
-            return Some(format!(
-                "after this change, this sink no longer has as_provider{}. It loses {OF_PROVIDER}; if it is the \
-                 provider's handler, write as_provider: true in it",
-                heir.unwrap_or_default()
-            ));
-        }
-
-        let is_removed_handler =
-            |sink: &SinkRoles| sink.as_provider && self.successor_of(sink).is_none();
-        if new.as_provider && !old.as_provider && before.http_sinks.iter().any(is_removed_handler) {
-            return Some(format!(
-                "after this change, this sink has as_provider in place of the removed handler. It gets {OF_PROVIDER}; if \
-                 it is not the provider's handler, write as_provider: false in it"
-            ));
-        }
-
-        let heir = self.http_sinks.iter().find(|sink| sink.replies)?;
-        (old.replies && !new.replies).then(|| {
-            format!(
-                "after this change, the provider gets the reply of sinks[{}] instead of this sink's; to keep it, write \
-                 this sink's name in reply.sink",
-                heir.index
-            )
-        })
     }
 }
 

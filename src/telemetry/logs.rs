@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
+use ankusa_actors::secret_ids;
 use opentelemetry::trace::get_active_span;
 use tracing::error;
 use tracing::level_filters::LevelFilter;
@@ -213,7 +214,8 @@ where
 }
 
 /// Escapes control characters, so that an event that quotes external text stays on one line and cannot send commands to a
-/// terminal. The escapes are also valid in a JSON string. Adds the ids of the active span to a JSON line.
+/// terminal. The escapes are also valid in a JSON string. Adds the ids of the active span to a JSON line, and hides
+/// the secret ids of sources.
 struct OneLine<W> {
     inner: W,
     format: LogFormat,
@@ -241,12 +243,14 @@ impl<W: Write> Write for OneLineWriter<W> {
         };
         let line = traced.as_deref().unwrap_or(event);
 
-        let text = line.trim_suffix(b"\n");
-        let is_printable_ascii = text.iter().all(|byte| (b' '..=b'~').contains(byte));
-        if is_printable_ascii {
-            self.inner.write_all(line)?;
+        let line = String::from_utf8_lossy(line);
+        let line = secret_ids::hide(&line);
+
+        let text = line.trim_suffix('\n');
+        if text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
+            self.inner.write_all(line.as_bytes())?;
         } else {
-            self.inner.write_all(escaped_line(&String::from_utf8_lossy(text)).as_bytes())?;
+            self.inner.write_all(escaped_line(text).as_bytes())?;
         }
         Ok(event.len())
     }

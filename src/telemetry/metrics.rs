@@ -51,6 +51,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
+use ankusa_actors::secret_ids;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -309,7 +310,7 @@ impl Metrics {
         let mut text = String::new();
         // Writing to a string does not fail.
         let _ = prometheus_text::encode(&mut text, &self.registry);
-        SumCounter::name_the_type(text)
+        SumCounter::name_the_type(secret_ids::hide(&text).into_owned())
     }
 }
 

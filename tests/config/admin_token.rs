@@ -1,4 +1,4 @@
-//! `ANKUSA_ADMIN_TOKEN` applies only where the node would otherwise refuse to start.
+//! `ANKUSA_ADMIN_TOKEN` applies unless the file has tokens.
 
 use ankusa_node::config::{Config, Environment};
 
@@ -19,23 +19,22 @@ fn load(text: &str, token: &str) -> Result<(Vec<String>, String), String> {
 }
 
 #[test]
-fn an_exposed_port_without_tokens_gets_the_token() {
+fn a_port_without_tokens_gets_the_token() {
     let exposed = "# ${ANKUSA_ADMIN_TOKEN} in a comment\nadmin: {ip: 0.0.0.0}";
     let expected = Ok((vec![format!("environment {TOKEN} *")], String::new()));
     assert_eq!(load(exposed, &format!("{TOKEN}\n")), expected);
+    assert_eq!(load("admin: {port: 4102}", TOKEN), expected);
     assert!(load(exposed, "short").unwrap_err().contains("ANKUSA_ADMIN_TOKEN"));
     assert!(load(exposed, "").unwrap_err().contains("at least one token"));
 }
 
 #[test]
-fn a_working_setup_is_unchanged_and_gets_a_warning() {
+fn a_variable_without_effect_has_a_warning() {
     let own =
         "admin: {ip: 0.0.0.0, tokens: [{name: a, token: a-token-in-the-file, scopes: ['*']}]}";
-    for (text, count, reason) in [
-        ("admin: {port: 4102}", 0, "is loopback"),
-        ("admin: {ip: 0.0.0.0, enabled: false}", 0, "admin.enabled"),
-        (own, 1, "admin.tokens"),
-    ] {
+    for (text, count, reason) in
+        [("admin: {ip: 0.0.0.0, enabled: false}", 0, "admin.enabled"), (own, 1, "admin.tokens")]
+    {
         let (tokens, warning) = load(text, TOKEN).unwrap();
         assert_eq!(tokens.len(), count, "{text}");
         assert!(warning.contains("is ignored") && warning.contains(reason), "{text}: {warning}");

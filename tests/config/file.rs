@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 /// Long enough for a token, and base64 after `whsec_`.
 const SECRET: &str = "whsec_c2VjcmV0IGZvciB0aGVzZSB0ZXN0cw==";
+const KEK: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 
 fn environment(variables: &[(&str, &str)]) -> Environment {
     variables.iter().copied().collect()
@@ -80,8 +81,11 @@ fn with_variables(path: &Path) -> String {
 fn variables_of(text: &str) -> Environment {
     let references = text.split("${").skip(1).filter_map(|rest| rest.split_once('}'));
     // A Standard Webhooks provider and its sink must not share a secret.
-    let secret =
-        |name| if name == "SHARED_WHSEC" { SECRET.replace('V', "W") } else { SECRET.into() };
+    let secret = |name: &str| match name {
+        "SHARED_WHSEC" => SECRET.replace('V', "W"),
+        _ if name.to_ascii_lowercase().ends_with("kek") => KEK.into(),
+        _ => SECRET.into(),
+    };
     references.map(|(name, _)| (name.to_owned(), secret(name))).collect()
 }
 
@@ -1865,7 +1869,7 @@ fn print_config_is_the_redacted_configuration() {
         "GITHUB_WEBHOOK_SECRET",
         "WORKER_SECRET",
     ];
-    let variables = names.map(|name| (name, SECRET));
+    let variables = [&names.map(|name| (name, SECRET))[..], &[("KEK", KEK)]].concat();
     let (code, out, err) = told(&ankusa("print-config", &file, &variables));
     assert_eq!((code, err.as_str()), (Some(0), ""));
     let expected = redacted(&Config::parse(&text, "production.yml", &variables_of(&text)).unwrap());

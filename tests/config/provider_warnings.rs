@@ -43,22 +43,6 @@ fn a_sink_secret_without_whsec() {
 }
 
 #[test]
-fn forwarded_svix_headers() {
-    let svix = json!({"verify": {"type": "svix", "secret": WHSEC}, "dedupe": "svix"});
-    let start = "sources.a.sinks[0]: receives the provider's svix-* headers";
-    let drop = json!({"drop": ["svix-id", "svix-timestamp", "svix-signature"]});
-    let unsigned = json!([{"type": "http", "url": "https://w.example/", "allow_unsigned": true}]);
-    let fixes = [
-        json!({"forward_headers": []}),
-        json!({"store_headers": drop}),
-        json!({"sinks": unsigned}),
-    ];
-    assert_warns(&svix, start, fixes);
-    assert_warns(&json!({"forward_headers": ["Svix-Id"]}), start, []);
-    assert_eq!(warnings(&json!({"store_headers": drop}), svix), [""; 0]);
-}
-
-#[test]
 fn forwarded_cf_connecting_ip() {
     let start = "sources.a.sinks[0]: receives cf-connecting-ip";
     let worker = json!({"sinks": sinks("https://hooks.acme.workers.dev/", json!(WHSEC))});

@@ -43,7 +43,7 @@ fn claims_keep_their_spelling_and_only_the_query_is_redacted() {
 #[test]
 fn a_url_must_pass_the_egress_rules() {
     for (verify, key) in [
-        (format!("{JWT}: 'https://127.0.0.1:1/keys'"), "jwks_url"),
+        (format!("{JWT}: 'https://127.0.0.1:1/keys', claims: {{}}"), "jwks_url"),
         ("type: paypal, webhook_id: A, endpoint: 'https://127.0.0.1:1'".to_owned(), "endpoint"),
     ] {
         let error = source(&verify).unwrap_err();
@@ -52,14 +52,32 @@ fn a_url_must_pass_the_egress_rules() {
 }
 
 #[test]
+fn a_token_of_a_public_key_must_name_its_sender() {
+    for (issuer, keys, expected) in [
+        ("i", "", "is required"),
+        ("i", "claims: {}", ""),
+        ("i", "body_hash_claim: sha256", ""),
+        ("'https://accounts.google.com'", "claims: {}", "must name the sender"),
+        ("[i, accounts.google.com]", "claims: {email_verified: true}", "must name the sender"),
+        ("'https://accounts.google.com'", "claims: {email: a@b.example}", ""),
+    ] {
+        let verify = format!(
+            "type: jwt, jwks_url: 'https://a.test/', audience: a, issuer: {issuer}, {keys}"
+        );
+        match source(&verify) {
+            Ok(_) => assert_eq!(expected, "", "{verify}"),
+            Err(error) => assert!(
+                !expected.is_empty() && error.contains(&format!("verify.claims: {expected}")),
+                "{error}"
+            ),
+        }
+    }
+}
+
+#[test]
 fn weak_verification_has_a_warning() {
     for (verify, expected) in [
-        (format!("{JWT}: 'https://issuer.test/'"), "verify.claims: is not set"),
-        (
-            format!("{JWT}: 'https://issuer.test/', claims: {{email_verified: true}}"),
-            "verify.claims: identifies no sender",
-        ),
-        (format!("{JWT}: 'http://issuer.test/'"), "verify.jwks_url: is plain HTTP"),
+        (format!("{JWT}: 'http://issuer.test/', claims: {{}}"), "verify.jwks_url: is plain HTTP"),
         (
             "type: paypal, webhook_id: WEBHOOK_ID".to_owned(),
             "verify.webhook_id: is the id of PayPal's simulator",

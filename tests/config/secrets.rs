@@ -38,8 +38,6 @@ fn keys_and_the_provider_are_redacted() {
         let config = parse(secrets).unwrap();
         let shown = format!("{} {config:?}", redacted(&config));
         assert!(!shown.contains("ECAwQF"), "{shown}");
-        let unused = "secrets: has no effect: source_store.type is static".to_owned();
-        assert!(config.warnings().contains(&unused), "{:?}", config.warnings());
     }
 }
 

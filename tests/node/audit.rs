@@ -184,7 +184,7 @@ async fn the_published_client_pages_and_filters_the_audit_trail() {
     let params = ListAuditParams {
         since: Some(0),
         tenant: Some("a".to_owned()),
-        actor: Some("anonymous".to_owned()),
+        actor: Some(format!("uid:{}", geteuid().as_raw())),
         limit: Some(1),
         ..ListAuditParams::default()
     };

@@ -170,3 +170,25 @@ async fn a_start_and_a_command_find_the_store_from_any_directory() {
     assert!(node.path("data/default/store/CURRENT").exists());
     assert_eq!(std::fs::read_dir(elsewhere.path()).unwrap().count(), 0);
 }
+
+#[tokio::test]
+async fn a_store_under_an_earlier_working_directory_is_found_from_any_other_after_one_start() {
+    let mut node = TestNode::new(
+        json!({"node": {"data_dir": "data"}, "sources": {"demo": {"sinks": [{"type": "log"}]}}}),
+    );
+    let [earlier, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let instance_dir = earlier.path().canonicalize().unwrap().join("data/default");
+    std::fs::create_dir_all(instance_dir.join("store")).unwrap();
+
+    for directory in [&earlier, &other, &earlier] {
+        let mut command = node.command();
+        command.current_dir(directory.path());
+        node.spawn_as(command);
+        node.until_ready().await;
+        assert_eq!(node.path("data/default").canonicalize().unwrap(), instance_dir);
+
+        let reloaded = node.ctl(&["reload"]).await;
+        assert_eq!(reloaded.code, Some(0), "{reloaded:?}");
+        node.stop().await;
+    }
+}

@@ -1,6 +1,7 @@
 //! What other users, web pages and terminals can get from a node, and RFC 9110 on the operators' listeners.
 
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -8,7 +9,7 @@ use serde_json::json;
 
 use crate::common::http::head;
 use crate::common::node::run;
-use crate::common::{Client, TestNode, request, until};
+use crate::common::{Client, TestNode, in_time, request, require_root, until};
 
 const TOKEN: &str = "token-0123456789abcdef";
 
@@ -58,13 +59,13 @@ async fn without_tokens_only_loopback_and_listed_sites_are_served() {
 }
 
 #[tokio::test]
-async fn with_tokens_any_site_is_served_until_hosts_are_listed() {
+async fn with_tokens_any_host_is_served_until_hosts_are_listed() {
     let tokens = json!([{"name": "t", "token": TOKEN, "scopes": ["*"]}]);
     let mut node = TestNode::start(json!({"admin": {"tokens": tokens, "allowed_hosts": []}})).await;
     let service = format!("host: ankusa.svc:4002|authorization: bEARER  {TOKEN}");
     let page = format!("{service}|origin: https://other.test");
     for (admin, expected) in [
-        (json!({}), [200, 200]),
+        (json!({}), [200, 403]),
         (json!({"allowed_hosts": ["proxy.test"]}), [403, 403]),
         (json!({"allowed_hosts": ["*"]}), [200, 403]),
         (json!({"allowed_hosts": [], "tokens": []}), [403, 403]),
@@ -75,13 +76,94 @@ async fn with_tokens_any_site_is_served_until_hosts_are_listed() {
         let get = async |headers: &str| status(node.admin_port, "GET /v1/wal", headers).await;
         assert_eq!([get(&service).await, get(&page).await], expected, "{admin}");
     }
-    until("the warning", async || node.log().contains("admin.tokens is now empty").then_some(()))
-        .await;
     for entry in ["https://proxy.test", "*.test", "proxy.test/", "proxy.test:x", ""] {
         node.configure(json!({"admin": {"allowed_hosts": [entry]}}));
         node.config_file();
         let failed = node.ctl(&["reload"]).await;
         assert!(failed.err.contains("admin.allowed_hosts[0]"), "{entry}: {failed:?}");
+    }
+}
+
+#[tokio::test]
+async fn behind_a_proxy_that_adds_the_token_only_the_consoles_own_page_is_served() {
+    let tokens = json!([{"name": "t", "token": TOKEN, "scopes": ["*"]}]);
+    let node = TestNode::start(json!({"admin": {"tokens": tokens, "allowed_hosts": []}})).await;
+    for (headers, expected) in [
+        ("host: a.test|origin: http://a.test", 200),
+        ("host: 127.0.0.1:1|origin: https://a.test|sec-fetch-site: same-origin", 200),
+        ("host: 127.0.0.1:1|origin: http://a.test|x-forwarded-host: a.test", 200),
+        ("host: a.test|sec-fetch-site: none", 200),
+        ("host: a.test|origin: http://b.test", 403),
+        ("host: a.test|origin: https://b.a.test|sec-fetch-site: same-site", 403),
+        ("host: a.test|sec-fetch-site: cross-site", 403),
+    ] {
+        let headers = format!("{headers}|authorization: Bearer {TOKEN}");
+        assert_eq!(
+            status(node.admin_port, "POST /v1/dlq/replay", &headers).await,
+            expected,
+            "{headers}"
+        );
+    }
+}
+
+/// Sends a request from a socket of the user `nobody`, and returns the response.
+async fn as_another_user(port: u16, target: &'static str) -> String {
+    // The thread ends afterwards, so no other test runs as that user.
+    let exchange = move || {
+        rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65_534)).unwrap();
+        let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.write_all(&request("GET", target, &[("connection", "close")], b"")).unwrap();
+        std::io::read_to_string(stream).unwrap()
+    };
+    tokio::task::spawn_blocking(move || std::thread::spawn(exchange).join().unwrap()).await.unwrap()
+}
+
+#[tokio::test]
+async fn without_tokens_another_user_gets_only_health_and_metrics() {
+    if !require_root() {
+        return;
+    }
+    let node = TestNode::start(json!({"routes": {"enabled": true}})).await;
+    for (port, target, expected) in [
+        (node.admin_port, "/v1/queue", "401"),
+        (node.routes_port, "/admin/routes", "401"),
+        (node.admin_port, "/ready", "200"),
+        (node.admin_port, "/metrics", "200"),
+    ] {
+        let response = as_another_user(port, target).await;
+        assert_eq!(response.split(' ').nth(1), Some(expected), "{target}: {response}");
+        assert_eq!(status(port, &format!("GET {target}"), "host: localhost").await, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_reload_ends_only_the_streams_of_the_tokens_that_it_revokes() {
+    let token =
+        |name: &str| json!({"name": name, "token": format!("{name}-{TOKEN}"), "scopes": ["*"]});
+    let sources = json!({"demo": {"sinks": [{"type": "log"}]}});
+    let mut node = TestNode::start(
+        json!({"admin": {"tokens": [token("kept"), token("revoked")]}, "sources": sources}),
+    )
+    .await;
+    let watch = async |name: &str| {
+        let bearer = format!("Bearer {name}-{TOKEN}");
+        let headers = [("authorization", bearer.as_str()), ("connection", "close")];
+        let mut client = Client::tcp(node.admin_port).await;
+        client.send(&request("GET", "/v1/tail", &headers, b"")).await.unwrap();
+        client.more().await.unwrap();
+        client
+    };
+    let (mut kept, revoked) = (watch("kept").await, watch("revoked").await);
+
+    node.configure(json!({"admin": {"tokens": [token("kept")]}}));
+    node.config_file();
+    assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
+    let id = node.accepted(b"{}").await;
+
+    let has_hook = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(&id);
+    assert!(!has_hook(&in_time("the stream ends", revoked.rest()).await));
+    while !has_hook(kept.unread()) {
+        kept.more().await.unwrap();
     }
 }
 
@@ -145,7 +227,7 @@ fn assert_private(directory: &Path) {
 }
 
 #[tokio::test]
-async fn new_directories_are_private_and_an_existing_public_store_causes_a_warning() {
+async fn new_directories_are_private_and_an_existing_public_store_becomes_private() {
     let sources = json!({"demo": {"sinks": [{"type": "log"}]}});
     let mut node = TestNode::new(json!({"sources": sources, "backup": {"enabled": true}}));
     let (archive, backups) = (node.path("archive"), node.path("backups"));
@@ -170,15 +252,12 @@ async fn new_directories_are_private_and_an_existing_public_store_causes_a_warni
     ["data", "archive", "backups/backup", "salvage", "restore"]
         .iter()
         .for_each(|name| assert_private(&node.path(name)));
-    assert!(!node.log().contains("chmod 700"));
 
-    ["", "data", "data/default", "data/default/store"].into_iter().for_each(publish);
-    // A private temporary directory already protects the store.
-    let is_open = |path: &Path| path.metadata().unwrap().permissions().mode() & 1 == 1;
-    if node.path("data").ancestors().all(is_open) {
-        node.boot().await;
-        until("the warning", async || node.log().contains("chmod 700").then_some(())).await;
-    }
+    ["data", "data/default", "data/default/store"].into_iter().for_each(publish);
+    node.boot().await;
+    let mode = |name| node.path(name).metadata().unwrap().permissions().mode() & 0o777;
+    assert_eq!([mode("data"), mode("data/default")], [0o755, 0o750]);
+    assert_eq!(mode("data/default/origin.v1.json") & 0o007, 0, "a new file");
 }
 
 #[tokio::test]

@@ -151,6 +151,13 @@ async fn a_search_by_sink_status_and_text_is_sent_to_one_sink() {
         ctl(&node, "replays start search --sink audit --outcome pending").await["still_queued"],
         1
     );
+
+    // Once it is purged, it is sent only on request.
+    node.ctl(&["purge", "default", "--state", "pending", "--yes"]).await;
+    for (option, queued) in [("", 0), (" --outcome purged", 1)] {
+        let command = format!("replays start search --sink audit --text waiting{option}");
+        assert_eq!(ctl(&node, &command).await["queued"], queued);
+    }
 }
 
 #[tokio::test]

@@ -61,7 +61,9 @@ async fn the_file_of_init_becomes_that_of_init_with_the_store() {
         assert!(added.out.contains(step), "{added:?}");
     }
     assert!(bucket.contents().objects.is_empty());
-    assert_eq!(node.path("ankusa.secrets/backup-key").metadata().unwrap().mode() & 0o777, 0o600);
+    for key in ["ankusa.secrets/backup-key", "ankusa.secrets/kek"] {
+        assert_eq!(node.path(key).metadata().unwrap().mode() & 0o777, 0o600);
+    }
     assert_refused(&node, add(&node, &url), "storage already names the bucket s3://hooks").await;
 
     let changed = text(&node);

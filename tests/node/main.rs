@@ -82,6 +82,7 @@ mod restart;
 mod routes;
 mod rust_sdk;
 mod salvage;
+mod secret_markers;
 mod secrets;
 mod setup;
 mod sink_changes;

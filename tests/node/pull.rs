@@ -297,6 +297,19 @@ async fn the_long_poll_of_a_closed_connection_gets_no_message() {
 }
 
 #[tokio::test]
+async fn a_reload_ends_the_long_poll_of_a_revoked_token() {
+    let mut node = started().await;
+    let mut client = long_poll(&node).await;
+    let rotated = json!([{"name": "ci", "token": format!("new-{TOKEN}"), "queues": ["*"]}]);
+    node.configure(json!({"pull": {"tokens": rotated}}));
+    node.config_file();
+    assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
+
+    node.accepted(b"hook").await;
+    assert_eq!(client.answer().await.unwrap().status, 403);
+}
+
+#[tokio::test]
 async fn a_stop_ends_a_long_poll_with_an_empty_response() {
     let mut node = started().await;
     let mut client = long_poll(&node).await;

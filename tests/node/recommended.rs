@@ -61,11 +61,7 @@ async fn the_source_blocks_of_the_manual_are_those_of_init() {
             let printed = ankusa(&node, &format!("init --provider {id} --print {WORKER}")).await;
             assert_eq!(printed.code, Some(0), "{id}: {printed:?}");
             let lines = printed.out.split_inclusive('\n').skip(1);
-            let mut lines: String = lines.filter(|line| !line.starts_with("    # ")).collect();
-            // Unlike `init`, the page cannot give a source a secret id.
-            if !printed.out.starts_with(&format!("  {id}:\n")) {
-                lines = lines.replace("    sinks:\n", "    subpaths: false\n    sinks:\n");
-            }
+            let lines: String = lines.filter(|line| !line.starts_with("    # ")).collect();
             (*block, count) = (format!("yaml\nsources:\n  {id}:\n{lines}"), count + 1);
         }
     }
@@ -451,27 +447,6 @@ async fn a_node_from_one_command_loses_no_hook_with_a_wrong_secret_and_a_deleted
     })
     .await;
     assert_eq!(node.status().await["restore"]["resend"], Value::Null);
-}
-
-#[tokio::test]
-async fn the_first_advice_is_to_close_the_subpaths_of_a_source_that_anyone_can_use() {
-    let node = TestNode::new(json!({}));
-    let line = format!("init --provider none,strava,stripe {WORKER} --store s3://hooks/a");
-    assert_eq!(ankusa(&node, &line).await.code, Some(0));
-    let text = fs::read_to_string(node.path("ankusa.yml")).unwrap();
-    let check = async |source: &str| {
-        node.file("changed.yml", &format!("{text}{source}"));
-        let checked = ankusa(&node, "check-config --production --config changed.yml").await;
-        assert_eq!(checked.code, Some(0), "{checked:?}");
-        checked
-    };
-
-    let of_init = check("").await;
-    assert!(!(of_init.out + &of_init.err).contains("subpaths"));
-
-    let sinks = "sinks: [{url: 'https://worker.example/', allow_unsigned: true}]";
-    let open = check(&format!("  shop: {{provider: none, subpaths: true, {sinks}}}\n")).await;
-    assert!(open.out.starts_with("advice: sources.shop.subpaths: "), "{open:?}");
 }
 
 #[tokio::test]

@@ -88,7 +88,7 @@ async fn failed_start(node: &TestNode) -> String {
 }
 
 #[tokio::test]
-async fn a_rewrap_removes_plaintext_and_old_keys_from_every_file_of_the_store() {
+async fn a_start_removes_plaintext_and_a_rewrap_old_keys_from_every_file_of_the_store() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut node = node(json!({}));
     node.boot().await;
@@ -101,42 +101,46 @@ async fn a_rewrap_removes_plaintext_and_old_keys_from_every_file_of_the_store() 
     node.configure(json!({"secrets": {"kek": K1}}));
     node.boot().await;
     node.logged("secrets envelope-encrypted with key k1").await;
+    assert_eq!(kinds_with(&node, SECRET), [""; 0]);
     assert_eq!(node.ctl(&["sources", "delete", "acme", "deleted"]).await.code, Some(0));
     create(&node, &worker, "b").await;
+    let busy = offline(&node, &[], &[]).await;
+    assert!(busy.code == Some(1) && busy.err.contains("stop it first"), "{busy:?}");
+    assert_works(&node, &worker).await;
+    assert_eq!(node.stop().await, Some(0));
+
+    node.configure(json!({"secrets": {"kek": K2, "kek_previous": [K1]}}));
+    node.boot().await;
     let stale = async |node: &TestNode, count: u32| {
         let line = format!("ankusa_sources_needing_rewrap{{instance=\"default\"}} {count}\n");
         assert!(node.admin("/metrics").await.text().contains(&line), "{line}");
     };
-    stale(&node, 1).await;
+    stale(&node, 2).await;
     let dry_run = node.ctl(&["secrets", "rewrap", "--dry-run"]).await;
-    assert_eq!(dry_run.out, "would rewrap=1 current=1 key=k1\n", "{dry_run:?}");
-    assert_eq!(kinds_with(&node, SECRET), ["sst"]);
-    let busy = offline(&node, &[], &[]).await;
-    assert!(busy.code == Some(1) && busy.err.contains("stop it first"), "{busy:?}");
+    assert_eq!(dry_run.out, "would rewrap=2 current=0 key=k2\n", "{dry_run:?}");
 
     let done = node.ctl(&["secrets", "rewrap"]).await;
-    assert_eq!(done.out, "rewrapped=1 current=1 key=k1\n", "{done:?}");
-    assert_eq!(kinds_with(&node, SECRET), [""; 0]);
-    // Only the tables remain, because the WAL that had the row of `b` is gone.
-    assert_eq!(kinds_under(&node, UNDER_K1), ["sst"]);
+    assert_eq!(done.out, "rewrapped=2 current=0 key=k2\n", "{done:?}");
+    assert_eq!(kinds_under(&node, UNDER_K1), [""; 0]);
+    assert_eq!(kinds_under(&node, UNDER_K2), ["sst"]);
     stale(&node, 0).await;
     assert_eq!(node.admin("/v1/tenants/acme/sources/a").await.value()["revision"], 1);
     assert!(node.admin("/v1/audit").await.text().contains("secrets.rewrap"));
     assert_works(&node, &worker).await;
     node.kill();
 
-    node.configure(json!({"secrets": {"kek": K2}}));
+    node.configure(json!({"secrets": {"kek": K1, "kek_previous": []}}));
     assert!(failed_start(&node).await.contains("stored source acme.a: unknown_key"));
     let stopped = offline(&node, &[], &[]).await;
     assert!(stopped.code == Some(1) && stopped.err.contains("source acme.a"), "{stopped:?}");
-    let previous = [("ANKUSA_KEK_PREVIOUS", K1)];
+    let previous = [("ANKUSA_KEK_PREVIOUS", K2)];
     let dry_run = offline(&node, &["--dry-run", "--json"], &previous).await;
     assert_eq!(dry_run.value()["rewrapped"], 2);
-    assert_eq!(kinds_under(&node, UNDER_K2), [""; 0]);
-    for expected in ["rewrapped=2 current=0 key=k2\n", "rewrapped=0 current=2 key=k2\n"] {
+    assert_eq!(kinds_under(&node, UNDER_K1), [""; 0]);
+    for expected in ["rewrapped=2 current=0 key=k1\n", "rewrapped=0 current=2 key=k1\n"] {
         let done = offline(&node, &[], &previous).await;
         assert_eq!(done.out, expected, "{done:?}");
-        assert_eq!(kinds_under(&node, UNDER_K1), [""; 0]);
+        assert_eq!(kinds_under(&node, UNDER_K2), [""; 0]);
     }
     node.boot().await;
     assert_works(&node, &worker).await;

@@ -117,10 +117,15 @@ async fn a_resend_after_a_move_repeats_only_the_delivery_that_failed() {
 
     reload(&mut node, &[sink(&mail), sink(&rejecting)]).await;
     reload(&mut node, &[sink(&mail), sink(&repaired)]).await;
-    let told = node.ctl(&["resend", &id]).await;
+    for (sink, outcome) in [("http:0", "delivered"), ("http:1", "dead")] {
+        let found = node.ctl(&["search", "--sink", sink, "--outcome", outcome]).await;
+        assert!(found.out.contains(&id), "{sink} is not {outcome}: {found:?}");
+    }
+
+    let resent = node.ctl(&["resend", &id]).await;
     assert!(
-        told.out.contains("http:0: nothing is sent, because the sink has the hook"),
-        "{told:?}"
+        resent.out.contains("http:0: nothing is sent, because the sink has the hook"),
+        "{resent:?}"
     );
     until_received(&repaired, 1).await;
     node.drained().await;

@@ -43,7 +43,10 @@ async fn a_source_file_is_read_like_the_configuration() {
     let empty = put(&node, b"verify:\nsinks: [{type: log}]", &[]).await;
     assert!(empty.code == Some(1) && empty.err.contains("verify: is empty"), "{}", empty.err);
 
-    let created = put(&node, &utf16, &[]).await;
+    let unasked = put(&node, &utf16, &[]).await;
+    assert!(unasked.code == Some(1) && unasked.err.contains("--expand"), "{}", unasked.err);
+
+    let created = put(&node, &utf16, &["--expand"]).await;
     assert!(created.err.contains("warning: verify.secret: starts or ends with"), "{}", created.err);
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let body = json!({"id": "evt_1", "meta": {"at": now}}).to_string();

@@ -15,6 +15,7 @@ pub(crate) const ORDER: &[&str] = &[
     "canary",
     "sync",
     "supervision",
+    "secret_ids",
     "spans",
     "steady",
     "last_error",

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 pub use self::follow::FollowedPage;
 use super::{Admin, AdminError};
-use crate::archive::{ArchiveError, as_shown};
+use crate::archive::ArchiveError;
 use crate::history::read::QueuedRows;
 use crate::history::{
     HistoryEntry, HistoryQuery, Outcome, PayloadCursor, PayloadHit, PayloadPage, PayloadScan,
@@ -160,11 +160,6 @@ impl Admin {
             gap.to = gap.to.max(at_ms);
         }
         hits.iter().map(|_| None).collect()
-    }
-
-    /// Returns the hook as an operator's filter may see it: without its hidden header values and query parameters.
-    pub fn redact_hook(&self, hook: &Envelope) -> Envelope {
-        as_shown(hook, &self.handles.sources.table().now()).into_owned()
     }
 
     /// Returns a hook's entry with its request, as [`Self::describe_hook`] shows it, and its body. CPU-bound.

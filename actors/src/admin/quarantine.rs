@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
-use crate::archive::as_shown;
 use crate::history::HistoryQuery;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
@@ -279,7 +278,7 @@ impl HookReader<'_> {
         entry.dedupe_key = Some(event_id(hook));
         entry.event_type = source.and_then(|source| source.selector().event_type(hook));
         if self.may_read_headers {
-            let shown = as_shown(hook, self.sources);
+            let shown = self.sources.secrets_of(&hook.source_id).as_stored(hook);
             entry.user_agent = last_header(&shown, "user-agent");
             entry.forwarded_for = last_header(&shown, "x-forwarded-for");
         }

@@ -58,7 +58,7 @@ pub use fetch::{Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalS
 pub(crate) use handle::Searcher;
 pub use handle::{ArchiveHandle, CompactorStatus, FlushReport};
 pub(crate) use local_move::{MovePhase, MoveStatus};
-pub(crate) use matcher::{HookMatcher, as_shown};
+pub(crate) use matcher::HookMatcher;
 pub(crate) use peers::{ArchiveRevision, InheritedArchive, PeerArchive, PeerReader};
 pub(crate) use read_ahead::ReadAhead;
 pub use reconcile::{NodeFilter, ReconcileReport};

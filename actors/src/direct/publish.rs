@@ -139,16 +139,12 @@ impl Publish {
         attempts: &mut [Option<SinkAttempt>],
         reply: &mut Option<PublishReply>,
     ) -> Result<(), NotPublished> {
-        let PublishRequest { source, envelope, .. } = &self.request;
-        let forwarded = source.forwarded_headers(envelope);
-        let delivery =
-            Delivery { envelope: Arc::clone(envelope), attempt: 1, replay_id: None, forwarded };
-        let claim = self.check_in(&delivery).await?;
+        let claim = self.check_in().await?;
         let claim = claim.as_deref();
 
         // Probe first, so that during an outage the healthy sinks get no hooks that the provider will send again.
         if !self.probes.is_empty() {
-            let mut probing = pin!(self.call(CallRound::Probes, &delivery, claim, attempts));
+            let mut probing = pin!(self.call(CallRound::Probes, claim, attempts));
             let Ok(probed) = timeout(PROBE_WAIT, &mut probing).await else {
                 let refusal = Err(DirectFailure::BreakerOpen.into());
                 if let Some(reply) = reply.take() {
@@ -159,16 +155,18 @@ impl Publish {
             };
             probed?;
         }
-        self.call(CallRound::Others, &delivery, claim, attempts).await
+        self.call(CallRound::Others, claim, attempts).await
     }
 
     /// Returns the reference to the body in the claim store, if a sink needs one.
-    async fn check_in(&self, delivery: &Delivery) -> Result<Option<String>, NotPublished> {
+    async fn check_in(&self) -> Result<Option<String>, NotPublished> {
         let PublishRequest { source, envelope, selection, deadline, trace, .. } = &self.request;
-        let sized = spans::sized(delivery);
         let mut sinks = source.sinks.iter().enumerate();
-        let needs_claim =
-            sinks.any(|(index, sink)| selection.contains(index) && sink.needs_claim(&sized));
+        let needs_claim = sinks.any(|(index, sink)| {
+            selection.contains(index)
+                && sink.inline_max_bytes().is_some()
+                && sink.needs_claim(&spans::sized(&source.delivery(index, envelope)))
+        });
         if !needs_claim {
             return Ok(None);
         }
@@ -185,7 +183,6 @@ impl Publish {
     async fn call(
         &self,
         round: CallRound,
-        delivery: &Delivery,
         claim: Option<&str>,
         attempts: &mut [Option<SinkAttempt>],
     ) -> Result<(), NotPublished> {
@@ -194,7 +191,7 @@ impl Publish {
         for (index, (sink, attempt)) in sinks {
             if self.request.selection.contains(index) && self.round_of(index) == round {
                 calls.push(async move {
-                    *attempt = Some(self.attempt(index, sink.as_ref(), delivery, claim).await);
+                    *attempt = Some(self.attempt(index, sink.as_ref(), claim).await);
                 });
             }
         }
@@ -221,18 +218,10 @@ impl Publish {
     }
 
     /// Calls one sink. Its panic, or the end of the deadline, is a failure like any other.
-    async fn attempt(
-        &self,
-        index: usize,
-        sink: &dyn Sink,
-        delivery: &Delivery,
-        claim: Option<&str>,
-    ) -> SinkAttempt {
+    async fn attempt(&self, index: usize, sink: &dyn Sink, claim: Option<&str>) -> SinkAttempt {
         let started = Instant::now();
-        let (mut sent, span) = spans::attempt(delivery, sink);
-        if let Some(cookies) = self.request.source.cookies_for(index, &delivery.envelope) {
-            sent.to_mut().forwarded.push(cookies);
-        }
+        let delivery = self.request.source.delivery(index, &self.request.envelope);
+        let (sent, span) = spans::attempt(&delivery, sink);
 
         let deadline = self.request.deadline;
         let waiting =
@@ -265,7 +254,7 @@ impl Publish {
         let failure = match ended {
             Ok(Ok(mut attempted)) => {
                 status = attempted.status;
-                reply = attempted.reply.take().map(|reply| self.pass_on(*reply, delivery));
+                reply = attempted.reply.take().map(|reply| self.pass_on(*reply, &delivery));
                 PublishFailure::of(sink, attempted)
             }
             Ok(Err(_panic)) => Some(PublishFailure::unreachable("the sink panicked")),

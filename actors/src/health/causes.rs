@@ -302,7 +302,9 @@ fn sources(health: &Health, finder: &mut Finder<'_>) {
         let subject = Subject::Source(&source.source_id);
         if let Some(conflict) = &source.conflict {
             let finding = finder.add(Kind::SourceMisconfigured, Critical, subject);
-            finding.detail(format!("Some hooks get 503 or reach the wrong sinks: {conflict}"));
+            finding.detail(format!(
+                "Some hooks get 503, or do not reach their sinks as intended: {conflict}"
+            ));
         }
         if let Some((polled, other)) = &source.tally.other_webhook
             && source.polled_webhook.as_ref() == Some(polled)

@@ -66,6 +66,9 @@ impl Subject<'_> {
 /// The label of the note that says why requests failed.
 pub(super) const CAUSE: &str = "Cause";
 
+/// The label of the note that quotes a worker's response, which can have a customer's data.
+pub(super) const RESPONSE: &str = "Response";
+
 /// A fact about the cause of a finding, such as a worker's response. An incident states each once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Note {
@@ -222,6 +225,15 @@ pub struct Findings {
 }
 
 impl Findings {
+    /// Returns the findings as a message may report them.
+    pub(crate) fn without_responses(&self) -> Self {
+        let mut open = self.open.clone();
+        for finding in &mut open {
+            finding.notes.retain(|note| note.label != RESPONSE);
+        }
+        Self { open, ..Self::default() }
+    }
+
     /// Returns the number of findings of one kind and severity.
     pub fn count(&self, kind: Kind, severity: Severity) -> u64 {
         let first = self.open.partition_point(|finding| finding.kind < kind);

@@ -1,7 +1,7 @@
 //! Explains the undelivered hooks of a sink: the worker's response, and the step that fits the class of the error.
 
 use super::dependencies::Dependency;
-use super::findings::{Finding, WaitingHooks};
+use super::findings::{Finding, RESPONSE, WaitingHooks};
 use super::kinds::THEN_RETRY;
 use super::repairs::{SinkEvidence, UNSIGNED, repair};
 use super::{Kind, SinkStatus, interactions};
@@ -90,7 +90,7 @@ impl<'a> AttemptError<'a> {
     fn add_notes(self, finding: &mut Finding, label: &'static str) {
         finding.note(label, shortened_error(self.error));
         if let Some(response) = self.response.and_then(excerpt) {
-            finding.note("Response", format!("\"{response}\""));
+            finding.note(RESPONSE, format!("\"{response}\""));
         }
     }
 }

@@ -252,7 +252,7 @@ impl NotifierState {
 
     fn observe(&mut self, health: &Health) {
         let reading = ListReading {
-            listed: health.findings.incidents(|_| true),
+            listed: health.findings.without_responses().incidents(|_| true),
             states: health.findings.dependency_states(),
             dismissed_ms: health.dismissed_entries(),
             is_complete: health.unknown.is_empty(),

@@ -135,7 +135,7 @@ impl Message {
     fn describe(&mut self, incident: &Incident) {
         self.title = plain(&incident.title, MAX_TITLE_BYTES);
 
-        // A short effect leaves its space to the others, because a worker's response is at the end of its line.
+        // A short effect leaves its space to the others, because an error is at the end of its line.
         let effects = &incident.effects[..incident.effects.len().min(MAX_EFFECTS)];
         let mut bytes_left = MAX_EFFECTS_BYTES;
         for (index, effect) in effects.iter().enumerate() {

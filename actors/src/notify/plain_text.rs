@@ -1,10 +1,11 @@
-//! Makes a text inert in a chat. An entry quotes workers and senders, and must not become their mention, link or markup.
+//! Makes a text inert in a chat. An entry quotes event types and errors, and must not become their mention, link or markup.
 //!
 //! Each chat has its own escapes, and shows those of the others literally. So a character with a meaning becomes its
 //! fullwidth form, such as `＠`, and an address gets brackets, as in `example[.]com`. Both are visible, so that a reader
-//! never copies a hidden character. Only the next step keeps its commands and keys, because it quotes no worker.
+//! never copies a hidden character. Only the next step keeps its commands and keys, because it quotes nothing.
 
 use crate::health::Kind;
+use crate::secret_ids;
 
 /// These characters start a mention, a link, a heading or an emphasis in Slack, Mattermost or Discord.
 const MARKUP: &str = "<>@*~|#\\";
@@ -34,11 +35,6 @@ const NOT_DOMAINS: [&str; 12] = [
 /// The schemes in the names of buckets, which no chat opens.
 const BUCKET_SCHEMES: [&str; 3] = ["s3", "gs", "oci"];
 
-const SECRET_SUFFIX_DIGITS: usize = 32;
-
-/// It is a word, so that a command with it stays a command, and tells the reader what to fill in.
-const HIDDEN_SUFFIX: &str = "HIDDEN";
-
 const ELLIPSIS: &str = "…";
 
 /// Returns `text` as one inert line of at most `max_bytes`.
@@ -53,8 +49,8 @@ pub(super) fn plain_step(text: &str, max_bytes: usize) -> String {
 
 fn inert_line(text: &str, max_bytes: usize, is_step: bool) -> String {
     let mut line = String::new();
-    let text = without_secret_ids(text);
-    let mut rest = text.as_str();
+    let text = secret_ids::hide(text);
+    let mut rest = &*text;
     while let Some(first) = rest.chars().next() {
         // A command is one piece, so that the limit never cuts it.
         let (piece, after) = match command_at(rest).filter(|_| is_step) {
@@ -72,22 +68,6 @@ fn inert_line(text: &str, max_bytes: usize, is_step: bool) -> String {
         rest = after;
     }
     line
-}
-
-/// Hides the random suffix that `ankusa init` gives the id of a source without verification. It is the source's only credential.
-fn without_secret_ids(text: &str) -> String {
-    let mut parts = text.split('_');
-    let mut hidden = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let digits = part.bytes().take_while(u8::is_ascii_hexdigit).count();
-        hidden.push('_');
-        if digits == SECRET_SUFFIX_DIGITS {
-            hidden.extend([HIDDEN_SUFFIX, &part[digits..]]);
-        } else {
-            hidden.push_str(part);
-        }
-    }
-    hidden
 }
 
 /// Returns the command at the start of `text`, with its backticks, unless it could hold a mention or a link.

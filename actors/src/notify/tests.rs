@@ -374,10 +374,13 @@ fn foreign_text_has_no_mention_link_or_markup() {
     }
     assert_eq!(plain_step("Run `ankusa ctl retry`.", 20), "Run …");
 
-    let step =
-        "Run `ankusa ctl dlq replay --source my_shop_SUFFIX` for /webhooks/my_shop_SUFFIX/in.";
-    let secret = step.replace("SUFFIX", "0123456789abcdef0123456789abcdef");
-    assert_eq!(plain_step(&secret, 200), step.replace("SUFFIX", "HIDDEN"));
+    let id = "my_shop_0123456789abcdef0123456789abcdef";
+    crate::secret_ids::add(id, &serde_json::from_str("{}").unwrap());
+    let step = "Run `ankusa ctl dlq replay --source ID` for /webhooks/ID/in.";
+    assert_eq!(
+        plain_step(&step.replace("ID", id), 200),
+        step.replace("ID", "my_shop_HIDDEN3eb1bd43")
+    );
 }
 
 #[tokio::test(start_paused = true)]

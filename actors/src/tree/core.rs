@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tracing::warn;
+
 use super::Tree;
 use crate::backup::record_start;
 use crate::intake::record_mode;
@@ -29,6 +31,7 @@ impl Tree {
         let queue = self.after_move_record(queue);
         let queue = self.after_coverage(queue);
         let services = self.after_mode(self.subtree("services", Self::services));
+        let services = self.after_encryption(services);
         self.supervisor(
             "core",
             Strategy::RestForOne,
@@ -117,6 +120,22 @@ impl Tree {
         let store = self.handles.store.clone();
         let is_dual = self.options.intake.is_some();
         services.after(move || record_mode(store.clone(), is_dual))
+    }
+
+    /// Encrypts the secrets of runtime sources before a backup can copy them.
+    fn after_encryption(&self, services: ChildSpec) -> ChildSpec {
+        if self.options.is_draining {
+            return services;
+        }
+        let handles = self.handles.clone();
+        services.after(move || {
+            let (sources, store) = (handles.sources.clone(), handles.store.clone());
+            async move {
+                if let Err(error) = sources.encrypt_plaintext(&store).await {
+                    warn!(%error, "cannot encrypt the secrets of the runtime sources; run `ankusa ctl secrets rewrap`");
+                }
+            }
+        })
     }
 
     /// The pair restarts together, because an unacknowledged group belongs to both.

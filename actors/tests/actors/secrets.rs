@@ -21,6 +21,9 @@ use serde_json::{from_value, json};
 
 use crate::common::{Bench, HTTP, open_source, secs};
 
+/// The start of an envelope under the key `k1`.
+const UNDER_K1: &str = "AENC:QUVOQwECazE";
+
 struct Builder;
 
 impl BuildSource for Builder {
@@ -134,20 +137,23 @@ async fn a_rewrap_that_fails_midway_leaves_every_source_readable_and_can_be_repe
     let node = bench.start().await;
     store_many(&node).await;
     let node = restart(&mut bench, node, &[1]).await.unwrap();
+    assert_eq!(rows_with(&bench, "hunter2"), 0, "a start with a key encrypts");
+
+    let node = restart(&mut bench, node, &[2, 1]).await.unwrap();
     let (sources, store) = (&node.handles().sources, &node.handles().store);
     assert_eq!(sources.rewrap(store, true).await.unwrap().rewrapped, 1_200);
-    assert_eq!(rows_with(&bench, "hunter2"), 1_200);
+    assert_eq!(rows_with(&bench, UNDER_K1), 1_200);
 
     bench.disk.fail(Fault::refuse(SimOp::Apply, FailureClass::IoError).after(1));
     assert!(matches!(sources.rewrap(store, false).await, Err(RewrapError::Unavailable(_))));
-    assert_eq!((rows_with(&bench, "hunter2"), rows_with(&bench, "secrets.rewrap")), (700, 1));
+    assert_eq!((rows_with(&bench, UNDER_K1), rows_with(&bench, "secrets.rewrap")), (700, 1));
     secs(60).await;
     assert_many_are_intact(&node);
 
     let report = sources.rewrap(store, false).await.unwrap();
     assert_eq!((report.rewrapped, report.current), (700, 500));
-    assert_eq!((rows_with(&bench, "hunter2"), rows_with(&bench, "secrets.rewrap")), (0, 3));
-    assert_many_are_intact(&restart(&mut bench, node, &[1]).await.unwrap());
+    assert_eq!((rows_with(&bench, UNDER_K1), rows_with(&bench, "secrets.rewrap")), (0, 3));
+    assert_many_are_intact(&restart(&mut bench, node, &[2]).await.unwrap());
 }
 
 #[tokio::test(start_paused = true)]

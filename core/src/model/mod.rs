@@ -22,8 +22,8 @@ pub use outgoing::{
 };
 use request::header_name;
 pub use request::{
-    certificate, client_ip, conventions, dedupe, filter, gcra, handshake, network, ordering,
-    peer_identity, proxy_protocol, rate_limit, route, stored_headers, trace, verify,
+    certificate, client_ip, conventions, dedupe, filter, gcra, handshake, hook_secrets, network,
+    ordering, peer_identity, proxy_protocol, rate_limit, route, stored_headers, trace, verify,
 };
 #[doc(hidden)]
 pub use request::{subpath, url_check};

@@ -31,8 +31,6 @@ sources:
     provider: none
     # The demo shows the node's acknowledgement instead of the worker's empty response.
     reply: false
-    # Anyone can guess this id, and must not reach the worker's other paths.
-    subpaths: false
     sinks:
       - {type: log, name: log}
       - {name: worker, url: "http://worker:8080/hooks", secret: "${SINK_SECRET}"}

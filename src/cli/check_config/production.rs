@@ -44,12 +44,7 @@ pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitC
 }
 
 fn check(config: &Config, file: &Path, text: &str) -> Findings {
-    // Access for strangers is the first advice.
     let mut findings = Findings::default();
-    for (id, spec) in &config.sources {
-        source::check_subpaths(id, spec, &mut findings);
-    }
-
     node::check_host(config, &mut findings);
     node::check_directories(config, file, &mut findings);
 

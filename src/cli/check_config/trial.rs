@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use ankusa_actors::model::envelope::Envelope;
+use ankusa_actors::model::hook_secrets::hidden_id;
 use ankusa_actors::model::sink_spec::SinkKind;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::transform::{Rendered, Transform, TransformError};
@@ -108,7 +109,10 @@ fn source_of<'a>(
     id: Option<&str>,
 ) -> Result<(&'a String, &'a SourceSpec), String> {
     let source = match id {
-        Some(id) => config.sources.get_key_value(id),
+        Some(id) => config
+            .sources
+            .iter()
+            .find(|(own, _)| *own == id || hidden_id(own).as_deref() == Some(id)),
         None if config.sources.len() == 1 => config.sources.iter().next(),
         None => None,
     };
@@ -151,14 +155,15 @@ impl BuiltSource {
             Trial::new(self.source.selector(), sinks, hook, &[]);
 
         // Render the templates of the selected ones.
-        let forwarded = self.source.forwarded_headers(hook);
+        let shared = Arc::new(hook.clone());
         let mut sinks = Vec::new();
         for (trial, transform) in trials.into_iter().zip(&self.transforms) {
             let mut sink = SinkReport { trial, rendered: None, error: None, invalid_body: None };
             if let Some(transform) = transform
                 && sink.trial.selected
             {
-                sink.record(transform.render(hook, &forwarded));
+                let delivery = self.source.delivery(sink.trial.index, &shared);
+                sink.record(transform.render(&delivery.envelope, &delivery.forwarded));
             }
             sinks.push(sink);
         }

@@ -39,6 +39,9 @@ pub(super) struct HookArgs {
     /// Print the hook as JSON with its body, for `ankusa send` and `ankusa check-config --hook`
     #[arg(long, conflicts_with_all = ["body", "redeliver"])]
     pub(super) with_body: bool,
+    /// Do not mask signatures, tokens and a secret source id. Whoever reads the output can then send hooks
+    #[arg(long, conflicts_with_all = ["body", "redeliver"])]
+    with_credentials: bool,
     /// Send the hook again, to the current sinks of its source
     #[arg(long, conflicts_with = "body")]
     pub(super) redeliver: bool,
@@ -88,7 +91,12 @@ impl HookArgs {
         let path = format!("/v1/hooks/{}{part}", in_path(&self.id));
         let all_local = self.all_local.then(|| "true".to_owned());
         let sink = if part == "/redeliver" { self.sink.clone() } else { None };
-        with_query(&path, [("all_local", all_local), ("sink", sink)])
+        let with_credentials =
+            (self.with_credentials && part.is_empty()).then(|| "true".to_owned());
+        with_query(
+            &path,
+            [("all_local", all_local), ("sink", sink), ("with_credentials", with_credentials)],
+        )
     }
 
     /// Returns the request target of the hook with the reasons for its waits. An older node rejects it.
@@ -190,6 +198,7 @@ pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
     let headers = hook.shift_remove("headers").unwrap_or_default();
     let deliveries = hook.shift_remove("deliveries").unwrap_or_default();
     let mut history = hook.shift_remove("history").unwrap_or_default();
+    let masked = hook.shift_remove("masked").unwrap_or_default();
     explain_skips(&mut history);
     if let Some(key) = hook.get("dedupe_key").filter(|key| !key.is_null()) {
         hook.insert("event_id".to_owned(), super::search::provider_event_id(key));
@@ -208,6 +217,11 @@ pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
     for header in elements(&headers) {
         let _ =
             writeln!(text, "{}: {}", render::cell(&header["name"]), render::cell(&header["value"]));
+    }
+
+    let masked: Vec<_> = elements(&masked).map(render::cell).collect();
+    if !masked.is_empty() {
+        let _ = writeln!(text, "\nMasked without --with-credentials: {}", masked.join(", "));
     }
     text
 }

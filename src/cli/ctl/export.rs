@@ -52,9 +52,12 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct ExportArgs {
     #[command(flatten)]
     pub(super) selection: HookSelection,
-    /// Remove signatures, tokens and a secret source id, for a file that others can read. Customers' data stays
+    /// Also remove the tokens in bodies and the workers' responses, for a file that others can read. Customers' data stays
     #[arg(long)]
     redact: bool,
+    /// Do not mask signatures, tokens and a secret source id. Whoever reads the output can then send hooks
+    #[arg(long, conflicts_with = "redact")]
+    with_credentials: bool,
     /// Print each new hook once it is durable, oldest first, until the output closes. With --since, begin in the past
     #[arg(long, conflicts_with_all = ["outcome", "status", "until"])]
     follow: bool,
@@ -64,7 +67,7 @@ impl ExportArgs {
     /// Returns the query parameters that select the hooks, and the members of their lines.
     pub(super) fn parameters(&self) -> Result<Vec<(&'static str, String)>, String> {
         let mut parameters = self.selection.parameters()?;
-        parameters.extend(line_options::parameters(self.redact));
+        parameters.extend(line_options::parameters(self.redact, self.with_credentials));
         Ok(parameters)
     }
 }

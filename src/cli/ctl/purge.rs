@@ -72,7 +72,9 @@ impl PurgeScope {
             return Ok(Self { tenant, source: args.source.clone(), hook: None });
         };
 
-        let hook = ApiCall::get(format!("/v1/hooks/{}", in_path(id))).object(client).await?;
+        let hook = ApiCall::get(format!("/v1/hooks/{}?with_source_id=true", in_path(id)))
+            .object(client)
+            .await?;
         let hook = Value::from(hook);
         let tenant = hook["tenant_id"].as_str().unwrap_or(DEFAULT_TENANT).to_owned();
         let source = hook["source_id"].as_str().unwrap_or_default().to_owned();

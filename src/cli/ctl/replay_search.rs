@@ -91,11 +91,18 @@ impl SearchReplay<'_> {
     /// Exits 1 if a hook could not be sent, or the search left some out.
     pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
         // One hook more than the limit shows that there are too many.
-        let MatchingHooks { hooks, is_partial, searched_at } =
+        let MatchingHooks { mut hooks, is_partial, searched_at } =
             search::matching(client, self.parameters.clone(), MAX_RESENT + 1).await?;
         if hooks.len() > MAX_RESENT && self.job.is_none() {
             return Err(format!(
                 "more than {MAX_RESENT} hooks match, so nothing was sent; narrow the search, or add --job"
+            ));
+        }
+
+        let purged = hooks.extract_if(.., |hook| self.omits(hook)).count();
+        if purged > 0 {
+            print_error(format_args!(
+                "purged hooks left out: {purged}; to send them, add --outcome purged"
             ));
         }
 
@@ -130,6 +137,18 @@ impl SearchReplay<'_> {
         });
         let printed = print_result(&render_value(&totals, json));
         Ok(if is_partial || skipped > 0 { ExitCode::FAILURE } else { printed })
+    }
+
+    fn is_named(&self, hook: &HistoryEntry) -> bool {
+        self.parameters.iter().any(|(_, value)| value == hook.id.as_str())
+    }
+
+    /// Whether an operator has cancelled the hook, and the search does not ask for such hooks.
+    fn omits(&self, hook: &HistoryEntry) -> bool {
+        let selects_purged = self.parameters.iter().any(|(name, value)| {
+            *name == "outcome" && Outcome::parse(value) == Some(Outcome::Purged)
+        });
+        hook.is_purged_for(self.sink) && !selects_purged && !self.is_named(hook)
     }
 
     /// The job ends at `until_ms`, the newest match, so that it sends no hook that arrived after the confirmation.
@@ -195,8 +214,7 @@ impl SearchReplay<'_> {
         for (done, hook) in hooks.iter().enumerate() {
             let id = hook.id;
             let next_at = Instant::now() + interval;
-            let is_named = self.parameters.iter().any(|(_, value)| value == id.as_str());
-            match send(client, hook, self.sink, is_named).await {
+            match send(client, hook, self.sink, self.is_named(hook)).await {
                 Ok(SendOutcome::Queued) => totals.queued += 1,
                 Ok(SendOutcome::StillQueued) => totals.still_queued += 1,
                 Err(why) if OF_ONE_HOOK.iter().any(|code| why.starts_with(code)) => {

@@ -410,7 +410,9 @@ async fn may_sign_as_provider(client: &NodeClient, request: &Value) -> bool {
 /// Returns the definition of the source that a release names, or else of its hook's source.
 async fn released_source(client: &NodeClient, request: &Value) -> Option<Value> {
     let selection = match (request["source_id"].as_str(), request["id"].as_str()) {
-        (None, Some(id)) => &look_up(client, format!("/v1/hooks/{id}")).await.ok()?,
+        (None, Some(id)) => {
+            &look_up(client, format!("/v1/hooks/{id}?with_source_id=true")).await.ok()?
+        }
         _other => request,
     };
     let id = selection["source_id"].as_str()?;

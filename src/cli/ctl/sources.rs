@@ -19,7 +19,7 @@ use super::named::SelectedNames;
 use super::render::OutputShape;
 use super::reply::elements;
 use super::{render, status, table, with_newline};
-use crate::config::{self, DefinitionKind, Environment};
+use crate::config::{self, DefinitionKind, Environment, References};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SourcesVerb {
@@ -50,7 +50,10 @@ pub(super) struct PutArgs {
     source: SourceArgs,
     /// A YAML or JSON file with the keys of one source in the configuration; `-` reads standard input
     file: PathBuf,
-    /// Do not expand references to variables and files. Use this for a file from someone who must not read yours
+    /// Replace references to variables and files with their values. Never use this for a file from someone who must not read yours
+    #[arg(long, conflicts_with = "no_expand")]
+    expand: bool,
+    /// Send text that looks like a reference as it is. Without either option, a reference is an error
     #[arg(long)]
     no_expand: bool,
     /// Replace the source only if it is at this revision
@@ -163,9 +166,14 @@ pub(super) async fn rejections(
 }
 
 async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, String> {
-    let PutArgs { source, file, no_expand, revision, force } = args;
-    let environment = if *no_expand { None } else { Some(Environment::of_the_process()) };
-    let spec = read_part(file, DefinitionKind::Source, environment.as_ref())?;
+    let PutArgs { source, file, expand, no_expand, revision, force } = args;
+    let environment = Environment::of_the_process();
+    let references = match (expand, no_expand) {
+        (true, _) => References::Expand(&environment),
+        (false, true) => References::Keep,
+        (false, false) => References::Refuse,
+    };
+    let spec = read_part(file, DefinitionKind::Source, references)?;
     warn_of_ignored(&spec, "tenant", &source.tenant);
     warn_of_ignored(&spec, "name", &source.name);
 
@@ -305,17 +313,17 @@ pub(super) async fn request_json(
 
 /// Reads a route file.
 pub(super) fn read(file: &Path) -> Result<Map<String, Value>, String> {
-    read_part(file, DefinitionKind::Route, None)
+    read_part(file, DefinitionKind::Route, References::Keep)
 }
 
 pub(super) fn read_part(
     file: &Path,
     part: DefinitionKind,
-    environment: Option<&Environment>,
+    references: References<'_>,
 ) -> Result<Map<String, Value>, String> {
     let is_stdin = file == Path::new("-");
     let text = if is_stdin { config::read_document(std::io::stdin()) } else { config::read(file) };
-    text.and_then(|text| part.parse(&text, environment))
+    text.and_then(|text| part.parse(&text, references))
         .map_err(|why| format!("{}: {why}", file.display()))
 }
 

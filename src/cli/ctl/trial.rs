@@ -15,7 +15,7 @@ use super::client::NodeClient;
 use super::render::{cell, printable};
 use super::reply::Reply;
 use super::{search, sources};
-use crate::config::DefinitionKind;
+use crate::config::{DefinitionKind, References};
 use crate::sources::preview::Preview;
 use crate::sources::trial::SinkTrial;
 
@@ -57,7 +57,9 @@ pub(super) async fn run(
     };
     let hook = format!("/v1/hooks/{}", in_path(id.as_ref().unwrap_or(&args.id)));
     let source = match &args.file {
-        Some(file) => Value::Object(sources::read_part(file, DefinitionKind::Source, None)?),
+        Some(file) => {
+            Value::Object(sources::read_part(file, DefinitionKind::Source, References::Keep)?)
+        }
         None => source_of(client, &hook).await?,
     };
 
@@ -79,7 +81,7 @@ async fn source_of(client: &NodeClient, path: &str) -> Result<Value, String> {
     let get = async |target: String| {
         ApiCall::get(target).timeout(LONG_TIMEOUT).object(client).await.map(Value::Object)
     };
-    let id = cell(&get(path.to_owned()).await?["source_id"]);
+    let id = cell(&get(format!("{path}?with_source_id=true")).await?["source_id"]);
 
     let (tenant, name) = match id.split_once('.') {
         Some((tenant, name)) => (tenant.to_owned(), name),

@@ -147,7 +147,7 @@ fn add_egress(
 /// The files for new secrets.
 pub(super) struct SecretFiles {
     directory: PathBuf,
-    by_variable: BTreeMap<String, PathBuf>,
+    pub(super) by_variable: BTreeMap<String, PathBuf>,
     /// The access of a secret in `directory` that the configuration already names, and that the node can therefore read.
     proven_access: Option<FileAccess>,
 }

@@ -1,9 +1,9 @@
 //! `ankusa init --add --store`: adds an object store to an existing configuration.
 //!
 //! The node's next start depends on that store, so the command first does what the node will do, with the node's variables and
-//! file access. Replacing the file is the last step. After an error, the new key and any new directory are removed again.
+//! file access. Replacing the file is the last step. After an error, the new keys and any new directory are removed again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,6 +15,7 @@ use super::add::{SecretFiles, open};
 use super::layout::{DIRECTORY_MODE, FILE_MODE, check_nameable, exists};
 use super::replace::{FileAccess, NewPaths};
 use super::row;
+use super::secrets::KEK;
 use super::service::{NodeUser, NodeVariables, as_node};
 use super::store::{LOCAL_COMMENT, StoreArg};
 use super::store_test::{self, UnusableStore, UsableStore};
@@ -23,10 +24,11 @@ use crate::cli::output::shell_word;
 use crate::cli::{print_error, run_to_completion};
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{
-    Config, ConfigText, Environment, MergedKeys, Needs, Role, TextOrigin, WalType,
+    Config, ConfigText, Environment, MergedKeys, Needs, Role, SourceStoreType, TextOrigin, WalType,
 };
 use crate::host::file_user::remove_empty_directories;
 use crate::sources::provider_block::with_file;
+use crate::sources::recommended;
 
 const BACKUP_KEY: &str = "BACKUP_KEY";
 
@@ -61,14 +63,14 @@ pub(super) fn run(path: &Path, store: &StoreArg, env_file: Option<&Path>) -> io:
     let before = load(path, &text, "it has errors", &variables)?;
     check_can_be_added(&before)?;
 
-    // The checks read the key and write to the directory, so these come first.
+    // The checks read the keys and write to the directory, so these come first.
     let user = NodeUser::of(&before);
     let owner = user.as_ref().map_or(FileAccess::of(&file.opened).owner, |user| user.owner);
     let access = FileAccess { owner, mode: FILE_MODE };
-    let (key, mut new_paths) = create_key(path, &text, &before, access)?;
+    let (keys, mut new_paths) = create_keys(path, &text, &before, access)?;
     let new_directory = create_directory(store, &mut new_paths, access)?;
 
-    let addition = StoreAddition { path, text, before, store, key, variables };
+    let addition = StoreAddition { path, text, before, store, keys, variables };
     let changed = as_node(user.as_ref(), || addition.tested());
     // A local store keeps the directories of the test's objects.
     new_directory.into_iter().for_each(remove_empty_directories);
@@ -138,18 +140,28 @@ fn check_can_be_added(config: &Config) -> io::Result<()> {
     Err(io::Error::other(problem))
 }
 
-/// Creates the key that signs the backups, and returns its file. A configuration that has a key needs none.
-fn create_key(
+/// Creates the keys that the configuration lacks, and returns their files by variable.
+fn create_keys(
     path: &Path,
     text: &ConfigText,
     config: &Config,
     access: FileAccess,
-) -> io::Result<(Option<PathBuf>, NewPaths)> {
-    if config.backup.signing_key.is_some() {
-        return Ok((None, NewPaths::default()));
+) -> io::Result<(BTreeMap<String, PathBuf>, NewPaths)> {
+    // Every node that shares sources in Redis would need the key first.
+    let needs_kek = config.secrets.kek.is_none()
+        && config.secrets.kek_provider.is_none()
+        && config.source_store.kind != SourceStoreType::Redis;
+    let wanted = [(BACKUP_KEY, config.backup.signing_key.is_none()), (KEK, needs_kek)];
+    let missing = wanted.into_iter().filter(|(_, is_missing)| *is_missing);
+    let references: String =
+        missing.map(|(variable, _)| format!("\"${{{variable}}}\"\n")).collect();
+    if references.is_empty() {
+        return Ok(Default::default());
     }
-    let secrets = SecretFiles::choose(path, text.as_str(), &format!("\"${{{BACKUP_KEY}}}\""))?;
-    Ok((Some(secrets.file(BACKUP_KEY)), secrets.create(&[], access)?))
+
+    let secrets = SecretFiles::choose(path, text.as_str(), &references)?;
+    let new_paths = secrets.create(&[], access)?;
+    Ok((secrets.by_variable, new_paths))
 }
 
 /// Creates the directory of a local store, unless it exists. A missing parent suggests that its volume is not mounted.
@@ -174,8 +186,8 @@ struct StoreAddition<'a> {
     text: ConfigText,
     before: Config,
     store: &'a StoreArg,
-    /// The file of the new `backup.signing_key`.
-    key: Option<PathBuf>,
+    /// The files of the new keys, by variable.
+    keys: BTreeMap<String, PathBuf>,
     variables: NodeVariables,
 }
 
@@ -217,10 +229,13 @@ impl StoreAddition<'_> {
         };
         replaced.map_err(io::Error::other)?;
 
-        let settings = self
-            .key
-            .as_ref()
-            .map_or(settings.to_owned(), |key| with_file(settings, BACKUP_KEY, key));
+        let mut settings = settings.to_owned();
+        if !self.keys.contains_key(KEK) {
+            settings = recommended::without_section(&settings, "secrets");
+        }
+        for (variable, file) in &self.keys {
+            settings = with_file(&settings, variable, file);
+        }
         let keys = text.merge(&settings, &REQUIRED).map_err(io::Error::other)?;
         let config =
             load(self.path, &text, "the node could not start with the result", &self.variables)?;
@@ -276,7 +291,9 @@ impl StoreAddition<'_> {
         let store = config.backup.store.as_ref().unwrap_or(&config.storage.store);
         text += &row("Object store", store.shown(&config.local_root()));
         text.extend(config.intake.node_id.iter().map(|name| row("Node's name", name)));
-        text.extend(self.key.iter().map(|key| row("Backup key", key.display())));
+        for (name, variable) in [("Backup key", BACKUP_KEY), ("Secrets' key", KEK)] {
+            text.extend(self.keys.get(variable).map(|file| row(name, file.display())));
+        }
 
         // Every file with a local archive loses its storage.type.
         let replaced: Vec<&str> =

@@ -3,11 +3,16 @@
 use std::io;
 
 use aws_lc_rs::error::Unspecified;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 
 use crate::cli::secret::{NO_RANDOMNESS, random_key, whsec};
 use crate::sources::provider_block::{
     PLACEHOLDER_MARK, ProviderSource, SINK_SECRET, placeholder_key,
 };
+
+/// The variable of `secrets.kek`.
+pub(super) const KEK: &str = "KEK";
 
 /// Returns a value for a variable of the configuration that has these `sources`.
 pub(super) fn fresh(variable: &str, sources: &[ProviderSource]) -> io::Result<String> {
@@ -33,6 +38,8 @@ fn generate(variable: &str) -> Result<String, Unspecified> {
         whsec()
     } else if let Some(key) = placeholder_key(variable) {
         Ok(key.to_owned())
+    } else if variable == KEK {
+        Ok(STANDARD.encode(random_key()?))
     } else if variable.ends_with("_LOGIN") {
         let user = if variable.ends_with("OKTA_LOGIN") { "okta" } else { "hooks" };
         Ok(format!("{user}:{}", hex::encode(random_key()?)))

@@ -181,11 +181,13 @@ impl StoreArg {
     /// Like [`Self::settings`], for a store without conditional writes, which can hold only backups.
     pub(super) fn backup_settings(&self) -> String {
         let (kind, prefix, node_id) = (self.kind, self.prefix_entry(), self.written_node_id());
+        let secrets = recommended::section("secrets");
         let backup = recommended::section("backup").trim_end_matches('}');
         format!(
             "{BACKUPS_ONLY_COMMENT}\n\
              storage: {{type: local{prefix}}}\n\
              intake: {{node_id: {node_id}}}\n\
+             {secrets}\n\
              # The bucket has no conditional writes, so it can hold no archive or intake log, and would fail the probe.\n\
              {backup}, store: {{type: {kind}, probe: false, {}}}}}\n",
             self.block()

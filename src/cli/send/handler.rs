@@ -7,6 +7,7 @@
 //! * The command ends when its output closes. Otherwise it would outlive its `ssh` session, and each such leftover would send
 //!   the handler of a later session another copy of every hook.
 
+use std::collections::BTreeSet;
 use std::fs::FileType;
 use std::io::{BufReader, Cursor, Read, stdin};
 use std::os::unix::fs::FileTypeExt;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkSpecError, SinkTls};
 use ankusa_actors::model::units::millis;
+use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::ports::{Attempted, Clock, Outcome};
 use tokio::sync::mpsc;
 
@@ -218,6 +220,20 @@ impl ReaderThread {
     }
 }
 
+/// Names the `masked` places of a hook that are not `noted` yet, except the signature that it gets anew.
+fn note_masks(mut masked: Vec<String>, hook: &OutgoingHook, noted: &mut BTreeSet<String>) {
+    let renewed = hook.signer.as_ref().and_then(Resigner::header).unwrap_or_default();
+    masked.retain(|place| {
+        !place.trim_prefix("header.").eq_ignore_ascii_case(renewed) && noted.insert(place.clone())
+    });
+    if !masked.is_empty() {
+        print_error(format_args!(
+            "note: the export has masked {}; if the handler needs that, export with --with-credentials",
+            masked.join(", ").escape_debug()
+        ));
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WhenUnreachable {
     Fail,
@@ -280,9 +296,10 @@ impl HandlerClient {
         let mut waiting = Vec::new();
         let mut waiting_bytes = 0;
         let mut has_noted_unsigned = false;
+        let mut noted_masks = BTreeSet::new();
 
         let mut reader = ReaderThread::start(input);
-        while let Some(recorded) = reader.hooks.recv().await {
+        while let Some(mut recorded) = reader.hooks.recv().await {
             let (line, is_followed) = (recorded.line, recorded.is_followed);
             if !has_noted_unsigned && signing.lacks_only_verification(&recorded) {
                 print_error(format_args!(
@@ -292,8 +309,10 @@ impl HandlerClient {
             }
 
             let order = (recorded.envelope.received_at_ms, recorded.seq, recorded.envelope.id);
+            let masked = std::mem::take(&mut recorded.masked);
             let hook = signing.prepare(recorded).and_then(|hook| self.check(&hook).map(|()| hook));
             let hook = hook.map_err(|why| format!("line {line}: {why}"))?;
+            note_masks(masked, &hook, &mut noted_masks);
 
             if is_followed {
                 self.send(&hook, WhenUnreachable::Wait).await?;

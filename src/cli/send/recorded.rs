@@ -56,6 +56,8 @@ struct LineMembers {
     body_base64: Option<String>,
     as_provider: Option<AsProviderMember>,
     #[serde(default)]
+    masked: Vec<String>,
+    #[serde(default)]
     follow: bool,
 }
 
@@ -90,6 +92,8 @@ pub(super) struct RecordedHook {
     pub(super) verification: Option<VerificationStatus>,
     /// `None` if an older node has printed the hook, or if its source no longer existed.
     pub(super) as_provider: Option<AsProviderMember>,
+    /// The places of the secrets that the line lacks.
+    pub(super) masked: Vec<String>,
     /// Whether `export --follow` has printed it.
     pub(super) is_followed: bool,
 }
@@ -177,6 +181,7 @@ impl LineMembers {
             event_type: self.event_type,
             verification,
             as_provider: self.as_provider,
+            masked: self.masked,
             is_followed: self.follow,
         })
     }

@@ -7,6 +7,7 @@ use std::fmt::Write;
 use std::io::{self, IsTerminal};
 use std::thread;
 
+use ankusa_actors::secret_ids;
 use serde_json::Value;
 use tracing::warn;
 
@@ -19,9 +20,6 @@ use crate::telemetry::tail::TailReader;
 
 /// The most sources whose URLs the summary lists.
 const LISTED_SOURCES: usize = 10;
-
-/// The hex digits at the end of an id that `ankusa init` generates as a source's only credential.
-const SECRET_ID_DIGITS: usize = 32;
 
 /// Decides whether the node gets this output, and if so shortens the log. Call it before the log starts.
 pub(in crate::cli) fn select(config: &Config) -> bool {
@@ -73,7 +71,7 @@ async fn print_events(events: Option<TailReader>) {
     let Some(mut events) = events else { return };
     while let Some(mut event) = events.next().await {
         if let Some(Value::String(id)) = event.get_mut("source_id") {
-            *id = without_secret(id);
+            *id = secret_ids::hide(id).into_owned();
         }
         print_remark(&format!("{}\n", event_line(&event)));
     }
@@ -103,22 +101,11 @@ fn summary(config: &Config, ports: BoundPorts) -> String {
 fn source_rows(config: &Config, port: u16) -> Vec<(&'static str, String)> {
     let url = |id: &str| urls::ingest(&config.http, port, id);
     let ids = config.sources.keys().take(LISTED_SOURCES);
-    let mut rows: Vec<_> = ids.map(|id| ("Source", url(&without_secret(id)))).collect();
+    let mut rows: Vec<_> = ids.map(|id| ("Source", url(&secret_ids::hide(id)))).collect();
     if rows.is_empty() || config.sources.len() > LISTED_SOURCES {
         rows.push(("Any source", url("SOURCE")));
     }
     rows
-}
-
-/// Hides the random end of a source's id, because a terminal is often shared or recorded.
-fn without_secret(id: &str) -> String {
-    let is_secret = |end: &str| {
-        end.len() >= SECRET_ID_DIGITS && end.bytes().all(|byte| byte.is_ascii_hexdigit())
-    };
-    match id.rsplit_once('_') {
-        Some((name, end)) if is_secret(end) => format!("{name}_[REDACTED]"),
-        Some(_) | None => id.to_owned(),
-    }
 }
 
 #[cfg(test)]
@@ -137,7 +124,7 @@ mod tests {
         let config = config(&format!("sources: {{my_shop: {source}, strava_{secret}: {source}}}"));
 
         let text = summary(&config, BoundPorts { ingest: Some(7), admin: Some(8) });
-        for url in ["7/webhooks/my_shop", "7/webhooks/strava_[REDACTED]", "8/ui"] {
+        for url in ["7/webhooks/my_shop", "7/webhooks/strava_HIDDEN3eb1bd43", "8/ui"] {
             assert!(text.contains(&format!(" http://127.0.0.1:{url}\n")), "{text}");
         }
         assert!(!summary(&config, BoundPorts { ingest: None, admin: None }).contains("http://"));

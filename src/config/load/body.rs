@@ -17,6 +17,14 @@ use crate::config::{ConfigError, ConfigErrors, Environment};
 pub(in crate::config) const SHOWN_ONLY: [&str; 7] =
     ["name", "tenant", "source_id", "ingest_path", "origin", "revision", "warnings"];
 
+/// The treatment of `${...}` in the file of a definition.
+#[derive(Clone, Copy)]
+pub(crate) enum References<'a> {
+    Expand(&'a Environment),
+    Keep,
+    Refuse,
+}
+
 /// The kinds of runtime definitions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DefinitionKind {
@@ -36,19 +44,28 @@ impl DefinitionKind {
         }
     }
 
-    /// Parses a YAML or JSON file into an API body. With an environment, `${...}` references are expanded.
+    /// Parses a YAML or JSON file into an API body.
     ///
     /// # Errors
-    /// The text is not a YAML or JSON mapping, or a reference cannot be expanded.
+    /// The text is not a YAML or JSON mapping, or a reference is refused or cannot be expanded.
     pub(crate) fn parse(
         self,
         text: &str,
-        environment: Option<&Environment>,
+        references: References<'_>,
     ) -> Result<Map<String, Value>, String> {
         let mut tree = yaml::parse(text, self.pattern())?;
-        if let Some(environment) = environment {
-            interpolate::interpolate(&mut tree, environment)
-                .map_err(|errors| errors.to_string())?;
+        match references {
+            References::Expand(environment) => {
+                interpolate::interpolate(&mut tree, environment)
+                    .map_err(|errors| errors.to_string())?;
+            }
+            References::Refuse if let Some(key) = interpolate::first_reference(&mut tree) => {
+                return Err(format!(
+                    "{key}: refers to a variable or a file. If you wrote this file, add --expand. If someone else did, it may be \
+                     an attempt to read your secrets; --no-expand sends the text as it is"
+                ));
+            }
+            References::Refuse | References::Keep => {}
         }
         serde_json::to_value(tree)
             .and_then(serde_json::from_value)

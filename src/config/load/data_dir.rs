@@ -61,14 +61,18 @@ pub(super) fn resolve(
         directory.join(&node.data_dir).components().collect()
     };
 
-    // Earlier releases created the store under the working directory.
+    // Earlier releases created the store under the working directory. A start then links to it from the directory of the file.
     let [working, own] = [&node.data_dir, &of_file].map(|path| path.join(&node.instance));
-    let is_other_store = working.canonicalize().ok() != own.canonicalize().ok();
-    let has_working_store =
-        is_other_store && has_store(&working) && !is_of_other_file(&working, file);
-    if has_working_store && !has_store(&own) {
-        node.follows_working_directory = true;
-        return Ok(());
+    let has_working_store = has_store(&working) && !is_of_other_file(&working, file);
+    if has_working_store {
+        if working.canonicalize().ok() == own.canonicalize().ok() {
+            return Ok(());
+        }
+        if !has_store(&own) || (own.is_symlink() && is_of_other_file(&own, file)) {
+            node.follows_working_directory = true;
+            node.instance_dir_of_file = Some(own);
+            return Ok(());
+        }
     }
 
     let written = std::mem::replace(&mut node.data_dir, of_file);

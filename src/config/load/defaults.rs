@@ -33,7 +33,7 @@ pub(super) fn add_to_sources(
         // A source without its defaults would cause further errors, so it is removed.
         sources.retain(|id, source| {
             let Value::Dict(_, source) = source else { return true };
-            let result = defaults.add_to(source, &child("sources", id), &mut added);
+            let result = defaults.add_to(source, id, &child("sources", id), &mut added);
             result.map_err(|error| findings.errors.push(error)).is_ok()
         });
     }

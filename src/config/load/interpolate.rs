@@ -49,18 +49,31 @@ pub(super) fn interpolate(
 
 /// Like [`interpolate`], but continues after errors. The value of a key that has one is unchanged.
 pub(super) fn expand(dict: &mut Dict, environment: &Environment) -> Expansion {
+    expand_with(dict, &|reference| value_of(reference, environment))
+}
+
+/// Returns the key of a value that has a reference. Reads no variable or file, and changes nothing.
+pub(super) fn first_reference(dict: &mut Dict) -> Option<String> {
+    let refused = expand_with(dict, &|_| Err(String::new())).errors;
+    refused.first().map(|error| error.key().to_owned())
+}
+
+/// Returns the value of a reference, which is the text between its braces.
+type Lookup<'a> = &'a dyn Fn(&str) -> Result<String, String>;
+
+fn expand_with(dict: &mut Dict, lookup: Lookup<'_>) -> Expansion {
     let mut expansion = Expansion::default();
     for (name, value) in dict {
-        expansion.visit(&child("", name), name, value, environment);
+        expansion.visit(&child("", name), name, value, lookup);
     }
     expansion
 }
 
 impl Expansion {
     /// Expands every string in `value`. `name` is the last name in `key`, which the elements of a list share.
-    fn visit(&mut self, key: &str, name: &str, value: &mut Value, environment: &Environment) {
+    fn visit(&mut self, key: &str, name: &str, value: &mut Value, lookup: Lookup<'_>) {
         match value {
-            Value::String(_, text) => match resolve(text, name, environment) {
+            Value::String(_, text) => match resolve_with(text, name, lookup) {
                 Ok(value) if text.contains("${file:") => {
                     let template = std::mem::replace(text, value.clone());
                     self.files.push(FileReference { key: key.to_owned(), template, value });
@@ -70,12 +83,12 @@ impl Expansion {
             },
             Value::Dict(_, dict) => {
                 for (name, value) in dict {
-                    self.visit(&child(key, name), name, value, environment);
+                    self.visit(&child(key, name), name, value, lookup);
                 }
             }
             Value::Array(_, values) => {
                 for (at, value) in values.iter_mut().enumerate() {
-                    self.visit(&element(key, at), name, value, environment);
+                    self.visit(&element(key, at), name, value, lookup);
                 }
             }
             Value::Char(..) | Value::Bool(..) | Value::Num(..) | Value::Empty(..) => {}
@@ -85,6 +98,10 @@ impl Expansion {
 
 /// Replaces the references in `text`, which is the value of a key whose last name is `name`.
 pub(super) fn resolve(text: &str, name: &str, environment: &Environment) -> Result<String, String> {
+    resolve_with(text, name, &|reference| value_of(reference, environment))
+}
+
+fn resolve_with(text: &str, name: &str, lookup: Lookup<'_>) -> Result<String, String> {
     let mut resolved = String::new();
     let mut rest = text;
     while let Some((before, reference)) = rest.split_once("${") {
@@ -97,7 +114,7 @@ pub(super) fn resolve(text: &str, name: &str, environment: &Environment) -> Resu
 
         let (reference, after) = reference.split_once('}').ok_or("`${` is never closed")?;
         resolved.push_str(before);
-        resolved.push_str(without_line_breaks(name, &value_of(reference, environment)?));
+        resolved.push_str(without_line_breaks(name, &lookup(reference)?));
         rest = after;
     }
     resolved.push_str(rest);

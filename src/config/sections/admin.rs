@@ -38,7 +38,7 @@ pub struct AdminConfig {
     pub ip: IpAddr,
     /// The sampling interval of the state gauges, in milliseconds, > 0.
     pub gauge_interval_ms: u64,
-    /// The accepted bearer tokens. If empty, requests are not authenticated and the listener must be on loopback.
+    /// The accepted bearer tokens. If empty, the listener must be on loopback, and admits only root and the node's user.
     pub tokens: Vec<TokenConfig>,
     /// The hosts besides loopback that a request to the admin or routes port may name in `Host` or `Origin`.
     pub allowed_hosts: Vec<String>,
@@ -83,9 +83,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("allowed_hosts[]", Kind::Text),
 ];
 
-/// Adds `ANKUSA_ADMIN_TOKEN` for a container whose file has no token, or warns that it is ignored. `text` is the file.
-///
-/// It applies only where the node would otherwise refuse to start, so it never changes a working setup.
+/// Adds `ANKUSA_ADMIN_TOKEN` if the file has no token, or warns that it is ignored. `text` is the file.
 pub(in crate::config) fn add_environment_token(
     config: &mut Config,
     text: &str,
@@ -102,9 +100,6 @@ pub(in crate::config) fn add_environment_token(
         findings.warn(VARIABLE, "is ignored: the file sets admin.tokens");
     } else if !admin.enabled {
         findings.warn(VARIABLE, "is ignored: admin.enabled is false");
-    } else if admin.ip.is_loopback() {
-        let text = "is ignored: admin.ip is loopback, so the admin port needs no token; to require one, set admin.tokens";
-        findings.warn(VARIABLE, text);
     } else {
         let token = value.map_err(|text| ConfigError::at("environment", text))?;
         let token = token.unwrap_or_default().trim();

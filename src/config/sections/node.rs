@@ -49,6 +49,9 @@ pub struct NodeConfig {
     /// Not a key: a start of the same file from another directory would use another `data_dir`.
     #[serde(skip)]
     pub follows_working_directory: bool,
+    /// Not a key: the directory in which such a start would look for this instance, if that is known.
+    #[serde(skip)]
+    pub instance_dir_of_file: Option<PathBuf>,
     /// Threads of the main runtime, 1 to 1024; `null` for one per core not used by `dispatch_workers`. The store and its
     /// background work have their own threads.
     pub runtime_workers: Option<usize>,
@@ -64,6 +67,7 @@ impl Default for NodeConfig {
             instance: "default".to_owned(),
             data_dir: PathBuf::from("./data"),
             follows_working_directory: false,
+            instance_dir_of_file: None,
             runtime_workers: None,
             dispatch_workers: None,
         }

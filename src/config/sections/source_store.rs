@@ -122,7 +122,7 @@ pub(crate) fn invalid(key: &str, why: &str) -> ConfigError {
 
 pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     if config.source_store.kind == SourceStoreType::Static {
-        let keys = ["egress.api_tls_dir", "source_store.max_sources", "secrets"];
+        let keys = ["egress.api_tls_dir", "source_store.max_sources"];
         warnings.unused(&keys, "source_store.type is static");
     }
 }

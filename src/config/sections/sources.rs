@@ -14,9 +14,10 @@ use ankusa_actors::model::ids::{LIFECYCLE_SOURCE, is_name};
 use ankusa_actors::model::reply::MAX_WITHIN_MS;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_secrets::{IS_ENVELOPE, find_envelope};
+use ankusa_actors::model::verify::VerifyType;
 
 pub(crate) use self::context::SourceContext;
-pub(crate) use self::defaults::{default_warnings, open_subpaths};
+pub(crate) use self::defaults::default_warning;
 use super::Warnings;
 use super::http::store_headers_errors;
 use crate::config::key::{child, element};
@@ -129,6 +130,7 @@ pub(crate) fn check_spec(
     source: &SourceSpec,
     errors: &mut Vec<ConfigError>,
 ) {
+    let earlier_errors = errors.len();
     if !is_name(&source.tenant) {
         let got = format!("{:?}", source.tenant);
         errors.push(ConfigError::must(child(key, "tenant"), NAME, got));
@@ -147,6 +149,18 @@ pub(crate) fn check_spec(
     }
     if let Some(lists) = &source.store_headers {
         errors.extend(store_headers_errors(key, lists.errors(source)));
+    }
+
+    let keys = &source.remote_keys;
+    let has_public_key = source.verify.kind == VerifyType::Jwt && source.verify.secret.is_none();
+    if has_public_key
+        && keys.body_hash_claim.is_none()
+        && keys.claims.is_none()
+        && errors.len() == earlier_errors
+    {
+        let text = "is required, because any client of the issuer can get a token: name the sender, as in {sub: ID}, or write {} \
+                    if the issuer signs only your hooks";
+        errors.push(ConfigError::at(join(key, "verify.claims"), text));
     }
 
     if has_unverified_url_tenant(routing, source) {
@@ -224,7 +238,7 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     let context = SourceContext::of(config);
     for (id, source) in &config.sources {
         let key = child("sources", id);
-        warnings.lines.extend(default_warnings(id, &key, source, &config.added_defaults));
+        warnings.lines.extend(default_warning(&key, source, &config.added_defaults));
         warnings.lines.extend(context.warnings(&key, source));
     }
 

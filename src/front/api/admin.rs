@@ -11,11 +11,44 @@ use std::time::Duration;
 
 use ankusa_actors::supervision::{Crash, told_to_crash};
 use axum::Router;
+use axum::body::Body;
+use axum::http::Request;
+use axum::response::Response;
+use hyper::body::Incoming;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+use super::local_user::TcpClient;
 use super::router::Routes;
-use crate::front::http::listener::{Acceptor, Server, Terms};
+use crate::front::http::listener::{Acceptor, Origin, Serve, Server, Terms};
+
+/// The routes, and the client at the other end of a connection.
+#[derive(Clone)]
+struct PortRoutes {
+    routes: Routes,
+    client: Option<Arc<TcpClient>>,
+}
+
+impl Serve for PortRoutes {
+    type Body = Body;
+    type Error = !;
+
+    fn serve(
+        &self,
+        mut request: Request<Incoming>,
+        origin: Origin,
+    ) -> impl Future<Output = Result<Response, !>> + Send + 'static {
+        if let Some(client) = &self.client {
+            request.extensions_mut().insert(Arc::clone(client));
+        }
+        self.routes.serve(request, origin)
+    }
+
+    fn for_tcp_client(&self, stream: &TcpStream) -> Self {
+        Self { routes: self.routes.clone(), client: TcpClient::of(stream).ok().map(Arc::new) }
+    }
+}
 
 pub enum AdminServerMsg {
     /// Panic, for a drill.
@@ -56,7 +89,7 @@ impl Actor for AdminServer {
         myself: ActorRef<AdminServerMsg>,
         args: AdminServerArgs,
     ) -> Result<AdminServerState, ActorProcessingErr> {
-        let routes = Routes(args.routes.clone());
+        let routes = PortRoutes { routes: Routes(args.routes.clone()), client: None };
         let server = Server::start(Acceptor::tcp(&args.socket)?, args.terms.clone(), routes);
         Ok(AdminServerState { server: Some(server.linked_to(&myself)), args })
     }

@@ -12,11 +12,11 @@ use ankusa_actors::model::ids::HookId;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
-use axum::http::StatusCode;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
     X_CONTENT_TYPE_OPTIONS,
 };
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -124,10 +124,12 @@ async fn hook(
     State(api): State<Api>,
     id: IdInPath,
     RawQuery(query): RawQuery,
+    headers: HeaderMap,
 ) -> Result<Json<Value>, Refusal> {
     let hook_id = hook_id(&id);
-    let fields = Fields::read(query.as_deref(), &["all_local", "as_provider", "explain"])?;
-    let options = LineOptions::read(&fields)?;
+    let names = ["all_local", "as_provider", "explain", "with_credentials", "with_source_id"];
+    let fields = Fields::read(query.as_deref(), &names)?;
+    let options = LineOptions::read(&api, &headers, &fields)?;
     let explains_waits = fields.flag("explain")?;
     let refusal = match find_with(&api, id, &fields).await {
         Ok(found) => return describe(&api, found, options, explains_waits).await.map(Json),
@@ -139,7 +141,9 @@ async fn hook(
         && let Some(id) = hook_id
         && let Some(entry) = api.admin.history_of(id).await.map_err(failed)?
     {
-        return Ok(Json(from_history(&json!(entry))));
+        let mut hook = from_history(&json!(entry));
+        LineEditor::new(&api, options).edit_summary(&mut hook);
+        return Ok(Json(hook));
     }
     Err(refusal)
 }

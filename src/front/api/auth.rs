@@ -1,14 +1,12 @@
 //! Access control of the admin and routes ports and the claim gateway: bearer tokens, their scopes, and the allowed hosts.
 
-use std::sync::Arc;
-
 use ankusa_actors::model::digest::sha256;
-use arc_swap::ArcSwap;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use hyper::{HeaderMap, StatusCode, Uri};
-use serde_json::json;
+use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use super::caller::Principal;
 use super::hosts::AllowedHosts;
@@ -17,11 +15,11 @@ use crate::config::{
     AdminConfig, ClaimAuthConfig, ClaimAuthMode, ClaimTokenConfig, Secret, TokenConfig,
 };
 
-/// Checks requests against tokens and scopes. Without tokens it allows every request: the port is then on loopback, or is a
-/// socket protected by its file mode. Clones share their rules, which a reload replaces.
+/// Checks requests against tokens and scopes. Without tokens it grants every scope, and the [gate](super::gate)
+/// checks the client's user. Clones share their rules, which a reload replaces.
 #[derive(Clone, Debug, Default)]
 pub struct Authorizer {
-    rules: Arc<ArcSwap<AccessRules>>,
+    rules: watch::Sender<AccessRules>,
 }
 
 #[derive(Debug, Default)]
@@ -53,10 +51,7 @@ pub enum Refused {
 impl Refused {
     pub(super) fn response(self) -> Response {
         match self {
-            Self::Unauthorized => {
-                let body = Json(json!({"error": "unauthorized"}));
-                (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer")], body).into_response()
-            }
+            Self::Unauthorized => unauthorized(json!({"error": "unauthorized"})),
             Self::Forbidden(scope) => {
                 let body = Json(json!({"error": "forbidden", "scope": scope}));
                 (StatusCode::FORBIDDEN, body).into_response()
@@ -65,15 +60,19 @@ impl Refused {
     }
 }
 
+pub(super) fn unauthorized(body: Value) -> Response {
+    (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer")], Json(body)).into_response()
+}
+
 impl Authorizer {
     /// Checks only tokens.
     pub fn new(tokens: &[TokenConfig]) -> Self {
-        Self { rules: Arc::new(ArcSwap::from_pointee(AccessRules::new(tokens, None))) }
+        Self { rules: watch::Sender::new(AccessRules::new(tokens, None)) }
     }
 
     /// Replaces the tokens and the allowed hosts together.
     pub(crate) fn configure(&self, admin: &AdminConfig) {
-        self.rules.store(Arc::new(AccessRules::new(&admin.tokens, AllowedHosts::of(admin))));
+        self.rules.send_replace(AccessRules::new(&admin.tokens, Some(AllowedHosts::of(admin))));
     }
 
     /// Checks that a request with these headers is granted `scope`, e.g. `dlq:read`.
@@ -81,7 +80,7 @@ impl Authorizer {
     /// # Errors
     /// The token is missing or unknown, or lacks the scope.
     pub fn check(&self, headers: &HeaderMap, scope: &'static str) -> Result<(), Refused> {
-        self.rules.load().check_token(headers, scope).map(drop)
+        self.rules.borrow().check_token(headers, scope).map(drop)
     }
 
     /// Like [`Self::check`], after checking `Host` and `Origin`. Scrapers may use any name for the node. Returns the
@@ -92,7 +91,7 @@ impl Authorizer {
         headers: &HeaderMap,
         scope: &'static str,
     ) -> Result<Option<Principal>, Refusal> {
-        let rules = self.rules.load();
+        let rules = self.rules.borrow();
         if uri.path() != "/metrics"
             && let Some(hosts) = &rules.hosts
             && let Some(header) = hosts.foreign_header(uri, headers)
@@ -105,6 +104,18 @@ impl Authorizer {
         }
 
         rules.check_token(headers, scope).map_err(|refused| refused.response().into())
+    }
+
+    /// Completes once a request that was admitted with this `token` would no longer be.
+    pub(super) async fn until_revoked(
+        self,
+        headers: HeaderMap,
+        scope: &'static str,
+        token: Option<Principal>,
+    ) {
+        let is_revoked =
+            |rules: &AccessRules| rules.check_token(&headers, scope).as_ref() != Ok(&token);
+        let _ = self.rules.subscribe().wait_for(is_revoked).await;
     }
 
     /// Replaces the rules with those of `claim_check.auth`, whose tokens are limited to tenants.
@@ -121,11 +132,11 @@ impl Authorizer {
             scopes: vec!["*".to_owned()],
         };
 
-        self.rules.store(Arc::new(AccessRules {
+        self.rules.send_replace(AccessRules {
             tokens: auth.tokens.iter().map(scoped).chain(auth.token.iter().map(for_all)).collect(),
             hosts: None,
             requires_certificate: auth.mode == ClaimAuthMode::Mtls,
-        }));
+        });
     }
 
     /// Returns the first of `claims:read` and `tenant:<tenant>` that the caller lacks.
@@ -138,7 +149,7 @@ impl Authorizer {
         has_certificate: bool,
         tenant: Option<&str>,
     ) -> Result<Option<String>, Refused> {
-        let rules = self.rules.load();
+        let rules = self.rules.borrow();
         if rules.requires_certificate && !has_certificate {
             return Err(Refused::Unauthorized);
         }

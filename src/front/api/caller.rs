@@ -20,9 +20,15 @@ use crate::front::http::listener::Origin;
 const REQUEST_ID: &str = "x-request-id";
 const MAX_REQUEST_ID_BYTES: usize = 128;
 
-/// A request extension: the name of the caller's token, or its user id on the control socket.
-#[derive(Clone, Debug)]
+/// A request extension: the name of the caller's token, or else its user id.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Principal(pub(super) String);
+
+impl Principal {
+    pub(super) fn of_user(uid: u32) -> Self {
+        Self(format!("uid:{uid}"))
+    }
+}
 
 /// The state of a router, which makes its changes through an [`Admin`].
 pub(super) trait HasAdmin: Clone + Send + Sync + 'static {

@@ -86,7 +86,7 @@ impl Serve for LocalRoutes {
         origin: Origin,
     ) -> impl Future<Output = Result<Response, !>> + Send + 'static {
         if let Some(uid) = self.uid {
-            request.extensions_mut().insert(Principal(format!("uid:{uid}")));
+            request.extensions_mut().insert(Principal::of_user(uid));
         }
         self.routes.serve(request, origin)
     }

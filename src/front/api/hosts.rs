@@ -1,11 +1,12 @@
 //! Protects the admin and routes ports from web pages that run in a browser on a host that can reach them.
 //!
 //! A page can send a cross-site request, which carries the page's `Origin`. It can also point its own domain at loopback
-//! (DNS rebinding), and the request then carries that domain in `Host`. A page cannot forge either header.
+//! (DNS rebinding), and the request then carries that domain in `Host`. A page cannot forge either header. It does not know a
+//! token, but a proxy that signs operators in adds one to any request of their browser.
 
 use std::net::IpAddr;
 
-use hyper::header::{HOST, HeaderName, ORIGIN};
+use hyper::header::{HOST, HeaderName, HeaderValue, ORIGIN};
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Uri};
 
@@ -14,6 +15,9 @@ use crate::config::{AdminConfig, ConfigError};
 
 /// The entry of `admin.allowed_hosts` that accepts every `Host`. It does not accept every `Origin`.
 const ANY: &str = "*";
+
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// A host name or IP address in canonical form, and a port if one was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,20 +79,19 @@ impl Host {
 pub(super) struct AllowedHosts {
     listed: Vec<Host>,
     any_host: bool,
+    /// A page cannot use a token under another name, so the port needs no list of its names.
+    relies_on_tokens: bool,
 }
 
 impl AllowedHosts {
-    /// Returns `None` if requests need no check: a page does not know a token, so a port with tokens is safe under any
-    /// name. A list is enforced even then, for a proxy that adds the token.
-    pub(super) fn of(admin: &AdminConfig) -> Option<Self> {
+    pub(super) fn of(admin: &AdminConfig) -> Self {
         let entries = &admin.allowed_hosts;
-        if !admin.tokens.is_empty() && entries.is_empty() {
-            return None;
-        }
-        Some(Self {
+        let relies_on_tokens = !admin.tokens.is_empty() && entries.is_empty();
+        Self {
             listed: entries.iter().filter_map(|entry| Host::parse(entry)).collect(),
-            any_host: entries.iter().any(|entry| entry == ANY),
-        })
+            any_host: relies_on_tokens || entries.iter().any(|entry| entry == ANY),
+            relies_on_tokens,
+        }
     }
 
     /// Returns the header, `Host` or `Origin`, that names a foreign site. A request without them is not from a browser.
@@ -100,10 +103,22 @@ impl AllowedHosts {
 
         // Against DNS rebinding: each host that the request addresses must be loopback or listed.
         let targets = uri.authority().map(Authority::as_str).into_iter().chain(values(HOST));
-        let targets: Vec<Option<Host>> = targets.map(Host::parse).collect();
+        let mut targets: Vec<Option<Host>> = targets.map(Host::parse).collect();
         let is_allowed = |host: &Host| host.is_loopback() || is_listed(host);
         if !self.any_host && !targets.iter().all(|host| host.as_ref().is_some_and(is_allowed)) {
             return Some(HOST);
+        }
+
+        // A proxy may have changed `Host`, but not the browser's own verdict, which it sends over HTTPS and to loopback.
+        let site = headers.get(FETCH_SITE).map(HeaderValue::as_bytes);
+        if self.relies_on_tokens {
+            if site == Some(b"same-origin") {
+                return None;
+            }
+            targets.extend(values(FORWARDED_HOST).map(Host::parse));
+        }
+        if matches!(site, Some(b"cross-site" | b"same-site")) && !headers.contains_key(ORIGIN) {
+            return Some(ORIGIN);
         }
 
         // Against a cross-site request: each origin must be listed, or be the addressed listener itself.

@@ -1,34 +1,62 @@
-//! The optional parts of a hook's JSON in `GET /v1/export` and `GET /v1/hooks/{id}`: the member `as_provider`, with which
-//! `ankusa send --to` repeats the provider's request, and the removal of credentials.
+//! The parts of a hook's JSON in `GET /v1/export` and `GET /v1/hooks/{id}` that depend on the request: the masks of its secrets,
+//! and the member `as_provider`, with which `ankusa send --to` repeats the provider's request.
 
 mod redact;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use ankusa_actors::admin::{hide_source_id, mask_secrets};
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::forward::spelled_names;
 use ankusa_actors::model::secret_fields::REDACTED;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::sources::SourceSet;
+use axum::http::HeaderMap;
 use serde_json::{Value, json};
 
-use super::query::{Fields, InvalidFilter};
+use super::auth::Refused;
+use super::query::Fields;
+use super::refusal::Refusal;
 use super::router::Api;
 use super::sources::spec_of;
 use crate::config::Config;
+
+/// The scope with which a caller may see the secrets of a hook.
+pub(super) const CREDENTIALS_SCOPE: &str = "credentials:read";
+
+/// How much a hook's JSON has of its secrets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Disclosure {
+    Redacted,
+    Masked,
+    /// Masked, except for the source's id, with which a client finds the source.
+    WithSourceId,
+    WithCredentials,
+}
 
 /// The query parameters that change a hook's JSON.
 #[derive(Clone, Copy)]
 pub(super) struct LineOptions {
     as_provider: bool,
-    redact: bool,
+    disclosure: Disclosure,
 }
 
 impl LineOptions {
-    pub(super) fn read(fields: &Fields) -> Result<Self, InvalidFilter> {
-        Ok(Self { as_provider: fields.flag("as_provider")?, redact: fields.flag("redact")? })
+    /// Of several parameters, the one that shows the least applies.
+    pub(super) fn read(api: &Api, headers: &HeaderMap, fields: &Fields) -> Result<Self, Refusal> {
+        let disclosure = if fields.flag("redact")? {
+            Disclosure::Redacted
+        } else if fields.flag("with_source_id")? {
+            Disclosure::WithSourceId
+        } else if fields.flag("with_credentials")? {
+            api.authorizer.check(headers, CREDENTIALS_SCOPE).map_err(Refused::response)?;
+            Disclosure::WithCredentials
+        } else {
+            Disclosure::Masked
+        };
+        Ok(Self { as_provider: fields.flag("as_provider")?, disclosure })
     }
 }
 
@@ -51,13 +79,12 @@ impl LineSource {
         })
     }
 
-    /// Returns the scheme without its secret, or `null` if the hook must not be signed.
-    fn scheme(&self, hook: &Envelope) -> Value {
-        serde_json::from_str(&self.signer.instructions(hook, &[])).unwrap_or_default()
-    }
-
     /// Returns the member `as_provider` of a line with these `headers`.
-    fn as_provider(&self, hook: &Envelope, mut scheme: Value, headers: &Value) -> Value {
+    fn as_provider(&self, hook: &Envelope, headers: &Value) -> Value {
+        // The scheme lacks its secret. It is `null` if the hook must not be signed.
+        let mut scheme: Value =
+            serde_json::from_str(&self.signer.instructions(hook, &[])).unwrap_or_default();
+
         // A second copy of a header would outlive an edit of the line.
         if let Some(Value::Object(signed)) = scheme.get_mut("headers") {
             signed.retain(|name, _| !shows(headers, name));
@@ -102,23 +129,37 @@ impl LineEditor {
         }
     }
 
+    /// Edits the `line` of a hook that is no longer stored.
+    pub(super) fn edit_summary(&self, line: &mut Value) {
+        if self.options.disclosure == Disclosure::Masked {
+            let id = line["source_id"].as_str().unwrap_or_default().to_owned();
+            hide_source_id(line, &id, self.sources.secrets_of(&id));
+        }
+    }
+
     /// Edits `line`, which describes `hook`. It may have to verify the hook's body.
     pub(super) fn edit(&mut self, line: &mut Value, hook: &Envelope) {
-        if !self.options.as_provider && !self.options.redact {
+        let LineOptions { as_provider, disclosure } = self.options;
+        let secrets = self.sources.secrets_of(&hook.source_id);
+        if disclosure != Disclosure::WithCredentials {
+            mask_secrets(line, hook, secrets);
+        }
+        if disclosure == Disclosure::Masked {
+            hide_source_id(line, &hook.source_id, secrets);
+        }
+        if !as_provider && disclosure != Disclosure::Redacted {
             return;
         }
+
         let find = || LineSource::find(&self.config, &self.sources, &hook.source_id);
         let source = self.found.entry(hook.source_id.clone()).or_insert_with(find).as_ref();
-        let scheme = source.map(|source| source.scheme(hook)).unwrap_or_default();
-
-        if self.options.redact {
-            redact::remove_credentials(line, hook, source, &scheme);
-            self.warnings.extend(source.and_then(|source| redact::warning(source, hook, line)));
+        if disclosure == Disclosure::Redacted {
+            redact::remove_credentials(line, hook, source, secrets);
+            self.warnings
+                .extend(source.and_then(|source| redact::warning(source, secrets, hook, line)));
         }
-        if self.options.as_provider
-            && let Some(source) = source
-        {
-            line["as_provider"] = source.as_provider(hook, scheme, &line["headers"]);
+        if as_provider && let Some(source) = source {
+            line["as_provider"] = source.as_provider(hook, &line["headers"]);
         }
     }
 }

@@ -64,9 +64,11 @@ async fn export(State(api): State<Api>, parts: Parts) -> Result<Response, Refusa
     // An export also has each hook's headers and history.
     api.authorizer.admit(&parts.uri, &parts.headers, "hooks:read")?;
 
-    let names = [PARAMETERS, &["archived_only", "as_provider", "redact", "after"][..]].concat();
+    let names =
+        [PARAMETERS, &["archived_only", "as_provider", "redact", "with_credentials", "after"][..]]
+            .concat();
     let fields = Fields::read(parts.uri.query(), &names)?;
-    let options = LineOptions::read(&fields)?;
+    let options = LineOptions::read(&api, &parts.headers, &fields)?;
     let mut query = read_query(&fields)?;
     let limit = fields.limit(LIMIT, MAX_LIMIT)?;
     query.archived_only = fields.flag("archived_only")?;

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::input::{format_instant, instant_ms};
 use ankusa_actors::ports::Clock;
+use ankusa_actors::secret_ids;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
@@ -73,7 +74,12 @@ impl Fields {
         let mut fields = BTreeMap::new();
         for (name, value) in form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {
             let is_known = names.contains(&name.as_ref());
-            if !is_known || fields.insert(name.to_string(), value.into_owned()).is_some() {
+            // A message shows a secret id in its hidden form, also within the id of an item.
+            let value = match name.as_ref() {
+                "source_id" | "id" => secret_ids::reveal(&value).into_owned(),
+                _other => value.into_owned(),
+            };
+            if !is_known || fields.insert(name.to_string(), value).is_some() {
                 return Err(InvalidFilter::of(name));
             }
         }

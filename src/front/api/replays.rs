@@ -5,6 +5,7 @@ use ankusa_actors::history::{HookPlace, SelectedNames};
 use ankusa_actors::model::replay::{InvalidField, JobKind, MAX_LIVE_JOBS};
 use ankusa_actors::model::reply::SKIP_INTERACTIVE;
 use ankusa_actors::replay::{ReplayError, ResendOptions};
+use ankusa_actors::secret_ids;
 use axum::Json;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::rejection::PathRejection;
@@ -43,6 +44,9 @@ pub(super) fn routes() -> Table<Api> {
 async fn create(State(api): State<Api>, parts: Parts, body: Body) -> Result<Response, Refusal> {
     let is_dry_run = Fields::read(parts.uri.query(), &["dry_run"])?.flag("dry_run")?;
     let mut request = read_json(body).await?;
+    if let Some(Value::String(id)) = request.get_mut("source_id") {
+        *id = secret_ids::reveal(id).into_owned();
+    }
 
     // The job's counts reveal what a search finds.
     let is_resend = request["kind"] == JobKind::RESEND;

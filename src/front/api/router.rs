@@ -1,7 +1,7 @@
 //! The admin API: one set of routes over two transports, the admin port and the control socket.
 //!
 //! The control socket also serves node-local routes, which only the host's owner may use. It is authenticated by its file
-//! mode. The admin port is authenticated by bearer tokens if it is bound beyond loopback.
+//! mode. The admin port is authenticated by bearer tokens, or without them admits the users of the control socket.
 
 use std::sync::Arc;
 

@@ -25,7 +25,7 @@ use super::refusal::Refusal;
 use super::reload::LiveConfig;
 use super::router::{self, Api, unavailable};
 use super::table::{DELETE, GET, POST, PUT, Table};
-use crate::config::sections::sources::default_warnings;
+use crate::config::sections::sources::default_warning;
 use crate::config::{AddedDefaults, Config, ConfigErrors, NAME, json_object, keep_secrets};
 use crate::sources::SourceRules;
 use crate::sources::source_change::SourceSummary;
@@ -128,7 +128,7 @@ async fn create(
     if api.sources.is_configured(&name) {
         return Err(store_refused(&SourceStoreError::Exists));
     }
-    let (body, added) = api.sources.with_defaults(body)?;
+    let (body, added) = api.sources.with_defaults(&name, body)?;
     let (spec, warnings) = api.sources.read(&name, body, &added)?;
 
     let change = SourceChange::Create { name, spec: Box::new(spec) };
@@ -181,7 +181,7 @@ async fn replace(
     must_be_stored(&api, &name)?;
 
     // A redacted value in the body keeps the stored secret. The defaults come first, because `as_provider` decides who gets one.
-    let (mut body, added) = api.sources.with_defaults(body)?;
+    let (mut body, added) = api.sources.with_defaults(&name, body)?;
     let stored = api.admin.sources().map_err(failed)?.stored.get(&name).cloned();
     if let Some(stored) = &stored
         && keep_secrets(&mut body, &stored.spec)
@@ -193,6 +193,9 @@ async fn replace(
     let (spec, mut warnings) = api.sources.read(&name, body, &added)?;
     if let Some(stored) = stored {
         let before = SourceSummary::of(&stored.spec);
+        if let Some(handover) = before.handovers(&spec, "", &added).first() {
+            return Err(invalid(&handover.to_string()));
+        }
         warnings.extend(SourceSummary::of(&spec).warnings_since(&before, ""));
     }
 
@@ -228,9 +231,10 @@ async fn delete(
 impl SourcesApi {
     fn with_defaults(
         &self,
+        name: &SourceName,
         body: Map<String, Value>,
     ) -> Result<(Map<String, Value>, AddedDefaults), Refusal> {
-        self.rules.with_defaults(body).map_err(|errors| not_a_source(&errors))
+        self.rules.with_defaults(&name.source_id(), body).map_err(|errors| not_a_source(&errors))
     }
 
     /// Parses and validates a submitted source, and returns it with its warnings.
@@ -242,7 +246,7 @@ impl SourcesApi {
     ) -> Result<(SourceSpec, Vec<String>), Refusal> {
         let (spec, mut warnings) =
             self.rules.read(&name.tenant, body).map_err(|errors| not_a_source(&errors))?;
-        warnings.extend(default_warnings(&name.source_id(), "", &spec, added));
+        warnings.extend(default_warning("", &spec, added));
         let Some(error) = self.rules.source_claim_expiry("", &spec) else {
             return Ok((spec, warnings));
         };

@@ -1,15 +1,14 @@
 //! The route table of an API. One row defines an operation: its method, path, handler, required scope and statuses. The
 //! router, the authorization and the list that the OpenAPI document is tested against all derive from the rows.
 
-use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::middleware;
 use axum::routing::{MethodFilter, on};
 use axum::{Extension, Router};
 
 use super::auth::Authorizer;
 use super::caller::{Acting, HasAdmin};
+use super::gate;
 
 /// One operation of an API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,7 +65,7 @@ impl<S: HasAdmin> Table<S> {
 
         let mut statuses = statuses.to_vec();
         if scope != PUBLIC {
-            route = route.route_layer(middleware::from_fn_with_state(scope, authorize));
+            route = route.route_layer(middleware::from_fn_with_state(scope, gate::guard));
             statuses.extend([401, 403]);
             statuses.sort_unstable();
         }
@@ -118,22 +117,5 @@ impl<S: HasAdmin> Table<S> {
                 description.split_once("scope `").and_then(|(_, rest)| rest.split_once('`'));
             assert_eq!(named.map_or(PUBLIC, |(scope, _)| scope), *scope, "{method} {path}");
         }
-    }
-}
-
-async fn authorize(
-    State(scope): State<&'static str>,
-    Extension(authorizer): Extension<Authorizer>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    match authorizer.admit(request.uri(), request.headers(), scope) {
-        Ok(principal) => {
-            if let Some(principal) = principal {
-                request.extensions_mut().insert(principal);
-            }
-            next.run(request).await
-        }
-        Err(refusal) => refusal.into_response(),
     }
 }

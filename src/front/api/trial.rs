@@ -7,10 +7,12 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
+use axum::http::HeaderMap;
 use serde_json::{Map, Value, json};
 use tokio::task::spawn_blocking;
 
 use super::archive;
+use super::lines::CREDENTIALS_SCOPE;
 use super::refusal::Refusal;
 use super::router::Api;
 use super::sources::{not_a_source, read_object, spec_of};
@@ -28,10 +30,19 @@ async fn try_filters(
     State(api): State<Api>,
     id: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Value>, Refusal> {
     let source = read_object(body).await?;
-    let hook = api.admin.redact_hook(&archive::find(&api, id, query).await?.envelope);
+    let hook = archive::find(&api, id, query).await?.envelope;
+
+    // A template or a failed test can quote any part of the hook.
+    let sources = api.admin.handles.sources.table().now();
+    let secrets = sources.secrets_of(&hook.source_id);
+    let hook = match api.authorizer.check(&headers, CREDENTIALS_SCOPE) {
+        Ok(()) => secrets.as_stored(&hook).into_owned(),
+        Err(_) => secrets.masked(&hook).hook,
+    };
 
     // Parsing a large body would delay the other tasks of this thread.
     let tried = spawn_blocking(move || try_on_hook(&api, source, &hook)).await;
@@ -45,7 +56,7 @@ fn try_on_hook(
     source: Map<String, Value>,
     hook: &Envelope,
 ) -> Result<Value, ConfigErrors> {
-    let (source, _added) = api.sources.rules.with_defaults(source)?;
+    let (source, _added) = api.sources.rules.with_defaults(&hook.source_id, source)?;
     let unredacted = with_secrets(api, source.clone(), &hook.source_id);
     let fitted = api.admin.handles.sources.table().fitted(&hook.source_id);
     let (trial, mut warnings) = api.sources.rules.try_filters(source, hook, &fitted)?;

@@ -24,7 +24,7 @@ use futures_util::future::join;
 use hyper::body::{Body, Incoming};
 use hyper::{Request, Response};
 use ractor::ActorCell;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -148,6 +148,12 @@ pub trait Serve: Clone + Send + Sync + 'static {
     /// Returns the handler for a Unix socket connection from this user.
     #[must_use]
     fn for_local_user(&self, _uid: u32) -> Self {
+        self.clone()
+    }
+
+    /// Returns the handler for this TCP connection.
+    #[must_use]
+    fn for_tcp_client(&self, _stream: &TcpStream) -> Self {
         self.clone()
     }
 
@@ -419,12 +425,12 @@ impl<S: Serve> AcceptLoop<S> {
     /// Serves a connection in a task of its own.
     fn spawn(&self, connection: NewConnection, connections: &mut Connections) {
         let terms = Arc::clone(&self.terms);
-        let service = if let AcceptedStream::Unix(stream) = &connection.stream
-            && let Ok(user) = stream.peer_cred()
-        {
-            self.service.for_local_user(user.uid())
-        } else {
-            self.service.clone()
+        let service = match &connection.stream {
+            AcceptedStream::Tcp(stream) => self.service.for_tcp_client(stream),
+            AcceptedStream::Unix(stream) => match stream.peer_cred() {
+                Ok(user) => self.service.for_local_user(user.uid()),
+                Err(_) => self.service.clone(),
+            },
         };
 
         connections.spawn(|activity, closing| async move {

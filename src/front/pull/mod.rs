@@ -85,7 +85,7 @@ impl PullPort {
         let operation = Operation::of(&head);
         let name = operation.as_ref().map_or("unknown", |operation| operation.name());
         let result = match body.and_then(|body| self.admit(operation?, &head, &body)) {
-            Ok((call, consumer)) => self.queues.run(call, &consumer).await,
+            Ok((call, consumer)) => self.run_while_permitted(call, &consumer).await,
             Err(fault) => Err(fault),
         };
         let code = result.as_ref().map_or_else(|fault| fault.code.name, |_| "ok");
@@ -102,6 +102,26 @@ impl PullPort {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
+    }
+
+    /// Ends a long poll when a reload takes its queue from its token.
+    async fn run_while_permitted(&self, call: Call, consumer: &Consumer) -> Result<Bytes, Fault> {
+        let queue = call.queue.clone();
+        let is_revoked = |config: &Arc<Config>| {
+            let mut tokens = config.pull.iter().flat_map(|pull| &pull.tokens);
+            !tokens.any(|token| {
+                token.token == consumer.token.token
+                    && queue.as_ref().is_none_or(|queue| token.covers(queue))
+            })
+        };
+
+        let mut config = self.config.clone();
+        let revoked = async { config.wait_for(is_revoked).await.is_ok() };
+        tokio::select! {
+            biased;
+            true = revoked => Err(ErrorCode::ACCESS_DENIED.because("a reload has revoked the token")),
+            result = self.queues.run(call, consumer) => result,
+        }
     }
 
     async fn read(&self, head: &Parts, body: Incoming) -> Result<Bytes, Fault> {

@@ -24,6 +24,7 @@ pub(crate) mod old_store;
 pub(crate) mod origin;
 pub(crate) mod predecessor;
 pub(crate) mod presence;
+mod privacy;
 pub(super) mod probing;
 pub(crate) mod recovery;
 pub(crate) mod refusal;
@@ -32,7 +33,6 @@ pub(crate) mod upgrade;
 mod volume;
 
 use std::ops::ControlFlow;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -173,7 +173,7 @@ pub(super) async fn start(
     socket_files.keep();
 
     // 11. Only a start that has succeeded records its settings.
-    after_start(&started, &store, restored, may_restore);
+    after_start(&started, restored, may_restore);
     Ok(BootOutcome::Started(started))
 }
 
@@ -204,12 +204,14 @@ impl BootPlan {
 /// Step 2. Also returns the files that a failed boot must remove, because nothing would serve the socket.
 fn bind(config: &Config, file: Option<&Path>) -> Result<(Sockets, RemoveOnDrop), BootError> {
     create_instance_dir(&config.instance_dir())?;
+    privacy::exclude_others(&config.instance_dir());
     let sockets = Sockets::bind(config)?;
 
     // Only after the bind are the socket file and its record ours to remove.
     let record = config.instance_dir().join(crate::config::ORIGIN_FILE);
     let socket_files = RemoveOnDrop(vec![sockets.control_path.clone(), record]);
     origin::record(config, file);
+    origin::link_instance_dir(config);
     Ok((sockets, socket_files))
 }
 
@@ -467,14 +469,13 @@ fn create_instance_dir(directory: &Path) -> Result<(), String> {
 }
 
 /// Step 11.
-fn after_start(started: &StartedNode, store: &Path, restored: RestoreOutcome, may_restore: bool) {
+fn after_start(started: &StartedNode, restored: RestoreOutcome, may_restore: bool) {
     let config = started.config.now();
     let node = &started.node;
     if restored == RestoreOutcome::PrimaryIsCorrupt {
         node.handles().backup.upload_again(TargetName::Primary);
     }
 
-    warn_of_public_store(store);
     warn_of_unarchived_hooks(&config, node);
 
     sink_history::record(&config);
@@ -486,19 +487,6 @@ fn after_start(started: &StartedNode, store: &Path, restored: RestoreOutcome, ma
     git_ignore::create(&config.instance_dir());
 
     left_dual::report(node, may_restore);
-}
-
-/// Warns if every user can enter the store's directory. The node does not change the mode of an existing store.
-fn warn_of_public_store(store: &Path) {
-    const OTHERS_MAY_ENTER: u32 = 0o001;
-    let is_public =
-        |path: &Path| path.metadata().is_ok_and(|found| found.mode() & OTHERS_MAY_ENTER != 0);
-    if store.canonicalize().is_ok_and(|store| store.ancestors().all(is_public)) {
-        warn!(
-            "every user of this host may be able to read the hooks and secrets in {}; restrict it with chmod 700",
-            store.display()
-        );
-    }
 }
 
 /// Builds the store's engine, after checking its volume.

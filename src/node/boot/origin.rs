@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use crate::config::urls::reachable;
 use crate::config::{
     self, Config, Environment, ORIGIN_FILE, Role, SERVICE_DATA_DIR, file_identity,
 };
+use crate::rocks;
 
 /// Each start replaces the record, and a record that cannot be parsed is ignored.
 #[derive(Deserialize, Serialize)]
@@ -54,6 +56,19 @@ pub(super) fn record(config: &Config, file: Option<&Path>) {
     };
     if let Err(error) = write() {
         warn!(%error, path = %path.display(), "cannot record the listeners; while the configuration is invalid, commands need --socket");
+    }
+}
+
+/// Lets a start from any directory find a store that an earlier release has left under the working directory.
+pub(super) fn link_instance_dir(config: &Config) {
+    let Some(link) = &config.node.instance_dir_of_file else { return };
+
+    let create = || -> io::Result<()> {
+        link.parent().map_or(Ok(()), rocks::create_synced)?;
+        symlink(config.instance_dir().canonicalize()?, link)
+    };
+    if let Err(error) = create() {
+        warn!(%error, path = %link.display(), "cannot link to the store, so a start in another directory would not find it; write an absolute node.data_dir");
     }
 }
 

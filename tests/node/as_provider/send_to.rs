@@ -430,7 +430,7 @@ async fn every_provider_with_a_secret_gets_a_first_hook_and_an_error_names_the_r
 
 #[tokio::test]
 async fn a_redacted_export_has_no_credential() {
-    let open = json!({"provider": "none", "sinks": [{"type": "log"}]});
+    let open = json!({"provider": "none", "subpaths": true, "sinks": [{"type": "log"}]});
     let mut node = github_node(json!({})).await;
     node.configure(json!({"sources": {"shop_SECRET": open}}));
     cli(&node, &["ctl", "reload"]).await;
@@ -440,7 +440,8 @@ async fn a_redacted_export_has_no_credential() {
     let hook = request("POST", target, &headers, target.as_bytes());
     assert_eq!(node.ask(&hook).await.unwrap().status, 201);
     let signature = github_signature(PRODUCTION, b"b");
-    let headers = [("x-hub-signature-256", &*signature), ("x-hub-signature", "sha1=SECRET")];
+    let sha1 = format!("sha1=SECRET{}", "0".repeat(34));
+    let headers = [("x-hub-signature-256", &*signature), ("x-hub-signature", &sha1)];
     node.ask(&request("POST", "/webhooks/github", &headers, b"b")).await.unwrap();
 
     let redacted = export(&node, &["--redact"]).await;

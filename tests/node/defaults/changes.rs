@@ -1,9 +1,10 @@
-//! The warnings about a change that gives a source other dedupe keys, or another sink as its handler.
+//! A change that gives a source other dedupe keys, or another sink as its handler.
 
 use serde_json::{Value, json};
 
 use crate::as_provider::cli;
-use crate::common::{Client, TestNode, until};
+use crate::common::worker::{Answer, Worker};
+use crate::common::{Client, TestNode, request, until};
 
 /// Returns an HTTP sink with this path, and further keys in YAML. It gets no hook.
 fn sink(path: &str, keys: &str) -> String {
@@ -21,6 +22,15 @@ fn write_source(node: &mut TestNode, source: &str) {
     node.configure(json!({"sources": {"a": parsed(source)}}));
 }
 
+/// Applies a source `a` that continues no earlier one.
+async fn apply_new_source(node: &mut TestNode, source: &str) {
+    for source in ["{sinks: [{type: log}]}", source] {
+        write_source(node, source);
+        let reloaded = cli(node, &["ctl", "reload", "--force"]).await;
+        assert_eq!(reloaded.code, Some(0), "{source}: {reloaded:?}");
+    }
+}
+
 /// Returns the lines of a command's output that describe such a change.
 fn change_warnings(output: &str) -> Vec<&str> {
     let is_wanted =
@@ -32,9 +42,7 @@ fn change_warnings(output: &str) -> Vec<&str> {
 async fn assert_changes(changes: &[(String, String, &str)]) {
     let mut node = TestNode::start(json!({})).await;
     for (before, after, expected) in changes {
-        write_source(&mut node, before);
-        let reloaded = cli(&node, &["ctl", "reload", "--force"]).await;
-        assert_eq!(reloaded.code, Some(0), "{before}: {reloaded:?}");
+        apply_new_source(&mut node, before).await;
 
         write_source(&mut node, after);
         for command in [&["check-config"][..], &["ctl", "reload", "--force"]] {
@@ -48,34 +56,86 @@ async fn assert_changes(changes: &[(String, String, &str)]) {
     }
 }
 
+fn telegram(sinks: &[&str]) -> String {
+    format!("{{provider: telegram, verify: {{secret: s}}, sinks: [{}]}}", sinks.join(", "))
+}
+
 #[tokio::test]
-async fn a_change_that_moves_the_handlers_role_is_reported() {
-    let telegram = |sinks: &[&str]| {
-        format!("{{provider: telegram, verify: {{secret: s}}, sinks: [{}]}}", sinks.join(", "))
-    };
+async fn a_change_that_keeps_or_names_the_handler_is_applied() {
     let bearer = |keys| {
         format!("{{provider: bearer, verify: {{secret: s}}, sinks: [{}]}}", sink("app", keys))
     };
     let (app, worker) = (&sink("app", "name: app"), &sink("new", "name: worker"));
-    let (unnamed, audit) = (&sink("app", ""), &sink("audit", "name: audit"));
+    let audit = &sink("audit", "name: audit");
     let chosen = &sink("app", "name: app, as_provider: true");
-    let plain = &sink("app", "name: app, as_provider: false");
-    let moved =
-        "sources.a.sinks[0]: after this change, this sink no longer has as_provider, and sinks[1]";
 
     assert_changes(&[
-        (telegram(&[app]), telegram(&[app, worker]), moved),
-        (telegram(&[unnamed]), telegram(&[unnamed, worker]), moved),
-        (telegram(&[&sink("app", "name: worker")]), telegram(&[app, worker]), moved),
-        (telegram(&[worker, audit]), telegram(&[audit]), "write as_provider: false"),
-        (telegram(&[plain]), telegram(&[plain, worker]), "reply.sink"),
         (bearer(""), bearer("headers: {authorization: a}"), "no longer has as_provider. "),
         (telegram(&[app]), telegram(&[chosen, worker]), ""),
+        (telegram(&[worker]), telegram(&[chosen]), ""),
         (telegram(&[worker]), telegram(&[audit, worker]), ""),
         (telegram(&[worker]), telegram(&[&sink("corrected", "name: worker")]), ""),
         (telegram(&[app]), telegram(&[worker]), ""),
     ])
     .await;
+}
+
+#[tokio::test]
+async fn a_reload_refuses_to_hand_the_token_or_the_reply_to_another_sink() {
+    let (app, worker) = (&sink("app", "name: app"), &sink("new", "name: worker"));
+    let (unnamed, audit) = (&sink("app", ""), &sink("audit", "name: audit"));
+    let plain = &sink("app", "name: app, as_provider: false");
+    let mut node = TestNode::start(json!({"sources": {}})).await;
+
+    for (before, after, key) in [
+        (telegram(&[app]), telegram(&[app, worker]), "sinks[1].as_provider"),
+        (telegram(&[unnamed]), telegram(&[unnamed, worker]), "sinks[1].as_provider"),
+        (telegram(&[worker, audit]), telegram(&[audit]), "sinks[0].as_provider"),
+        (telegram(&[app, worker]), telegram(&[plain]), "reply.sink"),
+    ] {
+        apply_new_source(&mut node, &before).await;
+
+        write_source(&mut node, &after);
+        let expected = format!("sources.a.{key}: must be written");
+        assert!(cli(&node, &["check-config"]).await.err.contains(&expected), "{after}");
+        let refused = cli(&node, &["ctl", "reload", "--force"]).await;
+        assert!(refused.code == Some(1) && refused.err.contains(&expected), "{after}: {refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn each_start_withholds_the_token_until_the_file_names_its_sink() {
+    let analytics = Worker::start(Answer::status(200)).await;
+    let other = |keys| {
+        format!("{{name: analytics, url: '{}', allow_unsigned: true, {keys}}}", analytics.url("/"))
+    };
+    let gitlab =
+        |sinks: String| format!("{{provider: gitlab, verify: {{secret: s3}}, sinks: [{sinks}]}}");
+    let sent_token = async |node: &TestNode| {
+        let hook = request("POST", "/webhooks/a", &[("x-gitlab-token", "s3")], b"{}");
+        node.ask(&hook).await.unwrap().id();
+        node.drained().await;
+        analytics.last().header("x-gitlab-token")
+    };
+
+    let mut node = TestNode::new(json!({}));
+    write_source(&mut node, &gitlab(format!("{}, {}", sink("app", "name: worker"), other(""))));
+    node.boot().await;
+    write_source(&mut node, &gitlab(other("")));
+    for _ in 0..2 {
+        node.stop().await;
+        node.boot().await;
+        assert_eq!(sent_token(&node).await, None);
+        let status = node.ctl(&["status", "--check"]).await;
+        assert!(
+            status.code != Some(0) && status.out.contains("as_provider: must be written"),
+            "{status:?}"
+        );
+    }
+
+    write_source(&mut node, &gitlab(other("as_provider: true")));
+    assert_eq!(cli(&node, &["ctl", "reload"]).await.code, Some(0));
+    assert_eq!(sent_token(&node).await.as_deref(), Some("s3"));
 }
 
 #[tokio::test]
@@ -111,22 +171,21 @@ async fn the_first_start_after_a_change_logs_it() {
 }
 
 #[tokio::test]
-async fn a_runtime_source_gets_the_warnings_when_it_is_written() {
+async fn a_runtime_source_gets_no_subpaths_under_a_plain_name_and_keeps_its_handler() {
     let node = TestNode::start(json!({"source_store": {"type": "persistent"}})).await;
-    let warnings = async |method: &str, name: &str, keys: String| {
+    let write = async |method: &str, name: &str, sinks: String| {
         let target = format!("/v1/tenants/acme/sources{name}");
-        let body = parsed(&format!("{{name: shop, provider: none, {keys}}}")).to_string();
-        let answer = Client::once(node.admin_port, method, &target, &[], &body).await;
-        assert!(answer.status < 300, "{answer:?}");
-        answer.value()["warnings"].to_string()
+        let body = parsed(&format!("{{name: shop, provider: none, sinks: [{sinks}]}}")).to_string();
+        Client::once(node.admin_port, method, &target, &[], &body).await
     };
     let (app, worker) = (sink("app", "name: app"), sink("new", "name: worker"));
 
-    let created = warnings("POST", "", format!("sinks: [{app}]")).await;
-    assert!(created.contains("\"subpaths: the source verifies nothing"), "{created}");
+    assert_eq!(write("POST", "", app.clone()).await.status, 201);
+    assert_eq!(node.post("/webhooks/acme.shop/export", b"").await.status, 404);
 
-    let replaced =
-        warnings("PUT", "/shop", format!("subpaths: false, sinks: [{app}, {worker}]")).await;
-    assert!(replaced.contains("\"sinks[0]: after this change"), "{replaced}");
-    assert!(!replaced.contains("subpaths:"), "{replaced}");
+    let refused = write("PUT", "/shop", format!("{app}, {worker}")).await;
+    assert!(
+        refused.status == 400 && refused.text().contains("as_provider: must be written"),
+        "{refused:?}"
+    );
 }

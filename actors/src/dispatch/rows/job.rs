@@ -66,15 +66,10 @@ impl DeliveryJob {
     }
 
     pub(crate) fn delivery(&self) -> Delivery {
-        let source = &self.target.source;
-        let mut forwarded = source.forwarded_headers(&self.envelope);
-        forwarded.extend(source.cookies_for(self.target.sink_ref().index, &self.envelope));
-
         Delivery {
-            envelope: Arc::clone(&self.envelope),
             attempt: self.row.attempts.saturating_add(1),
             replay_id: self.row.replay.clone(),
-            forwarded,
+            ..self.target.source.delivery(self.target.sink_ref().index, &self.envelope)
         }
     }
 }

@@ -127,12 +127,14 @@ impl RewrapProgress {
             }
         }
 
-        self.next = match page.pairs.last() {
-            Some((last, _)) if page.more => Some(after(last)),
-            Some(_) | None => None,
-        };
+        self.next = key_after(page);
         Ok((batch, names))
     }
+}
+
+/// Returns the first key of the next page, if there is one.
+fn key_after(page: &Page) -> Option<Vec<u8>> {
+    page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last))
 }
 
 pub(super) const CIPHER_FAILED: &str = "cannot encrypt the source's secrets";
@@ -168,6 +170,35 @@ impl SourceStoreHandle {
             info!(%key, rewrapped, current, unreadable, "rewrapped the stored secrets");
         }
         Ok(report)
+    }
+
+    /// Encrypts the secrets that were stored before the node had a key. The actor must not be running.
+    ///
+    /// Sources in Redis are left to a rewrap, because another node may not have the key yet.
+    pub(crate) async fn encrypt_plaintext(&self, store: &StoreHandle) -> Result<(), RewrapError> {
+        let Some(Encryption { keys, entropy }) = self.encryption.as_deref() else { return Ok(()) };
+        if !self.takes_changes() || self.shared.is_some() {
+            return Ok(());
+        }
+
+        let mut progress = RewrapProgress::new(keys, false);
+        while let Some(from) = progress.next.take() {
+            let page = store.scan(rows::page(from..SourceKey::all().end)).await?;
+            let has_plaintext =
+                |(_, value): &(_, Vec<u8>)| stored_secrets::row_has_plaintext(value);
+            if page.pairs.iter().any(has_plaintext) {
+                let (batch, _) = progress.advance(&page, keys, entropy.as_ref())?;
+                store.apply_synced(batch, Lane::Background).await?;
+            }
+            progress.next = key_after(&page);
+        }
+
+        let sources = progress.report.rewrapped;
+        if sources > 0 {
+            store.rewrite_files(Cf::Default).await.map_err(RewrapError::NotCompacted)?;
+            info!(sources, "encrypted the secrets of the runtime sources");
+        }
+        Ok(())
     }
 }
 

@@ -331,7 +331,6 @@ async fn a_filter_reads_the_sources_event_type_and_counts_undecided_hooks() {
     untyped.envelope.source_id = "untyped".to_owned();
     untyped.envelope.query = Some("access_token=s&a=1".to_owned());
     assert_eq!(admin(&rig).describe_hook(&untyped.envelope, None)["query"], "a=1");
-    assert_eq!(admin(&rig).redact_hook(&untyped.envelope).query.as_deref(), Some("a=1"));
     rig.commit(untyped).await;
     let mut by_type = Search::default();
     by_type.query.event_type = Some("paid".to_owned());

@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::model::envelope::Envelope;
+use crate::model::hook_secrets::NEVER_FORWARDED;
 use crate::model::verify::EVIDENCE_HEADER;
-
-/// The sender's credentials, which are never forwarded.
-const CREDENTIALS: [&str; 4] = ["authorization", "proxy-authorization", "cookie", "x-api-key"];
 
 /// Headers that belong to the provider's connection, whether or not its `connection` header lists them (RFC 9110, 7.6.1).
 const HOP_BY_HOP: [&str; 11] = [
@@ -51,6 +49,9 @@ pub const NAMES_HEADER: &str = "x-ankusa-header-names";
 /// The prefix of the node's own headers, which a provider cannot set.
 const OWN_PREFIX: &str = "x-ankusa-";
 
+/// In `forward_headers`: every header that the source would forward without that list.
+pub const DEFAULT_HEADERS: &str = "*";
+
 /// The separator between the values of a repeated header.
 const SEPARATOR: &[u8] = b", ";
 
@@ -70,11 +71,12 @@ impl ForwardPolicy {
     pub fn new(forward_headers: Option<&[String]>) -> Self {
         match forward_headers {
             None => Self::All,
+            Some(names) if names.iter().any(|name| name == DEFAULT_HEADERS) => Self::All,
             Some(names) => Self::Only(names.iter().map(|name| name.to_ascii_lowercase()).collect()),
         }
     }
 
-    fn includes(&self, lowercase: &[u8]) -> bool {
+    pub fn includes(&self, lowercase: &[u8]) -> bool {
         match self {
             Self::All => true,
             Self::Only(names) => str::from_utf8(lowercase).is_ok_and(|name| names.contains(name)),
@@ -141,7 +143,7 @@ impl<'a> Exclusions<'a> {
 
     fn reason(&self, lowercase: &[u8]) -> Option<DropReason> {
         let is_listed = |option: &&[u8]| option.eq_ignore_ascii_case(lowercase);
-        if is_among(&CREDENTIALS, lowercase) {
+        if is_among(&NEVER_FORWARDED, lowercase) {
             Some(DropReason::Credential)
         } else if is_among(&HOP_BY_HOP, lowercase) || self.connection_options.iter().any(is_listed)
         {
@@ -154,8 +156,8 @@ impl<'a> Exclusions<'a> {
     }
 }
 
-fn is_among(names: &[&str], name: &[u8]) -> bool {
-    names.iter().any(|listed| listed.as_bytes().eq_ignore_ascii_case(name))
+pub(crate) fn is_among(names: &[impl AsRef<str>], name: &[u8]) -> bool {
+    names.iter().any(|listed| listed.as_ref().as_bytes().eq_ignore_ascii_case(name))
 }
 
 /// Returns the headers to forward, with lowercase names, in order of first occurrence. The values of a repeated header are
@@ -331,6 +333,7 @@ mod tests {
         let policy = ForwardPolicy::new(Some(&["STRIPE-signature".into()]));
         assert_eq!(forwarded(&hook, &policy), pairs(&[("stripe-signature", "t=1")]));
         assert_eq!(forwarded(&hook, &ForwardPolicy::new(Some(&[]))), pairs(&[]));
+        assert_eq!(ForwardPolicy::new(Some(&["x-a".into(), "*".into()])), ForwardPolicy::All);
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod filter;
 pub mod gcra;
 pub mod handshake;
 pub(super) mod header_name;
+pub mod hook_secrets;
 pub mod network;
 pub mod ordering;
 pub mod peer_identity;

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::header_name::is_header_name;
+use super::hook_secrets::NEVER_FORWARDED;
 use super::ordering::OrderBy;
 use super::verify::{BearerVerifier, Tokens, Verifier, VerifyType, fields};
 use crate::model::digest::sha256_hex;
-use crate::model::forward::CONTENT_ENCODING;
+use crate::model::forward::{CONTENT_ENCODING, is_among};
 use crate::model::reply::COOKIE;
 use crate::model::source::SourceSpec;
 
@@ -40,7 +41,7 @@ impl Default for StoreHeadersConfig {
     fn default() -> Self {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         Self {
-            drop: owned(&["authorization", "proxy-authorization", "cookie", "x-api-key"]),
+            drop: owned(&NEVER_FORWARDED),
             hash: Vec::new(),
             drop_query: owned(&["access_token", "hub.verify_token"]),
         }
@@ -157,16 +158,12 @@ fn is_needed(source: &SourceSpec, name: &str) -> bool {
 
 /// Twilio keeps the state of a conversation in the cookies that a reply sets. Any other sender's cookies are credentials.
 fn passes_cookies(source: &SourceSpec, own: &StoreHeadersSpec) -> bool {
-    let is_listed = own.drop.iter().chain(&own.hash).any(|list| contains(list, COOKIE.as_bytes()));
+    let is_listed = own.drop.iter().chain(&own.hash).any(|list| is_among(list, COOKIE.as_bytes()));
     source.verify.kind == VerifyType::Twilio && source.reply.is_some() && !is_listed
 }
 
 fn is_forwarded(source: &SourceSpec, name: &str) -> bool {
-    contains(source.forward_headers.as_deref().unwrap_or_default(), name.as_bytes())
-}
-
-fn contains(names: &[String], name: &[u8]) -> bool {
-    names.iter().any(|listed| listed.as_bytes().eq_ignore_ascii_case(name))
+    is_among(source.forward_headers.as_deref().unwrap_or_default(), name.as_bytes())
 }
 
 /// The effective policy of one source. The default stores everything.
@@ -228,8 +225,8 @@ impl StoredHeaders {
 
     /// Returns the headers to store, in their original order.
     pub fn headers(&self, mut headers: Vec<(Bytes, Bytes)>) -> Vec<(Bytes, Bytes)> {
-        headers.retain(|(name, value)| !contains(&self.drop, name) && !self.embeds_token(value));
-        for (_, value) in headers.iter_mut().filter(|(name, _)| contains(&self.hash, name)) {
+        headers.retain(|(name, value)| !is_among(&self.drop, name) && !self.embeds_token(value));
+        for (_, value) in headers.iter_mut().filter(|(name, _)| is_among(&self.hash, name)) {
             *value = format!("sha256:{}", sha256_hex(value)).into();
         }
         headers
@@ -237,7 +234,7 @@ impl StoredHeaders {
 
     /// Returns the query string to store, or `None` if nothing is left. The remaining parameters keep their bytes.
     pub fn query(&self, query: &str) -> Option<String> {
-        if contains(&self.drop_query, ALL_PARAMETERS.as_bytes()) {
+        if is_among(&self.drop_query, ALL_PARAMETERS.as_bytes()) {
             return None;
         }
         let kept: Vec<&str> = query.split('&').filter(|pair| !self.drops_pair(pair)).collect();
@@ -254,14 +251,14 @@ impl StoredHeaders {
         }
 
         let mut decoded = fields(pair.as_bytes());
-        decoded.any(|(name, value)| contains(&self.drop_query, &name) || self.is_token(&value))
+        decoded.any(|(name, value)| is_among(&self.drop_query, &name) || self.is_token(&value))
     }
 
     /// Whether a stored header must be kept from sinks. A hook stored under an earlier policy or by an earlier release
     /// can still hold a header that is now dropped.
     pub fn withholds(&self, name: &[u8]) -> bool {
-        contains(&self.drop, name)
-            || (!self.forwards_token && contains(self.token_header.as_slice(), name))
+        is_among(&self.drop, name)
+            || (!self.forwards_token && is_among(self.token_header.as_slice(), name))
     }
 
     /// Whether cookies pass between the provider and the sink that replies.
@@ -272,22 +269,27 @@ impl StoredHeaders {
 
     /// Returns the name of the token header if it is stored because the source needs it.
     pub fn kept_token_header(&self) -> Option<&str> {
-        self.token_header.as_deref().filter(|name| !contains(&self.drop, name.as_bytes()))
+        self.token_header.as_deref().filter(|name| !is_among(&self.drop, name.as_bytes()))
     }
 
     /// Returns `drops` or `hashes` if this header is not stored as it was sent.
     pub(super) fn header_change(&self, name: &str) -> Option<&'static str> {
-        if contains(&self.drop, name.as_bytes()) {
+        if is_among(&self.drop, name.as_bytes()) {
             Some("drops")
-        } else if contains(&self.hash, name.as_bytes()) {
+        } else if is_among(&self.hash, name.as_bytes()) {
             Some("hashes")
         } else {
             None
         }
     }
 
+    /// Whether `drop_query` has this very name.
+    pub(super) fn names_parameter(&self, name: &[u8]) -> bool {
+        is_among(&self.drop_query, name)
+    }
+
     pub(super) fn drops_parameter(&self, name: &str) -> bool {
-        [ALL_PARAMETERS, name].iter().any(|name| contains(&self.drop_query, name.as_bytes()))
+        [ALL_PARAMETERS, name].iter().any(|name| is_among(&self.drop_query, name.as_bytes()))
     }
 
     /// Whether a URL or a query in `text` has the token parameter. Proxies copy the URL into headers such as `X-Original-URI`, and a

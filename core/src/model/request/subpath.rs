@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::model::envelope::Envelope;
+use crate::model::hook_secrets::may_be_token;
 use crate::model::percent;
 
 /// The header in which a hook stores its subpath, and in which sinks get it. The hook's path is not enough, because
@@ -17,9 +18,6 @@ pub const MAX_SUBPATH_BYTES: usize = 1_024;
 
 /// The punctuation that a segment may have unescaped (RFC 3986, section 3.3), and the start of an escape.
 const PUNCTUATION: &[u8] = b"-._~!$&'()*+,;=:@%";
-
-/// A segment of this length may be a token, if it has a digit. In bytes.
-const TOKEN_MIN_BYTES: usize = 16;
 
 /// The maximum length of a [redacted](Subpath::redacted) subpath, in bytes.
 const MAX_REDACTED_BYTES: usize = 96;
@@ -80,25 +78,21 @@ impl<'a> Subpath<'a> {
         [base.trim_end_matches('/'), self.0].concat()
     }
 
-    /// Returns a short form for errors and history, with `*` for each segment that may be a token.
-    pub fn redacted(self) -> String {
-        let segments = self.0.split('/');
-        let shown: Vec<&str> =
-            segments.map(|segment| if may_be_token(segment) { "*" } else { segment }).collect();
+    /// Returns it with `*` for each segment that may be a token.
+    pub(super) fn masked(self) -> String {
+        let shown = |segment| if may_be_token(segment) { "*" } else { segment };
+        self.0.split('/').map(shown).collect::<Vec<_>>().join("/")
+    }
 
-        let mut text = shown.join("/");
+    /// Like [`Self::masked`], but short enough for errors and history.
+    pub fn redacted(self) -> String {
+        let mut text = self.masked();
         if text.len() > MAX_REDACTED_BYTES {
             text.truncate(MAX_REDACTED_BYTES - 1);
             text.push('*');
         }
         text
     }
-}
-
-/// Whether a part of a URL looks random enough to be a credential.
-#[doc(hidden)]
-pub fn may_be_token(text: &str) -> bool {
-    text.len() >= TOKEN_MIN_BYTES && text.bytes().any(|byte| byte.is_ascii_digit())
 }
 
 fn check_segment(segment: &str) -> Result<(), &'static str> {

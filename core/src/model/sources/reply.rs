@@ -78,6 +78,10 @@ impl ReplyRule {
 }
 
 impl ReplySpec {
+    pub const fn names_sink(&self) -> bool {
+        self.sink.is_some()
+    }
+
     pub(in crate::model) fn interactive_filter(&self) -> Option<&Value> {
         self.interactive.as_ref().filter(|filter| **filter != Value::Bool(false))
     }

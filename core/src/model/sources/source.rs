@@ -15,6 +15,7 @@ use crate::model::conventions::{Conventions, HookMethod, preset_response};
 use crate::model::dedupe::{DEFAULT_TTL_SECONDS, DedupeBy, DedupeSpec};
 use crate::model::filter::{Selector, Unmatched};
 use crate::model::handshake::{Handshake, HandshakeSpec, Response, ResponseSpec};
+use crate::model::hook_secrets::SecretRules;
 use crate::model::ids::DEFAULT_TENANT;
 use crate::model::rate_limit::RateLimit;
 use crate::model::stored_headers::StoreHeadersSpec;
@@ -147,6 +148,7 @@ pub struct Answers {
     pub remote: Option<RemoteVerifier>,
     /// The settings for requesting redeliveries from the provider.
     pub catch_up: Option<Arc<CatchUpSpec>>,
+    pub secrets: SecretRules,
     /// The source's event type and filters.
     pub selector: Selector,
     #[doc(hidden)]
@@ -258,6 +260,7 @@ impl SourceSpec {
             remote,
             response: response.or_else(|| preset_response(self)),
             expect_every_ms: self.expect_every_ms,
+            secrets: SecretRules::of(self, &verifier),
             selector: Selector::of(self)?,
             quarantines_with_401: self.quarantines_with_401(),
             reply,
@@ -305,6 +308,11 @@ impl SourceSpec {
     /// Whether anyone who knows the source's URL can send to it.
     pub fn verifies_nothing(&self) -> bool {
         self.verify.kind == VerifyType::None
+    }
+
+    /// Whether a sender without a credential gets a hook delivered, so that only the id protects the source.
+    pub fn accepts_unverified(&self) -> bool {
+        self.verifies_nothing() || self.on_verify_failure == OnVerifyFailure::AcceptFlag
     }
 }
 

@@ -120,6 +120,11 @@ fn decrypt_in_place(
     result
 }
 
+/// Whether a row's value has a secret that is not in an envelope.
+pub fn row_has_plaintext(value: &[u8]) -> bool {
+    parse_object(value).is_some_and(|mut source| has_plaintext(&mut source))
+}
+
 /// Whether a secret of the source is not in an envelope. It does not change `source`.
 pub fn has_plaintext(source: &mut Value) -> bool {
     let mut found = false;

@@ -353,11 +353,6 @@ pub(super) fn check_access(config: &Config, text: &str, findings: &mut Findings)
 
     if !config.admin.enabled {
         findings.advice("admin.enabled", "nothing can scrape the node's metrics; remove this key");
-    } else if config.admin.tokens.is_empty() {
-        findings.advice(
-            "admin.tokens",
-            "every local user can read and delete hooks; write [{name: admin, token: TOKEN, scopes: [\"*\"]}]",
-        );
     }
 
     if config.source_store.kind != SourceStoreType::Static && config.secrets == Default::default() {

@@ -12,16 +12,12 @@ use serde_json::json;
 use super::findings::{Findings, Level};
 use super::{outlasts_a_weekend, secret};
 use crate::config::key::child;
-use crate::config::sections::sources::open_subpaths;
 use crate::config::{Config, ProviderTable, WalType};
 
 /// The entries that the advice quotes. `provider` has the same values, but a written key overrides them.
 const ON_VERIFY_FAILURE: &str = "on_verify_failure: quarantine";
 const PERMANENT_STATUSES: &str = "permanent_statuses: [410, 413, 422]";
 const TIMEOUT: &str = "timeout_ms: 5m";
-
-/// The entry that closes the other routes of a worker.
-pub(super) const NO_SUBPATHS: &str = "subpaths: false";
 
 /// The values of an HTTP sink's `timeout_ms` that the operator has probably not chosen: those of an earlier `init` or `print-config`.
 const UNCHOSEN_TIMEOUTS_MS: [u64; 2] = [5_000, 30_000];
@@ -68,15 +64,6 @@ pub(super) fn check(config: &Config, key: &str, source: &SourceSpec, findings: &
     check_braces(key, &source.sinks, findings);
     if has_queue {
         check_sinks(config, key, source, findings);
-    }
-}
-
-/// Checks that strangers cannot reach the other routes of a worker, whether `subpaths` is written or a default.
-pub(super) fn check_subpaths(id: &str, source: &SourceSpec, findings: &mut Findings) {
-    if let Some(problem) = open_subpaths(id, source) {
-        let key = child("sources", id);
-        findings.advice(&child(&key, "subpaths"), problem);
-        findings.add_entry(&key, NO_SUBPATHS);
     }
 }
 

@@ -15,8 +15,13 @@ pub(in crate::cli::ctl) fn of_one_hook(target: &str) -> String {
 /// Returns the parameters of an export.
 pub(in crate::cli::ctl) fn parameters(
     redact: bool,
+    with_credentials: bool,
 ) -> impl Iterator<Item = (&'static str, String)> {
-    let names = [Some(AS_PROVIDER), redact.then_some(REDACT)];
+    let names = [
+        Some(AS_PROVIDER),
+        redact.then_some(REDACT),
+        with_credentials.then_some("with_credentials"),
+    ];
     names.into_iter().flatten().map(|name| (name, "true".to_owned()))
 }
 

@@ -1,6 +1,7 @@
 //! The defaults of one source: those of its provider, and those that the node's settings imply for its sinks.
 
 use ankusa_actors::model::conventions::BodyLimits;
+use ankusa_actors::model::hook_secrets::can_be_guessed;
 use ankusa_actors::model::sink_spec::MAX_TIMEOUT_MS;
 use figment::value::{Dict, Value};
 use serde_json::Map;
@@ -52,13 +53,14 @@ impl SourceDefaults {
     /// As for [`Self::add_to`].
     pub(crate) fn expanded(
         &self,
+        id: &str,
         body: Map<String, serde_json::Value>,
         added: &mut AddedDefaults,
     ) -> Result<Map<String, serde_json::Value>, ConfigError> {
         let invalid = |error: &dyn ToString| ConfigError::at("body", error.to_string());
         let tree = Value::serialize(body).map_err(|error| invalid(&error))?;
         let mut source = tree.into_dict().unwrap_or_default();
-        self.add_to(&mut source, "", added)?;
+        self.add_to(&mut source, id, "", added)?;
         serde_json::to_value(source)
             .and_then(serde_json::from_value)
             .map_err(|error| invalid(&error))
@@ -71,6 +73,7 @@ impl SourceDefaults {
     pub(super) fn add_to(
         &self,
         source: &mut Dict,
+        id: &str,
         key: &str,
         added: &mut AddedDefaults,
     ) -> Result<(), ConfigError> {
@@ -83,7 +86,7 @@ impl SourceDefaults {
 
         // Leave out the defaults that the source rejects, and those that do not fit.
         drop_rejected(&mut table, source);
-        self.drop_unfit(&mut table, source);
+        self.drop_unfit(&mut table, source, id);
         check_required(&table, source, key)?;
         let worker = worker_of(source).map_err(|text| ConfigError::at(&origin, text))?;
         fit_reply(&mut table, source, worker);
@@ -116,15 +119,22 @@ impl SourceDefaults {
     }
 
     /// Removes the defaults that would have no effect or be an error, because of another key of the source or the node.
-    fn drop_unfit(&self, table: &mut ProviderTable, source: &Dict) {
+    fn drop_unfit(&self, table: &mut ProviderTable, source: &Dict, id: &str) {
         // A node in direct mode may have no volume, and relies on the provider to retry after a 401.
         let verify_type = type_of(source, "verify").or_else(|| type_of(&table.source, "verify"));
-        if self.is_direct || verify_type.is_some_and(|kind| is_word(kind, "none")) {
+        let verifies_nothing = verify_type.is_some_and(|kind| is_word(kind, "none"));
+        if self.is_direct || verifies_nothing {
             table.source.remove("on_verify_failure");
         }
         let on_failure = source.get("on_verify_failure").or(table.source.get("on_verify_failure"));
+        let accepts_flagged = on_failure.is_some_and(|action| is_word(action, "accept_flag"));
         if !on_failure.is_some_and(|action| is_word(action, "quarantine")) {
             table.source.remove("quarantine_status");
+        }
+
+        // A stranger could request the worker's other routes.
+        if (verifies_nothing || accepts_flagged) && can_be_guessed(id) {
+            table.source.remove("subpaths");
         }
 
         // The token is in the query instead of the provider's usual header.

@@ -4,6 +4,8 @@ use ankusa_actors::edge::Routing;
 use ankusa_actors::model::catch_up::RETENTION_MS;
 use ankusa_actors::model::dedupe::{COMPLETE_BODY, DedupeBy, DedupePreset};
 use ankusa_actors::model::filter::Selector;
+use ankusa_actors::model::forward::DEFAULT_HEADERS;
+use ankusa_actors::model::hook_secrets::NEVER_FORWARDED;
 use ankusa_actors::model::input::{JSON_PATH_FORMS, json_path};
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::quarantine::UNACKNOWLEDGED_DAYS;
@@ -21,9 +23,6 @@ use crate::config::key::element;
 use crate::config::sections::admin::{BEARER, REPEATED_SCHEME};
 use crate::config::sections::{quarantine, sinks};
 use crate::config::{Config, HttpConfig, Role, WalType};
-
-/// Credentials are never forwarded.
-const NEVER_FORWARDED: [&str; 4] = ["authorization", "proxy-authorization", "cookie", "x-api-key"];
 
 const ONLY_IN_LOCAL_ARCHIVE: &str = "are kept only in an archive on the store's own volume, so no backup or intake log protects \
     them and `ankusa drain` does not move them; use a bucket or another volume";
@@ -194,8 +193,8 @@ fn has_signed_timestamp(source: &SourceSpec) -> bool {
 fn warn_about_forward_headers(source: &SourceSpec, findings: &mut Findings) {
     for (at, name) in source.forward_headers.iter().flatten().enumerate() {
         let key = element("forward_headers", at);
-        if name.contains('*') || name.parse::<HeaderName>().is_err() {
-            findings.warn(&key, "matches no header: list complete names, without wildcards");
+        if (name.contains('*') && name != DEFAULT_HEADERS) || name.parse::<HeaderName>().is_err() {
+            findings.warn(&key, "matches no header: list complete names, or \"*\" alone");
         } else if NEVER_FORWARDED.contains(&name.to_ascii_lowercase().as_str()) {
             findings.warn(&key, "is stored but not forwarded: credentials never reach a sink");
         }
@@ -204,21 +203,7 @@ fn warn_about_forward_headers(source: &SourceSpec, findings: &mut Findings) {
 
 /// Reports the ways in which a forged hook can pass a source that fetches its keys, or whose provider signs no body.
 fn warn_about_weak_verification(source: &SourceSpec, findings: &mut Findings) {
-    let kind = source.verify.kind;
     let keys = &source.remote_keys;
-
-    let is_identity =
-        kind == VerifyType::Jwt && source.verify.secret.is_none() && keys.body_hash_claim.is_none();
-    // Every customer of a shared issuer has a claim such as `email_verified`.
-    if is_identity && keys.claims.keys().all(|claim| claim.ends_with("_verified")) {
-        let problem = if keys.claims.is_empty() { "is not set" } else { "identifies no sender" };
-        let text = format!(
-            "{problem}, so any client that gets a token for this audience from the issuer is accepted. With a \
-             shared issuer such as Google, that is every customer: require a claim such as email or sub"
-        );
-        findings.warn("verify.claims", text);
-    }
-
     if keys.webhook_id.as_deref() == Some("WEBHOOK_ID") {
         let text = "is the id of PayPal's simulator, with which anyone can send hooks";
         findings.warn("verify.webhook_id", text);

@@ -1,7 +1,7 @@
 //! The warnings about a source that come from the known behaviour of particular providers, proxies and libraries.
 
 use ankusa_actors::model::dedupe::{DEFAULT_TTL_SECONDS, DedupeBy, DedupePreset};
-use ankusa_actors::model::forward::CONTENT_ENCODING;
+use ankusa_actors::model::forward::{CONTENT_ENCODING, ForwardPolicy};
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkKind};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_headers::StoredHeaders;
@@ -14,9 +14,6 @@ use crate::config::HttpConfig;
 
 /// The time from Linear's first attempt to its last, in seconds: it waits 1 minute, 1 hour and 6 hours.
 const LINEAR_RETRY_SECONDS: u64 = 60 + 3_600 + 6 * 3_600;
-
-/// The Svix libraries prefer each of these to the `webhook-*` header that the node sets.
-const SVIX_HEADERS: [&str; 3] = ["svix-id", "svix-timestamp", "svix-signature"];
 
 const CF_CONNECTING_IP: &str = "cf-connecting-ip";
 
@@ -58,7 +55,6 @@ pub(super) fn provider_warnings(source: &SourceSpec, http: &HttpConfig) -> Vec<S
         let SinkKind::Http(sink) = sink.kind() else { continue };
         let of_sink = [
             raw_secret(sink),
-            rules.svix(sink),
             rules.cloudflare(sink),
             rules.compression(sink),
             rules.old_signature(sink),
@@ -97,7 +93,8 @@ impl ProviderRules<'_> {
     }
 
     fn forwards(&self, name: &str) -> bool {
-        (self.source.forward_headers.is_none() || self.lists(name))
+        ForwardPolicy::new(self.source.forward_headers.as_deref())
+            .includes(name.to_ascii_lowercase().as_bytes())
             && !self.stored.withholds(name.as_bytes())
     }
 
@@ -154,25 +151,6 @@ impl ProviderRules<'_> {
              replays: a captured hook is accepted again with another id. If the body has an id, use dedupe.json with \
              dedupe_per_endpoint: false"
         ))
-    }
-
-    fn svix(&self, sink: &HttpSinkSpec) -> Option<&'static str> {
-        if sink.secret.is_none() || sink.as_provider {
-            return None;
-        }
-
-        let is_from_svix = self.dedupes_by("svix-id")
-            || self.signature.is_some_and(|signature| {
-                signature.descriptor.signature_header.eq_ignore_ascii_case("svix-signature")
-            });
-        let reaches_sink = |name: &str| self.forwards(name) && (is_from_svix || self.lists(name));
-        if !SVIX_HEADERS.into_iter().any(reaches_sink) {
-            return None;
-        }
-        Some(
-            ": receives the provider's svix-* headers, which the Svix libraries check instead of the node's signature, \
-             so a worker that uses them rejects every delivery: set forward_headers to a list without svix-* headers",
-        )
     }
 
     /// Needs a sign that the node or the worker is behind Cloudflare.

@@ -23,6 +23,7 @@ mod mailgun;
 mod microsoft_graph;
 pub mod presets;
 mod public_key;
+mod read_headers;
 mod remote;
 mod request;
 mod resign;

@@ -294,12 +294,9 @@ impl Resigner {
 
     /// Returns the first stored value of each header that the scheme reads.
     fn sent_headers(&self, hook: &Envelope) -> impl Iterator<Item = (&str, Bytes)> {
-        let variants = Variants { scheme: self.verify.kind.as_str() };
-        let inputs = self.signature().into_iter().flat_map(|verifier| {
-            verifier.input_headers().chain(verifier.descriptor.timestamp_header())
-        });
-        let names = inputs.chain(self.header()).chain(variants.settings_header());
-        let names = names.flat_map(move |name| variants.with_alias(name));
+        let kind = self.verify.kind;
+        let proofs = self.verifier.proof_headers(kind).filter(|_| self.header().is_some());
+        let names = self.verifier.signed_headers(kind).chain(proofs);
         names.filter_map(|name| Some((name, hook.header(name)?.clone())))
     }
 
@@ -522,7 +519,7 @@ fn coverage(verifier: &Verifier, verify: &VerifySpec, remote: &RemoteKeysSpec) -
 fn required_claims(remote: &RemoteKeysSpec) -> impl Iterator<Item = (&str, &[String])> {
     let named = [("iss", &remote.issuer), ("aud", &remote.audience)].into_iter();
     let named = named.filter_map(|(name, values)| Some((name, values.as_ref()?.as_slice())));
-    named.chain(remote.claims.iter().map(|(name, values)| (name.as_str(), values.as_slice())))
+    named.chain(remote.claims().map(|(name, values)| (name.as_str(), values.as_slice())))
 }
 
 /// Checks a stored hook as of its arrival, at which the clock may have been wrong by `margin_s`.

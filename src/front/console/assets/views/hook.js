@@ -140,7 +140,8 @@ async function sent({ id, source_id }) {
 /** @param {Page} page @param {Hook} found @param {(command: string) => void} onCommand @returns {HTMLElement[]} */
 const payload = (page, found, onCommand) => (found.location === 'history'
   ? [card(null, empty('The body and the headers are no longer stored', 'History keeps only this summary. To read or resend a finished hook, the node must archive it.'))]
-  : [bodyCard(page, found, onCommand), h('details.card', {}, h('summary', {}, 'Headers'), h('div.mono', {}, facts(found.headers.map(({ name, value }) => [name, value]))))]);
+  : [bodyCard(page, found, onCommand), h('details.card', {}, h('summary', {}, 'Headers'), h('div.mono', {}, facts(found.headers.map(({ name, value }) => [name, value]))),
+    h('p.muted', {}, 'Signatures and tokens are masked. ', h('code', {}, `ankusa ctl hook ${found.id} --with-credentials`), ' shows them.'))]);
 
 /** Offers the command that sends a stored or archived hook to a handler on the user's machine. @param {Hook} found */
 function localCommand({ id, location, received_at }) {
@@ -187,7 +188,7 @@ export function hook(page, isDirect) {
       if (own.length) refresh();
     }
   };
-  const read = () => get(`v1/hooks/${encodeURIComponent(page.id)}`, { explain: 'true' });
+  const read = () => get(`v1/hooks/${encodeURIComponent(page.id)}`, { explain: 'true', with_source_id: 'true' });
   /** @type {Promise<Hook>} */
   const first = read().then((/** @type {Hook} */ own) => {
     const [shownBody, headers] = payload(page, own, (name) => {

@@ -15,6 +15,16 @@ use super::{KeyUrl, RemoteScheme, RemoteVerifier, StaticJwt, is_label, jwt};
 /// The maximum length of a list, and the maximum number of claims.
 const MAX_VALUES: usize = 64;
 
+/// The issuers whose customers choose the audience of their tokens, and the claims that identify a customer.
+const SHARED_ISSUERS: [(&str, &[&str]); 3] = [
+    ("accounts.google.com", &["email", "sub"]),
+    ("gitlab.com", &["sub", "project_path", "project_id", "namespace_path", "namespace_id"]),
+    (
+        "token.actions.githubusercontent.com",
+        &["sub", "repository", "repository_id", "repository_owner", "repository_owner_id"],
+    ),
+];
+
 const JWT: KeyScope = KeyScope { types: &[VerifyType::Jwt], text: "type jwt" };
 const SNS: KeyScope = KeyScope { types: &[VerifyType::AwsSns], text: "type aws_sns" };
 const PAYPAL: KeyScope = KeyScope { types: &[VerifyType::Paypal], text: "type paypal" };
@@ -36,9 +46,10 @@ pub struct RemoteKeysSpec {
     /// Like `issuer`, for `aud`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audience: Option<TextsSpec>,
-    /// With `jwt`: more claims that a token must have, each with its accepted values.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub claims: BTreeMap<String, TextsSpec>,
+    /// With `jwt`: more claims that a token must have, each with its accepted values. An empty map states that every token of the
+    /// issuer is meant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claims: Option<BTreeMap<String, TextsSpec>>,
     /// With `jwt`: the claim that must contain the SHA-256 of the body, in hex or base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body_hash_claim: Option<String>,
@@ -135,7 +146,7 @@ impl RemoteKeysSpec {
         JWT.check(kind, "jwks_url", self.jwks_url.is_some())?;
         JWT.check(kind, "issuer", self.issuer.is_some())?;
         JWT.check(kind, "audience", self.audience.is_some())?;
-        JWT.check(kind, "claims", !self.claims.is_empty())?;
+        JWT.check(kind, "claims", self.claims().next().is_some())?;
         JWT.check(kind, "body_hash_claim", self.body_hash_claim.is_some())?;
         SNS.check(kind, "topic_arns", self.topic_arns.is_some())?;
         PAYPAL.check(kind, "webhook_id", self.webhook_id.is_some())?;
@@ -175,6 +186,30 @@ impl RemoteKeysSpec {
         Ok(jwt::FetchedJwt { url, bearer: verify.bearer()?, rules: self.jwt_rules()? })
     }
 
+    pub(in crate::model) fn claims(&self) -> impl Iterator<Item = (&String, &TextsSpec)> {
+        self.claims.iter().flatten()
+    }
+
+    fn requires(&self, claim: &str) -> bool {
+        self.claims().any(|(name, _)| name == claim)
+    }
+
+    fn check_shared_issuers(&self) -> Result<(), VerifySpecError> {
+        let issuers = self.issuer.iter().flat_map(TextsSpec::as_slice);
+        for issuer in issuers.map(|issuer| issuer.trim_prefix("https://").trim_suffix('/')) {
+            if let Some((_, senders)) = SHARED_ISSUERS.iter().find(|(shared, _)| *shared == issuer)
+                && !senders.iter().any(|claim| self.requires(claim))
+            {
+                let sentence = format!(
+                    "must name the sender with one of {}, because {issuer} gives any of its customers a token for this audience",
+                    senders.join(", ")
+                );
+                return invalid_key("claims", sentence);
+            }
+        }
+        Ok(())
+    }
+
     fn jwt_rules(&self) -> Result<jwt::ClaimRules, VerifySpecError> {
         // A key set also signs tokens for other purposes. Only their claims distinguish them from those of hooks.
         let relies_on_claims = self.jwks_url.is_some() && self.body_hash_claim.is_none();
@@ -184,7 +219,7 @@ impl RemoteKeysSpec {
         for (claim, key, spec) in
             [("iss", "issuer", &self.issuer), ("aud", "audience", &self.audience)]
         {
-            if self.claims.contains_key(claim) {
+            if self.requires(claim) {
                 let sentence = format!("must be written as verify.{key}");
                 return invalid_key(format!("claims.{claim}"), sentence);
             }
@@ -199,13 +234,16 @@ impl RemoteKeysSpec {
             }
         }
 
-        if self.claims.len() > MAX_VALUES {
+        if self.claims().count() > MAX_VALUES {
             return invalid_key("claims", format!("must have at most {MAX_VALUES} claims"));
         }
-        for (claim, spec) in &self.claims {
+        for (claim, spec) in self.claims() {
             claims.push((claim.clone(), values(&format!("claims.{claim}"), spec)?));
         }
 
+        if relies_on_claims {
+            self.check_shared_issuers()?;
+        }
         if self.body_hash_claim.as_deref() == Some("") {
             return invalid_key("body_hash_claim", "must not be empty");
         }

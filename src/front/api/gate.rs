@@ -1,0 +1,96 @@
+//! The steps around each operation that has a scope: who may call it, and what of its response that caller gets.
+
+use std::sync::Arc;
+
+use ankusa_actors::secret_ids;
+use axum::Extension;
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::Next;
+use axum::response::Response;
+use futures_util::{StreamExt, TryStreamExt};
+use serde_json::json;
+
+use super::auth::{Authorizer, unauthorized};
+use super::caller::Principal;
+use super::lines::CREDENTIALS_SCOPE;
+use super::local_user::TcpClient;
+use super::refusal::Refusal;
+use super::router::unavailable;
+use crate::front::http::listener::Origin;
+
+const NOT_TRUSTED: &str =
+    "without admin.tokens, this port admits only root and the node's own user";
+
+pub(super) async fn guard(
+    State(scope): State<&'static str>,
+    Extension(authorizer): Extension<Authorizer>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Refusal> {
+    let token = authorizer.admit(request.uri(), request.headers(), scope)?;
+    let principal = match &token {
+        None if scope != "metrics:read" => admit_without_token(request.extensions()).await?,
+        None | Some(_) => token.clone(),
+    };
+    if let Some(principal) = principal {
+        request.extensions_mut().insert(principal);
+    }
+
+    let headers = request.headers().clone();
+    let is_export = request.uri().path() == "/v1/export";
+    let mut response = next.run(request).await;
+
+    // A stream must not outlive its token.
+    if response.body().size_hint().exact().is_none() {
+        let revoked = authorizer.clone().until_revoked(headers.clone(), scope, token);
+        response =
+            response.map(|body| Body::from_stream(body.into_data_stream().take_until(revoked)));
+    }
+
+    // A secret id lets its reader send hooks. An export has hidden its own, because its bodies must stay.
+    let may_know_ids = ["sources:read", CREDENTIALS_SCOPE]
+        .iter()
+        .any(|scope| authorizer.check(&headers, scope).is_ok());
+    let has_bodies = is_export && response.status() == StatusCode::OK;
+    if !may_know_ids && !has_bodies && is_json(&response) {
+        response = response
+            .map(|body| Body::from_stream(body.into_data_stream().map_ok(without_secret_ids)));
+    }
+    Ok(response)
+}
+
+/// Admits the users of the control socket, and a client whose certificate the port has verified.
+async fn admit_without_token(
+    extensions: &axum::http::Extensions,
+) -> Result<Option<Principal>, Refusal> {
+    let is_on_control_socket = |origin: &Origin| origin.remote.is_none();
+    if extensions
+        .get::<Origin>()
+        .is_some_and(|origin| is_on_control_socket(origin) || origin.peer.is_some())
+    {
+        return Ok(None);
+    }
+
+    let refused = || unauthorized(json!({"error": "unauthorized", "message": NOT_TRUSTED})).into();
+    let client = extensions.get::<Arc<TcpClient>>().ok_or_else(refused)?;
+    match client.trusted_user().await {
+        Ok(Some(uid)) => Ok(Some(Principal::of_user(uid))),
+        Ok(None) => Err(refused()),
+        Err(error) => {
+            let message = format!("cannot find the client's user, so set admin.tokens: {error}");
+            Err(unavailable(&json!({"error": "unknown_user", "message": message})).into())
+        }
+    }
+}
+
+fn is_json(response: &Response) -> bool {
+    response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().ends_with(b"json"))
+}
+
+/// A chunk is a complete document, or a line of a stream.
+fn without_secret_ids(chunk: Bytes) -> Bytes {
+    secret_ids::hide(&String::from_utf8_lossy(&chunk)).into_owned().into()
+}
