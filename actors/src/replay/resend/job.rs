@@ -11,6 +11,7 @@ use super::request::{HookRequest, JobDecider};
 use super::sender::{ClosedBreakers, ResendSender};
 use super::skipped::{SkipSelection, settle_skips};
 use crate::dispatch::Pauses;
+use crate::history::Outcome;
 use crate::model::replay::{JobStatus, ReplayJob, SkipReason};
 use crate::replay::ReplayerArgs;
 use crate::replay::commit::{HookOutcome, JobStep, StepBlocked};
@@ -95,8 +96,8 @@ impl ResendRules {
         let is_search_job = !criteria.is_resend();
         let mut query = query.clone();
         if is_search_job {
-            // Its criteria only select the hooks, each of which goes to `to_sink`.
-            query.outcome = None;
+            // Its criteria only select the hooks, each of which goes to `to_sink`. A purged one must be asked for.
+            query.outcome = query.outcome.filter(|outcome| *outcome == Outcome::Purged);
         }
         Self {
             query,
