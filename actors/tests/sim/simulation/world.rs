@@ -380,10 +380,11 @@ impl World {
     fn flush(&self) {
         let Some(life) = &self.life else { return };
         let (archive, judge) = (life.node.handles().archive.clone(), self.judge.clone());
+        let respond = self.responder();
         tokio::spawn(async move {
             let owed = judge.owed_to_archive();
             let flushed = archive.flush(&watch::Sender::default()).await;
-            judge.note(&format!("flushed: {flushed:?}"));
+            respond(format!("flushed: {flushed:?}"));
             for body in owed.difference(&judge.bucket.archived()).filter(|_| flushed.is_ok()) {
                 judge.object(format!("{body} is not archived after a flush"));
             }
@@ -391,10 +392,10 @@ impl World {
     }
 
     fn purge_dlq(&self) {
-        let (Some(admin), judge) = (self.admin(), self.judge.clone()) else { return };
+        let (Some(admin), respond) = (self.admin(), self.responder()) else { return };
         tokio::spawn(async move {
             let purged = admin.purge_dlq(&DeadFilter::default(), None, 5).await;
-            judge.note(&format!("dead letters purged: {purged:?}"));
+            respond(format!("dead letters purged: {purged:?}"));
         });
     }
 
@@ -600,20 +601,32 @@ impl World {
 
     fn probe(&self) {
         let Some(life) = &self.life else { return };
-        let (readiness, judge) = (life.node.handles().readiness.clone(), self.judge.clone());
+        let (readiness, respond) = (life.node.handles().readiness.clone(), self.responder());
         tokio::spawn(async move {
             let failure = readiness.store_failure().await;
-            judge.note(&format!("ready: {failure:?}"));
+            respond(format!("ready: {failure:?}"));
         });
     }
 
     fn reopen(&self) {
         let Some(life) = &self.life else { return };
-        let (store, judge) = (life.node.handles().store.clone(), self.judge.clone());
+        let (store, respond) = (life.node.handles().store.clone(), self.responder());
         tokio::spawn(async move {
             let reopened = store.reopen().await;
-            judge.note(&format!("reopened: {reopened:?}"));
+            respond(format!("reopened: {reopened:?}"));
         });
+    }
+
+    /// Returns a function that notes a response to the operator, unless the process has ended. Its actors then end in the order
+    /// of a hash map in ractor, and so do the calls that wait for them.
+    fn responder(&self) -> impl FnOnce(String) + use<> {
+        let is_in = self.life.as_ref().map(|life| life.is_in.clone());
+        let judge = self.judge.clone();
+        move |response| {
+            if is_in.is_some_and(|is_in| is_in.load(Ordering::Relaxed)) {
+                judge.note(&response);
+            }
+        }
     }
 
     fn admin(&self) -> Option<Admin> {
@@ -622,19 +635,20 @@ impl World {
     }
 
     fn replay(&self) {
-        let (Some(admin), judge) = (self.admin(), self.judge.clone()) else { return };
+        let (Some(admin), respond) = (self.admin(), self.responder()) else { return };
         tokio::spawn(async move {
             let replayed = admin.replay(ReplayStep::default()).await;
-            judge.note(&format!("replayed: {replayed:?}"));
+            respond(format!("replayed: {replayed:?}"));
         });
     }
 
     fn purge(&self, tenant: String) {
         let (Some(admin), judge) = (self.admin(), self.judge.clone()) else { return };
+        let respond = self.responder();
         tokio::spawn(async move {
             let acked = judge.purge_begins(&tenant);
             let purged = admin.purge(&tenant, &Purgeable::ALL.into(), None).await;
-            judge.note(&format!("purged: {purged:?}"));
+            respond(format!("purged: {purged:?}"));
             judge.purge_ends(&tenant, if purged.is_ok() { &acked } else { &[] });
         });
     }
