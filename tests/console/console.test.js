@@ -18,6 +18,7 @@ const signed = (secret) => ({ verify: { type: 'github', secret }, on_verify_fail
 const sign = (secret) => ({ 'x-hub-signature-256': `sha256=${createHmac('sha256', secret).update('{}').digest('hex')}` });
 const config = {
   node: { roles: ['edge', 'dispatch', 'storage'] },
+  history: false,
   backup: { enabled: true },
   admin: { tokens: [{ name: 'operator', token: OPERATOR, scopes: ['*'] }, { name: 'reader', token: READER, scopes: ['hooks:read', 'sinks:read'] }] },
   sources: {
@@ -115,7 +116,7 @@ test('the policy blocks markup, inline script and other origins', async (t) => {
 test('another site can neither act nor frame the console, with or without tokens', async (t) => {
   const tokenless = await startNode({ sources: { shop: source('/s') } });
   const { port } = await serve((_, response) => response.writeHead(200, { 'content-type': 'text/html' }).end('<body>'));
-  for (const [target, token, status] of [[tokenless, undefined, 403], [node, OPERATOR, 401]]) {
+  for (const [target, token] of [[tokenless, undefined], [node, OPERATOR]]) {
     const { page, faults, confirm, click, see } = await open(t, target, 'sources?source_id=shop', token);
     await confirm('Pause: shop → http:0');
     await click('Resume: shop → http:0');
@@ -128,7 +129,7 @@ test('another site can neither act nor frame the console, with or without tokens
     const action = `${target.url}/v1/sinks/pause?source_id=shop`;
     const [response] = await Promise.all([page.waitForResponse(action),
       page.evaluate((action) => document.body.appendChild(Object.assign(document.createElement('form'), { action, method: 'post' })).submit(), action)]);
-    assert.equal(response.status(), status);
+    assert.equal(response.status(), 403);
     assert.notEqual((await target.api('/v1/sinks?source_id=shop')).sinks[0].state, 'paused');
     faults.length = 0;
   }
@@ -354,7 +355,7 @@ test('a source that rejects its hooks needs attention, and filters show their co
 
 test('a node that is not ready is shown even without its attention list', async (t) => {
   const { page, see } = await open(t, await startNode({ sources: { shop: source('/s') } }), '');
-  await see('Hooks per second');
+  await see('Delivery attempts');
   await page.route('**/v1/attention', (route) => route.fulfill({ status: 503, json: { error: 'store_unavailable' } }));
   const ready = { status: 'unavailable', reasons: { store: 'not_running' }, startup: { phase: 'restoring' } };
   await page.route('**/ready', (route) => route.fulfill({ status: 503, json: ready }));

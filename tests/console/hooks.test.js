@@ -153,7 +153,7 @@ test('equal attempts are one entry, which counts those that history omits', asyn
 });
 
 test('a purged hook does not read like a delivered one, even if only history has it', async (t) => {
-  const own = await startNode({ history: true, sources: { shop: source(sink('purged')) } });
+  const own = await startNode({ archive: false, sources: { shop: source(sink('purged')) } });
   const delivered = await own.send('shop', '{}', event('1'));
   await reaches(own, delivered, 'delivered');
   await own.api('/v1/sinks/pause?source_id=shop', 'POST');
@@ -286,7 +286,7 @@ test('a deep, wide or huge body is shown in bounded portions', async (t) => {
 });
 
 test('without history, the queue is listed and searched, and no outcome is claimed', async (t) => {
-  const own = await startNode({ sources: { shop: source(sink('plain')) } });
+  const own = await startNode({ history: false, archive: false, sources: { shop: source(sink('plain')) } });
   await own.api('/v1/sinks/pause?source_id=shop', 'POST');
   const id = await own.send('shop', '{"n":1}', event('1'));
   const { page, see, filter } = await open(t, own, 'hooks');

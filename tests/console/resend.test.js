@@ -112,7 +112,8 @@ test('a resend of many hooks does not roll back a sink that wants the latest', a
     const { page, click, accept } = await open(t, own, view);
     for (const id of selected) await page.getByLabel(`Select ${id}`).check();
     await click(button);
-    if (view !== 'dead-letters') await page.getByLabel(/^All: /).check();
+    // Only the newest hook could be repeated.
+    if (selected.length === 0) await page.getByLabel(/^All: /).check();
     await accept();
     await until(async () => (await page.locator('.job .close').count()) === sources.length);
     for (const id of sources) {

@@ -176,7 +176,7 @@ test("history offers the source's recent hooks", async (t) => {
 });
 
 test('the charts show the traffic from before the page opened', async (t) => {
-  const own = await startNode({ sources: { shop: { sinks: [{ type: 'log' }] } } });
+  const own = await startNode({ history: false, sources: { shop: { sinks: [{ type: 'log' }] } } });
   for (let sent = 0; sent < 20; sent++) await own.send('shop');
   const { page, see } = await open(t, own, '');
   await see('Hooks per second');

@@ -78,6 +78,9 @@ class Plan {
   /** Whether the node has stopped counting at its limit. A job has none. */
   hasMore = () => this.parts.some(({ counts }) => counts.more);
 
+  /** Whether its jobs have work even if they send nothing: they end the dead letters that a newer hook has replaced. */
+  hasSuperseded = () => this.parts.some(({ counts }) => counts.skipped_by.superseded > 0);
+
   /** @param {boolean} hasRepeats */
   amount = (hasRepeats) => `${this.hasMore() ? 'at least ' : ''}${count(this.size(hasRepeats), 'hook')}`;
 
@@ -100,6 +103,7 @@ function effects(plan, hasRepeats) {
       copies > 0 && `${count(copies, 'hook goes to a sink that lacks it', 'hooks go to a sink that lacks them')}. `,
       unsent > 0 && `${count(unsent, 'match is', 'matches are')} left out. `,
       others.length > 0 && `Of the matches: ${others.join(', ')}. `,
+      plan.hasSuperseded() && 'A superseded dead letter leaves the queue without being sent. ',
       unchecked > 0 && `${count(unchecked, 'hook')} could not be read in time, and may be left out. `,
       plan.size(hasRepeats) > 0 && 'You can close this tab afterwards.')];
 }
@@ -128,7 +132,7 @@ async function ask(selections, first) {
     patch(title, `Resend ${own.amount(hasRepeats)}?`);
     patch(scope, own.sum('repeats') > 0 && [radio(false, 'Only those not delivered'), radio(true, 'All')]);
     patch(effect, effects(own, hasRepeats));
-    allow(own.size(hasRepeats) > 0 || own.hasMore());
+    allow(own.size(hasRepeats) > 0 || own.hasMore() || own.hasSuperseded());
   }
 
   async function onchange() {
