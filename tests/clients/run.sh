@@ -85,15 +85,14 @@ for port in "${ports[@]}"; do
   curl --fail --silent --show-error "${urls[$port]}/openapi.json" | responses close | check "$port"
 done
 
-# The node now has hooks, sources and routes. It uses no feature that is newer than 0.5.0, so the closed documents of 0.5.0
-# and 0.6.0 must still hold. That of 0.5.0 omitted `kept_as` in the list of backups. 0.5.0 itself added fields to the responses of 0.4.0.
+# The node now has hooks, sources and routes. A response may gain fields, which the documents of 0.4.0 and 0.5.0 do not allow.
 for port in "${ports[@]}"; do
   echo "== schemathesis: $port of 0.7.0"
   released_document 27dcef0a "$port" | check_released "$port"
   echo "== schemathesis: $port of 0.6.0"
   released_document 13f83275 "$port" | check_released "$port"
   echo "== schemathesis: $port of 0.5.0"
-  released_document e324e27b "$port" | check_released "$port" --exclude-path /v1/backup/list
+  released_document e324e27b "$port" | responses open | check_released "$port"
   echo "== schemathesis: $port of 0.4.0"
   released_document 97b1fa59 "$port" | responses open | check_released "$port"
 done

@@ -21,9 +21,6 @@ use serde_json::{from_value, json};
 
 use crate::common::{Bench, HTTP, open_source, secs};
 
-/// The start of an envelope under the key `k1`.
-const UNDER_K1: &str = "AENC:QUVOQwECazE";
-
 struct Builder;
 
 impl BuildSource for Builder {
@@ -71,6 +68,11 @@ async fn create(node: &Node, secret: &str) -> Result<(), SourceStoreError> {
 fn rows_with(bench: &Bench, text: &str) -> usize {
     let rows = Cf::ALL.into_iter().flat_map(|cf| bench.disk.durable_rows(cf));
     rows.filter(|(_, value)| String::from_utf8_lossy(value).contains(text)).count()
+}
+
+/// The last character also encodes two bits of the random IV.
+fn rows_under_k1(bench: &Bench) -> usize {
+    "EFGH".chars().map(|last| rows_with(bench, &format!("AENC:QUVOQwECaz{last}"))).sum()
 }
 
 /// Stores 1,200 sources with a plaintext secret, which is three batches of a rewrap.
@@ -142,17 +144,17 @@ async fn a_rewrap_that_fails_midway_leaves_every_source_readable_and_can_be_repe
     let node = restart(&mut bench, node, &[2, 1]).await.unwrap();
     let (sources, store) = (&node.handles().sources, &node.handles().store);
     assert_eq!(sources.rewrap(store, true).await.unwrap().rewrapped, 1_200);
-    assert_eq!(rows_with(&bench, UNDER_K1), 1_200);
+    assert_eq!(rows_under_k1(&bench), 1_200);
 
     bench.disk.fail(Fault::refuse(SimOp::Apply, FailureClass::IoError).after(1));
     assert!(matches!(sources.rewrap(store, false).await, Err(RewrapError::Unavailable(_))));
-    assert_eq!((rows_with(&bench, UNDER_K1), rows_with(&bench, "secrets.rewrap")), (700, 1));
+    assert_eq!((rows_under_k1(&bench), rows_with(&bench, "secrets.rewrap")), (700, 1));
     secs(60).await;
     assert_many_are_intact(&node);
 
     let report = sources.rewrap(store, false).await.unwrap();
     assert_eq!((report.rewrapped, report.current), (700, 500));
-    assert_eq!((rows_with(&bench, UNDER_K1), rows_with(&bench, "secrets.rewrap")), (0, 3));
+    assert_eq!((rows_under_k1(&bench), rows_with(&bench, "secrets.rewrap")), (0, 3));
     assert_many_are_intact(&restart(&mut bench, node, &[2]).await.unwrap());
 }
 

@@ -33,7 +33,7 @@ impl TcpClient {
     pub(super) async fn trusted_user(&self) -> io::Result<Option<u32>> {
         let Self { client, server, .. } = *self;
         let read = async || spawn_blocking(move || owner(client, server)).await?;
-        let owner = self.owner.get_or_try_init(|| read()).await?;
+        let owner = self.owner.get_or_try_init(read).await?;
         Ok(owner.filter(|uid| [0, rustix::process::geteuid().as_raw()].contains(uid)))
     }
 }
