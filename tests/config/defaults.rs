@@ -1,11 +1,13 @@
 //! The defaults of the node and of `provider`, and the written values that win over them.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::ids::HookId;
+use ankusa_actors::model::source::SourceSpec;
 use ankusa_node::config::{Config, Environment, redacted};
 use serde_json::{Map, Value, json};
 
@@ -53,6 +55,10 @@ fn source_error(keys: &str) -> String {
 
 /// Returns the sources that `init` prints for every provider, by provider and with their secrets.
 pub(crate) fn sources_of_init() -> Map<String, Value> {
+    as_json(specs_of_init())
+}
+
+pub(crate) fn specs_of_init() -> BTreeMap<String, SourceSpec> {
     let schema = ankusa_node::config::source_schema();
     let providers = schema["properties"]["provider"]["anyOf"][0]["enum"].as_array().unwrap();
     let providers: Vec<&str> = providers.iter().filter_map(Value::as_str).collect();
@@ -63,19 +69,23 @@ pub(crate) fn sources_of_init() -> Map<String, Value> {
         init.arg("/dev/null").args(["--provider", &providers.join(",")]).output().unwrap();
     let printed = String::from_utf8(printed.stdout).unwrap();
 
-    let sources = sources_of(&format!("sources:\n{printed}"));
+    let sources = specs_of(&format!("sources:\n{printed}"));
     assert_eq!(sources.len(), providers.len());
     sources
 }
 
+fn as_json(sources: BTreeMap<String, SourceSpec>) -> Map<String, Value> {
+    sources.into_iter().map(|(id, source)| (id, json!(source))).collect()
+}
+
 /// Returns the effective sources of a file, without the random suffixes of their ids.
-fn sources_of(text: &str) -> Map<String, Value> {
+fn specs_of(text: &str) -> BTreeMap<String, SourceSpec> {
     let without_suffix = |id: &str| match id.rsplit_once('_') {
         Some((name, suffix)) if suffix.len() == 32 => name.to_owned(),
         _ => id.to_owned(),
     };
     let sources = parse(text).unwrap().sources;
-    sources.iter().map(|(id, source)| (without_suffix(id), json!(source))).collect()
+    sources.into_iter().map(|(id, source)| (without_suffix(&id), source)).collect()
 }
 
 /// The providers for which `init` writes a `response` that their table does not have.
@@ -83,8 +93,9 @@ const UNLISTED: [&str; 5] = ["basic", "bearer", "hmac", "jwt", "none"];
 
 #[test]
 fn every_provider_means_what_init_of_0_5_0_wrote() {
-    let mut expected =
-        sources_of(&fs::read_to_string(path("tests/fixtures/init-sources-e324e27b.yml")).unwrap());
+    let mut expected = as_json(specs_of(
+        &fs::read_to_string(path("tests/fixtures/init-sources-e324e27b.yml")).unwrap(),
+    ));
     assert_eq!(expected.len(), 66);
 
     // The intended differences. `false` is the default of the two keys of monday.
@@ -99,6 +110,15 @@ fn every_provider_means_what_init_of_0_5_0_wrote() {
     }
     expected["slack"]["sinks"][0]["accepted_responses"] =
         json!([{"status": 404, "contains": "unhandled request"}]);
+
+    // Some providers have gained an event type or an id since, which `provider_events` tests.
+    for (provider, source) in sources_of_init() {
+        for key in ["event_type", "dedupe"] {
+            if expected[&provider][key].is_null() && !source[key].is_null() {
+                expected[&provider][key] = source[key].clone();
+            }
+        }
+    }
 
     // These defaults come with the type of verification.
     for source in expected.values_mut() {
@@ -153,6 +173,8 @@ fn a_written_value_wins_and_an_empty_section_keeps_the_defaults() {
         ("history: {retention_days: 7}", "/history/retention_days", json!(7)),
         ("history: false", "/history", Value::Null),
         ("dispatch: {retry: }", "/dispatch/retry/max_elapsed_ms", json!(259_200_000)),
+        ("dispatch: {retry: }", "/dispatch/retry/max_attempts", json!(1_000_000)),
+        ("dispatch: {retry: }", "/dispatch/retry/slow_repeats", json!(true)),
         (
             "dispatch: {retry: {max_elapsed_ms: null}}",
             "/dispatch/retry/max_elapsed_ms",

@@ -21,6 +21,7 @@ mod interactive;
 mod json_schema;
 mod lifecycle;
 mod misread;
+mod provider_events;
 mod provider_warnings;
 mod pull_port;
 mod pull_sink;

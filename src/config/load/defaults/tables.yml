@@ -26,6 +26,7 @@ providers:
     handshake: {type: asana}
   aws_sns:
     verify: {type: aws_sns}
+    event_type: {json: Type}
   basic:
     is_generic: true
     verify: {type: basic}
@@ -54,6 +55,7 @@ providers:
   cloudevents:
     verify: {type: bearer}
     handshake: {type: cloudevents}
+    dedupe: {header: ce-id}
     event_type: cloudevents
   discord:
     verify: {type: discord}
@@ -81,6 +83,7 @@ providers:
   fusionauth:
     verify: {type: jwt, token_header: x-fusionauth-signature-jwt, body_hash_claim: request_body_sha256}
     dedupe: {json: event.id}
+    event_type: {json: event.type}
   gitea:
     verify: {type: hmac, signature_header: x-gitea-signature}
     dedupe: {header: x-gitea-delivery}
@@ -128,9 +131,11 @@ providers:
   linkedin:
     verify: {type: hmac, signature_header: x-li-signature, signed: "hmacsha256={body}"}
     handshake: {type: linkedin}
+    event_type: {json: type}
   livekit:
     verify: {type: jwt, token_header: authorization, body_hash_claim: sha256}
     dedupe: {json: id}
+    event_type: {json: event}
     store_headers: {drop: [proxy-authorization, cookie, x-api-key]}
   mailchimp:
     verify:
@@ -145,6 +150,7 @@ providers:
     event_type: mailchimp
   mailgun:
     verify: {type: mailgun}
+    event_type: {json: event-data.event}
   meta:
     verify: {type: meta}
     handshake: {type: meta}
@@ -154,6 +160,8 @@ providers:
   monday:
     verify: {type: jwt, token_header: authorization}
     handshake: {type: monday}
+    dedupe: {json: event.triggerUuid}
+    event_type: {json: event.type}
     # The node's token would be valid, but would lack the claims that the handler works with.
     worker: {as_provider: false}
     keep_header_case: false
@@ -161,6 +169,7 @@ providers:
     required: [verify.audience]
   netlify:
     verify: {type: jwt, token_header: x-webhook-signature, issuer: netlify, body_hash_claim: sha256}
+    event_type: {header: x-netlify-event}
   none:
     is_generic: true
     verify: {type: none}
@@ -185,6 +194,7 @@ providers:
   paypal:
     verify: {type: paypal}
     dedupe: {json: id}
+    event_type: {json: event_type}
   polar:
     verify: {type: standard_webhooks}
     dedupe: standard_webhooks
@@ -252,6 +262,7 @@ providers:
   strava:
     verify: {type: none}
     handshake: {type: strava}
+    event_type: {json: aspect_type}
   stream:
     verify: {type: stream}
     dedupe: {header: x-webhook-id}
@@ -276,6 +287,8 @@ providers:
     event_type: trello
   twilio:
     verify: {type: twilio}
+    # Conversations, Sync and TaskRouter send it. Calls and text messages have no type.
+    event_type: {form: EventType}
     reply:
       within_ms: 14s
       # A request during a call, unless it is a callback or brings a result that the app needs even late.
@@ -315,6 +328,7 @@ providers:
       tolerance_seconds: 600
     handshake: {type: twitch}
     dedupe: {header: twitch-eventsub-message-id}
+    event_type: {json: subscription.type}
   twitter:
     verify: {type: twitter}
     handshake: {type: twitter_crc}

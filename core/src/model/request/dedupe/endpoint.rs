@@ -9,7 +9,7 @@
 use bytes::Bytes;
 
 use super::super::verify::VerifyType;
-use super::{DedupeRule, JsonPath, KeyLocation};
+use super::{CLOUD_EVENT_ID, DedupeRule, JsonPath, KeyLocation};
 use crate::model::digest::sha256_hex;
 
 /// Separates the event id of a key from its digest.
@@ -48,6 +48,7 @@ impl KeyLocation {
         match self {
             Self::Header(name) => name.to_ascii_lowercase(),
             Self::Json(path) => path.steps().join("."),
+            Self::CloudEvent(_) => CLOUD_EVENT_ID.to_owned(),
             Self::FirstOf(_) | Self::MailgunToken(_) | Self::Body(_) => String::new(),
         }
     }
@@ -55,6 +56,7 @@ impl KeyLocation {
     /// Returns the header in which the copies of one event differ, if this is the event id of a known provider.
     pub(super) fn endpoint_header(&self, kind: VerifyType) -> Option<&'static str> {
         match (kind, self.id_name().as_str()) {
+            (_, CLOUD_EVENT_ID) => Some("ce-source"),
             (_, "x-github-delivery") => Some("x-github-hook-id"),
             (VerifyType::Square, "event_id") => Some("square-subscription-id"),
             (_, _) => None,

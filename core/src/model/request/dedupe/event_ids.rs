@@ -80,7 +80,7 @@ impl KeyLocation {
                     || (is_livekit(source) && name == "id")
             }
             Self::FirstOf(_) | Self::MailgunToken(_) => true,
-            Self::Body(_) => false,
+            Self::CloudEvent(_) | Self::Body(_) => false,
         }
     }
 
@@ -89,7 +89,7 @@ impl KeyLocation {
         match self {
             Self::Json(path) => IDS_OF_CHANGING_RETRIES.contains(&(kind, &path.steps().join("."))),
             Self::MailgunToken(_) => true,
-            Self::Header(_) | Self::FirstOf(_) | Self::Body(_) => false,
+            Self::Header(_) | Self::FirstOf(_) | Self::CloudEvent(_) | Self::Body(_) => false,
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::model::subpath::Subpath;
 
 /// The headers in which providers name the event type. They count whatever the source's `event_type` is, which `provider` can
 /// set. A type in the body is part of the content, and one in the query is part of the endpoint.
-pub(super) const EVENT_TYPE_HEADERS: [&str; 9] = [
+pub(super) const EVENT_TYPE_HEADERS: [&str; 10] = [
     "ce-type",
     "linear-event",
     "x-event-key",
@@ -30,6 +30,7 @@ pub(super) const EVENT_TYPE_HEADERS: [&str; 9] = [
     "x-gitea-event",
     "x-github-event",
     "x-gitlab-event",
+    "x-netlify-event",
     "x-shopify-topic",
     "x-wc-webhook-topic",
 ];

@@ -194,6 +194,9 @@ impl DedupeSpec {
 
         let location = match &self.by {
             DedupeBy::Preset(preset) => preset.location(),
+            DedupeBy::Header(name) if name.eq_ignore_ascii_case(CLOUD_EVENT_ID) => {
+                KeyLocation::CloudEvent(JsonPath::of(["id"]))
+            }
             DedupeBy::Header(name) if is_header_name(name) => KeyLocation::Header(name.clone()),
             DedupeBy::Header(name) => {
                 return invalid("header", "the name of a header", format!("{name:?}"));
@@ -222,12 +225,16 @@ impl DedupeSpec {
     }
 }
 
+const CLOUD_EVENT_ID: &str = "ce-id";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum KeyLocation {
     Header(String),
     /// The first of these headers that the request has.
     FirstOf([&'static str; 2]),
     Json(JsonPath),
+    /// The id of a CloudEvent. The binary mode has it in a header, and the structured mode at this path.
+    CloudEvent(JsonPath),
     /// The signed token of Mailgun. A JSON body has it at this path, and a form in a field.
     MailgunToken(JsonPath),
     /// The digest of the body. Test hooks differ from each other at this path.
@@ -299,6 +306,7 @@ impl DedupeRule {
         match &self.location {
             KeyLocation::Header(name) => KeyPosition::Header(name),
             KeyLocation::FirstOf([name, _]) => KeyPosition::Header(name),
+            KeyLocation::CloudEvent(_) => KeyPosition::Header(CLOUD_EVENT_ID),
             KeyLocation::Json(path) | KeyLocation::MailgunToken(path) | KeyLocation::Body(path) => {
                 KeyPosition::Json(path.steps())
             }
@@ -328,6 +336,11 @@ impl DedupeRule {
             KeyLocation::Header(name) => header(name)?,
             KeyLocation::FirstOf(names) => names.iter().copied().find_map(header)?,
             KeyLocation::Json(path) => Bytes::from(path.find(body)?),
+            KeyLocation::CloudEvent(path) => header(CLOUD_EVENT_ID).or_else(|| {
+                let content_type = header("content-type")?.to_ascii_lowercase();
+                let is_structured = content_type.starts_with(b"application/cloudevents+json");
+                is_structured.then(|| path.find(body))?.map(Bytes::from)
+            })?,
             KeyLocation::Body(_) if body.is_empty() => return None,
             KeyLocation::Body(_) => digest(body),
             KeyLocation::MailgunToken(_) => {
