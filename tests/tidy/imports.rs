@@ -51,6 +51,7 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
         "bytes",
         "flate2",
         "hex",
+        "httpdate",
         "humantime",
         "memchr",
         "minijinja",

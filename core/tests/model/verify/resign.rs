@@ -377,3 +377,48 @@ fn a_hint_selects_the_secret_of_a_token_that_is_not_stored() {
         assert_eq!(check(&new, &sent(&both, &stored)), Ok(()), "{kind}");
     }
 }
+
+#[test]
+fn each_signed_time_is_renewed_in_its_form_and_keeps_its_age() {
+    let plain = json!({"type": "hmac", "secret": NEW, "signature_header": "x-sig"});
+    let unchecked = |name| with(&plain, "signed", format!("{{header:{name}}}{{body}}"));
+    let checked = json!({"type": "hmac", "secret": NEW, "signature_header": "x-sig",
+        "timestamp_header": "x-time", "timestamp_format": "rfc3339", "signed": "{ts}{header:x-event-time}{body}"});
+
+    for (verify, name, on_arrival, expected) in [
+        (
+            unchecked("Date"),
+            "date",
+            "Tue, 14 Nov 2023 22:13:10 GMT",
+            "Thu, 14 Dec 2023 22:13:10 GMT",
+        ),
+        (unchecked("x-sent-at"), "x-sent-at", "1699999999500", "1702591999500"),
+        (checked.clone(), "x-time", "2023-11-14T23:13:10.25+01:00", "2023-12-14T23:13:20.00+01:00"),
+        // A stale hook, an id, and the time of the event.
+        (
+            unchecked("date"),
+            "date",
+            "Mon, 13 Nov 2023 22:13:10 GMT",
+            "Mon, 13 Nov 2023 22:13:10 GMT",
+        ),
+        (unchecked("x-id"), "x-id", "1700000000", "1700000000"),
+        (checked, "x-event-time", "1700000000", "1700000000"),
+    ] {
+        let mut hook = accepted(&verify);
+        hook.headers.insert(0, pair(name, on_arrival));
+        let request = sent(&verify, &hook);
+
+        let value =
+            request.headers.iter().find(|(sent, _)| sent.eq_ignore_ascii_case(name.as_bytes()));
+        assert_eq!(value.unwrap().1, expected, "{name}");
+        let judge = Judge { now_unix_s: (NOW_MS / 1_000).cast_signed(), max_inflated_bytes: 0 };
+        assert_eq!(
+            verifier(&verify).check(&Request::of_stored(&request), &judge),
+            Ok(()),
+            "{name}"
+        );
+    }
+
+    let test_hook = accepted(&unchecked("date"));
+    assert_eq!(test_hook.header("date").unwrap(), "Tue, 14 Nov 2023 22:13:20 GMT");
+}

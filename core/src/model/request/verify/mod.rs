@@ -31,6 +31,7 @@ mod rotation;
 mod secrets;
 mod sign;
 mod signature;
+mod signed_time;
 mod spec;
 mod template;
 mod test_hook;

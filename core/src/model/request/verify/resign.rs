@@ -6,8 +6,9 @@
 //!   settings verify it as of its arrival. Both depend only on the hook, so the rule also holds after a forced release, a
 //!   restore, a recovery and a replay.
 //! * The body never changes, and a proof inside the body, which covers only a part of it, never becomes a header.
-//! * The signed text has the same header values that the verifier read.
+//! * The signed text has the same header values that the verifier read, apart from the times.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::descriptor::{Parse, Timestamp, TimestampFormat, TimestampSource};
 use super::sign::{Proof, SignError, lists_signatures, sign};
 use super::signature::MAX_BODY_BYTES;
+use super::signed_time::SignedTime;
 use super::template::Piece;
 use super::variants::Variants;
 use super::{
@@ -36,6 +38,9 @@ const HINT_DIGITS: usize = 4;
 
 /// Paddle's libraries allow five seconds from a timestamp that is rounded down.
 const PADDLE_LIFETIME_MS: u64 = 4_000;
+
+/// A signed time that is further from the hook's arrival is stale, or is not the time of sending. It stays as it is.
+const RECENT_MS: u64 = 900_000;
 
 /// The request line of an attempt.
 #[doc(hidden)]
@@ -176,7 +181,8 @@ impl Resigner {
         }
 
         let Target { method, url, path, query } = target;
-        let request = Request { method, path, query, ..Request::of_stored(hook) };
+        let headers = &self.with_renewed_times(hook, now_ms);
+        let request = Request { method, path, query, headers, ..Request::of_stored(hook) };
         let proof = |verifier| match sign(verifier, &request, Some(url), now_ms) {
             Ok(proof) => Ok(proof),
             // Only the provider has the private key, so repeat the headers that it sent.
@@ -194,6 +200,31 @@ impl Resigner {
         let oldest = self.alternatives.len() - 1;
         proofs.swap(0, self.used_secret(hook).unwrap_or(oldest));
         Ok(proofs)
+    }
+
+    /// Returns the hook's headers, with each unchecked time advanced by the hook's wait. The handler then sees the age that the
+    /// hook had on arrival, so a captured request does not become fresh.
+    fn with_renewed_times<'h>(&self, hook: &'h Envelope, now_ms: u64) -> Cow<'h, [(Bytes, Bytes)]> {
+        let renewed = |sent: &[u8]| {
+            let sent = SignedTime::parse(sent)?;
+            let sent_ms =
+                sent.unix_ms().filter(|ms| ms.abs_diff(hook.received_at_ms) <= RECENT_MS)?;
+            sent.written_at(sent_ms.saturating_add(now_ms).saturating_sub(hook.received_at_ms))
+        };
+
+        // Only the first value of a header is signed and sent.
+        let mut headers = Cow::Borrowed(hook.headers.as_slice());
+        for name in self.signature().into_iter().flat_map(SignatureVerifier::unchecked_time_headers)
+        {
+            let sent =
+                hook.headers.iter().find(|(sent, _)| sent.eq_ignore_ascii_case(name.as_bytes()));
+            if let Some((name, value)) = sent
+                && let Some(value) = renewed(value)
+            {
+                headers.to_mut().insert(0, (name.clone(), value.into()));
+            }
+        }
+        headers
     }
 
     /// Returns the index of the secret that verifies a stored hook at any time, or else of the one whose hint it has.

@@ -8,6 +8,7 @@ use percent_encoding::utf8_percent_encode;
 
 use super::descriptor::{Descriptor, Encoding, Parse, TimestampFormat, TimestampSource};
 use super::secrets::{EncodedSignature, from_base64};
+use super::signed_time::{SignedTime, names_a_time};
 use super::template::Piece;
 use super::variants::{COMPONENT, Variants};
 use super::{
@@ -113,8 +114,10 @@ fn hmac<'a, N: AsRef<[u8]>, V: AsRef<[u8]>>(
     let signs_form = descriptor.signed.pieces.contains(&Piece::Form);
     let query = if signs_form { form::query_with_digest(request) } else { None };
     let request = &Request { query: query.as_deref().or(request.query), ..*request };
-    let timestamp =
-        descriptor.timestamp.as_ref().map(|timestamp| timestamp_text(timestamp.format, now_ms));
+    let timestamp = descriptor.timestamp.as_ref().map(|timestamp| {
+        timestamp_as_sent(verifier, request, now_ms)
+            .unwrap_or_else(|| timestamp_text(timestamp.format, now_ms))
+    });
 
     // Sign with the newest key of the selected hash function, or with each if the scheme lists signatures.
     let hash = variants.hash(request).map_err(|_| SignError::Unusable)?;
@@ -139,6 +142,18 @@ fn hmac<'a, N: AsRef<[u8]>, V: AsRef<[u8]>>(
 
     let headers = proof_headers(verifier, request, value.into(), timestamp);
     Ok(Proof { headers, query, secrets: Vec::new() })
+}
+
+/// Writes the present time in the form of the request's timestamp. Only a generic scheme leaves that form open.
+fn timestamp_as_sent<N: AsRef<[u8]>, V: AsRef<[u8]>>(
+    verifier: &SignatureVerifier,
+    request: &Request<'_, N, V>,
+    now_ms: u64,
+) -> Option<String> {
+    if verifier.scheme != CUSTOM_SCHEME {
+        return None;
+    }
+    SignedTime::parse(signature::sent_timestamp(verifier, request)?)?.written_at(now_ms)
 }
 
 /// Returns the signature header, and the other headers that the signature depends on.
@@ -199,6 +214,15 @@ impl SignatureVerifier {
         self.descriptor.signed.pieces.iter().filter_map(|piece| {
             let Piece::Header(name) = piece else { return None };
             (!name.eq_ignore_ascii_case(timestamp)).then_some(name.as_str())
+        })
+    }
+
+    /// Returns the signed headers whose time a handler may check, although the node does not. Beside the scheme's own
+    /// timestamp, any but `Date` is more likely the time of the event, which must not change.
+    pub(super) fn unchecked_time_headers(&self) -> impl Iterator<Item = &str> {
+        let has_timestamp = self.descriptor.timestamp.is_some();
+        self.input_headers().filter(move |name| {
+            if has_timestamp { name.eq_ignore_ascii_case("date") } else { names_a_time(name) }
         })
     }
 }

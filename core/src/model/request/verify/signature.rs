@@ -279,6 +279,17 @@ fn after_key<'a>(text: &'a [u8], key: &str) -> Option<&'a [u8]> {
     text.strip_prefix(key.trim_ascii().as_bytes())?.strip_prefix(b"=")
 }
 
+/// Returns the text of a request's timestamp, if that is in a header.
+pub(super) fn sent_timestamp<'a, N: AsRef<[u8]>, V: AsRef<[u8]>>(
+    verifier: &'a SignatureVerifier,
+    request: &Request<'a, N, V>,
+) -> Option<&'a [u8]> {
+    let descriptor = &verifier.descriptor;
+    let variants = Variants { scheme: &verifier.scheme };
+    let signature = request.value(&descriptor.signature_header).unwrap_or_default();
+    Some(find_timestamp(descriptor, variants, request, signature).ok()??.text)
+}
+
 /// Returns the timestamp as sent, if the scheme has one outside the body.
 fn find_timestamp<'a, N: AsRef<[u8]>, V: AsRef<[u8]>>(
     descriptor: &'a Descriptor,

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::descriptor::{Encoding, Timestamp, TimestampSource};
 use super::sign::{Proof, SignError, sign, timestamp_text};
+use super::signed_time::{names_a_time, usual_text};
 use super::{Keys, Request, SignatureVerifier, Verifier, VerifyType, microsoft_graph};
 use crate::model::dedupe::{DedupeRule, KeyPosition};
 
@@ -142,7 +143,9 @@ impl TestHook {
     fn add_signed_inputs(&mut self, verifier: &SignatureVerifier, now_ms: u64) {
         for name in verifier.input_headers() {
             if !self.headers.iter().any(|(known, _)| known.eq_ignore_ascii_case(name)) {
-                self.set_header(name, self.key.clone());
+                let value =
+                    if names_a_time(name) { usual_text(name, now_ms) } else { self.key.clone() };
+                self.set_header(name, value);
             }
         }
 
