@@ -1,10 +1,12 @@
 //! One pass over GitHub's deliveries, from the newest back to the position. It is pure: it only computes rows.
 //!
-//! A short listing is stored when it ends. A *long* one is stored after each page, and others begin while it continues.
+//! A short listing is stored when it ends. A *long* one is stored after each page, and others begin while it continues. Every
+//! delivery on a page counts, even one from before the position, because GitHub may have [listed it late](super::recheck).
 
 use std::collections::BTreeMap;
 
 use super::handle::RunOptions;
+use super::recheck::Recheck;
 use super::rows::{
     CatchUpProgress, CatchUpRows, ListingGap, MissingHook, OVERLAP_MS, UnfinishedListing,
 };
@@ -70,6 +72,10 @@ pub(super) struct Listing {
     found: usize,
     /// The next page; `None` once the listing is complete.
     pub(super) cursor: Option<String>,
+    /// The page after the last one, and the time that the listing had reached there.
+    rest: Option<(String, u64)>,
+    /// Set once the complete listing continues as a recheck.
+    pub(super) recheck: Option<Recheck>,
     /// The failed requests for that page, not counting rate limits.
     pub(super) failures: u32,
     /// The missing hooks that it has found since it was last stored. Like the maps below, by guid.
@@ -229,6 +235,8 @@ impl Listing {
             pages: 0,
             found: 0,
             cursor: None,
+            rest: None,
+            recheck: None,
             failures: 0,
             missing: BTreeMap::new(),
             received: BTreeMap::new(),
@@ -237,8 +245,34 @@ impl Listing {
         }
     }
 
+    /// Continues a complete listing, whose result has been stored. Returns `None` if it has already gone back as far.
+    pub(super) fn into_recheck(mut self, recheck: Recheck) -> Option<Self> {
+        let (cursor, reached_ms) = self.rest.take()?;
+        self.forget_found();
+        self.start.options = None;
+        let continued = Self {
+            cursor: Some(cursor),
+            recheck: Some(recheck),
+            is_stored: true,
+            retry_ms: None,
+            ..self
+        };
+        (reached_ms >= continued.end_ms()).then_some(continued)
+    }
+
+    /// The time of the oldest delivery that it must read.
+    fn end_ms(&self) -> u64 {
+        self.recheck
+            .map_or(self.from_ms, |recheck| self.began_ms().saturating_sub(recheck.depth_ms))
+    }
+
     pub(super) const fn began_ms(&self) -> u64 {
         self.start.now_ms
+    }
+
+    /// GitHub's clock at the last page.
+    pub(super) const fn now_ms(&self) -> u64 {
+        self.now_ms
     }
 
     /// Whether it shares the requests with redeliveries.
@@ -269,7 +303,7 @@ impl Listing {
         let is_in_run = self.start.options.is_some_and(|options| {
             options.includes_accepted && options.since_ms.is_some_and(|since_ms| at_ms >= since_ms)
         });
-        is_success(delivery.status) && (is_in_restore || is_in_run)
+        is_success(delivery.status) && at_ms >= self.from_ms && (is_in_restore || is_in_run)
     }
 
     /// Adds a page. `is_lost` is true for a doubted delivery whose dedupe key does not exist.
@@ -287,12 +321,15 @@ impl Listing {
 
         // GitHub does not promise that the times are in order, so only a page that is entirely too old ends the listing.
         let newest_ms = page.deliveries.iter().map(|delivery| delivery.at_ms).max();
-        let is_too_old = newest_ms.is_some_and(|newest_ms| newest_ms < self.from_ms);
-        self.cursor = if is_too_old { None } else { page.next };
+        match newest_ms.filter(|newest_ms| *newest_ms < self.end_ms()) {
+            Some(newest_ms) => (self.cursor, self.rest) = (None, page.next.zip(Some(newest_ms))),
+            None => self.cursor = page.next,
+        }
 
+        let oldest_ms = self.from_ms.min(self.now_ms.saturating_sub(RETENTION_MS));
         let reached_ms = page.deliveries.last().map_or(self.now_ms, |delivery| delivery.at_ms);
         for delivery in page.deliveries {
-            if delivery.at_ms >= self.from_ms && !self.is_erased(delivery.at_ms) {
+            if delivery.at_ms >= oldest_ms && !self.is_erased(delivery.at_ms) {
                 let is_lost = self.doubts(&delivery) && is_lost(&delivery);
                 self.add_delivery(delivery, rows, is_lost);
             }
@@ -300,11 +337,25 @@ impl Listing {
 
         let missing = rows.missing.len() + self.found;
         let tracked = missing.max(self.received.len()).max(self.too_large.len());
-        if self.cursor.is_none() {
+        if self.recheck.is_some() {
+            self.cursor.take_if(|_| tracked > MAX_TRACKED);
+        } else if self.cursor.is_none() {
             self.update_gap_at_end(rows);
         } else if tracked > MAX_TRACKED {
             self.cursor = None;
             self.add_gap(rows, self.from_ms, reached_ms);
+        }
+    }
+
+    /// Lets a recheck learn of the successful redeliveries on a page of another listing. They are newer than its own pages.
+    pub(super) fn note_arrivals_on(&mut self, page: &DeliveryPage) {
+        if self.recheck.is_none() {
+            return;
+        }
+        let is_arrival =
+            |delivery: &&ListedDelivery| delivery.is_redelivery && is_success(delivery.status);
+        for delivery in page.deliveries.iter().filter(is_arrival) {
+            record_latest(&mut self.received, delivery);
         }
     }
 
@@ -358,7 +409,7 @@ impl Listing {
 
         // A failed redelivery adds nothing: its hook has a row already, or had arrived.
         let is_first_failure = !is_success(delivery.status) && !delivery.is_redelivery;
-        if is_lost || is_first_failure {
+        if is_lost || (is_first_failure && !self.was_reported(&delivery)) {
             let ListedDelivery { id: delivery_id, guid, event, at_ms, status, .. } = delivery;
             let is_known = self.missing.contains_key(&guid) || self.received.contains_key(&guid);
             if !has_row && !is_known {
@@ -369,6 +420,12 @@ impl Listing {
         } else if is_success(delivery.status) && delivery.is_redelivery {
             record_latest(&mut self.received, &delivery);
         }
+    }
+
+    /// Whether a delivery from before the position is of a hook that was abandoned for its size so long ago that its row is gone.
+    fn was_reported(&self, delivery: &ListedDelivery) -> bool {
+        let is_old = |at_ms: &u64| at_ms.saturating_add(REPORT_MS) < self.now_ms;
+        delivery.at_ms < self.from_ms && self.too_large.get(&delivery.guid).is_some_and(is_old)
     }
 
     /// The period that this listing had to cover and could not, or that another one has not reached yet.
@@ -396,9 +453,9 @@ impl Listing {
         self.has_new_gap = false;
         self.forget_found();
 
-        // These only save requests, and a hook that is requested again is deduplicated.
+        // These only save requests, and a hook that is requested again is deduplicated. A recheck would repeat them each time.
         for times in [&mut self.received, &mut self.too_large] {
-            if times.len() > MANY_MISSING {
+            if times.len() > MANY_MISSING && self.recheck.is_none() {
                 times.clear();
             }
         }
@@ -414,7 +471,7 @@ impl Listing {
     fn next_progress(&self, rows: &CatchUpRows) -> CatchUpProgress {
         let mut progress = rows.progress.clone();
         let is_complete = self.cursor.is_none();
-        if !is_complete && !self.is_long() {
+        if self.recheck.is_some() || (!is_complete && !self.is_long()) {
             return progress;
         }
 

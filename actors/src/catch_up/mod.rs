@@ -22,6 +22,7 @@ mod backoff;
 mod handle;
 mod listing;
 mod poller;
+mod recheck;
 mod report;
 mod rows;
 

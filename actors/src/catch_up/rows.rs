@@ -18,7 +18,7 @@ use crate::store::losses::{ABANDONED, Loss, LossKey, Losses, UNLISTED};
 use crate::store::restore_record::Window;
 use crate::store::{StoreHandle, scan};
 
-/// The longest delay before a delivery appears in GitHub's list.
+/// The usual limit on the delay before a delivery appears in GitHub's list. A recheck finds those that take longer.
 pub(super) const OVERLAP_MS: u64 = 600_000;
 
 /// The wait for a success after each request. The last one repeats until GitHub no longer has the delivery.

@@ -319,7 +319,7 @@ async fn a_crash_at_any_moment_skips_no_hook() {
 async fn a_listing_ends_ten_minutes_before_the_position_by_the_clock_of_github() {
     let (bench, github) = setup();
     github.send_hooks(&[("old", 201); 40]);
-    github.skip_hours(1);
+    github.skip_hours(3);
     let _node = bench.start().await;
     secs(NEXT_LISTING_S).await;
     bench.clock.step_ms(86_400_000);
@@ -758,4 +758,65 @@ async fn an_off_duty_node_lists_rarely_and_requests_hooks_once_its_peer_recovers
     assert_eq!(after(300).await, "");
     assert_eq!(after(2 * NEXT_LISTING_S).await, "y z");
     assert_eq!(status(&bench, &node).state, CatchUpActivity::OtherNode);
+}
+
+impl GitHub {
+    /// Adds a failed delivery among those from `minutes` ago.
+    fn list_late(&self, guid: &str, minutes: u64) {
+        let at = format_instant(self.clock.now_ms() - minutes * 60_000);
+        let mut log = self.log();
+        let index =
+            log.deliveries.partition_point(|known| known["delivered_at"].as_str() < Some(&at));
+        log.deliveries.insert(index, json!({"guid": guid, "event": "push", "delivered_at": at, "status_code": 502, "redelivery": false}));
+        for (id, delivery) in log.deliveries.iter_mut().enumerate() {
+            delivery["id"] = json!(id);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivery_that_is_listed_late_is_requested_and_no_earlier_one_again() {
+    let (bench, github) = setup();
+    github.send_hooks(&[("too-large", 413), ("failed", 502)]);
+    let node = bench.start().await;
+    for _ in 0..2 {
+        secs(NEXT_LISTING_S).await;
+        github.skip_hours(13);
+    }
+    for _ in 0..20 {
+        github.send_hooks(&[("fine", 201); PAGE]);
+        github.clock.step_ms(600_000);
+    }
+    secs(2 * NEXT_LISTING_S).await;
+
+    // The first is on a page that every listing reads. The others need a recheck of each kind.
+    for (guid, minutes, hours_to_next_recheck) in
+        [("15-minutes", 15, 0), ("1-hour", 50, 1), ("1-day", 1_440, 6)]
+    {
+        github.list_late(guid, minutes);
+        github.skip_hours(hours_to_next_recheck);
+        secs(2 * NEXT_LISTING_S).await;
+        assert!(github.redelivered().ends_with(guid), "{}", github.redelivered());
+    }
+    secs(NEXT_LISTING_S).await;
+    assert_eq!(github.redelivered(), "failed 15-minutes 1-hour 1-day");
+    let CatchUpStatus { state, missing, abandoned, .. } = status(&bench, &node);
+    assert_eq!((state, missing, abandoned), (CatchUpActivity::Ok, 0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_repeats_the_recheck_that_it_may_have_interrupted() {
+    let (bench, github) = setup();
+    for _ in 0..20 {
+        github.send_hooks(&[("fine", 201); PAGE]);
+        github.clock.step_ms(600_000);
+    }
+    let node = bench.start().await;
+    secs(NEXT_LISTING_S).await;
+    node.stop().await;
+
+    github.list_late("1-day", 1_440);
+    let _node = bench.start().await;
+    secs(NEXT_LISTING_S).await;
+    assert_eq!(github.redelivered(), "1-day");
 }

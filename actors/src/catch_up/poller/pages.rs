@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{ListingBegan, MAX_INTERVAL, Poller, restores};
-use crate::catch_up::CatchUpArgs;
+use super::{ListingBegan, MAX_INTERVAL, Poller, WaitingListing, restores};
+use crate::catch_up::assignment::Assignment;
 use crate::catch_up::backoff::RequestBackoff;
 use crate::catch_up::handle::RunError;
 use crate::catch_up::listing::{Listing, ListingStart, REPORT_MS};
 use crate::catch_up::report::{describe, log_changes};
 use crate::catch_up::rows::CatchUpRows;
+use crate::catch_up::{CatchUpArgs, recheck};
 use crate::model::catch_up::{ApiError, DeliveryPage};
 use crate::model::cf::Cf;
 use crate::model::dedupe::{ENDPOINT_SEPARATOR, endpoint_prefix};
@@ -90,7 +91,7 @@ impl Poller {
         }
 
         // The position is unchanged, so a later listing repeats a write that fails.
-        if self.save(next, args).await.is_ok() {
+        if self.save(next, listing.now_ms(), args).await.is_ok() {
             listing.forget_found();
         }
     }
@@ -113,6 +114,9 @@ impl Poller {
 
         let confirmed = self.confirm_doubted(&listing, &page, args).await?;
         let erased_ms = erased_through(&args.store, &self.tenant)?;
+        for other in &mut self.others {
+            other.listing.note_arrivals_on(&page);
+        }
         listing.add(page, &self.rows, erased_ms, |delivery| !confirmed.contains(&delivery.id));
 
         // A dry run stores nothing, so it is of no use once its operator has disconnected.
@@ -122,8 +126,30 @@ impl Poller {
 
         if listing.cursor.is_some() {
             self.continue_listing(listing, args).await
+        } else if listing.recheck.is_some() {
+            self.listing_backoff = RequestBackoff::default();
+            self.save(listing.result(&self.rows), listing.now_ms(), args).await
         } else {
-            self.complete_listing(&listing, args).await
+            // A restart may have interrupted a recheck, so all are due after it.
+            let previous_ms = if self.has_listed { self.rows.progress.listed_ms() } else { 0 };
+            self.complete_listing(&listing, args).await?;
+            self.start_recheck(listing, previous_ms);
+            Ok(())
+        }
+    }
+
+    /// Continues a complete listing if a recheck has become due since the listing at `previous_ms`, and is not in progress.
+    fn start_recheck(&mut self, listing: Listing, previous_ms: u64) {
+        // A listing that was stored may have forgotten the successful redeliveries on its earlier pages.
+        if self.assignment != Assignment::ThisNode || listing.is_stored() {
+            return;
+        }
+        let mut due = recheck::due_between(previous_ms, self.rows.progress.listed_ms());
+        if let Some(recheck) =
+            due.find(|due| self.listings().all(|other| other.recheck != Some(*due)))
+            && let Some(listing) = listing.into_recheck(recheck)
+        {
+            self.others.push_back(WaitingListing { listing, run: None });
         }
     }
 
@@ -176,7 +202,7 @@ impl Poller {
         args: &CatchUpArgs,
     ) -> Result<(), KvError> {
         if listing.is_long() && !self.is_dry_run() {
-            self.save(listing.result(&self.rows), args).await?;
+            self.save(listing.result(&self.rows), listing.now_ms(), args).await?;
             if !listing.is_stored() {
                 self.next_listing = Instant::now() + MAX_INTERVAL;
             }
@@ -197,7 +223,7 @@ impl Poller {
         let response = self.running.as_ref().map(|run| describe(&next, listing, run.options));
 
         if !self.is_dry_run() {
-            self.save(next, args).await?;
+            self.save(next, listing.now_ms(), args).await?;
             if self.rows.progress.unfinished.is_empty() {
                 self.restarted_by = None;
                 self.has_listed = true;
@@ -217,10 +243,13 @@ impl Poller {
         Ok(())
     }
 
-    /// Replaces the rows by `next`: in the store, and then in memory.
-    async fn save(&mut self, next: CatchUpRows, args: &CatchUpArgs) -> Result<(), KvError> {
-        let now_ms = self.began.map_or(0, |began| began.github_ms);
-
+    /// Replaces the rows by `next`: in the store, and then in memory. `now_ms` is GitHub's time at the last page.
+    async fn save(
+        &mut self,
+        next: CatchUpRows,
+        now_ms: u64,
+        args: &CatchUpArgs,
+    ) -> Result<(), KvError> {
         // Synced, because a reopen of the store must not lose rows that a later position relies on.
         let mut batch = self.rows.changes(&self.source_id, &next);
         self.aged_out(&next, now_ms).write(&args.store, &mut batch)?;

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::{MAX_LISTINGS, Poller, WaitingListing};
 use crate::catch_up::assignment::Assignment;
 use crate::catch_up::listing::{Listing, MANY_MISSING};
+use crate::catch_up::recheck::RECHECK_PACE;
 use crate::catch_up::rows::MissingHook;
 
 /// The order breaks a tie between two values of [`NextRequest`].
@@ -81,7 +82,9 @@ impl Poller {
             return false;
         }
         let is_turn_of_long_listing = self.has_just_ended && self.may_continue_any();
-        let without_period = self.listings().filter(|listing| listing.since_ms().is_none()).count();
+        let is_ordinary =
+            |listing: &&Listing| listing.since_ms().is_none() && listing.recheck.is_none();
+        let without_period = self.listings().filter(is_ordinary).count();
         !is_turn_of_long_listing && without_period < MAX_LISTINGS
     }
 
@@ -92,10 +95,16 @@ impl Poller {
     /// The oldest listing waits if it is stored and many hooks are missing, because it would only find more. Newer listings
     /// continue, because they show whether the redeliveries have arrived.
     fn may_continue(&self, listing: &Listing) -> bool {
+        if listing.recheck.is_some() {
+            return self.last_page.is_none_or(|at| at.elapsed() >= RECHECK_PACE);
+        }
+
         let missing =
             || self.rows.missing.values().filter(|hook| hook.abandoned_ms.is_none()).count();
         !listing.is_stored()
-            || self.listings().any(|other| other.began_ms() < listing.began_ms())
+            || self
+                .listings()
+                .any(|other| other.recheck.is_none() && other.began_ms() < listing.began_ms())
             || missing() < MANY_MISSING
     }
 
