@@ -48,6 +48,8 @@ async fn a_subpath_reaches_the_same_path_below_the_worker_also_from_the_archive(
         (400, json!({"error": "invalid_path", "reason": "dot_segment"}))
     );
     node.logged("invalid_path").await;
+    let metrics = node.admin("/metrics").await.text();
+    assert!(metrics.contains(r#"reason="invalid_path"} 1"#), "{metrics}");
     assert_eq!(node.post("/webhooks/plain/orders", b"{}").await.status, 404);
 
     // The subpath belongs to the hook, whatever the node's URLs are later.

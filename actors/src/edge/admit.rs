@@ -63,14 +63,12 @@ impl Admitted {
 /// The rejection of a request before its verification: the reason for the metrics, and the response.
 pub(super) struct EarlyRefusal {
     pub(super) reason: RefusedReason,
-    /// The reason for the log and the health. It can be more precise, because [`RefusedReason`] cannot grow.
-    pub(super) cause: &'static str,
     pub(super) answer: Answer,
 }
 
 impl EarlyRefusal {
     pub(super) const fn new(reason: RefusedReason, answer: Answer) -> Self {
-        Self { reason, cause: reason.as_str(), answer }
+        Self { reason, answer }
     }
 
     pub(super) fn store_unavailable() -> Self {
@@ -82,8 +80,7 @@ impl EarlyRefusal {
     }
 
     fn invalid_path(rule: &str) -> Self {
-        let answer = Answer::invalid_path(rule);
-        Self { cause: "invalid_path", ..Self::new(RefusedReason::UnknownSource, answer) }
+        Self::new(RefusedReason::InvalidPath, Answer::invalid_path(rule))
     }
 }
 

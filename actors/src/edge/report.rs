@@ -101,16 +101,16 @@ impl Ingest {
         refusal: EarlyRefusal,
     ) -> Answer {
         self.count_unrouted(head, &refusal);
-        let EarlyRefusal { reason, cause, answer } = refusal;
+        let EarlyRefusal { reason, answer } = refusal;
         if head.method != "POST" && reason != RefusedReason::StoreUnavailable {
             return Answer::not_found();
         }
 
         self.events.emit(&Event::IngestRefused { reason });
-        self.trace_rejected("", cause);
+        self.trace_rejected("", reason.as_str());
         self.events.rejected(&Rejection {
             source_id: "",
-            reason: cause,
+            reason: reason.as_str(),
             // Further segments may be a token.
             detail: name.split('/').next().filter(|name| !name.is_empty()),
             status: answer.status(),

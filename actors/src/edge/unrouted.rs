@@ -31,7 +31,8 @@ struct UnroutedRequest<'a> {
 impl Ingest {
     /// Counts a request that reached no source. Returns false if nothing connects it with a source.
     pub(super) fn count_unrouted(&self, head: &RequestHead, refusal: &EarlyRefusal) -> bool {
-        let EarlyRefusal { reason, cause, .. } = *refusal;
+        let reason = refusal.reason;
+        let cause = reason.as_str();
         let last = self.rejection_now(cause, refusal.answer.status());
         if head.header(TEST_HOOK_HEADER).is_some() {
             return true;
@@ -50,8 +51,10 @@ impl Ingest {
         if self.count_wrong_path(&set, &request) {
             return true;
         }
-        matches!(reason, RefusedReason::UnknownSource | RefusedReason::NoRoute)
-            && (self.count_subpath(&set, &request) || self.count_unknown_source(&set, &request))
+        matches!(
+            reason,
+            RefusedReason::UnknownSource | RefusedReason::InvalidPath | RefusedReason::NoRoute
+        ) && (self.count_subpath(&set, &request) || self.count_unknown_source(&set, &request))
     }
 
     /// Counts a request if its path has accepted a hook. Returns false otherwise. Without `has_headers`, only the request

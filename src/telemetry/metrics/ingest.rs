@@ -23,11 +23,12 @@ use crate::config::Config;
 use crate::sources::misconfigured;
 use crate::telemetry::rejections::RejectionLog;
 
-const REASONS: [RefusedReason; 8] = [
+const REASONS: [RefusedReason; 9] = [
     RefusedReason::UnknownSource,
     RefusedReason::PayloadTooLarge,
     RefusedReason::BodyReadFailed,
     RefusedReason::InvalidHeader,
+    RefusedReason::InvalidPath,
     RefusedReason::StoreUnavailable,
     RefusedReason::NoRoute,
     RefusedReason::RouteMethod,
@@ -59,7 +60,7 @@ impl IngestSeries {
         let families = SourceFamilies::new(to);
         let refused = to.counters(
             "ankusa_ingest_refused",
-            "Requests rejected before verification: `unknown_source`, `invalid_header`, \
+            "Requests rejected before verification: `unknown_source`, `invalid_header`, `invalid_path`, \
              `payload_too_large`, `body_read_failed`, `store_unavailable`, `no_route`, \
              `method` or `ip_denied`",
         );

@@ -88,8 +88,8 @@ impl Traffic {
 
     /// Counts the requests that reach no source separately, because scanners send most of them.
     pub(super) fn refused(&self, reason: RefusedReason) {
-        use RefusedReason::{IpDenied, NoRoute, RouteMethod, UnknownSource};
-        if matches!(reason, UnknownSource | NoRoute | RouteMethod | IpDenied) {
+        use RefusedReason::{InvalidPath, IpDenied, NoRoute, RouteMethod, UnknownSource};
+        if matches!(reason, UnknownSource | InvalidPath | NoRoute | RouteMethod | IpDenied) {
             self.no_source.inc();
         }
     }

@@ -83,6 +83,8 @@ pub enum RefusedReason {
     PayloadTooLarge,
     BodyReadFailed,
     InvalidHeader,
+    /// The path below a source is not a valid subpath.
+    InvalidPath,
     StoreUnavailable,
     /// The route guard has no route for this path.
     NoRoute,
@@ -99,6 +101,7 @@ impl RefusedReason {
             Self::PayloadTooLarge => "payload_too_large",
             Self::BodyReadFailed => "body_read_failed",
             Self::InvalidHeader => "invalid_header",
+            Self::InvalidPath => "invalid_path",
             Self::StoreUnavailable => "store_unavailable",
             Self::NoRoute => "no_route",
             Self::RouteMethod => "method",
