@@ -5,7 +5,25 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::answer::Answer;
 use super::transport::Transport;
+
+/// The effect of a delete, as far as its response shows it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Deletion {
+    Removed,
+    /// The object remains as an old version.
+    Hidden,
+}
+
+impl Deletion {
+    /// Reads the header with which a store reports a delete marker.
+    pub(crate) fn of(answer: &Answer, marker_header: &str) -> Self {
+        let is_marker =
+            answer.header(marker_header).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        if is_marker { Self::Hidden } else { Self::Removed }
+    }
+}
 
 /// The requests to one bucket. Each method has the contract of the [`Blob`](ankusa_core::ports::Blob) method of the same
 /// name.
@@ -27,7 +45,7 @@ pub(crate) trait Adapter: Send + Sync + 'static {
 
     async fn head(&self, key: &BlobKey, deadline: Instant) -> Result<BlobMeta, BlobError>;
 
-    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<(), BlobError>;
+    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<Deletion, BlobError>;
 
     /// Takes the caller's own deadline, because the transport's limit applies to each page.
     async fn list(

@@ -29,11 +29,22 @@ pub struct Cached<T> {
     fetching: tokio::sync::Mutex<()>,
     /// The length of the refresh window, which ends at the expiry.
     early_ms: u64,
+    expiry: Expiry,
+}
+
+/// The meaning of a value's stated expiry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expiry {
+    Strict,
+    /// While its issuer is down, the value may stay valid. It is then used until it is rejected.
+    Extensible,
 }
 
 struct CacheEntry<T> {
     fetched: Fetched<T>,
     last_attempt_ms: u64,
+    /// The issuer has failed to replace the value in time, and its expiry is extensible.
+    is_extended: bool,
 }
 
 pub(crate) enum CacheLookup<T> {
@@ -47,9 +58,9 @@ pub(crate) enum CacheLookup<T> {
 
 impl<T: Clone + Send> Cached<T> {
     /// Refreshes begin `early` before the expiry.
-    pub fn new(early: Duration) -> Self {
+    pub fn new(early: Duration, expiry: Expiry) -> Self {
         let early_ms = millis(early);
-        Self { entry: Mutex::new(None), fetching: tokio::sync::Mutex::new(()), early_ms }
+        Self { entry: Mutex::new(None), fetching: tokio::sync::Mutex::new(()), early_ms, expiry }
     }
 
     /// Returns the value. If there is no valid one, concurrent callers wait for one fetch. If it expires soon, one
@@ -74,7 +85,10 @@ impl<T: Clone + Send> Cached<T> {
         let _fetching = self.fetching.lock().await;
         match self.lookup(clock.now_ms()) {
             CacheLookup::Fresh(value) | CacheLookup::Due(value) => Ok(value),
-            CacheLookup::Missing => Ok(self.store(fetch.await?, clock)),
+            CacheLookup::Missing => match fetch.await {
+                Ok(fetched) => Ok(self.store(fetched, clock)),
+                Err(error) => self.extend(clock).ok_or(error),
+            },
         }
     }
 
@@ -90,13 +104,13 @@ impl<T: Clone + Send> Cached<T> {
     /// Returns `Due` at most once per step.
     pub(crate) fn lookup(&self, now_ms: u64) -> CacheLookup<T> {
         let mut entry = lock(&self.entry);
-        let Some(CacheEntry { fetched, last_attempt_ms }) = &mut *entry else {
+        let Some(CacheEntry { fetched, last_attempt_ms, is_extended }) = &mut *entry else {
             return CacheLookup::Missing;
         };
 
         let left_ms = fetched.expires_at_ms.map_or(u64::MAX, |end| end.saturating_sub(now_ms));
         let step_ms = self.early_ms / REFRESH_STEPS;
-        if left_ms <= step_ms {
+        if left_ms <= step_ms && !*is_extended {
             return CacheLookup::Missing;
         }
 
@@ -121,15 +135,29 @@ impl<T: Clone + Send> Cached<T> {
         match fetch.await {
             Ok(fetched) => Some(self.store(fetched, clock)),
             Err(error) => {
-                tracing::warn!(%error, "cannot refresh {subject}; using the current ones until they expire");
-                None
+                tracing::warn!(%error, "cannot refresh {subject}; using the current ones while they are valid");
+                self.extend(clock)
             }
         }
     }
 
+    /// Keeps the value beyond its expiry, if that is extensible. Later fetches are refreshes, which delay no other caller.
+    fn extend(&self, clock: &dyn Clock) -> Option<T> {
+        let mut entry = lock(&self.entry);
+        let entry = entry.as_mut().filter(|_| self.expiry == Expiry::Extensible)?;
+        entry.is_extended = true;
+        entry.last_attempt_ms = clock.now_ms();
+        Some(entry.fetched.value.clone())
+    }
+
     fn store(&self, fetched: Fetched<T>, clock: &dyn Clock) -> T {
         let value = fetched.value.clone();
-        *lock(&self.entry) = Some(CacheEntry { fetched, last_attempt_ms: clock.now_ms() });
+        let now_ms = clock.now_ms();
+
+        // An issuer that cannot renew a value serves the old one.
+        let is_old = fetched.expires_at_ms.is_some_and(|end_ms| end_ms <= now_ms);
+        let is_extended = is_old && self.expiry == Expiry::Extensible;
+        *lock(&self.entry) = Some(CacheEntry { fetched, last_attempt_ms: now_ms, is_extended });
         value
     }
 }
@@ -161,7 +189,7 @@ mod tests {
     #[tokio::test]
     async fn a_value_is_kept_until_shortly_before_its_end_and_used_until_its_end() {
         let clock = At(AtomicU64::new(0));
-        let cached = Cached::new(Duration::from_millis(10));
+        let cached = Cached::new(Duration::from_millis(10), Expiry::Strict);
         assert_eq!(cached.get(&clock, fails()).await.unwrap_err().as_str(), "transport");
         assert_eq!(cached.get(&clock, fetched("a", 100)).await, Ok("a"));
         clock.0.store(89, Ordering::SeqCst);
@@ -177,9 +205,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_extensible_value_outlasts_an_outage_unless_it_is_rejected() {
+        let clock = At(AtomicU64::new(0));
+        let cached = Cached::new(Duration::from_millis(200), Expiry::Extensible);
+        let get_at = async |now_ms, fetch: Result<u64, ()>| {
+            clock.0.store(now_ms, Ordering::SeqCst);
+            let fetch = async {
+                match fetch {
+                    Ok(end_ms) => Ok(Fetched { value: end_ms, expires_at_ms: Some(end_ms) }),
+                    Err(()) => Err(BlobError::Deadline),
+                }
+            };
+            cached.get(&clock, fetch).await.ok()
+        };
+        assert_eq!(get_at(0, Ok(1_000)).await, Some(1_000));
+        assert_eq!(get_at(1_500, Ok(2_000)).await, Some(2_000), "a working issuer comes first");
+
+        assert_eq!(get_at(2_500, Err(())).await, Some(2_000));
+        assert_eq!(get_at(2_501, Ok(4_000)).await, Some(2_000), "a pause follows a failure");
+        assert_eq!(get_at(2_600, Ok(4_000)).await, Some(4_000));
+
+        assert_eq!(get_at(4_500, Err(())).await, Some(4_000));
+        cached.forget().await;
+        assert_eq!(get_at(4_501, Err(())).await, None);
+    }
+
+    #[tokio::test]
     async fn all_who_ask_at_once_wait_for_one_fetch() {
         let clock = At(AtomicU64::new(0));
-        let (cached, fetches) = (Cached::new(Duration::ZERO), AtomicU64::new(0));
+        let (cached, fetches) = (Cached::new(Duration::ZERO, Expiry::Strict), AtomicU64::new(0));
         let get = || async {
             let fetch = async {
                 fetches.fetch_add(1, Ordering::SeqCst);

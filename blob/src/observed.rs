@@ -120,6 +120,15 @@ impl Blob for Observed {
         self.observe(BlobVerb::PutIfAbsent, key.as_str(), |_| 0, probe).await
     }
 
+    async fn probe_versioning(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<bool, BlobError> {
+        let probe = self.inner.probe_versioning(key, deadline);
+        self.observe(BlobVerb::Delete, key.as_str(), |_| 0, probe).await
+    }
+
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
         self.observe(BlobVerb::Get, key.as_str(), len, self.inner.get(key, deadline)).await
     }

@@ -7,7 +7,7 @@ use ankusa_core::ports::{BlobError, Clock};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use super::cached::{CacheLookup, Cached, Fetched, STORE_CREDENTIALS};
+use super::cached::{CacheLookup, Cached, Expiry, Fetched, STORE_CREDENTIALS};
 
 /// The deadline of a background refresh, which can take several requests.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,6 +18,10 @@ pub trait Provider<T>: Send + Sync {
     /// # Errors
     /// `transport` if a retry may succeed.
     async fn fetch(&self, clock: &dyn Clock, deadline: Instant) -> Result<Fetched<T>, BlobError>;
+
+    fn expiry(&self) -> Expiry {
+        Expiry::Strict
+    }
 
     /// Names the credentials in the log.
     fn subject(&self) -> &'static str {
@@ -43,8 +47,8 @@ impl<T: Clone + Send + Sync + 'static> Refreshing<T> {
         clock: &Arc<dyn Clock>,
     ) -> Self {
         Self(Arc::new(CachedProvider {
+            cached: Cached::new(early, provider.expiry()),
             provider: Box::new(provider),
-            cached: Cached::new(early),
             clock: Arc::clone(clock),
         }))
     }

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::adapter::Deletion;
 use super::write::{self, Deadlines, Writer};
 
 /// Limits the deadline of each operation, and passes it to a provider's adapter. The adapter is shared with the tasks of
@@ -75,6 +76,15 @@ impl<T: Writer> Blob for Remote<T> {
         write::probe_multipart_create(&self.0, key, deadline).await
     }
 
+    async fn probe_versioning(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<bool, BlobError> {
+        self.put(key, Bytes::from_static(b"probe").into(), deadline).await?;
+        Ok(self.0.delete(key, self.deadline(deadline)).await? == Deletion::Hidden)
+    }
+
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
         self.0.get(key, self.deadline(deadline)).await
     }
@@ -93,7 +103,7 @@ impl<T: Writer> Blob for Remote<T> {
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
-        self.0.delete(key, self.deadline(deadline)).await
+        self.0.delete(key, self.deadline(deadline)).await.map(drop)
     }
 
     async fn list(

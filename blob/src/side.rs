@@ -63,6 +63,16 @@ impl SideChannel {
     /// # Errors
     /// `transport` if no complete response arrives in time. The operation then retries.
     pub async fn ask(&self, request: Request, deadline: Instant) -> Result<Answer, BlobError> {
+        self.ask_with_hint(request, deadline, "").await
+    }
+
+    /// Like [`Self::ask`]. `if_silent` continues the error of a timeout.
+    pub(crate) async fn ask_with_hint(
+        &self,
+        request: Request,
+        deadline: Instant,
+        if_silent: &str,
+    ) -> Result<Answer, BlobError> {
         let host = request.url().host_str().unwrap_or_default().to_owned();
         let failed = |why: &str| BlobError::Transport(format!("credentials from {host}: {why}"));
         let until = (Instant::now() + TIMEOUT).min(deadline);
@@ -80,9 +90,9 @@ impl SideChannel {
             };
             Ok(Answer { status, headers, body })
         };
-        timeout_at(until, exchange)
-            .await
-            .unwrap_or_else(|_| Err(failed("timed out waiting for a response")))
+        timeout_at(until, exchange).await.unwrap_or_else(|_| {
+            Err(failed(&format!("timed out waiting for a response{if_silent}")))
+        })
     }
 }
 

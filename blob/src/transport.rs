@@ -325,9 +325,10 @@ impl Transport {
 
         let retry_at = Instant::now() + backoff.max(failure.not_before.unwrap_or_default());
         if retry_at >= deadline {
-            // A throttling error is kept, because it has the delay that the caller should wait.
+            // A failure that is not the store's keeps its error, which has the cause or the delay that the caller should wait.
+            let is_kept = failure.pass.is_none();
             let error = failure.into_final_error();
-            return Err(if is_throttle { error } else { BlobError::Deadline });
+            return Err(if is_kept { error } else { BlobError::Deadline });
         }
 
         let RetryableFailure { error, pass, .. } = failure;

@@ -14,7 +14,7 @@ use ankusa_actors::ports::{
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{ConfigFile, print_error, print_remark, try_to_completion};
+use super::{ConfigFile, old_versions, print_error, print_remark, try_to_completion};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
 use crate::config::{Config, Needs};
@@ -101,7 +101,7 @@ async fn check_store(distinct: DistinctStore, entropy: &dyn Entropy) -> Result<b
     print_remark(&format!("{names}: {shown}\n"));
 
     let key = probe_key(&prefix, entropy).map_err(|why| format!("storage.key_prefix: {why}"))?;
-    let tested = StoreTest::run(store.as_ref(), &key).await;
+    let tested = StoreTest::run(store.as_ref(), &prefix, &key).await;
     print_remark(&tested.to_string());
 
     // The advice is written to continue a sentence.
@@ -198,10 +198,16 @@ pub(super) struct StoreTest {
 }
 
 impl StoreTest {
-    /// Tests `store` with objects whose keys start with `key`.
-    pub(super) async fn run(store: &dyn Blob, key: &BlobKey) -> Self {
+    /// Tests `store` with objects whose keys start with `key`. `prefix` is that of the node's objects.
+    pub(super) async fn run(store: &dyn Blob, prefix: &str, key: &BlobKey) -> Self {
         let deadline = Instant::now() + CHECK_TIMEOUT;
         let mut test = Self { report: probe(store, key, deadline).await, optional: Vec::new() };
+
+        // A store without conditional writes can still hold the backups.
+        let is_usable = test.is_safe() || stores::is_unconditional(&test.verdict());
+        if is_usable && store.probe_versioning(key, Some(deadline)).await == Ok(true) {
+            test.optional.push(("versions", Err(old_versions::warning(prefix))));
+        }
         if !test.is_safe() {
             return test;
         }

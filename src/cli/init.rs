@@ -233,6 +233,7 @@ fn check_written(args: &InitArgs, notify: &NotifyUrls) -> io::Result<Vec<String>
     warnings.extend(super::check_config::file_access::of_backups(&config));
     if args.store.is_some() {
         warnings.extend(on_store_disk(&config));
+        warnings.extend(super::old_versions::of_defaults(&config));
     }
     Ok(warnings)
 }

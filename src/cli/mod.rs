@@ -30,6 +30,7 @@ mod listen;
 mod man;
 mod migrate;
 mod node_user;
+mod old_versions;
 mod output;
 mod print_config;
 mod recount;

@@ -130,6 +130,14 @@ impl Blob for RotatingStore {
         self.run(|store| async move { store.probe_multipart_create(key, deadline).await }).await
     }
 
+    async fn probe_versioning(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<bool, BlobError> {
+        self.run(|store| async move { store.probe_versioning(key, deadline).await }).await
+    }
+
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
         self.run(|store| async move { store.get(key, deadline).await }).await
     }

@@ -165,6 +165,26 @@ async fn a_node_that_could_not_start_or_would_lose_its_claims_gets_no_store() {
 }
 
 #[tokio::test]
+async fn a_bucket_that_keeps_deleted_objects_needs_a_rule() {
+    for (conditions, has_versions) in
+        [(Conditions::Enforced, true), (Conditions::Rejected, true), (Conditions::Enforced, false)]
+    {
+        let (node, bucket) = (initialized().await, Bucket::start(conditions).await);
+        bucket.contents().has_versions = has_versions;
+        let shows_rule = |text: &str| {
+            text.contains("NoncurrentVersionExpiration") && text.contains(r#"{"Prefix":"node-a/"}"#)
+        };
+
+        let added = add(&node, &bucket.url("node-a")).await;
+        assert_eq!((added.code, shows_rule(&added.err)), (Some(0), has_versions), "{added:?}");
+        let tested = in_shell(&node, CREDENTIALS, "blob-check").await;
+        assert_eq!(shows_rule(&tested.out), has_versions, "{tested:?}");
+        let checked = in_shell(&node, CREDENTIALS, "check-config --production").await;
+        assert!(shows_rule(&checked.out), "{checked:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_bucket_without_conditional_writes_gets_only_the_backups() {
     for conditions in [Conditions::Ignored, Conditions::Rejected] {
         let (node, bucket) = (initialized().await, Bucket::start(conditions).await);

@@ -18,7 +18,7 @@ use url::Url;
 use super::blocks::BLOCKS_MAX;
 use super::dialect::AzureDialect;
 use super::refusal::indicates_existing_object;
-use crate::adapter::Adapter;
+use crate::adapter::{Adapter, Deletion};
 use crate::answer::Answer;
 use crate::body::{len, read_in_time};
 use crate::checksum::{DigestKind, base64_digest, check};
@@ -157,14 +157,14 @@ impl Adapter for Container {
         version::meta(&answer)
     }
 
-    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<(), BlobError> {
+    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<Deletion, BlobError> {
         let ask = Ask::new(Method::DELETE, self.object(key)?);
         let answer = self.send(&ask, deadline).await?;
         if answer.status.is_success() {
-            return Ok(());
+            return Ok(Deletion::Removed);
         }
         let error = self.dialect.error(&answer);
-        if error == BlobError::NotFound { Ok(()) } else { Err(error) }
+        if error == BlobError::NotFound { Ok(Deletion::Removed) } else { Err(error) }
     }
 
     async fn list(

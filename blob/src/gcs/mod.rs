@@ -51,7 +51,7 @@ use object::UPLOADED_FIELDS;
 use refusal::{condition_failed, is_bucket_missing};
 use token::GcsCredentials;
 
-use super::adapter::Adapter;
+use super::adapter::{Adapter, Deletion};
 use super::answer::{Answer, one_line};
 use super::checksum::{self, DigestKind};
 use super::missing;
@@ -198,16 +198,16 @@ impl Adapter for Gcs {
         Ok(BlobMeta { bytes: object.bytes, version: object.generation })
     }
 
-    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<(), BlobError> {
+    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<Deletion, BlobError> {
         let ask = Ask::new(Method::DELETE, self.places.object(key, &[])?);
         let answer = self.transport.send(self, &ask, deadline).await?;
         let error = match answer.status {
-            StatusCode::NO_CONTENT => return Ok(()),
+            StatusCode::NO_CONTENT => return Ok(Deletion::Removed),
             // Google returns 204. Any other success comes from an emulator, or from a server that has deleted nothing.
             status if status.is_success() => self.confirm_missing(key, deadline).await,
             _refused => self.object_error(key, &answer, deadline).await,
         };
-        if error == BlobError::NotFound { Ok(()) } else { Err(error) }
+        if error == BlobError::NotFound { Ok(Deletion::Removed) } else { Err(error) }
     }
 
     async fn list(

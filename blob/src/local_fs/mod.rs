@@ -218,6 +218,10 @@ impl Blob for LocalFs {
         Ok(MultipartConditions::NotUsed)
     }
 
+    async fn probe_versioning(&self, _: &BlobKey, _: Option<Instant>) -> Result<bool, BlobError> {
+        Ok(false)
+    }
+
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
         let key = key.clone();
         let read = move |root_dir: &RootDir| {

@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use url::Url;
 
-use super::super::adapter::Adapter;
+use super::super::adapter::{Adapter, Deletion};
 use super::super::answer::{Answer, Refusal};
 use super::super::body::{read_in_time, total};
 use super::super::checksum::{DigestKind, base64_digest, check};
@@ -233,14 +233,14 @@ impl Adapter for Bucket {
         version::head(|| self.send(&ask, deadline), get_first_byte).await
     }
 
-    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<(), BlobError> {
+    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<Deletion, BlobError> {
         let ask = Ask::new(Method::DELETE, self.object(key));
         let answer = self.send(&ask, deadline).await?;
         if answer.status.is_success() {
-            return Ok(());
+            return Ok(Deletion::of(&answer, "is-delete-marker"));
         }
         let error = error(&answer, self.now_ms());
-        if error == BlobError::NotFound { Ok(()) } else { Err(error) }
+        if error == BlobError::NotFound { Ok(Deletion::Removed) } else { Err(error) }
     }
 
     async fn list(

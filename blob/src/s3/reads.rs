@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::listing::{ListPage, Pages, parse_page};
 use super::{CHECKSUM_SHA256, ErrorResponse, S3, as_misconfigured, header_value};
-use crate::adapter::Adapter;
+use crate::adapter::{Adapter, Deletion};
 use crate::answer::Answer;
 use crate::checksum::{DigestKind, check};
 use crate::pages::PageWithPrefixes;
@@ -79,14 +79,14 @@ impl Adapter for S3 {
         version::head(send, get_first_byte).await
     }
 
-    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<(), BlobError> {
+    async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<Deletion, BlobError> {
         let ask = self.new_request(Method::DELETE, self.address.of_key(key.as_str(), &[]));
         let answer = self.transport.send(&self.dialect, &ask, deadline).await?;
         if answer.status.is_success() {
-            return Ok(());
+            return Ok(Deletion::of(&answer, "x-amz-delete-marker"));
         }
         let error = self.object_error(key, &answer, deadline).await;
-        if error == BlobError::NotFound { Ok(()) } else { Err(error) }
+        if error == BlobError::NotFound { Ok(Deletion::Removed) } else { Err(error) }
     }
 
     async fn list(

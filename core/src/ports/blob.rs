@@ -166,6 +166,16 @@ pub trait Blob: Send + Sync + 'static {
         Ok(MultipartConditions::NotUsed)
     }
 
+    /// Tests whether the store reports that it keeps a deleted object as an old version. Writes and deletes a small object
+    /// at `key`, which must be unused.
+    async fn probe_versioning(
+        &self,
+        _key: &BlobKey,
+        _deadline: Option<Instant>,
+    ) -> Result<bool, BlobError> {
+        Ok(false)
+    }
+
     /// Reads the complete object, and verifies it against the store's digest if there is one.
     ///
     /// # Errors

@@ -25,14 +25,15 @@ use crate::sources::denied_workers;
 pub(super) fn run(config: &Config, file: &Path, text: &str, json: bool) -> ExitCode {
     let mut findings = check(config, file, text);
     check_worker_names(config, &mut findings);
-    findings.all.sort_by_key(|finding| finding.level);
-    let is_ok = !findings.has_loss();
 
     let mut unchecked =
-        vec!["the object stores: run `ankusa blob-check` and `ankusa backup rehearse`"];
+        vec!["the object stores: run `ankusa blob-check` and `ankusa backup rehearse`".to_owned()];
+    unchecked.extend(node::check_old_versions(config, &mut findings));
     if config.source_store.kind != SourceStoreType::Static {
-        unchecked.push("runtime sources");
+        unchecked.push("runtime sources".to_owned());
     }
+    findings.all.sort_by_key(|finding| finding.level);
+    let is_ok = !findings.has_loss();
 
     let report = if json {
         format!("{}\n", json!({"ok": is_ok, "findings": findings.all, "unchecked": unchecked}))
@@ -84,7 +85,7 @@ fn check_worker_names(config: &Config, findings: &mut Findings) {
     runtime.shutdown_background();
 }
 
-fn to_text(config: &Config, findings: &Findings, unchecked: &[&str]) -> String {
+fn to_text(config: &Config, findings: &Findings, unchecked: &[String]) -> String {
     let mut text = String::new();
     for Finding { level, key, message } in &findings.all {
         let level = if *level == Level::Loss { "LOSS" } else { "advice" };

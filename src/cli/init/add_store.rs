@@ -21,7 +21,7 @@ use super::store::{LOCAL_COMMENT, StoreArg};
 use super::store_test::{self, UnusableStore, UsableStore};
 use crate::cli::check_config::{file_access, sandbox};
 use crate::cli::output::shell_word;
-use crate::cli::{print_error, run_to_completion};
+use crate::cli::{old_versions, print_error, run_to_completion};
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{
     Config, ConfigText, Environment, MergedKeys, Needs, Role, SourceStoreType, TextOrigin, WalType,
@@ -279,9 +279,11 @@ impl StoreAddition<'_> {
             warnings.extend(on_store_disk(config));
         }
 
+        warnings.extend(old_versions::of_defaults(config));
+        warnings.extend(changed.warnings.iter().cloned());
+
         let mut known = BTreeSet::from_iter(self.before.warnings());
         warnings.retain(|warning| known.insert(warning.clone()));
-        warnings.extend(changed.warnings.iter().cloned());
         warnings
     }
 

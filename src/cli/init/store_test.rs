@@ -38,7 +38,7 @@ pub(super) async fn test(config: &Config) -> Result<UsableStore, UnusableStore> 
     let key = probe_key(prefix, world.entropy.as_ref());
     let key = key.map_err(|why| UnusableStore::Failed(format!("storage.key_prefix: {why}")))?;
 
-    let tested = StoreTest::run(store.as_ref(), &key).await;
+    let tested = StoreTest::run(store.as_ref(), prefix, &key).await;
     let has_conditional_writes = !stores::is_unconditional(&tested.verdict());
     if !has_conditional_writes {
         test_plain_writes(store.as_ref(), &key).await?;

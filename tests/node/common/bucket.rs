@@ -20,6 +20,8 @@ pub struct Contents {
     pub objects: BTreeMap<String, Bytes>,
     /// Holds a move of the archive where it is.
     pub rejects_segments: bool,
+    /// Reports a delete marker for each delete.
+    pub has_versions: bool,
     conditions: Conditions,
 }
 
@@ -30,7 +32,12 @@ pub struct Bucket {
 
 impl Bucket {
     pub async fn start(conditions: Conditions) -> Self {
-        let contents = Contents { objects: BTreeMap::new(), rejects_segments: false, conditions };
+        let contents = Contents {
+            objects: BTreeMap::new(),
+            rejects_segments: false,
+            has_versions: false,
+            conditions,
+        };
         let contents = Arc::new(Mutex::new(contents));
         let shared = Arc::clone(&contents);
         let server = Worker::deciding(move |request| {
@@ -85,7 +92,7 @@ impl Contents {
             }
             ("DELETE", _) => {
                 self.objects.remove(key);
-                Answer::status(204)
+                Answer::status(204).header("x-amz-delete-marker", self.has_versions.to_string())
             }
             (_, None) => error(404, "NoSuchKey"),
             (_, Some(object)) => read(object, request.header("range")),

@@ -15,7 +15,7 @@ use super::super::address::endpoint_url;
 use super::super::signing::Keys;
 use super::profile::Profile;
 use super::{CredentialFields, Environment};
-use crate::answer::one_line;
+use crate::answer::{Answer, one_line};
 use crate::cached::Fetched;
 use crate::side::SideChannel;
 use crate::spec_error::BlobSpecError;
@@ -30,6 +30,9 @@ const TOKEN_TTL_HEADER: &str = "x-aws-ec2-metadata-token-ttl-seconds";
 const TOKEN_HEADER: &str = "x-aws-ec2-metadata-token";
 
 const ROLES_PATH: &str = "latest/meta-data/iam/security-credentials/";
+
+/// The response with the token is dropped after so many hops. The default of one does not cross a container's bridge.
+const HOP_LIMIT: &str = "; in a container on EC2, raise the instance's metadata hop limit to 2";
 
 pub(super) struct InstanceRole {
     endpoint: Url,
@@ -113,21 +116,22 @@ impl InstanceRole {
     ) -> Result<Fetched<Keys>, BlobError> {
         let mut request = self.request(Method::PUT, "latest/api/token");
         request.headers_mut().insert(TOKEN_TTL_HEADER, HeaderValue::from_static(TOKEN_TTL_S));
-        let token = self.send(side, request, deadline).await?;
+        let token = self.body_of(side.ask_with_hint(request, deadline, HOP_LIMIT).await?)?;
         let token = HeaderValue::from_bytes(&token).map_err(|_| {
             BlobError::Transport(
                 "the instance metadata token is not a valid header value".to_owned(),
             )
         })?;
 
-        let roles = self.send(side, self.get_request(ROLES_PATH, &token), deadline).await?;
+        let roles =
+            self.body_of(side.ask(self.get_request(ROLES_PATH, &token), deadline).await?)?;
         let Some(role) = parse_role(&roles) else {
             return Err(BlobError::Forbidden("the instance has no role".to_owned()));
         };
         self.may_have_role.store(true, Ordering::Relaxed);
 
         let path = format!("{ROLES_PATH}{}", percent::encode(&role));
-        let keys = self.send(side, self.get_request(&path, &token), deadline).await?;
+        let keys = self.body_of(side.ask(self.get_request(&path, &token), deadline).await?)?;
         parse_instance_keys(&keys)
     }
 
@@ -144,13 +148,7 @@ impl InstanceRole {
     }
 
     /// Returns the body of a successful response.
-    async fn send(
-        &self,
-        side: &SideChannel,
-        request: Request,
-        deadline: Instant,
-    ) -> Result<Bytes, BlobError> {
-        let answer = side.ask(request, deadline).await?;
+    fn body_of(&self, answer: Answer) -> Result<Bytes, BlobError> {
         match answer.status.as_u16() {
             200 => Ok(answer.body),
             // There is no role, or no such service.

@@ -23,7 +23,7 @@ pub use web_identity::parse_sts_keys;
 
 use super::signing::Keys;
 use super::spec::S3Spec;
-use crate::cached::Fetched;
+use crate::cached::{Expiry, Fetched};
 pub use crate::environment::Environment;
 use crate::refreshing::{Provider, Refreshing};
 use crate::side::SideChannel;
@@ -126,6 +126,12 @@ impl Provider<Arc<Keys>> for KeyFetcher {
         // Only the keys of a profile have no expiry.
         self.is_of_file.store(expires_at_ms.is_none(), Ordering::Relaxed);
         Ok(Fetched { value: Arc::new(value), expires_at_ms })
+    }
+
+    /// AWS keeps accepting the keys of an instance while it cannot renew them.
+    fn expiry(&self) -> Expiry {
+        let is_instance = matches!(self.source, RenewableSource::Instance { .. });
+        if is_instance { Expiry::Extensible } else { Expiry::Strict }
     }
 }
 

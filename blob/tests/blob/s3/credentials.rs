@@ -127,6 +127,39 @@ async fn keys_that_have_run_out_are_tried_once_more_and_no_more() {
 }
 
 #[tokio::test]
+async fn the_expired_keys_of_an_instance_are_used_while_it_has_no_others() {
+    let metadata = Relay::alone(|heard| match heard.n {
+        0 | 1 => Act::ok("text"),
+        2 => Act::ok(r#"{"AccessKeyId":"old","SecretAccessKey":"s","Token":"t","Expiration":"2001-01-01T00:00:00Z"}"#),
+        _ => Act::status(503),
+    })
+    .await;
+    let bucket = Relay::alone(|_| Act::status(204)).await;
+    let endpoint = format!("http://127.0.0.1:{}", metadata.port);
+    let ours = store(bucket.port, &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &endpoint)]);
+
+    for _ in 0..2 {
+        ours.delete(&key("k"), None).await.unwrap();
+    }
+    assert_eq!(bucket.heard().iter().map(signer).collect::<Vec<_>>(), ["old", "old"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_never_arrives_is_blamed_on_the_hop_limit() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    let endpoint = format!("http://{address}");
+    let ours = store(address.port(), &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &endpoint)]);
+
+    // The deadline of the second request ends its first wait for the token.
+    for wait_s in [60, 2] {
+        let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(wait_s);
+        let error = ours.get(&key("k"), Some(deadline)).await.unwrap_err().to_string();
+        assert!(error.contains("hop limit"), "{wait_s}: {error}");
+    }
+}
+
+#[tokio::test]
 async fn keys_of_the_configuration_are_not_tried_twice() {
     let bucket = Relay::alone(|_| Act::error(400, "ExpiredToken")).await;
     let refused = super::store(&spec(bucket.port, "keys")).get(&key("k"), None).await;

@@ -7,11 +7,12 @@ use ankusa_actors::model::source::SourceSpec;
 use super::findings::{Findings, Level, with_recommended_key, with_recommended_section};
 use super::outlasts_a_weekend;
 use crate::cli::check_config::{file_access, sandbox};
+use crate::cli::old_versions;
 use crate::config::key::child;
 use crate::config::sections::backup::{has_unprobed_bucket, on_store_disk};
 use crate::config::sections::health::{HEARTBEAT_URL, NOTIFY};
 use crate::config::sections::http::PUBLIC_URL;
-use crate::config::{Config, Role, SourceStoreType, WalType, written_text};
+use crate::config::{Block, Config, Role, SourceStoreType, WalType, written_text};
 use crate::node::{limits, memory};
 use crate::sources::recommended;
 
@@ -159,6 +160,20 @@ pub(super) fn check_object_stores(config: &Config, findings: &mut Findings) {
             );
         }
     }
+}
+
+/// Advises a rule for the old versions of a bucket that has them by default. Only a request shows whether another S3 bucket has
+/// them, so this returns that as an unchecked point.
+pub(super) fn check_old_versions(config: &Config, findings: &mut Findings) -> Option<String> {
+    let mut buckets = config.object_stores();
+    buckets.retain(|named| matches!(named.store.block, Block::S3(_)));
+
+    if let Some(named) = buckets.iter().find(|named| old_versions::is_of_backblaze(named)) {
+        findings.advice(&named.key, old_versions::warning(named.prefix));
+        return None;
+    }
+    let rule = old_versions::rule(buckets.first()?.prefix);
+    Some(format!("versioning: if `ankusa blob-check` warns of it, the bucket needs {rule}"))
 }
 
 /// Checks the settings that determine the bill of an object store. Any value but the default is the operator's choice.
