@@ -29,7 +29,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UnixStream};
 use url::{Position, Url, form_urlencoded};
 
-pub(super) use self::recorded::is_recorded;
+pub(super) use self::recorded::{is_blank, is_recorded};
 use super::arguments::invalid;
 use super::check_config::sample;
 use super::ctl::socket;
@@ -136,6 +136,7 @@ fn body(text: &str) -> Result<String, String> {
     let max_bytes = Sample::MAX_BYTES as u64;
     let read = match text {
         "-" => bounded(std::io::stdin(), max_bytes),
+        "" => return Ok(String::new()),
         json if json.trim_start().starts_with(['{', '[']) => return Ok(json.to_owned()),
         file => std::fs::File::open(file).and_then(|file| bounded(file, max_bytes)),
     };
@@ -144,6 +145,10 @@ fn body(text: &str) -> Result<String, String> {
 
     if sample::is_printed_table(&bytes) {
         return Err(sample::NO_BODY.to_owned());
+    }
+
+    if is_blank(&bytes) {
+        return Ok(String::new());
     }
 
     let text = String::from_utf8(bytes).map_err(|_| "the file is not UTF-8 text")?;
@@ -274,6 +279,11 @@ async fn signed_by_node(connection: UnixStream, args: &SendArgs) -> Result<TestR
 }
 
 pub(super) fn run(args: &SendArgs) -> ExitCode {
+    // A test must not pass because its export has failed.
+    if args.body.as_ref().is_some_and(|body| is_blank(body.as_bytes())) {
+        print_error("the input has no hook: --body is empty");
+        return ExitCode::FAILURE;
+    }
     if let Some(url) = &args.to {
         return handler::run(args, url);
     }

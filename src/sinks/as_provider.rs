@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use ankusa_actors::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
 use ankusa_actors::model::forward::SCHEME_HEADER;
+use ankusa_actors::model::public_host::host_of;
 use ankusa_actors::model::sink_spec::{HttpSinkMethod, HttpSinkSpec, SinkSpecError};
 use ankusa_actors::model::subpath::Subpath;
 use ankusa_actors::model::verify::{Proof, Resigner, Target};
@@ -231,7 +233,7 @@ impl AsProvider {
         let own_scheme = self.url.scheme();
         let scheme =
             scheme.as_deref().or(hook.and_then(public_host::scheme_of)).unwrap_or(own_scheme);
-        let sent_host = hook.and_then(public_host::host_of).unwrap_or(host_in(&self.url));
+        let sent_host = hook.and_then(host_of).unwrap_or(host_in(&self.url));
         let forwarded_host = hook.and_then(|hook| first_value(hook.header(FORWARDED_HOST)?));
         let host = host.as_deref().or(forwarded_host).unwrap_or(sent_host);
         let mut urls = vec![format!("{scheme}://{host}{prefix}{path}")];
@@ -303,6 +305,12 @@ impl ProviderRequest<'_> {
             }
         }
     }
+}
+
+/// Whether a hook's source has verified it, with either result.
+pub(super) fn was_checked(hook: &Envelope) -> bool {
+    let result = hook.verification.as_deref().and_then(|term| VerificationTerm::decode(term).ok());
+    result.is_some_and(|result| result.status != VerificationStatus::Skipped)
 }
 
 /// Whether a framework may let one of two parameters replace the other. For PHP, `a.b` and `a_b[]` both set `a_b`.

@@ -17,6 +17,7 @@ use tower::Service;
 use url::{Host, Url};
 
 use ankusa_actors::model::egress::{Denied, Egress};
+use ankusa_actors::model::public_host::is_localhost;
 
 /// The maximum number of denied addresses in a failure reason.
 const NAMED_ADDRESSES: usize = 3;
@@ -82,11 +83,6 @@ fn fixed_addresses(url: &Url) -> Vec<IpAddr> {
         }
         Some(Host::Domain(_)) | None => Vec::new(),
     }
-}
-
-pub(super) fn is_localhost(name: &str) -> bool {
-    let name = name.trim_suffix('.');
-    name == "localhost" || name.ends_with(".localhost")
 }
 
 /// A name has no usable address. A DNS change can fix each of these errors, so none is permanent.

@@ -31,7 +31,7 @@ use ankusa_actors::model::transform::Rendered;
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::ports::{Attempted, Clock, Delivery, Outcome, ReplyTerms, Sink};
 
-use super::as_provider::{self, AsProvider, HandlerFailure, ProviderRequest};
+use super::as_provider::{self, AsProvider, HandlerFailure, ProviderRequest, was_checked};
 use super::auth::{self, Auth, Authorized};
 use super::connection::{Outgoing, WorkerConnection};
 use super::connector::Route;
@@ -40,7 +40,7 @@ use super::failure::RequestFailure;
 use super::headers::{HeaderValues, SinkHeaders};
 use super::outbound::Outbound;
 use super::pool::ConnectionPool;
-use super::response::SinkSecrets;
+use super::response::{SinkSecrets, may_have_credentials};
 use super::spelling::SpelledNames;
 use super::target::{host_and_target, parse_url};
 use super::transform::{self, Renderer};
@@ -130,6 +130,12 @@ impl HttpSink {
         let (host, target) = host_and_target(&url, &route)?;
         let pool = outbound.pool(&url, spec.tls.clone().unwrap_or_default(), route.clone())?;
 
+        let mut policy = spec.policy()?;
+        policy.keeps_host = spec.keep_host;
+        let signs_as_provider =
+            spec.as_provider && signer.as_deref().is_none_or(Resigner::verifies_hooks);
+        policy.sends_no_credentials = !signs_as_provider && !may_have_credentials(spec, &url);
+
         let auth = Auth::of(spec, &url, outbound, files)?;
         let as_provider = if spec.as_provider {
             Some(Box::new(AsProvider::new(spec, &url, &target, signer)?))
@@ -156,7 +162,7 @@ impl HttpSink {
             max_response_bytes: spec.max_response_bytes,
             permanent_statuses: permanent_statuses(spec),
             accepted_responses: spec.accepted_responses.clone(),
-            policy: spec.policy()?,
+            policy,
             denied,
             clock: outbound.clock(),
         })
@@ -234,7 +240,6 @@ impl Sink for HttpSink {
 
     fn policy(&self) -> SinkPolicy {
         let mut policy = self.policy;
-        policy.keeps_host = self.keeps_host;
 
         // An existing handler was sized for the provider's pace, not for a backlog.
         policy.slow_start_ms = self.as_provider.as_ref().map(|provider| {
@@ -506,9 +511,9 @@ impl HttpSink {
                 *reason = format!("{reason} for the subpath {}", subpath.redacted());
             }
 
-            // If the source verifies nothing, only a rejection suggests that the handler needs a signature.
+            // The handler of a source that verifies nothing gets no signature from the provider either.
             if let Err(cause) = request.signer
-                && (failure.is_rejection() || signer.is_some_and(Resigner::verifies_hooks))
+                && signer.map_or_else(|| was_checked(&delivery.envelope), Resigner::verifies_hooks)
             {
                 result.explain(RequestPart::Signature, &format!("{NOT_SIGNED}{cause}"));
             }

@@ -3,35 +3,11 @@
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::failure_cause::RequestPart;
 use ankusa_actors::model::forward::SCHEME_HEADER;
-use http::header::{
-    ALT_SVC, CONNECTION, CONTENT_LENGTH, DATE, HOST, HeaderValue, LOCATION, SERVER,
-};
+use ankusa_actors::model::public_host::{host_of, parse_host};
+use http::header::{ALT_SVC, CONNECTION, CONTENT_LENGTH, DATE, HeaderValue, LOCATION, SERVER};
 use http::response::Parts;
 use http::{HeaderMap, StatusCode};
-use url::{Host, Position, Url};
-
-use super::egress::is_localhost;
-
-/// Whether the URL leads to the host on which it is requested.
-pub(crate) fn is_loopback(url: &Url) -> bool {
-    match url.host() {
-        Some(Host::Ipv4(address)) => address.is_loopback() || address.is_unspecified(),
-        Some(Host::Ipv6(address)) => address.to_canonical().is_loopback(),
-        Some(Host::Domain(name)) => is_localhost(name),
-        None => false,
-    }
-}
-
-/// Returns the hook's `Host`, unless that is invalid, or is only the local address at which a proxy reaches the node.
-pub(super) fn host_of(hook: &Envelope) -> Option<&str> {
-    let host = str::from_utf8(hook.header(HOST.as_str())?).ok()?;
-    (!is_loopback(&parse_host(host)?)).then_some(host)
-}
-
-fn parse_host(host: &str) -> Option<Url> {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte);
-    if host.bytes().all(is_plain) { Url::parse(&format!("http://{host}")).ok() } else { None }
-}
+use url::{Position, Url};
 
 /// Returns the scheme with which the provider has called the first proxy.
 pub(super) fn scheme_of(hook: &Envelope) -> Option<&str> {

@@ -33,6 +33,16 @@ const TOKEN_PUNCTUATION: &str = "-._~+/=\\%&#;";
 /// The delimiters of a template's tags and strings. The text between them is sent without them.
 const DELIMITERS: [&str; 8] = ["{{", "}}", "{%", "%}", "{#", "#}", "\"", "'"];
 
+/// Whether a sink has any key that can identify the node to its worker.
+pub(super) fn may_have_credentials(spec: &HttpSinkSpec, url: &Url) -> bool {
+    let has_certificate = spec.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some());
+    let has_headers = !spec.headers.is_empty() || spec.transform.is_some();
+    let has_secret_url = url.authority().contains('@')
+        || url.query().is_some()
+        || !url.path().split('/').all(is_ordinary);
+    spec.secret.is_some() || spec.auth.is_some() || has_certificate || has_headers || has_secret_url
+}
+
 /// The secrets that a sink's requests contain, longest first.
 pub(super) struct SinkSecrets(Vec<String>);
 

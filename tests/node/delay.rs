@@ -47,6 +47,51 @@ async fn a_kill_neither_loses_a_delayed_hook_nor_shortens_its_delay() {
 }
 
 #[tokio::test]
+async fn a_queue_counts_a_hook_in_its_delay_as_delayed() {
+    let pulled = json!({"type": "pull", "name": "work", "delay_ms": "1h", "ordered": true});
+    let mut node = TestNode::new(json!({"sources": {"demo": {"sinks": [pulled]}}}));
+    let tokens = json!([{"name": "ci", "token": TOKEN, "queues": ["demo/*"]}]);
+    node.configure(json!({"pull": {"port": node.routes_port, "tokens": tokens}}));
+    node.boot().await;
+    node.accepted(b"head").await;
+    node.accepted(b"behind the head").await;
+
+    let queue = until("both hooks are counted", async || {
+        let all = json!({"AttributeNames": ["All"]});
+        let queue =
+            ok(&call(&node, "AmazonSQS.GetQueueAttributes", all).await)["Attributes"].take();
+        (queue["ApproximateNumberOfMessagesDelayed"] == "2").then_some(queue)
+    })
+    .await;
+    assert_eq!(queue["ApproximateNumberOfMessages"], "0");
+}
+
+#[tokio::test]
+async fn a_queue_counts_a_message_once_if_it_is_received_again() {
+    let mut node =
+        TestNode::new(json!({"sources": {"demo": {"sinks": [{"type": "pull", "name": "work"}]}}}));
+    let tokens = json!([{"name": "ci", "token": TOKEN, "queues": ["demo/*"]}]);
+    node.configure(json!({"pull": {"port": node.routes_port, "tokens": tokens}}));
+    node.boot().await;
+    node.accepted(b"received twice").await;
+
+    let mut release = receipt(&receive(&node).await);
+    release["VisibilityTimeout"] = json!(0);
+    ok(&call(&node, "AmazonSQS.ChangeMessageVisibility", release).await);
+    assert_eq!(receive(&node).await["Attributes"]["ApproximateReceiveCount"], "2");
+    node.accepted(b"waits").await;
+
+    let queue = until("the waiting hook is counted", async || {
+        let all = json!({"AttributeNames": ["All"]});
+        let queue =
+            ok(&call(&node, "AmazonSQS.GetQueueAttributes", all).await)["Attributes"].take();
+        (queue["ApproximateNumberOfMessages"] == "1").then_some(queue)
+    })
+    .await;
+    assert_eq!(queue["ApproximateNumberOfMessagesNotVisible"], "1");
+}
+
+#[tokio::test]
 async fn a_resend_ends_the_delay_only_of_a_hook_that_it_names() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut sink = sink(&worker);

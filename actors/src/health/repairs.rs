@@ -16,34 +16,41 @@ const UNDECIDED: &str = "The worker never got these hooks, because the sink's fi
 const OTHER_HOST: &str = "The worker gets the public name in Host. If it accepts only its own name, allow the public one there, \
     or set the sink's `keep_host: false` and run `ankusa ctl reload`.";
 
+const NO_CREDENTIALS: &str = "The sink sends no signature or credentials. If the worker needs them, set the source's verify, or the \
+    sink's secret or auth, and run `ankusa ctl reload`.";
+
 /// The facts about a sink that decide between repairs.
 #[derive(Clone, Copy)]
 pub(super) struct SinkEvidence {
     /// The worker has accepted a provider's hook since it first failed these.
     pub(super) accepts_others: bool,
-    pub(super) keeps_host: bool,
+    pub(super) gets_public_host: bool,
+    pub(super) gets_no_credentials: bool,
 }
 
 /// Returns the repair for a failure that a setting may cause, or `None` if the worker itself must be repaired.
 pub(super) fn repair(cause: FailureCause, sink: SinkEvidence) -> Option<String> {
-    let usual = of_cause(cause, sink.accepts_others);
+    let usual = of_cause(cause, sink);
 
     // Django, Rails and routers reject a host that they do not know with these statuses.
     let may_be_host =
         matches!(cause, FailureCause::Response { status: 400 | 403 | 404 | 421, lacked: None });
-    if may_be_host && sink.keeps_host && !sink.accepts_others {
+    if may_be_host && sink.gets_public_host && !sink.accepts_others {
         return Some(format!("{} {OTHER_HOST}", usual.unwrap_or("Check the worker's log.")));
     }
     usual.map(str::to_owned)
 }
 
-const fn of_cause(cause: FailureCause, accepts_others: bool) -> Option<&'static str> {
+const fn of_cause(cause: FailureCause, sink: SinkEvidence) -> Option<&'static str> {
     match cause {
         FailureCause::Unreachable(obstacle) | FailureCause::Suspected(obstacle) => {
             of_obstacle(obstacle)
         }
         FailureCause::Response { lacked: Some(part), .. } => Some(of_lacked_part(part)),
-        FailureCause::Response { status: 404 | 405, .. } if accepts_others => Some(IGNORED),
+        FailureCause::Response { status: 404 | 405, .. } if sink.accepts_others => Some(IGNORED),
+        FailureCause::Response { status: 401 | 403, .. } if sink.gets_no_credentials => {
+            Some(NO_CREDENTIALS)
+        }
         FailureCause::Response { status, .. } => of_status(status),
         FailureCause::Template => {
             Some("Correct the sink's transform, and run `ankusa ctl reload`.")

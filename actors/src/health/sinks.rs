@@ -44,6 +44,7 @@ pub struct SinkStatus {
     /// It is a queue with `expire_after_ms`, whose messages may be lost.
     pub(super) expires: bool,
     pub(super) keeps_host: bool,
+    pub(super) sends_no_credentials: bool,
     pub(super) failures: SinkFailures,
     /// The kinds of its findings.
     pub(crate) attention: Vec<Kind>,
@@ -157,6 +158,7 @@ impl SinkFacts {
                 backlog,
                 expires: sink.pulled().is_some_and(|policy| policy.expire_after_ms.is_some()),
                 keeps_host: sink.policy().keeps_host,
+                sends_no_credentials: sink.policy().sends_no_credentials,
                 failures: failures.get(&(source.id.as_str(), index)).cloned().unwrap_or_default(),
                 attention: Vec::new(),
             });

@@ -458,6 +458,21 @@ fn the_step_fits_the_class_of_the_error() {
 }
 
 #[test]
+fn a_step_names_only_what_the_worker_has_got() {
+    let step = |status: u16, lacks_public_host, sends_no_credentials| {
+        let mut sink = SinkStatus { keeps_host: true, sends_no_credentials, ..late_sink() };
+        let error = Some(format!("worker answered {status}"));
+        sink.failures.waiting =
+            FailureSample { rows: 1, error, lacks_public_host, ..FailureSample::default() };
+        incident_of(sink).next
+    };
+    assert!(step(400, false, false).contains("keep_host"));
+    assert!(step(400, true, false).starts_with("Repair the worker"));
+    assert!(step(401, true, false).contains("that the sink uses"));
+    assert!(step(401, true, true).starts_with("The sink sends no signature"));
+}
+
+#[test]
 fn a_path_is_not_in_doubt_while_it_accepts_other_hooks() {
     for (success_ms, step) in [(NOW_MS - 20, "serves the path"), (NOW_MS, "accepted_responses")] {
         let mut sink = late_sink();

@@ -128,7 +128,11 @@ impl SinkStatus {
             && last_success_ms
                 .zip(sample.received_ms)
                 .is_some_and(|(success, failed)| success > failed);
-        SinkEvidence { accepts_others, keeps_host: self.keeps_host }
+        SinkEvidence {
+            accepts_others,
+            gets_public_host: self.keeps_host && !sample.lacks_public_host,
+            gets_no_credentials: self.sends_no_credentials,
+        }
     }
 
     /// Returns the failure of the waiting hooks. That of the last attempt is more recent, but it may be a dead letter's.

@@ -13,6 +13,7 @@ use ankusa_actors::dispatch::{ReplayStep, RetryConfig, SinkSelection};
 use ankusa_actors::edge::{Answer, RequestHead, Routing};
 use ankusa_actors::health::Severity;
 use ankusa_actors::history::HistoryConfig;
+use ankusa_actors::intake::recovery::{RecoveryRequest, ReplayFrom};
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -454,23 +455,35 @@ async fn a_recovery_keeps_the_order_of_arrival_across_a_correction_of_the_clock(
 
 #[tokio::test(start_paused = true)]
 async fn a_recovery_does_not_count_a_release_from_the_quarantine_as_an_arrival() {
-    let mut world = World::with_intake_log().await;
-    let backup = world.bench.disk.copy();
-    world.reload(
-        json!({"verify": {"type": "github", "secret": "s"}, "on_verify_failure": "quarantine"}),
-    );
-    let (status, _) = world.posting("acme", &push("old")).await.unwrap();
-    assert_eq!(status, Some(202));
-    secs(1).await;
+    // An offline recovery may precede that of the boot.
+    for offline in [None, Some(ReplayFrom::Stored), Some(ReplayFrom::Earliest)] {
+        for is_in_backup in [false, true] {
+            let mut world = World::with_intake_log().await;
+            let mut backup = world.bench.disk.copy();
+            world.reload(json!({"verify": {"type": "github", "secret": "s"}, "on_verify_failure": "quarantine"}));
+            let (status, _) = world.posting("acme", &push("old")).await.unwrap();
+            assert_eq!(status, Some(202));
+            secs(1).await;
+            if is_in_backup {
+                backup = world.bench.disk.copy();
+            }
 
-    world.reload(json!({}));
-    world.post(push("newest")).await;
-    world.admin().release_quarantine().await.unwrap();
-    secs(5).await;
+            world.reload(json!({}));
+            world.post(push("newest")).await;
+            world.admin().release_quarantine().await.unwrap();
+            secs(5).await;
 
-    world.replace_host(&backup, 0).await;
-    secs(5).await;
-    assert_eq!(world.runs(), ["newest", "newest"]);
+            world.process.end(&world.bench, SimDisk::cut_power).await;
+            world.bench.disk = backup.copy();
+            if let Some(from) = offline {
+                let request = RecoveryRequest { from, ..RecoveryRequest::default() };
+                world.process.recover(&world.bench, request).await;
+            }
+            world.process.boot_with_recovery(&world.bench).await;
+            secs(5).await;
+            assert_eq!(world.runs(), ["newest", "newest"], "{offline:?}, {is_in_backup}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -62,6 +62,13 @@ impl Process {
 
     /// Starts the node in a new process, after the recovery from its intake log if it has one.
     pub async fn boot_with_recovery(&mut self, bench: &Bench) {
+        self.recover(bench, RecoveryRequest::at_boot()).await;
+        self.start(bench).await.unwrap();
+        secs(1).await;
+    }
+
+    /// Recovers the store in a new process, if the node has an intake log.
+    pub async fn recover(&mut self, bench: &Bench, request: RecoveryRequest) {
         *self = Self::new(bench);
         if bench.options.intake.is_some() {
             let ports = Ports {
@@ -72,13 +79,11 @@ impl Process {
                 events: bench.events.clone(),
             };
             let inputs = (ports, bench.settings.clone(), bench.options.clone());
-            let (request, progress) = (RecoveryRequest::at_boot(), watch::Sender::default());
+            let progress = watch::Sender::default();
             recover(inputs, bench.sources.clone(), &request, &progress, std::future::pending())
                 .await
                 .unwrap();
         }
-        self.start(bench).await.unwrap();
-        secs(1).await;
     }
 
     /// Stops the node gracefully.

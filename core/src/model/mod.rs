@@ -17,8 +17,8 @@ pub use objects::{archive, backup, claim, intake};
 #[doc(hidden)]
 pub use outgoing::failure_cause;
 pub use outgoing::{
-    egress, forward, http_answer, idempotency, lifecycle, message, phash2, standard_webhooks,
-    token_response, transform,
+    egress, forward, http_answer, idempotency, lifecycle, message, phash2, public_host,
+    standard_webhooks, token_response, transform,
 };
 use request::header_name;
 pub use request::{

@@ -14,7 +14,7 @@ use http::HeaderName;
 use serde::Deserialize;
 
 use super::CheckArgs;
-use crate::cli::send::is_recorded;
+use crate::cli::send::{is_blank, is_recorded};
 use crate::config::bounded;
 
 /// Enough for the largest body in base64.
@@ -76,8 +76,12 @@ pub(in crate::cli) fn is_printed_table(bytes: &[u8]) -> bool {
 }
 
 impl SampleHook {
-    pub(super) fn read(file: &Path) -> Result<Self, String> {
+    pub(super) fn read(file: &Path, args: &CheckArgs) -> Result<Self, String> {
         let bytes = read_bytes(file)?;
+        // A hook can consist of only headers or a query.
+        if is_blank(&bytes) && args.header.is_empty() && args.query.is_none() {
+            return Err("the input has no hook".to_owned());
+        }
         if !is_recorded(&bytes) {
             if is_printed_table(&bytes) {
                 return Err(NO_BODY.to_owned());

@@ -94,7 +94,7 @@ fn try_hook<'a>(
     file: &Path,
     sources: &mut BTreeMap<&'a str, BuiltSource>,
 ) -> Result<HookReport, String> {
-    let sample = SampleHook::read(file)?;
+    let sample = SampleHook::read(file, args)?;
     let (id, spec) = source_of(config, args.source.as_deref().or(sample.source_id()))?;
     let built = match sources.entry(id) {
         Entry::Occupied(known) => known.into_mut(),

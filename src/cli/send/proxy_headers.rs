@@ -2,9 +2,9 @@
 //! `keep_host` passes them on, so a test hook with others could reach another site of the worker's web server.
 
 use ankusa_actors::model::forward::SCHEME_HEADER;
+use ankusa_actors::model::public_host::is_loopback;
 use url::Url;
 
-use crate::sinks::public_host::is_loopback;
 use crate::sources::test_request::{PublicHost, TestRequest};
 
 const HOST: &str = "host";

@@ -234,6 +234,11 @@ pub(crate) fn is_recorded(text: &[u8]) -> bool {
     usual.into_iter().filter(|name| !members.contains_key(*name)).count() <= 1
 }
 
+/// Whether `bytes` are what a failed or empty export leaves, also after `jq` or PowerShell.
+pub(crate) fn is_blank(bytes: &[u8]) -> bool {
+    decode_text(bytes).is_ok_and(|text| matches!(text.trim(), "" | "[]" | "null"))
+}
+
 /// The input, and the position of its next byte.
 struct CountedLines<'a> {
     bytes: Box<dyn BufRead + 'a>,

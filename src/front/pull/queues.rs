@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::admin::{Admin, Backlog};
 use ankusa_actors::dispatch::{DispatchHandle, PullError};
 use ankusa_actors::model::pull::QueueName;
 use ankusa_actors::ports::Cpu;
@@ -18,6 +18,12 @@ use crate::config::PullTokenConfig;
 
 /// Hooks of more bytes than this are encoded on a blocking thread, where they cannot delay an ack.
 const INLINE_BYTES: usize = 256 * 1024;
+
+const COUNTS: [&str; 3] = [
+    "ApproximateNumberOfMessages",
+    "ApproximateNumberOfMessagesDelayed",
+    "ApproximateNumberOfMessagesNotVisible",
+];
 
 const EMPTY_RESPONSE: Bytes = Bytes::from_static(b"{}");
 
@@ -184,18 +190,18 @@ impl Queues {
         consumer: &Consumer,
     ) -> Result<Value, Fault> {
         let status = self.dispatch.queue_status(queue.clone()).await?;
-        // Counting the backlog reads the store.
-        let waiting = if is_requested(names, "ApproximateNumberOfMessages") {
-            Some(self.backlog(queue).await?.saturating_sub(status.leases))
-        } else {
-            None
-        };
+
+        // Counting the backlog reads the store. At SQS, a retry waits by staying invisible, so a backoff counts like a lease.
+        let needs_counts = COUNTS.iter().any(|name| is_requested(names, name));
+        let backlog = if needs_counts { self.backlog(queue).await? } else { Backlog::default() };
+        let not_visible = status.leases + backlog.in_backoff;
+        let visible = backlog.rows.saturating_sub(not_visible + backlog.delayed);
 
         let seconds = |ms: u64| ms.div_ceil(1_000);
         let attributes = [
-            ("ApproximateNumberOfMessages", waiting),
-            ("ApproximateNumberOfMessagesNotVisible", Some(status.leases)),
-            ("ApproximateNumberOfMessagesDelayed", Some(0)),
+            ("ApproximateNumberOfMessages", Some(visible)),
+            ("ApproximateNumberOfMessagesNotVisible", Some(not_visible)),
+            ("ApproximateNumberOfMessagesDelayed", Some(backlog.delayed)),
             ("VisibilityTimeout", Some(seconds(status.policy.visibility_timeout_ms))),
             ("MessageRetentionPeriod", status.policy.expire_after_ms.map(seconds)),
             ("DelaySeconds", Some(seconds(self.delay_ms(queue)))),
@@ -219,11 +225,11 @@ impl Queues {
         delay_ms.unwrap_or(0)
     }
 
-    async fn backlog(&self, queue: &QueueName) -> Result<u64, Fault> {
+    async fn backlog(&self, queue: &QueueName) -> Result<Backlog, Fault> {
         let report = self.admin.sink_report().await.map_err(|_| Fault::unavailable())?;
         let mut sinks = report.sinks.into_iter();
         let sink =
             sinks.find(|sink| sink.source_id == queue.source_id && sink.sink_id == queue.sink);
-        Ok(sink.ok_or(PullError::NoQueue)?.backlog.ok_or_else(Fault::unavailable)?.rows)
+        sink.ok_or(PullError::NoQueue)?.backlog.ok_or_else(Fault::unavailable)
     }
 }

@@ -413,7 +413,7 @@ async fn every_provider_with_a_secret_gets_a_first_hook_and_an_error_names_the_r
     }
 
     for (provider, code, text) in [
-        ("twilio", 0, "--type is ignored"),
+        ("dropbox", 0, "--type is ignored"),
         ("okta", 2, "must be user:password; set ANKUSA_PROVIDER_SECRET"),
         ("paypal", 1, "pipe a real hook from `ankusa ctl export`"),
     ] {
@@ -426,6 +426,59 @@ async fn every_provider_with_a_secret_gets_a_first_hook_and_an_error_names_the_r
     command.stdin(std::io::pipe().unwrap().0);
     let sent = run(command).await;
     assert!(sent.code == Some(1) && sent.err.contains("the input has no hook"), "{sent:?}");
+}
+
+#[tokio::test]
+async fn an_empty_export_is_no_test_hook_however_it_is_given() {
+    let handler = Worker::start(Answer::status(200)).await;
+    let node = github_node(json!({})).await;
+    let (file, url) = (node.path("hooks.jsonl"), handler.url("/in"));
+    let file = file.to_str().unwrap();
+
+    for text in ["", "\r\n", "\u{feff}", "[]\n", "null\n"] {
+        node.file("hooks.jsonl", text);
+        let mut results = Vec::new();
+        for body in [file, "-", ""] {
+            let mut command = send_to(&url, DEVELOPMENT);
+            command.args(["--provider", "github", "--body", body]);
+            results.push(piped(text, command).await);
+        }
+        results.push(cli(&node, &["send", "github", "--body", file]).await);
+        results.push(
+            cli(&node, &["send", "github", "--to", &url, "--type", "push", "--body", file]).await,
+        );
+        for sent in results {
+            assert!(
+                sent.code == Some(1) && sent.err.contains("the input has no hook"),
+                "{text:?}: {sent:?}"
+            );
+        }
+
+        let tried = cli(&node, &["check-config", "--source", "github", "--hook", file]).await;
+        assert!(tried.code != Some(0) && tried.err.contains("the input has no hook"), "{tried:?}");
+    }
+    assert_eq!(handler.seen(), []);
+}
+
+#[tokio::test]
+async fn a_rejection_is_not_blamed_on_a_signature_that_the_source_never_has() {
+    let handler = Worker::start(Answer::status(400).body("the body is not JSON")).await;
+    let sink = json!({"url": handler.url("/in")});
+    let node = TestNode::start(
+        json!({"sources": {"demo": {"provider": "none", "reply": false, "sinks": [sink]}}}),
+    )
+    .await;
+    node.post("/webhooks/demo", b"{").await;
+
+    let status = until("the status quotes the handler", async || {
+        Some(node.ctl(&["status"]).await.out)
+            .filter(|status| status.contains("the body is not JSON"))
+    })
+    .await;
+    assert!(!status.contains("signed") && !status.contains("`verify`"), "{status}");
+
+    let sent = piped(&export(&node, &[]).await, send_to(&handler.url("/in"), DEVELOPMENT)).await;
+    assert!(sent.out.contains("400") && !sent.out.contains("signed"), "{sent:?}");
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::model::sink_binding::RowSink;
 
 impl RowClaimer<'_> {
     fn now(&self) -> BothClocks {
-        BothClocks { steady_ms: self.attempts.steady_ms(), wall_ms: self.rules.wall_clock.now_ms() }
+        self.rules.both_clocks(self.attempts.steady_ms())
     }
 
     /// Returns the time for which a row must still be delayed, or `None` if its sink has no delay or that has ended.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::failures::{FailureSample, SinkFailures};
+use super::hidden::HiddenMessages;
 use super::interactions::{DeadInteractions, InteractionRows};
 use super::quarantined::{self, QuarantineCounts};
 use super::row_waits::RowWaits;
@@ -48,6 +49,10 @@ pub struct Backlog {
     pub rows: u64,
     /// The time at which the oldest of their hooks was received, in Unix milliseconds.
     pub oldest_ms: Option<u64>,
+    /// The unfinished rows of a pull queue that are in their delay.
+    pub delayed: u64,
+    /// The unfinished rows of a pull queue that wait for a retry.
+    pub in_backoff: u64,
     /// The unfinished rows that an operator has dismissed.
     pub(crate) dismissed: u64,
     /// The longest wait of an unfinished row that is not dismissed. A replayed hook waits from its replay, and a delayed one
@@ -97,6 +102,8 @@ impl Backlog {
 
     fn add(&mut self, other: Self) {
         self.rows += other.rows;
+        self.delayed += other.delayed;
+        self.in_backoff += other.in_backoff;
         self.oldest_ms = self.oldest_ms.into_iter().chain(other.oldest_ms).min();
         self.waited_ms = self.waited_ms.max(other.waited_ms);
         self.tests += other.tests;
@@ -171,6 +178,7 @@ struct UnfinishedRows {
     /// The `delay_ms` that applies to these rows, or 0.
     delay_ms: u64,
     by_class: BTreeMap<RowClass, RowWaits>,
+    hidden: HiddenMessages,
     /// The oldest rows that are not dismissed, until [`Self::classify_oldest`] has read their hooks.
     oldest: BTreeMap<Seq, DeliveryRow>,
     failures: FailureSample,
@@ -355,6 +363,7 @@ fn count_unfinished(
     store: &dyn Moment,
     dismissed: &DismissedHooks,
     sources: Option<&SourceSet>,
+    now_ms: u64,
     now: Instant,
 ) -> Result<UnfinishedBySink, KvError> {
     let mut rows_left = 0_i64;
@@ -376,9 +385,11 @@ fn count_unfinished(
                     group: UndeliveredGroup::new(sink.group(WAITING), dismissed),
                     delay_ms: sources.and_then(|sources| sink.delay_ms(sources)).unwrap_or(0),
                     by_class: BTreeMap::new(),
+                    hidden: HiddenMessages::default(),
                     oldest: BTreeMap::new(),
                     failures: FailureSample::default(),
                 });
+                of_sink.hidden.add(store, (key, &row), of_sink.delay_ms, now_ms)?;
                 of_sink.add(key.seq, row, now);
                 rows_left -= 1;
             }
@@ -442,7 +453,7 @@ impl Backlogs {
         // Unreadable dismissals must not hide the backlogs. The health reads them too, and reports that error.
         let dismissed = Arc::new(HookSet::read_all(store).unwrap_or_default());
 
-        let mut waiting = count_unfinished(store, &dismissed, sources, now)?;
+        let mut waiting = count_unfinished(store, &dismissed, sources, now_ms, now)?;
         for (sink, of_sink) in &mut waiting {
             let of_last = last.and_then(|last| last.waiting.get(sink));
             of_sink.classify_oldest(store, sources, now);
@@ -480,7 +491,8 @@ impl Backlogs {
     fn parts(&self) -> impl Iterator<Item = (&str, RowSink<'_>, Backlog)> {
         let waiting = self.waiting.iter().flat_map(move |(sink, of_sink)| {
             let parts = of_sink.by_class.iter();
-            parts.map(move |(class, rows)| (sink, self.waiting_part(rows, *class)))
+            let parts = parts.map(|(class, rows)| self.waiting_part(rows, *class));
+            parts.chain([self.hidden_part(&of_sink.hidden)]).map(move |part| (sink, part))
         });
         let dead = self.dead.by_sink.iter().map(|(sink, rows)| (sink, self.dead_part(rows)));
         waiting.chain(dead).map(|(sink, backlog)| (sink.source_id.as_str(), sink.row(), backlog))
@@ -499,6 +511,14 @@ impl Backlogs {
             RowClass::Owed => Backlog { waited_ms, owed_waited_ms: waited_ms, ..part },
             RowClass::Test => Backlog { waited_ms, tests: rows, ..part },
             RowClass::Dismissed => Backlog { dismissed: rows, ..part },
+        }
+    }
+
+    fn hidden_part(&self, hidden: &HiddenMessages) -> Backlog {
+        Backlog {
+            delayed: hidden.delays.pending_at(self.counted_at_ms),
+            in_backoff: hidden.backoffs.pending_at(self.counted_at_ms),
+            ..Backlog::default()
         }
     }
 

@@ -4,6 +4,7 @@
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
 use crate::model::failure_cause::FailureCause;
+use crate::model::public_host::host_of;
 use crate::sources::SourceSet;
 
 /// The most failed rows of one sink that are compared.
@@ -19,6 +20,8 @@ pub(crate) struct FailureSample {
     pub(crate) has_other_errors: bool,
     /// The time at which its hook was received, if that hook was read.
     pub(crate) received_ms: Option<u64>,
+    /// That hook was read, and has no public name in `Host`.
+    pub(crate) lacks_public_host: bool,
     /// The event type, if the worker has responded to each of these hooks and all have the same.
     pub(crate) event_type: Option<String>,
 }
@@ -55,6 +58,7 @@ impl FailureSample {
         if self.rows == 0 {
             self.error.clone_from(&row.error);
             self.received_ms = hook.map(|hook| hook.received_at_ms);
+            self.lacks_public_host = hook.is_some_and(|hook| host_of(hook).is_none());
             self.response = row.response().map(str::to_owned);
             self.event_type = event_type;
         } else if self.event_type != event_type {

@@ -4,6 +4,7 @@ pub(crate) mod backlog;
 pub(crate) mod delayed;
 pub(crate) mod deliveries;
 pub(crate) mod failures;
+mod hidden;
 mod interactions;
 pub(crate) mod quarantined;
 mod row_waits;

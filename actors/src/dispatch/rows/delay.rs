@@ -17,6 +17,8 @@ const MAX_DELAYS_OF_BURST: u64 = 5;
 pub(crate) struct BothClocks {
     pub(crate) steady_ms: u64,
     pub(crate) wall_ms: u64,
+    /// The start of dispatch, on the steady clock.
+    pub(crate) started_ms: u64,
 }
 
 /// Returns the end of the delay of a row whose hook has arrived at `arrival_ms`.
@@ -66,7 +68,10 @@ pub(crate) fn delay_left_ms(
     // would wait for a full delay after the previous row.
     let (wall_end_ms, steady_end_ms) = match row.delay_end_ms() {
         Some(end_ms) => (end_ms, row.at_ms),
-        None => (delay_end_ms(delay_ms, row, arrival_ms), row.at_ms.saturating_add(delay_ms)),
+        None => (
+            delay_end_ms(delay_ms, row, arrival_ms),
+            stored_ms(row, arrival_ms, now).saturating_add(delay_ms),
+        ),
     };
     let by_wall_clock_ms = wall_end_ms.saturating_sub(now.wall_ms);
     let by_steady_clock_ms = steady_end_ms.saturating_sub(now.steady_ms);
@@ -74,6 +79,13 @@ pub(crate) fn delay_left_ms(
     // After a restart, both ends may be from a clock that was ahead.
     let left_ms = by_wall_clock_ms.min(by_steady_clock_ms).min(delay_ms);
     (left_ms > 0).then_some(left_ms)
+}
+
+/// Returns the time by which a row had been stored, on the steady clock. That clock never goes back, so a row that is in the
+/// future of both clocks was stored before the start.
+fn stored_ms(row: &DeliveryRow, arrival_ms: u64, now: BothClocks) -> u64 {
+    let precedes_start = row.at_ms > now.steady_ms && arrival_ms > now.wall_ms;
+    if precedes_start { now.started_ms } else { row.at_ms }
 }
 
 /// Returns the row with a delay that ends after `left_ms`. Its due key must get the same time. The error that a pause has left
@@ -99,7 +111,7 @@ mod tests {
     }
 
     const fn at(ms: u64) -> BothClocks {
-        BothClocks { steady_ms: ms, wall_ms: ms }
+        BothClocks { steady_ms: ms, wall_ms: ms, started_ms: 0 }
     }
 
     #[test]
@@ -128,11 +140,19 @@ mod tests {
 
     #[test]
     fn a_hook_from_the_future_waits_for_one_delay() {
-        let set_back = BothClocks { steady_ms: 90_000, wall_ms: 2_000 };
+        let set_back = BothClocks { steady_ms: 90_000, ..at(2_000) };
         assert_eq!(delay_left_ms(DELAY_MS, &row(), 90_000, set_back), Some(DELAY_MS));
 
         let delayed = delayed_by(row(), DELAY_MS, set_back);
-        let due = BothClocks { steady_ms: 91_000, wall_ms: 3_000 };
+        let due = BothClocks { steady_ms: 91_000, ..at(3_000) };
         assert_eq!(delay_left_ms(DELAY_MS, &delayed, 90_000, due), None);
+    }
+
+    #[test]
+    fn after_a_restart_the_hooks_from_the_future_share_one_delay() {
+        let left = |now_ms| {
+            delay_left_ms(DELAY_MS, &row(), 90_000, BothClocks { started_ms: 2_000, ..at(now_ms) })
+        };
+        assert_eq!([2_000, 2_600, 3_000].map(left), [Some(1_000), Some(400), None]);
     }
 }

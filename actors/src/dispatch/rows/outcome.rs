@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::delay::BothClocks;
 use super::failure::RetryPlan;
 use super::job::{AttemptResult, DeliveryJob, FinishedAttempt};
 use super::timing::{NOT_AWAITED, Timing};
@@ -55,6 +56,8 @@ impl AttemptTimeouts {
 pub(crate) struct OutcomeRules {
     pub(crate) retry: Retries,
     pub(crate) wall_clock: Arc<dyn Clock>,
+    /// The start of dispatch, on the steady clock.
+    pub(crate) started_ms: u64,
     pub(crate) timeouts: AttemptTimeouts,
     pub(crate) version: ValueVersion,
 }
@@ -126,6 +129,10 @@ pub(crate) struct DeadLetter {
 }
 
 impl OutcomeRules {
+    pub(crate) fn both_clocks(&self, steady_ms: u64) -> BothClocks {
+        BothClocks { steady_ms, wall_ms: self.wall_clock.now_ms(), started_ms: self.started_ms }
+    }
+
     /// Turns the result of an attempt into an outcome. `unit` is a random number for jitter, uniform in `[0, 1)`.
     pub(crate) fn settle(
         &self,

@@ -505,6 +505,7 @@ fn outcome_rules(args: &DispatchArgs) -> OutcomeRules {
     OutcomeRules {
         retry,
         wall_clock: Arc::clone(&args.wall_clock),
+        started_ms: args.clock.now_ms(),
         timeouts: AttemptTimeouts { usual, longest: args.longest_attempt },
         version: args.version,
     }

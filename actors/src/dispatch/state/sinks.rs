@@ -9,7 +9,6 @@ use crate::dispatch::operator::end_delay::DelayEnder;
 use crate::dispatch::operator::retry::{
     RetryChunk, RetryFinder, RetryStep, SelectedSinks, SinkSelection, WaitingRow,
 };
-use crate::dispatch::rows::delay::BothClocks;
 use crate::dispatch::rows::pauses::Pauses;
 use crate::dispatch::rows::stored::RowCursor;
 use crate::model::audit::Entry;
@@ -70,8 +69,7 @@ impl DispatchState {
         if seq > self.args.mark.get() {
             return Ok(0);
         }
-        let now =
-            BothClocks { steady_ms: self.clock.now_ms(), wall_ms: self.rules.wall_clock.now_ms() };
+        let now = self.rules.both_clocks(self.clock.now_ms());
         let ender = DelayEnder {
             seq,
             sinks: sinks.clone(),

@@ -119,6 +119,23 @@ async fn a_burst_runs_once_although_it_supersedes_a_hook_that_has_waited_for_lon
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_delays_of_a_lane_do_not_add_up_after_a_correction_of_the_clock_and_a_restart() {
+    let mut world = World::new().await;
+    world.set_delay(60_000, Order::Lanes, &Starts::default());
+    world.bench.clock.step_ms(3_600_000);
+    for commit in ["a", "b", "c", "d"] {
+        world.post(push(commit)).await;
+    }
+
+    world.bench.clock.step_ms(-3_600_000);
+    world.restart(SimDisk::cut_power).await;
+    secs(50).await;
+    assert_eq!(world.runs(), [] as [&str; 0]);
+    secs(15).await;
+    assert_eq!(world.runs(), ["a", "b", "c", "d"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_resend_and_a_replay_do_not_wait() {
     let mut world = World::new().await;
     world.set_delay(600_000, Order::None, &Starts::default());

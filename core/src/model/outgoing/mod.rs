@@ -8,6 +8,7 @@ pub mod idempotency;
 pub mod lifecycle;
 pub mod message;
 pub mod phash2;
+pub mod public_host;
 pub mod standard_webhooks;
 pub mod token_response;
 pub mod transform;

@@ -39,6 +39,8 @@ pub struct SinkPolicy {
     /// The sink's `keep_host`, which can explain a rejection.
     #[doc(hidden)]
     pub keeps_host: bool,
+    /// Nothing in the sink's requests can identify the node, so a rejection cannot be due to a wrong secret.
+    pub sends_no_credentials: bool,
     /// The sink's `delay_ms`, 1 to [`MAX_DELAY_MS`].
     #[doc(hidden)]
     pub delay_ms: Option<u64>,

@@ -420,6 +420,7 @@ fn policy(
     Ok(SinkPolicy {
         slow_start_ms: None,
         keeps_host: false,
+        sends_no_credentials: false,
         delay_ms: None,
         concurrency: concurrency.and_then(|limit| usize::try_from(limit).ok()),
         rate_limit,

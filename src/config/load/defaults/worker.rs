@@ -1,5 +1,6 @@
 //! Finds the sink of a source that is the provider's handler, in a tree that has not been validated yet.
 
+use ankusa_actors::model::public_host::is_loopback;
 use figment::util::nest;
 use figment::value::{Dict, Value};
 use url::Url;
@@ -7,7 +8,6 @@ use url::Url;
 use super::tables::ProviderTable;
 use crate::config::load::shape::text::{flag_of, word_of};
 use crate::config::load::shape::{canonical, is_null};
-use crate::sinks::public_host::is_loopback;
 
 const AUTHORIZATION: &str = "authorization";
 

@@ -8,6 +8,7 @@ use ankusa_actors::model::forward::DEFAULT_HEADERS;
 use ankusa_actors::model::hook_secrets::NEVER_FORWARDED;
 use ankusa_actors::model::input::{JSON_PATH_FORMS, json_path};
 use ankusa_actors::model::ordering::OrderBy;
+use ankusa_actors::model::public_host::is_loopback;
 use ankusa_actors::model::quarantine::UNACKNOWLEDGED_DAYS;
 use ankusa_actors::model::sink_policy::timeout_conflict;
 use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec};
@@ -15,7 +16,6 @@ use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::transform::Transform;
 use ankusa_actors::model::verify::{SecretSpec, Verifier, VerifyType};
 use http::HeaderName;
-use url::{Host, Url};
 
 use super::providers::provider_warnings;
 use crate::config::error::Findings;
@@ -216,14 +216,6 @@ fn warn_about_weak_verification(source: &SourceSpec, findings: &mut Findings) {
         let text =
             "is plain HTTP, so anyone on the network path can replace the keys and forge hooks";
         findings.warn(&format!("verify.{key}"), text);
-    }
-}
-
-fn is_loopback(url: &Url) -> bool {
-    match url.host() {
-        Some(Host::Ipv4(address)) => address.is_loopback(),
-        Some(Host::Ipv6(address)) => address.is_loopback(),
-        host => host == Some(Host::Domain("localhost")),
     }
 }
 
