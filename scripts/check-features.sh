@@ -11,7 +11,7 @@ for package in ankusa-node ankusa-drills; do
     sed -n 's/^\(ankusa[a-z-]*\) .*|\(.*\)$/\1 \2/p' | sort -u)
   # Guard against a vacuous pass: the list must include the package itself.
   grep -q "^$package " <<<"$ours" || { echo "features: cargo does not list $package" >&2; exit 1; }
-  if found=$(grep -E '[ ,](canaries|canary-[^,]*|sim|shuttle)(,|$)' <<<"$ours"); then
+  if found=$(grep -E '[ ,](canaries|sim|shuttle)(,|$)' <<<"$ours"); then
     printf 'features: the default build of %s enables %s\n' "$package" "$found" >&2
     exit 1
   fi

@@ -1,19 +1,18 @@
 //! The canaries of the actors, except those that only `queue` or only `dispatch` checks.
 
-use ankusa_core::aliased_canary;
 use ankusa_core::canary::Canary;
 
 /// The store is not reopened after an error, and a fence does not wait for that.
-pub(crate) const NO_REOPEN_AFTER_EIO: Canary = aliased_canary!("canary-no-reopen-after-eio");
+pub(crate) const NO_REOPEN_AFTER_EIO: Canary = Canary::new("canary-no-reopen-after-eio");
 
 /// The actors keep running after a reopen that has lost writes.
 pub(crate) const KEEPS_ACTORS: Canary = Canary::new("canary-keeps-actors");
 
 /// A quarantined hook gets its response before its fsync.
-pub(crate) const HELD_UNSYNCED: Canary = aliased_canary!("canary-held-unsynced");
+pub(crate) const HELD_UNSYNCED: Canary = Canary::new("canary-held-unsynced");
 
 /// In dual mode, a hook is acked on the local half alone.
-pub(crate) const ACK_BEFORE_LOG: Canary = aliased_canary!("canary-ack-before-log");
+pub(crate) const ACK_BEFORE_LOG: Canary = Canary::new("canary-ack-before-log");
 
 /// A replaced intake log is mistaken for the old one.
 pub(crate) const IGNORE_LOG_IDENTITY: Canary = Canary::new("canary-log-identity");
@@ -22,19 +21,19 @@ pub(crate) const IGNORE_LOG_IDENTITY: Canary = Canary::new("canary-log-identity"
 pub(crate) const OFFSET_FOLLOWS_END: Canary = Canary::new("canary-offset-follows-end");
 
 /// Archived hooks are deleted before their segment exists.
-pub(crate) const CLEAR_BEFORE_PUT: Canary = aliased_canary!("canary-clear-before-put");
+pub(crate) const CLEAR_BEFORE_PUT: Canary = Canary::new("canary-clear-before-put");
 
 /// A download from a backup does not compare checksums.
-pub(crate) const SKIP_SHA: Canary = aliased_canary!("canary-skip-sha");
+pub(crate) const SKIP_SHA: Canary = Canary::new("canary-skip-sha");
 
 /// Every store with the right id counts as current, and so publishes and purges backups.
 pub(crate) const STALE_PUBLISHES: Canary = Canary::new("canary-stale-publishes");
 
 /// A restored store ignores the archive's seqs.
-pub(crate) const SEQ_REUSE: Canary = aliased_canary!("canary-seq-reuse");
+pub(crate) const SEQ_REUSE: Canary = Canary::new("canary-seq-reuse");
 
 /// A format is stamped before its rows are converted.
-pub(crate) const STAMP_FIRST: Canary = aliased_canary!("canary-stamp-first");
+pub(crate) const STAMP_FIRST: Canary = Canary::new("canary-stamp-first");
 
 /// A corrupt row fails the read of the rows around it.
 pub(crate) const DAMAGE_STOPS: Canary = Canary::new("canary-damage-stops");

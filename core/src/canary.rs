@@ -2,9 +2,6 @@
 //!
 //! With the Cargo feature `canaries`, the environment variable [`VARIABLE`] names the one rule that a process breaks.
 //! Without the feature the variable is not read, and every check is constant `false`.
-//!
-//! An *alias* is a Cargo feature with the name of a canary. It breaks that rule whatever the variable contains. Only the
-//! canaries that were released as features have one.
 
 use std::io::{self, Write};
 use std::sync::LazyLock;
@@ -56,7 +53,7 @@ pub const NAMES: &[&str] = &[
 ];
 
 /// A backup's manifest is accepted with any file entry and any signature.
-pub(crate) const TRUST_MANIFEST: Canary = crate::aliased_canary!("canary-trust-manifest");
+pub(crate) const TRUST_MANIFEST: Canary = Canary::new("canary-trust-manifest");
 
 /// A log in a bucket confirms an object without checking that its number has not been trimmed.
 pub(crate) const SKIPS_FLOOR: Canary = Canary::new("canary-skips-floor");
@@ -65,37 +62,21 @@ pub(crate) const SKIPS_FLOOR: Canary = Canary::new("canary-skips-floor");
 #[derive(Clone, Copy, Debug)]
 pub struct Canary {
     name: &'static str,
-    is_forced: bool,
 }
 
 impl Canary {
     /// Declares the canary with this entry of [`NAMES`].
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        Self::with_alias(name, false)
-    }
-
-    /// Like [`Self::new`], for a canary with an alias.
-    #[must_use]
-    pub const fn with_alias(name: &'static str, is_forced: bool) -> Self {
-        Self { name, is_forced }
+        Self { name }
     }
 
     /// Returns whether this process breaks the rule.
     #[inline]
     #[must_use]
     pub fn is_on(self) -> bool {
-        self.is_forced || (cfg!(feature = "canaries") && selected() == Some(self.name))
+        cfg!(feature = "canaries") && selected() == Some(self.name)
     }
-}
-
-/// Declares a canary whose alias is a feature of the calling package.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! aliased_canary {
-    ($name:literal) => {
-        $crate::canary::Canary::with_alias($name, cfg!(feature = $name))
-    };
 }
 
 /// Returns the canary that [`VARIABLE`] selects.

@@ -2,8 +2,8 @@
 
 use super::source::{Failure, Source};
 
-/// Supervision depends on unwinding, so no profile or flag may abort on a panic. The feature `canaries` and its aliases
-/// (`canary-*`) break rules deliberately, so only another such feature may enable one.
+/// Supervision depends on unwinding, so no profile or flag may abort on a panic. The feature `canaries` breaks rules
+/// deliberately, so only a feature of that name may enable it.
 pub(crate) fn panics_unwind_and_canaries_stay_behind_features(sources: &[Source]) -> Vec<Failure> {
     let mut failures = Vec::new();
     let is_manifest = |source: &&Source| {
@@ -17,8 +17,9 @@ pub(crate) fn panics_unwind_and_canaries_stay_behind_features(sources: &[Source]
                 let what = "a panic must unwind in every profile: supervision lives on it";
                 failures.push(source.failure(line, "panic", what));
             }
-            if plain.contains("canar") && !(section == "features" && plain.starts_with("canar")) {
-                let what = "only the feature `canaries` or a `canary-*` alias may enable a canary";
+            if plain.contains("canar") && !(section == "features" && plain.starts_with("canaries="))
+            {
+                let what = "only the feature `canaries` may enable a canary";
                 failures.push(source.failure(line, "canary", what));
             }
         }
@@ -34,10 +35,7 @@ pub(crate) fn canaries_are_declared_in_their_own_files(sources: &[Source]) -> Ve
     });
     for source in others {
         for (line, code) in (1..).zip(source.text.lines()) {
-            if ["feature = \"canar", "aliased_canary!", "Canary::"]
-                .iter()
-                .any(|it| code.contains(it))
-            {
+            if ["feature = \"canar", "Canary::"].iter().any(|it| code.contains(it)) {
                 failures.push(source.failure(line, "canary", "declare it in a `canary.rs` file"));
             }
         }
@@ -119,9 +117,12 @@ mod tests {
                     [dependencies]\nankusa-node = { path = \"..\", features = [\"canary_x\"] }\n\
                     canary_crate = \"1\"\n\
                     [features]\ncanaries = [\"ankusa-core/canaries\"]\nsim = [\"canaries\"]\n";
-        let canary = "only the feature `canaries` or a `canary-*` alias may enable a canary";
+        let canary = "only the feature `canaries` may enable a canary";
         let failures = panics_unwind_and_canaries_stay_behind_features(&[file("Cargo.toml", text)]);
-        assert_eq!(told(&failures), [(3, canary), (5, canary), (6, canary), (9, canary)]);
+        assert_eq!(
+            told(&failures),
+            [(2, canary), (3, canary), (5, canary), (6, canary), (9, canary)]
+        );
     }
 
     #[test]
