@@ -11,12 +11,12 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 unset ANKUSA_COMMIT "${!GIT_@}"
 
-rustc --edition 2024 --crate-type proc-macro --crate-name ankusa_commit --extern proc_macro commit/src/lib.rs --out-dir "$work"
-echo 'fn main() { let commit: Option<&str> = ankusa_commit::commit!(); print!("{}", commit.unwrap_or("none")); }' >"$work/main.rs"
+rustc --edition 2024 --crate-type proc-macro --crate-name ankusa_git_hash --extern proc_macro git-hash/src/lib.rs --out-dir "$work"
+echo 'fn main() { let commit: Option<&str> = ankusa_git_hash::commit!(); print!("{}", commit.unwrap_or("none")); }' >"$work/main.rs"
 
 # Prints the commit of a package in a directory. Leaves the files that cargo would watch in main.d.
 built_in() {
-  CARGO_MANIFEST_DIR=$1 rustc --edition 2024 --deny warnings --emit link,dep-info --extern ankusa_commit -L "$work" \
+  CARGO_MANIFEST_DIR=$1 rustc --edition 2024 --deny warnings --emit link,dep-info --extern ankusa_git_hash -L "$work" \
     "$work/main.rs" --out-dir "$work" && "$work/main"
 }
 checkout=$work/checkout
