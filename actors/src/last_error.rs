@@ -32,7 +32,7 @@ impl LastError {
     }
 
     pub(crate) fn of_log(error: &IntakeError) -> Self {
-        Self::new(error, error.bucket_error().as_ref())
+        Self::new(error, error.bucket_error.as_ref())
     }
 
     /// Whether it only follows from earlier errors, which have the cause.

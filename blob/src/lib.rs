@@ -25,6 +25,7 @@
 //! | [`probe`] | a test of a store's behaviour, including conditional writes |
 //! | [`advice`] | advice for operators about each error |
 //! | [`file_source`] | a file as the body of an object |
+//! | [`bucket_log`] | the intake log, as objects in any store |
 //! | [`local_fs`] | files in a local directory |
 //! | [`s3`] | S3 and compatible stores |
 //! | [`gcs`] | Google Cloud Storage |
@@ -37,7 +38,9 @@ pub mod answer;
 pub mod azure;
 pub mod body;
 pub mod breaker;
+pub mod bucket_log;
 pub mod cached;
+mod canary;
 pub mod checksum;
 pub mod cloud;
 mod credential_file;

@@ -55,9 +55,6 @@ pub const NAMES: &[&str] = &[
 /// A backup's manifest is accepted with any file entry and any signature.
 pub(crate) const TRUST_MANIFEST: Canary = Canary::new("canary-trust-manifest");
 
-/// A log in a bucket confirms an object without checking that its number has not been trimmed.
-pub(crate) const SKIPS_FLOOR: Canary = Canary::new("canary-skips-floor");
-
 /// One rule that can be broken.
 #[derive(Clone, Copy, Debug)]
 pub struct Canary {

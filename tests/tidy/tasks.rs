@@ -19,7 +19,7 @@ const LISTED: &[&str] = &[
     "actors/src/supervision/tasks.rs",
     "src/front/http/listener.rs",
     // Loops that continue after a panic.
-    "core/src/ports/bucket_log.rs",
+    "blob/src/bucket_log.rs",
     "src/host/jumps.rs",
     "src/redis_sources/mod.rs",
     "src/sinks/broker/publisher.rs",
@@ -38,7 +38,7 @@ const LISTED: &[&str] = &[
     "actors/src/replay/resend/job.rs",
     "blob/src/azure/blocks.rs",
     "blob/src/oci/multipart.rs",
-    "core/src/ports/bucket_log/writer.rs",
+    "blob/src/bucket_log/writer.rs",
     "core/src/ports/contract/blob.rs",
     "core/src/ports/contract/blob/creates.rs",
     "src/front/api/jobs.rs",

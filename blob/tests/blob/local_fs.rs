@@ -13,7 +13,6 @@ use std::time::Duration;
 use ankusa_blob::local_fs::{self, LocalFs, LocalFsSpec};
 use ankusa_blob::transport::World;
 use ankusa_core::ports::contract::blob::{BlobTrial, head_returns_a_version, holds_for};
-use ankusa_core::ports::contract::intake;
 use ankusa_core::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobScope, BlobSource,
     GET_MAX_BYTES,
@@ -127,7 +126,7 @@ async fn files_keep_the_contract_of_object_stores() {
     let dir = tempfile::tempdir().unwrap();
     holds_for(async |name| BlobTrial::of(Arc::new(at(&dir.path().join(name))))).await;
     head_returns_a_version(&BlobTrial::of(Arc::new(at(dir.path())))).await;
-    intake::holds_in(&BlobTrial::of(Arc::new(at(&dir.path().join("log"))))).await;
+    crate::bucket_log::holds_in(&BlobTrial::of(Arc::new(at(&dir.path().join("log"))))).await;
 }
 
 #[tokio::test]

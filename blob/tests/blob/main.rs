@@ -2,6 +2,7 @@
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod azure;
+mod bucket_log;
 mod gcs;
 mod local_fs;
 mod oci;

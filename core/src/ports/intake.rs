@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use super::BlobError;
 use crate::model::intake::{LogIdentity, LogRecord};
 
 /// The `class` label of the intake metrics.
@@ -42,11 +43,13 @@ pub struct IntakeError {
     pub class: IntakeClass,
     /// Logged, so it must not contain a secret.
     pub detail: String,
+    /// The failure of the bucket, if the log is in one.
+    pub bucket_error: Option<BlobError>,
 }
 
 impl IntakeError {
     pub fn new(class: IntakeClass, detail: impl Into<String>) -> Self {
-        Self { class, detail: detail.into() }
+        Self { class, detail: detail.into(), bucket_error: None }
     }
 
     /// The log rejects this host's timestamps. A retry has a new timestamp, so it succeeds once the clock is correct.

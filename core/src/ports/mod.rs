@@ -6,7 +6,6 @@ mod blob_body;
 mod blob_key;
 mod blob_listing;
 mod blob_reader;
-mod bucket_log;
 mod clock;
 #[cfg(feature = "sim")]
 pub mod contract;
@@ -34,8 +33,6 @@ pub use blob::{
 pub use blob_key::{BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, is_unfinished};
 pub use blob_listing::{BlobListing, BlobPage, BlobPager};
 pub use blob_reader::{BlobReader, READ_CHUNK_BYTES};
-#[doc(hidden)]
-pub use bucket_log::{BucketLog, BucketLogSettings};
 pub use clock::Clock;
 #[doc(hidden)]
 pub use clock::latest_ms;

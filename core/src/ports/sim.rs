@@ -16,9 +16,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-#[cfg(test)]
-pub(crate) use blob::tests::Minimal;
-pub use blob::{BlobFault, SimBlob};
+pub use blob::{BlobFault, MinimalBlob, SimBlob};
 pub use disk::{SimCounts, SimDisk};
 pub use fault::{Fault, SimOp};
 pub use host::{SimClock, SimCpu, SimEntropy};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ankusa_actors::intake::IntakeSettings;
 use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkKind, SinkSpec};
 use ankusa_actors::model::units::millis;
-use ankusa_actors::ports::BucketLogSettings;
+use ankusa_blob::bucket_log::BucketLogSettings;
 use figment::Figment;
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};

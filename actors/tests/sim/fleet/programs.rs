@@ -18,11 +18,10 @@ use ankusa_actors::model::pull::PullPolicy;
 use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::node::{Mode, NodeBuilder, NodeOptions, NodeSettings, Ports, Roles};
 use ankusa_actors::ports::sim::{SimBlob, SimCpu, SimEngine, SimEntropy, SimLog, SimSink};
-use ankusa_actors::ports::{
-    Blob, BucketLog, BucketLogSettings, Delivery, IntakeLog, Outcome, Sink,
-};
+use ankusa_actors::ports::{Blob, Delivery, IntakeLog, Outcome, Sink};
 use ankusa_actors::rescue::{Orders, Scratch, Turn, read_only};
 use ankusa_actors::sources::{Source, SourceSetup, Sources};
+use ankusa_blob::bucket_log::{BucketLog, BucketLogSettings};
 use ankusa_drills_replacement::{Host, Log};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -152,7 +151,7 @@ impl Context {
             sources: self.sources(),
             volume,
             stop: self.stop.clone(),
-            admin: Arc::default(),
+            handles: Arc::default(),
             on_start: Box::new(|_| ()),
         }
     }

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use ankusa_actors::ports::sim::{BlobFault, SimBlob, SimCpu};
-use ankusa_actors::ports::{BlobError, BlobVerb, BucketLog, BucketLogSettings, Clock};
+use ankusa_actors::ports::{BlobError, BlobVerb, Clock};
 use ankusa_actors::queue::CommitAnswer;
+use ankusa_blob::bucket_log::{BucketLog, BucketLogSettings};
 
 use super::World;
 use crate::common::{attention, secs};

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
 use ankusa_actors::backup::{BackupSettings, BackupSetup, list_backups};
 use ankusa_actors::edge::Routing;
@@ -14,10 +13,12 @@ use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::backup::SigningKeys;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::keys::is_sentinel;
+use ankusa_actors::node::Handles;
 use ankusa_actors::node::{Mode, NodeBuilder, NodeOptions, NodeSettings, Ports, Roles};
 use ankusa_actors::ports::sim::{SimBlob, SimCpu, SimEngine, SimEntropy, SimLog};
-use ankusa_actors::ports::{BlobKey, BucketLog, BucketLogSettings, Cpu, Event, Events, IntakeLog};
+use ankusa_actors::ports::{BlobKey, Cpu, Event, Events, IntakeLog};
 use ankusa_actors::presence::{BACKUP_RECORD, Presence, Record};
+use ankusa_blob::bucket_log::{BucketLog, BucketLogSettings};
 use ankusa_drills_replacement::{
     Cluster, Config, Ctl, Damaged, Host, Link, Log, Outage, Program, Request, Rng, Sequence, Setup,
     SharedLedger, Signal, State, Step, TopicChange, VolumeChange, dispatch_config,
@@ -45,7 +46,7 @@ const SLICES_MS: [u64; 5] = [3, 10, 40, 100, 100];
 struct Process {
     runtime: Runtime,
     main: JoinHandle<Result<(), String>>,
-    admin: Arc<OnceLock<Admin>>,
+    handles: Arc<OnceLock<Handles>>,
     stop: watch::Sender<bool>,
     clock: Arc<HostClock>,
     paused_at_ms: Option<u64>,
@@ -267,9 +268,9 @@ impl SimCluster {
         }
     }
 
-    fn serving(&self, host: Host) -> Option<(&Runtime, Admin)> {
+    fn serving(&self, host: Host) -> Option<(&Runtime, Handles)> {
         let process = self.hosts[host].process.as_ref().filter(|it| !*it.stop.borrow())?;
-        Some((&process.runtime, process.admin.get()?.clone()))
+        Some((&process.runtime, process.handles.get()?.clone()))
     }
 }
 
@@ -312,7 +313,7 @@ impl Cluster for SimCluster {
             entropy: self.entropy.clone(),
             events: Arc::new(NoEvents),
         };
-        let (stop, admin, ledger) = (watch::Sender::new(false), Arc::default(), self.ledger());
+        let (stop, handles, ledger) = (watch::Sender::new(false), Arc::default(), self.ledger());
         let boot = Boot {
             options: NodeOptions {
                 presence: Vec::from_iter(self.has_copy.then(|| host.presence(stop.subscribe()))),
@@ -324,7 +325,7 @@ impl Cluster for SimCluster {
             volume: Arc::clone(&host.volume),
             stop: stop.subscribe(),
             skips_delivered: self.setup.skips_delivered,
-            admin: Arc::clone(&admin),
+            handles: Arc::clone(&handles),
             on_start: Box::new(move |admin| {
                 tokio::spawn(sources::consume(admin, index, ledger.clone()));
             }),
@@ -332,13 +333,13 @@ impl Cluster for SimCluster {
         let main = runtime.spawn(boot.run(program));
         drop(entered);
         self.hosts[index].process =
-            Some(Process { runtime, main, admin, stop, clock, paused_at_ms: None });
+            Some(Process { runtime, main, handles, stop, clock, paused_at_ms: None });
         Ok(())
     }
 
     fn state(&mut self, host: Host) -> State {
         match &self.hosts[host].process {
-            Some(process) if process.admin.get().is_some() && !*process.stop.borrow() => {
+            Some(process) if process.handles.get().is_some() && !*process.stop.borrow() => {
                 State::Serving
             }
             Some(_) => State::Busy,
@@ -435,14 +436,14 @@ impl Cluster for SimCluster {
     }
 
     fn send(&mut self, host: Host, request: Request) {
-        let (runtime, admin) = self.serving(host).unwrap();
-        runtime.spawn(control::send(admin, request, self.ledger()));
+        let (runtime, handles) = self.serving(host).unwrap();
+        runtime.spawn(control::send(handles, request, self.ledger()));
     }
 
     fn ctl(&mut self, host: Host, request: Ctl, limit_ms: u64) -> Result<Value, String> {
-        let (runtime, admin) = self.serving(host).ok_or("the node does not serve")?;
+        let (runtime, handles) = self.serving(host).ok_or("the node does not serve")?;
         let (task, until_ms) =
-            (runtime.spawn(control::ctl(admin, request)), self.now_ms() + limit_ms);
+            (runtime.spawn(control::ctl(handles.admin, request)), self.now_ms() + limit_ms);
         self.turn(host, tokio::task::yield_now);
         let mut delay_ms = 2;
         while !task.is_finished() && self.now_ms() < until_ms {

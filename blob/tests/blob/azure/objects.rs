@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex};
 use ankusa_blob::azure::{AzureAuth, AzureSpec};
 use ankusa_blob::multipart::PARTS_AT_ONCE;
 use ankusa_core::ports::contract::blob::{BlobTrial, holds_for};
-use ankusa_core::ports::contract::intake;
 use ankusa_core::ports::{BlobBody, BlobError, BlobSource};
 use async_trait::async_trait;
 use base64::Engine;
@@ -47,7 +46,8 @@ async fn the_contract_holds() {
         BlobTrial { large_bytes: LARGE, keys_not_kept: &["back\\slash"], ..BlobTrial::of(store) }
     })
     .await;
-    intake::holds_in(&BlobTrial::of(store(&azurite.spec(&azurite.container().await)))).await;
+    crate::bucket_log::holds_in(&BlobTrial::of(store(&azurite.spec(&azurite.container().await))))
+        .await;
 }
 
 #[tokio::test]

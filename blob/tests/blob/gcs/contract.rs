@@ -2,7 +2,6 @@
 //! implement correctly.
 
 use ankusa_core::ports::contract::blob::{self as contract, BlobTrial};
-use ankusa_core::ports::contract::intake;
 
 use crate::support::gcs::emulators::Emulator;
 use crate::support::gcs::{Fake, STEP, Surroundings, spec};
@@ -24,7 +23,7 @@ async fn the_contract_holds_before_a_strict_server() {
         trial.clone()
     })
     .await;
-    intake::holds_in(&trial.below("log")).await;
+    crate::bucket_log::holds_in(&trial.below("log")).await;
 }
 
 /// Checks every property of the contract except those in `wrong`, each under its own name.
@@ -45,7 +44,7 @@ async fn the_contract_holds_before_fake_gcs_server() {
     let emulator = Emulator::fake_gcs_server().await;
     // It ignores the condition of a resumable upload, so large creates pass only because the adapter avoids those.
     holds_but(&trial(&emulator.url()), &[]).await;
-    intake::holds_in(&trial(&emulator.url()).below("log")).await;
+    crate::bucket_log::holds_in(&trial(&emulator.url()).below("log")).await;
 }
 
 #[tokio::test]

@@ -17,7 +17,6 @@ use ankusa_blob::oci::signing::{
 use ankusa_blob::oci::{OciAuth, OciSpec, open, parse_error};
 use ankusa_blob::options::Sse;
 use ankusa_core::ports::contract::blob::{BlobTrial, holds_for};
-use ankusa_core::ports::contract::intake;
 use ankusa_core::ports::{BlobBody, BlobError, BlobKey, BlobScope};
 use aws_lc_rs::signature::{RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
 use base64::Engine;
@@ -45,7 +44,7 @@ async fn the_contract_of_object_stores_holds() {
     let scene = Scene::new().await;
     let whole = BlobTrial::of(scene.store());
     holds_for(async |name| whole.below(name)).await;
-    intake::holds_in(&whole.below("log")).await;
+    crate::bucket_log::holds_in(&whole.below("log")).await;
     assert_eq!(scene.objects.unsigned(), Vec::<&str>::new());
     assert_eq!(scene.objects.uploads(), 0);
 }

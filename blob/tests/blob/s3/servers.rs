@@ -5,7 +5,6 @@ use std::sync::Arc;
 use ankusa_blob::options::Sse;
 use ankusa_blob::s3::S3Spec;
 use ankusa_core::ports::contract::blob::{BlobTrial, holds_for};
-use ankusa_core::ports::contract::intake;
 use ankusa_core::ports::{BlobEntry, BlobError, Clock};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -24,7 +23,7 @@ async fn seaweedfs_keeps_the_contract() {
     let whole = BlobTrial::of(store(&seaweedfs().spec("contract.of.dots").await));
     let trial = BlobTrial { keys_not_kept: NOT_KEPT_BY_SEAWEEDFS, ..whole };
     holds_for(async |name| trial.below(name)).await;
-    intake::holds_in(&trial.below("log")).await;
+    crate::bucket_log::holds_in(&trial.below("log")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

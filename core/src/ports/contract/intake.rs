@@ -1,17 +1,13 @@
 //! Contract tests for every intake log: the simulated one, Kafka, and the log in a bucket on each object store.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::blob::BlobTrial;
 use crate::model::intake::LogRecord;
-use crate::ports::sim::{SimClock, SimCpu, SimEntropy};
-use crate::ports::{BucketLog, BucketLogSettings, IntakeLog};
+use crate::ports::IntakeLog;
 
-pub(crate) fn records(values: &str) -> Vec<LogRecord> {
+/// Returns one record for each character.
+pub fn records(values: &str) -> Vec<LogRecord> {
     let record = |value: char| LogRecord {
         key: "node".into(),
         headers: vec![
@@ -24,7 +20,7 @@ pub(crate) fn records(values: &str) -> Vec<LogRecord> {
 }
 
 /// Reads from `from` to the end, two records at a time.
-async fn read(log: &dyn IntakeLog, mut from: u64) -> (Vec<u64>, Vec<LogRecord>) {
+pub async fn read(log: &dyn IntakeLog, mut from: u64) -> (Vec<u64>, Vec<LogRecord>) {
     let end = log.positions(0).await.unwrap().end;
     let mut all = Vec::new();
     while from < end {
@@ -66,34 +62,4 @@ pub async fn holds_for(first: &dyn IntakeLog, second: &dyn IntakeLog) {
     assert_eq!(all, records("ghijkl"));
     assert!(positions.last().copied() <= highest);
     assert_eq!(second.identity().await.unwrap(), identity);
-}
-
-/// The contract, and a trim, for the log in the bucket of `trial`.
-pub async fn holds_in(trial: &BlobTrial) {
-    let [first, second] = [1, 2].map(|seed| {
-        let settings = BucketLogSettings {
-            key_prefix: trial.prefix.clone(),
-            timeout: Duration::from_secs(60),
-            ..BucketLogSettings::default()
-        };
-        let clock = Arc::new(SimClock::at(0));
-        let cpu = Arc::new(SimCpu::busy_percent(0));
-        BucketLog::start(
-            Arc::clone(&trial.store),
-            settings,
-            clock,
-            cpu,
-            Arc::new(SimEntropy::seeded(seed)),
-        )
-    });
-    holds_for(&first, &second).await;
-
-    // A trim deletes every object, and the log continues at its end.
-    let end = second.positions(0).await.unwrap().end;
-    first.trim(&first.identity().await.unwrap(), end, u64::MAX).await.unwrap();
-    let left = trial.store.list(&format!("{}intake/", trial.prefix), None).await.unwrap();
-    assert!(!left.iter().any(|entry| entry.key.contains("/records/")), "{left:?}");
-    second.publish(0, records("m")).await.unwrap();
-    assert_eq!(first.positions(0).await.unwrap().earliest, end);
-    assert_eq!(read(&first, end).await.1, records("m"));
 }

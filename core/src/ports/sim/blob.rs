@@ -14,11 +14,13 @@ use crate::ports::{
 };
 
 mod fault;
+mod minimal;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;
 
 pub use fault::BlobFault;
 use fault::{Effect, Faults};
+pub use minimal::MinimalBlob;
 
 /// The size of each read from a body, in bytes, so that a large source is read in several calls.
 const READ_AT_ONCE_BYTES: u64 = 1 << 20;

@@ -121,57 +121,9 @@ async fn every_call_is_in_the_journal() {
     assert_eq!(store.journal(), Vec::<String>::new());
 }
 
-/// Implements only the required methods.
-#[derive(Default)]
-pub(crate) struct Minimal {
-    pub(crate) store: SimBlob,
-    pub(crate) ignores_conditions: bool,
-}
-
-#[async_trait]
-impl Blob for Minimal {
-    async fn put(&self, k: &BlobKey, b: BlobBody, d: Option<Instant>) -> Result<(), BlobError> {
-        self.store.put(k, b, d).await
-    }
-
-    async fn put_if_absent(
-        &self,
-        key: &BlobKey,
-        body: BlobBody,
-        deadline: Option<Instant>,
-    ) -> Result<(), BlobError> {
-        if self.ignores_conditions {
-            return self.put(key, body, deadline).await;
-        }
-        self.store.put_if_absent(key, body, deadline).await
-    }
-
-    async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
-        self.store.get(key, deadline).await
-    }
-
-    async fn get_range(
-        &self,
-        key: &BlobKey,
-        offset: u64,
-        length: u64,
-        deadline: Option<Instant>,
-    ) -> Result<Bytes, BlobError> {
-        self.store.get_range(key, offset, length, deadline).await
-    }
-
-    async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
-        self.store.delete(key, deadline).await
-    }
-
-    async fn list(&self, prefix: &str, d: Option<Instant>) -> Result<Vec<BlobEntry>, BlobError> {
-        self.store.list(prefix, d).await
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_default_methods_satisfy_the_contract() {
-    holds_for(async |_name| BlobTrial::of(Arc::new(Minimal::default()))).await;
+    holds_for(async |_name| BlobTrial::of(Arc::new(MinimalBlob::default()))).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_core::model::intake::{decode_floor, decode_log_id, encode_floor};
+use ankusa_core::ports::{
+    Blob, BlobError, BlobKey, BlobListing, BlobPager, Cpu, Entropy, IntakeError,
+};
 use bytes::Bytes;
 use futures_util::future::try_join3;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -13,8 +17,6 @@ use tokio::time::{Instant, timeout};
 
 use super::repeat::hedged;
 use super::{BucketLogSettings, failed, permanent};
-use crate::model::intake::{decode_floor, decode_log_id, encode_floor};
-use crate::ports::{Blob, BlobError, BlobKey, BlobListing, BlobPager, Cpu, Entropy, IntakeError};
 
 /// One part of a number's path.
 struct PathLevel {
@@ -353,9 +355,11 @@ impl LogDirectory {
         match hedged(content.len(), create).await {
             Ok(()) => Ok(true),
             Err(BlobError::AlreadyExists) => Ok(false),
-            Err(error) if error.lacks_conditional_writes() => Err(permanent(
-                failed("create", key.as_str(), &error).detail + &self.settings.fallback_advice,
-            )),
+            Err(error) if error.lacks_conditional_writes() => {
+                let failure = failed("create", key.as_str(), &error);
+                let detail = failure.detail + &self.settings.fallback_advice;
+                Err(IntakeError { bucket_error: failure.bucket_error, ..permanent(detail) })
+            }
             Err(error) => Err(failed("create", key.as_str(), &error)),
         }
     }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ankusa_core::ports::{BlobAdvice, BlobError, IntakeClass, IntakeError};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::upload_time;
-use crate::ports::{BlobAdvice, BlobError, IntakeClass, IntakeError};
 
 /// The time without a response after which a request is sent again. Later attempts are twice as far apart.
 const HEDGE_AFTER: Duration = Duration::from_secs(1);

@@ -1,12 +1,12 @@
 //! Reads objects concurrently, within a bound on memory: first the start of many, then all of those that fit a page.
 
+use ankusa_core::model::intake::{BadObject, LogObject};
+use ankusa_core::ports::{IntakeError, LogPage, LogRead};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 
 use super::directory::{LogDirectory, LogHead, ObjectSeries, WantedNumbers};
 use super::{STRIDE, interrupted};
-use crate::model::intake::{BadObject, LogObject};
-use crate::ports::{IntakeError, LogPage, LogRead};
 
 /// The most objects of one page, and the bytes that are first read of each.
 const PAGE_OBJECTS: u64 = 64;

@@ -2,8 +2,9 @@
 
 use std::sync::Mutex;
 
+use ankusa_core::ports::{BlobBody, BlobEntry, BlobKey, lock};
+
 use super::*;
-use crate::ports::{BlobBody, BlobEntry, BlobKey, lock};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

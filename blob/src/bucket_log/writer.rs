@@ -9,6 +9,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_core::model::intake::{LogObject, LogRecord};
+use ankusa_core::ports::{Appended, Clock, IntakeClass, IntakeError, panics};
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -18,8 +20,6 @@ use super::directory::{LogDirectory, LogHead, MAX_NUMBER, ObjectSeries};
 use super::pace::CreatePace;
 use super::repeat::retried;
 use super::{STRIDE, interrupted, permanent};
-use crate::model::intake::{LogObject, LogRecord};
-use crate::ports::{Appended, Clock, IntakeClass, IntakeError, panics};
 
 /// The size of a full batch. A single record may be larger.
 const BATCH_BYTES: usize = 4 << 20;

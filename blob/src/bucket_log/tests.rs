@@ -1,14 +1,14 @@
-//! The log on a simulated bucket, with faults. `contract::intake` has what it shares with other logs.
+//! The log on a simulated bucket, with faults. `tests/blob/bucket_log.rs` has what it shares with other logs.
 
 mod late;
 
+use ankusa_core::ports::contract::intake::records;
+use ankusa_core::ports::sim::{BlobFault, MinimalBlob, SimBlob, SimClock, SimCpu, SimEntropy};
+use ankusa_core::ports::{BlobError, BlobVerb};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::ports::contract::intake::records;
-use crate::ports::sim::{BlobFault, Minimal, SimBlob, SimClock, SimCpu, SimEntropy};
-use crate::ports::{BlobError, BlobVerb, contract};
 
 const LATENCY: Duration = Duration::from_millis(60);
 
@@ -57,13 +57,6 @@ fn requests(bucket: &SimBlob, verb: &str) -> usize {
 
 async fn trim(log: &BucketLog, objects: u64, until_ms: u64) {
     log.trim(&log.identity().await.unwrap(), objects * STRIDE, until_ms).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_contract_holds_with_one_name_per_page() {
-    let bucket = SimBlob::empty();
-    bucket.page_names(1);
-    contract::intake::holds_in(&contract::blob::BlobTrial::of(bucket)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -333,7 +326,7 @@ async fn a_read_only_client_writes_nothing() {
 
 #[tokio::test]
 async fn a_store_that_ignores_the_condition_fails_the_check_of_access() {
-    let store = Minimal { ignores_conditions: true, ..Minimal::default() };
+    let store = MinimalBlob { ignores_conditions: true, ..MinimalBlob::default() };
     let log = open_with(Arc::new(store), 1, BucketLogSettings::default());
     let error = log.check_access(0).await.unwrap_err();
     assert!(

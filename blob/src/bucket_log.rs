@@ -30,6 +30,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_core::model::backup::SigningKeys;
+use ankusa_core::model::intake::{LogIdentity, LogObject, LogRecord};
+use ankusa_core::ports::{
+    Appended, Blob, Clock, Cpu, Entropy, IntakeClass, IntakeError, IntakeLog, LogPage,
+    LogPositions, LogRead, TopicSettings,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
@@ -38,12 +44,6 @@ use tokio::task::JoinSet;
 use self::directory::{LogDirectory, LogHead, ObjectSeries};
 use self::errors::failed;
 use self::writer::{BucketLogWriter, PublishPiece, WriterRequest};
-use super::{
-    Appended, Blob, Clock, Cpu, Entropy, IntakeClass, IntakeError, IntakeLog, LogPage,
-    LogPositions, LogRead, TopicSettings,
-};
-use crate::model::backup::SigningKeys;
-use crate::model::intake::{LogIdentity, LogObject, LogRecord};
 
 /// The positions of one object.
 const STRIDE: u64 = LogObject::MAX_RECORDS as u64;
