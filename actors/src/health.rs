@@ -75,7 +75,7 @@ pub(crate) use self::refusals::missing_hooks_dismissal;
 pub(crate) use self::sinks::SinkFacts;
 pub use self::sinks::{SinkReport, SinkStatus};
 pub use self::sources::{SourceHealth, SourceState};
-pub use self::words::quoted;
+pub use self::words::shell_word;
 pub(crate) use self::words::{about, count, exactly, list_nodes};
 use crate::catch_up::CatchUpStatus;
 use crate::dispatch::inspect::backlog::{Backlog, Backlogs};

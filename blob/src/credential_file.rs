@@ -26,19 +26,8 @@ pub(crate) fn read_bounded(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
 /// are replaced.
 pub(crate) fn read(path: &Path) -> io::Result<String> {
     let bytes = read_bounded(path, FILE_MAX_BYTES)?;
-
-    // The byte order mark identifies the encoding. A file without one is UTF-8.
-    Ok(match bytes.as_slice() {
-        [0xff, 0xfe, text @ ..] => decode_utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => decode_utf16(text, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, text @ ..] | text => String::from_utf8_lossy(text).into_owned(),
-    })
-}
-
-fn decode_utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> String {
-    let (pairs, _odd_byte) = bytes.as_chunks();
-    let units: Vec<u16> = pairs.iter().copied().map(code_unit).collect();
-    String::from_utf16_lossy(&units)
+    let (text, _encoding, _is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    Ok(text.into_owned())
 }
 
 /// Runs `read`, which reads files, on a blocking thread.

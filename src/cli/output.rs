@@ -3,6 +3,7 @@
 
 mod detached;
 
+pub(super) use ankusa_actors::health::shell_word;
 use std::borrow::Cow;
 use std::fmt::{Display, Write as _};
 use std::io::{self, ErrorKind, IsTerminal, Write};
@@ -74,13 +75,6 @@ fn escaped(text: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(shown)
-}
-
-/// Returns `text` as one word of a shell command, for commands that the user copies.
-pub(super) fn shell_word(text: impl Display) -> String {
-    let text = text.to_string();
-    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-+:@,".contains(c));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Writes `text` to standard output.

@@ -53,6 +53,8 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
         "hex",
         "httpdate",
         "humantime",
+        "encoding_rs",
+        "ipnet",
         "memchr",
         "minijinja",
         "regex_automata",
@@ -100,7 +102,8 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
     failures
 }
 
-/// `sources`, `tallies` and `steady` import only `model` and `ports`, and `sources` also `tallies`. An actor directory imports
+/// `sources`, `tallies` and `steady` import only `model` and `ports`, `sources` also `tallies`, and `tallies` also
+/// `supervision`. An actor directory imports
 /// the common modules, and other actor directories without their `State` and `Msg`.
 pub(crate) fn rooms_of_actors_keep_to_their_imports(sources: &[Source]) -> Vec<Failure> {
     let mut failures = Vec::new();
@@ -112,6 +115,8 @@ pub(crate) fn rooms_of_actors_keep_to_their_imports(sources: &[Source]) -> Vec<F
             let mut allowed = vec!["model", "ports"];
             if room == "sources" {
                 allowed.push("tallies");
+            } else if room == "tallies" {
+                allowed.push("supervision");
             }
             let strangers =
                 own.filter(|path| path.segment(1) != room && !allowed.contains(&path.segment(1)));

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use crate::fleet::{Fleet, Member, RetireError, State};
-use crate::health::{Health, Incident, Kind, Severity, about, list_nodes, quoted};
+use crate::health::{Health, Incident, Kind, Severity, about, list_nodes, shell_word};
 use crate::model::audit::Entry;
 use crate::model::fleet::{self, Backlog, Rescue};
 use crate::model::input::format_instant;
@@ -451,7 +451,7 @@ fn describe_absence(member: &Member) -> String {
     format!(
         "Stopped{since}, and none of its hooks from before then is waiting. If it runs again without access to the bucket, only \
          its own `ankusa ctl status` shows that. If you have removed it, run `ankusa ctl peers retire {}`.",
-        quoted(&member.node)
+        shell_word(&member.node)
     )
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::findings::{Finder, Severity, Subject};
-use super::words::{list_nodes, quoted};
+use super::words::{list_nodes, shell_word};
 use super::{Health, Kind};
 use crate::model::fleet::{ComparedNode, MismatchedPart, SourceMismatch};
 
@@ -106,14 +106,14 @@ fn mismatched(mismatch: &SourceMismatch, nodes: &NodeNames<'_>, finder: &mut Fin
                 "{repair} Then send the hooks that the sink has missed: on {lacking}, run `ankusa ctl resend \
                  --source {} --to-sink {}` with the period of the difference as --since and --until. Do not repeat that on a node \
                  that had the sink.",
-                quoted(source_id),
-                quoted(sink_id)
+                shell_word(source_id),
+                shell_word(sink_id)
             ));
         }
         MismatchedPart::Pause { sink_id, only_on } => {
             let paused = nodes.of(*only_on);
             let running = nodes.other_than(*only_on);
-            let sink = format!("--source {} --sink {}", quoted(source_id), quoted(sink_id));
+            let sink = format!("--source {} --sink {}", shell_word(source_id), shell_word(sink_id));
             finding.title(format!(
                 "The sink {source_id} → {sink_id} is paused on {paused}, but not on {running}"
             ));

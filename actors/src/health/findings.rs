@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::dependencies::Dependency;
 use super::kinds::ResendAdvice;
-use super::words::quoted;
+use super::words::shell_word;
 use super::{Health, Kind};
 use crate::last_error::LastError;
 use crate::model::units::millis;
@@ -170,13 +170,13 @@ impl Finding {
     /// Replaces the placeholders of a [step](Kind::next_step).
     pub(super) fn filled(&self, step: &str) -> String {
         let step = step.replace("{dismiss}", &self.dismissal());
-        let step = step.replace("{source}", &quoted(&self.key.source_id));
-        step.replace("{name}", &quoted(&self.key.name))
+        let step = step.replace("{source}", &shell_word(&self.key.source_id));
+        step.replace("{name}", &shell_word(&self.key.name))
     }
 
     /// Returns the end of a sentence that advises its dismissal. A chat shows nothing but the step, so it needs the command.
     pub(super) fn dismissal(&self) -> String {
-        format!("run `ankusa ctl attention dismiss {}`", quoted(&self.id()))
+        format!("run `ankusa ctl attention dismiss {}`", shell_word(&self.id()))
     }
 
     pub(super) fn has_same_subject(&self, other: &Self) -> bool {

@@ -2,7 +2,7 @@
 
 use super::delays::LONG_PAUSE_MS;
 use super::findings::Finding;
-use super::words::quoted;
+use super::words::shell_word;
 use super::{Health, SinkStatus};
 use crate::dispatch::inspect::backlog::Backlog;
 
@@ -27,7 +27,7 @@ pub(super) fn explain(backlog: Backlog, finding: &mut Finding) {
     let step = format!(
         "List the interactive hooks with `ankusa ctl dlq list --source {} --reason interactive`. If the handler has not run one, \
          and it should still run, use `ankusa ctl resend ID`. Then {}.",
-        quoted(&finding.key.source_id),
+        shell_word(&finding.key.source_id),
         finding.dismissal()
     );
     if backlog.dead_owed() == 0 {

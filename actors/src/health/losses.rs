@@ -6,7 +6,7 @@ use super::findings::Severity::{Critical, Warning};
 use super::findings::{Finder, Finding, Severity, Subject};
 use super::interactions;
 use super::kinds::ResendAdvice;
-use super::words::{about, between, count, quoted};
+use super::words::{about, between, count, shell_word};
 use super::{Health, Kind, ReadyChecks, SourceHealth};
 use crate::dispatch::inspect::backlog::Backlog;
 use crate::model::input::format_instant;
@@ -369,8 +369,8 @@ fn misfiltered(health: &Health, finding: &Finding, loss: Loss) -> String {
         format!(
             "With the filter corrected and the sink enabled, run `ankusa ctl resend {missed}--source {} --sink {} \
              --since {from} --until {to}` before their retention ends.",
-            quoted(source_id),
-            quoted(name)
+            shell_word(source_id),
+            shell_word(name)
         )
     };
 

@@ -2,7 +2,7 @@
 
 use super::dependencies::Dependency;
 use super::findings::{Finder, Severity, Subject};
-use super::words::{about, count, list_nodes, quoted};
+use super::words::{about, count, list_nodes, shell_word};
 use super::{Health, Kind};
 use crate::fleet::{Fleet, Member, Problem, State};
 use crate::last_error::LastError;
@@ -110,7 +110,7 @@ fn silent(health: &Health, peer: &Member, is_late: bool, finder: &mut Finder<'_>
 
 /// Returns the detail and the next step for a silent peer.
 fn describe_rescue(peer: &Member, rescue: &Rescue) -> (String, String) {
-    let name = quoted(&peer.node);
+    let name = shell_word(&peer.node);
     let by = &rescue.by;
     let by_hand = Kind::PeerSilent.next_step().replace("{name}", &name);
     match (&rescue.error, rescue.outcome.as_ref()) {
@@ -192,10 +192,10 @@ fn left(health: &Health, peer: &Member, is_late: bool, finder: &mut Finder<'_>) 
 
     let mut details = Vec::new();
     let mut steps = Vec::new();
-    let name = quoted(&peer.node);
+    let name = shell_word(&peer.node);
     if !counts.is_empty() {
         let port = if outcome.to_pull > 0 { " --pull-port 4006" } else { "" };
-        let rename = |sinks: &String| format!(" --renamed-sink {}", quoted(sinks));
+        let rename = |sinks: &String| format!(" --renamed-sink {}", shell_word(sinks));
         let renames: String = outcome.renamed_sinks.iter().map(rename).collect();
         details.push(format!("Its backup and log have {}.", counts.join(", ")));
         steps.push(format!(
@@ -263,7 +263,8 @@ fn unknown(health: &Health, fleet: &Fleet, problem: &Problem, finder: &mut Finde
             .about(Dependency::Backups)
             .error(Some(&LastError::new(error, bucket_error.as_ref())));
     } else {
-        let name = subject.trim_end_matches('/').rsplit('/').next().map(quoted).unwrap_or_default();
+        let name =
+            subject.trim_end_matches('/').rsplit('/').next().map(shell_word).unwrap_or_default();
         let retire =
             format!(" Once it is gone and empty, run `ankusa ctl peers retire {name} --force`.");
         let retire = if is_known { retire.as_str() } else { "" };

@@ -2,7 +2,7 @@
 
 use super::findings::{CAUSE, Finder, Finding, Severity, Subject};
 use super::refusals::{as_clause, remedy};
-use super::words::{count, quoted};
+use super::words::{count, shell_word};
 use super::{Health, Kind};
 use crate::dispatch::inspect::quarantined::QuarantineCounts;
 use crate::last_error::LastError;
@@ -29,7 +29,7 @@ pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
 }
 
 fn command(verb: &str, finding: &Finding) -> String {
-    format!("`ankusa ctl quarantine {verb} --source {}`", quoted(&finding.key.source_id))
+    format!("`ankusa ctl quarantine {verb} --source {}`", shell_word(&finding.key.source_id))
 }
 
 fn may_be_a_scanners(hooks: u64) -> String {

@@ -18,7 +18,7 @@ use super::dependencies::Dependency;
 use super::findings::Severity::{Critical, Warning};
 use super::findings::{CAUSE, Finder, Finding, Severity, Subject};
 use super::verification::VerificationFacts;
-use super::words::{between, count, exactly, quoted};
+use super::words::{between, count, exactly, shell_word};
 use super::{Health, Kind, SourceHealth};
 use crate::fleet::State;
 use crate::model::fleet::Incident;
@@ -298,7 +298,7 @@ fn check_first(finding: &Finding, repair: &str) -> String {
         "" => "Check whether a provider sent them.".to_owned(),
         id => format!(
             "Check with `ankusa ctl rejections {}` whether its provider sent them.",
-            quoted(id)
+            shell_word(id)
         ),
     };
     format!(
@@ -343,7 +343,7 @@ fn after_repair(finding: &Finding, ends_by_itself: bool) -> String {
         "" => "Have the provider resend the hooks of that period. ".to_owned(),
         id => format!(
             "Have the provider resend the hooks in `ankusa ctl rejections {}`. ",
-            quoted(id)
+            shell_word(id)
         ),
     };
     match (ends_by_itself, finding.hooks) {

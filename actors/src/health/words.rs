@@ -1,5 +1,7 @@
 //! Formats the numbers, errors and arguments in the text of items.
 
+use std::fmt::Display;
+
 use crate::last_error::{ErrorCause, LastError};
 use crate::model::input::format_instant;
 use crate::ports::BlobError;
@@ -88,11 +90,10 @@ pub(super) fn short_cause(error: &LastError) -> String {
     }
 }
 
-/// Quotes a word for a shell, if it needs that.
-pub fn quoted(word: &str) -> String {
-    let is_plain =
-        word.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-.:/".contains(letter));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+/// Returns `word` as one word of a shell command, for commands that the user copies.
+pub fn shell_word(word: impl Display) -> String {
+    // The only error is a zero byte, which no argument can have.
+    shlex::try_quote(&word.to_string()).unwrap_or_default().into_owned()
 }
 
 #[cfg(test)]

@@ -33,25 +33,27 @@ fn a_size_is_converted_by_its_unit() {
 }
 
 #[test]
-fn text_is_decoded_from_every_unicode_encoding_with_or_without_a_mark() {
+fn text_is_utf8_or_marked_utf16() {
     let plain = "a: é 🔑\r\n";
-    for text in [plain.to_owned(), format!("\u{feff}{plain}")] {
-        let encodings: [Vec<u8>; 5] = [
-            text.bytes().collect(),
-            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            text.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(),
-            text.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(),
-        ];
-        for bytes in encodings {
-            assert_eq!(decode_text(&bytes).as_deref(), Ok(plain), "{bytes:?}");
-        }
+    let marked = format!("\u{feff}{plain}");
+    let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
+    let valid: [Vec<u8>; 4] = [
+        plain.into(),
+        marked.clone().into(),
+        utf16(&marked, u16::to_le_bytes),
+        utf16(&marked, u16::to_be_bytes),
+    ];
+    for bytes in valid {
+        assert_eq!(decode_text(&bytes).as_deref(), Ok(plain), "{bytes:?}");
+    }
+
+    for other in [&b"a\0b\0"[..], b"\xff\xfe\0\0a\0\0\0", b"\xff\xfea\0b"] {
+        assert!(decode_text(other).unwrap_err().ends_with("at line 1; save it as UTF-8"));
     }
     assert_eq!(
         decode_text(b"a\n# \xe9").unwrap_err(),
         "is not valid UTF-8 at line 2; save it as UTF-8"
     );
-    assert_eq!(decode_text(b"\xff\xfea\0b").unwrap_err(), "is not valid UTF-16; save it as UTF-8");
 }
 
 #[test]

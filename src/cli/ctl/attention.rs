@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use ankusa_actors::admin::FleetReport;
-use ankusa_actors::health::{Incident, Severity, quoted};
+use ankusa_actors::health::{Incident, Severity, shell_word};
 use clap::{Args, Subcommand};
 use console::{Color, Term, measure_text_width};
 use serde::Deserialize;
@@ -162,7 +162,7 @@ fn incident_entry(incident: &Incident, prefix: &str, width: usize) -> ListEntry 
         text += &line("", &format!("Next: {next}"), width);
     }
     for id in dismiss {
-        let command = format!("`ankusa ctl attention dismiss {}`", quoted(id));
+        let command = format!("`ankusa ctl attention dismiss {}`", shell_word(id));
         if !next.contains(&command) {
             text += &line("", &format!("To dismiss: {command}"), width);
         }
