@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ankusa_actors::model::forward::{TEST_HOOK_HEADER, TEST_RESULT_HEADER};
+use ankusa_actors::model::forward::TEST_RESULT_HEADER;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::input::duration_ms;
 use ankusa_actors::model::reply::REPLY_HEADER;
@@ -253,13 +253,10 @@ impl HookSigner {
 
 async fn signed_by_node(connection: UnixStream, args: &SendArgs) -> Result<TestRequest, String> {
     let sample = args.sample()?;
-    let has_sample =
-        sample.body.is_some() || sample.event_type.is_some() || !sample.headers.is_empty();
     let query = form_urlencoded::Serializer::new(String::new())
         .append_pair("source", args.source())
         .append_pair("key", &args.key())
         .extend_pairs(args.tenant.iter().map(|tenant| ("tenant", tenant)))
-        .extend_pairs(has_sample.then_some(("sample", "true")))
         .finish();
     let request = Request::post(format!("/v1/test-hook?{query}")).header(HOST, "localhost");
     let request = request.body(Full::<Bytes>::from(json!(sample).to_string()));
@@ -308,10 +305,6 @@ async fn send(args: &SendArgs, signer: &HookSigner) -> Result<ExitCode, String> 
     let host_note = proxy_headers::add(&mut hook, &url, args.url.is_some());
 
     let mut request = Request::builder().method(hook.method.as_str()).uri(hook.target.as_str());
-    // A node of release 0.4.0 signs a hook without marking it.
-    if hook.headers.iter().all(|(name, _)| name != TEST_HOOK_HEADER) {
-        request = request.header(TEST_HOOK_HEADER, "1");
-    }
     for (name, value) in &hook.headers {
         request = request.header(name.as_str(), value.as_bytes());
     }

@@ -27,8 +27,6 @@ const MAX_TEXT_CHARS: usize = 300;
 pub struct Tail {
     sender: broadcast::Sender<Arc<TailEntry>>,
     readers: Gauge,
-    /// The readers that want details. It is not a metric.
-    detail_readers: Gauge,
     dropped: Counter,
 }
 
@@ -45,8 +43,7 @@ struct TailEntry {
     attempt: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
-    /// Only a reader that wants them receives them.
-    #[serde(skip)]
+    #[serde(flatten)]
     details: Option<EntryDetails>,
 }
 
@@ -62,15 +59,6 @@ struct EntryDetails {
     duration_ms: Option<u64>,
 }
 
-/// An entry as one reader receives it.
-#[derive(Serialize)]
-struct ShownEntry<'a> {
-    #[serde(flatten)]
-    entry: &'a TailEntry,
-    #[serde(flatten)]
-    details: Option<&'a EntryDetails>,
-}
-
 fn shortened(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARS).collect()
 }
@@ -78,11 +66,11 @@ fn shortened(text: &str) -> String {
 impl Tail {
     pub(super) fn new(readers: Gauge, dropped: Counter) -> Self {
         let sender = broadcast::Sender::new(BUFFER_EVENTS);
-        Self { sender, readers, detail_readers: Gauge::default(), dropped }
+        Self { sender, readers, dropped }
     }
 
     pub(super) fn wants_details(&self) -> bool {
-        self.detail_readers.get() > 0
+        self.readers.get() > 0
     }
 
     pub(super) fn send(
@@ -118,21 +106,12 @@ impl Tail {
             receiver: self.sender.subscribe(),
             source_id,
             readers: self.readers.clone(),
-            detail_readers: None,
             dropped: self.dropped.clone(),
         };
 
         // A reader over the limit is counted too, and dropping it undoes that.
         let readers_before = self.readers.inc();
         if readers_before < MAX_READERS { Some(reader) } else { None }
-    }
-
-    /// Like [`Self::read`], and the events also have `event_type`, `event_id`, `status` and `duration_ms`.
-    pub(crate) fn read_with_details(&self, source_id: Option<String>) -> Option<TailReader> {
-        let mut reader = self.read(source_id)?;
-        self.detail_readers.inc();
-        reader.detail_readers = Some(self.detail_readers.clone());
-        Some(reader)
     }
 }
 
@@ -142,8 +121,6 @@ pub struct TailReader {
     receiver: broadcast::Receiver<Arc<TailEntry>>,
     source_id: Option<String>,
     readers: Gauge,
-    /// Set if this reader is one of them.
-    detail_readers: Option<Gauge>,
     dropped: Counter,
 }
 
@@ -155,8 +132,7 @@ impl TailReader {
                 Ok(entry) => {
                     let is_wanted = self.source_id.as_ref().is_none_or(|id| *id == entry.source_id);
                     if is_wanted {
-                        let details = self.detail_readers.as_ref().and(entry.details.as_ref());
-                        return Some(json!(ShownEntry { entry: &entry, details }));
+                        return Some(json!(*entry));
                     }
                 }
                 Err(RecvError::Lagged(events)) => {
@@ -172,9 +148,6 @@ impl TailReader {
 impl Drop for TailReader {
     fn drop(&mut self) {
         self.readers.dec();
-        if let Some(detail_readers) = &self.detail_readers {
-            detail_readers.dec();
-        }
     }
 }
 
@@ -212,22 +185,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn details_are_built_for_and_sent_to_only_a_reader_that_wants_them() {
+    async fn details_are_built_only_for_a_reader_and_are_shortened() {
         let tail = tail();
-        let mut plain = tail.read(None).unwrap();
         assert!(!tail.wants_details());
-        let mut detailed = tail.read_with_details(None).unwrap();
+        let mut reader = tail.read(None).unwrap();
         assert!(tail.wants_details());
 
         let details = HookDetails { event_type: Some("x".repeat(1_000)), ..HookDetails::default() };
         tail.send(&rejected("a"), Some(&details), || 7);
-        let mut event = json!({"at": 7, "event": "rejected", "source_id": "a"});
-        assert_eq!(plain.next().await.unwrap(), event);
-        event["event_type"] = json!("x".repeat(MAX_TEXT_CHARS));
-        assert_eq!(detailed.next().await.unwrap(), event);
-
-        drop(detailed);
-        assert!(!tail.wants_details());
+        let event_type = "x".repeat(MAX_TEXT_CHARS);
+        let event =
+            json!({"at": 7, "event": "rejected", "source_id": "a", "event_type": event_type});
+        assert_eq!(reader.next().await.unwrap(), event);
     }
 
     #[test]

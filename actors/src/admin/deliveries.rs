@@ -33,14 +33,6 @@ impl Admin {
         Ok(json!({"deliveries": entries, "next_cursor": next.map(|next| next.to_string())}))
     }
 
-    /// Lists the unfinished and dead deliveries of a local hook.
-    ///
-    /// # Errors
-    /// The store cannot be read.
-    pub async fn deliveries_of(&self, seq: Seq) -> Result<Value, AdminError> {
-        Ok(json!(self.delivery_entries(seq).await?))
-    }
-
     pub(super) async fn delivery_entries(
         &self,
         seq: Seq,

@@ -48,12 +48,12 @@ struct WaitFacts {
 }
 
 impl Admin {
-    /// Like [`Self::deliveries_of`], with the fields `wait` and `wait_until`.
+    /// Lists the unfinished and dead deliveries of a local hook, with the reasons for their waits.
     ///
     /// # Errors
     /// The store cannot be read.
     #[doc(hidden)]
-    pub async fn explained_deliveries_of(&self, seq: Seq) -> Result<Value, AdminError> {
+    pub async fn deliveries_of(&self, seq: Seq) -> Result<Value, AdminError> {
         let mut explained = Vec::new();
         for mut entry in self.delivery_entries(seq).await? {
             let facts = match entry.pending.take() {

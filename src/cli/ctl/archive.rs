@@ -99,11 +99,6 @@ impl HookArgs {
         )
     }
 
-    /// Returns the request target of the hook with the reasons for its waits. An older node rejects it.
-    pub(super) fn explained_target(&self) -> String {
-        self.target("") + "&explain=true"
-    }
-
     /// Returns these arguments with a hook id, if the given id is of another kind and names one hook.
     pub(super) async fn identified(
         &self,
@@ -116,27 +111,16 @@ impl HookArgs {
     }
 
     async fn send(&self, client: &NodeClient) -> Result<Response<Incoming>, String> {
-        if !self.body && !self.redeliver {
-            let target = if self.with_body {
-                line_options::of_one_hook(&self.target(""))
-            } else {
-                self.explained_target()
-            };
-            let response = client.send_empty(Method::GET, &target, JOB_TIMEOUT).await?;
-            // An older node rejects the parameter.
-            if response.status() != StatusCode::BAD_REQUEST {
-                return Ok(response);
-            }
-        }
-
-        let (method, part) = if self.redeliver {
-            (Method::POST, "/redeliver")
+        let (method, target) = if self.redeliver {
+            (Method::POST, self.target("/redeliver"))
         } else if self.body {
-            (Method::GET, "/body")
+            (Method::GET, self.target("/body"))
+        } else if self.with_body {
+            (Method::GET, line_options::of_one_hook(&self.target("")))
         } else {
-            (Method::GET, "")
+            (Method::GET, self.target(""))
         };
-        client.send_empty(method, &self.target(part), JOB_TIMEOUT).await
+        client.send_empty(method, &target, JOB_TIMEOUT).await
     }
 }
 

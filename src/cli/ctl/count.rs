@@ -20,8 +20,8 @@ use super::{export, render};
 /// Entries counted per request: the most that the node lists.
 const PAGE_ROWS: usize = 1_000;
 
-/// Warns if the node would reject this request for a job, or if the node is unreachable or older, or the token may not start a
-/// job. Scripts rely on a dry run exiting 0 in all of these cases.
+/// Warns if the node would reject this request for a job, or if the node is unreachable, or the token may not start a job.
+/// Scripts rely on a dry run exiting 0 in all of these cases.
 pub(super) async fn check(client: &NodeClient, request: &Value) {
     let response = async {
         let call = ApiCall::post("/v1/replays?dry_run=true").body(request.clone());
@@ -32,10 +32,9 @@ pub(super) async fn check(client: &NodeClient, request: &Value) {
         Ok((status, _)) if status.is_success() => return,
         Ok((status, body)) => {
             let error: Value = serde_json::from_slice(&body).unwrap_or_default();
-            // An error about `dry_run` itself comes from an older node.
             let is_rejected = [StatusCode::BAD_REQUEST, StatusCode::CONFLICT].contains(&status);
             let why = render::error_response(status, &error);
-            if is_rejected && error["field"] != "dry_run" {
+            if is_rejected {
                 print_error(format_args!("warning: the node at {client} would reject this: {why}"));
                 return;
             }
@@ -121,7 +120,9 @@ impl ReplaySelection {
                 let (hooks, fleet) = export::count(client, given_parameters(query)).await?;
                 Ok(ReplayCount { matched: Some(hooks), fleet })
             }
-            Some(JobKind::Lifecycle) | None => Ok(ReplayCount::default()),
+            Some(JobKind::Lifecycle | JobKind::Search | JobKind::Resend) | None => {
+                Ok(ReplayCount::default())
+            }
         }
     }
 
@@ -130,7 +131,7 @@ impl ReplaySelection {
         Ok(matched.saturating_sub(self.unnamed_interactions(client).await))
     }
 
-    /// Counts the matching dead letters that a replay leaves out. An older node rejects the reason, and leaves none out.
+    /// Counts the matching dead letters that a replay leaves out.
     pub(super) async fn unnamed_interactions(&self, client: &NodeClient) -> u64 {
         if self.id.is_some() || self.reason.is_some() {
             return 0;

@@ -72,7 +72,7 @@ impl ExportArgs {
     }
 }
 
-/// A page of an export or a search. A search of history, and an older node, lack the members that have defaults.
+/// A page of an export or a search. A search of history lacks the members that have defaults.
 #[derive(Deserialize)]
 pub(super) struct Page<Hook> {
     pub(super) hooks: Vec<Hook>,
@@ -148,15 +148,10 @@ pub(super) async fn page(
     target: &str,
     progress: ScanProgress<'_>,
 ) -> Result<(StatusCode, Bytes), String> {
-    let mut target = target.to_owned();
     let mut attempts = 0;
     loop {
-        let response = progress.during(node.send_empty(Method::GET, &target, LONG_TIMEOUT)).await?;
+        let response = progress.during(node.send_empty(Method::GET, target, LONG_TIMEOUT)).await?;
         let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
-        if let Some(plain) = line_options::target_for_older_node(&target, status, &body)? {
-            target = plain;
-            continue;
-        }
 
         let is_busy = status == StatusCode::SERVICE_UNAVAILABLE
             && serde_json::from_slice::<Value>(&body)
@@ -291,7 +286,7 @@ impl ExportState {
             let (status, body) = page(node, &target, progress).await?;
             if !status.is_success() {
                 let error = serde_json::from_slice(&body).unwrap_or_default();
-                return Err(render::search_error_response(status, &error).into());
+                return Err(render::error_response(status, &error).into());
             }
             let page = Page::parse(&body)?;
 

@@ -31,7 +31,6 @@ use super::{attention, chunked, count, jobs, other_nodes, peers, search, usage};
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 const NOT_FOUND: &str = "hook_not_found";
-const UNKNOWN_PARAMETER: &str = "invalid_filter";
 
 type Object = Map<String, Value>;
 
@@ -189,12 +188,8 @@ async fn retry(nodes: &[NodeClient], args: &RetryArgs, json: bool) -> ExitCode {
 }
 
 async fn look_up<'a>(nodes: &'a [NodeClient], args: &HookArgs) -> NodeResponses<'a> {
-    let call = |target| ApiCall::get(target).timeout(LOOKUP_TIMEOUT);
-    let (explained, plain) = (call(args.explained_target()), call(args.target("")));
-    let read = async |node: &NodeClient| match explained.object(node).await {
-        Err(why) if why.starts_with(UNKNOWN_PARAMETER) => plain.object(node).await,
-        result => result,
-    };
+    let call = ApiCall::get(args.target("")).timeout(LOOKUP_TIMEOUT);
+    let read = async |node: &NodeClient| call.object(node).await;
     NodeResponses::of(nodes, read).await
 }
 

@@ -59,7 +59,7 @@ pub(super) struct UndecidedHooks {
 }
 
 impl UndecidedHooks {
-    /// Adds two members of a page. An older node has no `without_history`, so any of its hooks may lack history.
+    /// Adds two members of a page. On a page without `without_history`, any undecided hook may lack history.
     pub(super) fn add(&mut self, undecided: u64, without_history: Option<WithoutHistory>) {
         self.all += undecided;
         let Some(WithoutHistory { missing, expired, retained_since }) = without_history else {

@@ -58,15 +58,6 @@ pub(super) fn error_response(status: StatusCode, value: &Value) -> String {
     if more.is_empty() { error } else { format!("{error} ({})", more.join(", ")) }
 }
 
-/// Like [`error_response`], for the routes of search and export, which an older node lacks.
-pub(super) fn search_error_response(status: StatusCode, value: &Value) -> String {
-    if value["error"] == "not_found" {
-        "not_found: the node is too old to search or export hooks; upgrade it".to_owned()
-    } else {
-        error_response(status, value)
-    }
-}
-
 /// Formats one line per value. Nested values get dotted names.
 fn facts(value: &Value) -> String {
     let mut table = Vec::new();
@@ -316,8 +307,6 @@ mod tests {
         let role = json!({"error": "role_not_enabled", "role": "dispatch"});
         assert_eq!(error_response(conflict, &role), "role_not_enabled (role=dispatch)");
         assert_eq!(error_response(conflict, &json!({"error": "not_found"})), "not_found");
-        let no_route = search_error_response(StatusCode::NOT_FOUND, &json!({"error": "not_found"}));
-        assert!(no_route.contains("the node is too old"), "{no_route}");
         assert_eq!(error_response(conflict, &json!({})), "409 Conflict");
     }
 }

@@ -21,7 +21,7 @@ use super::call::{ApiCall, given_parameters};
 use super::client::NodeClient;
 use super::export::{Page, ScanProgress, page};
 use super::named::{ListedField, SelectedNames};
-use super::render::{field, printable, search_error_response};
+use super::render::{error_response, field, printable};
 use super::reply::Reply;
 use super::time::TimeArg;
 use super::{gaps, other_nodes};
@@ -317,7 +317,7 @@ impl HistorySearch {
                     print_remark(&format!("{error}\n"));
                     return Err(SearchFailure::Printed);
                 }
-                return Err(search_error_response(status, &error).into());
+                return Err(error_response(status, &error).into());
             }
 
             let page: Page<FoundHook> = serde_json::from_slice(&body)
@@ -576,7 +576,7 @@ pub(super) struct MatchingHooks {
     pub(super) hooks: Vec<FoundHook>,
     /// Hooks that may match were left out.
     pub(super) is_partial: bool,
-    /// The node's time at the start of the search. An older node does not report it.
+    /// The node's time at the start of the search.
     pub(super) searched_at: Option<u64>,
 }
 

@@ -3,11 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
-use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, IF_MATCH};
 use hyper::{Method, Request, StatusCode};
+use reqwest::Body;
 use serde_json::{Map, Value, json};
 
 use super::super::http::read_body;
@@ -135,19 +134,13 @@ pub(super) async fn rejections(
         ApiCall::get(with_query("/v1/source-health", [("source_id", Some(source.to_owned()))]));
     let mut listed = call.object(client).await?;
     listed.retain(|name, _| name == "rejections" || name == "owed");
-    if listed.is_empty() {
-        return Err("the node is too old to list rejected requests; upgrade it".to_owned());
-    }
     if json {
         return Ok(print_result(&format!("{}\n", json!(listed))));
     }
 
     let rows = |key, columns: &[&str]| -> Vec<Value> {
         let rows = listed.get(key).and_then(Value::as_array).into_iter().flatten();
-        // An older node has no messages, so all of its fields are shown.
-        let has_message = |row: &Value| row.get("message").is_some();
-        rows.map(|row| if has_message(row) { render::pick(row, columns) } else { row.clone() })
-            .collect()
+        rows.map(|row| render::pick(row, columns)).collect()
     };
     let rejections = rows("rejections", &["at", "status", "client", "quarantined", "message"]);
     let missing =
@@ -299,10 +292,10 @@ pub(super) async fn request_json(
         request = request.header(IF_MATCH, format!("\"{revision}\""));
     }
     let request = match body {
-        Some(body) => request
-            .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(body.to_string()))),
-        None => request.body(Full::default()),
+        Some(body) => {
+            request.header(CONTENT_TYPE, "application/json").body(Body::from(body.to_string()))
+        }
+        None => request.body(Body::default()),
     };
     let request = request.map_err(|error| error.to_string())?;
 

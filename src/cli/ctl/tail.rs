@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use http_body_util::BodyExt;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use serde_json::Value;
 
 use super::super::{print, print_error, report_write_error};
@@ -12,6 +12,7 @@ use super::call::{DEFAULT_TIMEOUT, with_query};
 use super::client::NodeClient;
 use super::named::SelectedNames;
 use super::{jobs, render};
+use crate::cli::http::RequestError;
 
 #[derive(Debug, Args)]
 pub(super) struct TailArgs {
@@ -26,16 +27,8 @@ pub(super) async fn run(
     args: &TailArgs,
     json: bool,
 ) -> Result<ExitCode, String> {
-    let open = async |details: Option<String>| {
-        let target =
-            with_query("/v1/tail", [("source_id", args.source.clone()), ("details", details)]);
-        client.send_empty(Method::GET, &target, DEFAULT_TIMEOUT).await
-    };
-    let mut response = open(Some("true".to_owned())).await?;
-    // An older node rejects the parameter.
-    if response.status() == StatusCode::BAD_REQUEST {
-        response = open(None).await?;
-    }
+    let target = with_query("/v1/tail", [("source_id", args.source.clone())]);
+    let response = client.send_empty(Method::GET, &target, DEFAULT_TIMEOUT).await?;
     let Some(response) = jobs::successful(response, json).await? else {
         return Ok(ExitCode::FAILURE);
     };
@@ -47,7 +40,7 @@ pub(super) async fn run(
     let mut body = response.into_body();
     let mut buffer = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the connection broke: {error}"))?;
+        let frame = frame.map_err(|error| RequestError::broken(&error).to_string())?;
         buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
 
         // A frame can end within a line, which stays in the buffer.

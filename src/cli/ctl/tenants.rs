@@ -79,8 +79,8 @@ async fn erase(client: &NodeClient, args: &EraseArgs, json: bool) -> Result<Exit
     // The erase proceeds anyway: it also blocks access to hooks that other nodes archived.
     SelectedNames::of(None, Some(tenant), None).check_names(std::slice::from_ref(client)).await;
 
-    // A plan must not promise an erase that the node would reject. Other errors are no verdict: an earlier release lacks
-    // the dry run, and a token that only reads may still see the plan.
+    // A plan must not promise an erase that the node would reject. Other errors are no verdict: a token that only reads
+    // may still see the plan.
     if args.confirm.needs_plan() {
         let target = with_query(&of_tenant(tenant), [("dry_run", Some("true".to_owned()))]);
         let response = client.send_empty(Method::DELETE, &target, jobs::JOB_TIMEOUT).await?;

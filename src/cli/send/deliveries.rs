@@ -38,7 +38,7 @@ struct OpenDelivery {
     held_by: Option<String>,
     last_error: Option<String>,
     response: Option<String>,
-    /// A sentence that begins with "Waits". An older node has none.
+    /// A sentence that begins with "Waits".
     wait: Option<String>,
     wait_until: Option<u64>,
 }
@@ -145,11 +145,7 @@ async fn get(socket: &Path, target: &str) -> Option<(StatusCode, Bytes)> {
 
 /// Returns `None` if the node does not respond, or if it lacks the hook and may not be the one that got it.
 async fn read(socket: &Path, id: &str, is_same_node: bool) -> Option<HookProgress> {
-    let (status, body) = match get(socket, &format!("/v1/hooks/{id}?explain=true")).await? {
-        // An older node rejects the parameter.
-        (StatusCode::BAD_REQUEST, _) => get(socket, &format!("/v1/hooks/{id}")).await?,
-        response => response,
-    };
+    let (status, body) = get(socket, &format!("/v1/hooks/{id}")).await?;
 
     // A node without history and archive forgets a hook with its last delivery.
     if status == StatusCode::NOT_FOUND && is_same_node {

@@ -130,9 +130,10 @@ async fn hook(
     let names = ["all_local", "as_provider", "explain", "with_credentials", "with_source_id"];
     let fields = Fields::read(query.as_deref(), &names)?;
     let options = LineOptions::read(&api, &headers, &fields)?;
-    let explains_waits = fields.flag("explain")?;
+    // The response explains the waits whether or not the caller asks for that.
+    fields.flag("explain")?;
     let refusal = match find_with(&api, id, &fields).await {
-        Ok(found) => return describe(&api, found, options, explains_waits).await.map(Json),
+        Ok(found) => return describe(&api, found, options).await.map(Json),
         Err(refusal) => refusal,
     };
 
@@ -153,7 +154,6 @@ async fn describe(
     api: &Api,
     FoundHook { envelope, seq, location }: FoundHook,
     options: LineOptions,
-    explains_waits: bool,
 ) -> Result<Value, Refusal> {
     let mut hook = api.admin.describe_hook(&envelope, seq);
 
@@ -177,9 +177,6 @@ async fn describe(
 
     // The seq of an archived hook may be another node's.
     hook["deliveries"] = match seq.filter(|_| matches!(location, HookLocation::Local)) {
-        Some(seq) if explains_waits => {
-            api.admin.explained_deliveries_of(seq).await.map_err(failed)?
-        }
         Some(seq) => api.admin.deliveries_of(seq).await.map_err(failed)?,
         None => json!([]),
     };

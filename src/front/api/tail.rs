@@ -25,13 +25,9 @@ pub(super) fn routes() -> Table<Api> {
 async fn tail(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Response, Response> {
     let fields = Fields::read(query.as_deref(), &["source_id", "details"])?;
     let source_id = fields.text("source_id").map(str::to_owned);
-    let tail = &api.metrics.tail;
-    let reader = if fields.flag("details")? {
-        tail.read_with_details(source_id)
-    } else {
-        tail.read(source_id)
-    };
-    let reader = reader.ok_or_else(|| {
+    // The lines have their details whether or not the caller asks for them.
+    fields.flag("details")?;
+    let reader = api.metrics.tail.read(source_id).ok_or_else(|| {
         let message = format!("the node already streams to {MAX_READERS} readers");
         unavailable(&json!({"error": "too_many_readers", "message": message}))
     })?;

@@ -35,9 +35,9 @@ async fn sign(
     body: Bytes,
 ) -> Result<Json<TestRequest>, Refusal> {
     let fields = Fields::read(query.as_deref(), &["source", "key", "tenant", "sample"])?;
-    // The sample is in the body. The parameter announces it, because an earlier release rejects the parameter, whereas
-    // it would ignore the body.
-    let sample = fields.parsed("sample", |_| serde_json::from_slice::<Sample>(&body).ok())?;
+    let sample =
+        if body.is_empty() { Ok(Sample::default()) } else { serde_json::from_slice(&body) };
+    let sample = sample.map_err(|_| InvalidFilter::of("sample"))?;
     let source = fields.text("source").ok_or_else(|| InvalidFilter::of("source"))?;
     let key = fields.text("key").ok_or_else(|| InvalidFilter::of("key"))?;
     let tenant = fields.text("tenant");
@@ -46,8 +46,7 @@ async fn sign(
     let set = control.api.admin.sources().map_err(|error| Refusal::from(failed(error)))?;
     let (id, spec) = find_source(&config, &set, source, tenant)?;
 
-    let request =
-        TestRequest::new(&config.http, id, spec, tenant, key, &sample.unwrap_or_default());
+    let request = TestRequest::new(&config.http, id, spec, tenant, key, &sample);
     let request = request.map_err(|message| cannot_sign(&message))?.with_public_host(&config, spec);
 
     control.api.admin.handles.audit.record(Entry::new("source.test_hook", id)).await;

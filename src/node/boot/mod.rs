@@ -447,7 +447,7 @@ impl<'a> Boot<'a> {
         options.fleet = super::rescue::setup(&config.active).await;
 
         // Subscribe before the tree starts, because it delivers its backlog immediately.
-        let events = show_overview.and_then(|_| front.metrics.tail.read_with_details(None));
+        let events = show_overview.and_then(|_| front.metrics.tail.read(None));
         let overview = NodeOverview { config: config.now(), ports: front.sockets.ports, events };
 
         let make_front: MakeFront = Arc::new(move |handles| front.children(handles));

@@ -423,7 +423,7 @@ impl Scene {
     }
 
     async fn sentence(&self) -> Option<String> {
-        let last = self.admin.explained_deliveries_of(self.last()).await.unwrap();
+        let last = self.admin.deliveries_of(self.last()).await.unwrap();
         let first = self.admin.deliveries_of(Seq::FIRST).await.unwrap();
         let sentence = last[0]["wait"].as_str()?.replace(last[0]["id"].as_str().unwrap(), "LAST");
         Some(sentence.replace(first[0]["id"].as_str().unwrap_or("FIRST"), "FIRST"))

@@ -54,10 +54,7 @@ enum RequestFailure {
 impl RequestFailure {
     fn of_response(status: StatusCode, body: &[u8]) -> Self {
         let error: Value = serde_json::from_slice(body).unwrap_or_default();
-        if error["field"] == "after" && error["message"].is_null() {
-            return Self::Rejected("the node is too old for --follow; upgrade it".to_owned());
-        }
-        let why = render::search_error_response(status, &error);
+        let why = render::error_response(status, &error);
         if status.is_server_error() { Self::Temporary(why) } else { Self::Rejected(why) }
     }
 }

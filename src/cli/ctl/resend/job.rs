@@ -26,11 +26,8 @@ type SearchParameters = [(&'static str, String)];
 fn request(args: &ResendArgs, parameters: &SearchParameters) -> Value {
     let mut request = json!({
         "kind": JobKind::RESEND, "to_sink": args.to_sink, "undelivered_only": args.undelivered, "rate": args.rate,
+        "skipped": args.skipped,
     });
-    // An earlier release rejects the field.
-    if args.skipped {
-        request["skipped"] = json!(true);
-    }
     for (name, value) in parameters {
         request[name] = json!(value);
     }

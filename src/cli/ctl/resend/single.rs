@@ -28,15 +28,8 @@ const STRANDED: &str = "the sink is disabled or gone. Enable it, or if it was re
 struct ResendFailure(Value);
 
 impl ResendFailure {
-    /// `text` starts with its code and a colon, if it has one.
     fn of_text(text: String) -> Self {
-        match text
-            .split_once(": ")
-            .filter(|(code, _)| ["hook_not_found", "ambiguous_id"].contains(code))
-        {
-            Some((code, message)) => Self(json!({"error": code, "message": message})),
-            None => Self(json!({"error": "request_failed", "message": text})),
-        }
+        Self(json!({"error": "request_failed", "message": text}))
     }
 
     fn is_not_found(&self) -> bool {
@@ -53,7 +46,6 @@ impl ResendFailure {
 
     fn text(&self) -> String {
         match (self.0["error"].as_str(), self.0["message"].as_str()) {
-            (Some("not_found"), _) => "the node is too old for this command; upgrade it".to_owned(),
             (Some("request_failed" | "hook_not_found" | "ambiguous_id"), Some(text)) => {
                 text.to_owned()
             }
@@ -143,7 +135,7 @@ impl HookRequest<'_> {
         let failure = match identify(nodes, typed_id, true).await {
             Ok(Some(id)) => return self.best_plan(nodes, &id).await,
             Ok(None) => not_found,
-            Err(why) => ResendFailure::of_text(why),
+            Err(why) => ResendFailure(json!(why)),
         };
 
         for node in nodes.iter().filter(|_| failure.is_not_found()) {

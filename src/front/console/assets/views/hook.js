@@ -188,7 +188,7 @@ export function hook(page, isDirect) {
       if (own.length) refresh();
     }
   };
-  const read = () => get(`v1/hooks/${encodeURIComponent(page.id)}`, { explain: 'true', with_source_id: 'true' });
+  const read = () => get(`v1/hooks/${encodeURIComponent(page.id)}`, { with_source_id: 'true' });
   /** @type {Promise<Hook>} */
   const first = read().then((/** @type {Hook} */ own) => {
     const [shownBody, headers] = payload(page, own, (name) => {

@@ -48,7 +48,7 @@ export function liveTail(page) {
   (async () => {
     while (!page.signal.aborted) {
       try {
-        const batches = await tail({ source_id, details: 'true' }, page.signal);
+        const batches = await tail({ source_id }, page.signal);
         [isConnected, error, isStale] = [true, null, true];
         for await (const batch of batches) {
           const own = batch.filter(({ event }) => !wanted || event === wanted || event === 'dropped');
