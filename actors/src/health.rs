@@ -86,6 +86,7 @@ use crate::last_error::LastError;
 use crate::lifecycle::LifecycleStatus;
 pub use crate::monitor::HealthSettings;
 use crate::monitor::MonitorMemory;
+use crate::monitor::Reports;
 use crate::ports::DiskRoom;
 use crate::replay::JobView;
 use crate::store::LostWrites;
@@ -107,6 +108,7 @@ pub struct Health {
     pub now_ms: u64,
     pub(crate) settings: HealthSettings,
     pub(crate) memory: MonitorMemory,
+    reports: Reports,
     /// A sentence for each fact that could not be read.
     pub unknown: Vec<String>,
     pub(crate) ready: Option<ReadyChecks>,

@@ -1,23 +1,15 @@
-//! The settings of the [health monitor](crate::health), its memory, and the messages that other actors send to it.
+//! The settings of the [health monitor](crate::health), its memory, and the reports of other actors.
 //!
-//! Only the monitor writes its memory. Other actors send a [`MonitorReport`] to an inbox, which the monitor empties at each tick.
-//! A mailbox would not do: it ends with a crash, and the monitor may be waiting for the store, or absent, as in a drain.
-//!
-//! Invariants:
-//!
-//! 1. The inbox and the memory outlive the monitor, and a report moves from one to the other atomically.
-//! 2. A reading includes the reports in the inbox, so it never waits for the monitor.
-//! 3. The inbox has at most one report of each subject.
+//! Each subject has one writer, and its own channel. A report is the complete state of its subject, and the channel outlives the
+//! monitor. So a reading of the health has it immediately, also while the monitor is stuck, restarting or absent, as in a drain.
 
 use std::collections::BTreeMap;
-use std::mem::discriminant;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::ports::lock;
 use crate::store::losses::Loss;
 use crate::store::uptime::Uptime;
 
@@ -88,138 +80,64 @@ pub(crate) struct MonitorMemory {
     /// The reason that the stored tallies have not been read.
     pub(crate) load_error: Option<String>,
     pub(crate) has_loaded: bool,
-    pub(crate) has_reload_failed: bool,
-    /// The number of panics in the process, and the time at which it last grew.
-    pub(crate) panic_count: u64,
-    pub(crate) panicked_at: Option<Instant>,
-    pub(crate) unused_sockets: Vec<String>,
-    /// The last error of each failing URL of the notifier, by its key in the configuration.
-    pub(crate) notify_failures: BTreeMap<String, String>,
-    /// The wrong response in the last probe of each object store, by its purposes: `segments, backup`.
-    pub(crate) object_store_faults: BTreeMap<String, String>,
-    /// The notifier's checks of `http.public_url`.
-    pub(crate) public_url: Option<PublicUrlHealth>,
     pub(crate) uptime: Option<Uptime>,
 }
 
-/// A message to the monitor. It has the complete state of its subject, so it replaces any earlier one.
-#[derive(Clone, Debug)]
-pub(crate) enum MonitorReport {
-    Reloaded {
-        is_ok: bool,
-    },
-    /// The number of panics in the process has grown to `total`.
-    Panicked {
-        total: u64,
-        at: Instant,
-    },
-    /// The addresses of the inherited sockets that no listener serves.
-    UnusedSockets(Vec<String>),
-    /// The wrong response, if any, in the last probe of the object store with these purposes.
-    ObjectStoreProbed {
-        purposes: String,
-        fault: Option<String>,
-    },
-    /// The notifier's failing URLs, and its checks of `http.public_url`.
-    Notifier {
-        failures: BTreeMap<String, String>,
-        public_url: Option<PublicUrlHealth>,
-    },
+/// The panics of the process.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Panics {
+    pub(crate) count: u64,
+    /// The time at which the count last grew.
+    pub(crate) last_at: Option<Instant>,
 }
 
-impl MonitorReport {
-    /// Each object store is a subject, and so is each other kind of report.
-    fn has_same_subject(&self, other: &Self) -> bool {
-        match (self, other) {
-            (
-                Self::ObjectStoreProbed { purposes, .. },
-                Self::ObjectStoreProbed { purposes: other_purposes, .. },
-            ) => purposes == other_purposes,
-            (_, _) => discriminant(self) == discriminant(other),
-        }
-    }
-}
-
-impl MonitorMemory {
-    fn apply(&mut self, report: MonitorReport) {
-        match report {
-            MonitorReport::Reloaded { is_ok } => self.has_reload_failed = !is_ok,
-            MonitorReport::Panicked { total, at } => {
-                self.panic_count = total;
-                self.panicked_at = Some(at);
-            }
-            MonitorReport::UnusedSockets(addresses) => self.unused_sockets = addresses,
-            MonitorReport::ObjectStoreProbed { purposes, fault: Some(fault) } => {
-                self.object_store_faults.insert(purposes, fault);
-            }
-            MonitorReport::ObjectStoreProbed { purposes, fault: None } => {
-                self.object_store_faults.remove(&purposes);
-            }
-            MonitorReport::Notifier { failures, public_url } => {
-                self.notify_failures = failures;
-                self.public_url = public_url;
-            }
-        }
-    }
-}
-
-/// The reports that the monitor has not applied yet.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ReportInbox(Arc<Mutex<Vec<MonitorReport>>>);
+pub(crate) struct NotifierReport {
+    /// The last error of each failing URL, by its key in the configuration.
+    pub(crate) failures: BTreeMap<String, String>,
+    /// The checks of `http.public_url`.
+    pub(crate) public_url: Option<PublicUrlHealth>,
+}
+
+/// The latest report of each subject.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reports {
+    pub(crate) has_reload_failed: bool,
+    pub(crate) panics: Panics,
+    /// The addresses of the inherited sockets that no listener serves.
+    pub(crate) unused_sockets: Vec<String>,
+    /// The wrong response in the last probe of each object store, by its purposes: `segments, backup`.
+    pub(crate) object_store_faults: BTreeMap<String, String>,
+    pub(crate) notifier: NotifierReport,
+}
+
+/// The channel of each field of [`Reports`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReportChannels {
+    pub(crate) has_reload_failed: watch::Sender<bool>,
+    pub(crate) panics: watch::Sender<Panics>,
+    pub(crate) unused_sockets: watch::Sender<Vec<String>>,
+    pub(crate) object_store_faults: watch::Sender<BTreeMap<String, String>>,
+    pub(crate) notifier: watch::Sender<NotifierReport>,
+}
+
+impl ReportChannels {
+    pub(crate) fn latest(&self) -> Reports {
+        Reports {
+            has_reload_failed: *self.has_reload_failed.borrow(),
+            panics: *self.panics.borrow(),
+            unused_sockets: self.unused_sockets.borrow().clone(),
+            object_store_faults: self.object_store_faults.borrow().clone(),
+            notifier: self.notifier.borrow().clone(),
+        }
+    }
+}
 
 /// Cheap to clone; survives restarts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MonitorHandle {
     pub(crate) settings: HealthSettings,
-    /// The monitor's status. Other actors use [`Self::send`] and [`Self::read`].
+    /// Only the monitor writes it.
     pub(crate) memory: watch::Sender<MonitorMemory>,
-    pub(crate) inbox: ReportInbox,
-}
-
-impl MonitorHandle {
-    /// Never waits or fails. The next [`Self::read`] includes the report.
-    pub(crate) fn send(&self, report: MonitorReport) {
-        let mut reports = lock(&self.inbox.0);
-        reports.retain(|earlier| !earlier.has_same_subject(&report));
-        reports.push(report);
-    }
-
-    /// Returns the memory as it will be once the monitor has applied its inbox.
-    pub(crate) fn read(&self) -> MonitorMemory {
-        let reports = lock(&self.inbox.0);
-        let mut memory = self.memory.borrow().clone();
-        reports.iter().for_each(|report| memory.apply(report.clone()));
-        memory
-    }
-
-    /// Moves the reports from the inbox into the memory. Only the monitor calls it.
-    pub(crate) fn apply_reports(&self) {
-        // The inbox stays locked, so that a reading finds each report in one of the two.
-        let mut reports = lock(&self.inbox.0);
-        self.memory.send_modify(|memory| reports.drain(..).for_each(|report| memory.apply(report)));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_flood_of_reports_leaves_the_last_of_each_subject() {
-        let monitor = MonitorHandle::default();
-        for round in 0..=1_000 {
-            monitor.send(MonitorReport::Reloaded { is_ok: round < 1_000 });
-            for purposes in ["backup", "segments"] {
-                let fault = Some(round.to_string());
-                monitor.send(MonitorReport::ObjectStoreProbed { purposes: purposes.into(), fault });
-            }
-        }
-        assert_eq!(lock(&monitor.inbox.0).len(), 3);
-
-        monitor.apply_reports();
-        assert_eq!(lock(&monitor.inbox.0).len(), 0);
-        let memory = monitor.read();
-        assert!(memory.has_reload_failed);
-        assert_eq!(Vec::from_iter(memory.object_store_faults.values()), ["1000", "1000"]);
-    }
+    pub(crate) reports: ReportChannels,
 }

@@ -11,7 +11,7 @@ use crate::health::{Health, Kind, Probe, entry_dismissal};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::monitor::MonitorReport;
+use crate::monitor::Panics;
 use crate::store::losses::{Dismissal, LossKey};
 use crate::store::undelivered::{DEAD, QUARANTINED, WAITING};
 
@@ -54,29 +54,32 @@ impl Admin {
     /// Records the result of a reload of the configuration.
     #[doc(hidden)]
     pub fn note_reload(&self, is_ok: bool) {
-        self.handles.monitor.send(MonitorReport::Reloaded { is_ok });
+        self.handles.monitor.reports.has_reload_failed.send_replace(!is_ok);
     }
 
     /// Records the number of panics since the start of the process.
     #[doc(hidden)]
     pub fn note_panics(&self, total: u64) {
-        let monitor = &self.handles.monitor;
-        if monitor.read().panic_count < total {
-            monitor.send(MonitorReport::Panicked { total, at: Instant::now() });
-        }
+        self.handles.monitor.reports.panics.send_modify(|panics| {
+            if panics.count < total {
+                *panics = Panics { count: total, last_at: Some(Instant::now()) };
+            }
+        });
     }
 
     /// Records the addresses of the inherited sockets that no listener serves.
     #[doc(hidden)]
     pub fn note_unused_sockets(&self, addresses: Vec<String>) {
-        self.handles.monitor.send(MonitorReport::UnusedSockets(addresses));
+        self.handles.monitor.reports.unused_sockets.send_replace(addresses);
     }
 
     /// Records the wrong response, if any, that the last probe got from the object store with these purposes.
     #[doc(hidden)]
     pub fn note_object_store_fault(&self, purposes: &str, fault: Option<String>) {
-        let purposes = purposes.to_owned();
-        self.handles.monitor.send(MonitorReport::ObjectStoreProbed { purposes, fault });
+        self.handles.monitor.reports.object_store_faults.send_modify(|faults| {
+            faults.remove(purposes);
+            faults.extend(fault.map(|fault| (purposes.to_owned(), fault)));
+        });
     }
 
     /// Durably hides the findings with this id, or of this kind, until they grow. Returns their ids, and the number of their hooks.

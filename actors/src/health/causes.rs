@@ -162,7 +162,7 @@ fn clock(health: &Health, finder: &mut Finder<'_>) {
 
 fn node(health: &Health, finder: &mut Finder<'_>) {
     // The item of an actor already reports its panic.
-    let mut panicked_at = health.memory.panicked_at;
+    let mut panicked_at = health.reports.panics.last_at;
     for child in &health.tree {
         let id = &*child.id;
         let age = child.since.elapsed();
@@ -184,14 +184,14 @@ fn node(health: &Health, finder: &mut Finder<'_>) {
             .detail("The log has the cause, after \"a thread panicked\".");
     }
 
-    if health.memory.has_reload_failed {
+    if health.reports.has_reload_failed {
         finder
             .add(Kind::ReloadFailed, Warning, Subject::Node)
             .title("The last reload failed")
             .detail("The previous configuration is still active.");
     }
 
-    for address in &health.memory.unused_sockets {
+    for address in &health.reports.unused_sockets {
         finder
             .add(Kind::SocketUnused, Warning, Subject::Part(address))
             .title(format!("No listener serves the inherited socket {address}"))
@@ -403,7 +403,7 @@ fn only_local(health: &Health, finder: &mut Finder<'_>) {
 }
 
 fn object_stores(health: &Health, finder: &mut Finder<'_>) {
-    for (purposes, fault) in &health.memory.object_store_faults {
+    for (purposes, fault) in &health.reports.object_store_faults {
         let first_purpose = purposes.split(',').next().unwrap_or_default();
         finder
             .add_escalating(Kind::ObjectStoreFaulty, Subject::Part(first_purpose), BUCKET_GRACE)

@@ -178,8 +178,6 @@ impl MonitorState {
         // Measure this before any wait: a late tick shows that the process was frozen.
         let late = self.next_tick.elapsed();
 
-        self.handles.monitor.apply_reports();
-
         let ready = timeout(STORE_WAIT, ReadyChecks::read(&self.handles, Probe::Skip)).await.ok();
         let is_ready = ready.as_ref().is_some_and(|ready| ready.cause().is_none());
         let keys_are_durable = self.commits_advance() && is_ready;

@@ -31,7 +31,7 @@ impl Health {
 
 /// A failing URL is only a warning. Its service is what would page, and no hook depends on it.
 pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
-    for (key, error) in &health.memory.notify_failures {
+    for (key, error) in &health.reports.notifier.failures {
         finder
             .add(Kind::NotifyFailing, Severity::Warning, Subject::Part(key))
             .title(format!("Requests to {key} are failing"))

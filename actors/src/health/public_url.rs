@@ -10,7 +10,7 @@ use crate::store::losses::Loss;
 
 pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
     let Some(PublicUrlHealth { address, error, failing_since_ms, outage }) =
-        &health.memory.public_url
+        &health.reports.notifier.public_url
     else {
         return;
     };

@@ -145,7 +145,8 @@ impl Health {
             now_ms: handles.clock.now_ms(),
             clock_doubt_ms: handles.clock.far_ahead_of_ms(),
             settings: handles.monitor.settings.clone(),
-            memory: handles.monitor.read(),
+            memory: handles.monitor.memory.borrow().clone(),
+            reports: handles.monitor.reports.latest(),
             tree: handles.board.report(),
             fleet: handles.fleet.now(),
             ..Self::default()

@@ -24,7 +24,7 @@ use super::record::{RecordFile, RecordWriter};
 use super::setup::{NotifyFailure, NotifySetup, request};
 use crate::admin::Admin;
 use crate::health::{Health, Probe, Severity};
-use crate::monitor::MonitorReport;
+use crate::monitor::NotifierReport;
 use crate::supervision::{ChildSpec, Crash, Shutdown, Slot, Tasks, told_to_crash};
 
 /// The record is always current, so a stop has nothing to finish.
@@ -367,7 +367,12 @@ impl NotifierState {
         }
 
         let public_url = self.setup.public_url.as_deref().map(|url| self.public_url.health(url));
-        self.admin.handles.monitor.send(MonitorReport::Notifier { failures, public_url });
+        self.admin
+            .handles
+            .monitor
+            .reports
+            .notifier
+            .send_replace(NotifierReport { failures, public_url });
     }
 }
 
