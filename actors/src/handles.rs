@@ -25,6 +25,7 @@ use crate::fleet::{BucketPeers, FleetHandle};
 use crate::history::Coverage;
 use crate::intake::IntakeHandle;
 use crate::lifecycle::LifecycleHandle;
+use crate::lifetimes::Lifetimes;
 use crate::model::audit::Caller;
 use crate::model::units::DAY_MS;
 use crate::monitor::MonitorHandle;
@@ -75,13 +76,11 @@ pub struct Handles {
     pub claim_sweeper: SweeperHandle,
     pub lifecycle: LifecycleHandle,
     pub dlq: DlqHandle,
-    /// `queue.dlq.retention_days` at boot.
-    dlq_days: Option<u64>,
+    /// Only a reload writes it.
+    pub(crate) lifetimes: watch::Sender<Lifetimes>,
     pub erases: EraseHandle,
     /// The receive time of the oldest hook in history, as its sweeper last saw it.
     pub(crate) history_oldest_ms: watch::Sender<Option<u64>>,
-    /// `history.retention_days` at boot; `None` without history.
-    history_days: Option<u32>,
     pub replays: ReplayHandle,
     pub(crate) catch_up: CatchUpHandle,
     #[doc(hidden)]
@@ -108,9 +107,7 @@ impl Handles {
     pub(crate) fn coverage(&self) -> Coverage {
         let clock = &self.clock;
         let is_direct = self.direct.is_some();
-        let days = self
-            .history_days
-            .map(|days| self.store.lifetime(days, |reloaded| reloaded.history_days));
+        let days = self.store.keeps_history.then(|| self.lifetimes.borrow().history_days);
         let archive = self.archive.archive().filter(|_| self.has_role("storage") && !is_direct);
         Coverage {
             store: self.store.clone(),
@@ -122,11 +119,6 @@ impl Handles {
                 .map(|days| clock.retention_ms().saturating_sub(u64::from(days) * DAY_MS)),
             archive_since_ms: archive.map(Archive::retained_since_ms),
         }
-    }
-
-    /// Returns the current `queue.dlq.retention_days`.
-    pub(crate) fn dlq_days(&self) -> Option<u64> {
-        self.store.lifetime(self.dlq_days, |reloaded| reloaded.dlq_days)
     }
 
     /// Whether the node opens a store. A claim gateway that runs alone does not.
@@ -146,8 +138,8 @@ impl Handles {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let direct = direct(&options.mode);
-        let history = if direct.is_none() { options.history } else { None };
-        let store = StoreHandle::new(ports.engine.shared_volume(), history.is_some());
+        let keeps_history = direct.is_none() && options.history.is_some();
+        let store = StoreHandle::new(ports.engine.shared_volume(), keeps_history);
         let audit = AuditHandle::new(&store, options.lifecycle.is_some());
 
         let ledger = Ledger::with_intake(intake(ports, options));
@@ -161,7 +153,8 @@ impl Handles {
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
         let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
 
-        let archive = archive(ports, options, &store);
+        let lifetimes = watch::Sender::new(options.lifetimes(settings));
+        let archive = archive(ports, options, &store, lifetimes.subscribe());
         let mark = SyncedMark::default();
         let restore_watcher = Slot::default();
         Self {
@@ -188,11 +181,10 @@ impl Handles {
             scrub: ScrubHandle::default(),
             erases: EraseHandle::default(),
             history_oldest_ms: watch::Sender::default(),
-            history_days: history.map(|history| history.retention_days),
             recount: RecountHandle::default(),
             backlogs: BacklogHandle::default(),
             dlq,
-            dlq_days: options.dlq.retention_days,
+            lifetimes,
             replays: ReplayHandle::default(),
             catch_up: CatchUpHandle::default(),
             fleet: FleetHandle::new(options.fleet.as_ref()),
@@ -307,16 +299,22 @@ fn direct(mode: &Mode) -> Option<DirectHandle> {
 
 fn backup(ports: &Ports, options: &NodeOptions, audit: &AuditHandle) -> BackupHandle {
     let setup = options.backup.as_ref();
-    BackupHandle::new(setup, options.backup_keep_days, &ports.cpu, &ports.events, audit.changes())
+    BackupHandle::new(setup, &ports.cpu, &ports.events, audit.changes())
 }
 
-fn archive(ports: &Ports, options: &NodeOptions, store: &StoreHandle) -> Option<Archive> {
+fn archive(
+    ports: &Ports,
+    options: &NodeOptions,
+    store: &StoreHandle,
+    lifetimes: watch::Receiver<Lifetimes>,
+) -> Option<Archive> {
     let protection = match (&options.intake, &options.backup) {
         (Some(_), _) => Protection::Log,
         (None, Some(_)) => Protection::Backups,
         (None, None) => Protection::None,
     };
-    let archive = Archive::new(options.archive.as_ref()?, store, &ports.cpu, &ports.clock);
+    let archive =
+        Archive::new(options.archive.as_ref()?, store, &ports.cpu, &ports.clock, lifetimes);
     let archive = archive.with_codecs(options.codecs.clone());
     let archive = archive.protected_by(protection).among(peer_reader(ports, options));
     let archive = archive.moving_from(options.local_archive.as_ref(), options.begins_archive_move);

@@ -60,6 +60,7 @@ pub mod history;
 pub mod intake;
 mod last_error;
 pub mod lifecycle;
+pub mod lifetimes;
 pub mod migrate;
 mod monitor;
 pub mod node;

@@ -17,6 +17,7 @@ use crate::fleet::FleetSetup;
 use crate::history::HistoryConfig;
 use crate::intake::IntakeSetup;
 use crate::lifecycle::LifecycleSink;
+use crate::lifetimes::Lifetimes;
 use crate::model::archive::Codecs;
 use crate::model::retry::Retries;
 use crate::model::value_version::ValueVersion;
@@ -174,8 +175,26 @@ impl NodeOptions {
         self.max_connections.map_or(MAX_WAITING, |connections| MAX_WAITING.min(connections / 2))
     }
 
-    /// Returns the retries of a sink that has none of its own, until a reload changes them.
-    pub(crate) fn retries(&self, settings: &NodeSettings) -> Retries {
+    /// Returns the lifetimes that apply until a reload changes them.
+    pub(crate) fn lifetimes(&self, settings: &NodeSettings) -> Lifetimes {
+        let archive = self.archive.as_ref().map(|archive| &archive.config);
+        let history = self.history.unwrap_or_default();
+        Lifetimes {
+            retry: self.retries(settings),
+            archive_days: archive.and_then(|archive| archive.retention_days),
+            catalogue_days: archive.map_or(0, |archive| archive.catalogue_retention_days),
+            quarantine_days: settings.quarantine.retention_days,
+            dlq_days: self.dlq.retention_days,
+            audit_days: self.audit.retention_days,
+            history_days: history.retention_days,
+            history_max_bytes: history.max_bytes,
+            backup_count: self.backup.as_ref().map_or(0, |backup| backup.settings.keep),
+            backup_days: self.backup_keep_days,
+        }
+    }
+
+    /// Returns the retries of a sink that has none of its own.
+    fn retries(&self, settings: &NodeSettings) -> Retries {
         let mut retries = Retries::new(settings.dispatch.retry.into(), self.retry_max_elapsed_ms);
         retries.slow_repeats = self.slow_repeats;
         retries.max_elapsed_is_default = self.max_elapsed_is_default;

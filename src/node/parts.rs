@@ -6,11 +6,11 @@ use ankusa_actors::archive::ArchiveSetup;
 use ankusa_actors::catch_up::CatchUpSetup;
 use ankusa_actors::edge::source_store::SecretsSetup;
 use ankusa_actors::lifecycle::LifecycleSink;
+use ankusa_actors::lifetimes::Lifetimes;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{Mode, NodeOptions, NodeSettings, Roles};
 use ankusa_actors::sources::{BuildSource, Source, SourceSetup, Sources, StoreSetup};
-use ankusa_actors::store::Lifetimes;
 
 use super::{sink_history, stores};
 use crate::config::{CompactionStyle, Config, LifecycleConfig, Role, SourceStoreType, WalType};

@@ -19,6 +19,7 @@ pub(crate) const ORDER: &[&str] = &[
     "spans",
     "steady",
     "last_error",
+    "lifetimes",
     "tallies",
     "sources",
     "store",

@@ -7,9 +7,9 @@ use crate::dispatch::{SinkChoice, SinkRef};
 use crate::edge::RateLimitsConfig;
 use crate::edge::source_store::SourceStoreMsg;
 use crate::lifecycle::LifecycleSink;
+use crate::lifetimes::Lifetimes;
 use crate::model::sink_change::{SinkChange, SinkEffect};
 use crate::sources::Sources;
-use crate::store::Lifetimes;
 
 /// The tries to reach a source store that is restarting, and the wait after each.
 const REBUILD_TRIES: usize = 50;
@@ -85,7 +85,7 @@ impl Admin {
     /// Replaces the lifetimes and, if they were built again, the sinks of lifecycle events.
     #[doc(hidden)]
     pub fn apply_reloaded(&self, lifetimes: Lifetimes, lifecycle: Option<Vec<LifecycleSink>>) {
-        self.handles.store.set_lifetimes(lifetimes);
+        self.handles.lifetimes.send_replace(lifetimes);
         if lifecycle.is_some() {
             self.handles.lifecycle.rebuilt.send_replace(lifecycle);
         }

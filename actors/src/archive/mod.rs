@@ -73,9 +73,11 @@ pub use verify::{BadObject, VerifyReport};
 use self::bucket::Bucket;
 use self::error::ObjectResult;
 use crate::backup::BackupHandle;
+use crate::lifetimes::Lifetimes;
 use crate::model::archive::Codecs;
 use crate::ports::{Blob, Clock, Cpu};
 use crate::store::StoreHandle;
+use tokio::sync::watch;
 
 /// The two tiers of one node, and the settings that apply to them. Cheap to clone.
 #[derive(Clone)]
@@ -85,6 +87,7 @@ pub struct Archive {
     read_ahead: Option<Arc<dyn Blob>>,
     store: StoreHandle,
     config: Arc<ArchiveConfig>,
+    lifetimes: watch::Receiver<Lifetimes>,
     clock: Arc<dyn Clock>,
     protection: Protection,
     /// `None` without `intake.peers`.
@@ -99,12 +102,14 @@ impl Archive {
         store: &StoreHandle,
         cpu: &Arc<dyn Cpu>,
         clock: &Arc<dyn Clock>,
+        lifetimes: watch::Receiver<Lifetimes>,
     ) -> Self {
         Self {
             bucket: Bucket::new(setup, Arc::clone(cpu), store),
             read_ahead: None,
             store: store.clone(),
             config: Arc::new(setup.config.clone()),
+            lifetimes,
             clock: Arc::clone(clock),
             protection: Protection::None,
             peers: None,

@@ -94,9 +94,7 @@ impl Archive {
 
     /// Objects with only older hooks are deleted; `None` if objects are kept.
     pub(super) fn object_cutoff_ms(&self) -> Option<u64> {
-        let days =
-            self.store.lifetime(self.config.retention_days, |reloaded| reloaded.archive_days);
-        days.map(|days| self.cutoff_ms(days))
+        self.lifetimes.borrow().archive_days.map(|days| self.cutoff_ms(days))
     }
 
     fn catalogue_cutoff_ms(&self) -> u64 {
@@ -104,8 +102,7 @@ impl Archive {
         if self.store.shared_volume.is_archive_expendable {
             return 0;
         }
-        let at_boot = self.config.catalogue_retention_days;
-        self.cutoff_ms(self.store.lifetime(at_boot, |reloaded| reloaded.catalogue_days))
+        self.cutoff_ms(self.lifetimes.borrow().catalogue_days)
     }
 
     /// Segments with only older hooks leave the catalogue.

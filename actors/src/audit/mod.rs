@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use tokio::sync::watch;
 use tracing::warn;
 
 pub use actions::Pending;
@@ -37,6 +38,7 @@ pub use read::{AuditPage, StoredRow};
 use self::actions::{Finished, WaitingRows};
 use self::handle::Commit;
 use self::trail::Trail;
+use crate::lifetimes::Lifetimes;
 use crate::model::audit::{Caller, Entry};
 use crate::ports::{Clock, Entropy, Events, KvError};
 use crate::store::SOON;
@@ -78,6 +80,7 @@ impl Crash for AuditMsg {
 #[derive(Clone)]
 pub struct AuditArgs {
     pub(crate) config: AuditConfig,
+    pub(crate) lifetimes: watch::Receiver<Lifetimes>,
     pub(crate) instance: String,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,

@@ -103,8 +103,7 @@ impl AuditState {
         }
 
         let args = &self.trail.args;
-        let days =
-            self.trail.store().lifetime(args.config.retention_days, |reloaded| reloaded.audit_days);
+        let days = args.lifetimes.borrow().audit_days;
         let kept_since_ms = args.clock.retention_ms().saturating_sub(days.saturating_mul(DAY_MS));
         let published_seq = args.handle.cursor()?.unwrap_or(u64::MAX);
 

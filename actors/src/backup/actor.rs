@@ -21,6 +21,7 @@ use super::run::{RunPurpose, Uploader};
 use super::standing::read_lineage;
 use super::{BackupError, BackupHandle, BackupSettings, CheckpointSource, RunReport, TargetName};
 use crate::last_error::LastError;
+use crate::lifetimes::Lifetimes;
 use crate::model::retry::{Next, RetryPolicy};
 use crate::ports::{BackupEvent, Clock, Entropy, Event, Events};
 use crate::supervision::{Crash, Tasks, told_to_crash};
@@ -67,6 +68,7 @@ impl Crash for BackupMsg {
 #[derive(Clone)]
 pub struct BackupArgs {
     pub settings: BackupSettings,
+    pub lifetimes: watch::Receiver<Lifetimes>,
     pub source: CheckpointSource,
     /// The nonce of this process. It must survive restarts of the actor.
     pub writer: String,

@@ -115,8 +115,6 @@ pub(crate) struct RestoreObstacles {
 pub struct BackupHandle {
     /// `None` if backups are disabled.
     enabled: Option<Arc<EnabledBackups>>,
-    /// `backup.keep_days`.
-    pub(super) keep_days: Option<u32>,
     events: Arc<dyn Events>,
     pub(super) status: watch::Sender<BackupStatus>,
     /// The error in `status`, which cannot grow, with its cause.
@@ -135,7 +133,6 @@ pub struct BackupHandle {
 impl BackupHandle {
     pub(crate) fn new(
         setup: Option<&BackupSetup>,
-        keep_days: Option<u32>,
         cpu: &Arc<dyn Cpu>,
         events: &Arc<dyn Events>,
         changes: watch::Receiver<()>,
@@ -145,7 +142,6 @@ impl BackupHandle {
             targets: setup.targets(cpu),
         });
         Self {
-            keep_days,
             enabled: enabled.map(Arc::new),
             events: Arc::clone(events),
             status: watch::Sender::new(BackupStatus {

@@ -130,12 +130,8 @@ impl Uploader {
     }
 
     pub(super) fn retention(&self) -> BackupRetention {
-        let at_boot =
-            BackupRetention { keep: self.args.settings.keep, days: self.args.handle.keep_days };
-        self.args.source.store.lifetime(at_boot, |reloaded| BackupRetention {
-            keep: reloaded.backup_count,
-            days: reloaded.backup_days,
-        })
+        let lifetimes = self.args.lifetimes.borrow();
+        BackupRetention { keep: lifetimes.backup_count, days: lifetimes.backup_days }
     }
 
     pub(super) fn destination(&mut self, target: TargetName) -> &mut Destination {

@@ -63,6 +63,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use tokio::sync::watch;
 
 pub use backpressure::Linger;
 pub use config::{DispatchConfig, RetryConfig, ShareConfig};
@@ -103,6 +104,7 @@ pub use state::{decode_failing_sinks, encode_failing_sinks};
 use self::operator::replay::ReplayScope;
 use crate::audit::AuditHandle;
 use crate::claim_check::CheckIn;
+use crate::lifetimes::Lifetimes;
 use crate::model::ids::HookId;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Entropy, Events, KvError};
@@ -184,14 +186,7 @@ impl Crash for DispatchMsg {
 #[derive(Clone)]
 pub struct DispatchArgs {
     pub config: DispatchConfig,
-    /// `dispatch.retry.max_elapsed_ms`.
-    pub retry_max_elapsed_ms: Option<u64>,
-    /// `dispatch.retry.slow_repeats`.
-    #[doc(hidden)]
-    pub slow_repeats: bool,
-    /// See [`crate::model::retry::Retries::max_elapsed_is_default`].
-    #[doc(hidden)]
-    pub max_elapsed_is_default: bool,
+    pub lifetimes: watch::Receiver<Lifetimes>,
     /// The limit up to which an HTTP sink's own timeout can exceed `attempt_timeout_ms`.
     #[doc(hidden)]
     pub longest_attempt: Duration,

@@ -105,10 +105,6 @@ impl QuarantineHandle {
         &self.slot
     }
 
-    pub(crate) const fn store(&self) -> &StoreHandle {
-        &self.store
-    }
-
     /// The size of the quarantine; `None` while it is being counted.
     pub fn size(&self) -> Option<PenSize> {
         let space = self.shared.space();

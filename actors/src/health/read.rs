@@ -224,7 +224,8 @@ impl Health {
             });
         self.lost_writes = handles.store.lost_writes();
         self.keeps_history = handles.store.keeps_history;
-        self.dead_letter_days = handles.dlq_days().filter(|_| handles.has_role("storage"));
+        self.dead_letter_days =
+            handles.lifetimes.borrow().dlq_days.filter(|_| handles.has_role("storage"));
         self.scrub = handles.scrub.snapshot();
         self.corruption = handles.store.corruption();
 

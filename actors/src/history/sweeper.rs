@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::HistoryConfig;
+use crate::lifetimes::Lifetimes;
 use crate::model::batch::Batch;
 use crate::model::failure::FailureClass;
 use crate::model::history::{FAMILY, HistoryKey, Part};
@@ -52,7 +52,7 @@ impl Crash for HistorySweeperMsg {
 
 #[derive(Clone)]
 pub(crate) struct HistorySweeperArgs {
-    pub(crate) config: Option<HistoryConfig>,
+    pub(crate) lifetimes: watch::Receiver<Lifetimes>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) events: Arc<dyn Events>,
     pub(crate) store: StoreHandle,
@@ -90,7 +90,7 @@ impl Actor for HistorySweeper {
         args: HistorySweeperArgs,
     ) -> Result<HistorySweeperState, ActorProcessingErr> {
         // Without history there is no hurry, and a wrong configuration can still be corrected.
-        let delay = if args.config.is_some() { Duration::ZERO } else { START_OVER };
+        let delay = if args.store.keeps_history { Duration::ZERO } else { START_OVER };
         myself.send_after(delay, || HistorySweeperMsg::Sweep);
         Ok(HistorySweeperState {
             args,
@@ -112,7 +112,7 @@ impl Actor for HistorySweeper {
             HistorySweeperMsg::Sweep => match state.sweep().await {
                 // Leave at least half of the time to other work.
                 Ok(true) => began.elapsed(),
-                Ok(false) if state.args.config.is_none() => return Ok(()),
+                Ok(false) if !state.args.store.keeps_history => return Ok(()),
                 Ok(false) => INTERVAL,
                 Err(error) => {
                     if error.class != FailureClass::NotRunning && state.may_warn() {
@@ -146,7 +146,7 @@ impl HistorySweeperState {
         };
 
         // The rows after an orphan are deleted, but would count in the size until they are compacted.
-        if self.args.config.is_some() && HistoryKey::decode(&first).is_some_and(is_orphan) {
+        if self.args.store.keeps_history && HistoryKey::decode(&first).is_some_and(is_orphan) {
             let mut batch = Batch::default();
             batch.delete(FAMILY, &first);
             store.apply(batch, Lane::Background).await?;
@@ -206,14 +206,11 @@ impl HistorySweeperState {
     /// Returns the rows to delete from the key `first` on, if history exceeds a limit at a size of `bytes`.
     async fn excess(&mut self, first: &[u8], bytes: u64) -> Result<Option<ExcessRows>, KvError> {
         let all = HistoryKey::all();
-        let Some(config) = self.args.config else {
+        if !self.args.store.keeps_history {
             return Ok(Some(ExcessRows { reason: "disabled", end: all.end }));
-        };
-        let at_boot = (config.retention_days, config.max_bytes);
-        let (days, max_bytes) = self
-            .args
-            .store
-            .lifetime(at_boot, |reloaded| (reloaded.history_days, reloaded.history_max_bytes));
+        }
+        let Lifetimes { history_days: days, history_max_bytes: max_bytes, .. } =
+            *self.args.lifetimes.borrow();
 
         let kept_ms = u64::from(days).saturating_mul(DAY_MS);
         let cutoff_ms = self.args.clock.retention_ms().saturating_sub(kept_ms);
@@ -254,7 +251,7 @@ impl HistorySweeperState {
     }
 
     fn report(&self, bytes: u64, oldest_ms: Option<u64>) {
-        if self.args.config.is_some() {
+        if self.args.store.keeps_history {
             self.args.oldest_ms.send_replace(oldest_ms);
             self.args.events.emit(&Event::History(HistoryEvent::Measured { bytes, oldest_ms }));
         }

@@ -205,8 +205,7 @@ impl EventInFlight {
         requested_ms: u64,
         elapsed: Duration,
     ) -> Next {
-        let retries =
-            to.sink.policy().retries(args.store.lifetime(args.retry, |reloaded| reloaded.retry));
+        let retries = to.sink.policy().retries(args.lifetimes.borrow().retry);
         let elapsed_ms = millis(elapsed);
         match retries.after(attempt, args.entropy.unit(), requested_ms, elapsed_ms) {
             Next::RetryIn(_) if self.is_replay() && attempt >= REPLAY_ATTEMPTS => Next::GiveUp,

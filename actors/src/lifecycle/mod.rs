@@ -22,15 +22,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
 
 pub use handle::{LifecycleHandle, LifecycleSinkStatus, LifecycleStatus, Resend, Resent};
 pub use publishing::PublisherState;
 
 use crate::audit::AuditHandle;
+use crate::lifetimes::Lifetimes;
 use crate::model::cf::Cf;
 use crate::model::keys::META_INCARNATION;
 use crate::model::lifecycle::Incarnations;
-use crate::model::retry::Retries;
 use crate::model::sink_policy::SinkPolicy;
 use crate::ports::{Entropy, Events, Outcome, Sink};
 use crate::store::StoreHandle;
@@ -78,8 +79,8 @@ impl Crash for PublisherMsg {
 #[derive(Clone)]
 pub struct PublisherArgs {
     pub(crate) instance: String,
-    /// `dispatch.retry`, which a sink's own `retry` overrides.
-    pub(crate) retry: Retries,
+    /// Has `dispatch.retry`, which a sink's own `retry` overrides.
+    pub(crate) lifetimes: watch::Receiver<Lifetimes>,
     pub(crate) attempt_timeout: Duration,
     /// The limit up to which an HTTP sink's own timeout can exceed `attempt_timeout`.
     pub(crate) longest_attempt: Duration,

@@ -42,6 +42,7 @@ pub async fn recover(
 
     let audit = AuditArgs {
         config: audit_config,
+        lifetimes: handles.lifetimes.subscribe(),
         instance: settings.instance,
         clock: ports.clock,
         entropy: ports.entropy,

@@ -14,7 +14,7 @@ use super::changes::WriteCounter;
 use super::disk_space::RoomLimits;
 use super::lost_writes::{ExpectedPosition, LostWrites};
 use super::recount::{self, Recounted};
-use super::{Lifetimes, Recount, StoreMsg};
+use super::{Recount, StoreMsg};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
@@ -153,7 +153,6 @@ pub(super) struct SharedDb {
     pub(super) lost_writes: watch::Sender<LostWrites>,
     /// The error of a read that met corruption, until a scrub finds none.
     pub(super) corruption: watch::Sender<Option<String>>,
-    pub(super) lifetimes: watch::Sender<Option<Lifetimes>>,
 }
 
 impl SharedDb {
@@ -299,7 +298,6 @@ impl StoreHandle {
             writes: WriteCounter::default(),
             lost_writes: watch::Sender::default(),
             corruption: watch::Sender::default(),
-            lifetimes: watch::Sender::default(),
         };
         Self { db: Arc::new(db), slot: Slot::default(), shared_volume, keeps_history }
     }

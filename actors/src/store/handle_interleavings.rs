@@ -78,7 +78,6 @@ fn opened(busy: &StdArc<Busy>) -> Arc<SharedDb> {
         state: watch::channel(StoreState::CLOSED).0,
         lost_writes: watch::Sender::default(),
         corruption: watch::Sender::default(),
-        lifetimes: watch::Sender::default(),
     };
     db.put(Box::new(Database(StdArc::clone(busy))), OpenNotes::default());
     db.publish();

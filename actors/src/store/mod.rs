@@ -24,7 +24,6 @@ mod disk_space;
 mod format;
 pub(crate) mod gaps;
 mod handle;
-mod lifetimes;
 pub(crate) mod losses;
 mod lost_writes;
 pub(crate) mod new_store;
@@ -63,8 +62,6 @@ pub use disk_space::{Demand, Recovery, RoomLimits};
 pub(crate) use format::check_families;
 pub use format::{check_current, format_of};
 pub use handle::{Lease, OpenNotes, StoreFailure, StoreHandle, StoreState};
-#[doc(hidden)]
-pub use lifetimes::Lifetimes;
 pub(crate) use lost_writes::LostWrites;
 pub use offline::{OfflineError, OfflineRecount, next_seq_offline, recount_offline};
 pub use paging::{after, scan};

@@ -174,6 +174,7 @@ impl Tree {
     fn audit(&self) -> ChildSpec {
         let args = AuditArgs {
             config: self.options.audit.clone(),
+            lifetimes: self.handles.lifetimes.subscribe(),
             instance: self.settings.instance.clone(),
             clock: Arc::clone(&self.ports.clock),
             entropy: Arc::clone(&self.ports.entropy),
@@ -192,6 +193,7 @@ impl Tree {
         let Some(settings) = handles.backup.settings() else { return Vec::new() };
         let args = BackupArgs {
             settings: settings.clone(),
+            lifetimes: self.handles.lifetimes.subscribe(),
             source: CheckpointSource {
                 store: handles.store.clone(),
                 ledger: handles.ledger.clone(),
@@ -252,7 +254,7 @@ impl Tree {
         let args = PublisherArgs {
             sinks: self.options.lifecycle.clone()?,
             instance: settings.instance.clone(),
-            retry: self.options.retries(settings),
+            lifetimes: self.handles.lifetimes.subscribe(),
             longest_attempt: self.options.longest_attempt(settings),
             attempt_timeout: Duration::from_millis(settings.dispatch.attempt_timeout_ms),
             entropy: Arc::clone(&ports.entropy),
@@ -326,7 +328,7 @@ impl Tree {
 
     fn quarantine_reaper(&self) -> ChildSpec {
         let args = QuarantineReaperArgs {
-            retention_days: self.settings.quarantine.retention_days,
+            lifetimes: self.handles.lifetimes.subscribe(),
             clock: Arc::clone(&self.ports.clock),
             events: Arc::clone(&self.ports.events),
             quarantine: self.handles.quarantine.on_behalf_of(&self.handles.audit),
@@ -471,9 +473,7 @@ impl Tree {
         let drain = Duration::from_millis(config.attempt_timeout_ms);
         let args = DispatchArgs {
             config,
-            retry_max_elapsed_ms: self.options.retry_max_elapsed_ms,
-            slow_repeats: self.options.slow_repeats,
-            max_elapsed_is_default: self.options.max_elapsed_is_default,
+            lifetimes: self.handles.lifetimes.subscribe(),
             longest_attempt: self.options.longest_attempt(&self.settings),
             max_waiting_requests: self.options.max_waiting_requests(),
             max_linger: self.settings.batcher.max_linger(),
@@ -532,6 +532,7 @@ impl Tree {
     fn dlq_reaper(&self) -> ChildSpec {
         let args = DlqReaperArgs {
             config: self.options.dlq.clone(),
+            lifetimes: self.handles.lifetimes.subscribe(),
             archives: self.settings.roles.storage && self.handles.archive.archive().is_some(),
             clock: Arc::clone(&self.ports.clock),
             evictor: self.handles.evictor(),
@@ -557,7 +558,7 @@ impl Tree {
 
     fn history_sweeper(&self) -> ChildSpec {
         let args = HistorySweeperArgs {
-            config: self.options.history.filter(|_| self.handles.store.keeps_history),
+            lifetimes: self.handles.lifetimes.subscribe(),
             clock: Arc::clone(&self.ports.clock),
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
@@ -19,6 +20,7 @@ use super::dlq_eviction::{EvictionWalk, Evictor};
 use super::dlq_limits::{DlqConfig, DlqHandle, Unevictable};
 use crate::dispatch::dlq::DeadFilter;
 use crate::dispatch::{DispatchError, DlqSize, EvictRule};
+use crate::lifetimes::Lifetimes;
 use crate::model::cf::Cf;
 use crate::model::keys::{SegmentKey, is_sentinel};
 use crate::model::units::DAY_MS;
@@ -60,6 +62,7 @@ impl Crash for DlqReaperMsg {
 #[derive(Clone)]
 pub struct DlqReaperArgs {
     pub config: DlqConfig,
+    pub lifetimes: watch::Receiver<Lifetimes>,
     /// Whether this node archives its hooks.
     pub archives: bool,
     pub clock: Arc<dyn Clock>,
@@ -200,8 +203,8 @@ impl DlqReaperState {
 
     /// Rows that died up to this time have expired. `None` without `retention_days`.
     fn expired_ms(&self) -> Option<u64> {
-        let DlqReaperArgs { config, clock, evictor, .. } = &self.args;
-        let days = evictor.store.lifetime(config.retention_days, |reloaded| reloaded.dlq_days)?;
+        let DlqReaperArgs { lifetimes, clock, .. } = &self.args;
+        let days = lifetimes.borrow().dlq_days?;
         Some(clock.retention_ms().saturating_sub(days.saturating_mul(DAY_MS)))
     }
 

@@ -12,9 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::edge::{PenSize, QuarantineHandle};
+use crate::lifetimes::Lifetimes;
 use crate::model::quarantine::{HeldFilter, UNACKNOWLEDGED_DAYS};
 use crate::model::units::DAY_MS;
 use crate::ports::{Clock, Event, Events, QuarantineDeletion};
@@ -45,8 +47,7 @@ impl Crash for QuarantineReaperMsg {
 
 #[derive(Clone)]
 pub struct QuarantineReaperArgs {
-    /// `None` keeps the acknowledged hooks.
-    pub retention_days: Option<u64>,
+    pub lifetimes: watch::Receiver<Lifetimes>,
     pub clock: Arc<dyn Clock>,
     pub events: Arc<dyn Events>,
     pub quarantine: QuarantineHandle,
@@ -94,8 +95,7 @@ impl Actor for QuarantineReaper {
 impl QuarantineReaperState {
     /// Sweeps one chunk, and returns the delay before the next.
     async fn sweep(&mut self) -> Duration {
-        let store = self.args.quarantine.store();
-        let days = store.lifetime(self.args.retention_days, |reloaded| reloaded.quarantine_days);
+        let days = self.args.lifetimes.borrow().quarantine_days;
         let keeps_acknowledged = days.is_none();
         let days = days.unwrap_or(UNACKNOWLEDGED_DAYS);
         let kept_ms = days.saturating_mul(DAY_MS);

@@ -65,7 +65,7 @@ use super::{DispatchArgs, DispatchConfig, DispatchMsg};
 use crate::audit::AuditHandle;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::meta::META_NEWEST;
-use crate::model::retry::{Next, Retries};
+use crate::model::retry::Next;
 use crate::ports::{Clock, KvError};
 use crate::queue::reclaim::Sweep;
 use crate::store::{RowWriter, not_settled};
@@ -231,7 +231,7 @@ impl DispatchState {
         // Catch up with the commits, the configuration and the sources. None of this needs the store to be open.
         self.commits.receive();
         self.claims.recent.receive();
-        self.rules.retry = self.args.store.lifetime(self.rules.retry, |reloaded| reloaded.retry);
+        self.rules.retry = self.args.lifetimes.borrow().retry;
         self.run_housekeeping();
         self.adopt_sources();
 
@@ -497,13 +497,9 @@ impl DispatchState {
 }
 
 fn outcome_rules(args: &DispatchArgs) -> OutcomeRules {
-    let mut retry = Retries::new(args.config.retry.into(), args.retry_max_elapsed_ms);
-    retry.slow_repeats = args.slow_repeats;
-    retry.max_elapsed_is_default = args.max_elapsed_is_default;
-
     let usual = Duration::from_millis(args.config.attempt_timeout_ms);
     OutcomeRules {
-        retry,
+        retry: args.lifetimes.borrow().retry,
         wall_clock: Arc::clone(&args.wall_clock),
         started_ms: args.clock.now_ms(),
         timeouts: AttemptTimeouts { usual, longest: args.longest_attempt },
