@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::archive::{Archive, ArchiveHandle, PeerReader, Protection, Searcher};
 use crate::audit::AuditHandle;
-use crate::backup::BackupHandle;
+use crate::backup::{BackupHandle, BackupPublisher};
 use crate::catch_up::CatchUpHandle;
 use crate::claim_check::sweeper::SweeperHandle;
 use crate::claim_check::{CheckIn, ClaimStores};
@@ -34,7 +34,7 @@ use crate::queue::{
     BatcherHandle, Ledger, ReplayCommitter, SyncedMark, SyncerHandle, WriterHandle,
 };
 use crate::replay::ReplayHandle;
-use crate::restore::watcher::RestoreWatcherMsg;
+use crate::restore::watcher::{RestoreObstacles, RestoreWatcherMsg};
 use crate::settings::{Mode, NodeOptions, NodeSettings, Ports};
 use crate::sources::{SourceSet, SourceSetup, SourceTable};
 use crate::steady::SteadyClock;
@@ -71,6 +71,7 @@ pub struct Handles {
     pub archive: ArchiveHandle,
     pub backup: BackupHandle,
     pub(crate) restore_watcher: Slot<RestoreWatcherMsg>,
+    pub(crate) restore_obstacles: watch::Receiver<RestoreObstacles>,
     /// `None` without claim stores.
     pub check_in: Option<CheckIn>,
     pub claim_sweeper: SweeperHandle,
@@ -101,6 +102,19 @@ pub struct Handles {
     pub(crate) monitor: MonitorHandle,
     /// Set before the tree is stopped, so that an actor can distinguish a stop from a restart.
     pub stopping: watch::Receiver<bool>,
+}
+
+/// The sending sides of statuses. They outlive their actors, and the tree gives each to its one writer.
+#[derive(Clone)]
+pub(crate) struct Publishers {
+    pub(crate) backup: BackupPublisher,
+    pub(crate) restore_obstacles: watch::Sender<RestoreObstacles>,
+}
+
+impl Publishers {
+    pub(crate) fn new() -> Self {
+        Self { backup: BackupPublisher::new(), restore_obstacles: watch::Sender::default() }
+    }
 }
 
 impl Handles {
@@ -135,6 +149,7 @@ impl Handles {
         settings: &NodeSettings,
         options: &NodeOptions,
         sources: &SourceSetup,
+        publishers: &Publishers,
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let direct = direct(&options.mode);
@@ -166,7 +181,13 @@ impl Handles {
             entropy: Arc::clone(&ports.entropy),
             steady: Arc::new(SteadyClock::over(Arc::clone(&ports.clock))),
             archive: archive_handle(archive, &store, &mark, &ports.cpu, &restore_watcher),
-            backup: backup(ports, options, &audit),
+            backup: BackupHandle::new(
+                options.backup.as_ref(),
+                &ports.cpu,
+                &ports.events,
+                &publishers.backup,
+            ),
+            restore_obstacles: publishers.restore_obstacles.subscribe(),
             restore_watcher,
             check_in: options.claims.as_ref().map(|stores| check_in(stores, ports)),
             claim_sweeper: SweeperHandle::default(),
@@ -295,11 +316,6 @@ fn direct(mode: &Mode) -> Option<DirectHandle> {
         Mode::Direct(config) => Some(DirectHandle::new(config)),
         Mode::Disk | Mode::Dual => None,
     }
-}
-
-fn backup(ports: &Ports, options: &NodeOptions, audit: &AuditHandle) -> BackupHandle {
-    let setup = options.backup.as_ref();
-    BackupHandle::new(setup, &ports.cpu, &ports.events, audit.changes())
 }
 
 fn archive(

@@ -17,6 +17,7 @@ use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio::sync::{oneshot, watch};
 
+use crate::handles::Publishers;
 use crate::model::backup::random_token;
 use crate::sources::SourceSetup;
 use crate::supervision::{Supervisor, SupervisorArgs, SupervisorMsg};
@@ -95,7 +96,9 @@ impl Node {
         root: fn(&Tree) -> SupervisorArgs,
     ) -> Result<Self, ActorProcessingErr> {
         let (stopping, stopping_seen) = watch::channel(false);
-        let handles = Handles::new(&ports, &settings, &options, &sources, stopping_seen);
+        let publishers = Publishers::new();
+        let handles =
+            Handles::new(&ports, &settings, &options, &sources, &publishers, stopping_seen);
 
         let backup_writer = options.backup.as_ref().map(|_| random_token(ports.entropy.bits()));
         let attempt_timeout = Duration::from_millis(settings.dispatch.attempt_timeout_ms);
@@ -107,6 +110,7 @@ impl Node {
             options,
             sources,
             handles: handles.clone(),
+            publishers,
             front,
         };
 

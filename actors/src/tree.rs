@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use crate::archive::Archive;
 use crate::handles::Handles;
+use crate::handles::Publishers;
 use crate::settings::{NodeOptions, NodeSettings, Ports};
 use crate::sources::SourceSetup;
 use crate::supervision::{ChildSpec, Exhausted, Intensity, Strategy, SupervisorArgs};
@@ -46,6 +47,7 @@ pub(crate) struct Tree {
     pub(crate) backup_writer: String,
     pub(crate) sources: SourceSetup,
     pub(crate) handles: Handles,
+    pub(crate) publishers: Publishers,
     pub(crate) front: MakeFront,
 }
 

@@ -52,7 +52,7 @@ impl<'a> StopReport<'a> {
     pub(super) fn finish(self) {
         let backup = &self.admin.handles.backup;
         let corruption = backup.is_damaged().then(|| "it contains a corrupt file".to_owned());
-        let backup_error = corruption.or(backup.status().last_error);
+        let backup_error = corruption.or(backup.status().last_error().map(str::to_owned));
 
         if let Some(message) = self.record(backup_error.as_deref()) {
             error!("{message}");

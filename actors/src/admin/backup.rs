@@ -43,7 +43,7 @@ impl Admin {
     pub fn backup_status(&self) -> Value {
         let backup = &self.handles.backup;
         let BackupHealth { status, is_fresh, is_current, advice, diverged, .. } =
-            BackupHealth::read(backup);
+            BackupHealth::read(&self.handles);
 
         let verified = status.verified.iter().map(|(target, (verified_at, result))| {
             let (id, error) = match TargetReply::of(result) {
@@ -65,7 +65,7 @@ impl Admin {
             "running": status.is_running,
             "last": status.last.as_ref().map(describe_run),
             "failures": status.failures,
-            "last_error": status.last_error,
+            "last_error": status.last_error(),
             "restore": self.restore_report(),
             "new_store": self.new_store(),
             "verified": Value::Object(verified.collect()),

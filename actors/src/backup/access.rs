@@ -119,11 +119,11 @@ impl Target {
 impl BackupHandle {
     /// Records whether the last request for `access` was denied, and logs a new denial.
     pub(crate) fn note_access(&self, target: &Target, access: TargetAccess, is_denied: bool) {
-        self.standing.send_if_modified(|standing| {
+        self.denied.send_if_modified(|denied| {
             if !is_denied {
-                return standing.denied.remove(&(target.name, access));
+                return denied.remove(&(target.name, access));
             }
-            let is_new = standing.denied.insert((target.name, access));
+            let is_new = denied.insert((target.name, access));
             if is_new {
                 warn!(
                     "{}; `ankusa blob-check` names the permissions",
@@ -135,7 +135,7 @@ impl BackupHandle {
     }
 
     pub(crate) fn is_denied(&self, target: TargetName, access: TargetAccess) -> bool {
-        self.standing.borrow().denied.contains(&(target, access))
+        self.denied.borrow().contains(&(target, access))
     }
 
     /// Describes each denial.

@@ -3,7 +3,8 @@
 //!
 //! A run is a task of this actor, so a restart of the store never waits for an upload.
 //!
-//! * **Owns:** `m:store_id`, the store's lineage, the checkpoint, and the backups and records in each target.
+//! * **Owns:** `m:store_id`, the store's lineage, the checkpoint, and the backups and records in each target. It alone
+//!   publishes their status.
 //! * **Talks to:** the store, the ledger, the Quarantine and the object stores. Nothing on the ack path waits for it.
 //! * **Supervised by:** `services`, one_for_one. It starts before the services that change hooks, so it stops after them.
 
@@ -19,6 +20,7 @@ use tracing::{debug, error, info};
 
 use super::run::{RunPurpose, Uploader};
 use super::standing::read_lineage;
+use super::status::{BackupPublisher, VerificationResult};
 use super::{BackupError, BackupHandle, BackupSettings, CheckpointSource, RunReport, TargetName};
 use crate::last_error::LastError;
 use crate::lifetimes::Lifetimes;
@@ -53,6 +55,8 @@ pub enum BackupMsg {
     Unresponsive(Vec<TargetName>, RpcReplyPort<()>),
     /// The task of the current run is ending.
     Finished,
+    /// Publish the result of a verification, and then reply.
+    Verified { target: TargetName, result: VerificationResult, reply: RpcReplyPort<()> },
     /// Upload this object again with the next run, because it is missing or corrupt; with `None`, every object.
     Repair { target: TargetName, key: Option<String> },
     /// Panic, for a drill.
@@ -77,6 +81,9 @@ pub struct BackupArgs {
     pub entropy: Arc<dyn Entropy>,
     pub events: Arc<dyn Events>,
     pub handle: BackupHandle,
+    pub publisher: BackupPublisher,
+    /// Notified after each administrative change.
+    pub changes: watch::Receiver<()>,
     pub stopping: watch::Receiver<bool>,
 }
 
@@ -120,8 +127,8 @@ pub struct BackupState {
 /// Uploads checkpoints of the store to the backup targets.
 ///
 /// * **State:** [`BackupState`] has the run in progress, the time of the next run, and the requests that wait for that run.
-/// * **Messages:** [`BackupMsg`] has the timer, requests for a backup or a repair, and notifications of an administrative change
-///   and of the end of a run.
+/// * **Messages:** [`BackupMsg`] has the timer, requests for a backup or a repair, the results of verifications, and
+///   notifications of an administrative change and of the end of a run.
 /// * **Restart:** one_for_one in `services`. The run in progress is abandoned, and the successor starts a new one immediately.
 pub struct Backup;
 
@@ -137,15 +144,16 @@ impl Actor for Backup {
     ) -> Result<BackupState, ActorProcessingErr> {
         // A store that cannot be read has no hooks to back up either.
         let last_success = last_success(&args).await;
-        args.handle.status.send_modify(|status| {
+        args.publisher.status.send_modify(|status| {
             status.is_running = false;
             status.started = last_success.unwrap_or(status.started);
         });
-        args.handle.resume(&read_lineage(&args.source.store).unwrap_or_default());
+        args.publisher
+            .resume(&read_lineage(&args.source.store).unwrap_or_default(), args.handle.targets());
         myself.cast(BackupMsg::Tick { timer: 0 })?;
 
         let mut forwarder = Tasks::of(&myself);
-        let mut changes = args.handle.changes.clone();
+        let mut changes = args.changes.clone();
         forwarder.spawn("changes", async move {
             while changes.changed().await.is_ok() && myself.cast(BackupMsg::Changed).is_ok() {}
         });
@@ -188,6 +196,10 @@ impl Actor for Backup {
                 let _ = reply.send(());
             }
             BackupMsg::Finished => state.finish_run(&myself).await?,
+            BackupMsg::Verified { target, result, reply } => {
+                state.args.publisher.verified(target, result);
+                let _ = reply.send(());
+            }
             BackupMsg::Repair { target, key } => {
                 state.repairs.push(RepairRequest { target, key });
                 state.hurry(&myself);
@@ -284,7 +296,7 @@ impl BackupState {
     /// Starts a run, unless one is in progress.
     fn start_run(&mut self, myself: &ActorRef<BackupMsg>) {
         let Some(mut uploader) = self.take_uploader() else { return };
-        self.args.handle.status.send_modify(|status| status.is_running = true);
+        self.args.publisher.status.send_modify(|status| status.is_running = true);
         let purpose = mem::take(&mut self.purpose);
         self.is_urgent = false;
 
@@ -356,13 +368,10 @@ impl BackupState {
 
     /// Publishes the result of a run in the status and the metrics.
     fn record(&self, result: &RunResult) {
-        let handle = &self.args.handle;
         let error = result.as_ref().err().map(BackupError::to_last_error);
-        handle.last_error.send_modify(|last| LastError::update(last, error));
-
-        handle.status.send_modify(|status| {
+        self.args.publisher.status.send_modify(|status| {
             status.is_running = false;
-            status.last_error = handle.last_error.borrow().clone().map(|error| error.text);
+            LastError::update(&mut status.error, error);
             match result {
                 Ok(report) => {
                     status.failures = 0;

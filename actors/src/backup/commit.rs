@@ -167,7 +167,7 @@ impl Uploader {
             // The store reports its own failures.
             let _ = identity.save(&self.args.source.store).await;
         }
-        self.args.handle.failed_in(target.name, &error);
+        self.args.publisher.failed_in(target.name, &error);
 
         let is_down = matches!(
             error,
@@ -287,7 +287,7 @@ impl Uploader {
         identity: &mut StoreIdentity,
         target: &Target,
     ) -> Result<(), BackupError> {
-        self.args.handle.became_current_in(target.name);
+        self.args.publisher.became_current_in(target.name);
         identity.lineage.taking_over.remove(target.name.as_str());
         identity.lineage.behind_in.remove(target.name.as_str());
         Ok(identity.save(&self.args.source.store).await?)

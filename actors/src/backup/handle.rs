@@ -6,128 +6,36 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ractor::RpcReplyPort;
-use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::Instant;
-use tracing::{error, info, warn};
 
 use super::actor::BackupMsg;
-use super::{
-    BackupError, BackupSettings, BackupSetup, Progress, Target, TargetAccess, TargetName,
-    TargetReply, Verification,
-};
-use crate::last_error::LastError;
+use super::status::{BackupPublisher, BackupStatus, RunReport, StoreStanding};
+use super::{BackupError, BackupSettings, BackupSetup, Progress, Target, TargetAccess, TargetName};
 use crate::model::backup::BackupId;
-use crate::model::backup::lineage::Lineage;
-use crate::ports::{BackupEvent, Cpu, Event, Events};
-use crate::store::Schedule;
+use crate::ports::{Cpu, Events};
 use crate::supervision::Slot;
 
 /// The advice for a store that is not current. It names no bucket or backup, because `/ready` is public.
 pub(crate) const NOT_CURRENT: &str = "Another copy of this store has taken over its backups. To continue with this store, run \
     `ankusa ctl backup take-over`. To continue with the other, stop this node and run `ankusa drain`";
 
-/// A successful run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RunReport {
-    pub id: BackupId,
-    pub files: usize,
-    /// The size of the backup.
-    pub bytes: u64,
-    /// The bytes sent, to all targets together.
-    pub uploaded_bytes: u64,
-    /// When the checkpoint began: the recovery point.
-    pub taken_at: Instant,
-    pub took: Duration,
-}
-
-/// The history of backups since the node started. It survives restarts of the actor.
-#[derive(Clone, Debug)]
-pub struct BackupStatus {
-    /// The time of the last success before the node started. Without one, the first start with backups.
-    pub started: Instant,
-    pub is_running: bool,
-    pub last: Option<RunReport>,
-    /// Consecutive failed runs.
-    pub failures: u32,
-    /// The error of the last run, if it failed.
-    pub last_error: Option<String>,
-    /// The targets that this process has published a backup to.
-    pub published: BTreeSet<TargetName>,
-    /// When each target was last verified, and the result.
-    pub verified: BTreeMap<TargetName, (Instant, Value)>,
-}
-
-impl BackupStatus {
-    /// The age of the data in the last successful backup, also if an earlier process took it.
-    pub fn age(&self) -> Duration {
-        self.last.map_or(self.started, |last| last.taken_at).elapsed()
-    }
-}
-
-/// The relation of the store to its targets, as the last runs found it.
-#[derive(Clone, Debug)]
-pub(super) struct StoreStanding {
-    /// The target that a restore of this store reads.
-    home: TargetName,
-    /// Whether the store may publish to each target, once a run has found that out.
-    is_current: BTreeMap<TargetName, bool>,
-    /// The targets in which another copy of the store is current, and the advice.
-    superseded: BTreeMap<TargetName, String>,
-    diverged: BTreeMap<TargetName, usize>,
-    /// The backups whose signature matches none of the keys. They stay listed after they expire, which can be within
-    /// minutes, because the operator's copy of the key is still the wrong one.
-    bad_signatures: BTreeSet<BackupId>,
-    pub(super) denied: BTreeSet<(TargetName, TargetAccess)>,
-    /// The store's files that the last run found corrupt.
-    pub(super) corrupt: BTreeSet<String>,
-    /// The last backup in the home contains one of them.
-    is_damaged: bool,
-    runs_begun: u64,
-    /// The number of the last run that reached the home.
-    last_secured_run: u64,
-}
-
 struct EnabledBackups {
     settings: BackupSettings,
     targets: Vec<Target>,
 }
 
-/// The result of [`BackupHandle::verify_one`].
-pub(super) enum VerifyOutcome {
-    /// The verification has passed or failed.
-    Decided(Verification),
-    /// The target could not be read, so the state of its backup is unknown.
-    Outage(Verification),
-}
-
-/// The obstacles that the restore watcher last met.
-#[derive(Debug, Default)]
-pub(crate) struct RestoreObstacles {
-    pub(crate) rollback_check_error: Option<LastError>,
-    /// Whether the start of a search, or its next pass, waits for the erase markers.
-    pub(crate) start_waits: bool,
-    pub(crate) pass_waits: bool,
-}
-
-/// Cheap to clone.
+/// The address of the Backup actor, and the receivers of its status. Cheap to clone.
 #[derive(Clone)]
 pub struct BackupHandle {
     /// `None` if backups are disabled.
     enabled: Option<Arc<EnabledBackups>>,
-    events: Arc<dyn Events>,
-    pub(super) status: watch::Sender<BackupStatus>,
-    /// The error in `status`, which cannot grow, with its cause.
-    pub(crate) last_error: watch::Sender<Option<LastError>>,
-    pub(super) progress: watch::Sender<Progress>,
-    pub(super) standing: watch::Sender<StoreStanding>,
-    /// Published by the restore watcher.
-    pub(crate) obstacles: watch::Sender<RestoreObstacles>,
-    /// Notified after each administrative change.
-    pub(super) changes: watch::Receiver<()>,
+    pub(super) events: Arc<dyn Events>,
+    pub(super) status: watch::Receiver<BackupStatus>,
+    progress: watch::Receiver<Progress>,
+    pub(super) standing: watch::Receiver<StoreStanding>,
+    /// Written by whoever makes the request, because a recovery reads the erase markers before any actor runs.
+    pub(super) denied: watch::Sender<BTreeSet<(TargetName, TargetAccess)>>,
     slot: Slot<BackupMsg>,
-    /// Set in the verifier's handle.
-    pub(crate) verify_schedule: Option<Schedule>,
 }
 
 impl BackupHandle {
@@ -135,7 +43,7 @@ impl BackupHandle {
         setup: Option<&BackupSetup>,
         cpu: &Arc<dyn Cpu>,
         events: &Arc<dyn Events>,
-        changes: watch::Receiver<()>,
+        publisher: &BackupPublisher,
     ) -> Self {
         let enabled = setup.map(|setup| EnabledBackups {
             settings: setup.settings.clone(),
@@ -144,33 +52,11 @@ impl BackupHandle {
         Self {
             enabled: enabled.map(Arc::new),
             events: Arc::clone(events),
-            status: watch::Sender::new(BackupStatus {
-                started: Instant::now(),
-                is_running: false,
-                last: None,
-                failures: 0,
-                last_error: None,
-                published: BTreeSet::new(),
-                verified: BTreeMap::new(),
-            }),
-            last_error: watch::Sender::default(),
-            progress: watch::Sender::default(),
-            standing: watch::Sender::new(StoreStanding {
-                home: TargetName::Primary,
-                is_current: BTreeMap::new(),
-                superseded: BTreeMap::new(),
-                diverged: BTreeMap::new(),
-                bad_signatures: BTreeSet::new(),
-                denied: BTreeSet::new(),
-                corrupt: BTreeSet::new(),
-                is_damaged: false,
-                runs_begun: 0,
-                last_secured_run: 0,
-            }),
-            obstacles: watch::Sender::default(),
-            changes,
+            status: publisher.status.subscribe(),
+            progress: publisher.progress.subscribe(),
+            standing: publisher.standing.subscribe(),
+            denied: watch::Sender::default(),
             slot: Slot::default(),
-            verify_schedule: None,
         }
     }
 
@@ -194,7 +80,7 @@ impl BackupHandle {
 
     /// The upload progress of the current or last run.
     pub fn progress(&self) -> watch::Receiver<Progress> {
-        self.progress.subscribe()
+        self.progress.clone()
     }
 
     /// Whether the last backup is within `backup.max_age_ms` and the actor runs; `None` if no age is configured.
@@ -227,7 +113,7 @@ impl BackupHandle {
     /// # Errors
     /// The run's error.
     pub async fn secure(&self) -> Result<(), BackupError> {
-        let mut standing = self.standing.subscribe();
+        let mut standing = self.standing.clone();
         // A run that has begun already may lack the latest hooks.
         let begun = standing.borrow().runs_begun;
         let reached_home = async {
@@ -317,160 +203,8 @@ impl BackupHandle {
         self.standing.borrow().corrupt.clone()
     }
 
-    /// The error of the last attempt to check the archive for a rollback of the volume, if it failed.
-    pub fn rollback_check_error(&self) -> Option<String> {
-        self.obstacles.borrow().rollback_check_error.clone().map(|error| error.text)
-    }
-
-    /// Whether the search for hooks that the store lacks waits until the erase markers are read and applied.
-    pub fn awaits_erase_markers(&self) -> bool {
-        let obstacles = self.obstacles.borrow();
-        obstacles.start_waits || obstacles.pass_waits
-    }
-
-    /// Returns the number of the run.
-    pub(super) fn begin_run(&self) -> u64 {
-        self.standing.send_modify(|standing| standing.runs_begun += 1);
-        self.standing.borrow().runs_begun
-    }
-
-    pub(super) fn published_in(&self, target: TargetName, run: u64, is_damaged: bool) {
-        self.status.send_modify(|status| status.published.extend([target]));
-        self.standing.send_modify(|standing| {
-            if target == standing.home || target == TargetName::Primary {
-                standing.last_secured_run = run;
-                standing.is_damaged = is_damaged;
-            }
-        });
-    }
-
-    /// Continues from what the store remembers.
-    pub(super) fn resume(&self, lineage: &Lineage) {
-        self.standing.send_modify(|standing| {
-            standing.home = lineage.home();
-            let names = self.targets().iter().map(|target| target.name);
-            for name in names.filter(|name| lineage.behind_in.contains(name.as_str())) {
-                standing.is_current.insert(name, false);
-                standing.superseded.entry(name).or_insert_with(|| NOT_CURRENT.to_owned());
-            }
-        });
-    }
-
-    pub(super) fn became_current_in(&self, target: TargetName) {
-        self.standing.send_modify(|standing| {
-            standing.is_current.insert(target, true);
-            standing.superseded.remove(&target);
-        });
-    }
-
-    /// Records that the store is not current in `target`, if `error` shows that.
-    pub(super) fn failed_in(&self, target: TargetName, error: &BackupError) {
-        let is_superseded = matches!(error, BackupError::PrefixShared { .. });
-        let is_foreign =
-            matches!(error, BackupError::Foreign { .. } | BackupError::OwnerUnknown(_));
-        self.standing.send_modify(|standing| {
-            if is_superseded {
-                standing.superseded.insert(target, error.to_string());
-            }
-            if is_superseded || is_foreign {
-                standing.is_current.insert(target, false);
-            }
-        });
-    }
-
-    pub(super) fn found_diverged(&self, target: TargetName, backups: usize) {
-        if backups > self.diverged_in(target) {
-            warn!(
-                target = target.as_str(),
-                backups,
-                "diverged backups may hold hooks that this store never had. `ankusa backup list` shows them, \
-                 `ankusa drain --backup ID` delivers their hooks, and `ankusa ctl backup discard` deletes them"
-            );
-        }
-        self.standing.send_modify(|standing| standing.diverged.extend([(target, backups)]));
-    }
-
-    pub(super) fn found_bad_signatures(&self, backups: impl IntoIterator<Item = BackupId>) {
-        self.standing.send_modify(|standing| standing.bad_signatures.extend(backups));
-    }
-
     /// Makes the next run upload every file to a target, instead of reusing the files that it has.
     pub fn upload_again(&self, target: TargetName) {
         self.slot.cast(BackupMsg::Repair { target, key: None });
-    }
-
-    /// Verifies every target, in the caller's task. Failures are logged and counted, but an outage is only returned.
-    pub async fn verify(&self, progress: &watch::Sender<Progress>) -> Vec<Verification> {
-        let mut verifications = Vec::new();
-        for target in self.targets() {
-            let (VerifyOutcome::Decided(verification) | VerifyOutcome::Outage(verification)) =
-                self.verify_one(target, progress).await;
-            verifications.push(verification);
-        }
-        verifications
-    }
-
-    /// Verifies one target, and records the result unless an outage has prevented one.
-    pub(super) async fn verify_one(
-        &self,
-        target: &Target,
-        progress: &watch::Sender<Progress>,
-    ) -> VerifyOutcome {
-        let expects_backup = self.status.borrow().published.contains(&target.name);
-        let mut verification = Verification::of(target, progress).await;
-
-        // A store that serves `LATEST` and keeps rejecting another object, such as one in cold storage, fails every restore.
-        let is_selective = verification.result.as_ref().is_err_and(BackupError::is_rejection)
-            && target.latest().await.is_ok();
-        if is_selective {
-            verification = Verification::of(target, progress).await;
-        }
-
-        match &verification.result {
-            Err(BackupError::NoBackup { .. }) if !expects_backup => {}
-            Err(error) if error.is_outage() && !(is_selective && error.is_rejection()) => {
-                warn!(target = target.name.as_str(), %error, "cannot read the backup to verify it");
-                return VerifyOutcome::Outage(verification);
-            }
-            Ok(_) | Err(_) => self.record(&verification),
-        }
-        VerifyOutcome::Decided(verification)
-    }
-
-    /// Records an outage after which the caller tries again. A backup that was found corrupt stays so.
-    pub(super) fn record_outage(&self, verification: &Verification) {
-        let Err(error) = &verification.result else { return };
-        let result = json!(TargetReply::failed(verification.target, error, true));
-        self.status.send_modify(|status| {
-            let last = status
-                .verified
-                .get(&verification.target)
-                .and_then(|(_, last)| TargetReply::of(last));
-            if !matches!(last, Some(TargetReply::Failed { outage: false, .. })) {
-                status.verified.insert(verification.target, (Instant::now(), result));
-            }
-        });
-    }
-
-    /// Publishes the result of a verification, and requests the repair of a corrupt file.
-    fn record(&self, verification: &Verification) {
-        let target = verification.target.as_str();
-        let ok = verification.result.is_ok();
-        self.events.emit(&Event::Backup(BackupEvent::Verified { target, ok }));
-        let reply = json!(verification.reply());
-        self.status.send_modify(|status| {
-            status.verified.insert(verification.target, (Instant::now(), reply));
-        });
-
-        match &verification.result {
-            Ok(backup) => info!(target, id = %backup.id, "backup verified"),
-            Err(error) => {
-                error!(target, %error, "backup verification failed");
-                if let Some(key) = error.bad_key() {
-                    let key = Some(key.to_owned());
-                    self.slot.cast(BackupMsg::Repair { target: verification.target, key });
-                }
-            }
-        }
     }
 }

@@ -41,8 +41,10 @@ mod retention;
 mod run;
 mod sha256;
 mod standing;
+mod status;
 mod target;
 mod upload;
+mod verification;
 pub mod verifier;
 
 pub(crate) use access::TargetAccess;
@@ -53,8 +55,8 @@ pub use download::Progress;
 pub use error::BackupError;
 pub(crate) use fallback::{CurrentStore, erase_digest, fallback_to};
 pub(crate) use fork::{ForkKind, has_had_backup, open_forks, record_start};
+pub use handle::BackupHandle;
 pub(crate) use handle::NOT_CURRENT;
-pub use handle::{BackupHandle, BackupStatus, RunReport};
 #[doc(hidden)]
 pub use latest::LatestInTarget;
 #[doc(hidden)]
@@ -62,6 +64,7 @@ pub use report::TargetReply;
 pub use report::{Verification, list_backups, verification_report};
 pub use restore_order::restore_order;
 pub(crate) use restored_lineage::descend_from;
+pub use status::{BackupPublisher, BackupStatus, RunReport};
 pub use target::{ListedBackup, Target};
 
 pub use crate::model::backup::{RestoredFrom, TargetName};

@@ -108,7 +108,7 @@ impl Uploader {
 
         // A recorded backup counts without LATEST, so a failure of this write is returned only after the purge.
         let latest_written = if is_recorded { target.put_latest(id).await } else { Ok(()) };
-        args.handle.published_in(target.name, backup.run_number, marks.contains(&Mark::Damaged));
+        args.publisher.published_in(target.name, backup.run_number, marks.contains(&Mark::Damaged));
         self.has_published = true;
 
         own.marks.insert(id, marks);
@@ -183,7 +183,7 @@ impl Uploader {
             && identity.lineage.ancestors.contains(latest)
             && matches!(parsed.check_signature(&target.keys), Err(ManifestError::BadSignature))
         {
-            self.args.handle.found_bad_signatures([latest]);
+            self.args.publisher.found_bad_signatures([latest]);
             warn!(
                 target = target.name.as_str(),
                 id = %latest,
@@ -334,7 +334,7 @@ impl Uploader {
     ) {
         let now_ms = self.args.clock.retention_ms();
         let expired = own.expired(self.retention(), now_ms);
-        let handle = &self.args.handle;
+        let publisher = &self.args.publisher;
         let destination = self.destinations.entry(target.name).or_default();
         destination.held_until_ms = own.holds_ms().filter(|until_ms| *until_ms > now_ms).min();
 
@@ -342,12 +342,12 @@ impl Uploader {
             Ok(objects) => {
                 destination.backups = backup_ids(&objects).chain([published.id]).collect();
                 let diverged = destination.backups.iter().filter(|id| !own.contains(**id)).count();
-                handle.found_diverged(target.name, diverged);
+                publisher.found_diverged(target.name, diverged);
 
                 let purged = destination.purger.purge(target, &objects, published, &expired).await;
                 let is_relevant =
                     |id: &BackupId| own.contains(*id) && !identity.lineage.distrusts(*id);
-                handle.found_bad_signatures(
+                publisher.found_bad_signatures(
                     destination.purger.bad_signatures.drain(..).filter(is_relevant),
                 );
                 purged

@@ -123,7 +123,7 @@ impl Uploader {
         self.has_published = false;
         let result = spans::run(spans::backup(), self.back_up(purpose)).await;
         self.args
-            .handle
+            .publisher
             .standing
             .send_modify(|standing| standing.corrupt.clone_from(&self.files.corrupt));
         result
@@ -139,9 +139,9 @@ impl Uploader {
     }
 
     async fn back_up(&mut self, purpose: RunPurpose) -> Result<RunReport, BackupError> {
-        let BackupArgs { source, entropy, clock, handle, .. } = self.args.clone();
-        handle.progress.send_replace(Progress::default());
-        let run_number = handle.begin_run();
+        let BackupArgs { source, entropy, clock, handle, publisher, .. } = self.args.clone();
+        publisher.progress.send_replace(Progress::default());
+        let run_number = publisher.begin_run();
 
         let store_id = source.store_id(&*entropy).await?;
         let mut identity = StoreIdentity::read(&source.store, store_id)?;
@@ -151,7 +151,7 @@ impl Uploader {
         if targets.is_empty() {
             return Err(BackupError::Interrupted("backups are disabled"));
         }
-        handle.resume(&identity.lineage);
+        publisher.resume(&identity.lineage, handle.targets());
         self.find_base(&mut identity).await?;
 
         let began = Instant::now();

@@ -140,7 +140,7 @@ impl Destination {
 
         let bytes =
             missing.iter().map(|file| file.size).sum::<u64>() + encoded_manifest.len() as u64;
-        args.handle.progress.send_modify(|progress| progress.bytes_total += bytes);
+        args.publisher.progress.send_modify(|progress| progress.bytes_total += bytes);
 
         let mut remaining = bytes;
         for file in &missing {
@@ -226,7 +226,7 @@ pub(super) async fn put(
 ) -> Result<(), BackupError> {
     let bytes = body.bytes();
     target.put(key, body).await?;
-    args.handle.progress.send_modify(|progress| progress.bytes_done += bytes);
+    args.publisher.progress.send_modify(|progress| progress.bytes_done += bytes);
     args.events.emit(&Event::Backup(BackupEvent::Uploaded { target: target.name.as_str(), bytes }));
     Ok(())
 }

@@ -3,18 +3,19 @@
 //! cannot read, for up to one interval.
 //!
 //! * **Owns:** `m:ran:backup_verify`. A round can be interrupted at any point.
-//! * **Talks to:** the store, the object stores, and Backup, which uploads a corrupt file again.
+//! * **Talks to:** the store, the object stores, and Backup, which publishes the results and uploads a corrupt file again.
 //! * **Supervised by:** `services`, one_for_one.
 
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use serde_json::Value;
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::handle::VerifyOutcome;
-use super::{BackupHandle, BackupStatus};
+use super::status::VerificationResult;
+use super::verification::VerifyOutcome;
+use super::{BackupHandle, BackupStatus, TargetReply};
 use crate::store::Schedule;
 use crate::supervision::{Crash, told_to_crash};
 
@@ -40,6 +41,7 @@ impl Crash for BackupVerifierMsg {
 #[derive(Clone)]
 pub struct BackupVerifierArgs {
     pub interval: Duration,
+    pub(crate) schedule: Schedule,
     pub backup: BackupHandle,
     pub stopping: watch::Receiver<bool>,
 }
@@ -60,20 +62,16 @@ impl Actor for BackupVerifier {
         myself: ActorRef<BackupVerifierMsg>,
         args: BackupVerifierArgs,
     ) -> Result<BackupVerifierState, ActorProcessingErr> {
-        let schedule = args.backup.verify_schedule.as_ref();
-
         // The status shows the last round that passed, even if an earlier process ran it.
-        if let Some(age) = schedule.and_then(Schedule::age)
+        if let Some(age) = args.schedule.age()
             && let Some(passed_at) = Instant::now().checked_sub(age)
         {
-            args.backup.status.send_modify(|status| {
-                for target in args.backup.targets() {
-                    status.verified.entry(target.name).or_insert((passed_at, Value::Null));
-                }
-            });
+            for target in args.backup.targets() {
+                args.backup.report(target.name, VerificationResult::PassedEarlier(passed_at)).await;
+            }
         }
 
-        let wait = schedule.map_or(args.interval, |schedule| schedule.first_wait(args.interval));
+        let wait = args.schedule.first_wait(args.interval);
         myself.send_after(wait, || BackupVerifierMsg::Verify);
         Ok(BackupVerifierState { args })
     }
@@ -85,11 +83,11 @@ impl Actor for BackupVerifier {
         state: &mut BackupVerifierState,
     ) -> Result<(), ActorProcessingErr> {
         let BackupVerifierMsg::Verify = message else { told_to_crash() };
-        let BackupVerifierArgs { interval, backup, stopping } = &mut state.args;
+        let BackupVerifierArgs { interval, schedule, backup, stopping } = &mut state.args;
         let wait = tokio::select! {
             biased;
             Ok(_) = stopping.wait_for(|stopping| *stopping) => return Ok(()),
-            wait = round(backup, *interval) => wait,
+            wait = round(backup, schedule, *interval) => wait,
         };
         myself.send_after(wait, || BackupVerifierMsg::Verify);
         Ok(())
@@ -97,9 +95,9 @@ impl Actor for BackupVerifier {
 }
 
 /// Verifies every target. Returns the wait before the next round.
-async fn round(backup: &BackupHandle, interval: Duration) -> Duration {
+async fn round(backup: &BackupHandle, schedule: &Schedule, interval: Duration) -> Duration {
     // The run at the start replaces a backup that is missing, or that the restore has already reported as corrupt.
-    let mut status = backup.status.subscribe();
+    let mut status = backup.status.clone();
     let first_run = status.wait_for(|status| status.last.is_some() || status.failures > 0);
     let _ = timeout(interval, first_run).await.is_ok();
 
@@ -114,7 +112,10 @@ async fn round(backup: &BackupHandle, interval: Duration) -> Duration {
             match backup.verify_one(target, &progress).await {
                 VerifyOutcome::Decided(verification) => all_passed &= verification.result.is_ok(),
                 VerifyOutcome::Outage(verification) => {
-                    backup.record_outage(&verification);
+                    if let Err(error) = &verification.result {
+                        let reply = json!(TargetReply::failed(target.name, error, true));
+                        backup.report(target.name, VerificationResult::Outage(reply)).await;
+                    }
                     let bytes_read = progress.borrow().bytes_done;
                     reread_delay += Duration::from_secs(bytes_read / RETRY_BYTES_PER_SECOND);
                     unread.push(target);
@@ -135,7 +136,7 @@ async fn round(backup: &BackupHandle, interval: Duration) -> Duration {
         backoff = MAX_RETRY.min(backoff * 2);
     }
 
-    if all_passed && let Some(schedule) = &backup.verify_schedule {
+    if all_passed {
         schedule.succeeded().await;
     }
     interval

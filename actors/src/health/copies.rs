@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::archive::{Archive, CompactorStatus, MoveStatus};
-use crate::backup::{BackupHandle, BackupStatus, TargetReply};
+use crate::backup::{BackupStatus, TargetReply};
 use crate::dispatch::rows::stored::read_hook;
 use crate::handles::Handles;
 use crate::last_error::LastError;
@@ -86,16 +86,17 @@ pub(crate) struct BackupHealth {
 }
 
 impl BackupHealth {
-    pub(crate) fn read(backup: &BackupHandle) -> Self {
+    pub(crate) fn read(handles: &Handles) -> Self {
+        let backup = &handles.backup;
         let status = backup.status();
-        let error = backup.last_error.borrow().clone();
-        let rollback_check_error = backup.obstacles.borrow().rollback_check_error.clone();
+        let error = status.error.clone();
+        let obstacles = handles.restore_obstacles.borrow().clone();
         let is_current = backup.is_current();
         let superseded = backup.superseded_in().into_values().next();
         let is_superseded = superseded.is_some();
         let advice = match superseded {
             Some(advice) => Some(advice),
-            None if is_current == Some(false) => status.last_error.clone(),
+            None if is_current == Some(false) => status.last_error().map(str::to_owned),
             None => None,
         };
 
@@ -112,8 +113,8 @@ impl BackupHealth {
                 .sum(),
             bad_signatures: backup.bad_signatures(),
             error,
-            rollback_check_error,
-            awaits_erase_markers: backup.awaits_erase_markers(),
+            rollback_check_error: obstacles.rollback_check_error,
+            awaits_erase_markers: obstacles.start_waits || obstacles.pass_waits,
             is_damaged: backup.is_damaged(),
             denials: backup.denials(),
             corrupt_files: backup.corrupt_files().into_iter().collect(),

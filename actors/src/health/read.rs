@@ -235,7 +235,7 @@ impl Health {
             let status = check_in.status();
             Some(LastError::new(status.error?, status.bucket_error.as_ref()))
         });
-        self.backup = handles.backup.settings().map(|_| BackupHealth::read(&handles.backup));
+        self.backup = handles.backup.settings().map(|_| BackupHealth::read(handles));
 
         self.erases = self.known("erases", handles.erases.all()).unwrap_or_default();
         if handles.has_role("dispatch") {

@@ -6,7 +6,7 @@
 //! A volume that was rolled back to a snapshot newer than its last backup is still current. Only the archive shows that it
 //! lacks hooks, so each start compares the two once.
 //!
-//! * **Owns:** `m:restore`, the deletion of forks, and the obstacles that it publishes in the backup's handle.
+//! * **Owns:** `m:restore`, the deletion of forks, and the obstacles that it publishes.
 //! * **Talks to:** the store, the object store, the Writer, the Compactor, the Eraser and the audit trail.
 //! * **Supervised by:** `services`, one_for_one. A pass can be interrupted at any point; the next repeats at most one batch.
 
@@ -24,6 +24,7 @@ use crate::archive::{ArchiveError, ArchiveHandle};
 use crate::audit::AuditHandle;
 use crate::backup::{BackupHandle, ForkKind};
 use crate::erase::EraseHandle;
+use crate::last_error::LastError;
 use crate::model::audit::Entry;
 use crate::model::backup::lineage::Fork;
 use crate::model::batch::Batch;
@@ -71,6 +72,15 @@ impl Crash for RestoreWatcherMsg {
     }
 }
 
+/// The obstacles that the restore watcher last met.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RestoreObstacles {
+    pub(crate) rollback_check_error: Option<LastError>,
+    /// Whether the start of a search, or its next pass, waits for the erase markers.
+    pub(crate) start_waits: bool,
+    pub(crate) pass_waits: bool,
+}
+
 #[derive(Clone)]
 pub(crate) struct RestoreWatcherArgs {
     pub(crate) instance: String,
@@ -83,6 +93,7 @@ pub(crate) struct RestoreWatcherArgs {
     pub(crate) compactor: Option<ArchiveHandle>,
     pub(crate) audit: AuditHandle,
     pub(crate) backup: BackupHandle,
+    pub(crate) obstacles: watch::Sender<RestoreObstacles>,
     pub(crate) eraser: EraseHandle,
     pub(crate) is_dual: bool,
     pub(crate) stopping: watch::Receiver<bool>,
@@ -160,10 +171,7 @@ impl RestoreWatcherState {
             RestoreWatcherMsg::Compare => {
                 let result = self.compare().await;
                 let error = result.as_ref().err().map(ArchiveError::to_last_error);
-                self.args
-                    .backup
-                    .obstacles
-                    .send_modify(|obstacles| obstacles.rollback_check_error = error);
+                self.args.obstacles.send_modify(|obstacles| obstacles.rollback_check_error = error);
                 let wait = match result {
                     Ok(Comparison::Done) => return,
                     Ok(Comparison::RetryIn(wait)) => wait,
@@ -229,7 +237,7 @@ impl RestoreWatcherState {
             let mut batch = Batch::default();
             batch.delete(Cf::Default, ForkKind::Start.key());
             store.apply(batch, Lane::Background).await?;
-            backup.obstacles.send_modify(|obstacles| obstacles.start_waits = false);
+            self.args.obstacles.send_modify(|obstacles| obstacles.start_waits = false);
             return Ok(Comparison::Done);
         }
 
@@ -266,7 +274,7 @@ impl RestoreWatcherState {
         let RestoreWatcherArgs { clock, store, compactor, backup, eraser, is_dual, .. } =
             &self.args;
         let waits = !eraser.adopt_markers(store, backup).await?;
-        backup.obstacles.send_modify(|obstacles| obstacles.start_waits = waits);
+        self.args.obstacles.send_modify(|obstacles| obstacles.start_waits = waits);
         if waits {
             warn!("the search of the archive waits until the erase markers are read and applied");
             return Ok(false);
@@ -313,7 +321,7 @@ impl RestoreWatcherState {
             RestoreRecord::read(store)?;
         let is_active = search.is_some_and(|search| search.is_active(clock.retention_ms()));
         let waits = is_active && !self.args.eraser.adopt_markers(store, backup).await?;
-        backup.obstacles.send_modify(|obstacles| obstacles.pass_waits = waits);
+        self.args.obstacles.send_modify(|obstacles| obstacles.pass_waits = waits);
         if waits {
             return Ok(());
         }

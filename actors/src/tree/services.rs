@@ -205,6 +205,8 @@ impl Tree {
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),
             handle: handles.backup.clone(),
+            publisher: self.publishers.backup.clone(),
+            changes: handles.audit.changes(),
             stopping: handles.stopping.clone(),
         };
         let stop = Shutdown::Stop(settings.final_timeout + BACKUP_STOP_MARGIN);
@@ -217,10 +219,12 @@ impl Tree {
     }
 
     fn backup_verifier(&self, interval: Duration) -> ChildSpec {
-        let mut backup = self.handles.backup.clone();
-        backup.verify_schedule =
-            Some(Schedule::new(META_VERIFIED_AT, None, &self.handles.store, &self.ports.clock));
-        let args = BackupVerifierArgs { interval, backup, stopping: self.handles.stopping.clone() };
+        let args = BackupVerifierArgs {
+            interval,
+            schedule: Schedule::new(META_VERIFIED_AT, None, &self.handles.store, &self.ports.clock),
+            backup: self.handles.backup.clone(),
+            stopping: self.handles.stopping.clone(),
+        };
         let make = move || (BackupVerifier, args.clone());
         ChildSpec::new("backup_verifier", STOP_VERIFIER, &Slot::default(), make)
     }
@@ -389,6 +393,7 @@ impl Tree {
             compactor: self.writable_archive().map(|_| handles.archive.clone()),
             audit: handles.audit.clone(),
             backup: handles.backup.clone(),
+            obstacles: self.publishers.restore_obstacles.clone(),
             eraser: handles.erases.clone(),
             is_dual: options.intake.is_some(),
             stopping: handles.stopping.clone(),

@@ -31,7 +31,7 @@ async fn a_backup_runs_every_interval_and_resumes_after_an_outage() {
     secs(300).await;
     rig.accept("two").await;
     let status = rig.backup().status();
-    assert!(status.failures >= 4 && status.last_error.unwrap().starts_with("upload_failed"));
+    assert!(status.failures >= 4 && status.last_error().unwrap().starts_with("upload_failed"));
     rig.primary.heal();
     secs(61).await;
     assert!(key_with(&rig.primary, "two").is_some());
@@ -166,7 +166,7 @@ async fn a_stop_waits_for_a_hanging_store_only_while_it_accepts_hooks() {
         rig.accept("last").await;
         let backup = rig.node.handles().backup.clone();
         assert!(rig.node.stop(seconds(5)).await);
-        assert!(backup.status().last_error.is_some());
+        assert!(backup.status().last_error().is_some());
         assert!(key_with(&stores[1 - hanging], "last").is_some());
         assert!(!stores[1 - hanging].keys().iter().any(|key| key.contains("_probe")));
     }
