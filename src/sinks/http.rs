@@ -6,12 +6,12 @@
 
 mod exchange;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, CONTENT_LENGTH, HOST, USER_AGENT};
 use http::{HeaderValue, Method, Request, Uri};
 use http_body_util::Full;
@@ -29,7 +29,7 @@ use ankusa_actors::model::sink_spec::{
 };
 use ankusa_actors::model::transform::Rendered;
 use ankusa_actors::model::verify::Resigner;
-use ankusa_actors::ports::{Attempted, Clock, Delivery, Outcome, ReplyTerms, Sink};
+use ankusa_actors::ports::{AttemptTerms, Attempted, Clock, Delivery, Outcome, ReplyTerms, Sink};
 
 use super::as_provider::{self, AsProvider, HandlerFailure, ProviderRequest, was_checked};
 use super::auth::{self, Auth, Authorized};
@@ -269,44 +269,21 @@ impl Sink for HttpSink {
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
-        self.attempt(delivery).await.0
+        self.send(delivery, None, ReadResponse::AfterFailure, &mut WorkerContact::default())
+            .await
+            .outcome
     }
 
-    async fn attempt(&self, delivery: &Delivery) -> (Outcome, Option<String>) {
+    async fn attempt(&self, delivery: &Delivery, terms: AttemptTerms<'_>) -> Attempted {
         let mut contact = WorkerContact::default();
-        let result = self.send(delivery, None, ReadResponse::AfterFailure, &mut contact).await;
-        (result.outcome, result.response)
-    }
-
-    fn attempt_with_cause<'a>(
-        &'a self,
-        delivery: &'a Delivery,
-    ) -> Option<BoxFuture<'a, Attempted>> {
-        Some(Box::pin(async move {
-            let mut contact = WorkerContact::default();
-            let result = self.send(delivery, None, ReadResponse::AfterFailure, &mut contact).await;
-            result.into_attempted(&contact)
-        }))
-    }
-
-    async fn attempt_for_history(
-        &self,
-        delivery: &Delivery,
-        _claim: Option<&str>,
-        _deadline: Instant,
-    ) -> Attempted {
-        self.attempt_and_reach(delivery, None).await.0
-    }
-
-    async fn attempt_for_reply(
-        &self,
-        delivery: &Delivery,
-        _deadline: Instant,
-        terms: ReplyTerms,
-    ) -> Attempted {
-        let delivery = reply::without_compression(delivery);
-        let mut contact = WorkerContact::default();
-        let result = self.send(&delivery, None, ReadResponse::Reply(terms), &mut contact).await;
+        let (delivery, read_response) = match terms.reply {
+            Some(reply) => {
+                (Cow::Owned(reply::without_compression(delivery)), ReadResponse::Reply(reply))
+            }
+            None if terms.keeps_history => (Cow::Borrowed(delivery), ReadResponse::Always),
+            None => (Cow::Borrowed(delivery), ReadResponse::AfterFailure),
+        };
+        let result = self.send(&delivery, None, read_response, &mut contact).await;
         result.into_attempted(&contact)
     }
 }

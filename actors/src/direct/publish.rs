@@ -22,8 +22,8 @@ use crate::model::ids::HookId;
 use crate::model::reply::WorkerReply;
 use crate::model::units::millis;
 use crate::ports::{
-    Attempted, Delivery, DeliveryResult, DirectEvent, DirectFailure, Event, Events, HookDetails,
-    Outcome, ReplyTerms, Sink,
+    AttemptTerms, Attempted, Delivery, DeliveryResult, DirectEvent, DirectFailure, Event, Events,
+    HookDetails, Outcome, ReplyTerms, Sink,
 };
 use crate::spans;
 use crate::tallies::Tallies;
@@ -226,19 +226,12 @@ impl Publish {
         let deadline = self.request.deadline;
         let waiting =
             self.request.reply.as_ref().filter(|_| self.request.source.replies_through(index));
-        let call = async {
-            match waiting {
-                Some(request) => {
-                    let terms =
-                        ReplyTerms { until: request.until, must_run_once: request.is_interactive };
-                    sink.attempt_for_reply(&sent, deadline, terms).await
-                }
-                None => match sink.attempt_with_cause(&sent) {
-                    Some(attempt) => attempt.await,
-                    None => sink.attempt_before(&sent, claim, deadline).await.into(),
-                },
-            }
-        };
+        let reply = waiting.map(|request| ReplyTerms {
+            until: request.until,
+            must_run_once: request.is_interactive,
+        });
+        let terms = AttemptTerms { claim, reply, ..AttemptTerms::until(deadline) };
+        let call = async { sink.attempt(&sent, terms).await };
         let call = AssertUnwindSafe(call).catch_unwind();
         let ended = timeout_at(deadline, call).instrument(span.clone()).await;
 

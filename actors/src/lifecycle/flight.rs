@@ -16,7 +16,7 @@ use crate::model::envelope::Envelope;
 use crate::model::ids::HookId;
 use crate::model::retry::Next;
 use crate::model::units::millis;
-use crate::ports::{Delivery, Event, LifecycleEvent, Outcome, Sink};
+use crate::ports::{AttemptTerms, Delivery, Event, LifecycleEvent, Outcome, Sink};
 use crate::spans;
 use crate::supervision::Tasks;
 
@@ -221,7 +221,8 @@ async fn call_sink(sink: Arc<dyn Sink>, delivery: Delivery, limit: Duration) -> 
     let delivery = delivery.into_owned();
 
     let deadline = Instant::now() + limit;
-    let attempt = async move { sink.attempt_before(&delivery, None, deadline).await.0 };
+    let attempt =
+        async move { sink.attempt(&delivery, AttemptTerms::until(deadline)).await.outcome };
     let call = AssertUnwindSafe(attempt.instrument(span.clone())).catch_unwind();
     let outcome = match timeout_at(deadline, call).await {
         Ok(Ok(outcome)) => outcome,

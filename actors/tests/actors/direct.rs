@@ -10,7 +10,7 @@ use ankusa_actors::edge::{Answer, RequestHead, Routing};
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::node::{Mode, Node};
 use ankusa_actors::ports::sim::{SimBlob, SimSink};
-use ankusa_actors::ports::{Delivery, Events, Outcome, Sink};
+use ankusa_actors::ports::{AttemptTerms, Attempted, Delivery, Events, Outcome, Sink};
 use ankusa_actors::sources::Source;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -226,12 +226,9 @@ impl Sink for Claiming {
         self.0.deliver(delivery).await
     }
 
-    async fn attempt_with_claim(
-        &self,
-        delivery: &Delivery,
-        claim: Option<&str>,
-    ) -> (Outcome, Option<String>) {
-        self.attempt(&Delivery { replay_id: claim.map(str::to_owned), ..delivery.clone() }).await
+    async fn attempt(&self, delivery: &Delivery, terms: AttemptTerms<'_>) -> Attempted {
+        let delivery = Delivery { replay_id: terms.claim.map(str::to_owned), ..delivery.clone() };
+        Attempted::from((self.deliver(&delivery).await, None))
     }
 }
 

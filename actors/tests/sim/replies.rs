@@ -22,7 +22,7 @@ use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::verify::VerifySpec;
 use ankusa_actors::node::Mode;
 use ankusa_actors::ports::sim::{SimDisk, SimEntropy, SimLog, SimOp};
-use ankusa_actors::ports::{Attempted, Delivery, Entropy, Outcome, ReplyTerms, Sink};
+use ankusa_actors::ports::{AttemptTerms, Attempted, Delivery, Entropy, Outcome, Sink};
 use ankusa_actors::sources::{Answers, Source};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -83,13 +83,14 @@ impl Sink for Worker {
         Outcome::Ok
     }
 
-    async fn attempt_for_reply(&self, delivery: &Delivery, _: Instant, _: ReplyTerms) -> Attempted {
+    async fn attempt(&self, delivery: &Delivery, terms: AttemptTerms<'_>) -> Attempted {
         let mut attempted = Attempted::from((self.deliver(delivery).await, None));
         let body = &delivery.envelope.body;
         let body = if body.starts_with(b"quiet") { Bytes::new() } else { body.clone() };
         let response = Response { status: 200, content_type: Bytes::new(), body };
         let reply = ReplyContent { response, cookies: Vec::new() };
-        attempted.reply = (attempted.outcome == Outcome::Ok).then(|| Box::new(Ok(reply)));
+        let is_reply = terms.reply.is_some() && attempted.outcome == Outcome::Ok;
+        attempted.reply = is_reply.then(|| Box::new(Ok(reply)));
         attempted
     }
 }

@@ -71,4 +71,4 @@ pub use shared_sources::{
     PeerResponder, PeerResponses, SharedEntry, SharedError, SharedHead, SharedSources,
     SharedSubscription, SharedWrite,
 };
-pub use sink::{Attempted, Delivery, Outcome, ReplyTerms, Sink};
+pub use sink::{AttemptTerms, Attempted, Delivery, Outcome, ReplyTerms, Sink};

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::model::envelope::Envelope;
@@ -60,7 +59,29 @@ pub enum Outcome {
     Retry(String),
 }
 
-/// The conditions of [`Sink::attempt_for_reply`].
+/// The circumstances of one [attempt](Sink::attempt).
+#[derive(Clone, Copy, Debug)]
+pub struct AttemptTerms<'a> {
+    /// The time at which the caller drops the attempt. A sink with a queue of its own returns a [deferral](Sink::is_deferral)
+    /// before then if the delivery has spent its time in that queue.
+    pub deadline: Instant,
+    /// The reference (`urn:ankusa:claim:...`) of the hook's checked-in body. A sink that [needs a claim](Sink::needs_claim) and
+    /// gets none sends the body inline if it fits, and otherwise fails permanently.
+    pub claim: Option<&'a str>,
+    /// The node keeps history, so it also wants the start of the response to a success.
+    pub keeps_history: bool,
+    /// Set for the sink of a source's `reply`, which returns the complete response after a success.
+    pub reply: Option<ReplyTerms>,
+}
+
+impl AttemptTerms<'_> {
+    /// Returns the terms of an attempt that has nothing but a deadline.
+    pub const fn until(deadline: Instant) -> Self {
+        Self { deadline, claim: None, keeps_history: false, reply: None }
+    }
+}
+
+/// The conditions under which a provider waits for a reply.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTerms {
@@ -79,7 +100,7 @@ pub struct Attempted {
     pub response: Option<String>,
     /// The HTTP status of the response.
     pub status: Option<u16>,
-    /// Set by a successful [`Sink::attempt_for_reply`].
+    /// Set by a successful attempt with [`AttemptTerms::reply`].
     #[doc(hidden)]
     pub reply: Option<Box<WorkerReply>>,
     /// `None` if the sink gives only a reason.
@@ -130,64 +151,10 @@ pub trait Sink: Send + Sync + 'static {
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome;
 
-    /// [`Sink::deliver`], and after a failure also the start of the receiver's response. The response
-    /// is stored for operators and never logged.
-    async fn attempt(&self, delivery: &Delivery) -> (Outcome, Option<String>) {
-        (self.deliver(delivery).await, None)
-    }
-
-    /// [`Sink::attempt`] with the reference (`urn:ankusa:claim:...`) of the hook's checked-in body, if it has one. A sink
-    /// that [needs a claim](Sink::needs_claim) and gets none sends the body inline if it fits, and otherwise fails
-    /// permanently.
-    async fn attempt_with_claim(
-        &self,
-        delivery: &Delivery,
-        _claim: Option<&str>,
-    ) -> (Outcome, Option<String>) {
-        self.attempt(delivery).await
-    }
-
-    /// [`Sink::attempt_with_claim`] for a caller that drops the future at `deadline`. A sink with a queue of its own returns
-    /// a [deferral](Sink::is_deferral) before then if the delivery has spent its time in that queue.
-    async fn attempt_before(
-        &self,
-        delivery: &Delivery,
-        claim: Option<&str>,
-        _deadline: Instant,
-    ) -> (Outcome, Option<String>) {
-        self.attempt_with_claim(delivery, claim).await
-    }
-
-    /// Replaces [`Sink::attempt_before`] for a sink that knows the causes of its failures. It is optional, because a default
-    /// that forwards the call would cost every other sink an allocation.
-    #[doc(hidden)]
-    fn attempt_with_cause<'a>(
-        &'a self,
-        _delivery: &'a Delivery,
-    ) -> Option<BoxFuture<'a, Attempted>> {
-        None
-    }
-
-    /// [`Sink::attempt_before`] on a node with history, which also keeps the response to a successful attempt.
-    async fn attempt_for_history(
-        &self,
-        delivery: &Delivery,
-        claim: Option<&str>,
-        deadline: Instant,
-    ) -> Attempted {
-        self.attempt_before(delivery, claim, deadline).await.into()
-    }
-
-    /// [`Sink::attempt_for_history`] for the sink of a source's `reply`. After a success it also returns the complete
-    /// response.
-    #[doc(hidden)]
-    async fn attempt_for_reply(
-        &self,
-        delivery: &Delivery,
-        deadline: Instant,
-        _terms: ReplyTerms,
-    ) -> Attempted {
-        self.attempt_for_history(delivery, None, deadline).await
+    /// [`Sink::deliver`], for a sink that uses claims or has more to report than an outcome. The node calls only this method.
+    /// The start of a response is stored for operators, and never logged.
+    async fn attempt(&self, delivery: &Delivery, _terms: AttemptTerms<'_>) -> Attempted {
+        Attempted::from((self.deliver(delivery).await, None))
     }
 
     /// The size of the largest body that is sent inline, or `None` for a sink that never uses claims.

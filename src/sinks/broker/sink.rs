@@ -7,7 +7,7 @@ use ankusa_actors::model::message::{Draft, throttle_ms};
 use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Broker, BrokerSinkSpec};
-use ankusa_actors::ports::{BrokerEvent, Delivery, Outcome, Sink};
+use ankusa_actors::ports::{AttemptTerms, Attempted, BrokerEvent, Delivery, Outcome, Sink};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
@@ -107,21 +107,8 @@ impl Sink for BrokerSink {
         self.publish(delivery, None, None).await
     }
 
-    async fn attempt_with_claim(
-        &self,
-        delivery: &Delivery,
-        claim: Option<&str>,
-    ) -> (Outcome, Option<String>) {
-        (self.publish(delivery, claim, None).await, None)
-    }
-
-    async fn attempt_before(
-        &self,
-        delivery: &Delivery,
-        claim: Option<&str>,
-        deadline: Instant,
-    ) -> (Outcome, Option<String>) {
-        (self.publish(delivery, claim, Some(deadline)).await, None)
+    async fn attempt(&self, delivery: &Delivery, terms: AttemptTerms<'_>) -> Attempted {
+        Attempted::from((self.publish(delivery, terms.claim, Some(terms.deadline)).await, None))
     }
 
     fn is_deferral(&self, outcome: &Outcome) -> bool {

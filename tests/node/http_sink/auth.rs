@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ankusa_actors::ports::AttemptTerms;
 use futures_util::future::join_all;
 use serde_json::{Value, from_value, json};
 
@@ -59,6 +60,10 @@ fn timed(spec: &HttpSinkSpec) -> (HttpSink, Arc<Elapsed>) {
     (HttpSink::new(spec, &outbound).unwrap(), elapsed)
 }
 
+fn terms() -> AttemptTerms<'static> {
+    AttemptTerms::until(tokio::time::Instant::now() + crate::common::PATIENCE)
+}
+
 #[tokio::test]
 async fn concurrent_deliveries_share_a_token_and_its_replacement_after_a_401() {
     let issuer = issuer().await;
@@ -106,8 +111,11 @@ async fn a_second_401_is_retried_unless_it_is_listed_and_the_response_shows_no_t
         Worker::deciding(|seen| Answer::status(401).body(seen.header("authorization").unwrap()))
             .await;
     let mut spec = spec(&worker, &oauth2(&issuer.url("/")));
-    let attempted = sink(&spec).attempt(&delivery(hook())).await;
-    assert_eq!(attempted, (retry("worker answered 401"), Some("Bearer [REDACTED]".to_owned())));
+    let attempted = sink(&spec).attempt(&delivery(hook()), terms()).await;
+    assert_eq!(
+        (attempted.outcome, attempted.response),
+        (retry("worker answered 401"), Some("Bearer [REDACTED]".to_owned()))
+    );
     assert_eq!(tokens(&worker), ["token-1", "token-2"]);
 
     spec.permanent_statuses = Some(vec![401]);
@@ -277,8 +285,11 @@ async fn a_sender_cannot_add_headers_that_aws_acts_on() {
         hook.headers = names.map(|name| (name.into(), "a\tb".into())).into();
         hook.headers.push(("x-amz-sns-subject".into(), "é".into()));
     });
-    let attempted = sink(&spec(&worker, &auth)).attempt(&delivery(envelope)).await;
-    assert_eq!(attempted, (retry("worker answered 403"), Some("[REDACTED]".to_owned())));
+    let attempted = sink(&spec(&worker, &auth)).attempt(&delivery(envelope), terms()).await;
+    assert_eq!(
+        (attempted.outcome, attempted.response),
+        (retry("worker answered 403"), Some("[REDACTED]".to_owned()))
+    );
     let seen = worker.last();
     assert_eq!(worker.seen().len(), 1, "the same keys are not tried again");
     assert_eq!((seen.header("x-amz-target"), seen.header("x-apigw-api-id")), (None, None));

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use ankusa_actors::model::failure_cause::LOOP;
 use ankusa_actors::model::http_answer::{LOOP_BODY, LOOP_STATUS};
-use ankusa_actors::ports::{Attempted, Outcome, Sink};
+use ankusa_actors::ports::{AttemptTerms, Attempted, Outcome, Sink};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{from_value, json};
@@ -31,7 +31,9 @@ async fn attempt(answer: Answer, max_response_bytes: usize) -> Attempted {
         spec.headers.insert("x-token".to_owned(), TOKEN.to_owned());
         spec.max_response_bytes = max_response_bytes;
     });
-    sink(&spec).attempt_for_history(&delivery(hook()), None, Instant::now() + PATIENCE).await
+    let terms =
+        AttemptTerms { keeps_history: true, ..AttemptTerms::until(Instant::now() + PATIENCE) };
+    sink(&spec).attempt(&delivery(hook()), terms).await
 }
 
 #[tokio::test]

@@ -27,7 +27,8 @@ use ankusa_actors::ports::sim::{
     JournalEvents, SimClock, SimCpu, SimDisk, SimEngine, SimEntropy, SimSink,
 };
 use ankusa_actors::ports::{
-    Clock, Delivery, DiskRoom, Engine, Entropy, Kv, KvError, Lane, OpenError, Outcome, Sink,
+    AttemptTerms, Attempted, Clock, Delivery, DiskRoom, Engine, Entropy, Kv, KvError, Lane,
+    OpenError, Outcome, Sink,
 };
 use ankusa_actors::queue::{BatcherConfig, CommitAnswer, NewHook};
 use ankusa_actors::sources::{Answers, LaneRules, OnVerifyFailure, Source, Sources, Switches};
@@ -115,13 +116,9 @@ impl Sink for Probe {
         *self.inline_max_bytes.lock().unwrap()
     }
 
-    async fn attempt_with_claim(
-        &self,
-        delivery: &Delivery,
-        claim: Option<&str>,
-    ) -> (Outcome, Option<String>) {
-        self.claims.lock().unwrap().extend(claim.map(str::to_owned));
-        self.attempt(delivery).await
+    async fn attempt(&self, delivery: &Delivery, terms: AttemptTerms<'_>) -> Attempted {
+        self.claims.lock().unwrap().extend(terms.claim.map(str::to_owned));
+        Attempted::from((self.deliver(delivery).await, None))
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {

@@ -20,7 +20,7 @@ use crate::dispatch::hold::Hold;
 use crate::dispatch::rows::job::{AttemptResult, DeliveryJob, WorkerResponse};
 use crate::dispatch::rows::timing::Timing;
 use crate::model::delivery::response_text;
-use crate::ports::{Event, ReplyTerms};
+use crate::ports::{AttemptTerms, Event, ReplyTerms};
 use crate::spans;
 
 /// The task of one slot: runs jobs until none can start.
@@ -120,23 +120,19 @@ async fn attempt(shared: &SharedRunner, started: StartedItem<DeliveryJob>, timer
     let claim = job.claim.clone();
     let began = Instant::now();
     let deadline = shared.deadline(job.target.policy, began);
-    let reply_terms = job.has_reply().then(|| ReplyTerms {
+    let reply = job.has_reply().then(|| ReplyTerms {
         until: awaited_until.unwrap_or(began),
         must_run_once: job.timing != Timing::Event,
     });
+    let terms = AttemptTerms {
+        deadline,
+        claim: claim.as_deref(),
+        keeps_history: shared.keeps_history,
+        reply,
+    };
 
     // A sink that panics fails only this attempt. Otherwise the task's failure would restart the actor.
-    let call = async {
-        if let Some(terms) = reply_terms {
-            sink.attempt_for_reply(&delivery, deadline, terms).await
-        } else if shared.keeps_history {
-            sink.attempt_for_history(&delivery, claim.as_deref(), deadline).await
-        } else if let Some(attempt) = sink.attempt_with_cause(&delivery) {
-            attempt.await
-        } else {
-            sink.attempt_before(&delivery, claim.as_deref(), deadline).await.into()
-        }
-    };
+    let call = async { sink.attempt(&delivery, terms).await };
     let call = pin!(AssertUnwindSafe(call.instrument(span.clone())).catch_unwind());
     let key = job.target.key;
     let mut running = RunningCall { shared, job: Some(job), began };
