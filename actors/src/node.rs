@@ -8,7 +8,6 @@ mod preparation;
 mod recovery;
 mod refusal;
 mod rehearsal;
-mod released;
 mod wind_down;
 
 use std::time::Duration;
@@ -34,12 +33,11 @@ pub use builder::NodeBuilder;
 #[doc(hidden)]
 pub use old_store::{ComparisonStep, OldStore};
 pub(crate) use other_prefixes::has_own_backup;
-pub use preparation::{PrepareError, PrepareOptions, StoreOrigin, prepare_store_with};
+pub use preparation::{PrepareError, PrepareOptions, StoreOrigin, prepare_store};
 pub use recovery::recover;
 #[doc(hidden)]
 pub use refusal::NameRefusal;
 pub use rehearsal::rehearse_start;
-pub use released::prepare_store;
 
 /// A running node. Stop it with [`Node::stop`]; if dropped, it keeps running until the runtime ends.
 pub struct Node {

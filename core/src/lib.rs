@@ -6,4 +6,3 @@
 pub mod canary;
 pub mod model;
 pub mod ports;
-mod released;

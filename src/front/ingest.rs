@@ -7,7 +7,6 @@
 //! * **Supervised by:** `front`, one_for_one: it returns 503 while the core is down.
 
 mod openapi;
-mod released;
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -45,7 +44,6 @@ use super::inherited::IngestSocket;
 use crate::telemetry::metrics::ParseFailure;
 
 pub use openapi::{OPENAPI, ingest_endpoints};
-pub use released::{IngestServer, IngestServerArgs};
 
 /// The response header that states the durability guarantee of a 201.
 const DURABILITY: HeaderName = HeaderName::from_static("ankusa-durability");

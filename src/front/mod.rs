@@ -12,13 +12,6 @@ pub(crate) mod inherited;
 pub mod pull;
 pub(crate) mod starting;
 
-// Released paths.
-pub use self::api::{
-    admin, auth, blob, control, route_guard as routes_admin, router as routes, sources, spool,
-    table,
-};
-pub use self::http::{body, http2, listener, tls};
-
 use ankusa_actors::admin::Admin;
 use bytes::Bytes;
 use http_body_util::Full;

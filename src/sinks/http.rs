@@ -105,7 +105,7 @@ impl HttpSink {
     }
 
     /// Like [`Self::with_files`], but accepts a URL that the egress rules deny. Its deliveries then fail permanently.
-    pub(super) fn build(
+    pub fn build(
         spec: &HttpSinkSpec,
         outbound: &Outbound,
         files: Option<CredentialFiles>,

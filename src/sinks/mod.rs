@@ -36,7 +36,6 @@ mod pull;
 mod rabbitmq;
 #[cfg(feature = "redis")]
 mod redis;
-mod released;
 mod reply;
 mod response;
 mod spelling;

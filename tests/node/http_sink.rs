@@ -975,13 +975,14 @@ mod egress {
     #[tokio::test]
     async fn a_backlog_whose_url_is_denied_by_now_fails_for_good() {
         let worker = Worker::start(Answer::status(200)).await;
-        let sink = HttpSink::for_backlog(&unsigned(worker.url("/")), &outbound(only(&[]))).unwrap();
+        let sink =
+            HttpSink::build(&unsigned(worker.url("/")), &outbound(only(&[])), None, None).unwrap();
         let denied =
             "egress denied: 127.0.0.1 (loopback), unless egress.allow lists this IP address";
         assert_eq!(sink.deliver(&delivery(hook())).await, Outcome::Permanent(denied.into()));
         assert_eq!(worker.connections(), 0);
         let permitted =
-            HttpSink::for_backlog(&unsigned(worker.url("/")), &outbound(open())).unwrap();
+            HttpSink::build(&unsigned(worker.url("/")), &outbound(open()), None, None).unwrap();
         assert_eq!(permitted.deliver(&delivery(hook())).await, Outcome::Ok);
     }
 

@@ -6,16 +6,17 @@ use crate::common::node::TestNode;
 use crate::common::{Client, request};
 use ankusa_node::config::schema::{KEYS, Kind};
 use ankusa_node::front::api::router::control_endpoints;
-use ankusa_node::front::table::Endpoint;
-use ankusa_node::front::{ingest, routes, routes_admin};
+use ankusa_node::front::api::table::Endpoint;
+use ankusa_node::front::api::{route_guard, router};
+use ankusa_node::front::ingest;
 use serde_json::{Value, json};
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
 const DOCUMENTS: [&str; 5] = [
     ingest::OPENAPI,
-    routes::OPENAPI,
-    routes_admin::OPENAPI,
+    router::OPENAPI,
+    route_guard::OPENAPI,
     include_str!("../../openapi/claim_check.v1.json"),
     include_str!("../../openapi/control.v1.json"),
 ];
@@ -72,8 +73,8 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
 fn a_document_has_every_route_method_and_status_that_its_router_has_and_no_other() {
     for (name, text, endpoints) in [
         ("ingest", ingest::OPENAPI, ingest::ingest_endpoints()),
-        ("admin", routes::OPENAPI, routes::admin_endpoints()),
-        ("routes", routes_admin::OPENAPI, routes_admin::routes_endpoints()),
+        ("admin", router::OPENAPI, router::admin_endpoints()),
+        ("routes", route_guard::OPENAPI, route_guard::routes_endpoints()),
     ] {
         let document = read(text);
         assert_eq!(document["openapi"], "3.1.0", "{name}");
@@ -84,7 +85,7 @@ fn a_document_has_every_route_method_and_status_that_its_router_has_and_no_other
 
 #[test]
 fn the_words_a_source_may_say_are_those_of_the_configuration() {
-    let document = read(routes::OPENAPI);
+    let document = read(router::OPENAPI);
     let spec = &document["components"]["schemas"]["SourceSpec"]["properties"];
     for (key, words) in [
         ("sources.*.verify.type", &spec["verify"]["properties"]["type"]["enum"]),
@@ -183,14 +184,14 @@ async fn a_node_serves_its_documents_and_knows_the_methods_they_name_and_no_othe
     });
     let node = TestNode::start(config).await;
     let admin = node.admin("/openapi.json").await.value();
-    assert_eq!(admin, read(routes::OPENAPI));
+    assert_eq!(admin, read(router::OPENAPI));
     let mut ingest = read(ingest::OPENAPI);
     let catch = "/webhooks/{tenant_id}/{source_id}";
     ingest["paths"].as_object_mut().unwrap().remove(catch).unwrap();
     assert_eq!(node.get("/openapi.json").await.value(), ingest);
 
     let guard = Client::once(node.routes_port, "GET", "/openapi.json", &[], "").await.value();
-    assert_eq!(guard, read(routes_admin::OPENAPI));
+    assert_eq!(guard, read(route_guard::OPENAPI));
 
     let documents = [(node.admin_port, admin), (node.http_port, ingest), (node.routes_port, guard)];
     for (port, document) in documents {

@@ -51,7 +51,6 @@ mod lanes;
 mod operator;
 mod overflow;
 mod pull;
-mod released;
 pub(crate) mod replies;
 pub(crate) mod rows;
 mod settle;
@@ -90,7 +89,6 @@ pub use operator::tally::{ReplayOutcomes, ReplayReport};
 pub use pull::requests::{
     Budget, LeaseError, PullError, PullRequest, Pulled, QueueStatus, Received, Report, Verdict,
 };
-pub use released::{Waiting, waiting_of};
 pub(crate) use rows::pauses::Pauses;
 pub(crate) use rows::sink_ref::{SinkChoice, SinkRef, describe_sink};
 pub use rows::stored::RowCursor;

@@ -63,7 +63,7 @@ pub enum PrepareError {
     Stopped,
 }
 
-/// The optional inputs of [`prepare_store_with`].
+/// The optional inputs of [`prepare_store`].
 #[derive(Clone, Default)]
 #[must_use]
 pub struct PrepareOptions {
@@ -83,7 +83,7 @@ impl PrepareOptions {
 ///
 /// # Errors
 /// The first failure of the store, or [`PrepareError::Stopped`] once `stop` completes.
-pub async fn prepare_store_with(
+pub async fn prepare_store(
     inputs: (Ports, NodeSettings, NodeOptions),
     origin: &StoreOrigin,
     report: &watch::Sender<ReconcileReport>,

@@ -2,7 +2,7 @@
 //!
 //! 1. [`download`] reads the backup that [`Restore`] chooses, publishes `CURRENT`, and checks that the
 //!    database opens with the next seq that the backup recorded.
-//! 2. At boot, [`prepare_store_with`] queues the hooks that were archived after it, and begins a new incarnation.
+//! 2. At boot, [`prepare_store`] queues the hooks that were archived after it, and begins a new incarnation.
 //! 3. The marker is removed, and the node starts as on any other store.
 
 use std::io;
@@ -14,7 +14,7 @@ use ankusa_actors::model::backup::{BackupId, CURRENT};
 use ankusa_actors::model::failure::SALVAGE_ADVICE;
 use ankusa_actors::node::{
     NodeOptions, NotRestored, OpenLog, PrepareError, PrepareOptions, Restore, RestoreVolume,
-    Restored, StoreOrigin, check_restored, prepare_store_with,
+    Restored, StoreOrigin, check_restored, prepare_store,
 };
 use ankusa_actors::ports::{Engine, KvError, RestoreDir};
 use ankusa_actors::sources::SourceSetup;
@@ -178,8 +178,7 @@ async fn restore_if_needed(
     let report = watch::Sender::default();
     phase.send_replace(BootPhase::Reconciling(report.subscribe()));
     let prepare = PrepareOptions::default().sources(sources.clone());
-    let next_seq =
-        prepare_store_with(node, &origin, &report, stopped(stop.clone()), prepare).await?;
+    let next_seq = prepare_store(node, &origin, &report, stopped(stop.clone()), prepare).await?;
 
     // Step 3: the marker goes last, so that the next boot completes a restore that ends before this point.
     directory.finish().await.map_err(BackupError::Write)?;

@@ -62,7 +62,7 @@ fn options(proxy: SocketAddr) -> ProxyOptions {
 async fn deliver(spec: &HttpSinkSpec, egress: Egress, options: &ProxyOptions) -> Outcome {
     let outbound = Outbound::with_lookup(egress, clock(), Arc::new(Loopback));
     let spec = HttpSinkSpec { timeout_ms: 60_000, ..spec.clone() };
-    let sink = HttpSink::for_backlog(&spec, &outbound.with_proxy(options).unwrap()).unwrap();
+    let sink = HttpSink::build(&spec, &outbound.with_proxy(options).unwrap(), None, None).unwrap();
     sink.deliver(&delivery(hook())).await
 }
 

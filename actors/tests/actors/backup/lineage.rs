@@ -55,7 +55,9 @@ pub(super) async fn restore((bench, from): (Bench, RestoredFrom)) -> Bench {
     options.restored_from = Some(from);
     let (node, origin) =
         ((ports, bench.settings.clone(), options), StoreOrigin::Restored { archive_node: None });
-    prepare_store(node, &origin, &Default::default(), std::future::pending()).await.unwrap();
+    prepare_store(node, &origin, &Default::default(), std::future::pending(), Default::default())
+        .await
+        .unwrap();
     bench
 }
 

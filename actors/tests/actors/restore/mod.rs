@@ -18,7 +18,7 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::node::{
-    Node, NodeOptions, NodeSettings, Ports, PrepareOptions, StoreOrigin, prepare_store_with,
+    Node, NodeOptions, NodeSettings, Ports, PrepareOptions, StoreOrigin, prepare_store,
 };
 use ankusa_actors::ports::sim::{BlobFault, SimBlob, SimCpu, SimEngine, SimSink};
 use ankusa_actors::ports::{BlobError, BlobVerb, Clock, Engine, Lane, Pair};
@@ -133,7 +133,7 @@ impl Host {
         let sources =
             SourceSetup { configured: bench.sources.clone(), store: bench.stored_sources.clone() };
         let options = PrepareOptions::default().sources(sources);
-        prepare_store_with(node, &origin, &report, stop, options).await.is_ok()
+        prepare_store(node, &origin, &report, stop, options).await.is_ok()
     }
 
     async fn restored(self, backup: &Backup) -> Self {

@@ -180,9 +180,15 @@ impl World {
         self.replace_disk(backup).await;
         let origin =
             backup.map_or(StoreOrigin::New, |_| StoreOrigin::Restored { archive_node: None });
-        prepare_store(self.new_process(), &origin, &watch::Sender::default(), pending())
-            .await
-            .unwrap();
+        prepare_store(
+            self.new_process(),
+            &origin,
+            &watch::Sender::default(),
+            pending(),
+            Default::default(),
+        )
+        .await
+        .unwrap();
     }
 
     fn node(&self) -> &Node {

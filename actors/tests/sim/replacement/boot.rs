@@ -12,8 +12,8 @@ use ankusa_actors::model::backup::{BackupId, Manifest};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::node::{
     ComparisonStep, Mode, NameRefusal, Node, NodeOptions, NodeSettings, OldStore, Ports,
-    PrepareError, PrepareOptions, Restore, RestoreVolume, Restored, StoreOrigin,
-    prepare_store_with, recover,
+    PrepareError, PrepareOptions, Restore, RestoreVolume, Restored, StoreOrigin, prepare_store,
+    recover,
 };
 use ankusa_actors::ports::sim::{SimDisk, SimEngine};
 use ankusa_actors::ports::{Engine, KvError, RestoreDir, RestoreFile};
@@ -265,7 +265,7 @@ impl Boot {
         let node = (ports, settings, NodeOptions { restored_from, ..options });
         let (sources, report) = (self.sources.clone(), watch::Sender::default());
         let options = PrepareOptions::default().sources(sources);
-        match prepare_store_with(node, &origin, &report, self.stopped(), options).await {
+        match prepare_store(node, &origin, &report, self.stopped(), options).await {
             Ok(_) => self.volume.set(Contents::Database),
             Err(PrepareError::Stopped) => return Ok(false),
             Err(error) => return Err(error.to_string()),

@@ -5,7 +5,7 @@ use ankusa_core::model::handshake::{
     ResponseSpec,
 };
 use ankusa_core::model::source::SourceSpec;
-use ankusa_core::model::verify::VerifySpec;
+use ankusa_core::model::verify::{Request, VerifySpec};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -41,6 +41,19 @@ fn meta() -> Handshake {
 fn text(body: &str) -> Reply {
     let content_type = "text/plain; charset=utf-8";
     Reply { status: 200, content_type, body: body.to_owned() }
+}
+
+/// Returns the reply to a verified POST without headers.
+fn on_verified(handshake: &Handshake, body: &[u8]) -> Option<Reply> {
+    let headers: &[(&str, &str)] = &[];
+    handshake.on_verified_request(&Request {
+        method: "POST",
+        path: "",
+        query: None,
+        headers,
+        body,
+        peer: None,
+    })
 }
 
 #[test]
@@ -148,7 +161,7 @@ fn slack_hears_the_challenge_of_a_hook_that_asks_for_it() {
         ("payload=%7B%22type%22%3A%22url_verification%22%7D".to_owned(), None),
         (String::new(), None),
     ] {
-        assert_eq!(slack.on_verified(body.as_bytes()), expected, "{body}");
+        assert_eq!(on_verified(&slack, body.as_bytes()), expected, "{body}");
     }
 }
 
@@ -166,7 +179,7 @@ fn discord_hears_what_each_of_its_pings_wants() {
         (json!({"type": "0"}), None),
         (json!({}), None),
     ] {
-        assert_eq!(discord.on_verified(body.to_string().as_bytes()), expected, "{body}");
+        assert_eq!(on_verified(&discord, body.to_string().as_bytes()), expected, "{body}");
     }
 }
 
@@ -179,7 +192,7 @@ fn each_handshake_answers_only_in_its_own_way() {
         (
             handshake.answers_get() && handshake.on_get(Some(query)).is_ok(),
             handshake.on_post(Some(query)).is_some(),
-            handshake.on_verified(body).is_some(),
+            on_verified(&handshake, body).is_some(),
         )
     });
     let (by_get, by_query, by_hook) =
@@ -262,7 +275,7 @@ proptest! {
     ) {
         for handshake in all() {
             let by_post = handshake.on_post(Some(&query)).and_then(Result::ok);
-            let replies = [handshake.on_get(Some(&query)).ok(), by_post, handshake.on_verified(body.as_bytes())];
+            let replies = [handshake.on_get(Some(&query)).ok(), by_post, on_verified(&handshake, body.as_bytes())];
             for reply in replies.into_iter().flatten() {
                 prop_assert!(reply.body.bytes().all(|byte| (0x20..=0x7e).contains(&byte)));
                 prop_assert!(reply.content_type != "text/html" && reply.body.len() <= 2_048);

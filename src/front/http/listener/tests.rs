@@ -14,7 +14,8 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::config::Config;
 use crate::front::http::body::BodyMemory;
-use crate::front::ingest::{IngestServer, IngestServerArgs};
+use crate::front::ingest::{IngestListener, IngestListenerArgs};
+use crate::front::inherited::IngestSocket;
 use crate::telemetry::metrics::Metrics;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -35,8 +36,11 @@ fn ingest_on(socket: StdTcpListener) -> MakeFront {
         http2: None,
     };
     Arc::new(move |handles| {
-        let args = IngestServerArgs {
-            socket: Arc::clone(&socket),
+        let args = IngestListenerArgs {
+            socket: IngestSocket::new(Arc::clone(&socket)),
+            handler: tokio::sync::watch::Sender::default(),
+            has_queued_hooks: false,
+            proxies: Arc::default(),
             terms: Terms { limits, tls: None, series: Arc::clone(&metrics.listeners.ingest) },
             body_timeout: PATIENCE,
             body_memory: BodyMemory::new(1 << 20, metrics.body_memory.clone()),
@@ -44,7 +48,7 @@ fn ingest_on(socket: StdTcpListener) -> MakeFront {
             ingest: Arc::clone(&handles.ingest),
             admin: Admin::new(handles.clone(), NodeBuilder::default_settings(), "test"),
         };
-        let make = move || (IngestServer, args.clone());
+        let make = move || (IngestListener, args.clone());
         let ingest = ChildSpec::new("ingest", Shutdown::Stop(PATIENCE), &Slot::default(), make);
         Front { before: Vec::new(), after: vec![ingest] }
     })

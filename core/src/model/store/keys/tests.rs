@@ -247,7 +247,7 @@ proptest! {
         let in_time = (from_ms..=until_ms).contains(&key.at_ms) && key.tenant == tenant;
         prop_assert_eq!(within(DueKey::due_between(tenant, from_ms, until_ms), &key.encode()), in_time);
         let due = key.tenant == tenant && key.at_ms <= until_ms;
-        prop_assert_eq!(within(DueKey::due_by(tenant, until_ms), &key.encode()), due);
+        prop_assert_eq!(within(DueKey::due_between(tenant, 0, until_ms), &key.encode()), due);
         prop_assert_eq!(within(DueKey::of_tenant(tenant), &key.encode()), key.tenant == tenant);
         prop_assert_eq!(within(DueKey::of_active(other.active()), &key.encode()), key.active() == other.active());
 
