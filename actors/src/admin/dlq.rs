@@ -9,7 +9,9 @@ use tokio::time::Instant;
 
 use super::{Admin, AdminError};
 use crate::dispatch::dlq::{DeadCursor, DeadEntry, DeadFilter, DeadRow, dead_with_rows};
-use crate::dispatch::{DispatchError, EvictRule, ReplayChunk, ReplayStep, describe_sink};
+use crate::dispatch::{
+    DispatchError, EvictRule, ReplayChunk, ReplayScope, ReplayStep, describe_sink,
+};
 use crate::model::audit::Entry;
 use crate::model::envelope::Envelope;
 use crate::model::ids::HookId;
@@ -163,20 +165,14 @@ impl Admin {
         to: Option<&str>,
         is_by_hand: bool,
     ) -> Result<ReplayChunk, DispatchError> {
-        let dispatch = &self.handles.dispatch;
-        if let Some(hook_id) = hook_id.filter(|_| !is_by_hand) {
-            dispatch
-                .replay_match(step, hook_id, sink_id.map(str::to_owned), to.map(str::to_owned))
-                .await
-        } else if let Some(to) = to {
-            dispatch.redirect(step, hook_id, sink_id.map(str::to_owned), to.into()).await
-        } else if let Some(sink_id) = sink_id {
-            dispatch.replay_sink(step, hook_id, sink_id.into()).await
-        } else if let Some(hook_id) = hook_id {
-            dispatch.replay_hook(step, hook_id).await
-        } else {
-            dispatch.replay(step).await
-        }
+        let scope = ReplayScope {
+            hook_id,
+            sink_id: sink_id.map(str::to_owned),
+            to_sink: to.map(str::to_owned),
+            is_one_of_many: hook_id.is_some() && !is_by_hand,
+            moves_unrouted: false,
+        };
+        self.handles.dispatch.replay_within(step, scope).await
     }
 
     /// Deletes at most `limit` of the dead letters that match the filter and whose hooks are archived, oldest first. The

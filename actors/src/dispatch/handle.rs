@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ractor::RpcReplyPort;
 use tokio::sync::{broadcast, watch};
 
+use super::ReplayScope;
 use super::hold::Wait;
 use super::inspect::waits::PendingDelivery;
 use super::replies::{MAX_WAITING, ReplyRequest};
@@ -173,58 +174,16 @@ impl DispatchHandle {
     /// # Errors
     /// The rows may have been made pending.
     pub async fn replay(&self, step: ReplayStep) -> Result<ReplayChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::Replay(step, reply)).await
+        self.replay_within(step, ReplayScope::default()).await
     }
 
-    /// Like [`Self::replay`], for the dead letters of one hook.
-    pub(crate) async fn replay_hook(
+    /// Like [`Self::replay`], for the dead letters in `scope`.
+    pub(crate) async fn replay_within(
         &self,
         step: ReplayStep,
-        id: HookId,
+        scope: ReplayScope,
     ) -> Result<ReplayChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::ForReplay(ReplayRequest::Hook(step, id, reply))).await
-    }
-
-    /// Like [`Self::replay`], for the dead letters of one sink, and optionally of one hook.
-    pub(crate) async fn replay_sink(
-        &self,
-        step: ReplayStep,
-        hook_id: Option<HookId>,
-        sink_id: String,
-    ) -> Result<ReplayChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::ReplaySink(step, hook_id, sink_id, reply)).await
-    }
-
-    /// Replays the dead letters of one of many hooks, which therefore does not count as replayed by hand.
-    pub(crate) async fn replay_match(
-        &self,
-        step: ReplayStep,
-        hook_id: HookId,
-        sink_id: Option<String>,
-        to_sink: Option<String>,
-    ) -> Result<ReplayChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::ReplayMatch(step, hook_id, (sink_id, to_sink), reply)).await
-    }
-
-    /// Replays the dead letter that a resend has chosen.
-    pub(crate) async fn resend(
-        &self,
-        step: ReplayStep,
-        scope: super::ResendScope,
-    ) -> Result<ReplayChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::Resend(step, scope, reply)).await
-    }
-
-    /// Like [`Self::replay_sink`], and sends the dead letters to `to_sink`.
-    pub(crate) async fn redirect(
-        &self,
-        step: ReplayStep,
-        hook_id: Option<HookId>,
-        from_sink_id: Option<String>,
-        to_sink: String,
-    ) -> Result<ReplayChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::Redirect(step, hook_id, (from_sink_id, to_sink), reply))
-            .await
+        self.call(|reply| DispatchMsg::Replay(step, scope, reply)).await
     }
 
     /// Makes up to `limit` of a job's dead letters pending again, and returns the job as it was stored with them.

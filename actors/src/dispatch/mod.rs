@@ -81,9 +81,7 @@ pub(crate) use operator::purge::purge_without_dispatch;
 pub use operator::purge::{PurgeChunk, PurgeStep, Purged};
 pub(crate) use operator::purge_cursor::SelectedHook;
 pub use operator::purge_cursor::{NoCursor, PurgeCursor, Purgeable};
-#[doc(hidden)]
-pub use operator::replay::ResendScope;
-pub use operator::replay::{ReplayChunk, ReplayCursor, ReplayRequest, ReplayStep};
+pub use operator::replay::{ReplayChunk, ReplayCursor, ReplayRequest, ReplayScope, ReplayStep};
 pub use operator::retry::{RetryChunk, RetryStep, SinkSelection};
 pub use operator::tally::{ReplayOutcomes, ReplayReport};
 pub use pull::requests::{
@@ -99,7 +97,6 @@ pub use state::{DispatchState, TENANTS_SHOWN};
 #[doc(hidden)]
 pub use state::{decode_failing_sinks, encode_failing_sinks};
 
-use self::operator::replay::ReplayScope;
 use crate::audit::AuditHandle;
 use crate::claim_check::CheckIn;
 use crate::lifetimes::Lifetimes;
@@ -127,29 +124,8 @@ pub enum DispatchMsg {
     /// Make a source's scheduled retries due now.
     Pull(PullStep, RpcReplyPort<Result<Option<Vec<u8>>, KvError>>),
     /// Make a chunk of dead letters pending again.
-    Replay(ReplayStep, RpcReplyPort<Result<ReplayChunk, KvError>>),
-    /// The same for the sink with this id, and optionally for one hook.
-    ReplaySink(ReplayStep, Option<HookId>, String, RpcReplyPort<Result<ReplayChunk, KvError>>),
-    /// The same, and send them to another sink. The pair has the id of the sink that failed, if only one is selected, and the
-    /// name of the sink that gets them.
-    Redirect(
-        ReplayStep,
-        Option<HookId>,
-        (Option<String>, String),
-        RpcReplyPort<Result<ReplayChunk, KvError>>,
-    ),
-    /// Replay the dead letter that a resend has chosen.
-    #[doc(hidden)]
-    Resend(ReplayStep, ResendScope, RpcReplyPort<Result<ReplayChunk, KvError>>),
-    /// Like `Redirect`, for one of many hooks, which therefore does not count as replayed by hand. Both sinks are optional.
-    #[doc(hidden)]
-    ReplayMatch(
-        ReplayStep,
-        HookId,
-        (Option<String>, Option<String>),
-        RpcReplyPort<Result<ReplayChunk, KvError>>,
-    ),
-    /// Replay one hook's dead letters, or serve the Replayer.
+    Replay(ReplayStep, ReplayScope, RpcReplyPort<Result<ReplayChunk, KvError>>),
+    /// Serve the Replayer.
     ForReplay(ReplayRequest),
     /// Delete dead letters whose hooks are archived.
     Evict(EvictStep, RpcReplyPort<Result<DlqSize, KvError>>),
@@ -280,23 +256,8 @@ impl Actor for Dispatch {
                 let _ = reply.send(state.expedite(&step).await);
                 state.turn().await;
             }
-            DispatchMsg::Replay(step, reply) => {
-                state.serve_chunk(&step, ReplayScope::default(), reply).await;
-            }
-            DispatchMsg::ReplaySink(step, hook_id, sink_id, reply) => {
-                let scope = ReplayScope::of_sink(hook_id, &sink_id);
-                state.serve_chunk(&step, scope, reply).await;
-            }
-            DispatchMsg::ReplayMatch(step, id, (sink_id, to_sink), reply) => {
-                let scope = ReplayScope::one_of_many(id, sink_id.as_deref(), to_sink.as_deref());
-                state.serve_chunk(&step, scope, reply).await;
-            }
-            DispatchMsg::Redirect(step, hook_id, (from_sink_id, to_sink), reply) => {
-                let scope = ReplayScope::redirect(hook_id, from_sink_id.as_deref(), &to_sink);
-                state.serve_chunk(&step, scope, reply).await;
-            }
-            DispatchMsg::Resend(step, scope, reply) => {
-                state.serve_chunk(&step, ReplayScope::of_resend(&scope), reply).await;
+            DispatchMsg::Replay(step, scope, reply) => {
+                state.serve_chunk(&step, &scope, reply).await
             }
             DispatchMsg::ForReplay(request) => state.serve_replay(request).await,
             DispatchMsg::Evict(step, reply) => {

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::MissingSink;
 use crate::admin::{Admin, AdminError};
-use crate::dispatch::ReplayStep;
 use crate::dispatch::dlq::{DeadFilter, DeadIndexEntry, find};
 use crate::dispatch::inspect::backlog::is_dismissed;
+use crate::dispatch::{ReplayScope, ReplayStep};
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::ids::Seq;
@@ -46,15 +46,20 @@ impl RenamedSink {
         admin: &Admin,
         missing: &[MissingSink],
     ) -> Result<u64, AdminError> {
+        let scope = ReplayScope {
+            sink_id: Some(self.old.clone()),
+            to_sink: Some(self.new.clone()),
+            ..ReplayScope::default()
+        };
+
         let mut moved = 0;
         for sink in missing.iter().filter(|sink| sink.sink_id == self.old) {
             let filter =
                 DeadFilter { source_id: Some(sink.source_id.clone()), ..DeadFilter::default() };
             let mut step = Some(ReplayStep { filter, cursor: None });
             while let Some(current) = step {
-                let dispatch = &admin.handles.dispatch;
-                let old = Some(self.old.clone());
-                let chunk = dispatch.redirect(current.clone(), None, old, self.new.clone()).await?;
+                let chunk =
+                    admin.handles.dispatch.replay_within(current.clone(), scope.clone()).await?;
                 moved += chunk.moved;
                 step = chunk.next.map(|cursor| ReplayStep { cursor: Some(cursor), ..current });
             }

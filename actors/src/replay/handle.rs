@@ -165,12 +165,12 @@ impl ReplayHandle {
     /// # Errors
     /// See [`ReplayError`].
     pub async fn create(&self, spec: JobSpec) -> Result<Created, ReplayError> {
-        self.call(|reply| ReplayerMsg::Create(spec, self.audit.clone(), reply)).await
+        self.create_like(draft_job(spec, None, None)).await
     }
 
     /// Like [`Self::create`], for a [draft](draft_job).
     pub(crate) async fn create_like(&self, draft: ReplayJob) -> Result<Created, ReplayError> {
-        self.call(|reply| ReplayerMsg::CreateLike(Box::new(draft), self.audit.clone(), reply)).await
+        self.call(|reply| ReplayerMsg::Create(Box::new(draft), self.audit.clone(), reply)).await
     }
 
     /// Fails if [`Self::create_like`] would exceed the limit on live jobs.

@@ -32,7 +32,6 @@ mod search;
 use std::sync::Arc;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
-use serde_json::Value;
 
 pub(crate) use commit::{Exclusion, source_of};
 pub(crate) use handle::draft_job;
@@ -56,7 +55,7 @@ use crate::dispatch::DispatchHandle;
 use crate::edge::{KeysHandle, QuarantineHandle};
 use crate::lifecycle::LifecycleHandle;
 use crate::model::ids::HookId;
-use crate::model::replay::{JobPatch, JobSpec, ReplayJob};
+use crate::model::replay::{JobPatch, ReplayJob};
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Entropy, Events};
 use crate::queue::ReplayCommitter;
@@ -68,18 +67,8 @@ use crate::upkeep::DlqHandle;
 pub enum ReplayerMsg {
     /// Collect the outcomes of deliveries, and advance the running jobs.
     Tick,
-    Create(JobSpec, Option<AuditHandle>, RpcReplyPort<Result<Created, ReplayError>>),
-    /// Create a job with a payload filter (for the quarantine, a clock error), or with sink ids.
-    CreateFiltered(
-        JobSpec,
-        Option<Value>,
-        Option<Vec<String>>,
-        Option<AuditHandle>,
-        RpcReplyPort<Result<Created, ReplayError>>,
-    ),
-    /// Create a job like this one, with a new id and the current time.
-    #[doc(hidden)]
-    CreateLike(Box<ReplayJob>, Option<AuditHandle>, RpcReplyPort<Result<Created, ReplayError>>),
+    /// Create a job like this draft, with a new id and the current time.
+    Create(Box<ReplayJob>, Option<AuditHandle>, RpcReplyPort<Result<Created, ReplayError>>),
     Update(HookId, JobPatch, Option<AuditHandle>, RpcReplyPort<Result<ReplayJob, ReplayError>>),
     /// Send one hook again.
     #[doc(hidden)]
@@ -152,14 +141,7 @@ impl Actor for Replayer {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             ReplayerMsg::Tick => state.tick().await,
-            ReplayerMsg::Create(spec, audit, reply) => {
-                drop(reply.send(state.create(draft_job(spec, None, None), audit.as_ref()).await));
-            }
-            ReplayerMsg::CreateFiltered(spec, filter, sink_ids, audit, reply) => {
-                let draft = draft_job(spec, filter, sink_ids);
-                drop(reply.send(state.create(draft, audit.as_ref()).await));
-            }
-            ReplayerMsg::CreateLike(draft, audit, reply) => {
+            ReplayerMsg::Create(draft, audit, reply) => {
                 drop(reply.send(state.create(*draft, audit.as_ref()).await));
             }
             ReplayerMsg::Update(id, patch, audit, reply) => {

@@ -54,78 +54,19 @@ impl ReplayStep {
     }
 }
 
-/// The dead letter that a resend replays.
-#[derive(Clone, Debug)]
-#[doc(hidden)]
-pub struct ResendScope {
-    pub(crate) hook_id: HookId,
-    /// The id of the sink that failed. `None` selects every dead letter of the hook.
-    pub(crate) sink_id: Option<String>,
-    /// The name of the sink that takes the dead letter over.
-    pub(crate) to_sink: Option<String>,
-    /// An operator has named the hook.
-    pub(crate) is_by_hand: bool,
-}
-
 /// The parts of a replay request that are not in its [`ReplayStep`].
-#[derive(Clone, Copy, Default)]
-pub(crate) struct ReplayScope<'a> {
+#[derive(Clone, Debug, Default)]
+pub struct ReplayScope {
     /// Only the dead letters of this hook.
     pub(crate) hook_id: Option<HookId>,
     /// Only the dead letters of the sink with this id.
-    pub(crate) sink_id: Option<&'a str>,
+    pub(crate) sink_id: Option<String>,
     /// The name of the sink that gets the rows instead of their own.
-    pub(crate) to_sink: Option<&'a str>,
+    pub(crate) to_sink: Option<String>,
     /// A search or a selection has found the hook, so no operator has named it.
     pub(crate) is_one_of_many: bool,
     /// `to_sink` can also take over a dead letter that is meant for every sink.
     pub(crate) moves_unrouted: bool,
-}
-
-impl<'a> ReplayScope<'a> {
-    pub(crate) fn of_resend(resend: &'a ResendScope) -> Self {
-        Self {
-            hook_id: Some(resend.hook_id),
-            sink_id: resend.sink_id.as_deref(),
-            to_sink: resend.to_sink.as_deref(),
-            is_one_of_many: !resend.is_by_hand,
-            moves_unrouted: true,
-        }
-    }
-
-    /// The dead letters of one sink.
-    pub(crate) fn of_sink(hook_id: Option<HookId>, sink_id: &'a str) -> Self {
-        Self { hook_id, sink_id: Some(sink_id), ..Self::default() }
-    }
-
-    pub(crate) const fn one_of_many(
-        hook_id: HookId,
-        sink_id: Option<&'a str>,
-        to_sink: Option<&'a str>,
-    ) -> Self {
-        Self {
-            hook_id: Some(hook_id),
-            sink_id,
-            to_sink,
-            is_one_of_many: true,
-            moves_unrouted: false,
-        }
-    }
-
-    /// Dead letters that go to `to_sink` instead of their own sink.
-    pub(crate) const fn redirect(
-        hook_id: Option<HookId>,
-        sink_id: Option<&'a str>,
-        to_sink: &'a str,
-    ) -> Self {
-        Self {
-            hook_id,
-            sink_id,
-            to_sink: Some(to_sink),
-            is_one_of_many: false,
-            moves_unrouted: false,
-        }
-    }
 }
 
 /// The id and position of a replay.
@@ -181,8 +122,6 @@ pub(crate) struct RevivedChunk {
 
 /// The requests that Dispatch serves for replays, other than a plain [`ReplayStep`].
 pub enum ReplayRequest {
-    /// A chunk of the dead letters of one hook.
-    Hook(ReplayStep, HookId, RpcReplyPort<Result<ReplayChunk, KvError>>),
     /// A chunk of a job, of at most this many rows.
     Job(Box<ReplayJob>, usize, RpcReplyPort<Result<ReplayJob, KvError>>),
     Report(RpcReplyPort<Result<ReplayReport, KvError>>),

@@ -15,10 +15,6 @@ use crate::ports::{Event, KvError};
 impl DispatchState {
     pub(in crate::dispatch) async fn serve_replay(&mut self, request: ReplayRequest) {
         match request {
-            ReplayRequest::Hook(step, hook_id, reply) => {
-                let scope = ReplayScope { hook_id: Some(hook_id), ..ReplayScope::default() };
-                self.serve_chunk(&step, scope, reply).await;
-            }
             ReplayRequest::Job(job, limit, reply) => {
                 let _ = reply.send(self.advance_job(*job, limit).await);
                 self.turn().await;
@@ -33,7 +29,7 @@ impl DispatchState {
     pub(in crate::dispatch) async fn serve_chunk(
         &mut self,
         step: &ReplayStep,
-        scope: ReplayScope<'_>,
+        scope: &ReplayScope,
         reply: RpcReplyPort<Result<ReplayChunk, KvError>>,
     ) {
         let _ = reply.send(self.replay(step, scope).await);
@@ -44,17 +40,17 @@ impl DispatchState {
     async fn replay(
         &mut self,
         step: &ReplayStep,
-        scope: ReplayScope<'_>,
+        scope: &ReplayScope,
     ) -> Result<ReplayChunk, KvError> {
         let now_ms = self.time_of_replay().await?;
         let new_id = HookId::v7(self.clock.shown_ms(now_ms), self.args.entropy.bits());
         let (_, class) = step.filter.source_and_class();
         let is_named = scope.hook_id.is_some() && !scope.is_one_of_many;
         let is_by_hand = is_named || class == Some(INTERACTIVE);
-        let ReplayScope { to_sink, moves_unrouted, .. } = scope;
+        let (to_sink, moves_unrouted) = (scope.to_sink.as_deref(), scope.moves_unrouted);
         let builder =
             ReplayBuilder { to_sink, moves_unrouted, is_by_hand, ..self.replay_builder(now_ms) };
-        let revived = builder.step(step, scope.hook_id, scope.sink_id, new_id).await?;
+        let revived = builder.step(step, scope.hook_id, scope.sink_id.as_deref(), new_id).await?;
 
         // The audit trail gets the first chunk of a replay, and each later one that has found rows.
         let chunk = revived.chunk;
@@ -123,7 +119,7 @@ impl DispatchState {
     }
 }
 
-fn audit_entry(step: &ReplayStep, scope: ReplayScope<'_>, chunk: ReplayChunk) -> Entry {
+fn audit_entry(step: &ReplayStep, scope: &ReplayScope, chunk: ReplayChunk) -> Entry {
     let filter = &step.filter;
     let (source_id, class) = filter.source_and_class();
     let mut detail = json!({
@@ -136,7 +132,7 @@ fn audit_entry(step: &ReplayStep, scope: ReplayScope<'_>, chunk: ReplayChunk) ->
         "moved": chunk.moved,
         "skipped": chunk.skipped,
     });
-    if let Some(to_sink) = scope.to_sink {
+    if let Some(to_sink) = &scope.to_sink {
         detail["to_sink"] = json!(to_sink);
     }
     Entry::new("dlq.replay", chunk.id.as_str()).tenant_if(filter.tenant_id.as_ref()).detail(detail)

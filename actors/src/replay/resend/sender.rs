@@ -6,7 +6,7 @@ use super::copy::{CopyError, CopyRequest, CopySender};
 use super::decision::{CopyReason, EVERY_SINK, HookState, LeaveReason, ResendAction, SinkDecision};
 use crate::audit::AuditHandle;
 use crate::dispatch::{
-    DispatchHandle, ReplayStep, ResendScope, RetryStep, RowCursor, SinkChoice, SinkSelection,
+    DispatchHandle, ReplayScope, ReplayStep, RetryStep, RowCursor, SinkChoice, SinkSelection,
 };
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
@@ -134,15 +134,16 @@ impl ResendSender<'_> {
         from_sink: &str,
         to_sink: &str,
     ) -> Result<Option<SkipReason>, StepBlocked> {
-        let scope = ResendScope {
-            hook_id: self.state.entry.id,
+        let scope = ReplayScope {
+            hook_id: Some(self.state.entry.id),
             sink_id: (to_sink != EVERY_SINK).then(|| from_sink.to_owned()),
             to_sink: (to_sink != from_sink).then(|| to_sink.to_owned()),
-            is_by_hand: self.is_by_hand,
+            is_one_of_many: !self.is_by_hand,
+            moves_unrouted: true,
         };
         let dispatch = self.dispatch();
         loop {
-            let chunk = dispatch.resend(step.clone(), scope.clone()).await;
+            let chunk = dispatch.replay_within(step.clone(), scope.clone()).await;
             let chunk = chunk.map_err(StepBlocked::by)?;
             if chunk.moved > 0 {
                 return Ok(None);
