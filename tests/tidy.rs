@@ -57,7 +57,6 @@ const RULES: &[Rule] = &[
     manifests::canaries_are_declared_in_their_own_files,
     words::forbidden_words_and_options_are_absent,
     homes::singleton_rows_are_in_their_table,
-    homes::sinks_are_matched_by_kind,
     types::decisions_read_types,
     docs::links_resolve,
     docs::pointers_resolve,

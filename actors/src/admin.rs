@@ -37,12 +37,30 @@ mod waits;
 
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::edge::RouteStoreHandle;
-use crate::handles::Handles;
-use crate::model::audit::Caller;
-use crate::settings::NodeSettings;
+use crate::archive::ArchiveHandle;
+use crate::audit::AuditHandle;
+use crate::backup::BackupHandle;
+use crate::catch_up::CatchUpHandle;
+use crate::claim_check::CheckIn;
+use crate::direct::DirectHandle;
+use crate::dispatch::DispatchHandle;
+use crate::edge::{Ingest, LimitsHandle, QuarantineHandle, RouteStoreHandle, SourceStoreHandle};
+use crate::erase::EraseHandle;
+use crate::fleet::FleetHandle;
+use crate::health::HealthReader;
+use crate::lifecycle::LifecycleHandle;
+use crate::lifetimes::Lifetimes;
+use crate::ports::{Clock, Cpu, Entropy};
+use crate::queue::{BatcherHandle, Ledger, ReplayCommitter, SyncedMark, WriterHandle};
+use crate::replay::ReplayHandle;
+use crate::settings::{NodeSettings, RoleNames};
+use crate::store::StoreHandle;
+use crate::supervision::Board;
+use crate::upkeep::backlog_counter::BacklogHandle;
+use crate::upkeep::{DlqHandle, RecountHandle, ScrubHandle};
 
 #[doc(hidden)]
 pub use attention::DismissError;
@@ -68,6 +86,8 @@ pub use sinks::SinkEntry;
 pub use sinks::{Backlog, SinkError, SinkReport, SinkStatus};
 pub use sources::{Deliveries, SourceError};
 pub use tenants::TenantCursor;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The reason that an admin request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -108,25 +128,55 @@ pub enum AdminError {
     DispatchUnavailable,
 }
 
-/// The operations that an operator can run on a live node. Cheap to clone.
+/// The operations that an operator can run on a live node, with the actors that they reach.
 #[derive(Clone)]
 pub struct Admin {
-    pub handles: Handles,
-    settings: Arc<NodeSettings>,
-    version: &'static str,
-    started: Instant,
+    pub(crate) settings: Arc<NodeSettings>,
+    pub(crate) roles: RoleNames,
+    pub(crate) started: Instant,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// The clock of the rows' due times.
+    pub(crate) steady: Arc<dyn Clock>,
+    pub(crate) cpu: Arc<dyn Cpu>,
+    pub(crate) entropy: Arc<dyn Entropy>,
+    pub stopping: watch::Receiver<bool>,
+    pub board: Board,
+    pub health: Arc<HealthReader>,
+    pub store: StoreHandle,
+    pub audit: AuditHandle,
+    pub ledger: Ledger,
+    pub(crate) mark: SyncedMark,
+    pub(crate) writer: WriterHandle,
+    pub(crate) batchers: Arc<[BatcherHandle]>,
+    pub(crate) committer: ReplayCommitter,
+    pub ingest: Arc<Ingest>,
+    pub sources: SourceStoreHandle,
+    pub routes: RouteStoreHandle,
+    pub limits: LimitsHandle,
+    pub quarantine: QuarantineHandle,
+    pub(crate) catch_up: CatchUpHandle,
+    pub direct: Option<DirectHandle>,
+    pub dispatch: DispatchHandle,
+    pub backlogs: BacklogHandle,
+    pub dlq: DlqHandle,
+    pub(crate) replays: ReplayHandle,
+    pub(crate) check_in: Option<CheckIn>,
+    pub(crate) lifecycle: LifecycleHandle,
+    pub archive: ArchiveHandle,
+    pub backup: BackupHandle,
+    pub fleet: FleetHandle,
+    pub(crate) erases: EraseHandle,
+    pub(crate) scrub: ScrubHandle,
+    pub(crate) recount: RecountHandle,
+    /// Only a reload writes it.
+    pub(crate) lifetimes: watch::Sender<Lifetimes>,
+    pub(crate) history_oldest_ms: watch::Receiver<Option<u64>>,
 }
 
 impl Admin {
-    /// Its changes are recorded as made by `system`. See [`Self::on_behalf_of`].
-    pub fn new(mut handles: Handles, settings: NodeSettings, version: &'static str) -> Self {
-        handles = handles.on_behalf_of(Caller::system());
-        Self { handles, settings: Arc::new(settings), version, started: Instant::now() }
-    }
-
     /// Whether the node runs a store. A claim gateway that runs alone does not.
     pub fn has_store(&self) -> bool {
-        self.handles.has_store()
+        self.roles.has_store()
     }
 
     /// The handle for reading and changing routes.
@@ -138,7 +188,7 @@ impl Admin {
         if self.settings.routes.is_none() {
             return Err(AdminError::RoutesDisabled);
         }
-        Ok(&self.handles.routes)
+        Ok(&self.routes)
     }
 
     /// # Errors
@@ -160,9 +210,9 @@ impl Admin {
     /// Fsyncs the writes made since the store was in `generation`. Also needed by a call that wrote nothing: the work that
     /// it found already done may be the unsynced writes of an interrupted call.
     async fn sync_since(&self, generation: u64) -> Result<(), AdminError> {
-        self.handles.store.sync().await?;
+        self.store.sync().await?;
         // An fsync after a reopen does not cover writes from before the reopen.
-        if self.handles.store.state().generation != generation {
+        if self.store.state().generation != generation {
             return Err(AdminError::StoreUnavailable(
                 "the store was reopened during the request".to_owned(),
             ));
@@ -172,7 +222,7 @@ impl Admin {
 
     /// Makes a child panic, for a drill.
     pub fn crash(&self, child: &str) -> Result<(), AdminError> {
-        let crashed = self.handles.board.crash(child);
+        let crashed = self.board.crash(child);
         if crashed { Ok(()) } else { Err(AdminError::NoSuchChild(child.to_owned())) }
     }
 }

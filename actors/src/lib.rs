@@ -32,7 +32,7 @@
 //! * [`DedupeSweeper`](upkeep::dedupe_sweeper::DedupeSweeper) finds expired dedupe keys, which the Writer deletes.
 //!
 //! [`tree`] builds the complete tree, with the children that the roles and the configuration select, and
-//! `docs/internals/architecture.md` lists them all. To follow a hook, start at [`Handles::receive`](node::Handles::receive).
+//! `docs/internals/architecture.md` lists them all. To follow a hook, start at [`HookReceiver::receive`](edge::HookReceiver::receive).
 //!
 //! The actors are built on the [`model`] and the [`ports`]. Nothing in this package reads a clock, draws a random number, or opens a
 //! file or a socket except through the ports. The entire tree can therefore run on virtual time against an in-memory disk that can
@@ -62,7 +62,7 @@ mod last_error;
 pub mod lifecycle;
 pub mod lifetimes;
 pub mod migrate;
-mod monitor;
+pub mod monitor;
 pub mod node;
 #[doc(hidden)]
 pub mod notify;

@@ -113,7 +113,7 @@ pub(crate) struct Reports {
 
 /// The channel of each field of [`Reports`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ReportChannels {
+pub struct ReportChannels {
     pub(crate) has_reload_failed: watch::Sender<bool>,
     pub(crate) panics: watch::Sender<Panics>,
     pub(crate) unused_sockets: watch::Sender<Vec<String>>,
@@ -122,6 +122,33 @@ pub(crate) struct ReportChannels {
 }
 
 impl ReportChannels {
+    /// Records the result of a reload of the configuration.
+    pub fn note_reload(&self, is_ok: bool) {
+        self.has_reload_failed.send_replace(!is_ok);
+    }
+
+    /// Records the number of panics since the start of the process.
+    pub fn note_panics(&self, total: u64) {
+        self.panics.send_modify(|panics| {
+            if panics.count < total {
+                *panics = Panics { count: total, last_at: Some(Instant::now()) };
+            }
+        });
+    }
+
+    /// Records the addresses of the inherited sockets that no listener serves.
+    pub fn note_unused_sockets(&self, addresses: Vec<String>) {
+        self.unused_sockets.send_replace(addresses);
+    }
+
+    /// Records the wrong response, if any, that the last probe got from the object store with these purposes.
+    pub fn note_object_store_fault(&self, purposes: &str, fault: Option<String>) {
+        self.object_store_faults.send_modify(|faults| {
+            faults.remove(purposes);
+            faults.extend(fault.map(|fault| (purposes.to_owned(), fault)));
+        });
+    }
+
     pub(crate) fn latest(&self) -> Reports {
         Reports {
             has_reload_failed: *self.has_reload_failed.borrow(),
@@ -131,13 +158,4 @@ impl ReportChannels {
             notifier: self.notifier.borrow().clone(),
         }
     }
-}
-
-/// Cheap to clone; survives restarts.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct MonitorHandle {
-    pub(crate) settings: HealthSettings,
-    /// Only the monitor writes it.
-    pub(crate) memory: watch::Sender<MonitorMemory>,
-    pub(crate) reports: ReportChannels,
 }

@@ -16,11 +16,10 @@ use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio::sync::{oneshot, watch};
 
-use crate::handles::Publishers;
 use crate::model::backup::random_token;
 use crate::sources::SourceSetup;
 use crate::supervision::{Supervisor, SupervisorArgs, SupervisorMsg};
-use crate::tree::{MakeFront, Tree};
+use crate::tree::{Addresses, MakeFront, Tree};
 
 pub use crate::handles::Handles;
 #[doc(hidden)]
@@ -44,6 +43,7 @@ pub struct Node {
     root: ActorRef<SupervisorMsg>,
     task: JoinHandle<()>,
     stopping: watch::Sender<bool>,
+    addresses: Addresses,
     handles: Handles,
     stop_limit: Duration,
     attempt_timeout: Duration,
@@ -94,9 +94,7 @@ impl Node {
         root: fn(&Tree) -> SupervisorArgs,
     ) -> Result<Self, ActorProcessingErr> {
         let (stopping, stopping_seen) = watch::channel(false);
-        let publishers = Publishers::new();
-        let handles =
-            Handles::new(&ports, &settings, &options, &sources, &publishers, stopping_seen);
+        let addresses = Addresses::new(&ports, &settings, &options, &sources, stopping_seen);
 
         let backup_writer = options.backup.as_ref().map(|_| random_token(ports.entropy.bits()));
         let attempt_timeout = Duration::from_millis(settings.dispatch.attempt_timeout_ms);
@@ -107,11 +105,11 @@ impl Node {
             settings,
             options,
             sources,
-            handles: handles.clone(),
-            publishers,
+            addresses: addresses.clone(),
             front,
         };
 
+        let handles = tree.handles();
         let root = root(&tree);
         let stop_limit = root.stop_limit();
         let (root, task) =
@@ -121,12 +119,25 @@ impl Node {
             })?;
 
         let to_crash = root.clone();
-        handles.board.announce_root(move || to_crash.cast(SupervisorMsg::Crash).is_ok());
-        Ok(Self { root, task, stopping, handles, stop_limit, attempt_timeout, longest_attempt })
+        addresses.board.announce_root(move || to_crash.cast(SupervisorMsg::Crash).is_ok());
+        Ok(Self {
+            root,
+            task,
+            stopping,
+            addresses,
+            handles,
+            stop_limit,
+            attempt_timeout,
+            longest_attempt,
+        })
     }
 
     pub fn handles(&self) -> &Handles {
         &self.handles
+    }
+
+    pub const fn addresses(&self) -> &Addresses {
+        &self.addresses
     }
 
     pub fn liveness(&self) -> Liveness {
@@ -171,6 +182,6 @@ impl Node {
         if !self.task.is_finished() {
             let _ = (&mut self.task).await;
         }
-        self.handles.ledger.close();
+        self.addresses.ledger.close();
     }
 }

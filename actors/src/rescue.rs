@@ -41,11 +41,12 @@ use crate::model::fleet::Outcome;
 use crate::model::input::format_instant;
 use crate::model::keys::meta::META_RESCUE;
 use crate::model::keys::{META_NEXT_SEQ, read_u64};
-use crate::node::{Handles, Mode, Node, NodeOptions, NodeSettings, Ports, recover};
+use crate::node::{Mode, Node, NodeOptions, NodeSettings, Ports, recover};
 use crate::ports::{Cpu, KvError, Lane};
 use crate::sources::SourceSetup;
 use crate::store::StoreHandle;
 use crate::store::restore_record::{LogFacts, RestoreRecord};
+use crate::tree::Addresses;
 use crate::tree::{MakeFront, Tree, no_front};
 
 /// The most restores in one turn. A live peer can trim the records that follow a backup while that is restored.
@@ -246,7 +247,7 @@ impl Turn<'_> {
     async fn kept(&self, prefix: &str, backup: &str) -> Result<Option<Ports>, String> {
         let Some(ports) = self.scratch.kept().await? else { return Ok(None) };
         let node = self.open(&ports).await?;
-        let record = CopyRecord::read(&node.handles().store);
+        let record = CopyRecord::read(&node.addresses().store);
         node.close().await;
 
         match record.map_err(text)? {
@@ -259,7 +260,7 @@ impl Turn<'_> {
     async fn is_worth_keeping(&self) -> Result<bool, String> {
         let Some(ports) = self.scratch.kept().await? else { return Ok(false) };
         let node = self.open(&ports).await?;
-        let store = &node.handles().store;
+        let store = &node.addresses().store;
         let record = CopyRecord::read(store);
         let missing_erases = self.orders.borrow().missing_erases(store);
         node.close().await;
@@ -283,7 +284,7 @@ impl Turn<'_> {
         // The store is closed again whether or not the writes succeed.
         let node = self.open(&ports).await?;
         let prepared = async {
-            let Handles { store, backup: backup_handle, .. } = node.handles();
+            let Addresses { store, backup: backup_handle, .. } = node.addresses();
             let record = self.record_of(store, prefix, backup).await?;
             let gap = describe_gap(store, backup_handle).await?;
             let meta = read_meta(store)?;

@@ -219,3 +219,25 @@ impl NodeOptions {
         Some(format!("{name}-{hash:.6}"))
     }
 }
+
+const CLAIM_CHECK_ROLE: &str = "claim_check";
+
+/// The names of a node's roles, in alphabetical order.
+#[derive(Clone, Debug, serde::Serialize)]
+pub(crate) struct RoleNames(Vec<&'static str>);
+
+impl RoleNames {
+    pub(crate) fn of(settings: &NodeSettings, options: &NodeOptions) -> Self {
+        let gateway = options.serves_claims.then_some(CLAIM_CHECK_ROLE);
+        Self(gateway.into_iter().chain(settings.roles.names()).collect())
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.0.contains(&name)
+    }
+
+    /// Whether the node opens a store. A claim gateway that runs alone does not.
+    pub(crate) fn has_store(&self) -> bool {
+        self.0 != [CLAIM_CHECK_ROLE]
+    }
+}

@@ -3,17 +3,19 @@
 //! `docs/internals/architecture.md` has a diagram, which a test compares with a running node. Children stop in reverse start order. A
 //! supervisor's stop limit is derived from its children's.
 
+mod addresses;
 mod catch_up;
 mod core;
 mod front;
+mod handles;
 mod services;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::addresses::Addresses;
 use crate::archive::Archive;
 use crate::handles::Handles;
-use crate::handles::Publishers;
 use crate::settings::{NodeOptions, NodeSettings, Ports};
 use crate::sources::SourceSetup;
 use crate::supervision::{ChildSpec, Exhausted, Intensity, Strategy, SupervisorArgs};
@@ -46,8 +48,7 @@ pub(crate) struct Tree {
     /// The nonce that identifies this process in its backups.
     pub(crate) backup_writer: String,
     pub(crate) sources: SourceSetup,
-    pub(crate) handles: Handles,
-    pub(crate) publishers: Publishers,
+    pub(crate) addresses: Addresses,
     pub(crate) front: MakeFront,
 }
 
@@ -55,7 +56,7 @@ impl Tree {
     /// The root. If it exceeds its restart limit, the process exits 70 and its manager restarts it.
     pub(crate) fn node(&self) -> SupervisorArgs {
         let mut children = Vec::new();
-        if self.handles.has_store() {
+        if self.addresses.roles.has_store() {
             children.push(self.subtree("core", Self::core));
         }
         children.push(self.subtree("front", Self::front));
@@ -112,7 +113,7 @@ impl Tree {
         exhausted: Exhausted,
         children: Vec<ChildSpec>,
     ) -> SupervisorArgs {
-        let board = self.handles.board.clone();
+        let board = self.addresses.board.clone();
         SupervisorArgs {
             id,
             board,
@@ -126,6 +127,6 @@ impl Tree {
 
     /// Returns the archive, if this node writes to it.
     fn writable_archive(&self) -> Option<Archive> {
-        self.handles.archive.archive().filter(|_| self.settings.roles.storage).cloned()
+        self.addresses.archive.archive().filter(|_| self.settings.roles.storage).cloned()
     }
 }

@@ -19,6 +19,7 @@ use ankusa_actors::model::ids::TenantOrd;
 use ankusa_actors::model::keys::TenantKey;
 use ankusa_actors::model::keys::meta::rows_under;
 use ankusa_actors::model::units::millis;
+use ankusa_actors::monitor::ReportChannels;
 use ankusa_actors::ports::{Clock, Event, Events, Lane, wal_limit_bytes};
 use ankusa_actors::store::scan;
 use ankusa_actors::supervision::{Crash, told_to_crash};
@@ -55,6 +56,7 @@ pub struct GaugesArgs {
     pub data_dir: PathBuf,
     pub clock: Arc<dyn Clock>,
     pub admin: Admin,
+    pub reports: ReportChannels,
     pub metrics: Arc<Metrics>,
 }
 
@@ -115,7 +117,7 @@ pub(super) fn backlog(admin: &Admin) -> Option<u64> {
 }
 
 fn backlog_of(admin: &Admin, counts: Option<&Counts>) -> Option<u64> {
-    if let Some(direct) = &admin.handles.direct {
+    if let Some(direct) = &admin.direct {
         return u64::try_from(direct.inflight()).ok();
     }
     let unfinished = [Field::Pending, Field::Scheduled, Field::Inflight];
@@ -160,7 +162,7 @@ impl GaugesState {
         if let Some(room) = self.room() {
             metrics.gauges.set_room(room);
         }
-        if let Some(room) = admin.handles.store.state().room {
+        if let Some(room) = admin.store.state().room {
             metrics.gauges.set_wal_limit(wal_limit_bytes(room.total_bytes));
         }
     }
@@ -171,7 +173,7 @@ impl GaugesState {
         let queue = self.queue(counts);
         metrics.gauges.set_queue(queue);
 
-        let is_full = admin.handles.dlq.full().is_some();
+        let is_full = admin.dlq.full().is_some();
         metrics.dlq.set(count(Field::Dead), count(Field::DeadBytes), is_full);
         metrics.claims.set_leases(count(Field::ClaimLeases));
 
@@ -182,24 +184,24 @@ impl GaugesState {
 
     fn sample_services(&self) {
         let GaugesArgs { admin, metrics, .. } = &self.args;
-        metrics.backup.sample(&admin.handles.backup);
-        if let Ok(backlog) = admin.handles.audit.backlog() {
-            metrics.audit.set(admin.handles.audit.status(), backlog);
+        metrics.backup.sample(&admin.backup);
+        if let Ok(backlog) = admin.audit.backlog() {
+            metrics.audit.set(admin.audit.status(), backlog);
         }
         if let Some(lag_ms) = admin.lifecycle_lag_ms() {
             metrics.lifecycle.set_lag_ms(lag_ms);
         }
-        if let Some(size) = admin.handles.quarantine.size() {
+        if let Some(size) = admin.quarantine.size() {
             metrics.gauges.set_quarantine(size.entries, size.bytes);
         }
-        if let Some(direct) = &admin.handles.direct {
+        if let Some(direct) = &admin.direct {
             metrics.direct.sample(direct);
         }
     }
 
     fn sample_dispatch(&self) {
         let GaugesArgs { admin, metrics, .. } = &self.args;
-        let snapshot = admin.handles.dispatch.snapshot();
+        let snapshot = admin.dispatch.snapshot();
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let linger =
             snapshot.linger.map(|linger| linger.longest(Instant::now())).unwrap_or_default();
@@ -215,7 +217,7 @@ impl GaugesState {
         });
         metrics
             .gauges
-            .set_tenants_inflight(self.with_tenant_ids(&admin.handles.dispatch.tenants_inflight()));
+            .set_tenants_inflight(self.with_tenant_ids(&admin.dispatch.tenants_inflight()));
     }
 
     /// Updates and stores the counts of the week. The next call repeats a read or a write that fails.
@@ -243,14 +245,14 @@ impl GaugesState {
     }
 
     async fn load_week(&self, next_seq: Option<u64>, now_ms: u64) -> Option<Week> {
-        let store = &self.args.admin.handles.store;
+        let store = &self.args.admin.store;
         let rows = store.scan(scan(Cf::Default, rows_under(&Week::prefix()), usize::MAX));
         let Ok(Ok(rows)) = timeout(STORE_WAIT, rows).await else { return None };
         Some(Week::load(&rows.pairs, next_seq?, now_ms))
     }
 
     async fn save_week(&self, week: &mut Week) {
-        let store = &self.args.admin.handles.store;
+        let store = &self.args.admin.store;
         let mut batch = Batch::default();
         for (key, row) in week.unsaved() {
             batch.put(Cf::Default, &key, &row);
@@ -268,9 +270,9 @@ impl GaugesState {
         let GaugesArgs { admin, metrics, .. } = &self.args;
         let health = admin.check(Probe::Skip).await;
 
-        metrics.attention.fleet.set(admin.fleet(&health, |_| true).as_ref());
+        metrics.attention.fleet.set(admin.health.fleet_report(&health, |_| true).as_ref());
         metrics.attention.set(&health.findings);
-        metrics.sample_sources(&admin.handles.sources.table().now().sources, &health.sources);
+        metrics.sample_sources(&admin.sources.table().now().sources, &health.sources);
         metrics.sample_silence(&health.sources);
         metrics.sinks.set(&health.sinks);
         metrics.keep_sinks(&health.sinks.sinks);
@@ -283,9 +285,9 @@ impl GaugesState {
 
     /// Resolves tenant ordinals to ids. Omits a tenant whose id cannot be read now.
     fn with_tenant_ids(&self, tenants: &[(TenantOrd, usize)]) -> Vec<(String, u64)> {
-        let handles = &self.args.admin.handles;
+        let store = &self.args.admin.store;
         let with_id = |(tenant, rows): &(TenantOrd, usize)| {
-            let id = handles.store.get(Cf::Tenants, &TenantKey(*tenant).encode()).ok()??;
+            let id = store.get(Cf::Tenants, &TenantKey(*tenant).encode()).ok()??;
             Some((String::from_utf8(id).ok()?, u64::try_from(*rows).unwrap_or(u64::MAX)))
         };
         tenants.iter().filter_map(with_id).collect()
@@ -294,9 +296,9 @@ impl GaugesState {
     /// Emits the difference between the board's restart counts and those in the metrics. Both survive a crash of this
     /// actor.
     fn count_restarts(&self) {
-        self.args.admin.note_panics(PANICS.get());
+        self.args.reports.note_panics(PANICS.get());
         let metrics = &self.args.metrics;
-        for child in self.args.admin.handles.board.report() {
+        for child in self.args.admin.board.report() {
             let (restarts, downs) = metrics.restarts_counted(&child.id);
             for _ in restarts..child.restarts {
                 metrics.emit(&Event::ChildRestarted { child: &child.id });
@@ -308,7 +310,7 @@ impl GaugesState {
     }
 
     fn room(&self) -> Option<RoomGauges> {
-        let state = self.args.admin.handles.store.state();
+        let state = self.args.admin.store.state();
         let room = state.room?;
         Some(RoomGauges {
             accepting: state.accepting,
@@ -322,7 +324,7 @@ impl GaugesState {
 
     fn queue(&self, counts: &Counts) -> QueueGauges {
         let counter = |field: Field| counts[field.index()];
-        let oldest = self.args.admin.handles.dispatch.snapshot().oldest_due_at_ms;
+        let oldest = self.args.admin.dispatch.snapshot().oldest_due_at_ms;
         QueueGauges {
             pending: counter(Field::Pending),
             scheduled: counter(Field::Scheduled),

@@ -13,10 +13,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::edge::HookReceiver;
 use ankusa_actors::edge::{
     Admitted, Answer, BodyFailure, ConnectionFailure, Ingest, LimitsHandle, Outgoing, RequestHead,
 };
+use ankusa_actors::health::ReadyReader;
 use ankusa_actors::model::forward::{NAMES_HEADER, SCHEME_HEADER};
 use ankusa_actors::model::network::Network;
 use ankusa_actors::model::url_check;
@@ -78,7 +79,9 @@ pub(crate) struct IngestListenerArgs {
     /// Time that a stop waits for requests that have been read.
     pub(crate) drain: Duration,
     pub(crate) ingest: Arc<Ingest>,
-    pub(crate) admin: Admin,
+    pub(crate) receiver: HookReceiver,
+    pub(crate) ready: ReadyReader,
+    pub(crate) stopping: watch::Receiver<bool>,
 }
 
 pub struct IngestServerState {
@@ -101,9 +104,10 @@ impl Actor for IngestListener {
         let acceptor = args.socket.acceptor()?;
         let handler = Arc::new(IngestHandler {
             ingest: Arc::clone(&args.ingest),
-            admin: args.admin.clone(),
-            limits: args.admin.handles.limits.clone(),
-            stopping: args.admin.handles.stopping.clone(),
+            receiver: args.receiver.clone(),
+            ready: args.ready.clone(),
+            limits: args.ingest.limits().clone(),
+            stopping: args.stopping.clone(),
             body_timeout: args.body_timeout,
             body_memory: args.body_memory.clone(),
             terms: args.terms.clone(),
@@ -136,9 +140,9 @@ impl Actor for IngestListener {
         _: ActorRef<IngestServerMsg>,
         state: &mut IngestServerState,
     ) -> Result<(), ActorProcessingErr> {
-        let IngestListenerArgs { socket, handler, drain, admin, .. } = &state.args;
+        let IngestListenerArgs { socket, handler, drain, stopping, .. } = &state.args;
         let Some(server) = state.server.take() else { return Ok(()) };
-        let is_node_stopping = *admin.handles.stopping.borrow();
+        let is_node_stopping = *stopping.borrow();
 
         // The port stays open while the connections of the boot end.
         let began = Instant::now();
@@ -171,7 +175,8 @@ pub(super) type IngestResult = Result<Response<Full<Bytes>>, Unanswered>;
 /// Handles the requests of the ingest port.
 pub(crate) struct IngestHandler {
     ingest: Arc<Ingest>,
-    admin: Admin,
+    receiver: HookReceiver,
+    ready: ReadyReader,
     limits: LimitsHandle,
     stopping: watch::Receiver<bool>,
     body_timeout: Duration,
@@ -319,7 +324,7 @@ impl IngestHandler {
     async fn receive(&self, admitted: Admitted, head: RequestHead, body: Incoming) -> IngestResult {
         let limit = admitted.max_body_bytes();
         match timeout(self.body_timeout, read(body, limit, &self.body_memory)).await {
-            Ok(Ok(body)) => respond(self.admin.handles.receive(admitted, head, body).await),
+            Ok(Ok(body)) => respond(self.receiver.receive(admitted, head, body).await),
             Ok(Err(BodyError::Failed(failure))) => {
                 respond_and_close(self.ingest.body_lost(&admitted, failure))
             }
@@ -347,8 +352,8 @@ impl IngestHandler {
     /// Serves the paths that are not ingest URLs, and a node's check of its public URL.
     async fn own_route(&self, uri: &Uri) -> Option<Response<Full<Bytes>>> {
         match uri.path() {
-            "/health" => Some(super::json(StatusCode::OK, &self.admin.ingest_health())),
-            "/ready" => Some(Box::pin(super::ready(&self.admin)).await),
+            "/health" => Some(super::json(StatusCode::OK, &self.ready.ingest_health())),
+            "/ready" => Some(Box::pin(super::ready(&self.ready)).await),
             "/openapi.json" => {
                 Some(super::json(StatusCode::OK, &openapi::document(&self.ingest.config)))
             }

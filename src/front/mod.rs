@@ -12,7 +12,7 @@ pub(crate) mod inherited;
 pub mod pull;
 pub(crate) mod starting;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::health::ReadyReader;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
@@ -29,8 +29,8 @@ fn json(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {
 }
 
 /// Handles `/ready`, which is the same on every port.
-async fn ready(admin: &Admin) -> Response<Full<Bytes>> {
-    let (ready, body) = admin.ready().await;
+async fn ready(reader: &ReadyReader) -> Response<Full<Bytes>> {
+    let (ready, body) = reader.read().await;
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let mut response = json(status, &body);
     if !ready {

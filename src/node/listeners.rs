@@ -37,7 +37,7 @@ use crate::front::http::http2::Http2Limits;
 use crate::front::http::listener::{Acceptor, Limits, Terms};
 use crate::front::http::tls::Tls;
 use crate::front::ingest::{IngestHandler, IngestListener, IngestListenerArgs};
-use crate::front::pull::PullServer;
+use crate::front::pull::{PullActors, PullServer};
 use crate::front::starting::{self, BootPhase, EarlyListener};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::{ListenerSeries, Metrics};
@@ -168,27 +168,27 @@ pub(crate) const fn http1_limits(http: &HttpConfig, max_connections: usize) -> L
 impl FrontParts {
     /// Builds the children in their start order. They stop in reverse.
     pub(super) fn children(&self, handles: &Handles) -> Front {
-        let admin = Admin::new(handles.clone(), self.settings.clone(), VERSION);
+        let admin = &handles.admin;
 
         // The control socket is the first listener, so the listeners of the boot must release the sockets before it starts.
         let handover = self.handover.clone();
-        let control = self.control(&admin).after(move || {
+        let control = self.control(admin).after(move || {
             handover.send_replace(true);
             let handover = handover.clone();
             async move { handover.closed().await }
         });
 
-        let mut before = vec![self.reloader(&admin), control, self.gauges(&admin)];
-        before.extend(self.prober.as_ref().map(|prober| prober.child(&admin)));
-        before.extend(self.admin(&admin));
-        before.extend(self.routes(&admin));
-        before.extend(self.claim_gateway(&admin).into_iter().flatten());
+        let mut before = vec![self.reloader(handles), control, self.gauges(handles)];
+        before.extend(self.prober.as_ref().map(|prober| prober.child(&handles.reports)));
+        before.extend(self.admin(admin));
+        before.extend(self.routes(admin));
+        before.extend(self.claim_gateway(handles).into_iter().flatten());
         // It stops after ingest has drained, so consumers can still receive the last hooks.
-        before.extend(self.pull(&admin));
+        before.extend(self.pull(handles));
 
         // The batchers start between these two lists, so they run as long as the ingest port does.
-        let mut after = Vec::from_iter(self.ingest(&admin, handles));
-        after.push(self.notifier(&admin));
+        let mut after = Vec::from_iter(self.ingest(handles));
+        after.push(self.notifier(handles));
         Front { before, after }
     }
 
@@ -324,7 +324,7 @@ impl FrontParts {
         }
     }
 
-    fn reloader(&self, admin: &Admin) -> ChildSpec {
+    fn reloader(&self, handles: &Handles) -> ChildSpec {
         let Reloadable { file, active, live, authorizer, claim_authorizer, notify } =
             &self.reloadable;
         let reloader = Reloader {
@@ -334,9 +334,10 @@ impl FrontParts {
             notify: notify.clone(),
             authorizer: authorizer.clone(),
             claim_authorizer: claim_authorizer.clone(),
-            admin: admin.clone(),
-            audit: admin.handles.audit.clone(),
-            sources: admin.handles.sources.table().clone(),
+            admin: handles.admin.clone(),
+            reports: handles.reports.clone(),
+            audit: handles.admin.audit.clone(),
+            sources: handles.admin.sources.table().clone(),
             metrics: Arc::clone(&self.metrics),
         };
         let shutdown = Shutdown::Stop(STOP_RELOADER);
@@ -365,12 +366,13 @@ impl FrontParts {
         ChildSpec::new("control", shutdown, &Slot::default(), move || (ControlServer, args.clone()))
     }
 
-    fn gauges(&self, admin: &Admin) -> ChildSpec {
+    fn gauges(&self, handles: &Handles) -> ChildSpec {
         let args = GaugesArgs {
             interval: Duration::from_millis(self.config.admin.gauge_interval_ms),
             data_dir: self.config.instance_dir(),
             clock: Arc::clone(&self.clock),
-            admin: admin.clone(),
+            admin: handles.admin.clone(),
+            reports: handles.reports.clone(),
             metrics: Arc::clone(&self.metrics),
         };
         let shutdown = Shutdown::Stop(STOP_EXTRA);
@@ -378,9 +380,11 @@ impl FrontParts {
     }
 
     /// It runs also without URLs, because a reload can add them.
-    fn notifier(&self, admin: &Admin) -> ChildSpec {
+    fn notifier(&self, handles: &Handles) -> ChildSpec {
         let args = NotifierArgs {
-            admin: admin.clone(),
+            health: handles.health.clone(),
+            reports: handles.reports.clone(),
+            stopping: handles.stopping.clone(),
             setup: self.reloadable.notify.subscribe(),
             file: Arc::new(NotifiedFile::new(self.config.instance_dir())),
         };
@@ -393,7 +397,7 @@ impl FrontParts {
             terms: self.admin_terms(),
             drain: DRAIN_ADMIN,
             routes: admin_routes(self.api(admin, self.reloadable.authorizer.clone())),
-            stopping: admin.handles.stopping.clone(),
+            stopping: admin.stopping.clone(),
         };
         Some(router_child("admin", args))
     }
@@ -406,17 +410,17 @@ impl FrontParts {
             terms: self.routes_terms()?,
             drain: DRAIN_ADMIN,
             routes: listener_routes(api),
-            stopping: admin.handles.stopping.clone(),
+            stopping: admin.stopping.clone(),
         };
         Some(router_child("routes_admin", args))
     }
 
-    fn pull(&self, admin: &Admin) -> Option<ChildSpec> {
+    fn pull(&self, handles: &Handles) -> Option<ChildSpec> {
         let server = PullServer {
             socket: Arc::clone(self.sockets.pull.as_ref()?),
             terms: self.pull_terms()?,
             config: self.reloadable.active.subscribe(),
-            admin: admin.clone(),
+            actors: PullActors::of(handles),
             clock: Arc::clone(&self.clock),
             cpu: Arc::clone(&self.cpu),
             metrics: Arc::clone(&self.metrics),
@@ -424,7 +428,7 @@ impl FrontParts {
         Some(server.child())
     }
 
-    fn ingest(&self, admin: &Admin, handles: &Handles) -> Option<ChildSpec> {
+    fn ingest(&self, handles: &Handles) -> Option<ChildSpec> {
         let drain = Duration::from_millis(self.config.shutdown.drain_ms);
         let args = IngestListenerArgs {
             socket: self.sockets.ingest.clone()?,
@@ -439,7 +443,9 @@ impl FrontParts {
             ),
             drain,
             ingest: Arc::clone(&handles.ingest),
-            admin: admin.clone(),
+            receiver: handles.receiver.clone(),
+            ready: handles.health.ready.clone(),
+            stopping: handles.stopping.clone(),
         };
 
         // The connections that are accepted during the drain get one of their own.
@@ -449,7 +455,7 @@ impl FrontParts {
         });
 
         // In a new log, the gate is open until the first backup. Hooks wait for that as for the rest of the boot.
-        let intake = handles.ledger.intake().cloned();
+        let intake = handles.admin.ledger.intake().cloned();
         let handler = self.ingest_handler.clone();
         let wait_for_intake_log = move || {
             let intake = intake.clone();
@@ -465,7 +471,7 @@ impl FrontParts {
 
     /// Returns the children of the role `claim_check`. The reader starts first and stops last, so that requests in
     /// progress finish at a stop.
-    fn claim_gateway(&self, admin: &Admin) -> Option<[ChildSpec; 2]> {
+    fn claim_gateway(&self, handles: &Handles) -> Option<[ChildSpec; 2]> {
         let socket = Arc::clone(self.sockets.claims.as_ref()?);
         let (reader, reader_child) = ClaimReaderHandle::with_child(ClaimReaderArgs {
             stores: self.claims.clone(),
@@ -478,7 +484,7 @@ impl FrontParts {
             terms: self.claim_terms()?,
             drain: Duration::from_millis(self.config.shutdown.drain_ms),
             routes: claims::routes(Gateway {
-                admin: admin.clone(),
+                ready: handles.health.ready.clone(),
                 authorizer: self.reloadable.claim_authorizer.clone(),
                 reader,
                 stores: self.claims.clone(),
@@ -487,7 +493,7 @@ impl FrontParts {
                 max_concurrent_reads: self.config.claim_check.max_concurrent_reads,
                 logged_s: 0.into(),
             }),
-            stopping: admin.handles.stopping.clone(),
+            stopping: handles.stopping.clone(),
         };
         Some([reader_child, router_child("claim_check", args)])
     }

@@ -32,7 +32,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::BlobScope;
@@ -197,8 +196,7 @@ async fn serve(
     mut unsafe_reason: watch::Receiver<UnsafeReason>,
 ) -> ExitCode {
     let StartedNode { mut node, config } = started;
-    let admin = Admin::new(node.handles().clone(), parts::settings(&config.now()), boot::VERSION);
-    let reports = systemd::report(node.liveness(), admin);
+    let reports = systemd::report(node.liveness(), node.handles().health.ready.clone());
 
     // The node spends its life in this wait, which also drives the reloads and the reports to systemd.
     let mut stop_requested = stop.subscribe();
@@ -227,7 +225,7 @@ async fn serve(
     }
 
     // A delivery can take minutes. A load balancer that has no other node would reject hooks for that long, so stay ready.
-    if !config.now().has_peers && node.handles().dispatch.snapshot().running > 0 {
+    if !config.now().has_peers && node.addresses().dispatch.snapshot().running > 0 {
         await_deliveries(node.end_long_deliveries(), &mut signals).await;
     }
 
@@ -269,7 +267,7 @@ fn tree_failed() -> ExitCode {
 /// Stops the supervision tree, and reports the result of the final backup. Returns false if the stop has timed out.
 async fn stop_node(node: Node, mut signals: StopSignals, config: &Config) -> bool {
     let limit = node.stop_limit();
-    let admin = Admin::new(node.handles().clone(), parts::settings(config), boot::VERSION);
+    let admin = node.handles().admin.clone();
     let socket = config.control_socket();
     let report = StopReport::begin(&admin, &socket).await;
 

@@ -19,6 +19,7 @@ use ankusa_actors::lifecycle::LifecycleSink;
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::sink_change::{SinkChange, SinkEffect, SinkSummary};
 use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::monitor::ReportChannels;
 use ankusa_actors::notify::NotifySetup;
 use ankusa_actors::sources::{BuildSource, SourceTable, Sources};
 use ankusa_actors::supervision::told_to_crash;
@@ -53,6 +54,7 @@ pub(super) struct Reloader {
     pub(super) authorizer: Authorizer,
     pub(super) claim_authorizer: Authorizer,
     pub(super) admin: Admin,
+    pub(super) reports: ReportChannels,
     pub(super) audit: AuditHandle,
     pub(super) sources: SourceTable,
     pub(super) metrics: Arc<Metrics>,
@@ -94,7 +96,7 @@ impl Actor for Reloader {
         pending.finish(result.is_ok(), json!({"changed": changed})).await;
 
         self.metrics.reloaded(result.is_ok());
-        self.admin.note_reload(result.is_ok());
+        self.reports.note_reload(result.is_ok());
         match &result {
             Ok(Reloaded { changed, warnings }) => {
                 for warning in warnings {

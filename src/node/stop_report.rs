@@ -37,7 +37,7 @@ impl<'a> StopReport<'a> {
     /// Records a failure in advance, because a stop that is killed or times out records nothing.
     pub(super) async fn begin(admin: &'a Admin, socket: &'a Path) -> Self {
         let mut report = Self { admin, socket, undelivered: None };
-        if admin.handles.backup.settings().is_none() {
+        if admin.backup.settings().is_none() {
             report.record(None);
             return report;
         }
@@ -50,7 +50,7 @@ impl<'a> StopReport<'a> {
 
     /// Records the result of the final backup.
     pub(super) fn finish(self) {
-        let backup = &self.admin.handles.backup;
+        let backup = &self.admin.backup;
         let corruption = backup.is_damaged().then(|| "it contains a corrupt file".to_owned());
         let backup_error = corruption.or(backup.status().last_error().map(str::to_owned));
 
@@ -63,7 +63,7 @@ impl<'a> StopReport<'a> {
     /// Writes or removes both files. Returns the message, if hooks are only on the volume.
     fn record(&self, backup_error: Option<&str>) -> Option<String> {
         // In dual mode, the intake log has the hooks that a backup lacks, unless they were accepted without it.
-        let intake = self.admin.handles.ledger.intake();
+        let intake = self.admin.ledger.intake();
         let is_logged = intake.is_some_and(|intake| intake.only_local_since_ms().is_none());
         let may_have_hooks = self.undelivered != Some(0);
         let is_only_local = backup_error.is_some() && !is_logged && may_have_hooks;

@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::health::ReadyReader;
 use ankusa_actors::node::Liveness;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use sd_notify::NotifyState;
@@ -67,12 +67,12 @@ pub(super) async fn report_boot(phase: watch::Receiver<BootPhase>) {
 ///
 /// A watchdog ping needs a response from the root supervisor and from the readiness check. The check's result does not
 /// matter: a restart would not fix a full disk, and would interrupt the deliveries that free it.
-pub(super) async fn report(tree: Liveness, admin: Admin) {
+pub(super) async fn report(tree: Liveness, reader: ReadyReader) {
     report_each(async || {
         if !tree.responds().await {
             return None;
         }
-        let (is_ready, details) = admin.ready().await;
+        let (is_ready, details) = reader.read().await;
         Some(match details.get("reasons") {
             Some(reasons) if is_ready => {
                 (NodeState::Ready, format!("ready, but failing: {reasons}"))

@@ -20,7 +20,7 @@ use tracing::{info, warn};
 
 use crate::config::{Config, Role, WalType};
 use crate::front::http::listener::Terms;
-use crate::front::pull::PullServer;
+use crate::front::pull::{PullActors, PullServer};
 use crate::front::starting::BootPhase;
 use crate::host::HostClock;
 use crate::node::assembly::NodeAssembly;
@@ -31,7 +31,7 @@ use crate::node::boot::{self, TreeInputs};
 use crate::node::limits::{ConnectionLimits, open_file_limit};
 use crate::node::listeners::{http1_limits, pull_tls};
 use crate::node::rescue::text;
-use crate::node::{memory, parts, sockets};
+use crate::node::{memory, sockets};
 
 pub(crate) struct DrainResult {
     pub(crate) leftovers: Leftovers,
@@ -94,7 +94,7 @@ pub(crate) async fn run(
     let TreeInputs { ports, settings, options } = inputs;
     let node = Node::start_with(ports, settings.clone(), options, assembly.sources.clone(), front);
     let node = node.await.map_err(text)?;
-    let admin = Admin::new(node.handles().clone(), settings, boot::VERSION);
+    let admin = node.handles().admin.clone();
     let mut result = deliver(node, &admin, store, &scope, stop).await?;
 
     let unread_log = &mut result.leftovers.unread_log;
@@ -134,8 +134,8 @@ async fn deliver(
     node.stop(limit).await;
 
     // A compaction that meets a corrupt file fails every write, even if no read has met that file.
-    let last_failure = admin.handles.store.state().last_failure;
-    is_corrupt |= admin.handles.store.take_corruption().is_some()
+    let last_failure = admin.store.state().last_failure;
+    is_corrupt |= admin.store.take_corruption().is_some()
         || last_failure.is_some_and(|failure| failure.class == FailureClass::Corruption);
 
     let explained =
@@ -227,7 +227,7 @@ async fn restore_and_replay(
 
 /// Logs the hooks that a restore has not found, because no node may ever show this store's report.
 fn log_restore(admin: &Admin) {
-    let Ok(Some(report)) = RestoreHealth::read(&admin.handles.store) else { return };
+    let Ok(Some(report)) = RestoreHealth::read(&admin.store) else { return };
     let advice = report.advice;
     if report.resend_until_ms.is_some() || report.is_archive_pending {
         warn!("the store's restore report: {advice}");
@@ -244,7 +244,6 @@ pub(super) fn front(
     let NodeAssembly { config, metrics, .. } = assembly;
     let cpu: Arc<dyn Cpu> = Arc::new(super::cpu());
     let tls = pull_tls(config, metrics)?;
-    let settings = parts::settings(config);
     let metrics = Arc::clone(metrics);
     let listener = socket.zip(metrics.pull_port.listener.clone()).map(|(socket, series)| {
         let limits =
@@ -257,7 +256,7 @@ pub(super) fn front(
             socket,
             terms,
             config: config.clone(),
-            admin: Admin::new(handles.clone(), settings.clone(), boot::VERSION),
+            actors: PullActors::of(handles),
             clock: Arc::new(HostClock),
             cpu: Arc::clone(&cpu),
             metrics: Arc::clone(&metrics),

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::TenantOrd;
@@ -28,8 +27,8 @@ async fn the_status_counts_a_delivery_once_while_it_moves_between_states() {
     let dir = tempfile::tempdir().unwrap();
     let engine = RocksEngine::new(dir.path().join("store"), RocksOptions::default());
     let node = NodeBuilder::on(Arc::new(engine)).start(Arc::new(Sources::default())).await.unwrap();
-    let admin = Admin::new(node.handles().clone(), NodeBuilder::default_settings(), "0");
-    let store = node.handles().store.clone();
+    let admin = node.handles().admin.clone();
+    let store = node.addresses().store.clone();
     store.apply(change(&[(Field::Scheduled, 1)]), Lane::Commit).await.unwrap();
     let moves = tokio::spawn(async move {
         for delta in [1, -1].into_iter().cycle().take(2_000) {

@@ -13,7 +13,7 @@ impl Admin {
     /// # Errors
     /// `role_not_enabled` on a node without an object store.
     pub fn archive(&self) -> Result<&Archive, AdminError> {
-        self.handles.archive.archive().ok_or(AdminError::RoleNotEnabled("storage"))
+        self.archive.archive().ok_or(AdminError::RoleNotEnabled("storage"))
     }
 
     /// The archive, for a job that needs the Compactor.
@@ -29,8 +29,8 @@ impl Admin {
 
     /// Age of the oldest hook that waits to be archived, in milliseconds.
     pub fn oldest_unarchived_age_ms(&self) -> Option<u64> {
-        let received_at_ms = self.handles.archive.status().oldest_unarchived_ms?;
-        Some(self.handles.clock.now_ms().saturating_sub(received_at_ms))
+        let received_at_ms = self.archive.status().oldest_unarchived_ms?;
+        Some(self.clock.now_ms().saturating_sub(received_at_ms))
     }
 
     /// The hooks that the archive has deleted for disk space. `None` if there are none, or while the store is closed.
@@ -43,7 +43,7 @@ impl Admin {
     /// # Errors
     /// The store cannot be read.
     pub fn archive_status(&self) -> Result<Value, AdminError> {
-        let status = self.handles.archive.status();
+        let status = self.archive.status();
         let config = self.archive().ok().map(Archive::config);
         let last_segment = status.last_segment.map(|(row, at)| {
             json!({"key": row.key, "hooks": row.count, "bytes": row.bytes, "ago_ms": millis(at.elapsed())})

@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::{Admin, AdminError};
 use crate::health::{Health, Kind, Probe, entry_dismissal};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::monitor::Panics;
 use crate::store::losses::{Dismissal, LossKey};
 use crate::store::undelivered::{DEAD, QUARANTINED, WAITING};
 
@@ -48,38 +46,7 @@ impl Admin {
     /// Reads the health of the node. It waits for no actor for longer than a few seconds.
     #[doc(hidden)]
     pub async fn check(&self, probe: Probe) -> Health {
-        Health::read(&self.handles, probe).await
-    }
-
-    /// Records the result of a reload of the configuration.
-    #[doc(hidden)]
-    pub fn note_reload(&self, is_ok: bool) {
-        self.handles.monitor.reports.has_reload_failed.send_replace(!is_ok);
-    }
-
-    /// Records the number of panics since the start of the process.
-    #[doc(hidden)]
-    pub fn note_panics(&self, total: u64) {
-        self.handles.monitor.reports.panics.send_modify(|panics| {
-            if panics.count < total {
-                *panics = Panics { count: total, last_at: Some(Instant::now()) };
-            }
-        });
-    }
-
-    /// Records the addresses of the inherited sockets that no listener serves.
-    #[doc(hidden)]
-    pub fn note_unused_sockets(&self, addresses: Vec<String>) {
-        self.handles.monitor.reports.unused_sockets.send_replace(addresses);
-    }
-
-    /// Records the wrong response, if any, that the last probe got from the object store with these purposes.
-    #[doc(hidden)]
-    pub fn note_object_store_fault(&self, purposes: &str, fault: Option<String>) {
-        self.handles.monitor.reports.object_store_faults.send_modify(|faults| {
-            faults.remove(purposes);
-            faults.extend(fault.map(|fault| (purposes.to_owned(), fault)));
-        });
+        self.health.read(probe).await
     }
 
     /// Durably hides the findings with this id, or of this kind, until they grow. Returns their ids, and the number of their hooks.
@@ -115,7 +82,7 @@ impl Admin {
 
         let result = json!({"dismissed": ids[..ids.len().min(MAX_NAMED)], "total": ids.len(), "hooks": hooks});
         let entry = Entry::new("attention.dismiss", id).detail(result.clone());
-        self.handles.audit.commit(batch, [entry]).await.map_err(AdminError::from)?;
+        self.audit.commit(batch, [entry]).await.map_err(AdminError::from)?;
 
         // The dismissal is durable. Now apply it to the state in memory.
         for finding in named {
@@ -123,14 +90,14 @@ impl Admin {
                 && let Some(missing_hooks) =
                     crate::health::missing_hooks_dismissal(&finding.key, seen)
             {
-                self.handles.sources.table().tallies().dismiss(missing_hooks);
+                self.sources.table().tallies().dismiss(missing_hooks);
             }
         }
         if id == Kind::ClockAhead.name() {
-            self.handles.clock.confirm();
+            self.clock.confirm();
         }
         if !undelivered.is_empty() {
-            self.handles.backlogs.recount(RECOUNT_WAIT).await;
+            self.backlogs.recount(RECOUNT_WAIT).await;
         }
         Ok(result)
     }
@@ -145,7 +112,7 @@ impl Admin {
         id: &str,
         pending: &mut PendingDismissal,
     ) -> bool {
-        let sources = self.handles.sources.table().now();
+        let sources = self.sources.table().now();
         let (kind_name, subject) = id.split_once(':').unwrap_or((id, ""));
         let is_about_waiting_hooks = UNDELIVERED_KINDS
             .iter()

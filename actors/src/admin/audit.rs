@@ -10,7 +10,17 @@ impl Admin {
     /// Returns an `Admin` whose changes are recorded in the name of `caller`.
     #[must_use]
     pub fn on_behalf_of(&self, caller: Caller) -> Self {
-        Self { handles: self.handles.on_behalf_of(caller), ..self.clone() }
+        let audit = self.audit.on_behalf_of(caller);
+        Self {
+            sources: self.sources.on_behalf_of(&audit),
+            routes: self.routes.on_behalf_of(&audit),
+            limits: self.limits.on_behalf_of(&audit),
+            quarantine: self.quarantine.on_behalf_of(&audit),
+            dispatch: self.dispatch.on_behalf_of(&audit),
+            replays: self.replays.on_behalf_of(&audit),
+            audit,
+            ..self.clone()
+        }
     }
 
     /// The peers that may report a caller's address: `routes.trusted_proxies`.
@@ -29,7 +39,7 @@ impl Admin {
         cursor: Option<u64>,
         limit: usize,
     ) -> Result<Value, AdminError> {
-        let page = self.handles.audit.query(filter, cursor, limit).await?;
+        let page = self.audit.query(filter, cursor, limit).await?;
         let entries: Vec<_> = page.rows.iter().map(AuditRow::to_json).collect();
         Ok(json!({"entries": entries, "next_cursor": page.next.map(|seq| seq.to_string())}))
     }

@@ -24,16 +24,16 @@ impl Admin {
     /// The deliveries that were skipped since the store was compared with a newer backup; `None` if it was not.
     #[doc(hidden)]
     pub fn skipped_deliveries(&self) -> Option<u64> {
-        Some(ComparisonRecord::read(&self.handles.store).ok()??.skipped)
+        Some(ComparisonRecord::read(&self.store).ok()??.skipped)
     }
 
     pub(super) fn new_store(&self) -> Option<Value> {
-        NewStore::report(&self.handles.store, self.handles.clock.now_ms())
+        NewStore::report(&self.store, self.clock.now_ms())
     }
 
     /// The member `backup` of `ctl status`; `None` if backups are disabled.
     pub(super) fn backup_summary(&self) -> Option<Value> {
-        self.handles.backup.settings()?;
+        self.backup.settings()?;
         let all = self.backup_status();
         let shown = ["age_ms", "current", "advice", "diverged", "failures"];
         Some(shown.into_iter().map(|name| (name.to_owned(), all[name].clone())).collect())
@@ -41,9 +41,9 @@ impl Admin {
 
     /// The last backup, failures and verifications since the node started. It sends no request to the object store.
     pub fn backup_status(&self) -> Value {
-        let backup = &self.handles.backup;
+        let backup = &self.backup;
         let BackupHealth { status, is_fresh, is_current, advice, diverged, .. } =
-            BackupHealth::read(&self.handles);
+            BackupHealth::read(&self.health);
 
         let verified = status.verified.iter().map(|(target, (verified_at, result))| {
             let (id, error) = match TargetReply::of(result) {

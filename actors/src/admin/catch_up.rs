@@ -11,7 +11,7 @@ use crate::model::audit::Entry;
 impl Admin {
     /// The status of each source that has `catch_up`, in id order.
     pub fn catch_up_status(&self) -> Arc<Vec<CatchUpStatus>> {
-        Arc::clone(&self.handles.catch_up.status.borrow())
+        Arc::clone(&self.catch_up.status.borrow())
     }
 
     /// Lists a source's deliveries now, and returns the missing hooks. Their redeliveries are requested afterwards.
@@ -23,8 +23,8 @@ impl Admin {
             return Err(RunError::Conflict("catch-up requires the role edge".to_owned()));
         }
 
-        let run = self.handles.catch_up.run(source_id, options);
-        let source = self.handles.sources.table().now().sources.get(source_id).cloned();
+        let run = self.catch_up.run(source_id, options);
+        let source = self.sources.table().now().sources.get(source_id).cloned();
         let source = match source {
             Some(source) if !options.is_dry_run => source,
             // A dry run, or a run for an unknown source, leaves no audit row.
@@ -34,6 +34,6 @@ impl Admin {
         let detail =
             json!({"since": options.since_ms, "include_accepted": options.includes_accepted});
         let entry = Entry::new("source.catch_up", source_id).tenant(&source.tenant).detail(detail);
-        self.handles.audit.run(entry, run).await
+        self.audit.run(entry, run).await
     }
 }

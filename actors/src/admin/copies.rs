@@ -28,7 +28,7 @@ impl Admin {
         id: HookId,
         sink: Option<&str>,
     ) -> Result<Option<QueuedCopy>, AdminError> {
-        let sources = self.handles.sources.table().now();
+        let sources = self.sources.table().now();
         let sink = sink.unwrap_or_default().to_owned();
         let is_retrying: RowFilter = Arc::new(move |key, row| {
             let source_id = row.source_id.as_deref().unwrap_or_default();
@@ -42,7 +42,7 @@ impl Admin {
         }
 
         // A corrupt hook near the original must not hide the copies.
-        let original = self.handles.archive.nearby_seq(id).await.unwrap_or_default();
+        let original = self.archive.nearby_seq(id).await.unwrap_or_default();
         self.unrecorded_copy(id, original, is_retrying).await
     }
 
@@ -119,7 +119,7 @@ impl Admin {
             return Ok(Some(found));
         }
 
-        let rows = RowCursor::over(Seq::FIRST..self.handles.mark.get().plus(1));
+        let rows = RowCursor::over(Seq::FIRST..self.mark.get().plus(1));
         let of_replays: RowFilter =
             Arc::new(move |key, row| row.replay.is_some() && filter(key, row));
         self.first_copy(id, rows, &of_replays).await
@@ -134,7 +134,7 @@ impl Admin {
     ) -> Result<Option<QueuedCopy>, AdminError> {
         loop {
             let filter = Arc::clone(filter);
-            let search = self.handles.store.read_live(move |store| {
+            let search = self.store.read_live(move |store| {
                 let (mut chunk, rest) = rows.read_past_damage(store)?;
                 chunk.retain(|(key, row)| filter(*key, row));
                 chunk.dedup_by_key(|(key, _)| key.seq);

@@ -24,7 +24,7 @@ impl Admin {
         cursor: Option<RowCursor>,
         limit: usize,
     ) -> Result<Value, AdminError> {
-        let end = self.handles.mark.get().plus(1);
+        let end = self.mark.get().plus(1);
         let cursor = match cursor {
             Some(cursor) => cursor.before(end),
             None => RowCursor::over(Seq::FIRST..end),
@@ -53,19 +53,19 @@ impl Admin {
         cursor: RowCursor,
         limit: usize,
     ) -> Result<DeliveryPage, AdminError> {
-        let store = &self.handles.store;
+        let store = &self.store;
         let listing = DeliveryListing {
             filter,
-            sources: self.handles.sources.table().now(),
+            sources: self.sources.table().now(),
             pauses: Pauses::read(store).await?,
-            now_ms: self.handles.steady.now_ms(),
+            now_ms: self.steady.now_ms(),
         };
         let (mut entries, next) =
             store.read_snapshot(move |store| listing.page(store, cursor, limit)).await?;
 
         // Rows have due times on the steady clock, and the response has wall-clock times.
         for at_ms in entries.iter_mut().filter_map(|entry| entry.next_attempt_at.as_mut()) {
-            *at_ms = self.handles.steady.shown_ms(*at_ms);
+            *at_ms = self.steady.shown_ms(*at_ms);
         }
         Ok(DeliveryPage { entries, next })
     }

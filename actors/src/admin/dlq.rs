@@ -20,6 +20,7 @@ use crate::model::sink_binding::RowSink;
 use crate::replay::repair_dead_letters;
 use crate::sources::SourceSet;
 use crate::upkeep::EvictionWalk;
+use crate::upkeep::Evictor;
 
 /// Chunks after which a replay call responds, to keep each call short.
 const CALL_CHUNKS: usize = 20;
@@ -43,8 +44,8 @@ impl Admin {
         limit: usize,
     ) -> Result<Value, AdminError> {
         self.must_dispatch()?;
-        let store = &self.handles.store;
-        let sources = self.handles.sources.table().now();
+        let store = &self.store;
+        let sources = self.sources.table().now();
         let set = Arc::clone(&sources);
         let event_type =
             move |hook: &Envelope| set.sources.get(&hook.source_id)?.selector().event_type(hook);
@@ -112,13 +113,13 @@ impl Admin {
 
         // Only the first call of a replay repairs corrupt hooks.
         if step.cursor.is_none() {
-            repair_dead_letters(&self.handles.store, self.handles.archive.archive()).await;
+            repair_dead_letters(&self.store, self.archive.archive()).await;
         }
 
         let mut replay_id = String::new();
         let mut moved = 0;
         let mut skipped = 0;
-        let generation = self.handles.store.state().generation;
+        let generation = self.store.state().generation;
         for _ in 0..CALL_CHUNKS {
             let chunk = self.replay_chunk(step.clone(), hook_id, sink_id, to, is_by_hand).await?;
             replay_id = chunk.id.to_string();
@@ -172,7 +173,7 @@ impl Admin {
             is_one_of_many: hook_id.is_some() && !is_by_hand,
             moves_unrouted: false,
         };
-        self.handles.dispatch.replay_within(step, scope).await
+        self.dispatch.replay_within(step, scope).await
     }
 
     /// Deletes at most `limit` of the dead letters that match the filter and whose hooks are archived, oldest first. The
@@ -189,9 +190,13 @@ impl Admin {
     ) -> Result<Value, AdminError> {
         self.must_dispatch()?;
 
-        let evictor = self.handles.evictor();
+        let evictor = Evictor {
+            store: self.store.clone(),
+            dispatch: self.dispatch.clone(),
+            archive: self.archive.clone(),
+        };
         let mut walk = EvictionWalk { cursor, ..EvictionWalk::default() };
-        let generation = self.handles.store.state().generation;
+        let generation = self.store.state().generation;
         let began = Instant::now();
         for _ in 0..PURGE_CHUNKS {
             let wanted = limit.saturating_sub(walk.evicted.rows).max(1);
@@ -206,7 +211,7 @@ impl Admin {
         // A chunk that deletes rows commits its own audit row. This records a purge that found none.
         if cursor.is_none() && walk.evicted.rows == 0 {
             let entry = Entry::new("dlq.purge", "dlq").tenant_if(filter.tenant_id.as_ref());
-            self.handles.audit.record(entry.detail(json!({"count": 0, "bytes": 0}))).await;
+            self.audit.record(entry.detail(json!({"count": 0, "bytes": 0}))).await;
         }
         Ok(json!({
             "deleted": walk.evicted.rows,

@@ -75,8 +75,7 @@ impl Admin {
     pub async fn remaining(&self) -> Result<Remaining, AdminError> {
         // The quarantine is read first, because a running job moves its hooks to the queue.
         let summaries = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX);
-        let page =
-            self.handles.store.scan(scan(Cf::Quarantine, summaries, MAX_QUARANTINED)).await?;
+        let page = self.store.scan(scan(Cf::Quarantine, summaries, MAX_QUARANTINED)).await?;
         let fields =
             [Field::Pending, Field::Scheduled, Field::Inflight, Field::Dead, Field::ArchivePending];
         let [pending, scheduled, inflight, dead, unarchived] = self.counters_together(fields)?;
@@ -92,7 +91,7 @@ impl Admin {
         if is_all {
             self.resume_all_sinks().await?;
         } else {
-            let pauses = Pauses::read(&self.handles.store).await.map_err(AdminError::from)?;
+            let pauses = Pauses::read(&self.store).await.map_err(AdminError::from)?;
             if pauses.sources().next().is_some() {
                 return Err(SinkError::Paused);
             }
@@ -101,7 +100,7 @@ impl Admin {
     }
 
     pub(crate) async fn resume_all_sinks(&self) -> Result<(), SinkError> {
-        let pauses = Pauses::read(&self.handles.store).await.map_err(AdminError::from)?;
+        let pauses = Pauses::read(&self.store).await.map_err(AdminError::from)?;
         for source_id in pauses.sources() {
             self.set_paused(all_sinks(source_id), false).await?;
         }
@@ -114,12 +113,12 @@ impl Admin {
         is_all: bool,
         wants: impl Fn(&str) -> bool,
     ) -> Result<(), SinkError> {
-        let dispatch = &self.handles.dispatch;
+        let dispatch = &self.dispatch;
         let set = self.sources()?;
 
         // The archive can repair corrupt dead letters. That matters only if they are replayed.
-        let archive = if is_all { self.handles.archive.archive() } else { None };
-        repair_dead_letters(&self.handles.store, archive).await;
+        let archive = if is_all { self.archive.archive() } else { None };
+        repair_dead_letters(&self.store, archive).await;
         let mut step = is_all.then(ReplayStep::default);
         while let Some(current) = step {
             let next = dispatch.replay(current.clone()).await.map_err(AdminError::from)?.next;
@@ -140,24 +139,24 @@ impl Admin {
     /// Whether the present secrets verify a quarantined hook. No public key is fetched for this.
     pub(crate) async fn verifies_now(&self, key: &HeldKey) -> Result<bool, KvError> {
         let keys = || vec![key.of(QuarantinePart::Body)];
-        let value = self.handles.store.read_each(Cf::Quarantine, keys).await?.pop().flatten();
+        let value = self.store.read_each(Cf::Quarantine, keys).await?.pop().flatten();
         let Some(Ok(hook)) = value.map(|value| Envelope::decode_shared(&value.into())) else {
             return Ok(false);
         };
 
-        let set = self.handles.sources.table().now();
+        let set = self.sources.table().now();
         let Some(source) = set.sources.get(&hook.source_id) else { return Ok(false) };
-        let arrival = Arrival::of_quarantined(key.received_at_ms, self.handles.clock.now_ms(), 0);
+        let arrival = Arrival::of_quarantined(key.received_at_ms, self.clock.now_ms(), 0);
         Ok(verified_again(source, hook, arrival, None, self.settings.ingest.max_body_bytes).is_ok())
     }
 
     /// Queues the quarantined hooks that the present secrets verify. Returns `None` if the job has not examined them all.
     #[doc(hidden)]
     pub async fn release_quarantine(&self) -> Result<Option<Unreleased>, ReplayRequestError> {
-        let jobs = &self.handles.replays;
+        let jobs = &self.replays;
         let request = json!({"kind": "quarantine"});
         let archive_delay_ms = 0;
-        let spec = JobSpec::parse(&request, self.handles.clock.now_ms(), archive_delay_ms)?;
+        let spec = JobSpec::parse(&request, self.clock.now_ms(), archive_delay_ms)?;
         let patch_to = |state| JobPatch { state: Some(state), ..JobPatch::default() };
 
         // An earlier job has passed some hooks with the secrets of its time, so it is replaced. If it cannot be cancelled, the

@@ -44,7 +44,7 @@ impl Admin {
         let range = cursor.from.clone()..vec![0xff; 256];
         let direction = Direction::Forward;
         let scan = Scan { cf, range, direction, max_rows: PAGE_ROWS, max_bytes: PAGE_BYTES };
-        let page = self.handles.store.scan(scan).await?;
+        let page = self.store.scan(scan).await?;
 
         let name = cf.name();
         let mut lines = String::with_capacity(page.pairs.len() * 256);
@@ -66,7 +66,7 @@ impl Admin {
     }
 
     fn last_line(&self, rows: u64) -> Result<String, AdminError> {
-        let mark = self.handles.mark.get();
+        let mark = self.mark.get();
         let next_seq = self.next_seq()?;
         Ok(format!(
             "{{\"end\":true,\"rows\":{rows},\"synced_through\":{},\"next_seq\":{}}}\n",

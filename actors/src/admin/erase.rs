@@ -32,8 +32,8 @@ impl Admin {
     /// See [`EraseError`]. After `store_unavailable` the erase may have begun.
     pub async fn erase_tenant(&self, tenant: &str) -> Result<bool, EraseError> {
         self.check_erase(tenant)?;
-        let caller = self.handles.audit.caller().clone();
-        Ok(self.handles.erases.begin(tenant, caller).await.map_err(AdminError::from)?)
+        let caller = self.audit.caller().clone();
+        Ok(self.erases.begin(tenant, caller).await.map_err(AdminError::from)?)
     }
 
     /// Fails if [`Self::erase_tenant`] would reject the tenant now.
@@ -46,7 +46,7 @@ impl Admin {
             return Err(EraseError::DefaultTenant);
         }
 
-        let erasing = self.handles.erases.erasing(tenant).map_err(AdminError::from)?;
+        let erasing = self.erases.erasing(tenant).map_err(AdminError::from)?;
         if erasing.is_none() {
             self.check_new_erase(tenant)?;
         }
@@ -59,7 +59,7 @@ impl Admin {
             self.must_be_edge()?;
         }
 
-        let set = self.handles.sources.table().now();
+        let set = self.sources.table().now();
         let own = set.sources.iter().filter(|source| source.tenant == tenant);
         // Only the id of an API-managed source contains a dot.
         let configured: Vec<String> =
@@ -72,7 +72,7 @@ impl Admin {
     /// # Errors
     /// The store or the tombstone cannot be read.
     pub fn erase_status(&self, tenant: &str) -> Result<Option<Value>, AdminError> {
-        if let Some(Erasing { progress, error, .. }) = self.handles.erases.erasing(tenant)? {
+        if let Some(Erasing { progress, error, .. }) = self.erases.erasing(tenant)? {
             return Ok(Some(json!({
                 "tenant": tenant,
                 "state": "erasing",
@@ -84,7 +84,7 @@ impl Admin {
         }
 
         let key = EraseKey::Tombstone(tenant).encode();
-        let Some(value) = self.handles.store.get(Cf::Default, &key)? else { return Ok(None) };
+        let Some(value) = self.store.get(Cf::Default, &key)? else { return Ok(None) };
         let at_ms = read_u64(&value).ok_or_else(|| AdminError::CorruptValue {
             family: Cf::Default.name(),
             key: hex(&key),

@@ -18,7 +18,7 @@ use crate::store::skipped::SkippedDelivery;
 
 impl Admin {
     pub fn keeps_history(&self) -> bool {
-        self.handles.store.keeps_history
+        self.store.keeps_history
     }
 
     /// Returns up to `limit` matching hooks. A page examines a bounded number of hooks.
@@ -31,7 +31,7 @@ impl Admin {
         cursor: Option<HistoryCursor>,
         limit: usize,
     ) -> Result<HistoryPage, AdminError> {
-        let oldest_ms = *self.handles.history_oldest_ms.borrow();
+        let oldest_ms = *self.history_oldest_ms.borrow();
         let owned_query = query.clone();
         let read = self.read_history(move |view, store| {
             let mut page = view.page(store, &owned_query, cursor, limit.max(1))?;
@@ -44,7 +44,7 @@ impl Admin {
         });
         let mut page = read.await?;
 
-        let coverage = self.handles.coverage();
+        let coverage = self.health.coverage();
         if let Some(oldest_ms) = page.oldest_at {
             page.oldest_at = Some(coverage.history_start(oldest_ms).await?);
         }
@@ -94,7 +94,7 @@ impl Admin {
     /// The store cannot be read.
     #[doc(hidden)]
     pub async fn why_missing(&self, id: HookId) -> Result<Option<String>, AdminError> {
-        let coverage = self.handles.coverage();
+        let coverage = self.health.coverage();
         let at_ms = id.at_ms();
 
         // If history is complete for that time, the hook did not arrive at this node.
@@ -141,9 +141,9 @@ impl Admin {
         &self,
         read: impl FnOnce(&HistoryView, &dyn Moment) -> Result<T, KvError> + Send + 'static,
     ) -> Result<T, AdminError> {
-        let store = &self.handles.store;
-        let mark = self.handles.mark.get();
-        let sources = self.handles.sources.table().now();
+        let store = &self.store;
+        let mark = self.mark.get();
+        let sources = self.sources.table().now();
         let erased = read_erased(store).await?;
         let read = move |store: &dyn Moment| {
             let has_skips = SkippedDelivery::is_any_listed(store)?;

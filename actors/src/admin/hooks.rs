@@ -32,7 +32,7 @@ impl Admin {
     /// Returns a hook's metadata and its stored headers, without its body. Call [`mask_secrets`] on it, unless the reader may
     /// see credentials.
     pub fn describe_hook(&self, envelope: &Envelope, seq: Option<Seq>) -> Value {
-        let sources = self.handles.sources.table().now();
+        let sources = self.sources.table().now();
         describe(&sources.secrets_of(&envelope.source_id).as_stored(envelope), seq)
     }
 
@@ -42,7 +42,7 @@ impl Admin {
     /// # Errors
     /// A value that does not decode is `corrupt_value`, never a shorter list.
     pub async fn hooks(&self, after: Seq, limit: usize) -> Result<Value, AdminError> {
-        let synced = self.handles.mark.get();
+        let synced = self.mark.get();
         let scan = Scan {
             cf: Cf::Hooks,
             range: HookKey::between(after.plus(1), synced.plus(1)),
@@ -50,11 +50,11 @@ impl Admin {
             max_rows: limit.clamp(1, MAX_HOOKS),
             max_bytes: MAX_BYTES,
         };
-        let page = self.handles.store.scan(scan).await?;
+        let page = self.store.scan(scan).await?;
 
         let rows =
             page.pairs.into_iter().filter(|(key, value)| !is_sentinel(Cf::Hooks, key, value));
-        let sources = self.handles.sources.table().now();
+        let sources = self.sources.table().now();
         let hooks: Result<Vec<_>, _> =
             rows.map(|(key, value)| summary_of_row(&sources, &key, value)).collect();
         Ok(json!({"hooks": hooks?, "more": page.more}))

@@ -8,7 +8,7 @@ use crate::queue::dual::RecordHold;
 impl Admin {
     /// Adds the member `intake` to `object`.
     pub(super) fn with_intake(&self, mut object: Value) -> Value {
-        let Some(intake) = self.handles.ledger.intake() else { return object };
+        let Some(intake) = self.ledger.intake() else { return object };
         let status = intake.status();
         let log = intake.log_state();
         object["intake"] = json!({

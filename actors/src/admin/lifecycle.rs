@@ -8,17 +8,17 @@ impl Admin {
     /// The age of the oldest change that has not reached every lifecycle sink, in milliseconds; 0 without one. `None` if
     /// lifecycle events are off.
     pub fn lifecycle_lag_ms(&self) -> Option<u64> {
-        let now_ms = self.handles.clock.now_ms();
-        let oldest_ms = self.handles.lifecycle.status().oldest_ms.unwrap_or(now_ms);
-        self.handles.audit.publishes().then(|| now_ms.saturating_sub(oldest_ms))
+        let now_ms = self.clock.now_ms();
+        let oldest_ms = self.lifecycle.status().oldest_ms.unwrap_or(now_ms);
+        self.audit.publishes().then(|| now_ms.saturating_sub(oldest_ms))
     }
 
     pub(super) fn lifecycle(&self) -> Option<Value> {
         let lag_ms = self.lifecycle_lag_ms()?;
-        let status = self.handles.lifecycle.status();
+        let status = self.lifecycle.status();
         Some(json!({
             "cursor": status.cursor,
-            "backlog": self.handles.audit.backlog().ok(),
+            "backlog": self.audit.backlog().ok(),
             "lag_ms": lag_ms,
             "incarnation": status.incarnation,
             "error": status.error,

@@ -47,9 +47,9 @@ impl Admin {
         limit: usize,
     ) -> Result<PayloadPage, AdminError> {
         let sources = self.loaded_sources()?;
-        let now_ms = self.handles.clock.now_ms();
+        let now_ms = self.clock.now_ms();
 
-        let history_since_ms = self.handles.coverage().history_since_ms;
+        let history_since_ms = self.health.coverage().history_since_ms;
         if query.inherited_only {
             query.since_ms = query.since_ms.max(history_since_ms);
         }
@@ -59,7 +59,7 @@ impl Admin {
         let reads_queue = query.needs_queued_rows || query.wants_unfinished() || reads_payloads;
 
         let warnings = filter.iter().flat_map(HookFilter::warnings).collect();
-        let archive = &self.handles.archive;
+        let archive = &self.archive;
         let scan = PayloadScan::start(
             archive,
             Arc::clone(&sources),
@@ -95,7 +95,7 @@ impl Admin {
 
     /// A scan must wait for the sources, because only its source knows a hook's event type and its credential headers.
     fn loaded_sources(&self) -> Result<Arc<SourceSet>, AdminError> {
-        let sources = self.handles.sources.table().now();
+        let sources = self.sources.table().now();
         if sources.is_loading {
             return Err(AdminError::StoreUnavailable("the sources are still loading".to_owned()));
         }
@@ -125,11 +125,11 @@ impl Admin {
         } else {
             SearchScope::Payloads
         };
-        let coverage = self.handles.coverage();
+        let coverage = self.health.coverage();
         page.missing = coverage.gaps(scope, query.times()).await?;
         page.fleet = coverage.of_fleet(scope, query.times(), &mut page.missing).await?;
 
-        let set = self.handles.sources.table().now();
+        let set = self.sources.table().now();
         let discarding = set.sources.iter().filter(|source| {
             source.selector().discards()
                 && query.source_id.as_ref().is_none_or(|id| *id == source.id)

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use crate::fleet::{Fleet, Member, RetireError, State};
+use crate::health::HealthReader;
 use crate::health::{Health, Incident, Kind, Severity, about, list_nodes, shell_word};
 use crate::model::audit::Entry;
 use crate::model::fleet::{self, Backlog, Rescue};
@@ -84,21 +85,26 @@ impl NodeState {
     }
 }
 
-impl Admin {
+impl HealthReader {
     /// Returns `None` without `intake.peers`. A peer's incident appears only if `is_shown` selects all of its kinds.
-    #[doc(hidden)]
-    pub fn fleet(&self, health: &Health, is_shown: impl Fn(Kind) -> bool) -> Option<FleetReport> {
+    pub fn fleet_report(
+        &self,
+        health: &Health,
+        is_shown: impl Fn(Kind) -> bool,
+    ) -> Option<FleetReport> {
         let view = health.fleet.as_ref()?;
         let own = health.findings.incidents(&is_shown);
         let time = ReportTime { now_ms: health.now_ms, target: health.settings.late_after };
         let report = FleetReport::new(view, &own, time, &is_shown);
-        Some(FleetReport { id: self.handles.fleet_id.to_string(), ..report })
+        Some(FleetReport { id: self.fleet_id.to_string(), ..report })
     }
+}
 
+impl Admin {
     /// Names the peers that may have a hook of this time, and may not have archived it by their last status.
     pub(super) fn unarchived_on_peers(&self, at_ms: u64) -> Option<String> {
-        let view = self.handles.fleet.now()?;
-        let config = self.handles.archive.archive()?.config();
+        let view = self.fleet.now()?;
+        let config = self.archive.archive()?.config();
         let due_ms = at_ms.saturating_add(config.roll_ms).saturating_add(config.interval_ms);
 
         let peers = view.peers().filter(|peer| peer.written_ms <= due_ms && !peer.is_archived());
@@ -113,7 +119,7 @@ impl Admin {
     /// See [`RetireError`].
     #[doc(hidden)]
     pub async fn retire_peer(&self, node: &str, is_forced: bool) -> Result<Value, RetireError> {
-        let view = self.handles.fleet.now().unwrap_or_default();
+        let view = self.fleet.now().unwrap_or_default();
         let member =
             view.nodes.iter().find(|member| member.node == node).ok_or(RetireError::NotFound)?;
         if member.is_self {
@@ -128,12 +134,11 @@ impl Admin {
         let detail =
             json!({"force": is_forced, "backlog": member.backlog, "unarchived": unarchived});
         let entry = Entry::new("peer.retire", node).detail(detail);
-        self.handles.audit.run(entry, self.handles.fleet.retire(node, is_forced)).await?;
+        self.audit.run(entry, self.fleet.retire(node, is_forced)).await?;
 
         // Only the status of a stop shows that the node has accepted no hook while it was cut off from the bucket.
         let mut response = json!({"retired": node, "unarchived": unarchived});
-        let accepts_local =
-            self.handles.ledger.intake().is_some_and(|intake| intake.accepts_local());
+        let accepts_local = self.ledger.intake().is_some_and(|intake| intake.accepts_local());
         if (accepts_local && !member.is_stopped) || member.only_local_since_ms.is_some() {
             response["warning"] = json!(format!(
                 "{node} may have accepted hooks without the bucket. If its volume still exists, run `ankusa drain` on its host \

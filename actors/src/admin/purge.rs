@@ -72,7 +72,7 @@ impl Admin {
             return Err(AdminError::InvalidFilter("cursor"));
         }
         // A purge deletes only rows up to the synced mark, so it would delete nothing until the Writer has restored that.
-        if self.handles.mark.get() < Seq::FIRST {
+        if self.mark.get() < Seq::FIRST {
             return Err(AdminError::StoreUnavailable(
                 "the synced mark has not been restored yet".to_owned(),
             ));
@@ -92,9 +92,9 @@ impl Admin {
 
         let mut step = PurgeStep { tenant, states: states.clone(), cursor };
         let mut purged = Purged::default();
-        let generation = self.handles.store.state().generation;
+        let generation = self.store.state().generation;
         for _ in 0..CALL_CHUNKS {
-            let chunk = self.handles.dispatch.purge(step.clone()).await?;
+            let chunk = self.dispatch.purge(step.clone()).await?;
             purged.add(&chunk.purged);
             step.cursor = chunk.next;
             if step.cursor.is_none() || purged.total() >= CALL_ROWS {
@@ -105,10 +105,7 @@ impl Admin {
 
         // A chunk that deletes rows commits its own audit row. This records a purge that found none.
         if is_first_call && purged.total() == 0 {
-            self.handles
-                .audit
-                .record(purged.entry(tenant_id, states, sinks.as_ref(), hook_id))
-                .await;
+            self.audit.record(purged.entry(tenant_id, states, sinks.as_ref(), hook_id)).await;
         }
 
         let by_state: Map<String, Value> = states
@@ -128,7 +125,7 @@ impl Admin {
         let deliveries = self.history_of(id).await?.into_iter().flat_map(|entry| entry.deliveries);
         let mut seqs: BTreeSet<Seq> = deliveries.map(|delivery| Seq(delivery.seq)).collect();
 
-        match self.handles.archive.fetch(id, LocalSearch::Nearby).await {
+        match self.archive.fetch(id, LocalSearch::Nearby).await {
             Ok(Fetched::Found(hook)) if matches!(hook.location, HookLocation::Local) => {
                 seqs.extend(hook.seq);
             }

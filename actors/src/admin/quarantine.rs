@@ -102,7 +102,7 @@ impl Admin {
                 max_rows: PAGE_ROWS,
                 max_bytes: usize::MAX,
             };
-            let page = self.handles.store.scan(scan).await?;
+            let page = self.store.scan(scan).await?;
             let matching = page.pairs.iter().filter(|(key, value)| selects(filter, key, value));
             let wanted = limit.saturating_add(1) - entries.len();
             entries.extend(matching.take(wanted).map(|(key, value)| entry_of(key, value)));
@@ -133,8 +133,8 @@ impl Admin {
     ) -> Result<Value, AdminError> {
         let rows = if key.is_some() { MAX_SEARCHED + 1 } else { limit };
         let listed = self.list_quarantine(filter, rows).await?;
-        let sources = self.handles.sources.table().now();
-        let read = self.handles.store.read_snapshot(move |store| {
+        let sources = self.sources.table().now();
+        let read = self.store.read_snapshot(move |store| {
             let mut reader =
                 HookReader { store, sources: &sources, may_read_headers, hooks: 0, bytes: 0 };
             Ok(json!(match key {
@@ -156,18 +156,15 @@ impl Admin {
         limit: usize,
     ) -> Result<Value, AdminError> {
         self.must_be_edge()?;
-        let gone = self.handles.quarantine.purge(filter, limit).await?;
+        let gone = self.quarantine.purge(filter, limit).await?;
 
         if gone.entries > 0 {
             let reason = QuarantineDeletion::Purge;
-            self.handles
-                .ingest
-                .events
-                .emit(&Event::QuarantineDeleted { reason, entries: gone.entries });
+            self.ingest.events.emit(&Event::QuarantineDeleted { reason, entries: gone.entries });
         } else {
             // A purge that deletes hooks commits its own audit row.
             let entry = filter.purge_entry(limit).detail(json!({"deleted": 0, "bytes": 0}));
-            self.handles.audit.record(entry).await;
+            self.audit.record(entry).await;
         }
 
         let mut purged = json!({"deleted": gone.entries, "bytes": gone.bytes});
@@ -208,7 +205,7 @@ impl Admin {
                 max_rows: PAGE_ROWS,
                 max_bytes: usize::MAX,
             };
-            let page = self.handles.store.scan(scan).await?;
+            let page = self.store.scan(scan).await?;
             more = page.more;
             if let Some((last, _)) = page.pairs.last() {
                 range.start = after(last);

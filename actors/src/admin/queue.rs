@@ -26,7 +26,7 @@ impl Admin {
         &self,
         fields: [Field; N],
     ) -> Result<[i64; N], AdminError> {
-        let mut counts = self.handles.store.node_counters()?;
+        let mut counts = self.store.node_counters()?;
         counts[Field::Pending.index()] =
             counts[Field::Pending.index()].saturating_add(counts[Field::LaneMembers.index()]);
         Ok(fields.map(|field| counts[field.index()]))
@@ -36,17 +36,17 @@ impl Admin {
     #[doc(hidden)]
     pub async fn off_runtime<T: Send + 'static>(&self, read: fn(&Self) -> T) -> T {
         let own = self.clone();
-        let done = self.handles.cpu.run_blocking(move || read(&own)).await;
+        let done = self.cpu.run_blocking(move || read(&own)).await;
         done.unwrap_or_else(|| read(self))
     }
 
     pub fn next_seq(&self) -> Result<Seq, AdminError> {
-        let stored = self.handles.store.get(Cf::Default, META_NEXT_SEQ)?;
+        let stored = self.store.get(Cf::Default, META_NEXT_SEQ)?;
         Ok(Seq(stored.as_deref().and_then(read_u64).unwrap_or(Seq::FIRST.0)))
     }
 
     pub async fn store_stats(&self) -> Result<StoreStats, AdminError> {
-        Ok(self.handles.store.stats().await?)
+        Ok(self.store.stats().await?)
     }
 
     /// `GET /v1/wal`; the object is empty when the store cannot be read.

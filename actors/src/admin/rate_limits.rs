@@ -22,7 +22,7 @@ impl Admin {
     /// `role_not_enabled`.
     pub fn rate_limits(&self) -> Result<Value, AdminError> {
         self.must_be_edge()?;
-        let limits = &self.handles.limits;
+        let limits = &self.limits;
         let tenants = limits.named().into_iter().map(|tenant| self.describe_limit(&tenant));
         let default = limits.of_others().map(|limit| Value::Object(fields(&limit)));
         Ok(json!({"default": default, "tenants": tenants.collect::<Vec<_>>()}))
@@ -48,7 +48,7 @@ impl Admin {
         limit: TenantLimit,
     ) -> Result<Value, AdminError> {
         self.must_be_edge()?;
-        let limits = &self.handles.limits;
+        let limits = &self.limits;
 
         if limit.is_none() {
             let message =
@@ -68,13 +68,12 @@ impl Admin {
     /// `role_not_enabled`, `rate_limit_not_found`, or a store error.
     pub async fn delete_rate_limit(&self, tenant: &str) -> Result<(), AdminError> {
         self.must_be_edge()?;
-        let had_one = self.handles.limits.set(tenant, None).await?;
+        let had_one = self.limits.set(tenant, None).await?;
         if had_one { Ok(()) } else { Err(AdminError::RateLimitNotFound) }
     }
 
     fn describe_limit(&self, tenant: &str) -> Value {
-        let (TenantLimit { limit, overload_share_percent }, source) =
-            self.handles.limits.of_tenant(tenant);
+        let (TenantLimit { limit, overload_share_percent }, source) = self.limits.of_tenant(tenant);
         let mut object = Map::new();
         object.insert("tenant".to_owned(), json!(tenant));
         object.extend(fields(&limit));

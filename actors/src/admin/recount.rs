@@ -23,11 +23,11 @@ impl Admin {
     /// # Errors
     /// `store_unavailable`. A repair may still have been applied; count again to find out.
     pub async fn recount(&self, repair: bool) -> Result<Value, AdminError> {
-        let report = self.handles.recount.recount(repair).await?;
+        let report = self.recount.recount(repair).await?;
 
         let mut names = BTreeMap::new();
         for tenant in reported(&report.counted).map(|wrong| wrong.key.tenant) {
-            if let Some(name) = self.handles.store.get(Cf::Tenants, &TenantKey(tenant).encode())? {
+            if let Some(name) = self.store.get(Cf::Tenants, &TenantKey(tenant).encode())? {
                 names.insert(tenant, String::from_utf8_lossy(&name).into_owned());
             }
         }
@@ -43,7 +43,7 @@ impl Admin {
         if !self.settings.roles.edge {
             return Ok(Value::Null);
         }
-        let (before, counted) = self.handles.quarantine.recount().await?;
+        let (before, counted) = self.quarantine.recount().await?;
         let describe = |size: PenSize| json!({"entries": size.entries, "bytes": size.bytes});
         Ok(json!({"stored": describe(before), "recounted": describe(counted)}))
     }

@@ -41,13 +41,12 @@ impl Admin {
         source_id: &str,
         change: &SinkChange<'_>,
     ) -> Vec<SinkEffect> {
-        let set = self.handles.sources.table().now();
+        let set = self.sources.table().now();
         let sinks = set.sources.get(source_id).into_iter().flat_map(|source| SinkRef::all(source));
         let replaced: Vec<_> = sinks.filter(|sink| change.replaces_position(sink.index)).collect();
 
         let mut effects = Vec::new();
-        for job in self.handles.replays.list().unwrap_or_default().into_iter().map(|view| view.job)
-        {
+        for job in self.replays.list().unwrap_or_default().into_iter().map(|view| view.job) {
             if job.state.is_live()
                 && job.filter.source_id.as_deref().is_none_or(|id| id == source_id)
                 && let Some(choice) = SinkChoice::of(&job)
@@ -67,8 +66,8 @@ impl Admin {
     /// Replaces the configured sources and rate limits. They survive the restart of any actor. A source that is the same
     /// `Arc` as before keeps its circuit breakers, and a limit that is unchanged keeps its bucket.
     pub fn reconfigure(&self, sources: &Sources, rate_limits: &RateLimitsConfig) {
-        let table = self.handles.sources.table();
-        let limits = &self.handles.limits;
+        let table = self.sources.table();
+        let limits = &self.limits;
         let before = table.now();
         table.publish_configured(sources);
         limits.reconfigure(rate_limits);
@@ -79,15 +78,15 @@ impl Admin {
                 limits.reset_source(&source.id);
             }
         }
-        self.handles.dispatch.wake();
+        self.dispatch.wake();
     }
 
     /// Replaces the lifetimes and, if they were built again, the sinks of lifecycle events.
     #[doc(hidden)]
     pub fn apply_reloaded(&self, lifetimes: Lifetimes, lifecycle: Option<Vec<LifecycleSink>>) {
-        self.handles.lifetimes.send_replace(lifetimes);
+        self.lifetimes.send_replace(lifetimes);
         if lifecycle.is_some() {
-            self.handles.lifecycle.rebuilt.send_replace(lifecycle);
+            self.lifecycle.rebuilt.send_replace(lifecycle);
         }
     }
 
@@ -95,7 +94,7 @@ impl Admin {
     #[doc(hidden)]
     pub async fn rebuild_stored_sources(&self) -> bool {
         for _ in 0..REBUILD_TRIES {
-            if self.handles.sources.slot().call(SourceStoreMsg::Rebuild).await.is_some() {
+            if self.sources.slot().call(SourceStoreMsg::Rebuild).await.is_some() {
                 return true;
             }
             tokio::time::sleep(REBUILD_WAIT).await;

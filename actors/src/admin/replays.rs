@@ -55,14 +55,14 @@ impl Admin {
         let mut fleet = None;
         if draft.kind == JobKind::Archive && !draft.is_search() {
             let times = draft.filter.from.unwrap_or(0)..=draft.filter.to.unwrap_or(u64::MAX);
-            let coverage = self.handles.coverage();
+            let coverage = self.health.coverage();
             let gaps = coverage.gaps(SearchScope::Archive, times.clone()).await;
             missing = gaps.map_err(AdminError::from)?;
             let nodes = coverage.of_fleet(SearchScope::Archive, times, &mut missing).await;
             fleet = nodes.map_err(AdminError::from)?;
         }
 
-        let Created { job, is_new } = self.handles.replays.create_like(draft).await?;
+        let Created { job, is_new } = self.replays.create_like(draft).await?;
         let reply = JobReply { missing, fleet, ..describe(JobView { job, waiting: None }) };
         Ok((json!(reply), is_new))
     }
@@ -72,7 +72,7 @@ impl Admin {
     /// # Errors
     /// See [`ReplayRequestError`].
     pub fn check_replay(&self, request: &Value) -> ReplayResult<()> {
-        Ok(self.handles.replays.check_room(&self.parse_job_request(request)?)?)
+        Ok(self.replays.check_room(&self.parse_job_request(request)?)?)
     }
 
     pub(super) fn parse_job_request(&self, request: &Value) -> ReplayResult<ReplayJob> {
@@ -87,13 +87,13 @@ impl Admin {
         let mut request = request.clone();
         let option = take_payload_filter(&mut request)?.or(take_clock_error(&mut request)?);
         let sink_ids = self.resolve_sinks(&mut request)?;
-        let mut spec = JobSpec::parse(&request, self.handles.clock.now_ms(), delay_ms)?;
+        let mut spec = JobSpec::parse(&request, self.clock.now_ms(), delay_ms)?;
         if sink_ids.is_some() {
             spec.filter.sinks = None;
         }
 
         match spec.kind {
-            JobKind::Lifecycle if !self.handles.audit.publishes() => {
+            JobKind::Lifecycle if !self.audit.publishes() => {
                 let message = "lifecycle requires lifecycle.sinks in the node's configuration";
                 return Err(InvalidField::new("kind", message).into());
             }
@@ -111,7 +111,7 @@ impl Admin {
         let filter = request.shift_remove("filter").filter(|filter| !filter.is_null());
         let filter = filter.map(checked_payload_filter).transpose()?;
         let context = SearchContext {
-            now_ms: self.handles.clock.now_ms(),
+            now_ms: self.clock.now_ms(),
             keeps_history: self.keeps_history(),
             has_filter: filter.is_some(),
         };
@@ -163,7 +163,7 @@ impl Admin {
         source_id: &str,
         wanted: &Value,
     ) -> ReplayResult<(usize, String)> {
-        let set = self.handles.sources.table().now();
+        let set = self.sources.table().now();
         let source = match set.find(source_id) {
             Found::Source(source) => source,
             Found::Unknown => {
@@ -195,7 +195,7 @@ impl Admin {
     /// See [`ReplayRequestError`].
     pub fn replays(&self) -> ReplayResult {
         self.must_dispatch()?;
-        let jobs: Vec<_> = self.handles.replays.list()?.into_iter().map(describe).collect();
+        let jobs: Vec<_> = self.replays.list()?.into_iter().map(describe).collect();
         Ok(json!({"replays": jobs}))
     }
 
@@ -203,7 +203,7 @@ impl Admin {
     /// See [`ReplayRequestError`].
     pub fn replay_job(&self, id: &str) -> ReplayResult {
         self.must_dispatch()?;
-        Ok(json!(describe(self.handles.replays.get(job_id(id)?)?)))
+        Ok(json!(describe(self.replays.get(job_id(id)?)?)))
     }
 
     /// Pauses, resumes or cancels a job, or changes its pace.
@@ -213,7 +213,7 @@ impl Admin {
     pub async fn update_replay(&self, id: &str, request: &Value) -> ReplayResult {
         self.must_dispatch()?;
         let patch = JobPatch::parse(request)?;
-        let job = self.handles.replays.update(job_id(id)?, patch).await?;
+        let job = self.replays.update(job_id(id)?, patch).await?;
         Ok(json!(describe(JobView { job, waiting: None })))
     }
 
@@ -246,10 +246,10 @@ impl Admin {
 
         // This request is not safe to repeat, so it must not time out behind a step of the Replayer.
         let sender = CopySender {
-            cpu: &self.handles.cpu,
-            sources: self.handles.sources.table(),
-            committer: &self.handles.replay_committer(&self.settings),
-            audit: Some(&self.handles.audit),
+            cpu: &self.cpu,
+            sources: self.sources.table(),
+            committer: &self.committer.clone(),
+            audit: Some(&self.audit),
         };
         redelivery_response(hook, replay_id, sender.send(copy).await)
     }
@@ -267,7 +267,7 @@ impl Admin {
         let replay_id = copy.encoder.replay_id;
 
         let known = KnownDeliveries { hook: hook.clone(), count: known_deliveries };
-        match self.handles.replays.redeliver(known, copy, self.handles.audit.clone()).await? {
+        match self.replays.redeliver(known, copy, self.audit.clone()).await? {
             CheckedCopy::Attempted(sent) => redelivery_response(hook, replay_id, sent),
             CheckedCopy::AlreadyResent => {
                 let message = "the hook has a delivery that known_deliveries does not count";
@@ -291,7 +291,7 @@ impl Admin {
         }
 
         let hook = hook.envelope.clone();
-        let replay_id = HookId::v7(self.handles.clock.now_ms(), self.handles.entropy.bits());
+        let replay_id = HookId::v7(self.clock.now_ms(), self.entropy.bits());
         let encoder = ReplayEncoder { replay_id, version: self.settings.value_version, is_by_hand };
         let sinks = match sink_id {
             Some(wanted) => {

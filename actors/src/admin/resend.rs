@@ -6,7 +6,6 @@ use super::replays::{ReplayResult, excluded};
 use super::{Admin, AdminError, ReplayRequestError};
 use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::Pauses;
-use crate::handles::Handles;
 use crate::history::SearchScope;
 use crate::model::replay::ReplayJob;
 use crate::replay::{
@@ -30,14 +29,14 @@ impl Admin {
                            (ctl: quarantine release --id)";
             return Err(ReplayRequestError::NotRedeliverable("quarantined", message));
         }
-        source_of(&self.handles.sources.table().now(), &hook.envelope).map_err(excluded)?;
+        source_of(&self.sources.table().now(), &hook.envelope).map_err(excluded)?;
 
         // `sink` may be one that is gone, if the request moves its dead letter.
         let receiver = options.to_sink.as_ref().map(|id| ("to_sink", id));
         if let Some((field, id)) = receiver.or(options.sink.as_ref().map(|id| ("sink", id))) {
             self.find_sink(field, &hook.envelope.source_id, &Value::from(id.as_str()))?;
         }
-        Ok(self.handles.replays.resend(HookResend { hook, options }).await?)
+        Ok(self.replays.resend(HookResend { hook, options }).await?)
     }
 
     /// Checks the request for a job of the kind `resend`, and counts what the job would do.
@@ -46,19 +45,19 @@ impl Admin {
     /// See [`ReplayRequestError`].
     #[doc(hidden)]
     pub async fn plan_resend(&self, request: &Value) -> ReplayResult<ResendPlan> {
-        let created_at_ms = self.handles.clock.now_ms();
+        let created_at_ms = self.clock.now_ms();
         let draft = ReplayJob { created_at_ms, ..self.parse_job_request(request)? };
-        self.handles.replays.check_room(&draft)?;
+        self.replays.check_room(&draft)?;
 
-        let pauses = Pauses::read(&self.handles.store).await.map_err(AdminError::from)?;
-        let sources = self.handles.sources.table().now();
-        let Handles { store, archive, .. } = &self.handles;
+        let pauses = Pauses::read(&self.store).await.map_err(AdminError::from)?;
+        let sources = self.sources.table().now();
+        let Self { store, archive, .. } = self;
         let node = PlanInputs { search: self, store, archive, sources: &sources };
         let plan = plan_resend(node, &draft, pauses).await;
         let plan = plan.map_err(AdminError::StoreUnavailable)?;
 
         let times = draft.filter.from.unwrap_or(0)..=draft.filter.to.unwrap_or(u64::MAX);
-        let coverage = self.handles.coverage();
+        let coverage = self.health.coverage();
         let fleet = coverage.of_fleet(SearchScope::Unfinished, times, &mut Vec::new()).await;
         Ok(ResendPlan { fleet: fleet.map_err(AdminError::from)?, ..plan })
     }

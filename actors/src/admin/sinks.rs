@@ -130,9 +130,9 @@ impl Admin {
 
     async fn report_sinks(&self, with_backlogs: bool) -> Result<SinkReport, AdminError> {
         let set = self.sources()?;
-        let pauses = Pauses::read(&self.handles.store).await?;
-        let facts = SinkFacts::read(&self.handles, with_backlogs).await;
-        Ok(facts.report(&set, &pauses, self.handles.clock.now_ms()))
+        let pauses = Pauses::read(&self.store).await?;
+        let facts = SinkFacts::read(&self.health, with_backlogs).await;
+        Ok(facts.report(&set, &pauses, self.clock.now_ms()))
     }
 
     /// `GET /v1/sinks`: the sinks of one source, of the sources that one tenant owns, or of all.
@@ -150,7 +150,7 @@ impl Admin {
         }
 
         // Without the pauses, every state could be wrong.
-        Pauses::read(&self.handles.store).await.map_err(AdminError::from)?;
+        Pauses::read(&self.store).await.map_err(AdminError::from)?;
         let health = self.check(Probe::Skip).await;
 
         let report = &health.sinks;
@@ -174,7 +174,7 @@ impl Admin {
         is_paused: bool,
     ) -> Result<Value, SinkError> {
         self.must_dispatch()?;
-        let store = &self.handles.store;
+        let store = &self.store;
         let set = self.sources()?;
         let before = Pauses::read(store).await.map_err(AdminError::from)?;
 
@@ -191,7 +191,7 @@ impl Admin {
         }
 
         let generation = store.state().generation;
-        self.handles.dispatch.set_paused(sinks, is_paused).await.map_err(AdminError::from)?;
+        self.dispatch.set_paused(sinks, is_paused).await.map_err(AdminError::from)?;
         self.sync_since(generation).await?;
         let source = &only.source_id;
         let sink_id = if is_whole_source { None } else { Some(&only.sink_id) };
@@ -211,15 +211,14 @@ impl Admin {
     pub async fn retry(&self, mut step: RetryStep) -> Result<Value, SinkError> {
         self.must_dispatch()?;
         let set = self.sources()?;
-        let pauses = Pauses::read(&self.handles.store).await.map_err(AdminError::from)?;
+        let pauses = Pauses::read(&self.store).await.map_err(AdminError::from)?;
         if selected_sinks(&set, &step.sinks)?.iter().all(|sink| pauses.paused_at(*sink).is_some()) {
             return Err(SinkError::Paused);
         }
 
         let mut sum = RetryChunk::default();
         for _ in 0..CALL_CHUNKS {
-            let chunk =
-                self.handles.dispatch.retry(step.clone()).await.map_err(AdminError::from)?;
+            let chunk = self.dispatch.retry(step.clone()).await.map_err(AdminError::from)?;
             sum.breakers_closed += chunk.breakers_closed;
             sum.made_due += chunk.made_due;
             sum.paused += chunk.paused;

@@ -72,8 +72,8 @@ impl Admin {
     ) -> Result<SourceRows, AdminError> {
         let mut rows = SourceRows::default();
         for tenant in tenants {
-            let [pending, inflight] = rows_by_sink(&self.handles.store, tenant, source_id).await?;
-            let set = self.handles.sources.table().now();
+            let [pending, inflight] = rows_by_sink(&self.store, tenant, source_id).await?;
+            let set = self.sources.table().now();
             let current = |(stored, count)| (current_sink(&set, source_id, &stored), count);
             rows.pending.extend(pending.into_iter().map(current));
             rows.inflight.extend(inflight.into_iter().map(current));
@@ -88,7 +88,7 @@ impl Admin {
         rows: &mut SourceRows,
     ) -> Result<(), String> {
         let query = format!("{QUERY}{}", name.source_id());
-        let peers = match self.handles.sources.query_peers(&query).await {
+        let peers = match self.sources.query_peers(&query).await {
             Ok(peers) => peers,
             Err(SourceStoreError::Unavailable(why)) => return Err(why),
             Err(error) => return Err(error.to_string()),

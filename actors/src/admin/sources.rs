@@ -43,7 +43,7 @@ impl Admin {
     /// # Errors
     /// The stored sources have not been loaded yet.
     pub fn sources(&self) -> Result<Arc<SourceSet>, AdminError> {
-        let set = self.handles.sources.table().now();
+        let set = self.sources.table().now();
         if set.is_loading {
             let why = "runtime sources have not been loaded yet";
             return Err(AdminError::StoreUnavailable(why.to_owned()));
@@ -59,7 +59,7 @@ impl Admin {
         &self,
         change: SourceChange,
     ) -> Result<Option<Arc<StoredSource>>, SourceError> {
-        Ok(self.handles.sources.change(change).await?)
+        Ok(self.sources.change(change).await?)
     }
 
     /// Replaces a source. Also returns and logs a warning for each sink whose pending rows do not simply follow it.
@@ -132,7 +132,7 @@ impl Admin {
     ) -> Result<(), SourceError> {
         let set = self.sources()?;
         if !set.stored.contains_key(&name) && !set.unreadable.contains_key(&name) {
-            let read_only = !self.handles.sources.takes_changes();
+            let read_only = !self.sources.takes_changes();
             let error =
                 if read_only { SourceStoreError::ReadOnly } else { SourceStoreError::NotFound };
             return Err(error.into());
@@ -146,13 +146,13 @@ impl Admin {
             Deliveries::Keep => self.must_have_no_rows(&name, tenants.clone()).await?,
             Deliveries::DeadLetter => {
                 self.must_dispatch()?;
-                if !self.handles.dispatch.slot().is_running() {
+                if !self.dispatch.slot().is_running() {
                     return Err(AdminError::DispatchUnavailable.into());
                 }
             }
         }
 
-        self.handles.sources.change(SourceChange::Delete { name, expected }).await?;
+        self.sources.change(SourceChange::Delete { name, expected }).await?;
         if deliveries == Deliveries::DeadLetter {
             for tenant in tenants {
                 self.make_rows_due(tenant, &source_id).await?;
@@ -190,7 +190,7 @@ impl Admin {
     async fn make_rows_due(&self, tenant: TenantOrd, source_id: &str) -> Result<(), AdminError> {
         let mut step = PullStep { tenant, source_id: source_id.to_owned(), from: None };
         loop {
-            step.from = self.handles.dispatch.pull(step.clone()).await?;
+            step.from = self.dispatch.pull(step.clone()).await?;
             if step.from.is_none() {
                 return Ok(());
             }

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+use super::VERSION;
 use super::{Admin, AdminError};
 use crate::archive::Archive;
 use crate::model::counters::Field;
@@ -29,17 +30,17 @@ const SHOWN: [Field; 11] = [
 impl Admin {
     /// Roles, seqs, queue counters, sync mark, uptime. Parts that need the store are null while it is closed.
     pub fn status(&self) -> Value {
-        let opened = self.handles.store.notes();
+        let opened = self.store.notes();
         // Read this before the next seq, which must not appear to be at or below it.
-        let synced = self.handles.mark.get();
+        let synced = self.mark.get();
         let counters = self.shown_counters();
 
         let mut status = self.with_intake(json!({
             "instance": self.settings.instance,
-            "version": self.version,
-            "roles": self.handles.role_names,
+            "version": VERSION,
+            "roles": self.roles,
             "uptime_ms": millis(self.started.elapsed()),
-            "draining": *self.handles.stopping.borrow(),
+            "draining": *self.stopping.borrow(),
             "store": self.store_status(),
             "opened": {
                 "closed_cleanly": opened.closed_cleanly,
@@ -49,9 +50,9 @@ impl Admin {
             "scrub": self.scrub(),
             "next_seq": self.next_seq().ok().map(|seq| seq.0),
             "synced_through": synced.0,
-            "unsynced_groups": self.handles.ledger.open_groups(),
-            "fencing": self.handles.ledger.is_failed(),
-            "buffered_hooks": self.handles.batchers.iter().map(|batcher| batcher.admission().records()).sum::<usize>(),
+            "unsynced_groups": self.ledger.open_groups(),
+            "fencing": self.ledger.is_failed(),
+            "buffered_hooks": self.batchers.iter().map(|batcher| batcher.admission().records()).sum::<usize>(),
             "queue": counters,
             "dispatch": self.settings.roles.dispatch.then(|| self.dispatch_status()),
             "backup": self.backup_summary(),
@@ -63,13 +64,13 @@ impl Admin {
         if let Some(skipped) = self.skipped_deliveries() {
             status["skipped_deliveries"] = skipped.into();
         }
-        if let Some(Ok(Some(moving))) = self.handles.archive.archive().map(Archive::move_status) {
+        if let Some(Ok(Some(moving))) = self.archive.archive().map(Archive::move_status) {
             status["archive_move"] = moving.report();
         }
         if let Some(trimmed) = self.archive_trim() {
             status["archive_trimmed"] = trimmed;
         }
-        if let Some(direct) = &self.handles.direct {
+        if let Some(direct) = &self.direct {
             status["direct"] =
                 json!({"inflight": direct.inflight(), "inflight_bytes": direct.inflight_bytes()});
         }
@@ -89,12 +90,12 @@ impl Admin {
     /// The report of the store's last restore. `None` if it was never restored and its intake log has no gap, or while it is
     /// closed.
     pub fn restore_report(&self) -> Option<Value> {
-        crate::restore::report(&self.handles.store).ok().flatten()
+        crate::restore::report(&self.store).ok().flatten()
     }
 
     /// The work in flight, the open circuit breakers, and the delay that dispatch adds to acks.
     fn dispatch_status(&self) -> Value {
-        let shown = self.handles.dispatch.snapshot();
+        let shown = self.dispatch.snapshot();
         let busy_delay = shown.linger.map(|linger| linger.longest(Instant::now()));
         json!({
             "running": shown.running,
@@ -107,7 +108,7 @@ impl Admin {
 
     /// The progress and findings of the scrub.
     pub fn scrub(&self) -> Value {
-        let scrub = self.handles.scrub.snapshot();
+        let scrub = self.scrub.snapshot();
         let findings = scrub.findings.iter().map(|found| {
             json!({"family": found.family.name(), "file": found.file, "detail": found.detail})
         });
@@ -137,13 +138,13 @@ impl Admin {
         if self.settings.store.scrub_bytes_per_s == 0 {
             return Err(AdminError::ScrubDisabled);
         }
-        self.handles.scrub.begin();
+        self.scrub.begin();
         Ok(())
     }
 
     /// The supervision tree, supervisors before their children.
     pub fn tree(&self) -> Value {
-        let children = self.handles.board.report().into_iter().map(|child| {
+        let children = self.board.report().into_iter().map(|child| {
             json!({
                 "id": &*child.id,
                 "parent": &*child.parent,
@@ -164,7 +165,7 @@ impl Admin {
 
     /// The state of the store: its last failure, next reopen attempt and free space. Unknown values are null.
     fn store_status(&self) -> Value {
-        let state = self.handles.store.state();
+        let state = self.store.state();
         let room = state.room;
         let limits = state.limits;
         let now = Instant::now();
@@ -174,7 +175,7 @@ impl Admin {
             "generation": state.generation,
             "accepting": state.takes_hooks(),
             "failing": state.failing.map(FailureClass::as_str),
-            "writer_blocked": self.handles.writer.blocked().map(FailureClass::as_str),
+            "writer_blocked": self.writer.blocked().map(FailureClass::as_str),
             "closed_for_ms": closed_since.map(|since| millis(now.duration_since(since))),
             "next_attempt_in_ms": state.next_attempt.map(|at| millis(at.duration_since(now))),
             "last_failure": state.last_failure.map(|failure| json!({
@@ -190,7 +191,7 @@ impl Admin {
             "resume_free_bytes": limits.resume_free_bytes,
         });
 
-        let lost = self.handles.store.lost_writes();
+        let lost = self.store.lost_writes();
         if let Some(at) = lost.last_at {
             status["lost_writes"] =
                 json!({"count": lost.count, "ago_ms": millis(now.duration_since(at))});

@@ -51,7 +51,7 @@ impl Admin {
     /// `GET /v1/queue`: the node's totals.
     pub async fn queue(&self) -> Result<Value, AdminError> {
         // The next seq and the next ordinal only grow. Read last, they cover everything that the mark and the counters show.
-        let synced = self.handles.mark.get();
+        let synced = self.mark.get();
         let counters = self.counters(TenantOrd::NODE).await?;
         let stats = self.store_stats().await?;
         let next_seq = self.next_seq()?;
@@ -87,7 +87,7 @@ impl Admin {
             max_rows: limit.clamp(1, MAX_TENANTS),
             max_bytes: usize::MAX,
         };
-        let page = self.handles.store.scan(scan).await?;
+        let page = self.store.scan(scan).await?;
 
         let mut tenants = Vec::new();
         for (key, id) in &page.pairs {
@@ -121,7 +121,7 @@ impl Admin {
 
     /// The ordinal of a tenant.
     pub(super) fn tenant(&self, id: &str) -> Result<TenantOrd, AdminError> {
-        let stored = self.handles.store.get(Cf::Tenants, &TenantNameKey(id).encode())?;
+        let stored = self.store.get(Cf::Tenants, &TenantNameKey(id).encode())?;
         let tenant = stored.as_deref().and_then(TenantNameKey::read_value);
         tenant.ok_or_else(|| AdminError::TenantNotFound(id.to_owned()))
     }
@@ -164,7 +164,7 @@ impl Admin {
 
     /// The ordinal of the next new tenant; 0 if none is stored.
     fn next_ordinal(&self) -> Result<u64, AdminError> {
-        let stored = self.handles.store.get(Cf::Default, META_NEXT_ORD)?;
+        let stored = self.store.get(Cf::Default, META_NEXT_ORD)?;
         Ok(stored.as_deref().and_then(read_tolerant).unwrap_or(0))
     }
 
@@ -189,7 +189,7 @@ impl Admin {
             max_bytes: usize::MAX,
         };
         let mut counted: BTreeMap<TenantOrd, BTreeMap<Field, i64>> = BTreeMap::new();
-        for (key, value) in self.handles.store.scan(scan).await?.pairs {
+        for (key, value) in self.store.scan(scan).await?.pairs {
             if let Some(CounterKey { tenant, field }) = CounterKey::decode(&key) {
                 let count = counters::read(&value).unwrap_or(0);
                 counted.entry(tenant).or_default().insert(field, count);

@@ -64,20 +64,17 @@ impl Admin {
             explained.push(ExplainedDelivery {
                 entry,
                 wait: facts.as_ref().map(WaitFacts::sentence),
-                wait_until: left_ms.map(|ms| self.handles.clock.now_ms().saturating_add(ms)),
+                wait_until: left_ms.map(|ms| self.clock.now_ms().saturating_add(ms)),
             });
         }
         Ok(json!(explained))
     }
 
     async fn wait_facts(&self, pending: PendingDelivery) -> Result<Option<WaitFacts>, AdminError> {
-        let store = &self.handles.store;
-        let sources = self.handles.sources.table().now();
-        let stored = pending.stored_hold(
-            &sources,
-            &Pauses::read(store).await?,
-            self.handles.steady.now_ms(),
-        );
+        let store = &self.store;
+        let sources = self.sources.table().now();
+        let stored =
+            pending.stored_hold(&sources, &Pauses::read(store).await?, self.steady.now_ms());
         let Some(Wait { hold, until }) = self.wait_of(&pending, stored).await else {
             return Ok(None);
         };
@@ -111,7 +108,7 @@ impl Admin {
             // The circuit breaker of a pull queue is in memory.
             Some(Hold::Consumer) | None => self.wait_in_dispatch(pending).await,
             Some(hold) => {
-                let now_ms = self.handles.steady.now_ms();
+                let now_ms = self.steady.now_ms();
                 let left = pending
                     .future_due_ms(now_ms)
                     .map(|due_ms| Duration::from_millis(due_ms - now_ms));
@@ -121,9 +118,9 @@ impl Admin {
     }
 
     async fn wait_in_dispatch(&self, pending: &PendingDelivery) -> Option<Wait> {
-        match timeout(DISPATCH_TIMEOUT, self.handles.dispatch.wait_of(pending.clone())).await {
+        match timeout(DISPATCH_TIMEOUT, self.dispatch.wait_of(pending.clone())).await {
             Ok(Ok(wait)) => wait,
-            Ok(Err(_)) | Err(_) if *self.handles.stopping.borrow() => Some(Hold::Stopping.into()),
+            Ok(Err(_)) | Err(_) if *self.stopping.borrow() => Some(Hold::Stopping.into()),
             Ok(Err(_)) | Err(_) => Some(Hold::DispatchUnavailable.into()),
         }
     }

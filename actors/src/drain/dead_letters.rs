@@ -58,8 +58,7 @@ impl RenamedSink {
                 DeadFilter { source_id: Some(sink.source_id.clone()), ..DeadFilter::default() };
             let mut step = Some(ReplayStep { filter, cursor: None });
             while let Some(current) = step {
-                let chunk =
-                    admin.handles.dispatch.replay_within(current.clone(), scope.clone()).await?;
+                let chunk = admin.dispatch.replay_within(current.clone(), scope.clone()).await?;
                 moved += chunk.moved;
                 step = chunk.next.map(|cursor| ReplayStep { cursor: Some(cursor), ..current });
             }

@@ -10,7 +10,6 @@ use super::pauses::SinkPauses;
 use crate::admin::{Admin, AdminError, Remaining};
 use crate::dispatch::SinkRef;
 use crate::dispatch::inspect::backlog::{Backlogs, CountScope};
-use crate::handles::Handles;
 use crate::intake::{awaits_replay, replay_end};
 use crate::model::replay::{JobStatus, ReplayJob};
 use crate::ports::KvError;
@@ -79,16 +78,16 @@ impl Leftovers {
     /// # Errors
     /// The store cannot be read.
     pub async fn of(admin: &Admin) -> Result<Self, AdminError> {
-        let pauses = SinkPauses::of_node(&admin.handles.store).await?;
+        let pauses = SinkPauses::of_node(&admin.store).await?;
         Self::count(admin, &pauses).await
     }
 
     pub(crate) async fn count(admin: &Admin, pauses: &SinkPauses) -> Result<Self, AdminError> {
-        let store = &admin.handles.store;
+        let store = &admin.store;
 
         // The jobs are read first, because they move hooks into the queue.
         let jobs = live_jobs(store).await?;
-        let backlogs = count_backlogs(&admin.handles).await;
+        let backlogs = count_backlogs(admin).await;
         let contents = admin.remaining().await?;
 
         // Everything is left, until the rows show otherwise.
@@ -106,7 +105,7 @@ impl Leftovers {
 
         match backlogs {
             Ok(backlogs) => {
-                let sources = admin.handles.sources.table().now();
+                let sources = admin.sources.table().now();
                 leftovers.classify_deliveries(&backlogs, &sources, pauses);
                 leftovers.classify_dead_letters(&backlogs, &sources);
                 if let Ok(quarantined) = count_quarantined(admin, &backlogs).await {
@@ -174,11 +173,11 @@ impl Leftovers {
 }
 
 /// Reads every waiting row, dead letter and quarantined hook's summary.
-pub(super) async fn count_backlogs(handles: &Handles) -> Result<Backlogs, KvError> {
-    let now_ms = handles.clock.now_ms();
+pub(super) async fn count_backlogs(admin: &Admin) -> Result<Backlogs, KvError> {
+    let now_ms = admin.clock.now_ms();
     let now = Instant::now();
     let scope = CountScope { late_ms: 0, quarantine_version: Some(0) };
-    handles
+    admin
         .store
         .read_snapshot(move |snapshot| Backlogs::count(snapshot, now_ms, now, scope, None, None))
         .await
@@ -192,7 +191,7 @@ async fn count_quarantined(admin: &Admin, backlogs: &Backlogs) -> Result<u64, Kv
 
         // A stranger's request is a provider's hook if the secret has been corrected since, or if there are many of them.
         // Many providers sign only if asked to, so unsigned requests count until the source has verified a hook.
-        if counts.implausible >= MANY_REQUESTS && is_unproven(&admin.handles, source_id).await? {
+        if counts.implausible >= MANY_REQUESTS && is_unproven(admin, source_id).await? {
             left += counts.implausible;
         } else if counts.signed.are_many() {
             left += counts.signed.count;
@@ -205,9 +204,9 @@ async fn count_quarantined(admin: &Admin, backlogs: &Backlogs) -> Result<u64, Kv
     Ok(left)
 }
 
-async fn is_unproven(handles: &Handles, source_id: String) -> Result<bool, KvError> {
-    let sources = handles.sources.table().clone();
-    handles.store.read_live(move |store| sources.tallies().is_unproven(store, &source_id)).await
+async fn is_unproven(admin: &Admin, source_id: String) -> Result<bool, KvError> {
+    let sources = admin.sources.table().clone();
+    admin.store.read_live(move |store| sources.tallies().is_unproven(store, &source_id)).await
 }
 
 /// The running and paused replay jobs. They are read from the store, because not every node runs the Replayer.

@@ -79,7 +79,7 @@ struct OwnStore<'a>(&'a Admin);
 #[async_trait]
 impl DrainedStore for OwnStore<'_> {
     async fn pauses(&self) -> Result<SinkPauses, String> {
-        SinkPauses::of_node(&self.0.handles.store).await.map_err(text)
+        SinkPauses::of_node(&self.0.store).await.map_err(text)
     }
 }
 
@@ -134,7 +134,7 @@ impl<'a> Drain<'a> {
     /// The store or Dispatch has failed.
     pub async fn run(&mut self) -> Result<(), String> {
         let admin = self.admin;
-        while admin.handles.sources.table().now().is_loading {
+        while admin.sources.table().now().is_loading {
             sleep(POLL).await;
         }
 
@@ -147,8 +147,8 @@ impl<'a> Drain<'a> {
         self.make_backlog_due(|| ()).await?;
         self.deliver(&OwnStore(admin)).await?;
 
-        if admin.handles.role_names.contains(&"storage")
-            && let Err(error) = admin.handles.archive.flush(&watch::Sender::default()).await
+        if admin.roles.has("storage")
+            && let Err(error) = admin.archive.flush(&watch::Sender::default()).await
         {
             warn!(%error, "cannot archive the remaining hooks");
         }
@@ -181,7 +181,7 @@ impl<'a> Drain<'a> {
             leftovers.quarantined = leftovers.quarantined.min(unreleased);
         }
 
-        let dead_again = self.dismissed.dead_again(&self.admin.handles.store).await;
+        let dead_again = self.dismissed.dead_again(&self.admin.store).await;
         leftovers.dead = leftovers.dead.saturating_sub(dead_again.unwrap_or(0));
         Ok(leftovers)
     }
@@ -191,7 +191,7 @@ impl<'a> Drain<'a> {
     }
 
     fn has_delays(&self) -> bool {
-        let set = self.admin.handles.sources.table().now();
+        let set = self.admin.sources.table().now();
         let mut sinks = set.sources.iter().flat_map(|source| &source.sinks);
         sinks.any(|sink| sink.policy().delay_ms.is_some())
     }
@@ -208,10 +208,10 @@ impl<'a> Drain<'a> {
             lacks_consumer || pauses.of_node.has(sink) || pauses.holds(sink)
         };
 
-        let handles = &self.admin.handles;
-        let sources = handles.sources.table().now();
-        let now_ms = handles.clock.now_ms();
-        let count = handles
+        let admin = self.admin;
+        let sources = admin.sources.table().now();
+        let now_ms = admin.clock.now_ms();
+        let count = admin
             .store
             .read_snapshot(move |store| DelayedRows::count(store, &sources, &is_left_out, now_ms));
         count.await.ok()
@@ -219,7 +219,7 @@ impl<'a> Drain<'a> {
 
     /// Corrects the counters, because a missing or undecodable counter reads as zero.
     pub(crate) async fn recount(&mut self) -> Result<(), String> {
-        self.admin.handles.recount.recount(true).await.map_err(text)?;
+        self.admin.recount.recount(true).await.map_err(text)?;
         self.is_recounted = true;
         Ok(())
     }
@@ -229,12 +229,11 @@ impl<'a> Drain<'a> {
         let Self { admin, scope, .. } = *self;
         if scope.is_all {
             // An unreadable dismissal only lets its dead letters count as left.
-            self.dismissed =
-                DismissedDeliveries::read(&admin.handles.store).await.unwrap_or_default();
+            self.dismissed = DismissedDeliveries::read(&admin.store).await.unwrap_or_default();
         }
 
         // Each source costs a walk of all rows, so skip those that are known to have none.
-        let backlogs = count_backlogs(&admin.handles).await.ok();
+        let backlogs = count_backlogs(admin).await.ok();
         let with_rows = backlogs.as_ref().map(Backlogs::source_ids);
         let may_have_rows = |source_id: &str| {
             on_source();
@@ -297,7 +296,7 @@ impl<'a> Drain<'a> {
     }
 
     async fn progress(&self, store: &dyn DrainedStore) -> DrainProgress {
-        let jobs = live_jobs(&self.admin.handles.store).await.ok();
+        let jobs = live_jobs(&self.admin.store).await.ok();
         DrainProgress {
             deliveries: self.admin.unfinished().ok(),
             delivered: store.delivered(),
@@ -329,11 +328,11 @@ impl<'a> Drain<'a> {
     /// Returns whether it has resumed a job. A job that cannot run pauses itself again without progress, and stays paused.
     async fn resume_jobs(&mut self) -> Result<bool, String> {
         let mut has_resumed = false;
-        for job in live_jobs(&self.admin.handles.store).await.map_err(text)? {
+        for job in live_jobs(&self.admin.store).await.map_err(text)? {
             let examined = job.counts.scanned;
             if self.resumed_jobs.insert(job.id, examined) != Some(examined) {
                 let patch = JobPatch { state: Some(JobStatus::Running), ..JobPatch::default() };
-                self.admin.handles.replays.update(job.id, patch).await.map_err(text)?;
+                self.admin.replays.update(job.id, patch).await.map_err(text)?;
                 has_resumed = true;
             }
         }
@@ -341,7 +340,7 @@ impl<'a> Drain<'a> {
     }
 
     async fn log(&self, DrainProgress { deliveries, delivered, .. }: DrainProgress) {
-        let jobs = live_jobs(&self.admin.handles.store).await.unwrap_or_default();
+        let jobs = live_jobs(&self.admin.store).await.unwrap_or_default();
         let replay_jobs = (!jobs.is_empty()).then_some(jobs.len());
 
         if let Some(DelayedRows { delayed: delayed @ 1.., until_ms, .. }) = self.delays {
@@ -374,7 +373,7 @@ pub async fn stopped_by_corruption(admin: &Admin, is_corrupt: &mut bool) -> Stri
     let mut last_contents = None;
     loop {
         sleep(CORRUPTION_POLL).await;
-        let corruption = admin.handles.store.take_corruption();
+        let corruption = admin.store.take_corruption();
         let contents = admin.remaining().await.ok();
         *is_corrupt |= corruption.is_some();
 

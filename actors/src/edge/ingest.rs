@@ -125,6 +125,10 @@ pub struct Ingest {
 }
 
 impl Ingest {
+    pub const fn limits(&self) -> &LimitsHandle {
+        &self.limits
+    }
+
     /// Verifies, queues and waits for the commit. [`crate::node::Handles::receive`] also serves the other modes, the
     /// sources whose keys are fetched, and replies.
     pub async fn finish(&self, admitted: Admitted, head: RequestHead, body: Bytes) -> Outgoing {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::HealthReader;
 use crate::archive::{Archive, CompactorStatus, MoveStatus};
 use crate::backup::{BackupStatus, TargetReply};
 use crate::dispatch::rows::stored::read_hook;
-use crate::handles::Handles;
 use crate::last_error::LastError;
 use crate::model::backup::BackupId;
 use crate::model::cf::Cf;
@@ -33,21 +33,21 @@ pub(crate) struct ArchiveHealth {
 
 impl ArchiveHealth {
     pub(super) fn read(
-        handles: &Handles,
+        reader: &HealthReader,
         store: &dyn Moment,
         pending: u64,
     ) -> Result<Self, KvError> {
-        let config = handles.archive.archive().map(Archive::config);
+        let config = reader.archive.archive().map(Archive::config);
         let roll = config
             .filter(|config| config.interval_ms > 0)
             .map(|config| Duration::from_millis(config.roll_ms + config.interval_ms));
         let mut archive = Self {
-            is_enabled: handles.has_role("storage"),
-            status: handles.archive.status(),
-            error: handles.archive.last_error.borrow().clone(),
+            is_enabled: reader.roles.has("storage"),
+            status: reader.archive.status(),
+            error: reader.archive.last_error.borrow().clone(),
             roll,
             pending,
-            local_move: handles.archive.archive().map_or(Ok(None), Archive::move_status)?,
+            local_move: reader.archive.archive().map_or(Ok(None), Archive::move_status)?,
             ..Self::default()
         };
 
@@ -86,11 +86,11 @@ pub(crate) struct BackupHealth {
 }
 
 impl BackupHealth {
-    pub(crate) fn read(handles: &Handles) -> Self {
-        let backup = &handles.backup;
+    pub(crate) fn read(reader: &HealthReader) -> Self {
+        let backup = &reader.backup;
         let status = backup.status();
         let error = status.error.clone();
-        let obstacles = handles.restore_obstacles.borrow().clone();
+        let obstacles = reader.restore_obstacles.borrow().clone();
         let is_current = backup.is_current();
         let superseded = backup.superseded_in().into_values().next();
         let is_superseded = superseded.is_some();

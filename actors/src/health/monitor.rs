@@ -4,7 +4,7 @@
 //!
 //! * **Owns:** the rows of the tallies, of resent hooks and of `expect_every_ms`, and [its memory](crate::monitor): the timers, the
 //!   uptime record and the reports of other actors. It publishes the memory, which therefore survives its restart.
-//! * **Talks to:** the store; dispatch and the backlog counter, through [`Health::read`].
+//! * **Talks to:** the store; dispatch and the backlog counter, through [`HealthReader::read`].
 //! * **Supervised by:** `front`, one_for_one: it keeps measuring while the core is down.
 
 use std::collections::BTreeMap;
@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::resent::{ResentSearch, SearchPosition};
-use super::{Health, Probe, ReadyChecks, silence};
+use super::{Health, HealthReader, Probe, ReadyChecks, silence};
 use crate::edge::Ingest;
-use crate::handles::Handles;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::erase::{EraseKey, Erased};
@@ -27,6 +27,7 @@ use crate::model::keys::meta::{
 };
 use crate::model::keys::{DedupeKey, Held, META_NEXT_SEQ, read_u64};
 use crate::model::units::{DAY_MS, millis};
+use crate::monitor::MonitorMemory;
 use crate::ports::{Clock, Engine, KvError, Lane, Moment, Pair};
 use crate::store::losses::{Dismissal, LossKey};
 use crate::store::scan;
@@ -69,12 +70,18 @@ impl Crash for MonitorMsg {
 
 #[derive(Clone)]
 pub(crate) struct MonitorArgs {
-    pub(crate) handles: Handles,
+    pub(crate) reader: HealthReader,
+    pub(crate) memory: watch::Sender<MonitorMemory>,
+    pub(crate) ingest: Arc<Ingest>,
+    pub(crate) stopping: watch::Receiver<bool>,
     pub(crate) engine: Arc<dyn Engine>,
 }
 
 pub(crate) struct MonitorState {
-    handles: Handles,
+    reader: HealthReader,
+    memory: watch::Sender<MonitorMemory>,
+    ingest: Arc<Ingest>,
+    stopping: watch::Receiver<bool>,
     /// The changes whose write has not succeeded yet.
     unwritten: RowChanges,
     next_check: Instant,
@@ -114,7 +121,7 @@ impl Actor for Monitor {
         args: MonitorArgs,
     ) -> Result<MonitorState, ActorProcessingErr> {
         // A restart keeps the earlier time, so that a monitor that crashes before each check is reported as stopped.
-        args.handles.monitor.memory.send_modify(|memory| {
+        args.memory.send_modify(|memory| {
             memory.checked.get_or_insert(Instant::now());
         });
 
@@ -145,7 +152,7 @@ impl Actor for Monitor {
         _myself: ActorRef<MonitorMsg>,
         state: &mut MonitorState,
     ) -> Result<(), ActorProcessingErr> {
-        let is_requested = *state.handles.stopping.borrow();
+        let is_requested = *state.stopping.borrow();
         state.record_uptime(|uptime, _| uptime.stop(is_requested)).await;
         state.record_clock_step().await;
         state.maintain(WriteOccasion::Stop).await;
@@ -156,12 +163,15 @@ impl Actor for Monitor {
 
 impl MonitorState {
     fn new(args: MonitorArgs, myself: &ActorRef<MonitorMsg>) -> Self {
-        let MonitorArgs { handles, engine } = args;
+        let MonitorArgs { reader, memory, ingest, stopping, engine } = args;
         let now = Instant::now();
         Self {
-            clock_ms: handles.clock.now_ms(),
+            clock_ms: reader.clock.now_ms(),
             clock_read_at: now,
-            handles,
+            reader,
+            memory,
+            ingest,
+            stopping,
             unwritten: RowChanges::new(),
             next_check: now,
             next_save_if_full: now,
@@ -178,7 +188,8 @@ impl MonitorState {
         // Measure this before any wait: a late tick shows that the process was frozen.
         let late = self.next_tick.elapsed();
 
-        let ready = timeout(STORE_WAIT, ReadyChecks::read(&self.handles, Probe::Skip)).await.ok();
+        let ready =
+            timeout(STORE_WAIT, ReadyChecks::read(&self.reader.ready, Probe::Skip)).await.ok();
         let is_ready = ready.as_ref().is_some_and(|ready| ready.cause().is_none());
         let keys_are_durable = self.commits_advance() && is_ready;
         self.record_uptime(|uptime, now_ms| {
@@ -193,9 +204,8 @@ impl MonitorState {
         if Instant::now() >= self.next_check {
             self.maintain(WriteOccasion::Tick).await;
             if keys_are_durable {
-                let handles = self.handles.clone();
-                let pass =
-                    self.handles.store.read_live(move |store| settle_copies(&handles, store));
+                let reader = self.reader.clone();
+                let pass = self.reader.store.read_live(move |store| settle_copies(&reader, store));
                 let _ = timeout(STORE_WAIT, pass).await;
             }
             self.check().await;
@@ -209,15 +219,15 @@ impl MonitorState {
 
     /// Queues the record of the quarantined hooks whose events the node has kept. The next call repeats a search that fails.
     async fn find_resent(&mut self) {
-        let Some(quarantine_version) = self.handles.quarantine.version() else { return };
+        let Some(quarantine_version) = self.reader.quarantine.version() else { return };
         let position = SearchPosition { quarantine_version, synced_seq: self.synced_seq };
-        if !self.handles.has_store() || self.resent.completed_at == Some(position) {
+        if !self.reader.roles.has_store() || self.resent.completed_at == Some(position) {
             return;
         }
 
-        let sources = self.handles.sources.table().now();
+        let sources = self.reader.sources.table().now();
         let mut search = std::mem::take(&mut self.resent);
-        let pass = self.handles.store.read_live(move |store| {
+        let pass = self.reader.store.read_live(move |store| {
             let rows = search.run(store, &sources, position)?;
             Ok((search, rows))
         });
@@ -229,7 +239,7 @@ impl MonitorState {
 
     /// The next tick comes after [`TICK`], or as soon as a request has changed a tally that must be stored.
     fn schedule_tick(&mut self, myself: ActorRef<MonitorMsg>) {
-        let tallies = self.handles.sources.table().tallies().clone();
+        let tallies = self.reader.sources.table().tallies().clone();
         self.next_tick = Instant::now() + TICK;
         self.tasks.spawn("tick", async move {
             let _ = timeout(TICK, tallies.save_now.notified()).await;
@@ -239,16 +249,15 @@ impl MonitorState {
 
     /// Returns false if a commit may hang. Its dedupe keys are readable, but can still be rolled back.
     fn commits_advance(&mut self) -> bool {
-        let before = std::mem::replace(&mut self.synced_seq, self.handles.mark.get().0);
-        self.synced_seq != before || self.handles.ledger.open_groups() == 0
+        let before = std::mem::replace(&mut self.synced_seq, self.reader.mark.get().0);
+        self.synced_seq != before || self.reader.ledger.open_groups() == 0
     }
 
     /// Applies `change` to the uptime record, and writes and publishes the result. `change` also gets the current time.
     async fn record_uptime(&mut self, change: impl FnOnce(&mut Uptime, u64)) {
-        let Handles { monitor, clock, .. } = &self.handles;
-        let published = monitor.memory.borrow().uptime.clone();
-        let now_ms = clock.now_ms();
-        if !self.handles.has_store() {
+        let published = self.memory.borrow().uptime.clone();
+        let now_ms = self.reader.clock.now_ms();
+        if !self.reader.roles.has_store() {
             return;
         }
 
@@ -258,21 +267,21 @@ impl MonitorState {
             None => Uptime::start(&self.uptime_file.engine.read_uptime().await, now_ms),
         };
         change(&mut uptime, now_ms);
-        check_ready_peers(&self.handles, &mut uptime, now_ms);
+        check_ready_peers(&self.reader, &mut uptime, now_ms);
 
         self.uptime_file.write(&uptime).await;
-        monitor.memory.send_modify(|memory| memory.uptime = Some(uptime));
+        self.memory.send_modify(|memory| memory.uptime = Some(uptime));
     }
 
     /// Loads the stored tallies, unless an earlier call has succeeded.
     async fn load(&mut self) {
-        let Handles { store, monitor, sources, ingest, clock, .. } = &self.handles;
-        if monitor.memory.borrow().has_loaded || !self.handles.has_store() {
+        let HealthReader { store, sources, clock, .. } = &self.reader;
+        if self.memory.borrow().has_loaded || !self.reader.roles.has_store() {
             return;
         }
 
         let tallies = sources.table().tallies().clone();
-        let ingest = Arc::clone(ingest);
+        let ingest = Arc::clone(&self.ingest);
         let clock = Arc::clone(clock);
         let next_seq = store.get(Cf::Default, META_NEXT_SEQ).ok().flatten();
         let has_hooks =
@@ -288,7 +297,7 @@ impl MonitorState {
             Ok(Err(error)) => Some(error.to_string()),
             Err(_elapsed) => Some("no response".to_owned()),
         };
-        monitor.memory.send_modify(|memory| {
+        self.memory.send_modify(|memory| {
             memory.has_loaded = error.is_none();
             memory.load_error = error;
         });
@@ -296,14 +305,15 @@ impl MonitorState {
 
     /// Records a step back of the wall clock, after which hooks have receive times outside of the gaps that last.
     async fn record_clock_step(&mut self) {
-        let coverage = self.handles.coverage();
+        let coverage = self.reader.coverage();
         let now = Instant::now();
         let elapsed_ms = millis(self.clock_read_at.elapsed());
 
         // The step has happened at some time since the last reading. These are the widest bounds.
         let before_ms = self.clock_ms + elapsed_ms;
         let after_ms = coverage.now_ms.saturating_sub(elapsed_ms);
-        let has_stepped = self.handles.has_store() && coverage.now_ms + millis(TICK) < before_ms;
+        let has_stepped =
+            self.reader.roles.has_store() && coverage.now_ms + millis(TICK) < before_ms;
         if has_stepped {
             let recorded = timeout(STORE_WAIT, coverage.record_step(before_ms, after_ms)).await;
             if !matches!(recorded, Ok(Ok(()))) {
@@ -318,12 +328,12 @@ impl MonitorState {
 
     /// Drops old tallies, and writes the times of `expect_every_ms`. The next call repeats a write that fails.
     async fn maintain(&mut self, occasion: WriteOccasion) {
-        let store = &self.handles.store;
-        let handles = self.handles.clone();
+        let store = &self.reader.store;
+        let reader = self.reader.clone();
         let pass = async {
             let batch = store.read_live(move |store| {
-                forget(&handles, store)?;
-                silence::changes(&handles, store, occasion == WriteOccasion::Stop)
+                forget(&reader, store)?;
+                silence::changes(&reader, store, occasion == WriteOccasion::Stop)
             });
             if let Ok(batch) = batch.await
                 && !batch.is_empty()
@@ -339,7 +349,7 @@ impl MonitorState {
     /// Writes the tallies that have changed. The next call repeats a write that fails.
     async fn save(&mut self, occasion: WriteOccasion) {
         let is_final = occasion == WriteOccasion::Stop;
-        let store = &self.handles.store;
+        let store = &self.reader.store;
         let now = Instant::now();
         let state = store.state();
 
@@ -355,13 +365,13 @@ impl MonitorState {
 
         // Until a failed write has succeeded, further changes wait in the tallies.
         if self.unwritten.is_empty() || is_final {
-            let tallies = self.handles.sources.table().tallies().clone();
+            let tallies = self.reader.sources.table().tallies().clone();
             let take_changes = move || {
                 let mut changes = RowChanges::new();
                 tallies.take_changes(is_final, &mut changes);
                 changes
             };
-            let changes = self.handles.cpu.run_blocking(take_changes).await;
+            let changes = self.reader.cpu.run_blocking(take_changes).await;
             self.unwritten.extend(changes.unwrap_or_default());
         }
 
@@ -382,12 +392,12 @@ impl MonitorState {
     /// Reads the health, publishes its timers, and deletes the dismissals that have long had no effect.
     async fn check(&mut self) {
         let Health { mut findings, dismissals, unknown, backlogs, .. } =
-            Health::read(&self.handles, Probe::Skip).await;
+            self.reader.read(Probe::Skip).await;
         let now = Instant::now();
         self.next_check = now + CHECK_EVERY;
 
         // A dismissal is also in use while the store has undelivered hooks of its group.
-        let sources = self.handles.sources.table().now();
+        let sources = self.reader.sources.table().now();
         let groups = backlogs.iter().flat_map(|backlogs| backlogs.hook_groups(&sources));
         findings.dismissals_used.extend(groups.map(|(_, group)| group.key.clone()));
 
@@ -405,7 +415,7 @@ impl MonitorState {
         }
 
         let timers = Arc::new(findings.timers);
-        self.handles.monitor.memory.send_modify(|memory| {
+        self.memory.send_modify(|memory| {
             memory.checked = Some(now);
             memory.timers = timers;
         });
@@ -472,9 +482,9 @@ fn batch_of(changes: &RowChanges) -> Batch {
 }
 
 /// Decides during which unready periods and refusals a peer was ready.
-fn check_ready_peers(handles: &Handles, uptime: &mut Uptime, now_ms: u64) {
-    let tallies = handles.sources.table().tallies();
-    let Some(fleet) = handles.fleet.now() else {
+fn check_ready_peers(reader: &HealthReader, uptime: &mut Uptime, now_ms: u64) {
+    let tallies = reader.sources.table().tallies();
+    let Some(fleet) = reader.fleet.now() else {
         // The stored refusals may still be pending, if the node had peers before.
         tallies.missing_hooks().check_ready_peers(
             false,
@@ -489,8 +499,8 @@ fn check_ready_peers(handles: &Handles, uptime: &mut Uptime, now_ms: u64) {
 }
 
 /// Removes the missing hooks that the dedupe index has: the node has refused only a copy.
-fn settle_copies(handles: &Handles, store: &dyn Moment) -> Result<(), KvError> {
-    let tallies = handles.sources.table().tallies();
+fn settle_copies(reader: &HealthReader, store: &dyn Moment) -> Result<(), KvError> {
+    let tallies = reader.sources.table().tallies();
 
     // Work on a copy, so that no request waits for the lock during the reads.
     let all_missing = tallies.missing_hooks().all.clone();
@@ -510,11 +520,11 @@ fn settle_copies(handles: &Handles, store: &dyn Moment) -> Result<(), KvError> {
 }
 
 /// Drops the tallies of removed sources and erased tenants, and those that have had no request for a week.
-fn forget(handles: &Handles, store: &dyn Moment) -> Result<(), KvError> {
-    handles.sources.table().prune_tallies();
+fn forget(reader: &HealthReader, store: &dyn Moment) -> Result<(), KvError> {
+    reader.sources.table().prune_tallies();
 
-    let tallies = handles.sources.table().tallies();
-    let oldest_ms = handles.clock.retention_ms().saturating_sub(REMEMBER_MS);
+    let tallies = reader.sources.table().tallies();
+    let oldest_ms = reader.clock.retention_ms().saturating_sub(REMEMBER_MS);
     tallies.senders.retain(|_, sender| sender.last_ms() >= oldest_ms);
 
     let mut erased = Erased::default();

@@ -8,9 +8,8 @@ use tokio::time::timeout;
 
 use super::copies::{ArchiveHealth, BackupHealth, IntakeHealth};
 use super::sinks::{REPORT_WAIT, SinkFacts};
-use super::{Health, Probe, ReadyChecks, RestoreHealth, SourceHealth};
+use super::{Health, HealthReader, Probe, ReadyChecks, RestoreHealth, SourceHealth};
 use crate::dispatch::Pauses;
-use crate::handles::Handles;
 use crate::last_error::LastError;
 use crate::model::counters::Field;
 use crate::ports::{KvError, Moment};
@@ -40,21 +39,21 @@ struct StoredFacts {
 }
 
 impl StoredFacts {
-    fn read(handles: &Handles, store: &dyn Moment) -> Self {
-        let counters = handles.store.node_counters();
+    fn read(reader: &HealthReader, store: &dyn Moment) -> Self {
+        let counters = reader.store.node_counters();
         let counter = |field: Field| {
             counters.clone().map(|counts| u64::try_from(counts[field.index()]).unwrap_or(0))
         };
         let pending = counter(Field::ArchivePending);
         Self {
             dead: counter(Field::Dead),
-            archive: pending.and_then(|pending| ArchiveHealth::read(handles, store, pending)),
-            restore: RestoreHealth::read(&handles.store),
+            archive: pending.and_then(|pending| ArchiveHealth::read(reader, store, pending)),
+            restore: RestoreHealth::read(&reader.store),
             skips: SinkSkips::read_all(store),
-            replaced: Cause::StoreReplaced.read(&handles.store),
-            predecessor: NewStore::read(&handles.store).ok().flatten().and_then(|new| new.advice()),
-            archive_missing: Cause::ArchiveMissing.read(&handles.store),
-            unpublished: if handles.audit.publishes() { handles.audit.backlog() } else { Ok(0) },
+            replaced: Cause::StoreReplaced.read(&reader.store),
+            predecessor: NewStore::read(&reader.store).ok().flatten().and_then(|new| new.advice()),
+            archive_missing: Cause::ArchiveMissing.read(&reader.store),
+            unpublished: if reader.audit.publishes() { reader.audit.backlog() } else { Ok(0) },
             losses: Losses::read_all(store),
             dismissals: Dismissal::read_all(store),
         }
@@ -70,19 +69,19 @@ struct StoreReadings {
 
 impl StoreReadings {
     /// Returns `None` if the node has no store.
-    async fn read(handles: &Handles) -> Option<Self> {
-        if !handles.has_store() {
+    async fn read(reader: &HealthReader) -> Option<Self> {
+        if !reader.roles.has_store() {
             return None;
         }
 
-        let owned_handles = handles.clone();
+        let owned_reader = reader.clone();
         let stored =
-            handles.store.read_live(move |store| Ok(StoredFacts::read(&owned_handles, store)));
+            reader.store.read_live(move |store| Ok(StoredFacts::read(&owned_reader, store)));
         let (stored, pauses, sinks) = tokio::join!(
             biased;
             within_time_limit(stored),
-            within_time_limit(Pauses::read(&handles.store)),
-            SinkFacts::read(handles, true)
+            within_time_limit(Pauses::read(&reader.store)),
+            SinkFacts::read(reader, true)
         );
         Some(Self { stored, pauses, sinks })
     }
@@ -94,38 +93,41 @@ async fn within_time_limit<T>(read: impl Future<Output = Result<T, KvError>>) ->
     read.map_err(|error| error.to_string())
 }
 
-impl Health {
-    /// Reads the node. It never fails: whatever cannot be read is in [`Self::unknown`].
-    pub(crate) async fn read(handles: &Handles, probe: Probe) -> Self {
-        let ready = timeout(READY_WAIT, ReadyChecks::read(handles, probe));
-        let (ready, of_store) = tokio::join!(biased; ready, StoreReadings::read(handles));
+impl HealthReader {
+    /// Reads the node. It waits for no actor for longer than a few seconds, and never fails: whatever cannot be read is in
+    /// [`Health::unknown`].
+    pub async fn read(&self, probe: Probe) -> Health {
+        let ready = timeout(READY_WAIT, ReadyChecks::read(&self.ready, probe));
+        let (ready, of_store) = tokio::join!(biased; ready, StoreReadings::read(self));
 
-        let owned_handles = handles.clone();
-        let compute = move || Self::compute(&owned_handles, ready.ok(), of_store);
-        if let Some(health) = handles.cpu.run_blocking(compute).await {
+        let owned_reader = self.clone();
+        let compute = move || Health::compute(&owned_reader, ready.ok(), of_store);
+        if let Some(health) = self.cpu.run_blocking(compute).await {
             return health;
         }
 
-        let mut health = Self::of_node(handles);
+        let mut health = Health::of_node(self);
         health.add_unknown("health", "its computation was interrupted");
         health.evaluate()
     }
+}
 
+impl Health {
     /// Adds the facts that need no wait, and evaluates the rules. `ready` is `None` if its checks did not finish in time.
     fn compute(
-        handles: &Handles,
+        reader: &HealthReader,
         ready: Option<ReadyChecks>,
         of_store: Option<StoreReadings>,
     ) -> Self {
-        let mut health = Self::of_node(handles);
+        let mut health = Self::of_node(reader);
         health.ready = health.known("readiness", ready.ok_or(NO_RESPONSE));
 
         if let Some(StoreReadings { stored, pauses, sinks }) = of_store {
-            let set = handles.sources.table().now();
-            health.add_sources(handles, &set);
-            health.add_sinks(handles, &set, pauses, sinks);
-            health.add_work(handles);
-            health.add_stored(handles, stored);
+            let set = reader.sources.table().now();
+            health.add_sources(reader, &set);
+            health.add_sinks(reader, &set, pauses, sinks);
+            health.add_work(reader);
+            health.add_stored(reader, stored);
         }
         health.evaluate()
     }
@@ -140,15 +142,15 @@ impl Health {
     }
 
     /// Reads the facts that every node has, even one without a store.
-    fn of_node(handles: &Handles) -> Self {
+    fn of_node(reader: &HealthReader) -> Self {
         let mut health = Self {
-            now_ms: handles.clock.now_ms(),
-            clock_doubt_ms: handles.clock.far_ahead_of_ms(),
-            settings: handles.monitor.settings.clone(),
-            memory: handles.monitor.memory.borrow().clone(),
-            reports: handles.monitor.reports.latest(),
-            tree: handles.board.report(),
-            fleet: handles.fleet.now(),
+            now_ms: reader.clock.now_ms(),
+            clock_doubt_ms: reader.clock.far_ahead_of_ms(),
+            settings: reader.settings.clone(),
+            memory: reader.memory.borrow().clone(),
+            reports: reader.reports.latest(),
+            tree: reader.board.report(),
+            fleet: reader.fleet.now(),
             ..Self::default()
         };
         if let Some(error) = health.memory.load_error.clone() {
@@ -157,22 +159,22 @@ impl Health {
         health
     }
 
-    fn add_sources(&mut self, handles: &Handles, set: &SourceSet) {
+    fn add_sources(&mut self, reader: &HealthReader, set: &SourceSet) {
         if set.is_loading {
             self.add_unknown("runtime sources", "they are not loaded yet");
         }
 
-        let tallies = handles.sources.table().tallies();
-        let is_edge = handles.has_role("edge");
+        let tallies = reader.sources.table().tallies();
+        let is_edge = reader.roles.has("edge");
         let sources = set.sources.iter().map(|source| {
             SourceHealth::new(source, tallies.sources.get(&source.id).unwrap_or_default(), is_edge)
         });
         self.sources = sources.collect();
         self.unreadable_sources =
             set.unreadable.iter().map(|(name, why)| (name.source_id(), why.clone())).collect();
-        self.key_failures = handles.keys.failures();
-        self.has_source_store = handles.sources.takes_changes;
-        self.is_source_store_down = handles.sources.is_down();
+        self.key_failures = reader.keys.failures();
+        self.has_source_store = reader.sources.takes_changes;
+        self.is_source_store_down = reader.sources.is_down();
 
         self.missing_hooks = tallies.missing_hooks().all.clone();
         self.paths = tallies.paths.select(|path| path.requests.last_rejection.is_some());
@@ -180,31 +182,30 @@ impl Health {
         self.collisions = tallies.collisions.select(|_| true);
         self.port = tallies.port.select(|_| true);
 
-        self.catch_up = handles.catch_up.status.borrow().to_vec();
+        self.catch_up = reader.catch_up.borrow().to_vec();
     }
 
     fn add_sinks(
         &mut self,
-        handles: &Handles,
+        reader: &HealthReader,
         set: &SourceSet,
         pauses: Result<Pauses, String>,
         facts: SinkFacts,
     ) {
         let pauses = self.known("pauses of the sinks", pauses).unwrap_or_default();
 
-        let delivers = handles.direct.is_some() || handles.has_role("dispatch");
+        let delivers = reader.direct.is_some() || reader.roles.has("dispatch");
         let lacks_health = delivers && facts.health.is_none();
         if lacks_health {
             self.add_unknown("health of the sinks", "dispatch did not respond");
         }
-        let lacks_backlogs =
-            self.known("backlogs of the sinks", handles.backlogs.check()).is_none();
+        let lacks_backlogs = self.known("backlogs of the sinks", reader.backlogs.check()).is_none();
         self.lacks_sinks = lacks_health || lacks_backlogs;
 
         if let Some(backlogs) = &facts.backlogs {
             self.orphans = backlogs.orphans(set);
             // The count can be older than the release that emptied the quarantine.
-            if handles.quarantine.version().is_some() {
+            if reader.quarantine.version().is_some() {
                 self.quarantined =
                     self.known("quarantine", backlogs.quarantined()).unwrap_or_default();
             }
@@ -214,36 +215,36 @@ impl Health {
         self.sinks = facts.report(set, &pauses, self.now_ms);
     }
 
-    fn add_work(&mut self, handles: &Handles) {
-        let store = handles.store.state();
+    fn add_work(&mut self, reader: &HealthReader) {
+        let store = reader.store.state();
         self.disk = store.room;
         self.fails_with_free_space = store.failing.is_some()
             && store.room.is_some_and(|room| {
                 room.free_bytes
                     >= room.recovery_bytes().saturating_add(store.limits.resume_free_bytes)
             });
-        self.lost_writes = handles.store.lost_writes();
-        self.keeps_history = handles.store.keeps_history;
+        self.lost_writes = reader.store.lost_writes();
+        self.keeps_history = reader.store.keeps_history;
         self.dead_letter_days =
-            handles.lifetimes.borrow().dlq_days.filter(|_| handles.has_role("storage"));
-        self.scrub = handles.scrub.snapshot();
-        self.corruption = handles.store.corruption();
+            reader.lifetimes.borrow().dlq_days.filter(|_| reader.roles.has("storage"));
+        self.scrub = reader.scrub.snapshot();
+        self.corruption = reader.store.corruption();
 
-        self.committing_after = (handles.ledger.open_groups() > 0).then(|| handles.mark.get().0);
-        self.intake = handles.ledger.intake().map(IntakeHealth::read);
-        self.check_in_error = handles.check_in.as_ref().and_then(|check_in| {
+        self.committing_after = (reader.ledger.open_groups() > 0).then(|| reader.mark.get().0);
+        self.intake = reader.ledger.intake().map(IntakeHealth::read);
+        self.check_in_error = reader.check_in.as_ref().and_then(|check_in| {
             let status = check_in.status();
             Some(LastError::new(status.error?, status.bucket_error.as_ref()))
         });
-        self.backup = handles.backup.settings().map(|_| BackupHealth::read(handles));
+        self.backup = reader.backup.settings().map(|_| BackupHealth::read(reader));
 
-        self.erases = self.known("erases", handles.erases.all()).unwrap_or_default();
-        if handles.has_role("dispatch") {
-            self.replays = self.known("replay jobs", handles.replays.list()).unwrap_or_default();
+        self.erases = self.known("erases", reader.erases.all()).unwrap_or_default();
+        if reader.roles.has("dispatch") {
+            self.replays = self.known("replay jobs", reader.replays.list()).unwrap_or_default();
         }
     }
 
-    fn add_stored(&mut self, handles: &Handles, stored: Result<StoredFacts, String>) {
+    fn add_stored(&mut self, reader: &HealthReader, stored: Result<StoredFacts, String>) {
         self.lacks_sinks |= !stored.as_ref().is_ok_and(|stored| stored.losses.is_ok());
         let Some(stored) = self.known("store", stored) else { return };
 
@@ -263,13 +264,13 @@ impl Health {
         // A last period without hooks is only a suspicion, which the comparison with the archive confirms or ends.
         let suspicion = self.replaced.pop_if(|period| !period.has_hooks());
         self.suspects_rollback = suspicion.is_some()
-            && handles.archive.archive().is_some()
-            && handles.has_role("storage");
+            && reader.archive.archive().is_some()
+            && reader.roles.has("storage");
 
         if let Some(changes) = self.known("backlog of lifecycle events", stored.unpublished)
-            && handles.audit.publishes()
+            && reader.audit.publishes()
         {
-            self.lifecycle = Some((handles.lifecycle.status(), changes));
+            self.lifecycle = Some((reader.lifecycle.status(), changes));
         }
 
         self.losses = self.known("record of losses", stored.losses).unwrap_or_default();

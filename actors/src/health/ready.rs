@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value, json};
 
+use super::ReadyReader;
 use super::dependencies::Dependency;
 use crate::backup::{BackupHandle, NOT_CURRENT};
-use crate::handles::Handles;
 use crate::model::failure::FailureClass;
 use crate::queue::dual::IntakeHandle;
 use crate::store::uptime::FailedCheck;
@@ -37,30 +37,53 @@ pub(crate) struct ReadyChecks {
     pub(super) advice: Option<String>,
 }
 
+impl ReadyReader {
+    /// Liveness for the ingest port, which omits the version and roles.
+    pub fn ingest_health(&self) -> Value {
+        json!({"status": "ok", "instance": self.instance})
+    }
+
+    /// Readiness: whether a hook sent now would be accepted, and the body of the response.
+    ///
+    /// The body has a key for each check, `ok` or `failing`, and in `reasons` one of the eight failure classes for each that
+    /// fails. Some checks differ:
+    ///
+    /// * `dlq` appears only while it fails, with its own reasons and with `advice`.
+    /// * `backup` appears with `backup.max_age_ms`, and affects the status only with `backup.require_fresh`. It also fails,
+    ///   with `advice`, if the store is not current.
+    /// * `store` is `none` if no ack depends on a store.
+    /// * `sinks` appears in direct mode.
+    /// * The reason `writes_failing` of `intake` does not affect the status.
+    pub async fn read(&self) -> (bool, Value) {
+        let checks = ReadyChecks::read(self, Probe::Write).await;
+        (checks.status() == "ready", checks.to_json(&self.instance))
+    }
+}
+
 impl ReadyChecks {
-    pub(crate) async fn read(handles: &Handles, probe: Probe) -> Self {
+    pub(crate) async fn read(reader: &ReadyReader, probe: Probe) -> Self {
         let mut ready = Self {
-            is_stopping: *handles.stopping.borrow(),
-            has_stopped_attempts: handles.dispatch.has_stopped_attempts(),
+            is_stopping: *reader.stopping.borrow(),
+            has_stopped_attempts: reader.dispatch.has_stopped_attempts(),
             ..Self::default()
         };
 
-        if handles.has_store() && handles.direct.is_none() {
-            ready.check_store(handles, probe).await;
+        if reader.has_store && reader.direct.is_none() {
+            ready.check_store(reader, probe).await;
         }
-        if let Some(intake) = handles.ledger.intake() {
+        if let Some(intake) = &reader.intake {
             ready.checks.push(("intake", intake_failure(intake)));
         }
-        if let Some(direct) = &handles.direct {
+        if let Some(direct) = &reader.direct {
             ready.checks.push(("sinks", direct.failure().await));
         }
 
         // These two checks are listed only if they fail.
-        let tree = handles.board.report();
+        let tree = reader.board.report();
         if tree.iter().any(|child| &*child.id == "ingest" && child.state == ChildState::Down) {
             ready.checks.push(("ingest", Some(FailureClass::NotRunning.as_str())));
         }
-        if let Some(limit) = handles.dlq.full() {
+        if let Some(limit) = reader.dlq.full() {
             ready.checks.push(("dlq", Some(limit.as_str())));
             ready.advice = Some(limit.advice());
         }
@@ -69,21 +92,21 @@ impl ReadyChecks {
         let is_unavailable =
             ready.failures().any(|failure| !matches!(failure.reason, WRITES_FAILING | BYPASSED));
         ready.is_unavailable = is_unavailable;
-        ready.check_backup(&handles.backup);
+        ready.check_backup(&reader.backup);
         ready
     }
 
-    async fn check_store(&mut self, handles: &Handles, probe: Probe) {
+    async fn check_store(&mut self, reader: &ReadyReader, probe: Probe) {
         let store = match probe {
-            Probe::Write => handles.readiness.store_failure().await,
-            Probe::Skip => handles.readiness.known_failure(),
+            Probe::Write => reader.readiness.store_failure().await,
+            Probe::Skip => reader.readiness.known_failure(),
         };
         // The store can be healthy while a restart of `queue` waits for the running deliveries.
-        let no_writer = (!handles.writer.slot().is_running()).then_some(FailureClass::NotRunning);
-        let store = store.or_else(|| handles.writer.blocked()).or(no_writer);
+        let no_writer = (!reader.writer.slot().is_running()).then_some(FailureClass::NotRunning);
+        let store = store.or_else(|| reader.writer.blocked()).or(no_writer);
         self.checks.push(("store", store.map(FailureClass::as_str)));
 
-        let is_full = !handles.store.state().accepting;
+        let is_full = !reader.store.state().accepting;
         self.checks.push(("disk", is_full.then_some(FailureClass::NoSpace.as_str())));
     }
 

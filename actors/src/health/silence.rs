@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use super::HealthReader;
 use super::sources::expect_every_ms;
-use crate::handles::Handles;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::expectation::Expectation;
@@ -23,17 +23,17 @@ const FUTURE_AFTER_MS: u64 = 10_000;
 
 /// Runs one pass. Unless it `is_final`, a row with a recent hook is not rewritten.
 pub(super) fn changes(
-    handles: &Handles,
+    reader: &HealthReader,
     store: &dyn Moment,
     is_final: bool,
 ) -> Result<Batch, KvError> {
     let rows = store.scan(scan(Cf::Default, Expectation::all(), usize::MAX))?.pairs;
-    let table = handles.sources.table();
+    let table = reader.sources.table();
     let pass = SilencePass {
         sources: &table.now(),
         tallies: table.tallies(),
-        is_edge: handles.has_role("edge"),
-        now_ms: handles.clock.now_ms(),
+        is_edge: reader.roles.has("edge"),
+        now_ms: reader.clock.now_ms(),
     };
     Ok(pass.changes(&rows, if is_final { 0 } else { STORE_EVERY_MS }))
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::HealthReader;
 use super::findings::{Finder, Subject};
 use super::{Findings, Health, Kind, Severity};
 use crate::dispatch::inspect::backlog::{Backlog, Backlogs};
 use crate::dispatch::inspect::failures::SinkFailures;
 use crate::dispatch::{Pauses, QueueStatus, SinkHealth, SinkRef};
-use crate::handles::Handles;
 use crate::model::reply::DropCause;
 use crate::sources::SourceSet;
 
@@ -114,15 +114,15 @@ pub(crate) struct SinkFacts {
 }
 
 impl SinkFacts {
-    pub(crate) async fn read(handles: &Handles, with_backlogs: bool) -> Self {
+    pub(crate) async fn read(reader: &HealthReader, with_backlogs: bool) -> Self {
         let health = async {
-            match &handles.direct {
+            match &reader.direct {
                 Some(direct) => direct.health().await,
-                None => handles.dispatch.health().await.ok(),
+                None => reader.dispatch.health().await.ok(),
             }
         };
         let count =
-            async { if with_backlogs { handles.backlogs.latest(REPORT_WAIT).await } else { None } };
+            async { if with_backlogs { reader.backlogs.latest(REPORT_WAIT).await } else { None } };
 
         let (health, backlogs) = tokio::join!(biased; timeout(REPORT_WAIT, health), count);
         Self { health: health.ok().flatten(), backlogs }

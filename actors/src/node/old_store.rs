@@ -99,7 +99,7 @@ impl OldStore<'_> {
         );
         let node = node.await.map_err(|error| error.to_string())?;
 
-        let store = &node.handles().store;
+        let store = &node.addresses().store;
         let result = match step {
             ComparisonStep::Compare(backups) => self.compare_with_any(store, &backups).await,
             ComparisonStep::DeleteExpiredProofs => {

@@ -118,13 +118,13 @@ pub async fn prepare_store(
 
     let node = Node::spawn(ports, settings, options, sources, no_front(), Tree::preparation);
     let node = node.await.map_err(|error| PrepareError::Open(error.to_string()))?;
-    let handles = node.handles();
+    let addresses = node.addresses();
     let preparation = Preparation {
-        store: &handles.store,
-        mark: &handles.mark,
-        compactor: &handles.archive,
-        backup: &handles.backup,
-        sources: handles.sources.table(),
+        store: &addresses.store,
+        mark: &addresses.mark,
+        compactor: &addresses.archive,
+        backup: &addresses.backup,
+        sources: addresses.sources.table(),
         clock: &*clock,
         report,
         from,

@@ -38,27 +38,27 @@ pub async fn recover(
         Tree::store_and_sources,
     );
     let node = node.await.map_err(|error| RecoveryError::Open(error.to_string()))?;
-    let handles = node.handles();
+    let addresses = node.addresses();
 
     let audit = AuditArgs {
         config: audit_config,
-        lifetimes: handles.lifetimes.subscribe(),
+        lifetimes: addresses.lifetimes.subscribe(),
         instance: settings.instance,
         clock: ports.clock,
         entropy: ports.entropy,
         events: ports.events,
-        handle: handles.audit.clone(),
+        handle: addresses.audit.clone(),
     };
     let mut recovery = Recovery {
         intake: &intake,
         request,
         progress,
-        clock: &*handles.clock,
-        entropy: &*handles.entropy,
-        store: &handles.store,
-        sources: handles.sources.table(),
-        archive: settings.roles.storage.then_some(&handles.archive),
-        backup: &handles.backup,
+        clock: &*addresses.clock,
+        entropy: &*addresses.entropy,
+        store: &addresses.store,
+        sources: addresses.sources.table(),
+        archive: settings.roles.storage.then_some(&addresses.archive),
+        backup: &addresses.backup,
         accepts_without_log,
         patience: None,
         audit,
@@ -67,12 +67,12 @@ pub async fn recover(
     };
     let work = async {
         // A store that has never read a log lacks none of its hooks.
-        let store = &handles.store;
+        let store = &addresses.store;
         let drains_own_store = is_draining && !request.is_restored;
         if drains_own_store && read_meta(store)?.node.is_none() && !awaits_replay(store)? {
             return Ok(RecoverySummary::default());
         }
-        recovery.run(adopt_erases(store, &handles.backup)).await
+        recovery.run(adopt_erases(store, &addresses.backup)).await
     };
 
     progress.send_replace(RecoveryProgress::default());

@@ -43,7 +43,7 @@ impl Node {
                 let _ = timeout_at(backup_deadline, self.back_up()).await;
             }
         };
-        let _ = join3(work, self.handles.backup.await_targets(), self.archive()).await;
+        let _ = join3(work, self.addresses.backup.await_targets(), self.archive()).await;
     }
 
     /// Lets the deliveries end for which [`Node::stop`] would not wait long enough. A clean stop without a wind-down calls
@@ -57,7 +57,7 @@ impl Node {
 
     /// A long `roll_ms` leaves many hooks waiting, and the node may never start again.
     async fn archive(&self) {
-        let archive = &self.handles.archive;
+        let archive = &self.addresses.archive;
         let Some(config) = archive.archive().map(Archive::config) else { return };
         let has_long_roll = config.interval_ms > 0 && config.roll_ms > SHORT_ROLL_MS;
         if !has_long_roll || !archive.slot().is_running() {
@@ -80,7 +80,7 @@ impl Node {
 
     async fn poll_deliveries(&self, message: &str) {
         let mut is_logged = false;
-        while let Ok(running @ 1..) = self.handles.dispatch.stop_attempts().await {
+        while let Ok(running @ 1..) = self.addresses.dispatch.stop_attempts().await {
             if !is_logged {
                 is_logged = true;
                 info!(running, "{message}");
@@ -92,10 +92,10 @@ impl Node {
     /// Runs a backup, unless the store is small or backups are failing. Returns the time of its end. The Backup actor reports a
     /// failure.
     async fn back_up(&self) -> Instant {
-        let backup = &self.handles.backup;
+        let backup = &self.addresses.backup;
         if let Some(settings) = backup.settings()
             && backup.status().failures == 0
-            && let Ok(stats) = self.handles.store.stats().await
+            && let Ok(stats) = self.addresses.store.stats().await
             && stats.disk_bytes + stats.wal_bytes > SMALL_STORE_BYTES
         {
             let _ = timeout(settings.final_timeout, backup.run_extra()).await;

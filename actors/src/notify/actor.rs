@@ -22,9 +22,9 @@ use super::public_url::{CheckResult, PublicUrlChecker};
 use super::recipient::{LISTED_FROM_FAILURES, Recipient};
 use super::record::{RecordFile, RecordWriter};
 use super::setup::{NotifyFailure, NotifySetup, request};
-use crate::admin::Admin;
+use crate::health::HealthReader;
 use crate::health::{Health, Probe, Severity};
-use crate::monitor::NotifierReport;
+use crate::monitor::{NotifierReport, ReportChannels};
 use crate::supervision::{ChildSpec, Crash, Shutdown, Slot, Tasks, told_to_crash};
 
 /// The record is always current, so a stop has nothing to finish.
@@ -37,7 +37,9 @@ const HEARTBEAT_KEY: &str = "health.heartbeat_url";
 
 #[derive(Clone)]
 pub struct NotifierArgs {
-    pub admin: Admin,
+    pub health: HealthReader,
+    pub reports: ReportChannels,
+    pub stopping: watch::Receiver<bool>,
     /// A reload publishes a new value.
     pub setup: watch::Receiver<NotifySetup>,
     pub file: Arc<dyn RecordFile>,
@@ -78,7 +80,9 @@ struct HeartbeatState {
 
 struct NotifierState {
     myself: ActorRef<NotifierMsg>,
-    admin: Admin,
+    health: HealthReader,
+    reports: ReportChannels,
+    stopping: watch::Receiver<bool>,
     updates: watch::Receiver<NotifySetup>,
     setup: NotifySetup,
     periods: Periods,
@@ -105,14 +109,16 @@ impl Actor for Notifier {
         myself: ActorRef<NotifierMsg>,
         args: NotifierArgs,
     ) -> Result<NotifierState, ActorProcessingErr> {
-        let NotifierArgs { admin, setup: mut updates, file } = args;
+        let NotifierArgs { health, reports, stopping, setup: mut updates, file } = args;
         let setup = updates.borrow_and_update().clone();
 
         let mut state = NotifierState {
-            periods: Periods::new(admin.handles.monitor.settings.late_after),
+            periods: Periods::new(health.settings.late_after),
             tasks: Tasks::of(&myself),
             myself,
-            admin,
+            health,
+            reports,
+            stopping,
             updates,
             setup,
             tracker: EntryTracker::default(),
@@ -187,12 +193,12 @@ impl NotifierState {
     }
 
     async fn check_public_url(&mut self) {
-        let handles = &self.admin.handles;
-        let Some(url) = self.setup.public_url.as_ref().filter(|_| handles.has_role("edge")) else {
+        let reader = &self.health;
+        let Some(url) = self.setup.public_url.as_ref().filter(|_| reader.roles.has("edge")) else {
             return;
         };
-        self.public_url.save(handles).await;
-        let Some(check) = self.public_url.start(url, handles) else { return };
+        self.public_url.save(reader).await;
+        let Some(check) = self.public_url.start(url, reader) else { return };
 
         let myself = self.myself.clone();
         self.tasks.spawn("public URL", async move {
@@ -202,13 +208,13 @@ impl NotifierState {
 
     async fn url_checked(&mut self, check: CheckResult) {
         // A load balancer leaves out a node that is stopping.
-        let handles = &self.admin.handles;
-        if *handles.stopping.borrow() {
+        let reader = &self.health;
+        if *self.stopping.borrow() {
             return;
         }
-        self.public_url.note_hooks(handles, &check);
-        self.public_url.finish(check, handles.clock.now_ms(), &self.periods);
-        self.public_url.save(handles).await;
+        self.public_url.note_hooks(reader, &check);
+        self.public_url.finish(check, reader.clock.now_ms(), &self.periods);
+        self.public_url.save(reader).await;
     }
 
     async fn tick(&mut self) {
@@ -231,10 +237,10 @@ impl NotifierState {
         // A heartbeat stands for `status --check`, which also tries a write.
         let started = Instant::now();
         let probe = if is_heartbeat_due { Probe::Write } else { Probe::Skip };
-        let health = self.admin.check(probe).await;
+        let health = self.health.read(probe).await;
 
         // A node that was asked to stop is not ready, which is no news to its operator.
-        if *self.admin.handles.stopping.borrow() {
+        if *self.stopping.borrow() {
             return;
         }
 
@@ -267,7 +273,7 @@ impl NotifierState {
 
     /// Whether `ankusa ctl status --check` would pass: every check has run, and neither this node nor a peer has a critical entry.
     fn passes_check(&self, health: &Health) -> bool {
-        let of_fleet = self.admin.fleet(health, |_| true).unwrap_or_default().incidents;
+        let of_fleet = self.health.fleet_report(health, |_| true).unwrap_or_default().incidents;
         let own = health.findings.open.iter().map(|finding| finding.severity);
         let mut severities = own.chain(of_fleet.iter().map(|incident| incident.severity));
         health.unknown.is_empty() && severities.all(|severity| severity != Severity::Critical)
@@ -305,7 +311,7 @@ impl NotifierState {
             self.writer.save(&self.tracker.record).await;
         }
 
-        let now_ms = self.admin.handles.clock.now_ms();
+        let now_ms = self.health.clock.now_ms();
         let context = MessageContext { node: &self.setup.node, now_ms, periods: &self.periods };
         for target in &self.setup.targets {
             let fingerprint = target.fingerprint.clone();
@@ -343,7 +349,7 @@ impl NotifierState {
                 if due.is_restart {
                     recipient.wait_for_restart(&self.periods);
                 }
-                self.tracker.confirm(fingerprint, due, self.admin.handles.clock.now_ms());
+                self.tracker.confirm(fingerprint, due, self.health.clock.now_ms());
             }
             Err(failure) => {
                 if recipient.failures.is_empty() {
@@ -367,12 +373,7 @@ impl NotifierState {
         }
 
         let public_url = self.setup.public_url.as_deref().map(|url| self.public_url.health(url));
-        self.admin
-            .handles
-            .monitor
-            .reports
-            .notifier
-            .send_replace(NotifierReport { failures, public_url });
+        self.reports.notifier.send_replace(NotifierReport { failures, public_url });
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::message::short_hash;
 use super::periods::Periods;
 use super::setup::REQUEST_TIMEOUT;
-use crate::handles::Handles;
+use crate::health::HealthReader;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::keys::meta::META_PUBLIC_URL;
@@ -85,9 +85,9 @@ impl PublicUrlChecker {
     pub(super) fn start(
         &mut self,
         url: &Arc<dyn PublicUrl>,
-        handles: &Handles,
+        reader: &HealthReader,
     ) -> Option<impl Future<Output = CheckResult> + use<>> {
-        self.load(handles)?;
+        self.load(reader)?;
         let url_hash = short_hash(url.address());
         if self.record.url != url_hash {
             let record = PublicUrlRecord {
@@ -101,7 +101,7 @@ impl PublicUrlChecker {
             return None;
         }
 
-        let (tenant, source_id) = self.next_source(handles)?;
+        let (tenant, source_id) = self.next_source(reader)?;
         self.is_checking = true;
         let url = Arc::clone(url);
         Some(async move {
@@ -114,10 +114,10 @@ impl PublicUrlChecker {
     }
 
     /// Reads the row once. Returns `None` while that is impossible.
-    fn load(&mut self, handles: &Handles) -> Option<()> {
+    fn load(&mut self, reader: &HealthReader) -> Option<()> {
         if self.stored.is_none() {
-            let row = if handles.has_store() {
-                handles.store.get(Cf::Default, META_PUBLIC_URL).ok()?
+            let row = if reader.roles.has_store() {
+                reader.store.get(Cf::Default, META_PUBLIC_URL).ok()?
             } else {
                 None
             };
@@ -128,8 +128,8 @@ impl PublicUrlChecker {
     }
 
     /// A proxy may route only some sources. So the checks try each in turn, and then stay with the first that has worked.
-    fn next_source(&self, handles: &Handles) -> Option<(String, String)> {
-        let set = handles.sources.table().now();
+    fn next_source(&self, reader: &HealthReader) -> Option<(String, String)> {
+        let set = reader.sources.table().now();
         let enabled: Vec<_> = set.sources.iter().filter(|source| !source.switches.is_off).collect();
         let is_proven = |id: &str| {
             self.record.proven_source.as_ref().is_some_and(|hash| *hash == short_hash(id))
@@ -187,22 +187,22 @@ impl PublicUrlChecker {
     }
 
     /// A provider's hook that arrives between two failed checks shows that the check is broken. Earlier hooks may still be lost.
-    pub(super) fn note_hooks(&mut self, handles: &Handles, check: &CheckResult) {
+    pub(super) fn note_hooks(&mut self, reader: &HealthReader, check: &CheckResult) {
         let Some(since_ms) = self.first_failure_ms.filter(|_| check.result.is_err()) else {
             return;
         };
-        let tallies = &handles.sources.table().tallies().sources;
+        let tallies = &reader.sources.table().tallies().sources;
         let has_hook = !tallies.select(|tally| tally.last_real_hook_ms > Some(since_ms)).is_empty();
         if has_hook {
             self.record.proven_source = None;
-            self.end_outage(handles.clock.now_ms());
+            self.end_outage(reader.clock.now_ms());
         }
     }
 
     /// Writes the row if it has changed. The next call repeats a write that fails.
-    pub(super) async fn save(&mut self, handles: &Handles) {
+    pub(super) async fn save(&mut self, reader: &HealthReader) {
         let is_changed = self.stored.as_ref().is_some_and(|stored| *stored != self.record);
-        if !is_changed || !handles.has_store() || !handles.store.state().takes_hooks() {
+        if !is_changed || !reader.roles.has_store() || !reader.store.state().takes_hooks() {
             return;
         }
 
@@ -213,7 +213,7 @@ impl PublicUrlChecker {
             META_PUBLIC_URL,
             &serde_json::to_vec(&self.record).unwrap_or_default(),
         );
-        let write = handles.store.apply_synced(batch, Lane::Background);
+        let write = reader.store.apply_synced(batch, Lane::Background);
         if let Ok(Ok(())) = timeout(super::record::FILE_WAIT, write).await {
             self.stored = Some(self.record.clone());
         }

@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{Instant, timeout};
 use tracing::error;
 
 use super::peer_list::RoundPlan;
-use crate::admin::Admin;
+use crate::admin::{Admin, AdminError, Remaining};
 use crate::archive::sibling_prefixes;
 use crate::backup::{BackupHandle, BackupSetup};
 use crate::drain::Leftovers;
 use crate::fleet::{PeerRound, ReadError, read_status};
-use crate::health::{Health, Kind, Probe, ReadyChecks, Severity};
+use crate::health::{HealthReader, Kind, Probe, ReadyChecks, Severity};
 use crate::intake::IntakeHandle;
 use crate::model::batch::Batch;
 use crate::model::fleet::{Backlog, Incident, STATUS_KEY, Status};
@@ -42,11 +43,29 @@ pub(super) fn shortened(mut text: String) -> String {
     text
 }
 
+/// Counts the work in this node's store.
+#[async_trait]
+pub(crate) trait StoreContents: Send + Sync {
+    async fn remaining(&self) -> Result<Remaining, AdminError>;
+    async fn leftovers(&self) -> Result<Leftovers, AdminError>;
+}
+
+#[async_trait]
+impl StoreContents for Admin {
+    async fn remaining(&self) -> Result<Remaining, AdminError> {
+        Self::remaining(self).await
+    }
+
+    async fn leftovers(&self) -> Result<Leftovers, AdminError> {
+        Leftovers::of(self).await
+    }
+}
+
 /// Builds and writes this node's status, and reads those of its peers.
 #[derive(Clone)]
 pub(crate) struct StatusExchange {
-    /// Reads the node's health and backlog, which involve every actor.
-    pub(crate) admin: Admin,
+    pub(crate) health: HealthReader,
+    pub(crate) contents: Arc<dyn StoreContents>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) store: StoreHandle,
     pub(crate) backup: BackupHandle,
@@ -176,7 +195,7 @@ impl StatusExchange {
 
     /// Sets the backlog, and advances the counter. A node that cannot deliver lets itself become silent.
     pub(super) async fn count(&self, own: &mut Status) {
-        let remaining = match timeout(TIMEOUT, self.admin.remaining()).await {
+        let remaining = match timeout(TIMEOUT, self.contents.remaining()).await {
             Ok(Ok(remaining)) if self.store.state().failing.is_none() => Some(remaining),
             Ok(_) | Err(_) => None,
         };
@@ -203,7 +222,7 @@ impl StatusExchange {
     /// Replaces the store's contents in the status of a stop with what is left, from which the peers decide on a rescue.
     pub(super) async fn count_leftovers(&self, own: &mut Status) {
         let Some(contents) = own.backlog else { return };
-        own.backlog = match timeout(LEFTOVERS_TIMEOUT, Leftovers::of(&self.admin)).await {
+        own.backlog = match timeout(LEFTOVERS_TIMEOUT, self.contents.leftovers()).await {
             Ok(Ok(left)) if left.unread_log.is_none() && left.count_error.is_none() => {
                 Some(Backlog {
                     deliveries: left.waiting(),
@@ -219,12 +238,12 @@ impl StatusExchange {
     }
 
     pub(super) async fn ready_checks(&self) -> ReadyChecks {
-        ReadyChecks::read(&self.admin.handles, Probe::Skip).await
+        ReadyChecks::read(&self.health.ready, Probe::Skip).await
     }
 
     /// Does the work of [`Self::count`], and also sets the incidents.
     async fn describe(&self, own: &mut Status) {
-        let findings = Health::read(&self.admin.handles, Probe::Skip).await.findings;
+        let findings = self.health.read(Probe::Skip).await.findings;
 
         // A node whose commits are stuck lets itself become silent too.
         let counter = own.counter;

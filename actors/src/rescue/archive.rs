@@ -8,10 +8,11 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{INTERRUPTED, PreparedCopy, Report, Turn, read_only, text};
+use crate::admin::Admin;
 use crate::archive::ArchiveSetup;
 use crate::model::fleet::Outcome;
 use crate::model::ids::Seq;
-use crate::node::{Handles, Node, NodeOptions, Ports};
+use crate::node::{Node, NodeOptions, Ports};
 use crate::tree::no_front;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -59,13 +60,13 @@ impl Turn<'_> {
         let flushed = tokio::select! {
             biased;
             () = self.stopped() => Err(INTERRUPTED.to_owned()),
-            flushed = self.flush(node.handles()) => flushed,
+            flushed = self.flush(&node.handles().admin) => flushed,
         };
         node.close().await;
         flushed
     }
 
-    async fn flush(&self, copy: &Handles) -> Result<Seq, String> {
+    async fn flush(&self, copy: &Admin) -> Result<Seq, String> {
         // Nothing deletes an erased tenant's hooks from a segment, so they must not reach one.
         let erased = async {
             while self.orders.borrow().is_erasing(copy).map_err(text)? {

@@ -12,7 +12,6 @@ use crate::admin::Admin;
 use crate::dispatch::{Pauses, SinkRef, SinkSelection};
 use crate::drain::PausedSinks;
 use crate::erase::{EraserMsg, adoption_in};
-use crate::handles::Handles;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::erase::{EraseKey, EraseProgress, Erased, Stage};
@@ -101,7 +100,7 @@ impl Orders {
     }
 
     /// Begins the erases that a running copy has not adopted.
-    pub(super) fn begin_erases(&self, copy: &Handles) -> Result<(), KvError> {
+    pub(super) fn begin_erases(&self, copy: &Admin) -> Result<(), KvError> {
         let missing = self.missing_erases(&copy.store)?;
         if !missing.is_empty() {
             copy.erases.slot().cast(EraserMsg::Markers(missing));
@@ -111,9 +110,9 @@ impl Orders {
 
     /// Begins the erases in a running copy, and pauses exactly the sinks that the rescuer or the peer has paused.
     pub(super) async fn apply(&self, copy: &Admin, of_peer: &PausedSinks) -> Result<(), String> {
-        self.begin_erases(&copy.handles).map_err(text)?;
+        self.begin_erases(copy).map_err(text)?;
 
-        let Handles { store, dispatch, .. } = &copy.handles;
+        let Admin { store, dispatch, .. } = copy;
         let set = copy.sources().map_err(text)?;
         let stored = Pauses::read(store).await.map_err(text)?;
         let mut changes = Vec::new();
@@ -132,7 +131,7 @@ impl Orders {
     }
 
     /// Whether the copy may still have hooks of an erased tenant.
-    pub(super) fn is_erasing(&self, copy: &Handles) -> Result<bool, KvError> {
+    pub(super) fn is_erasing(&self, copy: &Admin) -> Result<bool, KvError> {
         let deleting = Stage::Queue..=Stage::Quarantine;
         Ok(!self.missing_erases(&copy.store)?.is_empty()
             || copy.erases.all()?.values().any(|erase| deleting.contains(&erase.progress.stage)))

@@ -15,7 +15,7 @@ use crate::drain::{
 };
 use crate::model::batch::Batch;
 use crate::model::fleet::Outcome;
-use crate::node::{Handles, Node, Ports};
+use crate::node::{Node, Ports};
 use crate::ports::{DeliveryResult, Event, Events};
 use crate::restore::search::SearchPass;
 use crate::store::restore_record::RestoreHealth;
@@ -67,7 +67,7 @@ impl Turn<'_> {
         let node = Node::start_with(ports, settings.clone(), self.without_log(), sources, front);
         let mut node = node.await.map_err(text)?;
 
-        let admin = Admin::new(node.handles().clone(), settings, "");
+        let admin = node.handles().admin.clone();
         let running = RunningCopy { turn: self, admin, record, delivered };
         let mut is_corrupt = false;
         let report = tokio::select! {
@@ -82,7 +82,7 @@ impl Turn<'_> {
         node.close().await;
 
         // The bucket may have the same corruption, so a copy that is still useful is kept.
-        is_corrupt |= running.admin.handles.store.take_corruption().is_some();
+        is_corrupt |= running.admin.store.take_corruption().is_some();
         if report.is_err() && is_corrupt {
             self.scratch.discard().await?;
         }
@@ -122,11 +122,11 @@ impl DrainedStore for RunningCopy<'_> {
         let delivered = *self.delivered.borrow();
         let record = CopyRecord { is_released: true, delivered, ..self.record.clone() };
         self.turn.progress.send_replace(());
-        record.save(&self.admin.handles.store, Batch::default()).await.map_err(text)
+        record.save(&self.admin.store, Batch::default()).await.map_err(text)
     }
 
     fn is_erasing(&self) -> Result<bool, String> {
-        self.turn.orders.borrow().is_erasing(&self.admin.handles).map_err(text)
+        self.turn.orders.borrow().is_erasing(&self.admin).map_err(text)
     }
 }
 
@@ -147,7 +147,7 @@ impl RunningCopy<'_> {
         drain.deliver(self).await?;
 
         // A worker can be slower than the patience.
-        while admin.handles.dispatch.stop_attempts().await.map_err(text)? > 0 {
+        while admin.dispatch.stop_attempts().await.map_err(text)? > 0 {
             sleep(POLL).await;
         }
         self.record_progress().await?;
@@ -184,14 +184,12 @@ impl RunningCopy<'_> {
 
     /// Queues the archived hooks that neither the restore nor the log has supplied.
     async fn search_archive(&self) -> Result<(), String> {
-        let handles = &self.admin.handles;
         let settings = &self.turn.settings;
-        let Handles { store, archive: compactor, sources, clock, .. } = handles;
+        let Admin { store, archive: compactor, sources, clock, committer, .. } = &self.admin;
         let Some(archive) = compactor.archive().filter(|_| settings.roles.storage) else {
             return Ok(());
         };
 
-        let committer = handles.replay_committer(settings);
         let survivors = Survivors::running(&committer, sources.table(), settings.value_version);
         let clock = &**clock;
         let report = &watch::Sender::default();

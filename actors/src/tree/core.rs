@@ -47,16 +47,16 @@ impl Tree {
             engine: Arc::clone(&self.ports.engine),
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),
-            handle: self.handles.store.clone(),
+            handle: self.addresses.store.clone(),
         };
-        let slot = self.handles.store.slot().clone();
+        let slot = self.addresses.store.slot().clone();
         ChildSpec::new("store", Shutdown::Stop(STOP_STORE), &slot, move || (Store, args.clone()))
     }
 
     /// When the store has lost writes, it stays closed to the running actors, and no hook is accepted until they have ended.
     /// They can finish nothing, so they end as in a power cut.
     pub(super) fn killed_after_loss(&self, child: ChildSpec) -> ChildSpec {
-        let store = self.handles.store.clone();
+        let store = self.addresses.store.clone();
         child.killed_when(move || store.clone().until_restart_is_needed())
     }
 
@@ -65,7 +65,7 @@ impl Tree {
         if self.options.is_draining || self.options.backup.is_none() {
             return queue;
         }
-        let store = self.handles.store.clone();
+        let store = self.addresses.store.clone();
         queue.after(move || {
             let store = store.clone();
             async move { drop(record_start(&store).await) }
@@ -94,7 +94,7 @@ impl Tree {
         if !self.options.has_predecessor {
             return queue;
         }
-        let store = self.handles.store.clone();
+        let store = self.addresses.store.clone();
         let now_ms = self.ports.clock.now_ms();
         queue.after(move || {
             let store = store.clone();
@@ -107,9 +107,9 @@ impl Tree {
         if self.options.is_draining {
             return queue;
         }
-        let handles = self.handles.clone();
+        let health = self.health_reader();
         let archives = self.writable_archive().is_some();
-        queue.after(move || handles.coverage().record_boot(archives))
+        queue.after(move || health.coverage().record_boot(archives))
     }
 
     /// Records the mode before `services` starts, and so before the first backup. A drain accepts no hook.
@@ -117,7 +117,7 @@ impl Tree {
         if self.options.is_draining || self.options.backup.is_none() {
             return services;
         }
-        let store = self.handles.store.clone();
+        let store = self.addresses.store.clone();
         let is_dual = self.options.intake.is_some();
         services.after(move || record_mode(store.clone(), is_dual))
     }
@@ -127,9 +127,9 @@ impl Tree {
         if self.options.is_draining {
             return services;
         }
-        let handles = self.handles.clone();
+        let (sources, store) = (self.addresses.sources.clone(), self.addresses.store.clone());
         services.after(move || {
-            let (sources, store) = (handles.sources.clone(), handles.store.clone());
+            let (sources, store) = (sources.clone(), store.clone());
             async move {
                 if let Err(error) = sources.encrypt_plaintext(&store).await {
                     warn!(%error, "cannot encrypt the secrets of the runtime sources; run `ankusa ctl secrets rewrap`");
@@ -150,9 +150,9 @@ impl Tree {
     }
 
     pub(super) fn syncer(&self) -> ChildSpec {
-        let dispatch = self.handles.dispatch.clone();
-        let archive = self.handles.archive.clone();
-        let mut handle = self.handles.syncer.clone();
+        let dispatch = self.addresses.dispatch.clone();
+        let archive = self.addresses.archive.clone();
+        let mut handle = self.addresses.syncer.clone();
         // A lower budget means that memory is short. Two feeds and two receivers can each have other copies.
         if self.settings.dispatch.max_inflight_bytes >= 4 * crate::queue::MAX_COPIED_BYTES {
             handle = handle.feeding(&dispatch.feed).feeding(&archive.feed);
@@ -160,17 +160,17 @@ impl Tree {
 
         let args = SyncerArgs {
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            ledger: self.handles.ledger.clone(),
-            mark: self.handles.mark.clone(),
-            writer: self.handles.writer.clone(),
+            store: self.addresses.store.clone(),
+            ledger: self.addresses.ledger.clone(),
+            mark: self.addresses.mark.clone(),
+            writer: self.addresses.writer.clone(),
             subscribers: vec![
                 Arc::new(move |synced| dispatch.synced(synced)),
                 Arc::new(move |_| archive.synced()),
             ],
             handle,
         };
-        let slot = self.handles.syncer.slot().clone();
+        let slot = self.addresses.syncer.slot().clone();
         ChildSpec::new("syncer", Shutdown::Drain(DRAIN_QUEUE), &slot, move || {
             (Syncer, args.clone())
         })
@@ -183,15 +183,15 @@ impl Tree {
             dedupe: self.settings.dedupe.clone(),
             store_config: self.settings.store.clone(),
             archive: self.settings.roles.storage,
-            clock: Arc::clone(&self.handles.steady),
+            clock: Arc::clone(&self.addresses.steady),
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            ledger: self.handles.ledger.clone(),
-            mark: self.handles.mark.clone(),
-            syncer: self.handles.syncer.clone(),
-            handle: self.handles.writer.clone(),
+            store: self.addresses.store.clone(),
+            ledger: self.addresses.ledger.clone(),
+            mark: self.addresses.mark.clone(),
+            syncer: self.addresses.syncer.clone(),
+            handle: self.addresses.writer.clone(),
         };
-        let slot = self.handles.writer.slot().clone();
+        let slot = self.addresses.writer.slot().clone();
         ChildSpec::new("writer", Shutdown::Drain(DRAIN_QUEUE), &slot, move || {
             (Writer, args.clone())
         })

@@ -6,7 +6,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Front, Tree};
-use crate::admin::Admin;
 use crate::direct::{Direct, DirectArgs};
 use crate::edge::keys::{KeyFetcher, KeysArgs};
 use crate::health::monitor::{Monitor, MonitorArgs};
@@ -31,14 +30,14 @@ const DRAIN_BATCHER: Duration = Duration::from_secs(5);
 impl Tree {
     /// Independent of `core`, so that the listeners can return 503 while it is down.
     pub(super) fn front(&self) -> SupervisorArgs {
-        let Front { before, after } = (self.front)(&self.handles);
+        let Front { before, after } = (self.front)(&self.handles());
         let mut children = Vec::new();
         children.extend(self.direct());
         children.extend(self.monitor());
         children.extend(self.peers());
         children.extend(before);
         children.extend(self.key_fetcher());
-        children.extend((0..self.handles.batchers.len()).map(|index| self.batcher(index)));
+        children.extend((0..self.addresses.batchers.len()).map(|index| self.batcher(index)));
         children.extend(after);
         self.supervisor(
             "front",
@@ -50,16 +49,16 @@ impl Tree {
     }
 
     pub(super) fn direct(&self) -> Option<ChildSpec> {
-        let Self { ports, handles, .. } = self;
-        let handle = handles.direct.as_ref()?;
-        let erases = handles.erases.clone();
+        let Self { ports, addresses, .. } = self;
+        let handle = addresses.direct.as_ref()?;
+        let erases = addresses.erases.clone();
         let args = DirectArgs {
             clock: Arc::clone(&ports.clock),
             events: Arc::clone(&ports.events),
-            store: handles.store.clone(),
-            sources: handles.sources.table().clone(),
+            store: addresses.store.clone(),
+            sources: addresses.sources.table().clone(),
             is_erasing: Arc::new(move |tenant| matches!(erases.erasing(tenant), Ok(Some(_)))),
-            check_in: handles.check_in.clone(),
+            check_in: addresses.check_in.clone(),
             handle: handle.clone(),
         };
         Some(ChildSpec::new("direct", STOP_DIRECT, handle.slot(), move || (Direct, args.clone())))
@@ -69,30 +68,36 @@ impl Tree {
         if !self.options.health.is_monitored || self.options.is_draining {
             return None;
         }
-        let args =
-            MonitorArgs { handles: self.handles.clone(), engine: Arc::clone(&self.ports.engine) };
+        let args = MonitorArgs {
+            reader: self.health_reader(),
+            memory: self.addresses.monitor_memory.clone(),
+            ingest: Arc::clone(&self.addresses.ingest),
+            stopping: self.addresses.stopping.clone(),
+            engine: Arc::clone(&self.ports.engine),
+        };
         let make = move || (Monitor, args.clone());
         Some(ChildSpec::new("health", STOP_MONITOR, &Slot::default(), make))
     }
 
     fn peers(&self) -> Option<ChildSpec> {
-        let Self { ports, settings, options, handles, .. } = self;
+        let Self { ports, settings, options, addresses, .. } = self;
         if options.is_draining {
             return None;
         }
         let setup = options.fleet.clone()?;
         let exchange = StatusExchange {
-            admin: Admin::new(handles.clone(), settings.clone(), ""),
+            health: self.health_reader(),
+            contents: Arc::new(self.admin()),
             clock: Arc::clone(&ports.clock),
-            store: handles.store.clone(),
-            backup: handles.backup.clone(),
-            intake: handles.ledger.intake().cloned(),
+            store: addresses.store.clone(),
+            backup: addresses.backup.clone(),
+            intake: addresses.ledger.intake().cloned(),
             backups: options.backup.clone()?,
             started: Instant::now(),
         };
         let outlines = OutlineReader {
-            sources: handles.sources.table().clone(),
-            store: handles.store.clone(),
+            sources: addresses.sources.table().clone(),
+            store: addresses.store.clone(),
             cpu: Arc::clone(&ports.cpu),
             keys: exchange.backups.settings.signing_keys.clone(),
         };
@@ -105,16 +110,16 @@ impl Tree {
             archives: settings.roles.storage,
             clock: Arc::clone(&ports.clock),
             entropy: Arc::clone(&ports.entropy),
-            store: handles.store.clone(),
-            archive: handles.archive.clone(),
-            tallies: handles.sources.table().tallies().clone(),
-            handle: handles.fleet.clone(),
-            stopping: handles.stopping.clone(),
+            store: addresses.store.clone(),
+            archive: addresses.archive.clone(),
+            tallies: addresses.sources.table().tallies().clone(),
+            handle: addresses.fleet.clone(),
+            stopping: addresses.stopping.clone(),
         };
 
         // The last segment and the last status each have their own limit.
         let stop = Shutdown::Stop(2 * STOP_WAIT + Duration::from_secs(1));
-        Some(ChildSpec::new("peers", stop, &handles.fleet.slot, move || (Peers, args.clone())))
+        Some(ChildSpec::new("peers", stop, &addresses.fleet.slot, move || (Peers, args.clone())))
     }
 
     fn key_fetcher(&self) -> Option<ChildSpec> {
@@ -124,22 +129,22 @@ impl Tree {
         let args = KeysArgs {
             client: self.options.key_client.clone()?,
             events: Arc::clone(&self.ports.events),
-            sources: self.handles.sources.table().clone(),
-            store: self.handles.store.clone(),
-            handle: self.handles.keys.clone(),
+            sources: self.addresses.sources.table().clone(),
+            store: self.addresses.store.clone(),
+            handle: self.addresses.keys.clone(),
         };
-        let slot = self.handles.keys.slot();
+        let slot = self.addresses.keys.slot();
         Some(ChildSpec::new("key_fetcher", STOP_KEYS, slot, move || (KeyFetcher, args.clone())))
     }
 
     fn batcher(&self, index: usize) -> ChildSpec {
-        let handle = &self.handles.batchers[index];
+        let handle = &self.addresses.batchers[index];
         let args = BatcherArgs {
             config: self.settings.batcher.clone(),
             version: self.settings.value_version,
             handle: handle.clone(),
-            dispatch: self.handles.dispatch.clone(),
-            writer: self.handles.writer.clone(),
+            dispatch: self.addresses.dispatch.clone(),
+            writer: self.addresses.writer.clone(),
         };
         let id = format!("batcher-{}", index + 1);
         ChildSpec::new(&id, Shutdown::Drain(DRAIN_BATCHER), handle.slot(), move || {

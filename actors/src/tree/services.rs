@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Tree;
-use crate::admin::Admin;
 use crate::archive::catalogue_keeper::{CatalogueKeeper, CatalogueKeeperArgs};
 use crate::archive::compactor::{Compactor, CompactorArgs, LAST_FLUSH};
 use crate::audit::{Audit, AuditArgs};
@@ -119,7 +118,7 @@ impl Tree {
             self.scrubber(),
             self.recounter(),
             self.backlog_counter(),
-            self.handles.readiness.child(),
+            self.addresses.readiness.child(),
         ]);
 
         // After a loss, dispatch ends its own drain, so that it can leave its outcomes to its successor.
@@ -160,7 +159,7 @@ impl Tree {
     }
 
     fn presence(&self) -> impl Iterator<Item = ChildSpec> {
-        let backup = Some(&self.handles.backup).filter(|backup| backup.settings().is_some());
+        let backup = Some(&self.addresses.backup).filter(|backup| backup.settings().is_some());
         self.options.presence.iter().map(move |presence| {
             let id = presence.id;
             let presence = presence.clone();
@@ -174,44 +173,44 @@ impl Tree {
     fn audit(&self) -> ChildSpec {
         let args = AuditArgs {
             config: self.options.audit.clone(),
-            lifetimes: self.handles.lifetimes.subscribe(),
+            lifetimes: self.addresses.lifetimes.subscribe(),
             instance: self.settings.instance.clone(),
             clock: Arc::clone(&self.ports.clock),
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),
-            handle: self.handles.audit.clone(),
+            handle: self.addresses.audit.clone(),
         };
-        let slot = self.handles.audit.slot().clone();
+        let slot = self.addresses.audit.slot().clone();
         ChildSpec::new("audit", Shutdown::Drain(DRAIN_AUDIT), &slot, move || (Audit, args.clone()))
     }
 
     fn backup_children(&self) -> Vec<ChildSpec> {
-        let handles = &self.handles;
+        let addresses = &self.addresses;
         if self.options.is_draining {
             return Vec::new();
         }
-        let Some(settings) = handles.backup.settings() else { return Vec::new() };
+        let Some(settings) = addresses.backup.settings() else { return Vec::new() };
         let args = BackupArgs {
             settings: settings.clone(),
-            lifetimes: self.handles.lifetimes.subscribe(),
+            lifetimes: self.addresses.lifetimes.subscribe(),
             source: CheckpointSource {
-                store: handles.store.clone(),
-                ledger: handles.ledger.clone(),
-                quarantine: handles.quarantine.clone(),
+                store: addresses.store.clone(),
+                ledger: addresses.ledger.clone(),
+                quarantine: addresses.quarantine.clone(),
             },
             writer: self.backup_writer.clone(),
             archive_node: self.writable_archive().map(|archive| archive.config().node.clone()),
             clock: Arc::clone(&self.ports.clock),
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),
-            handle: handles.backup.clone(),
-            publisher: self.publishers.backup.clone(),
-            changes: handles.audit.changes(),
-            stopping: handles.stopping.clone(),
+            handle: addresses.backup.clone(),
+            publisher: self.addresses.backup_publisher.clone(),
+            changes: addresses.audit.changes(),
+            stopping: addresses.stopping.clone(),
         };
         let stop = Shutdown::Stop(settings.final_timeout + BACKUP_STOP_MARGIN);
         let backup =
-            ChildSpec::new("backup", stop, handles.backup.slot(), move || (Backup, args.clone()));
+            ChildSpec::new("backup", stop, addresses.backup.slot(), move || (Backup, args.clone()));
 
         let mut children = vec![backup];
         children.extend(settings.verify_interval.map(|interval| self.backup_verifier(interval)));
@@ -221,31 +220,36 @@ impl Tree {
     fn backup_verifier(&self, interval: Duration) -> ChildSpec {
         let args = BackupVerifierArgs {
             interval,
-            schedule: Schedule::new(META_VERIFIED_AT, None, &self.handles.store, &self.ports.clock),
-            backup: self.handles.backup.clone(),
-            stopping: self.handles.stopping.clone(),
+            schedule: Schedule::new(
+                META_VERIFIED_AT,
+                None,
+                &self.addresses.store,
+                &self.ports.clock,
+            ),
+            backup: self.addresses.backup.clone(),
+            stopping: self.addresses.stopping.clone(),
         };
         let make = move || (BackupVerifier, args.clone());
         ChildSpec::new("backup_verifier", STOP_VERIFIER, &Slot::default(), make)
     }
 
     fn intake(&self) -> Option<ChildSpec> {
-        let handles = &self.handles;
-        let handle = handles.ledger.intake()?;
+        let addresses = &self.addresses;
+        let handle = addresses.ledger.intake()?;
         let slot = Slot::default();
         let args = IntakeArgs {
-            store: handles.store.clone(),
+            store: addresses.store.clone(),
             handle: handle.clone(),
             slot: slot.clone(),
-            ledger: handles.ledger.clone(),
-            mark: handles.mark.clone(),
-            committer: handles.replay_committer(&self.settings),
-            sources: handles.sources.table().clone(),
+            ledger: addresses.ledger.clone(),
+            mark: addresses.mark.clone(),
+            committer: addresses.replay_committer(&self.settings),
+            sources: addresses.sources.table().clone(),
             archive: self.writable_archive(),
-            compactor: handles.archive.clone(),
-            quarantine: handles.quarantine.clone(),
-            backup: handles.backup.clone(),
-            audit: handles.audit.clone(),
+            compactor: addresses.archive.clone(),
+            quarantine: addresses.quarantine.clone(),
+            backup: addresses.backup.clone(),
+            audit: addresses.audit.clone(),
             clock: Arc::clone(&self.ports.clock),
             version: self.settings.value_version,
         };
@@ -254,20 +258,20 @@ impl Tree {
     }
 
     fn publisher(&self) -> Option<ChildSpec> {
-        let Self { ports, settings, handles, .. } = self;
+        let Self { ports, settings, addresses, .. } = self;
         let args = PublisherArgs {
             sinks: self.options.lifecycle.clone()?,
             instance: settings.instance.clone(),
-            lifetimes: self.handles.lifetimes.subscribe(),
+            lifetimes: self.addresses.lifetimes.subscribe(),
             longest_attempt: self.options.longest_attempt(settings),
             attempt_timeout: Duration::from_millis(settings.dispatch.attempt_timeout_ms),
             entropy: Arc::clone(&ports.entropy),
             events: Arc::clone(&ports.events),
-            store: handles.store.clone(),
-            audit: handles.audit.clone(),
-            handle: handles.lifecycle.clone(),
+            store: addresses.store.clone(),
+            audit: addresses.audit.clone(),
+            handle: addresses.lifecycle.clone(),
         };
-        let slot = handles.lifecycle.slot();
+        let slot = addresses.lifecycle.slot();
         Some(ChildSpec::new("lifecycle", STOP_LIFECYCLE, slot, move || (Publisher, args.clone())))
     }
 
@@ -276,18 +280,18 @@ impl Tree {
             configured: Arc::clone(&self.sources.configured),
             setup: self.sources.store.clone()?,
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            dispatch: self.handles.dispatch.clone(),
-            handle: self.handles.sources.clone(),
+            store: self.addresses.store.clone(),
+            dispatch: self.addresses.dispatch.clone(),
+            handle: self.addresses.sources.clone(),
         };
-        let slot = self.handles.sources.slot().clone();
+        let slot = self.addresses.sources.slot().clone();
         let id = "source_store";
         let shutdown = Shutdown::Drain(STOP_SOURCE_STORE);
-        let Some(setup) = self.handles.sources.shared().cloned() else {
+        let Some(setup) = self.addresses.sources.shared().cloned() else {
             return Some(ChildSpec::new(id, shutdown, &slot, move || (SourceStore, args.clone())));
         };
 
-        let responder = Arc::new(Admin::new(self.handles.clone(), self.settings.clone(), ""));
+        let responder = Arc::new(self.admin());
         let args = SharedStoreArgs { local: args, setup, responder };
         Some(ChildSpec::new(id, shutdown, &slot, move || (SharedStore, args.clone())))
     }
@@ -297,10 +301,10 @@ impl Tree {
             settings: settings.clone(),
             clock: Arc::clone(&self.ports.clock),
             entropy: Arc::clone(&self.ports.entropy),
-            store: self.handles.store.clone(),
-            handle: self.handles.routes.clone(),
+            store: self.addresses.store.clone(),
+            handle: self.addresses.routes.clone(),
         };
-        let slot = self.handles.routes.slot().clone();
+        let slot = self.addresses.routes.slot().clone();
         ChildSpec::new("route_store", Shutdown::Drain(STOP_ROUTE_STORE), &slot, move || {
             (RouteStore, args.clone())
         })
@@ -309,10 +313,10 @@ impl Tree {
     pub(super) fn rate_limiter(&self) -> ChildSpec {
         let args = RateLimiterArgs {
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            handle: self.handles.limits.clone(),
+            store: self.addresses.store.clone(),
+            handle: self.addresses.limits.clone(),
         };
-        let slot = self.handles.limits.slot().clone();
+        let slot = self.addresses.limits.slot().clone();
         ChildSpec::new("rate_limiter", Shutdown::Drain(STOP_LIMITS), &slot, move || {
             (RateLimiter, args.clone())
         })
@@ -321,10 +325,10 @@ impl Tree {
     fn quarantine(&self) -> ChildSpec {
         let args = QuarantineArgs {
             config: self.settings.store.clone(),
-            store: self.handles.store.clone(),
-            handle: self.handles.quarantine.clone(),
+            store: self.addresses.store.clone(),
+            handle: self.addresses.quarantine.clone(),
         };
-        let slot = self.handles.quarantine.slot().clone();
+        let slot = self.addresses.quarantine.slot().clone();
         ChildSpec::new("quarantine", Shutdown::Drain(DRAIN_QUARANTINE), &slot, move || {
             (Quarantine, args.clone())
         })
@@ -332,12 +336,12 @@ impl Tree {
 
     fn quarantine_reaper(&self) -> ChildSpec {
         let args = QuarantineReaperArgs {
-            lifetimes: self.handles.lifetimes.subscribe(),
+            lifetimes: self.addresses.lifetimes.subscribe(),
             clock: Arc::clone(&self.ports.clock),
             events: Arc::clone(&self.ports.events),
-            quarantine: self.handles.quarantine.on_behalf_of(&self.handles.audit),
+            quarantine: self.addresses.quarantine.on_behalf_of(&self.addresses.audit),
         };
-        let slot = self.handles.reaper.clone();
+        let slot = self.addresses.reaper.clone();
         ChildSpec::new("quarantine_reaper", Shutdown::Stop(STOP_REAPER), &slot, move || {
             (QuarantineReaper, args.clone())
         })
@@ -357,28 +361,28 @@ impl Tree {
             archive: self.writable_archive()?,
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),
-            handle: self.handles.archive.clone(),
-            stopping: self.handles.stopping.clone(),
+            handle: self.addresses.archive.clone(),
+            stopping: self.addresses.stopping.clone(),
         };
         let make = move || (Compactor, args.clone());
         let stop = Shutdown::Stop(LAST_FLUSH + Duration::from_secs(1));
-        Some(ChildSpec::new("compactor", stop, self.handles.archive.slot(), make))
+        Some(ChildSpec::new("compactor", stop, self.addresses.archive.slot(), make))
     }
 
     fn catalogue_keeper(&self) -> Option<ChildSpec> {
         let args = CatalogueKeeperArgs {
-            archive: self.writable_archive()?.backed_up_by(&self.handles.backup),
+            archive: self.writable_archive()?.backed_up_by(&self.addresses.backup),
             events: Arc::clone(&self.ports.events),
-            compactor: self.handles.archive.clone(),
-            sources: self.handles.sources.table().clone(),
-            stopping: self.handles.stopping.clone(),
+            compactor: self.addresses.archive.clone(),
+            sources: self.addresses.sources.table().clone(),
+            stopping: self.addresses.stopping.clone(),
         };
         let make = move || (CatalogueKeeper, args.clone());
-        Some(ChildSpec::new("catalogue_keeper", STOP_ARCHIVE, &self.handles.archive.keeper, make))
+        Some(ChildSpec::new("catalogue_keeper", STOP_ARCHIVE, &self.addresses.archive.keeper, make))
     }
 
     fn restore_watcher(&self) -> Option<ChildSpec> {
-        let Self { ports, settings, options, handles, .. } = self;
+        let Self { ports, settings, options, addresses, .. } = self;
         if options.backup.is_none() || options.is_draining {
             return None;
         }
@@ -387,29 +391,29 @@ impl Tree {
             instance: settings.instance.clone(),
             version: settings.value_version,
             clock: Arc::clone(&ports.clock),
-            store: handles.store.clone(),
-            committer: handles.replay_committer(settings),
-            sources: handles.sources.table().clone(),
-            compactor: self.writable_archive().map(|_| handles.archive.clone()),
-            audit: handles.audit.clone(),
-            backup: handles.backup.clone(),
-            obstacles: self.publishers.restore_obstacles.clone(),
-            eraser: handles.erases.clone(),
+            store: addresses.store.clone(),
+            committer: addresses.replay_committer(settings),
+            sources: addresses.sources.table().clone(),
+            compactor: self.writable_archive().map(|_| addresses.archive.clone()),
+            audit: addresses.audit.clone(),
+            backup: addresses.backup.clone(),
+            obstacles: self.addresses.restore_obstacles.clone(),
+            eraser: addresses.erases.clone(),
             is_dual: options.intake.is_some(),
-            stopping: handles.stopping.clone(),
+            stopping: addresses.stopping.clone(),
         };
         let make = move || (RestoreWatcher, args.clone());
         Some(ChildSpec::new(
             "restore_watcher",
             STOP_RESTORE_WATCHER,
-            &handles.restore_watcher,
+            &addresses.restore_watcher,
             make,
         ))
     }
 
     /// The claim stores, if this node has leases to end or packs to delete.
     fn swept_stores(&self) -> Option<&ClaimStores> {
-        let stores = self.handles.check_in.as_ref()?.stores();
+        let stores = self.addresses.check_in.as_ref()?.stores();
         let is_swept = self.settings.roles.dispatch || stores.settings().retention_days.is_some();
         // A drained store does not know the leases of the current one.
         (is_swept && !self.options.is_draining).then_some(stores)
@@ -420,45 +424,47 @@ impl Tree {
             stores: self.swept_stores()?.clone(),
             clock: Arc::clone(&self.ports.clock),
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
+            store: self.addresses.store.clone(),
         };
-        let slot = self.handles.claim_sweeper.slot();
+        let slot = self.addresses.claim_sweeper.slot();
         Some(ChildSpec::new("claim_sweeper", STOP_CLAIM_SWEEPER, slot, move || {
             (Sweeper, args.clone())
         }))
     }
 
     fn eraser(&self) -> ChildSpec {
-        let Self { handles, settings, .. } = self;
+        let Self { addresses, settings, .. } = self;
         let roles = settings.roles;
         let args = EraserArgs {
             ingest: settings.ingest.clone(),
             longest_attempt: self.options.longest_attempt(settings),
             clock: Arc::clone(&self.ports.clock),
             events: Arc::clone(&self.ports.events),
-            store: handles.store.clone(),
-            mark: handles.mark.clone(),
-            writer: handles.writer.clone(),
-            audit: handles.audit.clone(),
-            backup: handles.backup.clone(),
-            peers: crate::handles::peer_reader(&self.ports, &self.options),
-            fleet: handles.fleet.clone(),
+            store: addresses.store.clone(),
+            mark: addresses.mark.clone(),
+            writer: addresses.writer.clone(),
+            audit: addresses.audit.clone(),
+            backup: addresses.backup.clone(),
+            peers: super::addresses::peer_reader(&self.ports, &self.options),
+            fleet: addresses.fleet.clone(),
             engine: Arc::clone(&self.ports.engine),
             is_draining: self.options.is_draining,
-            sources: self.sources.store.is_some().then(|| handles.sources.clone()),
-            routes: (roles.edge && settings.routes.is_some()).then(|| handles.routes.clone()),
-            limits: roles.edge.then(|| handles.limits.clone()),
-            quarantine: roles.edge.then(|| handles.quarantine.clone()),
-            direct: handles.direct.clone(),
-            dispatch: roles.dispatch.then(|| handles.dispatch.clone()),
-            replays: roles.dispatch.then(|| handles.replays.clone()),
-            compactor: self.writable_archive().map(|_| handles.archive.clone()),
-            check_in: handles.check_in.clone(),
-            claim_sweeper: self.swept_stores().map(|_| handles.claim_sweeper.clone()),
-            stopping: handles.stopping.clone(),
-            handle: handles.erases.clone(),
+            sources: self.sources.store.is_some().then(|| addresses.sources.clone()),
+            routes: (roles.edge && settings.routes.is_some()).then(|| addresses.routes.clone()),
+            limits: roles.edge.then(|| addresses.limits.clone()),
+            quarantine: roles.edge.then(|| addresses.quarantine.clone()),
+            direct: addresses.direct.clone(),
+            dispatch: roles.dispatch.then(|| addresses.dispatch.clone()),
+            replays: roles.dispatch.then(|| addresses.replays.clone()),
+            compactor: self.writable_archive().map(|_| addresses.archive.clone()),
+            check_in: addresses.check_in.clone(),
+            claim_sweeper: self.swept_stores().map(|_| addresses.claim_sweeper.clone()),
+            stopping: addresses.stopping.clone(),
+            handle: addresses.erases.clone(),
         };
-        ChildSpec::new("eraser", STOP_ERASER, handles.erases.slot(), move || (Eraser, args.clone()))
+        ChildSpec::new("eraser", STOP_ERASER, addresses.erases.slot(), move || {
+            (Eraser, args.clone())
+        })
     }
 
     fn skip_listing(&self) -> SkipListing {
@@ -478,33 +484,33 @@ impl Tree {
         let drain = Duration::from_millis(config.attempt_timeout_ms);
         let args = DispatchArgs {
             config,
-            lifetimes: self.handles.lifetimes.subscribe(),
+            lifetimes: self.addresses.lifetimes.subscribe(),
             longest_attempt: self.options.longest_attempt(&self.settings),
             max_waiting_requests: self.options.max_waiting_requests(),
             max_linger: self.settings.batcher.max_linger(),
             instance: self.settings.instance.clone(),
-            clock: Arc::clone(&self.handles.steady),
+            clock: Arc::clone(&self.addresses.steady),
             wall_clock: Arc::clone(&self.ports.clock),
             cpu: Arc::clone(&self.ports.cpu),
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            mark: self.handles.mark.clone(),
-            syncer: self.handles.syncer.clone(),
-            sources: self.handles.sources.table().clone(),
+            store: self.addresses.store.clone(),
+            mark: self.addresses.mark.clone(),
+            syncer: self.addresses.syncer.clone(),
+            sources: self.addresses.sources.table().clone(),
             url_tenants: self.settings.ingest.routing == Routing::TenantPath,
             version: self.settings.value_version,
-            handle: self.handles.dispatch.clone(),
-            check_in: self.handles.check_in.clone(),
+            handle: self.addresses.dispatch.clone(),
+            check_in: self.addresses.check_in.clone(),
             skip_listing: self.skip_listing(),
         };
-        let slot = self.handles.dispatch.slot().clone();
+        let slot = self.addresses.dispatch.slot().clone();
         ChildSpec::new(DISPATCH, Shutdown::Drain(drain), &slot, move || (Dispatch, args.clone()))
             .on(self.ports.cpu.dispatch_workers())
     }
 
     fn replayer(&self) -> ChildSpec {
-        let Self { ports, settings, handles, .. } = self;
+        let Self { ports, settings, addresses, .. } = self;
         let args = ReplayerArgs {
             has_edge: settings.roles.edge,
             has_compactor: self.writable_archive().is_some(),
@@ -516,20 +522,20 @@ impl Tree {
             cpu: Arc::clone(&ports.cpu),
             entropy: Arc::clone(&ports.entropy),
             events: Arc::clone(&ports.events),
-            store: handles.store.clone(),
-            sources: handles.sources.table().clone(),
-            committer: handles.replay_committer(settings),
-            dispatch: handles.dispatch.clone(),
-            dlq: handles.dlq.clone(),
-            archive: handles.archive.clone(),
-            quarantine: handles.quarantine.clone(),
-            keys: handles.keys.clone(),
-            audit: handles.audit.clone(),
-            lifecycle: handles.lifecycle.clone(),
-            search: Arc::new(Admin::new(handles.clone(), settings.clone(), "")),
-            handle: handles.replays.clone(),
+            store: addresses.store.clone(),
+            sources: addresses.sources.table().clone(),
+            committer: addresses.replay_committer(settings),
+            dispatch: addresses.dispatch.clone(),
+            dlq: addresses.dlq.clone(),
+            archive: addresses.archive.clone(),
+            quarantine: addresses.quarantine.clone(),
+            keys: addresses.keys.clone(),
+            audit: addresses.audit.clone(),
+            lifecycle: addresses.lifecycle.clone(),
+            search: Arc::new(self.admin()),
+            handle: addresses.replays.clone(),
         };
-        ChildSpec::new("replayer", STOP_REPLAYER, handles.replays.slot(), move || {
+        ChildSpec::new("replayer", STOP_REPLAYER, addresses.replays.slot(), move || {
             (Replayer, args.clone())
         })
     }
@@ -537,11 +543,11 @@ impl Tree {
     fn dlq_reaper(&self) -> ChildSpec {
         let args = DlqReaperArgs {
             config: self.options.dlq.clone(),
-            lifetimes: self.handles.lifetimes.subscribe(),
-            archives: self.settings.roles.storage && self.handles.archive.archive().is_some(),
+            lifetimes: self.addresses.lifetimes.subscribe(),
+            archives: self.settings.roles.storage && self.addresses.archive.archive().is_some(),
             clock: Arc::clone(&self.ports.clock),
-            evictor: self.handles.evictor(),
-            handle: self.handles.dlq.clone(),
+            evictor: self.addresses.evictor(),
+            handle: self.addresses.dlq.clone(),
         };
         ChildSpec::new("dlq_reaper", STOP_DLQ_REAPER, &Slot::default(), move || {
             (DlqReaper, args.clone())
@@ -552,10 +558,10 @@ impl Tree {
         let slot = Slot::default();
         let args = DedupeSweeperArgs {
             config: self.settings.dedupe.clone(),
-            clock: Arc::clone(&self.handles.steady),
+            clock: Arc::clone(&self.addresses.steady),
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            writer: self.handles.writer.clone(),
+            store: self.addresses.store.clone(),
+            writer: self.addresses.writer.clone(),
         };
         let shutdown = Shutdown::Stop(STOP_SWEEPER);
         ChildSpec::new("dedupe_sweeper", shutdown, &slot, move || (DedupeSweeper, args.clone()))
@@ -563,11 +569,11 @@ impl Tree {
 
     fn history_sweeper(&self) -> ChildSpec {
         let args = HistorySweeperArgs {
-            lifetimes: self.handles.lifetimes.subscribe(),
+            lifetimes: self.addresses.lifetimes.subscribe(),
             clock: Arc::clone(&self.ports.clock),
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            oldest_ms: self.handles.history_oldest_ms.clone(),
+            store: self.addresses.store.clone(),
+            oldest_ms: self.addresses.history_oldest_ms.clone(),
         };
         let stop = Shutdown::Stop(STOP_SWEEPER);
         let make = move || (HistorySweeper, args.clone());
@@ -575,20 +581,20 @@ impl Tree {
     }
 
     fn scrubber(&self) -> ChildSpec {
-        let mut handle = self.handles.scrub.clone();
+        let mut handle = self.addresses.scrub.clone();
         handle.schedule = Some(Schedule::new(
             META_SCRUBBED_AT,
             Some(META_SCRUB_POSITION),
-            &self.handles.store,
+            &self.addresses.store,
             &self.ports.clock,
         ));
         let args = ScrubberArgs {
             config: self.settings.store.clone(),
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
+            store: self.addresses.store.clone(),
             handle,
         };
-        let slot = self.handles.scrub.slot().clone();
+        let slot = self.addresses.scrub.slot().clone();
         ChildSpec::new("scrubber", Shutdown::Stop(STOP_SCRUBBER), &slot, move || {
             (Scrubber, args.clone())
         })
@@ -597,10 +603,10 @@ impl Tree {
     fn recounter(&self) -> ChildSpec {
         let args = RecounterArgs {
             events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            handle: self.handles.recount.clone(),
+            store: self.addresses.store.clone(),
+            handle: self.addresses.recount.clone(),
         };
-        let slot = self.handles.recount.slot().clone();
+        let slot = self.addresses.recount.slot().clone();
         ChildSpec::new("recounter", Shutdown::Stop(STOP_RECOUNTER), &slot, move || {
             (Recounter, args.clone())
         })
@@ -609,14 +615,14 @@ impl Tree {
     fn backlog_counter(&self) -> ChildSpec {
         let args = BacklogCounterArgs {
             clock: Arc::clone(&self.ports.clock),
-            store: self.handles.store.clone(),
-            handle: self.handles.backlogs.measuring(
-                &self.handles.quarantine,
-                self.handles.sources.table(),
+            store: self.addresses.store.clone(),
+            handle: self.addresses.backlogs.measuring(
+                &self.addresses.quarantine,
+                self.addresses.sources.table(),
                 self.options.health.late_after,
             ),
         };
-        let slot = self.handles.backlogs.slot().clone();
+        let slot = self.addresses.backlogs.slot().clone();
         ChildSpec::new("backlog_counter", Shutdown::Stop(STOP_BACKLOG_COUNTER), &slot, move || {
             (BacklogCounter, args.clone())
         })

@@ -14,16 +14,20 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use crate::dispatch::inspect::backlog::{Backlogs, CountScope};
+use crate::dispatch::SinkRef;
+use crate::dispatch::inspect::backlog::{Backlog, Backlogs, CountScope};
 use crate::edge::QuarantineHandle;
 use crate::model::units::millis;
 use crate::ports::Clock;
-use crate::sources::SourceTable;
+use crate::sources::{SourceSet, SourceTable};
 use crate::store::{Changes, StoreHandle};
 use crate::supervision::{Crash, Slot, told_to_crash};
 
 /// A count that takes longer than this is slow.
 const SLOW: Duration = Duration::from_millis(100);
+
+/// The longest wait of a request for a new count.
+const COUNT_WAIT: Duration = Duration::from_secs(2);
 
 /// The longest wait for a new count while counts are slow.
 const WAIT_WHILE_SLOW: Duration = Duration::from_millis(10);
@@ -101,6 +105,19 @@ impl BacklogHandle {
         let limit = if is_slow { WAIT_WHILE_SLOW } else { limit };
         let _ = timeout(limit, self.slot.call(BacklogCounterMsg::Count)).await;
         self.last.borrow().counted.clone()
+    }
+
+    /// Returns the backlog of a current sink from a new count. Returns `None` if the sink or the count is missing.
+    pub async fn of_sink(
+        &self,
+        sources: &SourceSet,
+        source_id: &str,
+        sink_id: &str,
+    ) -> Option<Backlog> {
+        let source = sources.sources.get(source_id)?;
+        let sink = SinkRef::all(source).find(|sink| sink.id() == sink_id)?;
+        let backlogs = self.latest(COUNT_WAIT).await?;
+        Some(backlogs.by_sink(sources).get(&(source_id, sink.index)).copied().unwrap_or_default())
     }
 
     /// Returns the reason that the latest count cannot be relied on.

@@ -19,14 +19,14 @@ use ankusa_actors::ports::sim::{Fault, SimOp};
 use ankusa_actors::queue::CommitAnswer;
 use serde_json::{Value, json};
 
-fn admin(bench: &Bench, node: &Node) -> Admin {
-    Admin::new(node.handles().clone(), bench.settings.clone(), "1.2.3")
+fn admin(node: &Node) -> Admin {
+    node.handles().admin.clone()
 }
 
 /// Closes the store and keeps it closed for five seconds.
 async fn close_store(bench: &Bench, node: &Node) {
     bench.disk.fail(Fault::refuse(SimOp::Open, FailureClass::NoSpace));
-    node.handles().store.reopen().await.unwrap_err();
+    node.addresses().store.reopen().await.unwrap_err();
 }
 
 /// Returns every line of a dump, and the number of pages.
@@ -59,7 +59,7 @@ async fn a_dump_is_every_row_of_every_family_once_and_says_how_many_there_were()
     for sent in sent {
         assert!(matches!(sent.await.unwrap(), CommitAnswer::Committed(_)));
     }
-    let (mut lines, pages) = dump(&admin(&bench, &node)).await;
+    let (mut lines, pages) = dump(&admin(&node)).await;
     let end = lines.pop().unwrap();
     let of_family = |cf: Cf| {
         let rows = bench.disk.rows(cf).into_iter();
@@ -86,7 +86,7 @@ async fn a_page_of_a_dump_is_bounded_in_bytes_too() {
     for _ in 0..6 {
         bench.acked(&node, "acme", &body).await;
     }
-    let (lines, pages) = dump(&admin(&bench, &node)).await;
+    let (lines, pages) = dump(&admin(&node)).await;
     assert_eq!(lines.iter().filter(|line| line["cf"] == "hooks").count(), 6);
     assert_eq!(pages, Cf::ALL.len() + 1 + 1, "two for the hooks");
 }
@@ -96,7 +96,7 @@ async fn a_dump_of_a_closed_store_is_an_error_and_not_an_empty_one() {
     let bench = Bench::default();
     let node = bench.start().await;
     close_store(&bench, &node).await;
-    let refused = admin(&bench, &node).dump(DumpCursor::default()).await.unwrap_err();
+    let refused = admin(&node).dump(DumpCursor::default()).await.unwrap_err();
     assert!(matches!(refused, AdminError::StoreUnavailable(_)));
     assert_eq!(refused.to_string(), "store_unavailable");
 }
@@ -109,7 +109,7 @@ fn seqs(answer: &Value) -> Vec<u64> {
 async fn hooks_are_listed_behind_the_last_one_seen_and_never_past_the_synced_mark() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     for body in ["one", "two", "three"] {
         bench.acked(&node, "acme", body).await;
     }
@@ -139,7 +139,7 @@ async fn a_list_of_hooks_is_bounded_whatever_is_asked_for() {
     for sent in sent {
         sent.await.unwrap();
     }
-    let answer = admin(&bench, &node).hooks(Seq(0), usize::MAX).await.unwrap();
+    let answer = admin(&node).hooks(Seq(0), usize::MAX).await.unwrap();
     assert_eq!((seqs(&answer).len(), &answer["more"]), (1_000, &json!(true)));
 }
 
@@ -154,7 +154,7 @@ async fn a_listed_hook_is_everything_but_its_body() {
     let mut nobodys = bench.hook("acme", "");
     nobodys.envelope.tenant_id = None;
     bench.send(&node, nobodys).await;
-    let answer = admin(&bench, &node).hooks(Seq(0), 10).await.unwrap();
+    let answer = admin(&node).hooks(Seq(0), 10).await.unwrap();
     let expected = json!({
         "seq": 1,
         "id": id.as_str(),
@@ -181,12 +181,12 @@ async fn a_hook_that_cannot_be_read_is_named_and_never_left_out() {
     }
     let mut damage = Batch::default();
     damage.put(Cf::Hooks, &HookKey(Seq(2)).encode(), b"rotten");
-    node.handles().store.apply(damage, Lane::Background).await.unwrap();
-    let refused = admin(&bench, &node).hooks(Seq(0), 10).await.unwrap_err();
+    node.addresses().store.apply(damage, Lane::Background).await.unwrap();
+    let refused = admin(&node).hooks(Seq(0), 10).await.unwrap_err();
     let AdminError::CorruptValue { family, key, reason } = refused else { panic!("{refused:?}") };
     assert_eq!((family, key.as_str()), ("hooks", "0000000000000002"));
     assert!(!reason.is_empty());
-    let first = admin(&bench, &node).hooks(Seq(0), 1).await.unwrap();
+    let first = admin(&node).hooks(Seq(0), 1).await.unwrap();
     assert_eq!(seqs(&first), [1]);
 }
 
@@ -195,7 +195,7 @@ async fn the_status_is_what_a_person_reads_first() {
     let mut bench = Bench::default();
     bench.settings.roles.storage = true;
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     for body in ["one", "two"] {
         bench.acked(&node, "acme", body).await;
     }
@@ -203,7 +203,7 @@ async fn the_status_is_what_a_person_reads_first() {
     let value_bytes: usize = bench.disk.rows(Cf::Hooks).iter().map(|(_, value)| value.len()).sum();
     let expected = json!({
         "instance": "test",
-        "version": "1.2.3",
+        "version": env!("CARGO_PKG_VERSION"),
         "roles": ["edge", "storage"],
         "uptime_ms": 3_000,
         "draining": false,
@@ -260,7 +260,7 @@ async fn the_status_is_what_a_person_reads_first() {
 async fn the_status_shows_what_is_under_way_and_what_is_being_fenced() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     bench.disk.slow(SimOp::Sync, Duration::from_millis(500));
     bench.disk.fail(Fault::refuse(SimOp::Sync, FailureClass::IoError));
     bench.disk.fail(Fault::refuse(SimOp::Probe, FailureClass::ReadOnly).until_healed());
@@ -303,7 +303,7 @@ async fn the_status_shows_what_is_under_way_and_what_is_being_fenced() {
 async fn while_the_store_is_closed_what_it_would_say_is_null_and_the_rest_is_there() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     bench.acked(&node, "acme", "one").await;
     close_store(&bench, &node).await;
     millis(1_000).await;
@@ -337,7 +337,7 @@ async fn the_wal_is_sizes_and_the_next_seq() {
         .map(|(key, value)| key.len() + value.len())
         .sum();
     let wal = json!({"next_seq": 2, "hooks": 1, "deliveries": 1, "disk_bytes": disk_bytes});
-    assert_eq!(admin(&bench, &node).wal().await, json!({"instance": "test", "wal": wal}));
+    assert_eq!(admin(&node).wal().await, json!({"instance": "test", "wal": wal}));
 }
 
 /// The `/ready` response for a store that fails with `class`. A full disk is reported as an additional failure.
@@ -356,7 +356,7 @@ async fn ready_names_the_class_of_whatever_is_wrong() {
     for class in FailureClass::ALL {
         let bench = Bench::default();
         let node = bench.start().await;
-        let admin = admin(&bench, &node);
+        let admin = admin(&node);
         let fine = json!({"status": "ready", "instance": "test", "store": "ok", "disk": "ok"});
         assert_eq!(admin.ready().await, (true, fine.clone()));
         secs(1).await;
@@ -365,7 +365,7 @@ async fn ready_names_the_class_of_whatever_is_wrong() {
         millis(1).await;
         assert_eq!(admin.ready().await, (true, fine), "the store has been reopened");
         bench.disk.fail(Fault::refuse(SimOp::Open, class));
-        node.handles().store.reopen().await.unwrap_err();
+        node.addresses().store.reopen().await.unwrap_err();
         assert_eq!(admin.ready().await, (false, failing("unavailable", class)));
         node.announce_stop();
         assert_eq!(admin.ready().await, (false, failing("draining", class)));
@@ -378,14 +378,14 @@ async fn a_node_that_drains_and_has_nothing_wrong_says_so() {
     let node = bench.start().await;
     node.announce_stop();
     let draining = json!({"status": "draining", "instance": "test", "store": "ok", "disk": "ok"});
-    assert_eq!(admin(&bench, &node).ready().await, (false, draining));
+    assert_eq!(admin(&node).ready().await, (false, draining));
 }
 
 #[tokio::test(start_paused = true)]
 async fn ready_is_no_while_the_writer_cannot_read_its_state_though_the_store_takes_writes() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     let unreadable = Fault::refuse(SimOp::Read, FailureClass::Corruption);
     bench.disk.fail(unreadable.until_healed());
     admin.crash("writer").unwrap();
@@ -402,18 +402,18 @@ async fn ready_is_no_while_the_writer_cannot_read_its_state_though_the_store_tak
 async fn health_is_green_whatever_the_store_does() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     close_store(&bench, &node).await;
-    let health = json!({"status": "ok", "instance": "test", "version": "1.2.3", "roles": ["edge"]});
-    assert_eq!(admin.health(), health);
-    assert_eq!(admin.ingest_health(), json!({"status": "ok", "instance": "test"}));
+    let health = json!({"status": "ok", "instance": "test", "version": env!("CARGO_PKG_VERSION"), "roles": ["edge"]});
+    assert_eq!(admin.liveness(), health);
+    assert_eq!(admin.health.ready.ingest_health(), json!({"status": "ok", "instance": "test"}));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_tree_is_shown_as_the_board_has_it() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     secs(10).await;
     admin.crash("writer").unwrap();
     secs(5).await;
@@ -440,7 +440,7 @@ async fn the_tree_is_shown_as_the_board_has_it() {
 async fn a_child_that_is_not_there_cannot_be_crashed() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let refused = admin(&bench, &node).crash("nobody").unwrap_err();
+    let refused = admin(&node).crash("nobody").unwrap_err();
     assert_eq!(refused, AdminError::NoSuchChild("nobody".to_owned()));
 }
 
@@ -448,7 +448,7 @@ async fn a_child_that_is_not_there_cannot_be_crashed() {
 async fn dead_letters_of_a_node_that_does_not_dispatch_are_no_empty_list() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let refused = admin(&bench, &node).dlq(&DeadFilter::default(), None, 10).await.unwrap_err();
+    let refused = admin(&node).dlq(&DeadFilter::default(), None, 10).await.unwrap_err();
     assert_eq!(refused, AdminError::RoleNotEnabled("dispatch"));
 }
 
@@ -471,7 +471,7 @@ async fn a_purge_of_many_rows_answers_now_and_then_and_goes_on_with_its_cursor()
     // Their source is not configured, so rows that dispatch claims meanwhile are dead-lettered, and still purged.
     bench.settings.roles.dispatch = true;
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     let first = admin.purge("acme", &all_states(), None).await.unwrap();
     let count = |told: &Value| -> u64 {
         let purged = told["purged"].as_object().unwrap();
@@ -493,7 +493,7 @@ async fn what_cannot_be_purged_is_refused_by_name() {
     bench.acked(&node, "acme", "one").await;
     let purge = async |tenant: &str, states: BTreeSet<Purgeable>, cursor: Option<&str>| {
         let cursor = cursor.map(|cursor| cursor.parse().unwrap());
-        admin(&bench, &node).purge(tenant, &states, cursor).await.unwrap_err()
+        admin(&node).purge(tenant, &states, cursor).await.unwrap_err()
     };
     assert_eq!(purge("acme", all_states(), None).await, AdminError::RoleNotEnabled("dispatch"));
     assert!(node.stop(Duration::from_secs(60)).await);
@@ -501,7 +501,7 @@ async fn what_cannot_be_purged_is_refused_by_name() {
     let node = bench.start().await;
     let purge = async |tenant: &str, states: BTreeSet<Purgeable>, cursor: Option<&str>| {
         let cursor = cursor.map(|cursor| cursor.parse().unwrap());
-        admin(&bench, &node).purge(tenant, &states, cursor).await.unwrap_err()
+        admin(&node).purge(tenant, &states, cursor).await.unwrap_err()
     };
     let nobody = AdminError::TenantNotFound("nobody".to_owned());
     assert_eq!(purge("nobody", all_states(), None).await, nobody);
@@ -510,7 +510,7 @@ async fn what_cannot_be_purged_is_refused_by_name() {
     let dead = BTreeSet::from([Purgeable::Dead]);
     let other = Some("9.9.0.0.pending.44");
     assert_eq!(purge("acme", dead.clone(), other).await, AdminError::InvalidFilter("cursor"));
-    node.handles().dispatch.slot().get().unwrap().kill();
+    node.addresses().dispatch.slot().get().unwrap().kill();
     millis(0).await;
     let killed = purge("acme", dead, None).await;
     assert_eq!(killed, AdminError::DispatchUnavailable);
@@ -521,7 +521,7 @@ async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
     let mut bench = Bench::default();
     bench.settings.roles.dispatch = true;
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     let mut replay = std::pin::pin!(admin.replay(Default::default()));
     // Send the request to dispatch, but do not read the reply until the store has been reopened.
     tokio::select! {
@@ -530,7 +530,7 @@ async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
         () = std::future::ready(()) => {}
     }
     secs(10).await;
-    node.handles().store.reopen().await.unwrap();
+    node.addresses().store.reopen().await.unwrap();
     let reopened =
         AdminError::StoreUnavailable("the store was reopened during the request".to_owned());
     assert_eq!(replay.await, Err(reopened));
@@ -540,7 +540,7 @@ async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
 async fn the_tenants_with_the_most_pending_are_told_first_however_many_there_are() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     assert_eq!(admin.most_pending(3).await.unwrap(), []);
     // The ordinals 1,000 and 1,001 are read in different chunks.
     for tenant in (1..=1_001).chain([1_001, 1_001, 1_000]) {

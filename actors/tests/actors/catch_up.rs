@@ -131,12 +131,12 @@ fn setup() -> (Bench, Arc<GitHub>) {
     (bench, github)
 }
 
-fn admin(bench: &Bench, node: &Node) -> Admin {
-    Admin::new(node.handles().clone(), bench.settings.clone(), "")
+fn admin(node: &Node) -> Admin {
+    node.handles().admin.clone()
 }
 
-fn status(bench: &Bench, node: &Node) -> CatchUpStatus {
-    admin(bench, node).catch_up_status()[0].clone()
+fn status(node: &Node) -> CatchUpStatus {
+    admin(node).catch_up_status()[0].clone()
 }
 
 fn since(since_ms: u64) -> RunOptions {
@@ -148,7 +148,7 @@ fn since(since_ms: u64) -> RunOptions {
 async fn put(node: &Node, key: &[u8], value: &[u8]) {
     let mut batch = Batch::default();
     batch.put(Cf::Default, key, value);
-    node.handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
 }
 
 async fn store_hook(bench: &Bench, node: &Node, guid: &'static str) {
@@ -166,7 +166,7 @@ async fn each_hook_without_a_success_is_requested_once_oldest_first() {
     let node = bench.start().await;
     secs(NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "a c e");
-    let CatchUpStatus { state, missing, requested, .. } = status(&bench, &node);
+    let CatchUpStatus { state, missing, requested, .. } = status(&node);
     assert_eq!((state, missing, requested), (CatchUpActivity::Ok, 0, 3));
 }
 
@@ -197,19 +197,16 @@ async fn a_long_listing_delays_no_hook_and_continues_after_a_crash() {
     let node = bench.start().await;
     secs(15).await;
     assert_eq!(github.redelivered(), "newest");
-    let run = admin(&bench, &node).catch_up("src", RunOptions::default()).await.unwrap();
+    let run = admin(&node).catch_up("src", RunOptions::default()).await.unwrap();
     assert!(run["unchecked"].is_object(), "{run}");
     github.send_hooks(&[("meanwhile", 502)]);
     secs(NEXT_LISTING_S).await;
-    assert_eq!(
-        (&*github.redelivered(), status(&bench, &node).listed_at),
-        ("newest meanwhile", None)
-    );
-    assert!(node.handles().board.crash("catch_up"));
+    assert_eq!((&*github.redelivered(), status(&node).listed_at), ("newest meanwhile", None));
+    assert!(node.addresses().board.crash("catch_up"));
     secs(750).await;
     assert_eq!(github.redelivered(), "newest meanwhile oldest");
     secs(NEXT_LISTING_S).await;
-    let CatchUpStatus { state, missing, gap_to_at, listed_at, .. } = status(&bench, &node);
+    let CatchUpStatus { state, missing, gap_to_at, listed_at, .. } = status(&node);
     assert_eq!(
         (state, missing, gap_to_at, listed_at.is_some()),
         (CatchUpActivity::Ok, 0, None, true)
@@ -227,7 +224,7 @@ async fn interrupted_runs_keep_their_options_and_their_gap_and_delay_no_new_hook
     store_hook(&bench, &node, "kept").await;
     github.skip_hours(1);
     secs(NEXT_LISTING_S).await;
-    let (admin, mut options) = (admin(&bench, &node), since(EPOCH_MS));
+    let (admin, mut options) = (admin(&node), since(EPOCH_MS));
     options.includes_accepted = true;
     for _ in 0..3 {
         assert!(
@@ -241,9 +238,9 @@ async fn interrupted_runs_keep_their_options_and_their_gap_and_delay_no_new_hook
     }
     assert!(matches!(admin.catch_up("src", options).await, Err(RunError::Conflict(_))));
     github.send_hooks(&[("new", 502)]);
-    assert!(node.handles().board.crash("catch_up"));
+    assert!(node.addresses().board.crash("catch_up"));
     secs(20).await;
-    assert_eq!((&*github.redelivered(), status(&bench, &node).gap_to_at.is_some()), ("new", true));
+    assert_eq!((&*github.redelivered(), status(&node).gap_to_at.is_some()), ("new", true));
     secs(700).await;
     assert!(github.redelivered().starts_with("new lost"), "{}", github.redelivered());
 }
@@ -257,8 +254,8 @@ async fn a_long_listing_continues_after_one_rejection() {
         github.log().last_page_error = error;
         let node = bench.start().await;
         secs(1).await;
-        while status(&bench, &node).listed_at.is_none() {
-            if status(&bench, &node).error.is_some() {
+        while status(&node).listed_at.is_none() {
+            if status(&node).error.is_some() {
                 github.log().last_page_error = None;
             }
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
@@ -275,15 +272,15 @@ async fn a_long_listing_whose_cursor_is_rejected_starts_again() {
     github.log().last_page_error = Some(422);
     let node = bench.start().await;
     secs(100).await;
-    assert_eq!((&*github.redelivered(), status(&bench, &node).listed_at), ("newest", None));
+    assert_eq!((&*github.redelivered(), status(&node).listed_at), ("newest", None));
     for _ in 0..60 {
-        assert_eq!(status(&bench, &node).state, CatchUpActivity::Failing);
+        assert_eq!(status(&node).state, CatchUpActivity::Failing);
         secs(1).await;
     }
     github.log().last_page_error = None;
     secs(NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "newest oldest");
-    assert!(status(&bench, &node).listed_at.is_some());
+    assert!(status(&node).listed_at.is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -291,14 +288,14 @@ async fn deliveries_that_expire_during_a_long_listing_are_a_gap() {
     let (bench, github) = setup();
     let node = bench.start().await;
     secs(3).await;
-    let known_ms = status(&bench, &node).listed_at;
+    let known_ms = status(&node).listed_at;
     long_log(&github, 100);
     github.skip_hours(70);
     secs(30).await;
-    assert_eq!(status(&bench, &node).gap_from_at, None);
+    assert_eq!(status(&node).gap_from_at, None);
     github.skip_hours(2);
     secs(100).await;
-    assert_eq!(status(&bench, &node).gap_from_at, known_ms);
+    assert_eq!(status(&node).gap_from_at, known_ms);
 }
 
 #[tokio::test(start_paused = true)]
@@ -309,7 +306,7 @@ async fn a_crash_at_any_moment_skips_no_hook() {
         github.skip_hours(1);
         let node = bench.start().await;
         secs(crash_after_s).await;
-        assert!(node.handles().board.crash("catch_up"));
+        assert!(node.addresses().board.crash("catch_up"));
         secs(60).await;
         assert_eq!(github.redelivered(), "a b c d e", "after {crash_after_s} s");
     }
@@ -347,14 +344,14 @@ async fn a_hook_is_abandoned_after_three_days_or_a_413_until_an_operator_retries
         secs(if hours > 0 { NEXT_LISTING_S } else { 0 }).await;
         assert_eq!(github.redelivered(), vec!["a"; tries].join(" "));
     }
-    let CatchUpStatus { missing, abandoned, .. } = status(&bench, &node);
+    let CatchUpStatus { missing, abandoned, .. } = status(&node);
     assert_eq!((missing, abandoned), (0, 1), "the other was abandoned more than a day ago");
 
     github.log().outcome = Some(201);
-    let result = admin(&bench, &node).catch_up("src", since(EPOCH_MS)).await.unwrap();
+    let result = admin(&node).catch_up("src", since(EPOCH_MS)).await.unwrap();
     assert_eq!(result["total"], 2);
     secs(NEXT_LISTING_S).await;
-    let CatchUpStatus { missing, abandoned, requested, .. } = status(&bench, &node);
+    let CatchUpStatus { missing, abandoned, requested, .. } = status(&node);
     assert_eq!((missing, abandoned, requested), (0, 0, 10));
 }
 
@@ -365,13 +362,13 @@ async fn abandoned_hooks_and_gaps_stay_listed_after_their_rows_have_aged_out() {
     let node = bench.start().await;
     secs(60).await;
     github.skip_hours(100);
-    let result = admin(&bench, &node).catch_up("src", RunOptions::default()).await.unwrap();
+    let result = admin(&node).catch_up("src", RunOptions::default()).await.unwrap();
     assert!(result["unchecked"]["from_at"].is_u64(), "{result}");
     github.skip_hours(30);
     secs(NEXT_LISTING_S).await;
-    let CatchUpStatus { abandoned, gap_to_at, .. } = status(&bench, &node);
+    let CatchUpStatus { abandoned, gap_to_at, .. } = status(&node);
     assert_eq!((abandoned, gap_to_at), (0, None));
-    let items = admin(&bench, &node).check(Probe::Skip).await.findings.items(|_| true);
+    let items = admin(&node).check(Probe::Skip).await.findings.items(|_| true);
     let ids: Vec<_> = items.iter().map(|item| item.id.as_str()).collect();
     assert_eq!(ids, ["catch_up_abandoned:src", "catch_up_gap:src"]);
 }
@@ -382,9 +379,9 @@ async fn an_abandoned_hook_stays_listed_after_its_source_is_removed() {
     github.send_hooks(&[("large", 413)]);
     let node = bench.start().await;
     secs(60).await;
-    admin(&bench, &node).reconfigure(&Sources::default(), &bench.settings.rate_limits);
+    admin(&node).reconfigure(&Sources::default(), &bench.settings.rate_limits);
     secs(60).await;
-    let items = admin(&bench, &node).check(Probe::Skip).await.findings.items(|_| true);
+    let items = admin(&node).check(Probe::Skip).await.findings.items(|_| true);
     assert_eq!(items[0].id, "catch_up_abandoned:src");
 }
 
@@ -408,7 +405,7 @@ async fn after_a_restore_a_success_counts_only_with_its_dedupe_key() {
     // The redeliveries leave no key, as if another node had received them.
     secs(4 * NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "lost lost_later");
-    assert_eq!(status(&bench, &node).missing, 0);
+    assert_eq!(status(&node).missing, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -420,7 +417,7 @@ async fn a_dry_run_lists_accepted_hooks_without_a_key_and_a_run_requests_them() 
     store_hook(&bench, &node, "scoped@6b86b273ca1bbdca").await;
     store_hook(&bench, &node, "lost@d4735e3a98fc1c14").await;
     github.send_hooks(&[("kept", 201), ("scoped", 201), ("lost", 201)]);
-    let (admin, mut options) = (admin(&bench, &node), since(EPOCH_MS));
+    let (admin, mut options) = (admin(&node), since(EPOCH_MS));
     (options.includes_accepted, options.is_dry_run) = (true, true);
     let result = admin.catch_up("src", options).await.unwrap();
     assert_eq!((&result["total"], &result["hooks"][0]["guid"]), (&json!(1), &json!("lost")));
@@ -441,17 +438,17 @@ async fn a_rejected_token_is_reported_and_so_is_the_gap_that_it_leaves() {
     secs(10).await;
     github.log().error = Some(ApiResponse { status: 401, ..ApiResponse::default() });
     secs(60).await;
-    let denied = status(&bench, &node);
+    let denied = status(&node);
     assert_eq!(denied.state, CatchUpActivity::Denied);
 
     github.skip_hours(96);
     github.log().error = None;
     secs(NEXT_LISTING_S).await;
-    let CatchUpStatus { state, gap_from_at, .. } = status(&bench, &node);
+    let CatchUpStatus { state, gap_from_at, .. } = status(&node);
     assert_eq!((state, gap_from_at), (CatchUpActivity::Ok, denied.listed_at));
     github.skip_hours(25);
     secs(NEXT_LISTING_S).await;
-    assert_eq!(status(&bench, &node).gap_from_at, None);
+    assert_eq!(status(&node).gap_from_at, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -463,7 +460,7 @@ async fn no_request_is_sent_during_a_rate_limit() {
     let node = bench.start().await;
     secs(10).await;
     github.log().error = None;
-    let run = admin(&bench, &node).catch_up("src", RunOptions::default()).await;
+    let run = admin(&node).catch_up("src", RunOptions::default()).await;
     assert!(matches!(run, Err(RunError::GitHub(_))));
     secs(100).await;
     assert_eq!(github.log().requests.len(), 1);
@@ -485,7 +482,7 @@ async fn nothing_is_requested_while_the_node_is_not_ready() {
     bench.disk.heal();
     secs(NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "a");
-    assert_eq!(status(&bench, &node).missing, 0);
+    assert_eq!(status(&node).missing, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -507,11 +504,11 @@ async fn the_stored_row_of_an_erased_hook_is_dropped_without_a_request() {
     github.send_hooks(&[("erased", 502)]);
     let node = bench.start().await;
     secs(5).await;
-    assert_eq!(status(&bench, &node).missing, 1);
+    assert_eq!(status(&node).missing, 1);
     put(&node, &erased_key("acme"), &u64_value(EPOCH_MS + 1)).await;
     github.log().refused = None;
     secs(60).await;
-    assert_eq!((github.redelivered().as_str(), status(&bench, &node).missing), ("", 0));
+    assert_eq!((github.redelivered().as_str(), status(&node).missing), ("", 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -522,13 +519,13 @@ async fn a_refused_redelivery_is_reported_until_one_is_accepted() {
         github.send_hooks(&[("a", 502)]);
         let node = bench.start().await;
         secs(200).await;
-        let CatchUpStatus { state, error, .. } = status(&bench, &node);
+        let CatchUpStatus { state, error, .. } = status(&node);
         assert_eq!(state, CatchUpActivity::Failing);
         assert_eq!(error, Some(format!("GitHub returned {code}")));
         github.send_hooks(&[("b", 502)]);
         github.log().refused = None;
         secs(NEXT_LISTING_S).await;
-        assert_eq!(status(&bench, &node).state, CatchUpActivity::Ok);
+        assert_eq!(status(&node).state, CatchUpActivity::Ok);
     }
 }
 
@@ -541,7 +538,7 @@ async fn a_listing_that_fails_on_a_later_page_backs_off_and_its_hooks_are_reques
     let node = bench.start().await;
     secs(10).await;
     for _ in 0..600 {
-        let CatchUpStatus { state, listed_at, .. } = status(&bench, &node);
+        let CatchUpStatus { state, listed_at, .. } = status(&node);
         assert_eq!((state, listed_at), (CatchUpActivity::Failing, None));
         secs(1).await;
     }
@@ -550,7 +547,7 @@ async fn a_listing_that_fails_on_a_later_page_backs_off_and_its_hooks_are_reques
     github.log().last_page_error = None;
     secs(NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "newest oldest");
-    assert_eq!(status(&bench, &node).state, CatchUpActivity::Ok);
+    assert_eq!(status(&node).state, CatchUpActivity::Ok);
 }
 
 #[tokio::test(start_paused = true)]
@@ -562,7 +559,7 @@ async fn an_old_page_that_keeps_failing_blocks_neither_newer_hooks_nor_a_run() {
     let node = bench.start().await;
     secs(10).await;
     github.send_hooks(&[("by_run", 502)]);
-    let run = admin(&bench, &node).catch_up("src", RunOptions::default()).await;
+    let run = admin(&node).catch_up("src", RunOptions::default()).await;
     assert!(matches!(run, Err(RunError::GitHub(_))));
     secs(4).await;
     assert_eq!(github.redelivered(), "by_run");
@@ -570,7 +567,7 @@ async fn an_old_page_that_keeps_failing_blocks_neither_newer_hooks_nor_a_run() {
     github.send_hooks(&[("later", 502)]);
     secs(2 * NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "by_run later");
-    assert_eq!(status(&bench, &node).listed_at, None);
+    assert_eq!(status(&node).listed_at, None);
     github.log().last_page_error = None;
     secs(NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "by_run later oldest");
@@ -588,7 +585,7 @@ async fn a_success_is_doubted_until_the_end_of_the_window_of_a_restore() {
     github.send_hooks(&[("after", 201)]);
     secs(3 * NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "on_the_old_host");
-    assert_eq!(status(&bench, &node).missing, 0);
+    assert_eq!(status(&node).missing, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -599,12 +596,12 @@ async fn a_hook_that_an_operator_requests_gets_one_try_at_any_age() {
     github.skip_hours(120);
     let node = bench.start().await;
     secs(3).await;
-    admin(&bench, &node).catch_up("src", since(EPOCH_MS)).await.unwrap();
+    admin(&node).catch_up("src", since(EPOCH_MS)).await.unwrap();
     secs(200).await;
-    assert_eq!(status(&bench, &node).abandoned, 0);
+    assert_eq!(status(&node).abandoned, 0);
     secs(2 * NEXT_LISTING_S).await;
     assert_eq!(github.log().redelivered.len(), 40);
-    assert_eq!(status(&bench, &node).abandoned, 40);
+    assert_eq!(status(&node).abandoned, 40);
 }
 
 #[tokio::test(start_paused = true)]
@@ -629,10 +626,10 @@ async fn a_429_or_a_503_of_the_node_uses_no_try_and_only_the_age_ends_the_reques
         let node = bench.start().await;
         secs(15 * NEXT_LISTING_S).await;
         assert!(github.log().redelivered.len() > 5);
-        assert_eq!(status(&bench, &node).abandoned, 0);
+        assert_eq!(status(&node).abandoned, 0);
         github.skip_hours(72);
         secs(NEXT_LISTING_S).await;
-        assert_eq!(status(&bench, &node).abandoned, 1);
+        assert_eq!(status(&node).abandoned, 1);
     }
 }
 
@@ -655,7 +652,7 @@ async fn only_the_named_node_polls_and_a_removed_source_leaves_no_row() {
     let (mut bench, github) = setup();
     bench.sources = Arc::new([source("src", "elsewhere")].into_iter().collect());
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     let rows = || {
         let rows = bench.disk.rows(Cf::Default);
         rows.iter().filter(|(key, _)| key.starts_with(b"m:ran:catch_up:")).count()
@@ -715,7 +712,7 @@ async fn a_stand_in_finishes_its_hooks_and_reports_a_gap_only_if_no_node_has_pol
     let node = bench.start().await;
     let after = async |seconds, is_peer_ready| {
         secs_with_peer(seconds, (&bench, &node), "peer", is_peer_ready).await;
-        let CatchUpStatus { state, missing, gap_to_at, .. } = status(&bench, &node);
+        let CatchUpStatus { state, missing, gap_to_at, .. } = status(&node);
         (state == CatchUpActivity::Ok, missing, gap_to_at.is_some())
     };
     let skip_hours = |hours| {
@@ -757,7 +754,7 @@ async fn an_off_duty_node_lists_rarely_and_requests_hooks_once_its_peer_recovers
     github.record("x", 201, true);
     assert_eq!(after(300).await, "");
     assert_eq!(after(2 * NEXT_LISTING_S).await, "y z");
-    assert_eq!(status(&bench, &node).state, CatchUpActivity::OtherNode);
+    assert_eq!(status(&node).state, CatchUpActivity::OtherNode);
 }
 
 impl GitHub {
@@ -800,7 +797,7 @@ async fn a_delivery_that_is_listed_late_is_requested_and_no_earlier_one_again() 
     }
     secs(NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "failed 15-minutes 1-hour 1-day");
-    let CatchUpStatus { state, missing, abandoned, .. } = status(&bench, &node);
+    let CatchUpStatus { state, missing, abandoned, .. } = status(&node);
     assert_eq!((state, missing, abandoned), (CatchUpActivity::Ok, 0, 0));
 }
 
@@ -813,7 +810,7 @@ async fn a_start_repeats_the_recheck_that_it_may_have_interrupted() {
     }
     let node = bench.start().await;
     secs(NEXT_LISTING_S).await;
-    node.stop().await;
+    node.stop(std::time::Duration::from_secs(30)).await;
 
     github.list_late("1-day", 1_440);
     let _node = bench.start().await;

@@ -153,7 +153,7 @@ async fn groups_left_by_a_crashed_writer_are_fenced_before_the_next_one_commits(
     bench.disk.slow(SimOp::Sync, Duration::from_secs(30));
     let sent = bench.sending(&node, bench.hook("acme", "unanswered"));
     millis(100).await;
-    assert!(node.handles().board.crash("writer"));
+    assert!(node.addresses().board.crash("writer"));
     millis(100).await;
     bench.disk.slow(SimOp::Sync, Duration::ZERO);
     assert_eq!(sent.await.unwrap(), UNAVAILABLE);
@@ -319,12 +319,12 @@ async fn a_store_that_crashes_comes_back_and_keeps_what_was_acked() {
     let bench = Bench::default();
     let node = bench.start().await;
     bench.acked(&node, "acme", "before").await;
-    assert!(node.handles().board.crash("store"));
+    assert!(node.addresses().board.crash("store"));
     secs(5).await;
     bench.acked(&node, "acme", "after").await;
     assert_eq!(bench.durable(), text(&[(1, "before"), (2, "after")]));
     let restarts: Vec<_> =
-        node.handles().board.report().into_iter().filter(|c| c.restarts > 0).collect();
+        node.addresses().board.report().into_iter().filter(|c| c.restarts > 0).collect();
     let ids: Vec<_> = restarts.iter().map(|child| child.id.to_string()).collect();
     assert_eq!(ids[..5], ["store", "queue", "syncer", "writer", "services"]);
 }

@@ -60,18 +60,18 @@ async fn costs(id_header: &'static str, delivers: bool, per_ms: usize) -> [usize
     let sources = SourceSetup { configured: Arc::new([source].into_iter().collect()), store: None };
     let engine = Arc::new(Counting(SimEngine::on(&bench.disk), rows.clone()));
     let node = bench.builder(engine).events(Arc::new(Idle)).start(sources).await.unwrap();
-    let handles = Arc::new(node.handles().clone());
+    let addresses = Arc::new(node.addresses().clone());
     secs(2).await;
     // The tasks are created first, because a connection's task is no cost of its hooks.
     let began = tokio::time::Instant::now();
     let send = |number: usize| {
-        let (handles, head) = (Arc::clone(&handles), head(id_header, number));
+        let (addresses, head) = (Arc::clone(&addresses), head(id_header, number));
         let at = began + std::time::Duration::from_millis(1 + (number / per_ms) as u64);
         tokio::spawn(async move {
             tokio::time::sleep_until(at).await;
             let (admitted, body) =
-                (handles.ingest.begin(&head).unwrap(), Bytes::from_static(&[0; 1_024]));
-            handles.receive(admitted, head, body).await.answer.status()
+                (addresses.ingest.begin(&head).unwrap(), Bytes::from_static(&[0; 1_024]));
+            addresses.receiver().receive(admitted, head, body).await.answer.status()
         })
     };
     let sent: Vec<_> = (0..HOOKS).map(send).collect();

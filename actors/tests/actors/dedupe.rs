@@ -34,7 +34,7 @@ fn keyed(bench: &Bench, key: &'static str, body: &str) -> NewHook {
 }
 
 fn sending(node: &Node, partition: usize, hook: NewHook) -> JoinHandle<CommitAnswer> {
-    let batcher = node.handles().batchers[partition].clone();
+    let batcher = node.addresses().batchers[partition].clone();
     tokio::spawn(async move {
         match batcher.submit(hook) {
             Ok((waiting, deadline)) => waiting.answer(deadline).await,
@@ -384,7 +384,7 @@ async fn what_cannot_be_read_or_stands_for_nothing_is_ended_too() {
     let nobody = DedupeKey::new("acme", "src", b"nobody").unwrap();
     let entry = ExpiryKey { expires_at_ms: 1, dedupe: nobody };
     junk.put(Cf::Index, &entry.encode(), b"");
-    node.handles().store.apply(junk, Lane::Background).await.unwrap();
+    node.addresses().store.apply(junk, Lane::Background).await.unwrap();
     secs(80).await;
     assert_eq!((keys(&bench), entries(&bench), count(&bench)), (Vec::new(), 0, 0));
     let rows = bench.disk.rows(Cf::Index);
@@ -404,8 +404,8 @@ async fn a_recount_counts_keys_and_the_cap_goes_by_what_it_put_right() {
     let mut wrong = Batch::default();
     let key = CounterKey { tenant: TenantOrd::NODE, field: Field::Dedupe };
     wrong.put(Cf::Counters, &key.encode(), &counters::value(7));
-    node.handles().store.apply(wrong, Lane::Background).await.unwrap();
-    let report = node.handles().recount.recount(true).await.unwrap();
+    node.addresses().store.apply(wrong, Lane::Background).await.unwrap();
+    let report = node.addresses().recount.recount(true).await.unwrap();
     assert_eq!(report.counted.wrong, [Miscount { key, stored: Some(7), recounted: 1 }]);
     assert_eq!(count(&bench), 1);
     acked(&bench, &node, "b", "b").await;
@@ -418,7 +418,7 @@ async fn a_sweeper_that_dies_is_started_again_and_goes_on() {
     let bench = bench();
     let node = bench.start().await;
     acked(&bench, &node, "k", "k").await;
-    assert!(node.handles().board.crash("dedupe_sweeper"));
+    assert!(node.addresses().board.crash("dedupe_sweeper"));
     secs(80).await;
     assert_eq!((keys(&bench), count(&bench)), (Vec::new(), 0));
 }
@@ -433,7 +433,7 @@ async fn a_crash_of_the_writer_between_look_and_group_stores_one_hook() {
         let first = sending(&node, 0, keyed(&bench, "k", "first"));
         millis(delay_ms).await;
         let again = sending(&node, 1, keyed(&bench, "k", "again"));
-        node.handles().board.crash("writer");
+        node.addresses().board.crash("writer");
         secs(5).await;
         let answers = [first.await.unwrap(), again.await.unwrap()];
         let new = answers.iter().filter(|answer| matches!(answer, CommitAnswer::Committed(_)));

@@ -37,7 +37,7 @@ fn bench(config: DirectConfig, sources: Vec<(&str, Vec<Arc<dyn Sink>>)>) -> Benc
 }
 
 fn sending(node: &Node, source: &str, body: &'static str) -> JoinHandle<Answer> {
-    let handles = node.handles().clone();
+    let addresses = node.addresses().clone();
     let head = RequestHead {
         method: "POST".to_owned(),
         path: format!("/webhooks/acme/{source}"),
@@ -48,8 +48,12 @@ fn sending(node: &Node, source: &str, body: &'static str) -> JoinHandle<Answer> 
         peer: None,
     };
     tokio::spawn(async move {
-        let admitted = handles.ingest.begin(&head).unwrap();
-        handles.receive(admitted, head, Bytes::from_static(body.as_bytes())).await.answer
+        let admitted = addresses.ingest.begin(&head).unwrap();
+        addresses
+            .receiver()
+            .receive(admitted, head, Bytes::from_static(body.as_bytes()))
+            .await
+            .answer
     })
 }
 
@@ -63,8 +67,8 @@ async fn status(node: &Node, source: &str) -> u16 {
     send(node, source).await.0.status().unwrap()
 }
 
-fn admin(bench: &Bench, node: &Node) -> Admin {
-    Admin::new(node.handles().clone(), bench.settings.clone(), "test")
+fn admin(node: &Node) -> Admin {
+    node.handles().admin.clone()
 }
 
 fn count(bench: &Bench, event: &str) -> usize {
@@ -146,7 +150,7 @@ async fn readiness_follows_the_sinks_and_not_the_disk() {
     let [sink] = sinks();
     let bench = bench(DirectConfig::default(), vec![("a", vec![sink.clone()])]);
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     let ready = json!({"status": "ready", "instance": "test", "store": "none", "sinks": "ok"});
     let reason = async || admin.ready().await.1["reasons"]["sinks"].take();
 
@@ -158,7 +162,7 @@ async fn readiness_follows_the_sinks_and_not_the_disk() {
     assert_eq!(admin.ready().await, (true, ready.clone()));
 
     bench.disk.fail_writes(FailureClass::NoSpace);
-    assert!(node.handles().readiness.store_failure().await.is_some());
+    assert!(node.addresses().readiness.store_failure().await.is_some());
     assert_eq!((status(&node, "a").await, admin.ready().await), (201, (true, ready)));
 }
 
@@ -171,7 +175,7 @@ async fn a_failed_template_changes_neither_readiness_nor_the_breaker() {
     let failed = || Outcome::Permanent("transform: body: line 1: undefined value".to_owned());
 
     sink.answer([failed(), refused(), refused(), failed(), refused()]);
-    assert_eq!((status(&node, "a").await, admin(&bench, &node).ready().await.0), (503, true));
+    assert_eq!((status(&node, "a").await, admin(&node).ready().await.0), (503, true));
     assert_eq!((status(&node, "a").await, status(&node, "a").await), (503, 503));
     sleep(SECOND * 60).await;
     for _ in 0..3 {
@@ -274,7 +278,7 @@ async fn a_panic_of_a_sink_or_of_the_actor_is_a_503_and_frees_its_capacity() {
     sink.slow(SECOND * 5);
     let waiting = sending(&node, "a", "hook");
     sleep(SECOND).await;
-    admin(&bench, &node).crash("direct").unwrap();
+    admin(&node).crash("direct").unwrap();
     assert_eq!(waiting.await.unwrap().status(), Some(503));
     sleep(SECOND).await;
     assert_eq!(status(&node, "a").await, 201);
@@ -286,10 +290,10 @@ async fn an_erase_rejects_the_tenants_hooks_and_waits_for_those_in_flight() {
     sink.slow(SECOND * 5);
     let bench = bench(DirectConfig::default(), vec![("a", vec![sink.clone()])]);
     let node = bench.start().await;
-    let is_erasing = || node.handles().erases.erasing("acme").unwrap().is_some();
+    let is_erasing = || node.addresses().erases.erasing("acme").unwrap().is_some();
     let waiting = sending(&node, "a", "hook");
     sleep(SECOND).await;
-    admin(&bench, &node).erase_tenant("acme").await.unwrap();
+    admin(&node).erase_tenant("acme").await.unwrap();
     sleep(SECOND * 3).await;
     assert_eq!((is_erasing(), send(&node, "a").await.0), (true, Answer::tenant_erasing()));
     assert_eq!(waiting.await.unwrap().status(), Some(201));

@@ -42,7 +42,7 @@ async fn resize(bench: &Bench, free_mib: u64) {
 
 /// Checks that no write has failed, that hooks are rejected, and that a flush of the WAL would fit.
 fn assert_stopped_in_time(bench: &Bench, node: &Node) {
-    let (state, room) = (node.handles().store.state(), bench.disk.room());
+    let (state, room) = (node.addresses().store.state(), bench.disk.room());
     assert_eq!((state.generation, state.failing, state.accepting), (1, None, false));
     assert!(room.free_bytes > room.recovery_bytes(), "{room:?}");
 }
@@ -112,7 +112,7 @@ fn with_local_archive(config: ArchiveConfig) -> (Bench, Arc<SimBlob>) {
 async fn the_floor_covers_unarchived_hooks_and_a_segment_waits_for_space() {
     let (bench, blob) = with_local_archive(ArchiveConfig::default());
     let node = start(&bench, 200).await;
-    let floor_mib = || node.handles().store.state().limits.min_free_bytes / MIB;
+    let floor_mib = || node.addresses().store.state().limits.min_free_bytes / MIB;
     for _ in 0..10 {
         bench.acked(&node, "acme", &body()).await;
     }
@@ -142,7 +142,7 @@ fn with_backups(shared: SharedVolume) -> (Bench, Arc<SimBlob>) {
 async fn a_local_backup_is_written_only_if_hooks_keep_their_space_or_it_is_small() {
     let (bench, blob) = with_backups(SharedVolume { primary_backup: true, ..Default::default() });
     let node = start(&bench, 200).await;
-    let backup = &node.handles().backup;
+    let backup = &node.addresses().backup;
     bench.acked(&node, "acme", &body().repeat(4)).await;
     resize(&bench, 34).await;
     let before = blob.keys();
@@ -153,7 +153,7 @@ async fn a_local_backup_is_written_only_if_hooks_keep_their_space_or_it_is_small
 
     // Older backups may be what fills the disk, and only a new one purges them.
     resize(&bench, 12).await;
-    assert!(!node.handles().store.state().accepting);
+    assert!(!node.addresses().store.state().accepting);
     backup.run_now().await.unwrap();
 }
 
@@ -161,7 +161,7 @@ async fn a_local_backup_is_written_only_if_hooks_keep_their_space_or_it_is_small
 async fn a_slow_upload_releases_its_checkpoint_when_the_disk_is_full() {
     let (bench, blob) = with_backups(SharedVolume::default());
     let node = start(&bench, 200).await;
-    let backup = node.handles().backup.clone();
+    let backup = node.addresses().backup.clone();
     backup.run_now().await.unwrap();
     blob.slow(Duration::from_secs(10));
     let (before, run) = (blob.keys(), tokio::spawn(async move { backup.run_now().await }));
@@ -177,7 +177,7 @@ async fn a_slow_upload_releases_its_checkpoint_when_the_disk_is_full() {
 async fn a_failed_compaction_reopens_the_store_only_while_the_disk_is_full() {
     let bench = Bench::default();
     let node = start(&bench, 200).await;
-    let generation = || node.handles().store.state().generation;
+    let generation = || node.addresses().store.state().generation;
     bench.disk.fail_compaction();
     secs(60).await;
     assert_eq!(generation(), 1);
@@ -198,11 +198,11 @@ async fn the_reserve_is_used_for_a_recovery_that_was_estimated_not_to_fit() {
             assert!(node.stop(Duration::from_secs(60)).await);
             node = bench.start().await;
         } else {
-            node.handles().store.reopen().await.unwrap_err();
+            node.addresses().store.reopen().await.unwrap_err();
             secs(61).await;
-            node.handles().store.reopen().await.unwrap();
+            node.addresses().store.reopen().await.unwrap();
         }
-        assert!(node.handles().store.state().open);
+        assert!(node.addresses().store.state().open);
         assert_eq!(bench.disk.room().reserve_bytes, 0);
     }
 }

@@ -328,7 +328,7 @@ async fn a_stored_hook_is_the_request_as_it_came_with_an_id_and_the_time_it_came
     let request = with_header(head("/webhooks/owned"), b"X-Twice", b"one");
     let request = with_header(request, b"Content-Type", b"text/plain");
     let request = with_header(request, b"x-twice", b"two");
-    let answer = post(&node.handles().ingest, request.clone(), b"\x00 any \xff bytes").await;
+    let answer = post(&node.addresses().ingest, request.clone(), b"\x00 any \xff bytes").await;
     let stored = envelopes(&bench).remove(0);
     assert_eq!(answer, Answer::accepted(stored.id));
     assert_eq!(stored.id.at_ms(), EPOCH_MS + 1_234);
@@ -354,7 +354,7 @@ async fn the_answer_is_counted_for_its_source_with_the_time_it_took() {
     let bench = bench();
     let node = bench.start().await;
     bench.disk.slow(SimOp::Sync, Duration::from_millis(20));
-    post(&node.handles().ingest, head("/webhooks/open"), b"").await;
+    post(&node.addresses().ingest, head("/webhooks/open"), b"").await;
     let lines = bench.events.take();
     assert!(lines.contains(&answered("open", "Committed", "20ms")), "{lines:?}");
 }
@@ -363,7 +363,7 @@ async fn the_answer_is_counted_for_its_source_with_the_time_it_took() {
 async fn what_the_check_of_the_signature_said_is_stored_with_the_hook() {
     let bench = bench();
     let node = bench.start().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let signed =
         |path: &str| with_header(head(path), b"X-Hub-Signature-256", signature(b"body").as_bytes());
     let hmac = VerificationTerm {
@@ -415,7 +415,7 @@ async fn a_hook_is_stored_under_the_tenant_of_its_url_or_else_of_its_source() {
         let mut bench = bench();
         bench.settings.ingest.routing = routing;
         let node = bench.start().await;
-        post(&node.handles().ingest, head(path), b"").await;
+        post(&node.addresses().ingest, head(path), b"").await;
         assert_eq!(envelopes(&bench).remove(0).tenant_id.as_deref(), tenant, "{path}");
     }
 }
@@ -432,7 +432,7 @@ async fn a_hook_of_an_ordered_sink_joins_the_lane_its_header_names() {
     let node = bench.start().await;
     for order in ["7", "8", "7"] {
         let head = with_header(head("/webhooks/ordered"), b"X-Order", order.as_bytes());
-        post(&node.handles().ingest, head, b"{}").await;
+        post(&node.addresses().ingest, head, b"{}").await;
     }
     let rows = bench.disk.rows(Cf::Deliveries);
     let lanes = rows.iter().map(|(_, row)| DeliveryRow::decode(row).unwrap().lane);
@@ -452,7 +452,7 @@ async fn hooks_are_dealt_out_to_the_partitions_in_turn() {
     bench.settings.batcher.partitions = 3;
     let node = bench.start().await;
     bench.disk.slow(SimOp::Sync, Duration::from_secs(1));
-    let ingest = Arc::clone(&node.handles().ingest);
+    let ingest = Arc::clone(&node.addresses().ingest);
     let sent: Vec<_> = (0..7)
         .map(|_| {
             let ingest = Arc::clone(&ingest);
@@ -470,7 +470,7 @@ async fn hooks_are_dealt_out_to_the_partitions_in_turn() {
 }
 
 fn posting(node: &Node, path: &'static str) -> tokio::task::JoinHandle<Answer> {
-    let ingest = Arc::clone(&node.handles().ingest);
+    let ingest = Arc::clone(&node.addresses().ingest);
     tokio::spawn(async move { post(&ingest, head(path), b"12345678").await })
 }
 

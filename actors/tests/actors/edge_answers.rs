@@ -129,7 +129,7 @@ async fn started() -> (Bench, Node) {
 #[tokio::test(start_paused = true)]
 async fn a_signed_handshake_is_answered_if_it_verifies_and_never_stored() {
     let (bench, node) = started().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     bench.events.take();
     let answer = post(ingest, slack_signed("slack", CHALLENGE), CHALLENGE).await;
     assert_eq!(answer, text("3eZbrw1aBm2rZgRNFdxV"));
@@ -148,7 +148,7 @@ async fn a_signed_handshake_is_answered_if_it_verifies_and_never_stored() {
 #[tokio::test(start_paused = true)]
 async fn a_forged_handshake_is_no_more_than_a_flagged_hook() {
     let (bench, node) = started().await;
-    let answer = post(&node.handles().ingest, head("flagging", None), CHALLENGE).await;
+    let answer = post(&node.addresses().ingest, head("flagging", None), CHALLENGE).await;
     let stored = stored(&bench).remove(0);
     assert_eq!(answer, SLACK_SUCCESS);
     let term = VerificationTerm::decode(stored.verification.as_ref().unwrap()).unwrap();
@@ -158,7 +158,7 @@ async fn a_forged_handshake_is_no_more_than_a_flagged_hook() {
 #[tokio::test(start_paused = true)]
 async fn a_handshake_by_query_is_answered_before_the_body_is_read() {
     let (bench, node) = started().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     bench.events.take();
     let admitted = |source: &str, query| ingest.admit(&head(source, query)).map(|_admitted| ());
     assert_eq!(admitted("graph", Some("validationToken=a%20b")), Err(text("a b")));
@@ -178,7 +178,7 @@ async fn a_handshake_by_query_is_answered_before_the_body_is_read() {
 #[tokio::test(start_paused = true)]
 async fn a_get_is_answered_only_for_a_source_that_is_asked_that_way() {
     let (bench, node) = started().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let query = Some("crc_token=abc");
     let token = "sha256=";
     let Answer::Said { status: 200, body, durable: false, .. } =
@@ -196,7 +196,7 @@ async fn a_get_is_answered_only_for_a_source_that_is_asked_that_way() {
 #[tokio::test(start_paused = true)]
 async fn what_a_handshake_may_have_signed_is_no_hook() {
     let (bench, node) = started().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let signed = |body: &str| {
         let digest = hmac(&[body.as_bytes()]);
         let signature = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, digest);
@@ -216,7 +216,7 @@ async fn what_a_handshake_may_have_signed_is_no_hook() {
 #[tokio::test(start_paused = true)]
 async fn a_compressed_challenge_is_no_hook_where_the_inflated_body_is_signed() {
     let (bench, node) = started().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let post_compressed = async |body: &str, signature: &str| {
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         std::io::Write::write_all(&mut gzip, body.as_bytes()).unwrap();
@@ -241,7 +241,7 @@ async fn a_compressed_challenge_is_no_hook_where_the_inflated_body_is_signed() {
 #[tokio::test(start_paused = true)]
 async fn a_fixed_answer_is_for_hooks_that_were_taken() {
     let (bench, node) = started().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let taken = Answer::Said {
         status: 204,
         content_type: Bytes::from_static(b"text/plain; charset=utf-8"),
@@ -258,7 +258,7 @@ async fn a_fixed_answer_is_for_hooks_that_were_taken() {
 #[tokio::test(start_paused = true)]
 async fn a_client_is_let_in_by_the_certificate_of_its_connection() {
     let (bench, node) = started().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let peer = |name: &str| {
         Some(Arc::new(PeerIdentity {
             subject: format!("CN={name}"),
@@ -284,7 +284,7 @@ async fn a_client_is_let_in_by_the_certificate_of_its_connection() {
 async fn a_body_signed_before_compression_is_stored_as_it_came_and_inflated_no_further_than_a_body_may_be()
  {
     let (bench, node) = started().await;
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let limit = ingest.config.max_body_bytes;
     let compressed = |body: &[u8]| {
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());

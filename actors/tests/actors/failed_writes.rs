@@ -43,14 +43,14 @@ async fn a_failed_write_of_any_process_is_told_to_the_store_which_is_reopened() 
         bench.disk.fail(Fault::refuse(SimOp::Apply, class).on(Lane::Commit));
         assert_eq!(bench.send(&node, bench.hook("acme", "a")).await, UNAVAILABLE);
         assert_eq!(reported(&bench), [format!("{class:?}")], "the Writer");
-        assert_eq!(node.handles().store.state().generation, 2);
+        assert_eq!(node.addresses().store.state().generation, 2);
 
         // The Syncer's fsync.
         let (bench, node) = dispatching().await;
         bench.disk.fail(Fault::refuse(SimOp::Sync, class));
         assert_eq!(bench.send(&node, bench.hook("acme", "a")).await, UNAVAILABLE);
         assert_eq!(reported(&bench), [format!("{class:?}")], "the Syncer");
-        assert_eq!(node.handles().store.state().generation, 2);
+        assert_eq!(node.addresses().store.state().generation, 2);
 
         // Dispatch's claim.
         let (bench, node) = dispatching().await;
@@ -58,15 +58,15 @@ async fn a_failed_write_of_any_process_is_told_to_the_store_which_is_reopened() 
         bench.acked(&node, "acme", "a").await;
         secs(1).await;
         assert_eq!(reported(&bench), [format!("{class:?}")], "dispatch");
-        assert_eq!(node.handles().store.state().generation, 2);
+        assert_eq!(node.addresses().store.state().generation, 2);
 
         // The readiness probe.
         let (bench, node) = dispatching().await;
         bench.disk.fail(Fault::refuse(SimOp::Sync, class));
-        assert_eq!(node.handles().readiness.store_failure().await, Some(class));
+        assert_eq!(node.addresses().readiness.store_failure().await, Some(class));
         secs(1).await;
         assert_eq!(reported(&bench), [format!("{class:?}")], "the readiness probe");
-        assert_eq!(node.handles().store.state().generation, 2);
+        assert_eq!(node.addresses().store.state().generation, 2);
     }
 }
 
@@ -84,7 +84,7 @@ async fn a_failed_fence_is_told_to_the_store_and_made_again_after_another_reopen
         assert_eq!(bench.send(&node, bench.hook("acme", "fenced")).await, UNAVAILABLE);
         assert!(began.elapsed() >= Duration::from_secs(5), "one reopen in five seconds");
         assert_eq!(reported(&bench), ["IoError", "NoSpace"]);
-        assert_eq!(node.handles().store.state().generation, 3);
+        assert_eq!(node.addresses().store.state().generation, 3);
         assert_eq!(bodies(&bench), ["before"]);
     }
 }
@@ -94,14 +94,14 @@ async fn a_readiness_probe_that_hangs_counts_as_a_failed_write_and_reopens_nothi
     let bench = Bench::default();
     let node = bench.start().await;
     bench.disk.slow(SimOp::Sync, Duration::from_secs(60));
-    let failure = node.handles().readiness.store_failure().await;
+    let failure = node.addresses().readiness.store_failure().await;
     assert_eq!(failure, Some(FailureClass::Timeout));
     millis(1).await;
     assert_eq!(reported(&bench), ["Timeout"]);
-    let last = node.handles().store.state().last_failure.unwrap();
+    let last = node.addresses().store.state().last_failure.unwrap();
     assert_eq!((last.class, last.op), (FailureClass::Timeout, "probe"));
     secs(120).await;
-    assert_eq!(node.handles().store.state().generation, 1);
+    assert_eq!(node.addresses().store.state().generation, 1);
 }
 
 /// After a failure, RocksDB rejects later writes to the file with an error that omits the original cause.
@@ -109,7 +109,7 @@ async fn a_readiness_probe_that_hangs_counts_as_a_failed_write_and_reopens_nothi
 async fn a_failing_store_goes_by_what_failed_first() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let store = node.handles().store.clone();
+    let store = node.addresses().store.clone();
     bench.disk.fail(Fault::refuse(SimOp::Probe, FailureClass::NoSpace).until_healed());
     for class in [FailureClass::NoSpace, FailureClass::IoError] {
         bench.disk.fail(Fault::refuse(SimOp::Apply, class));
@@ -154,7 +154,7 @@ async fn a_failed_fsync_refuses_new_hooks_at_once_whatever_the_writer_is_doing()
     bench.disk.slow(SimOp::Apply, Duration::from_secs(5));
     let second = bench.sending(&node, bench.hook("acme", "second"));
     millis(500).await;
-    assert!(node.handles().store.state().takes_hooks());
+    assert!(node.addresses().store.state().takes_hooks());
     let began = Instant::now();
     assert_eq!(bench.send(&node, bench.hook("acme", "third")).await, UNAVAILABLE);
     assert_eq!(began.elapsed(), Duration::ZERO);

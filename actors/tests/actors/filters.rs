@@ -69,7 +69,7 @@ impl Rig {
     }
 
     fn admin(&self, node: &Node) -> Admin {
-        Admin::new(node.handles().clone(), self.bench.settings.clone(), "test")
+        node.handles().admin.clone()
     }
 
     /// Runs a replay job to its end, and returns it.
@@ -96,7 +96,7 @@ fn send_with(
     header: &'static str,
     body: &'static str,
 ) -> impl Future<Output = Outgoing> + use<> {
-    let handles = node.handles().clone();
+    let addresses = node.addresses().clone();
     let head = RequestHead {
         method: "POST".to_owned(),
         path: "/webhooks/src".to_owned(),
@@ -106,7 +106,12 @@ fn send_with(
         remote: None,
         peer: None,
     };
-    async move { handles.receive(handles.ingest.begin(&head).unwrap(), head, body.into()).await }
+    async move {
+        addresses
+            .receiver()
+            .receive(addresses.ingest.begin(&head).unwrap(), head, body.into())
+            .await
+    }
 }
 
 async fn status(node: &Node, body: &'static str) -> u16 {
@@ -122,7 +127,7 @@ fn accepted(outgoing: &Outgoing) -> Value {
 /// Returns the number of hooks that were waiting for the archive.
 async fn flush(node: &Node) -> u64 {
     let report = watch::Sender::default();
-    node.handles().archive.flush(&report).await.unwrap();
+    node.addresses().archive.flush(&report).await.unwrap();
     report.borrow().hooks
 }
 
@@ -181,7 +186,7 @@ async fn an_undecided_hook_runs_neither_after_a_release_nor_as_a_copy_unless_it_
 
     let dead = rig.admin(&node).dlq(&DeadFilter::default(), None, 1).await.unwrap();
     let id = HookId::parse(dead["entries"][0]["id"].as_str().unwrap()).unwrap();
-    let fetched = node.handles().archive.fetch(id, LocalSearch::Nearby).await.unwrap();
+    let fetched = node.addresses().archive.fetch(id, LocalSearch::Nearby).await.unwrap();
     let Fetched::Found(hook) = fetched else { panic!("{fetched:?}") };
     rig.admin(&node).redeliver_to(&hook, Some("http:1")).await.unwrap();
     secs(1).await;
@@ -367,7 +372,7 @@ async fn a_redelivery_uses_the_corrected_filter() {
     let node = rig.bench.start().await;
     let id = HookId::parse(accepted(&send(&node, OTHER).await)["id"].as_str().unwrap()).unwrap();
     flush(&node).await;
-    let fetched = node.handles().archive.fetch(id, LocalSearch::Nearby).await.unwrap();
+    let fetched = node.addresses().archive.fetch(id, LocalSearch::Nearby).await.unwrap();
     let Fetched::Found(hook) = fetched else { panic!("{fetched:?}") };
     assert!(rig.admin(&node).redeliver(&hook).await.is_err());
     assert!(node.stop(Duration::from_secs(60)).await);
@@ -394,8 +399,8 @@ async fn an_unmatched_hook_is_released_to_the_archive_or_stays_in_the_pen() {
         assert_eq!((status(&node, OTHER).await, status(&node, PUSH).await), (202, 202));
         rig.replay(&node, &json!({"kind": "quarantine", "source_id": "src", "force": true})).await;
         assert_eq!(rig.received(), [vec![PUSH], vec![]]);
-        assert_eq!(node.handles().quarantine.size().unwrap().entries, u64::from(stays));
-        if let Some(archive) = node.handles().archive.archive() {
+        assert_eq!(node.addresses().quarantine.size().unwrap().entries, u64::from(stays));
+        if let Some(archive) = node.addresses().archive.archive() {
             flush(&node).await;
             let report = watch::Sender::default();
             archive.verify(None, &report).await.unwrap();
@@ -423,8 +428,8 @@ async fn a_source_without_sinks_acks_and_releases_hooks_only_into_an_archive() {
         let node = rig.bench.start().await;
         assert_eq!(status(&node, OTHER).await, 202);
         rig.replay(&node, &release).await;
-        assert_eq!((acked, node.handles().quarantine.size().unwrap().entries), expected);
-        if let Some(archive) = node.handles().archive.archive() {
+        assert_eq!((acked, node.addresses().quarantine.size().unwrap().entries), expected);
+        if let Some(archive) = node.addresses().archive.archive() {
             flush(&node).await;
             let report = watch::Sender::default();
             archive.verify(None, &report).await.unwrap();
@@ -455,7 +460,7 @@ async fn a_hook_that_only_a_log_sink_gets_takes_no_dedupe_key_and_stays_in_the_p
     let node = rig.bench.start().await;
     assert_eq!(status(&node, OTHER).await, 202);
     rig.replay(&node, &json!({"kind": "quarantine", "source_id": "src", "force": true})).await;
-    assert_eq!(node.handles().quarantine.size().unwrap().entries, 1);
+    assert_eq!(node.addresses().quarantine.size().unwrap().entries, 1);
 }
 
 async fn is_reported(rig: &Rig, node: &Node, kind: &str) -> bool {
@@ -512,7 +517,7 @@ async fn a_released_hook_of_another_shape_is_no_loss_once_the_path_has_fitted() 
     let node = rig.bench.start().await;
     assert_eq!(status(&node, OBJECT).await, 202);
     rig.replay(&node, &json!({"kind": "quarantine", "source_id": "src", "force": true})).await;
-    assert_eq!(node.handles().quarantine.size().unwrap().entries, 0);
+    assert_eq!(node.addresses().quarantine.size().unwrap().entries, 0);
     assert!(!is_reported(&rig, &node, "misfiltered").await);
 }
 

@@ -79,7 +79,7 @@ async fn is_refused_at_once(bench: &Bench, node: &Node) {
 async fn a_full_disk_costs_the_reserve_and_hooks_are_taken_again_two_seconds_after_its_end() {
     let bench = bench();
     let node = bench.start().await;
-    let store = node.handles().store.clone();
+    let store = node.addresses().store.clone();
     bench.acked(&node, "acme", "before").await;
     millis(1).await;
     assert_eq!(bench.reserve_mib(), 64);
@@ -92,14 +92,14 @@ async fn a_full_disk_costs_the_reserve_and_hooks_are_taken_again_two_seconds_aft
     for _ in 0..100 {
         secs(6).await;
         is_refused_at_once(&bench, &node).await;
-        let failure = node.handles().readiness.store_failure().await;
+        let failure = node.addresses().readiness.store_failure().await;
         assert_eq!(failure, Some(FailureClass::NoSpace));
     }
     assert_eq!(store.state().generation, 2, "nothing is reopened again for it");
     assert_eq!(bench.events_of("StoreAccepting"), ["StoreAccepting { accepting: false }"]);
 
     bench.resize(300);
-    let ready = async || node.handles().readiness.store_failure().await.is_none();
+    let ready = async || node.addresses().readiness.store_failure().await.is_none();
     assert!(until(ready).await < Duration::from_secs(1));
     assert!(takes_a_hook(&bench, &node).await);
     assert_eq!(bench.reserve_mib(), 64, "and it is made again");
@@ -112,10 +112,10 @@ async fn a_full_disk_costs_the_reserve_and_hooks_are_taken_again_two_seconds_aft
 async fn a_disk_with_room_again_within_the_reopen_interval_does_not_cost_the_reserve() {
     let bench = bench();
     let node = bench.start().await;
-    let store = node.handles().store.clone();
+    let store = node.addresses().store.clone();
     bench.acked(&node, "acme", "before").await;
     bench.resize(0);
-    let batcher = node.handles().batchers[0].clone();
+    let batcher = node.addresses().batchers[0].clone();
     let (waiting, deadline) = batcher.submit(bench.hook("acme", "failed")).unwrap();
     millis(4_800).await;
     let state = store.state();
@@ -131,7 +131,7 @@ async fn a_disk_with_room_again_within_the_reopen_interval_does_not_cost_the_res
 async fn without_a_reserve_the_reopen_is_deferred_until_there_is_room() {
     let bench = without_reserve();
     let node = bench.start().await;
-    let store = node.handles().store.clone();
+    let store = node.addresses().store.clone();
     bench.acked(&node, "acme", "before").await;
     bench.resize(0);
     let unknown = bench.send(&node, bench.hook("acme", "unknown")).await;
@@ -183,14 +183,14 @@ async fn room_that_comes_and_goes_does_not_make_hooks_be_taken_and_refused_in_tu
     assert_eq!(bench.events_of("StoreAccepting"), both);
     let counted = ["StoreWriteFailed { class: NoSpace }"];
     assert_eq!(bench.events_of("StoreWriteFailed"), counted, "once, and no write has failed");
-    assert_eq!(node.handles().store.state().generation, 1);
+    assert_eq!(node.addresses().store.state().generation, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn while_new_hooks_are_refused_for_want_of_room_everything_else_may_write() {
     let bench = bench();
     let node = bench.start().await;
-    let admin_says = async || node.handles().readiness.store_failure().await;
+    let admin_says = async || node.addresses().readiness.store_failure().await;
     assert_eq!(admin_says().await, None);
     bench.resize(10);
     let no_space = Some(FailureClass::NoSpace);
@@ -198,7 +198,7 @@ async fn while_new_hooks_are_refused_for_want_of_room_everything_else_may_write(
     is_refused_at_once(&bench, &node).await;
     let mut batch = Batch::default();
     batch.put(Cf::Default, META_READY_PROBE, &u64_value(7));
-    node.handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
     assert_eq!(bench.reserve_mib(), 64, "it is for a recovery, and for nothing else");
 }
 
@@ -206,7 +206,7 @@ async fn while_new_hooks_are_refused_for_want_of_room_everything_else_may_write(
 async fn a_store_that_could_not_open_for_want_of_room_does_not_wait_once_there_is_some() {
     let bench = bench();
     let node = bench.start().await;
-    let store = node.handles().store.clone();
+    let store = node.addresses().store.clone();
     bench.resize(200);
     for more_mib in [0, 100] {
         bench.disk.fail(Fault::refuse(SimOp::Open, FailureClass::NoSpace));
@@ -226,7 +226,7 @@ async fn a_store_that_could_not_open_for_want_of_room_does_not_wait_once_there_i
 async fn a_recovery_that_was_thought_not_to_fit_is_tried_in_the_end() {
     let bench = without_reserve();
     let node = bench.start().await;
-    let store = node.handles().store.clone();
+    let store = node.addresses().store.clone();
     bench.acked(&node, "acme", "before").await;
     bench.resize(1);
     bench.disk.fail(Fault::refuse(SimOp::Apply, FailureClass::IoError));
@@ -243,7 +243,7 @@ async fn a_start_on_a_full_disk_gives_the_reserve_up_and_takes_hooks_once_there_
     assert!(node.stop(Duration::from_secs(60)).await);
     bench.resize(0);
     let node = bench.start().await;
-    let state = node.handles().store.state();
+    let state = node.addresses().store.state();
     assert_eq!((state.open, state.accepting, bench.reserve_mib()), (true, false, 0));
     is_refused_at_once(&bench, &node).await;
     assert_eq!(bench.stored().len(), 1, "it can be read");
@@ -263,10 +263,10 @@ async fn a_start_on_a_full_disk_without_a_reserve_waits_for_room_and_answers_mea
     let node = bench.start().await;
     for _ in 0..50 {
         secs(20).await;
-        let state = node.handles().store.state();
+        let state = node.addresses().store.state();
         assert_eq!((state.open, state.failing), (false, Some(FailureClass::NoSpace)));
         is_refused_at_once(&bench, &node).await;
-        let failure = node.handles().readiness.store_failure().await;
+        let failure = node.addresses().readiness.store_failure().await;
         assert_eq!(failure, Some(FailureClass::NoSpace));
     }
     assert_eq!(bench.durable(), kept, "nothing is deleted to make room");
@@ -307,7 +307,7 @@ async fn a_disk_too_small_for_the_configured_limits_takes_hooks_all_the_same() {
     bench.disk.resize(192 * MIB, 192 * MIB);
     let node = bench.start().await;
     millis(1).await;
-    let limits = node.handles().store.state().limits;
+    let limits = node.addresses().store.state().limits;
     let all = [limits.reserve_bytes, limits.min_free_bytes, limits.resume_free_bytes];
     assert_eq!(all.map(|bytes| bytes / MIB), [24, 12, 24]);
     assert_eq!(bench.reserve_mib(), 24);

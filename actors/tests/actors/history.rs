@@ -55,7 +55,7 @@ impl Rig {
 
     async fn start(&self) -> (Node, Admin) {
         let node = self.bench.start().await;
-        let admin = Admin::new(node.handles().clone(), self.bench.settings.clone(), "test");
+        let admin = node.handles().admin.clone();
         (node, admin)
     }
 
@@ -77,8 +77,11 @@ async fn send(node: &Node, source: &str, event_type: &str, key: &str) -> Option<
         remote: None,
         peer: None,
     };
-    let (handles, body) = (node.handles(), json!({"type": event_type}).to_string());
-    let outgoing = handles.receive(handles.ingest.begin(&head).unwrap(), head, body.into()).await;
+    let (addresses, body) = (node.addresses(), json!({"type": event_type}).to_string());
+    let outgoing = addresses
+        .receiver()
+        .receive(addresses.ingest.begin(&head).unwrap(), head, body.into())
+        .await;
     let Answer::Send { body, .. } = outgoing.answer else { panic!("no response") };
     HookId::parse(body.parse::<Value>().unwrap()["id"].as_str()?)
 }
@@ -122,7 +125,7 @@ async fn each_way_in_which_a_delivery_ends_has_its_outcome() {
     let filtered = send(&node, "src", "ping", "2").await.unwrap();
     rig.sink.answer_otherwise(Outcome::Permanent("no".to_owned()));
     let (evicted, dead) = (push(&node, "3").await, push(&node, "4").await);
-    node.handles().archive.flush(&watch::Sender::default()).await.unwrap();
+    node.addresses().archive.flush(&watch::Sender::default()).await.unwrap();
     secs(300).await;
     rig.sink.answer_otherwise(Outcome::RetryAfter { ms: 60_000, reason: "later".to_owned() });
     let purged = push(&node, "5").await;
@@ -167,7 +170,7 @@ async fn a_redelivery_hides_a_dead_letter_only_if_it_reaches_the_same_sink() {
     rig.sink.answer([Outcome::RetryAfter { ms: 60_000, reason: "later".to_owned() }]);
     let id = push(&node, "1").await;
     secs(1).await;
-    let fetched = node.handles().archive.fetch(id, LocalSearch::All).await;
+    let fetched = node.addresses().archive.fetch(id, LocalSearch::All).await;
     let Ok(Fetched::Found(hook)) = fetched else { panic!("a dead letter is stored") };
     admin.redeliver(&hook).await.unwrap();
     secs(1).await;
@@ -195,7 +198,7 @@ async fn a_failed_redelivery_counts_until_a_later_attempt_succeeds() {
     let rig = Rig::new();
     let (node, admin) = rig.start().await;
     let id = push(&node, "1").await;
-    let fetched = node.handles().archive.fetch(id, LocalSearch::All).await;
+    let fetched = node.addresses().archive.fetch(id, LocalSearch::All).await;
     let Ok(Fetched::Found(hook)) = fetched else { panic!("the hook waits for the archive") };
     for (answer, outcome) in
         [(Some(Outcome::Permanent("no".to_owned())), Ended::Dead), (None, Ended::Delivered)]
@@ -217,7 +220,7 @@ async fn a_failed_redelivery_is_found_behind_a_backlog_with_and_without_history(
         rig.bench.options.history = history;
         let (node, admin) = rig.start().await;
         let id = push(&node, "1").await;
-        let fetched = node.handles().archive.fetch(id, LocalSearch::All).await;
+        let fetched = node.addresses().archive.fetch(id, LocalSearch::All).await;
         let Ok(Fetched::Found(hook)) = fetched else { panic!("the hook waits for the archive") };
 
         rig.sink.answer_otherwise(Outcome::RetryAfter { ms: 60_000, reason: "later".to_owned() });
@@ -265,7 +268,7 @@ async fn a_redelivered_hook_does_not_move_the_start_of_history() {
     rig.bench.options.history = config;
     let (node, admin) = rig.start().await;
     let recorded = push(&node, "3").await;
-    let fetched = node.handles().archive.fetch(old, LocalSearch::All).await;
+    let fetched = node.addresses().archive.fetch(old, LocalSearch::All).await;
     let Ok(Fetched::Found(hook)) = fetched else { panic!("the hook is archived") };
     admin.redeliver(&hook).await.unwrap();
     secs(10).await;
@@ -274,7 +277,7 @@ async fn a_redelivered_hook_does_not_move_the_start_of_history() {
         assert!(Some(unrecorded.at_ms()) < start && start <= Some(recorded.at_ms()), "{store}");
         let mut batch = Batch::default();
         batch.delete(Cf::Default, b"m:gap:history_off");
-        node.handles().store.apply(batch, Lane::Background).await.unwrap();
+        node.addresses().store.apply(batch, Lane::Background).await.unwrap();
     }
 }
 
@@ -341,7 +344,7 @@ async fn an_undecodable_row_is_reported_and_not_taken_for_no_match() {
     let (key, _) = rows.iter().find(|(key, _)| HistoryKey::of_hook(id).contains(key)).unwrap();
     let mut batch = Batch::default();
     batch.put(FAMILY, key, b"\x02");
-    node.handles().store.apply(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply(batch, Lane::Background).await.unwrap();
     let page = admin.history(HistoryQuery::default(), None, 10).await.unwrap();
     assert_eq!((page.hooks.len(), page.unreadable[0].from), (0, id.at_ms()));
 }
@@ -430,7 +433,7 @@ async fn a_scan_finds_a_dead_letter_that_is_older_than_history() {
     push(&node, "1").await;
     rig.sink.answer_otherwise(Outcome::Permanent("no".to_owned()));
     let dead = push(&node, "2").await;
-    node.handles().archive.flush(&watch::Sender::default()).await.unwrap();
+    node.addresses().archive.flush(&watch::Sender::default()).await.unwrap();
     rig.bench.clock.step_ms(31 * DAY_MS);
     secs(60).await;
     assert_eq!(rig.rows(), 0);
@@ -454,7 +457,7 @@ async fn a_scan_finds_a_dead_letter_that_is_older_than_history() {
     let page = admin.search_payloads(query, None, None, 10).await.unwrap();
     let outcomes: Vec<_> = page.hooks.iter().map(|(entry, _)| entry.outcome).collect();
     assert_eq!(outcomes, [Ended::Dead, Ended::Unknown]);
-    let fetched = admin.handles.archive.fetch(dead, LocalSearch::Nearby).await;
+    let fetched = admin.archive.fetch(dead, LocalSearch::Nearby).await;
     let Ok(Fetched::Found(hook)) = fetched else { panic!("a dead letter stays in the store") };
     assert!(admin.has_more_deliveries(&hook, 0).await.unwrap());
 }
@@ -475,7 +478,7 @@ async fn the_size_limit_deletes_the_oldest_hooks() {
     // The late end of a delivery whose hook has left history.
     let (mut batch, row) = (Batch::default(), DeliveryKey { seq: Seq::FIRST, sink: 0 });
     End { ending: Ending::Purged, at_ms: 0 }.write(ids[999], row, &mut batch);
-    node.handles().store.apply(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply(batch, Lane::Background).await.unwrap();
     secs(660).await;
     let page = admin.history(HistoryQuery::default(), None, 1).await.unwrap();
     assert_eq!(page.oldest_at, Some(ids[1_000 - 513].at_ms()));
@@ -486,11 +489,11 @@ async fn history_is_deleted_before_the_disk_is_too_full_for_hooks() {
     let rig = Rig::new();
     let (node, _) = rig.start().await;
     push(&node, "1").await;
-    let limits = node.handles().store.state().limits;
+    let limits = node.addresses().store.state().limits;
     let free_bytes = limits.resume_free_bytes + limits.min_free_bytes / 2;
     rig.bench.disk.resize(free_bytes, rig.bench.disk.room().total_bytes);
     secs(60).await;
-    assert_eq!((rig.rows(), node.handles().store.state().accepting), (0, true));
+    assert_eq!((rig.rows(), node.addresses().store.state().accepting), (0, true));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::edge::RequestHead;
 use ankusa_actors::model::source::{Protocol, SourceSpec};
 use ankusa_actors::node::Node;
@@ -102,7 +101,7 @@ async fn post(node: &Node, authorization: String, body: String) -> u16 {
         remote: None,
         peer: None,
     };
-    let admitted = node.handles().ingest.begin(&head).unwrap();
+    let admitted = node.addresses().ingest.begin(&head).unwrap();
     node.handles().receive(admitted, head, body.into()).await.answer.status().unwrap()
 }
 
@@ -148,7 +147,7 @@ async fn keys_outlast_an_outage_and_a_crash_until_the_issuer_withdraws_them() {
     provider.publish(0);
     let node = bench.start().await;
     assert_eq!(token(&node, "RS256").await, 201);
-    assert!(node.handles().board.crash("key_fetcher"));
+    assert!(node.addresses().board.crash("key_fetcher"));
     for (status, body, delay_ms, error) in [
         (500, String::new(), 0, "returned 500"),
         (404, String::new(), 0, "returned 404"),
@@ -159,7 +158,7 @@ async fn keys_outlast_an_outage_and_a_crash_until_the_issuer_withdraws_them() {
     ] {
         provider.respond(status, body, delay_ms);
         seconds(700).await;
-        let failures = node.handles().keys.failures();
+        let failures = node.addresses().keys.failures();
         assert!(failures[0].1.contains(error), "{failures:?}");
         assert_eq!(
             [token(&node, "RS256").await, token(&node, "ES256").await],
@@ -169,7 +168,7 @@ async fn keys_outlast_an_outage_and_a_crash_until_the_issuer_withdraws_them() {
     }
     provider.publish(1);
     seconds(100).await;
-    assert!(node.handles().keys.failures().is_empty());
+    assert!(node.addresses().keys.failures().is_empty());
     assert_ne!(token(&node, "RS256").await, 201);
 }
 
@@ -192,7 +191,7 @@ async fn a_subscription_is_acknowledged_only_once_it_is_verified_and_confirmed()
     assert_eq!(post(&node, String::new(), forged).await, 202);
     assert_eq!((message(&node, "unsubscription").await, provider.requests().len()), (200, 1));
     seconds(60).await;
-    assert_eq!(node.handles().keys.unsubscribed(), [("a".to_owned(), TOPIC.to_owned())]);
+    assert_eq!(node.addresses().keys.unsubscribed(), [("a".to_owned(), TOPIC.to_owned())]);
     for (status, expected) in [(500, 503), (200, 200)] {
         provider.respond(status, String::new(), 0);
         assert_eq!(message(&node, "subscription").await, expected);
@@ -201,7 +200,7 @@ async fn a_subscription_is_acknowledged_only_once_it_is_verified_and_confirmed()
     assert_eq!(provider.requests()[1..], [url.clone(), url]);
     assert_eq!(bench.stored().len(), 0);
     seconds(1).await;
-    assert!(node.handles().keys.unsubscribed().is_empty());
+    assert!(node.addresses().keys.unsubscribed().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -222,7 +221,7 @@ async fn a_release_waits_for_its_keys_and_skips_a_certificate_that_does_not_exis
     // The hooks are verified for the time at which they arrived.
     bench.clock.step_ms(2 * 86_400_000);
     let node = bench.start().await;
-    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+    let admin = node.handles().admin.clone();
     let (job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await.unwrap();
     let progress = || {
         let job = admin.replay_job(job["id"].as_str().unwrap()).unwrap();
@@ -263,10 +262,10 @@ async fn an_empty_key_set_withdraws_the_last_key() {
     provider.respond(200, json!({"keys": []}).to_string(), 0);
     seconds(700).await;
     assert_eq!(token(&node, "RS256").await, 503);
-    assert!(node.handles().keys.failures()[0].1.contains("has no signing key"));
+    assert!(node.addresses().keys.failures()[0].1.contains("has no signing key"));
     provider.publish(0);
     seconds(100).await;
-    assert!(node.handles().keys.failures().is_empty());
+    assert!(node.addresses().keys.failures().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -294,10 +293,13 @@ async fn a_certificate_keeps_its_failure_whatever_other_requests_name() {
         provider.respond(status, String::new(), 0);
         let node = bench.start().await;
         assert_eq!([message(&node, "version_1").await, absent(&node, 0).await], [503, 503]);
-        assert!(node.handles().keys.failures()[0].1.contains(&status.to_string()));
+        assert!(node.addresses().keys.failures()[0].1.contains(&status.to_string()));
         provider.respond(200, text("/certificate"), 0);
         seconds(700).await;
-        assert_eq!((node.handles().keys.failures().len(), provider.requests().len()), (0, fetches));
+        assert_eq!(
+            (node.addresses().keys.failures().len(), provider.requests().len()),
+            (0, fetches)
+        );
     }
 }
 
@@ -309,10 +311,10 @@ async fn a_failing_certificate_is_dropped_ten_minutes_after_its_last_request() {
     for _ in 0..2 {
         assert_eq!(message(&node, "version_1").await, 503);
         seconds(455).await;
-        assert_eq!(node.handles().keys.failures().len(), 1);
+        assert_eq!(node.addresses().keys.failures().len(), 1);
     }
     seconds(200).await;
-    assert_eq!(node.handles().keys.failures().len(), 0);
+    assert_eq!(node.addresses().keys.failures().len(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -326,7 +328,7 @@ async fn a_release_fetches_a_key_that_was_published_after_its_hooks_arrived() {
         seconds(11).await;
     }
     provider.publish(1);
-    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+    let admin = node.handles().admin.clone();
     let (job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await.unwrap();
     seconds(60).await;
     let job = admin.replay_job(job["id"].as_str().unwrap()).unwrap();
@@ -351,7 +353,7 @@ async fn one_fetch_decides_every_quarantined_token_with_an_unknown_key() {
     configure(&mut bench, jwt());
     provider.publish(0);
     let node = bench.start().await;
-    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+    let admin = node.handles().admin.clone();
     let (job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await.unwrap();
     seconds(60).await;
     let job = admin.replay_job(job["id"].as_str().unwrap()).unwrap();

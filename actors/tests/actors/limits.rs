@@ -57,7 +57,7 @@ fn bench(rate_limits: Value) -> Bench {
 }
 
 async fn from(node: &Node, path: &str, peer: &str, forwarded: &str, body: &[u8]) -> Answer {
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let forwarded = (Bytes::from("X-Forwarded-For"), Bytes::copy_from_slice(forwarded.as_bytes()));
     let head = RequestHead {
         method: "POST".to_owned(),
@@ -129,7 +129,7 @@ async fn a_tenant_s_own_limit_beats_the_default_and_an_operator_s_beats_both() {
     let node = bench.start().await;
     assert_eq!(burst(&node, "blue/open", 9).await.0, 2);
     assert_eq!(burst(&node, "acme/open", 9).await.0, 3);
-    let limits = &node.handles().limits;
+    let limits = &node.addresses().limits;
     for tenant in ["acme", "blue"] {
         let set = limits.set(tenant, Some(tenant_limit(json!({"rate": 1, "burst": 5})))).await;
         assert!(!set.unwrap());
@@ -209,7 +209,7 @@ async fn whoever_forges_hooks_uses_up_nobody_s_limit_and_makes_no_bucket() {
             "{ix}: {flagged:?}"
         );
     }
-    assert_eq!(node.handles().limits.cells(), [0, 0, 0]);
+    assert_eq!(node.addresses().limits.cells(), [0, 0, 0]);
     assert!(is_accepted(&post(&node, "tenant-1/open").await));
     stop(node).await;
 }
@@ -247,7 +247,7 @@ async fn a_client_is_who_trusted_proxies_say_and_where_that_is_unclear_whoever_p
 async fn buckets_of_tenants_that_urls_name_have_an_end() {
     let bench = bench(json!({"default": {"rate": 1000, "burst": 1000}}));
     let node = bench.start().await;
-    let limits = &node.handles().limits;
+    let limits = &node.addresses().limits;
     fn sender(tenant: &str) -> ankusa_actors::edge::Sender<'_> {
         ankusa_actors::edge::Sender {
             tenant,
@@ -276,7 +276,7 @@ fn rows(bench: &Bench) -> BTreeMap<String, String> {
 async fn what_an_operator_has_set_outlives_the_node() {
     let bench = bench(json!({}));
     let node = bench.start().await;
-    let limits = &node.handles().limits;
+    let limits = &node.addresses().limits;
     limits.set("acme", Some(tenant_limit(json!({"rate": 50, "burst": 2})))).await.unwrap();
     limits.set("blue", Some(tenant_limit(json!({"overload_share_percent": 5})))).await.unwrap();
     bench.disk.cut_power();
@@ -286,8 +286,8 @@ async fn what_an_operator_has_set_outlives_the_node() {
     assert_eq!(rows(&bench), expected.into());
     let node = bench.start().await;
     assert_eq!(burst(&node, "acme/open", 9).await.0, 2);
-    assert_eq!(node.handles().limits.share_percent("blue"), Some(5));
-    assert_eq!(node.handles().limits.share_percent("acme"), None);
+    assert_eq!(node.addresses().limits.share_percent("blue"), Some(5));
+    assert_eq!(node.addresses().limits.share_percent("acme"), None);
     stop(node).await;
 }
 
@@ -303,7 +303,7 @@ async fn a_limit_that_was_not_written_is_not_in_force_unless_the_store_turns_out
     for (fault, later) in table {
         let bench = bench(json!({}));
         let node = bench.start().await;
-        let limits = node.handles().limits.clone();
+        let limits = node.addresses().limits.clone();
         bench.disk.fail(fault);
         let failed = limits.set("acme", Some(set)).await;
         assert!(failed.is_err());
@@ -324,10 +324,10 @@ async fn a_limit_that_was_not_written_is_not_in_force_unless_the_store_turns_out
 async fn limits_stay_in_force_while_the_process_that_keeps_them_is_down() {
     let bench = bench(json!({}));
     let node = bench.start().await;
-    let limits = node.handles().limits.clone();
+    let limits = node.addresses().limits.clone();
     limits.set("acme", Some(tenant_limit(json!({"rate": 1, "burst": 2})))).await.unwrap();
     bench.disk.fail(Fault::refuse(SimOp::Read, FailureClass::IoError));
-    assert!(node.handles().board.crash("rate_limiter"));
+    assert!(node.addresses().board.crash("rate_limiter"));
     millis(1).await;
     assert_eq!(burst(&node, "acme/open", 9).await.0, 2);
     secs(10).await;
@@ -341,7 +341,7 @@ async fn limits_that_cannot_be_read_refuse_the_boot() {
     let node = bench.start().await;
     let mut batch = ankusa_actors::model::batch::Batch::default();
     batch.put(Cf::Default, b"r:acme", b"no limit");
-    let store = &node.handles().store;
+    let store = &node.addresses().store;
     store.apply_synced(batch, ankusa_actors::ports::Lane::Commit).await.unwrap();
     stop(node).await;
     let refused = bench.try_start().await.err().unwrap();
@@ -350,8 +350,8 @@ async fn limits_that_cannot_be_read_refuse_the_boot() {
     stop(bench.start().await).await;
 }
 
-fn admin(bench: &Bench, node: &Node) -> Admin {
-    Admin::new(node.handles().clone(), bench.settings.clone(), "0.0.0")
+fn admin(node: &Node) -> Admin {
+    node.handles().admin.clone()
 }
 
 #[tokio::test(start_paused = true)]
@@ -361,7 +361,7 @@ async fn an_operator_sees_every_limit_and_where_it_is_from() {
         "tenants": {"acme": {"rate": 0.5, "burst": 3}, "blue": {"bytes_rate": 5, "bytes_burst": 100}}
     }));
     let node = bench.start().await;
-    let admin = admin(&bench, &node);
+    let admin = admin(&node);
     let set = tenant_limit(json!({"rate": 7, "burst": 8, "overload_share_percent": 9}));
     let told = admin.set_rate_limit("acme", set).await.unwrap();
     let acme = json!({"tenant": "acme", "rate": 7, "burst": 8, "overload_share_percent": 9, "source": "override"});
@@ -403,7 +403,7 @@ async fn an_operator_sees_every_limit_and_where_it_is_from() {
 async fn without_limits_and_without_the_role_there_is_nothing_to_see() {
     let mut bench = bench(json!({}));
     let node = bench.start().await;
-    let shown = admin(&bench, &node);
+    let shown = admin(&node);
     assert_eq!(shown.rate_limits().unwrap(), json!({"default": null, "tenants": []}));
     assert_eq!(
         shown.rate_limit("acme").unwrap(),
@@ -412,7 +412,7 @@ async fn without_limits_and_without_the_role_there_is_nothing_to_see() {
     stop(node).await;
     bench.settings.roles.edge = false;
     let node = bench.start().await;
-    let shown = admin(&bench, &node);
+    let shown = admin(&node);
     assert_eq!(shown.rate_limits(), Err(AdminError::RoleNotEnabled("edge")));
     assert_eq!(shown.quarantine(1).await, Err(AdminError::RoleNotEnabled("edge")));
     stop(node).await;
@@ -429,7 +429,7 @@ async fn one_tenant_cannot_fill_the_batchers_once_another_has_come() {
     assert!(is_accepted(&post(&node, "acme/open").await));
     bench.disk.slow(SimOp::Sync, Duration::from_millis(500));
     let flood = |tenant: &'static str, hooks: usize| {
-        let ingest = Arc::clone(&node.handles().ingest);
+        let ingest = Arc::clone(&node.addresses().ingest);
         let sent: Vec<_> = (0..hooks)
             .map(|_| {
                 let ingest = Arc::clone(&ingest);
@@ -468,7 +468,7 @@ async fn one_tenant_cannot_fill_the_batchers_once_another_has_come() {
     assert_eq!(count(blue, &is_accepted), 2);
     assert_eq!(count(wide, &is_accepted), 3, "its own share is everything that is left");
     assert_eq!(wide[3], Answer::unavailable("overload"));
-    let batcher = &node.handles().batchers[0];
+    let batcher = &node.addresses().batchers[0];
     assert_eq!((batcher.admission().records(), batcher.admission().tenants()), (0, 0));
     stop(node).await;
 }

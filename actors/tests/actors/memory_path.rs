@@ -70,7 +70,7 @@ impl Rig {
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(self.node.handles().clone(), self.bench.settings.clone(), "test")
+        self.node.handles().admin.clone()
     }
 
     /// The body of every attempt, once the node is idle.
@@ -162,7 +162,7 @@ async fn archiving() -> (Rig, Arc<SimBlob>) {
 /// Archives the backlog, and returns the number of its hooks.
 async fn flush(node: &Node) -> u64 {
     let report = watch::Sender::default();
-    node.handles().archive.flush(&report).await.unwrap();
+    node.addresses().archive.flush(&report).await.unwrap();
     report.borrow().hooks
 }
 

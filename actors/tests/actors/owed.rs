@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::edge::{ConnectionFailure, RequestHead};
 use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::failure::FailureClass;
@@ -59,7 +58,7 @@ impl Site {
         let headers = headers.iter().map(|it| (it.0.into(), it.1.into())).collect();
         let (query, content_length, peer) = (None, Some(2), None);
         let head = RequestHead { method, path, query, headers, content_length, remote, peer };
-        let ingest = &self.0.handles().ingest;
+        let ingest = &self.0.addresses().ingest;
         let answer = match ingest.admit(&head) {
             Ok(admitted) => ingest.accept(admitted, head, "{}".into()).await,
             Err(answer) => answer,
@@ -69,14 +68,14 @@ impl Site {
 
     /// Returns the hooks and the step of the item with this id.
     async fn item(&self, id: &str) -> Option<(u64, String)> {
-        let admin = Admin::new(self.0.handles().clone(), self.1.settings.clone(), "test");
+        let admin = self.0.handles().admin.clone();
         attention(&admin).await.into_iter().find(|it| it.id == id).map(|it| (it.hooks, it.next))
     }
 
     /// Waits with a peer, and returns the critical ones of the kinds that it can cover.
     async fn pages_after(&self, seconds: u64, is_peer_ready: bool) -> String {
         secs_with_peer(seconds, (&self.1, &self.0), "peer", is_peer_ready).await;
-        let admin = Admin::new(self.0.handles().clone(), self.1.settings.clone(), "test");
+        let admin = self.0.handles().admin.clone();
         let items =
             attention(&admin).await.into_iter().filter(|it| it.severity.name() == "critical");
         let kinds =
@@ -86,7 +85,7 @@ impl Site {
 
     /// Returns the list as `severity id` lines.
     async fn list(&self) -> Vec<String> {
-        let admin = Admin::new(self.0.handles().clone(), self.1.settings.clone(), "test");
+        let admin = self.0.handles().admin.clone();
         let items = attention(&admin).await;
         items.iter().map(|item| format!("{} {}", item.severity.name(), item.id)).collect()
     }
@@ -241,7 +240,7 @@ async fn a_request_that_fails_in_the_parser_is_judged_by_its_method_and_path() {
     let site = Site::start("github", Reject).await;
     site.post(URL, &[SIGNED]).await;
     for line in ["POST /webhooks/a HTTP/1.1", "PUT /webhooks/a HTTP/1.1"] {
-        site.0.handles().ingest.count_connection(ConnectionFailure::Http, None, line.as_bytes());
+        site.0.addresses().ingest.count_connection(ConnectionFailure::Http, None, line.as_bytes());
     }
     let (hooks, step) = site.item("path_rejecting:/webhooks/a").await.unwrap();
     assert!(hooks == 1 && step.contains("http.max_header_bytes"), "{hooks} {step}");
@@ -357,7 +356,7 @@ async fn a_covered_refusal_during_a_start_needs_no_dismissal() {
         let line = b"POST /webhooks/a HTTP/1.1";
         let failure =
             ConnectionFailure::Starting { ago: Duration::from_secs(ago_s), bytes: Some(2) };
-        site.0.handles().ingest.count_connection(failure, None, line);
+        site.0.addresses().ingest.count_connection(failure, None, line);
         for expected in [1, left] {
             site.pages_after(500, is_ready).await;
             assert_eq!(site.owed("path_rejecting:/webhooks/a").await, expected);

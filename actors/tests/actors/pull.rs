@@ -87,7 +87,7 @@ impl Rig {
 
     async fn on(bench: Bench) -> Self {
         let node = bench.start().await;
-        let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+        let admin = node.handles().admin.clone();
         Self { node, admin, bench }
     }
 
@@ -119,9 +119,9 @@ impl Rig {
             remote: None,
             peer: None,
         };
-        let handles = self.node.handles();
-        let admitted = handles.ingest.begin(&head).unwrap();
-        let outgoing = handles.receive(admitted, head, body.to_owned().into()).await;
+        let addresses = self.node.addresses();
+        let admitted = addresses.ingest.begin(&head).unwrap();
+        let outgoing = addresses.receiver.receive(admitted, head, body.to_owned().into()).await;
         let Answer::Send { body, .. } = outgoing.answer else { panic!("no response") };
         HookId::parse(body.parse::<Value>().unwrap()["id"].as_str()?)
     }
@@ -135,7 +135,7 @@ impl Rig {
     /// Lets dispatch finish its work, and polls without waiting.
     async fn receive(&self, max: usize) -> Result<Received, PullError> {
         millis(100).await;
-        self.node.handles().dispatch.receive(queue(), max, Duration::ZERO, None).await
+        self.node.addresses().dispatch.receive(queue(), max, Duration::ZERO, None).await
     }
 
     async fn poll(&self) -> Vec<Pulled> {
@@ -153,7 +153,7 @@ impl Rig {
     }
 
     fn long_poll(&self) -> JoinHandle<Result<Received, PullError>> {
-        let dispatch = self.node.handles().dispatch.clone();
+        let dispatch = self.node.addresses().dispatch.clone();
         tokio::spawn(
             async move { dispatch.receive(queue(), 1, Duration::from_secs(20), None).await },
         )
@@ -161,11 +161,11 @@ impl Rig {
 
     async fn decide(&self, message: &Pulled, verdict: Verdict) -> Result<(), LeaseError> {
         let verdicts = vec![(message.receipt, verdict)];
-        self.node.handles().dispatch.decide(queue(), verdicts).await.unwrap().remove(0)
+        self.node.addresses().dispatch.decide(queue(), verdicts).await.unwrap().remove(0)
     }
 
     async fn status(&self) -> QueueStatus {
-        self.node.handles().dispatch.queue_status(queue()).await.unwrap()
+        self.node.addresses().dispatch.queue_status(queue()).await.unwrap()
     }
 
     async fn dead(&self) -> Vec<Value> {
@@ -196,7 +196,10 @@ async fn hooks_wait_for_a_consumer_without_using_attempts() {
     assert_eq!((status.last_poll_ms, status.idle_ms / 3_600_000), (None, 2));
     let messages = rig.poll().await;
     assert_eq!(lines(&messages), ["a #1", "b #1"]);
-    assert_eq!((rig.status().await.leases, rig.node.handles().dispatch.snapshot().claimed), (2, 0));
+    assert_eq!(
+        (rig.status().await.leases, rig.node.addresses().dispatch.snapshot().claimed),
+        (2, 0)
+    );
     for message in &messages {
         rig.decide(message, Verdict::Delete).await.unwrap();
     }
@@ -329,7 +332,7 @@ async fn a_receipt_is_valid_only_for_its_node_and_its_queue() {
         ("src/missing", Err(PullError::NoQueue)),
     ] {
         let (name, delete) = (QueueName::parse(name).unwrap(), (own.receipt, Verdict::Delete));
-        assert_eq!(rig.node.handles().dispatch.decide(name, vec![delete]).await, expected);
+        assert_eq!(rig.node.addresses().dispatch.decide(name, vec![delete]).await, expected);
     }
     secs(41).await;
     assert_eq!(lines(&rig.poll().await), ["a #2"]);
@@ -602,7 +605,7 @@ async fn leases_and_receipts_survive_a_stop_a_kill_and_a_crash_of_dispatch() {
     let rig = rig.restart().await;
     rig.decide(&leased[1], Verdict::Extend { ms: 100_000 }).await.unwrap();
     let rig = rig.crash(SimDisk::kill).await;
-    assert!(rig.node.handles().board.crash("dispatch"));
+    assert!(rig.node.addresses().board.crash("dispatch"));
     secs(5).await;
     assert_eq!(rig.status().await.leases, 2);
     rig.decide(&leased[0], Verdict::Delete).await.unwrap();

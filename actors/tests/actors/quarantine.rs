@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{Bench, HTTP, millis, open_source, secs};
-use ankusa_actors::admin::Admin;
 use ankusa_actors::edge::{Answer, PenSize, RequestHead};
 use ankusa_actors::health::{Kind, Probe};
 use ankusa_actors::model::batch::Batch;
@@ -54,7 +53,7 @@ fn held() -> Answer {
 const UNAVAILABLE: &str = "store_unavailable";
 
 pub fn sending(node: &Node, source: &'static str, body: &str) -> JoinHandle<Answer> {
-    let (ingest, body) = (Arc::clone(&node.handles().ingest), body.to_owned());
+    let (ingest, body) = (Arc::clone(&node.addresses().ingest), body.to_owned());
     tokio::spawn(async move {
         let signature = (Bytes::from("X-Hub-Signature-256"), Bytes::from("sha256=00"));
         let head = RequestHead {
@@ -102,7 +101,7 @@ fn size_on_disk(bench: &Bench) -> PenSize {
 }
 
 fn size(node: &Node) -> PenSize {
-    node.handles().quarantine.size().unwrap()
+    node.addresses().quarantine.size().unwrap()
 }
 
 async fn stop(node: Node) {
@@ -211,7 +210,7 @@ async fn a_full_pen_refuses_and_evicts_nothing_and_takes_again_after_a_purge() {
     assert_eq!(size(&node), size_on_disk(&bench));
     let node = restarted(&bench, node).await;
     assert_eq!(send(&node, "pen", &body).await, full, "a restart makes no room");
-    let gone = node.handles().quarantine.purge(&HeldFilter::default(), 1).await.unwrap();
+    let gone = node.addresses().quarantine.purge(&HeldFilter::default(), 1).await.unwrap();
     assert_eq!(gone.entries, 1);
     assert_eq!(send(&node, "pen", &body).await, held());
     assert_eq!(size(&node), size_on_disk(&bench));
@@ -329,7 +328,7 @@ async fn a_crash_between_write_and_answer_tells_nobody_anything_and_the_pen_is_c
     bench.disk.slow(SimOp::Sync, Duration::from_millis(500));
     let sent = sending(&node, "pen", "unknown");
     millis(100).await;
-    assert!(node.handles().board.crash("quarantine"));
+    assert!(node.addresses().board.crash("quarantine"));
     millis(1).await;
     // The message is queued in the mailbox, so the write finishes first.
     assert_eq!(sent.await.unwrap(), held());
@@ -346,7 +345,7 @@ async fn while_the_quarantine_is_down_hooks_for_it_are_503_and_others_are_taken(
     let bench = bench();
     let node = bench.start().await;
     bench.disk.fail(Fault::refuse(SimOp::Read, FailureClass::IoError).times(50));
-    assert!(node.handles().board.crash("quarantine"));
+    assert!(node.addresses().board.crash("quarantine"));
     millis(10).await;
     assert_eq!(send(&node, "pen", "refused").await, Answer::unavailable(UNAVAILABLE));
     let stored = send(&node, "lenient", "stored").await;
@@ -364,16 +363,16 @@ async fn a_pen_that_cannot_be_read_refuses_the_boot_and_a_row_that_cannot_be_rea
     let mut batch = Batch::default();
     let key = QuarantineKey { part: QuarantinePart::Summary, received_at_ms: 7, id: b"rot" };
     batch.put(Cf::Quarantine, &key.encode(), b"damaged");
-    node.handles().store.apply_synced(batch, Lane::Commit).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Commit).await.unwrap();
     let mut bench = bench;
     bench.stays_sound = false;
     let node = restarted(&bench, node).await;
     assert_eq!(size(&node).entries, 2);
-    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "0.0.0");
+    let admin = node.handles().admin.clone();
     let listed = admin.quarantine(10).await.unwrap();
     assert_eq!(listed["entries"][1]["id"], "rot");
     assert_eq!(listed["entries"][1]["size"], 7);
-    let gone = node.handles().quarantine.purge(&HeldFilter::default(), 10).await.unwrap();
+    let gone = node.addresses().quarantine.purge(&HeldFilter::default(), 10).await.unwrap();
     assert_eq!((gone.entries, size(&node)), (2, PenSize::default()));
     stop(node).await;
 }
@@ -386,7 +385,7 @@ async fn held_hooks_are_listed_newest_first_and_purged_oldest_first() {
         assert_eq!(send(&node, source, &format!("{ix}")).await, held());
         secs(1).await;
     }
-    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "0.0.0");
+    let admin = node.handles().admin.clone();
     let listed = admin.quarantine(2).await.unwrap();
     let at = |entry: &serde_json::Value| {
         entry["received_at"].as_u64().unwrap() - crate::common::EPOCH_MS
@@ -442,7 +441,7 @@ async fn a_purge_that_failed_is_counted_again() {
             send(&node, "pen", body).await;
             millis(1).await;
         }
-        let quarantine = node.handles().quarantine.clone();
+        let quarantine = node.addresses().quarantine.clone();
         bench.disk.fail(fault);
         assert!(quarantine.purge(&HeldFilter::default(), 1).await.is_err());
         assert_eq!(quarantine.size(), None);
@@ -472,14 +471,14 @@ async fn a_pen_of_many_pages_is_counted_beside_the_boot() {
         let (stored, _) = summary(ix).encode(1);
         summary(ix).key().put(&stored, Bytes::from_static(b"x"), &mut batch);
     }
-    node.handles().store.apply_synced(batch, Lane::Commit).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Commit).await.unwrap();
     let node = restarted(&bench, node).await;
     millis(100).await;
     assert_eq!(size(&node), size_on_disk(&bench));
     assert_eq!(size(&node).entries, 25_000);
     let until_ms = Some(9_999);
     let filter = HeldFilter { until_ms, ..HeldFilter::default() };
-    let gone = node.handles().quarantine.purge(&filter, 20_000).await.unwrap();
+    let gone = node.addresses().quarantine.purge(&filter, 20_000).await.unwrap();
     assert_eq!(gone.entries, 10_000);
     assert_eq!(size(&node), size_on_disk(&bench));
     stop(node).await;
@@ -509,7 +508,7 @@ async fn held_hooks_are_deleted_for_their_age_every_hour_and_no_sooner() {
     let told: Vec<_> = bench.events.lines();
     let deleted = "QuarantineDeleted { reason: Retention, entries: 1 }";
     assert_eq!(told.iter().filter(|line| *line == deleted).count(), 2);
-    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+    let admin = node.handles().admin.clone();
     let items = admin.check(Probe::Skip).await.findings.items(|it| it == Kind::QuarantineExpired);
     assert_eq!(items[0].title, "2 expired quarantined hooks");
     stop(node).await;

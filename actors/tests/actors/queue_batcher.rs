@@ -74,13 +74,13 @@ async fn hooks_that_a_crashed_batcher_had_not_handed_over_are_handed_over_by_the
     // The crash message is queued behind the delay, and the hooks behind the crash.
     let first = bench.sending(&node, bench.hook("acme", "first"));
     millis(1).await;
-    assert!(node.handles().board.crash("batcher-1"));
+    assert!(node.addresses().board.crash("batcher-1"));
     assert!(matches!(first.await.unwrap(), CommitAnswer::Committed(_)));
     let next = bench.sending(&node, bench.hook("acme", "next"));
     assert!(matches!(next.await.unwrap(), CommitAnswer::Committed(_)));
-    let restarts = node.handles().board.report().into_iter().map(|child| child.restarts);
+    let restarts = node.addresses().board.report().into_iter().map(|child| child.restarts);
     assert_eq!(restarts.sum::<u64>(), 1);
-    assert_eq!(node.handles().batchers[0].admission().records(), 0);
+    assert_eq!(node.addresses().batchers[0].admission().records(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,7 +97,7 @@ async fn a_client_that_hangs_up_while_its_hook_waits_has_it_forgotten() {
     bench.disk.slow(SimOp::Apply, Duration::ZERO);
     millis(200).await;
     assert_eq!(bench.stored().len(), 1);
-    assert_eq!(node.handles().batchers[0].admission().records(), 0, "and its room is given back");
+    assert_eq!(node.addresses().batchers[0].admission().records(), 0, "and its room is given back");
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,7 +110,7 @@ async fn a_client_that_hangs_up_once_its_hook_has_been_started_leaves_it_behind(
     gone.abort();
     millis(200).await;
     assert_eq!(bench.durable(), [(1, "gone".to_owned())]);
-    assert_eq!(node.handles().batchers[0].admission().records(), 0);
+    assert_eq!(node.addresses().batchers[0].admission().records(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +118,7 @@ async fn a_node_that_takes_no_hooks_has_nobody_to_hand_them_to() {
     let mut bench = Bench::default();
     bench.settings.roles.edge = false;
     let node = bench.start().await;
-    assert_eq!(node.handles().batchers.len(), 0);
+    assert_eq!(node.addresses().batchers.len(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,7 +126,7 @@ async fn with_its_only_batcher_down_the_partition_refuses_at_once() {
     let bench = Bench::default();
     let node = bench.start().await;
     for _ in 0..11 {
-        assert!(node.handles().board.crash("batcher-1"));
+        assert!(node.addresses().board.crash("batcher-1"));
         millis(1).await;
     }
     let began = Instant::now();

@@ -28,7 +28,7 @@ async fn a_batch_of_a_killed_writer_that_lands_late_is_taken_back_all_the_same()
     millis(100).await;
     delay_commits(&bench.disk, Duration::ZERO);
     // The Writer waits for its batch and does not exit within the drain timeout.
-    assert!(node.handles().board.crash("syncer"));
+    assert!(node.addresses().board.crash("syncer"));
     secs(12).await;
     assert!(!sent.is_finished(), "nobody can say yet that it is not stored");
     assert_eq!(sent.await.unwrap(), UNAVAILABLE);
@@ -48,7 +48,7 @@ async fn an_fsync_that_returns_after_another_one_failed_acks_nobody() {
     millis(100).await;
     // The readiness probe's fsync fails and drops the dirty pages of all writers.
     bench.disk.fail(Fault::sync_drops_pages(FailureClass::IoError));
-    let readiness = node.handles().readiness.clone();
+    let readiness = node.addresses().readiness.clone();
     let probe = tokio::spawn(async move { readiness.store_failure().await });
     assert!(matches!(one.await.unwrap(), CommitAnswer::Committed(_)));
     assert_eq!(probe.await.unwrap(), Some(FailureClass::IoError));
@@ -72,7 +72,7 @@ async fn an_fsync_of_the_reopened_store_acks_no_earlier_group() {
     let sent = bench.sending(&node, bench.hook("acme", "applied"));
     millis(100).await;
     assert_eq!(bench.stored().len(), 2);
-    node.handles().store.reopen().await.unwrap();
+    node.addresses().store.reopen().await.unwrap();
 
     assert_eq!(sent.await.unwrap(), UNAVAILABLE);
     assert_eq!(bodies(&bench), ["before"]);
@@ -89,9 +89,9 @@ async fn a_fence_whose_delete_shows_up_after_the_reopen_counts_once() {
     millis(100).await;
     // The store is busy, with its database open, while the next Writer fences.
     bench.disk.slow(SimOp::Probe, Duration::from_secs(15));
-    let store = node.handles().store.clone();
+    let store = node.addresses().store.clone();
     let reopening = tokio::spawn(async move { store.reopen().await });
-    assert!(node.handles().board.crash("writer"));
+    assert!(node.addresses().board.crash("writer"));
     millis(100).await;
     bench.disk.slow(SimOp::Sync, Duration::ZERO);
     bench.disk.fail(Fault::apply_logged_unseen(FailureClass::IoError).on(Lane::Commit));
@@ -107,13 +107,13 @@ async fn while_the_store_is_closed_hooks_are_refused_at_once_and_nothing_has_to_
     let bench = Bench::default();
     let node = bench.start().await;
     bench.disk.fail(Fault::refuse(SimOp::Open, FailureClass::NoSpace));
-    node.handles().store.reopen().await.unwrap_err();
+    node.addresses().store.reopen().await.unwrap_err();
     let began = Instant::now();
     for body in ["one", "two"] {
         assert_eq!(bench.send(&node, bench.hook("new tenant", body)).await, UNAVAILABLE);
     }
     assert_eq!(began.elapsed(), Duration::ZERO);
-    assert!(node.handles().ledger.is_clean());
+    assert!(node.addresses().ledger.is_clean());
     secs(5).await;
     bench.acked(&node, "new tenant", "three").await;
     assert_eq!(bodies(&bench), ["three"]);

@@ -79,7 +79,7 @@ async fn groups_run_ahead_of_the_fsync_by_so_many_and_no_more() {
         let sent = sending(&bench, &node, 7);
         for _ in 0..5 {
             millis(100).await;
-            assert_eq!(node.handles().ledger.open_groups(), limit);
+            assert_eq!(node.addresses().ledger.open_groups(), limit);
         }
         all_committed(sent).await;
         assert_eq!(bench.stored().len(), 7);
@@ -113,7 +113,7 @@ async fn closed_loop(delay_ms: u64) -> Vec<u64> {
     bench.disk.slow(SimOp::Sync, Duration::from_millis(1));
     let bench = Arc::new(bench);
     let client = |ix: usize| {
-        let (bench, batcher) = (Arc::clone(&bench), node.handles().batchers[0].clone());
+        let (bench, batcher) = (Arc::clone(&bench), node.addresses().batchers[0].clone());
         tokio::spawn(async move {
             for round in 0..10 {
                 // In the first round all clients send simultaneously.
@@ -162,7 +162,7 @@ async fn every_group_carries_how_far_the_log_was_synced_and_what_comes_next() {
     // A group can record that the previous group is synced, but not that it is synced itself.
     let pair = |next_seq, synced| [Some(next_seq), Some(synced)];
     assert_eq!(seen, [pair(2, 0), pair(3, 1), pair(4, 2)]);
-    assert_eq!(node.handles().mark.get(), Seq(3));
+    assert_eq!(node.addresses().mark.get(), Seq(3));
 }
 
 #[tokio::test(start_paused = true)]
@@ -220,7 +220,7 @@ async fn a_clock_that_was_set_back_shows_neither_after_a_fence_nor_in_the_next_w
     bench.disk.fail(Fault::refuse(SimOp::Sync, FailureClass::IoError));
     assert_eq!(bench.send(&node, bench.hook("acme", "fenced")).await, UNAVAILABLE);
     bench.acked(&node, "acme", "after a fence").await;
-    assert!(node.handles().board.crash("writer"));
+    assert!(node.addresses().board.crash("writer"));
     secs(1).await;
     bench.acked(&node, "acme", "from the next writer").await;
     // Due times follow the monotonic clock: the fence took 50 ms, then a second passed.

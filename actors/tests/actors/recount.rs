@@ -58,7 +58,7 @@ async fn counters_that_are_right_are_left_alone() {
     let before = bench.disk.durable_rows(Cf::Counters);
     let node = bench.start().await;
     // One due row per hook, plus one marker: all arrived in the same second.
-    assert_eq!(node.handles().store.notes().recount, Recount::Right { rows: 4 });
+    assert_eq!(node.addresses().store.notes().recount, Recount::Right { rows: 4 });
     assert!(bench.disk.durable_rows(Cf::Counters) == before);
 }
 
@@ -74,7 +74,7 @@ async fn counters_that_are_wrong_missing_or_unreadable_are_put_right_durably_and
     })
     .await;
     let node = bench.start().await;
-    assert_eq!(node.handles().store.notes().recount, Recount::Repaired { rows: 4, counters: 4 });
+    assert_eq!(node.addresses().store.notes().recount, Recount::Repaired { rows: 4, counters: 4 });
     let mut expected = right;
     expected.push((counter(TenantOrd(9), Field::Dead), counters::value(0)));
     assert_eq!(bench.disk.durable_rows(Cf::Counters), expected);
@@ -94,7 +94,7 @@ async fn more_rows_than_a_boot_counts_are_left_uncounted_and_that_is_said() {
     })
     .await;
     let node = bench.start().await;
-    assert_eq!(node.handles().store.notes().recount, Recount::Skipped);
+    assert_eq!(node.addresses().store.notes().recount, Recount::Skipped);
     let stored = bench.disk.rows(Cf::Counters);
     assert!(stored.contains(&(counter(ACME, Field::Pending), counters::value(7))));
 }
@@ -123,8 +123,8 @@ async fn a_recount_of_many_pages_is_one_of_all_rows() {
     })
     .await;
     let node = bench.start().await;
-    let Recount::Repaired { rows, counters: 1 } = node.handles().store.notes().recount else {
-        panic!("{:?}", node.handles().store.notes());
+    let Recount::Repaired { rows, counters: 1 } = node.addresses().store.notes().recount else {
+        panic!("{:?}", node.addresses().store.notes());
     };
     assert!(rows > 1_500);
     let stored = bench.disk.rows(Cf::Counters);
@@ -147,7 +147,7 @@ async fn damage_running(node: &Node) {
     // Larger than any count, and wider than 64 bits.
     let huge = [&[131, 110, 12, 0][..], &[9; 12]].concat();
     batch.put(Cf::Counters, &counter(ACME, Field::Bytes), &huge);
-    node.handles().store.apply(batch, Lane::Commit).await.unwrap();
+    node.addresses().store.apply(batch, Lane::Commit).await.unwrap();
 }
 
 fn wrong(report: &Recounted) -> Vec<(TenantOrd, Field, Option<i64>, i64)> {
@@ -167,11 +167,11 @@ async fn a_running_node_tells_which_counters_are_wrong_and_leaves_them() {
     let mut bench = left_behind(3).await;
     bench.stays_sound = false;
     let node = bench.start().await;
-    let told = node.handles().recount.recount(true).await.unwrap();
+    let told = node.addresses().recount.recount(true).await.unwrap();
     assert_eq!((told.counted, told.repaired), (Recounted { rows: 4, wrong: Vec::new() }, false));
     damage_running(&node).await;
     let before = counters_of(&bench);
-    let told = node.handles().recount.recount(false).await.unwrap();
+    let told = node.addresses().recount.recount(false).await.unwrap();
     let size = bench.disk.rows(Cf::Hooks).iter().map(|(_, value)| value.len()).sum::<usize>();
     let bytes = i64::try_from(size).unwrap();
     assert_eq!(
@@ -188,7 +188,7 @@ async fn a_repair_of_a_running_node_keeps_what_commits_between_the_count_and_it(
     damage_running(&node).await;
     // The recount sees the earlier state; these hooks are committed while it runs.
     bench.disk.slow(SimOp::Read, Duration::from_millis(50));
-    let handle = node.handles().recount.clone();
+    let handle = node.addresses().recount.clone();
     let counting = tokio::spawn(async move { handle.recount(true).await });
     millis(10).await;
     for n in 0..5 {
@@ -210,7 +210,7 @@ async fn two_repairs_at_once_correct_once() {
     let bench = left_behind(3).await;
     let node = bench.start().await;
     damage_running(&node).await;
-    let recount = &node.handles().recount;
+    let recount = &node.addresses().recount;
     let (first, second) = tokio::join!(recount.recount(true), recount.recount(true));
     assert_eq!((first.unwrap().repaired, second.unwrap().repaired), (true, false));
 }
@@ -225,11 +225,11 @@ async fn a_repair_that_may_have_landed_is_told_as_failed_and_the_next_count_says
         let node = bench.start().await;
         damage_running(&node).await;
         bench.disk.fail(fault.on(Lane::Background));
-        let failed = node.handles().recount.recount(true).await.unwrap_err();
+        let failed = node.addresses().recount.recount(true).await.unwrap_err();
         assert_eq!(failed.class, FailureClass::IoError);
         secs(20).await;
-        node.handles().recount.recount(true).await.unwrap();
-        let told = node.handles().recount.recount(false).await.unwrap();
+        node.addresses().recount.recount(true).await.unwrap();
+        let told = node.addresses().recount.recount(false).await.unwrap();
         assert_eq!(wrong(&told.counted), []);
     }
 }
@@ -239,9 +239,9 @@ async fn a_count_gives_way_to_a_store_that_is_to_be_closed() {
     let bench = left_behind(3).await;
     let node = bench.start().await;
     bench.disk.slow(SimOp::Read, Duration::from_secs(5));
-    let (counted, reopened) = tokio::join!(node.handles().recount.recount(false), async {
+    let (counted, reopened) = tokio::join!(node.addresses().recount.recount(false), async {
         millis(10).await;
-        node.handles().store.reopen().await
+        node.addresses().store.reopen().await
     });
     assert_eq!(counted.unwrap_err().class, FailureClass::NotRunning);
     reopened.unwrap();

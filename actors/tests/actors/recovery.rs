@@ -4,7 +4,6 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
 use ankusa_actors::dispatch::ReplayStep;
 use ankusa_actors::intake::recovery::{
@@ -109,7 +108,7 @@ impl Rig {
             answers.push(self.bench.send(&node, hook).await);
         }
         if self.bench.settings.roles.storage {
-            node.handles().archive.flush(&watch::Sender::default()).await.unwrap();
+            node.addresses().archive.flush(&watch::Sender::default()).await.unwrap();
         }
         assert!(node.stop(Duration::from_secs(60)).await);
         answers
@@ -470,7 +469,7 @@ async fn archived_hooks_are_delivered_again_but_not_archived_again() {
     assert_eq!(rig.bench.rows(Cf::Deliveries), 3);
     let node = rig.bench.start().await;
     let report = watch::Sender::default();
-    node.handles().archive.flush(&report).await.unwrap();
+    node.addresses().archive.flush(&report).await.unwrap();
     assert_eq!(report.borrow().hooks, 2);
 }
 
@@ -484,7 +483,7 @@ async fn a_recovered_hook_gets_rows_for_its_selected_sinks_or_only_an_archive_ob
     assert_eq!(counts(rig.boot().await), "records=2 applied=2");
     assert_eq!(rig.deliveries(), [(1, 1, RowState::Pending)]);
     let (node, report) = (rig.bench.start().await, watch::Sender::default());
-    node.handles().archive.flush(&report).await.unwrap();
+    node.addresses().archive.flush(&report).await.unwrap();
     assert_eq!(report.borrow().hooks, 2);
 }
 
@@ -547,7 +546,7 @@ async fn an_unmatched_hook_that_no_archive_keeps_is_a_dead_letter_until_a_filter
 
         let sink = rig.filter("other", unmatched);
         let node = rig.bench.start().await;
-        let admin = Admin::new(node.handles().clone(), rig.bench.settings.clone(), "test");
+        let admin = node.handles().admin.clone();
         admin.replay(ReplayStep::default()).await.unwrap();
         secs(5).await;
         assert_eq!((sink.deliveries().len(), rig.bench.rows(Cf::Deliveries)), (1, 0));

@@ -42,7 +42,7 @@ impl Rig {
         let node = bench.start().await;
 
         let caller = Caller { actor: "operator".to_owned(), remote_ip: None, request_id: None };
-        let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+        let admin = node.handles().admin.clone();
         Self { admin: admin.on_behalf_of(caller), bench, node, sink }
     }
 
@@ -60,7 +60,7 @@ impl Rig {
     async fn fail(&self, hooks: usize, failure: Outcome) -> FoundHook {
         self.send(hooks, failure).await;
         let id = self.sink.deliveries()[0].envelope.id;
-        let fetched = self.node.handles().archive.fetch(id, LocalSearch::All).await;
+        let fetched = self.node.addresses().archive.fetch(id, LocalSearch::All).await;
         let Ok(Fetched::Found(hook)) = fetched else { panic!("{fetched:?}") };
         *hook
     }
@@ -100,7 +100,7 @@ async fn a_redelivery_returns_its_copy_and_leaves_one_audit_row() {
 async fn every_redelivery_sends_a_copy_and_leaves_the_dead_letters_even_if_their_queue_is_full() {
     let rig = Rig::start().await;
     let hook = rig.fail(2, Outcome::Permanent("no".to_owned())).await;
-    assert!(rig.node.handles().dlq.full().is_some());
+    assert!(rig.node.addresses().dlq.full().is_some());
     rig.sink.answer_otherwise(Outcome::Ok);
 
     for attempts in [3, 4] {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::{Bench, EPOCH_MS, HTTP, open_source, secs};
-use ankusa_actors::admin::{Admin, AdminError};
+use ankusa_actors::admin::AdminError;
 use ankusa_actors::edge::{Answer, RequestHead, RouteChange, RouteStoreError, RoutesSettings};
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -91,11 +91,11 @@ fn rows_are_the_golden_bytes() {
 
 /// Returns the rejection for a request from `CLIENT`, or `None` if it is admitted.
 fn refusal(node: &Node, path: &str) -> Option<Answer> {
-    node.handles().ingest.admit(&head("POST", path, CLIENT, &[])).err()
+    node.addresses().ingest.admit(&head("POST", path, CLIENT, &[])).err()
 }
 
 async fn change(node: &Node, change: RouteChange) -> Result<Option<Arc<Route>>, RouteStoreError> {
-    node.handles().routes.change(change).await
+    node.addresses().routes.change(change).await
 }
 
 async fn put(node: &Node, id: &str, value: Value) -> Result<u64, RouteStoreError> {
@@ -146,7 +146,7 @@ async fn a_change_is_durable_and_in_force_when_it_is_answered_and_outlives_a_pow
 
     let node = bench.start().await;
     assert_eq!(refusal(&node, "/webhooks/b"), Some(Answer::ip_denied()));
-    assert_eq!(**node.handles().routes.table().now().set.rules(), deny);
+    assert_eq!(**node.addresses().routes.table().now().set.rules(), deny);
     assert_eq!(delete(&node, "one").await, Ok(()));
     assert_eq!(durable(&bench), []);
     assert_eq!(refusal(&node, "/webhooks/b"), Some(Answer::unknown_source()));
@@ -211,7 +211,7 @@ async fn the_guard_is_asked_first_and_counts_by_what_it_denies_for() {
     let own = json!([{"action": "deny", "cidr": "198.51.100.0/24"}, {"action": "allow", "cidr": "0.0.0.0/0"}]);
     put(&node, "one", json!({"path": "/webhooks/a", "ip_rules": own})).await.unwrap();
     bench.events.take();
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let refused = |reason: &str| vec![format!("IngestRefused {{ reason: {reason} }}")];
     for (method, path, remote, forwarded, answer, reason) in [
         ("POST", "/webhooks/a", CLIENT, &[][..], None, None),
@@ -273,7 +273,7 @@ async fn the_seed_is_sown_where_there_is_no_such_route_and_once_a_start() {
     assert_eq!((refusal(&node, "/webhooks/a"), refusal(&node, "/webhooks/b")), (None, None));
     put(&node, "a", json!({"path": "/webhooks/c"})).await.unwrap();
     delete(&node, "b").await.unwrap();
-    assert!(node.handles().board.crash("route_store"));
+    assert!(node.addresses().board.crash("route_store"));
     secs(5).await;
     assert_eq!(put(&node, "c", json!({"path": "/webhooks/x"})).await, Ok(1), "it runs again");
     assert_eq!(durable(&bench), [row("a", "/webhooks/c", 2), row("c", "/webhooks/x", 1)]);
@@ -293,7 +293,7 @@ async fn rows_that_cannot_be_read_make_a_denial_unavailable_and_writing_them_men
     put(&node, "b", json!({"path": "/webhooks/b"})).await.unwrap();
     let mut batch = Batch::default();
     batch.put(Cf::Default, &RouteKey("b").encode(), b"{");
-    node.handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
     bench.disk.cut_power();
 
     let node = bench.start().await;
@@ -311,7 +311,7 @@ async fn rows_that_cannot_be_read_make_a_denial_unavailable_and_writing_them_men
 
     let mut batch = Batch::default();
     batch.put(Cf::Default, META_ROUTE_RULES, b"{");
-    node.handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
     bench.disk.cut_power();
     let node = bench.start().await;
     assert_eq!(refusal(&node, "/webhooks/a"), unavailable, "nobody knows who may");
@@ -337,7 +337,7 @@ async fn a_write_that_fails_is_answered_unavailable_and_the_truth_is_read_again(
         assert_eq!(refusal(&node, "/webhooks/a"), None, "it goes on as it was");
         secs(120).await;
         // For either outcome, the effective route is the one that would survive a power cut.
-        let now = node.handles().routes.table().now();
+        let now = node.addresses().routes.table().now();
         let seen = now.set.routes().get("a").unwrap();
         let path = if seen.revision == 2 { "/webhooks/b" } else { "/webhooks/a" };
         assert_eq!(durable(&bench), [row("a", path, seen.revision)]);
@@ -350,18 +350,18 @@ async fn a_write_that_fails_is_answered_unavailable_and_the_truth_is_read_again(
 #[tokio::test(start_paused = true)]
 async fn without_a_guard_every_request_is_let_through_and_there_are_no_routes() {
     let mut bench = bench(settings());
-    let admin = |node: &Node, bench: &Bench| {
-        Admin::new(node.handles().clone(), bench.settings.clone(), "0")
-    };
+    let admin = |node: &Node| node.handles().admin.clone();
     bench.settings.routes = None;
     let node = bench.start().await;
     assert_eq!(refusal(&node, "/webhooks/a"), None);
-    assert_eq!(admin(&node, &bench).routes().err(), Some(AdminError::RoutesDisabled));
+    assert_eq!(admin(&node).routes().err(), Some(AdminError::RoutesDisabled));
     let ended = RouteStoreError::Unavailable("the route store is not running".to_owned());
     assert_eq!(delete(&node, "a").await, Err(ended));
+    assert!(node.stop(std::time::Duration::from_secs(60)).await);
+
     bench.settings.routes = Some(settings());
-    assert!(admin(&node, &bench).routes().is_ok());
     bench.settings.roles.edge = false;
+    let node = bench.start().await;
     let role = AdminError::RoleNotEnabled("edge");
-    assert_eq!(admin(&node, &bench).routes().err(), Some(role));
+    assert_eq!(admin(&node).routes().err(), Some(role));
 }

@@ -23,7 +23,7 @@ async fn scrubbed(hooks: usize) -> (Bench, Node) {
 }
 
 fn shown(node: &Node) -> ScrubSnapshot {
-    node.handles().scrub.snapshot()
+    node.addresses().scrub.snapshot()
 }
 
 /// Returns the row count and byte size of the entire store.
@@ -42,13 +42,13 @@ async fn a_round_reads_every_row_at_the_configured_rate() {
     let (bench, node) = scrubbed(40).await;
     let (rows, bytes) = size(&bench);
     assert!(bytes > 10_000, "{bytes}");
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(4).await;
     let half = shown(&node);
     assert_eq!(half.reading, Some(Cf::Hooks));
     assert!((2_000..6_500).contains(&half.bytes), "{half:?}");
     // A second request does not start a second round.
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(60).await;
     let done = shown(&node);
     assert_eq!((done.reading, done.rows, done.bytes), (None, rows, bytes));
@@ -77,7 +77,7 @@ async fn a_round_begins_soon_after_a_start_and_then_after_every_interval() {
 async fn manual_rounds_add_no_periodic_rounds() {
     let (bench, node) = scrubbed(1).await;
     for _ in 0..3 {
-        node.handles().scrub.begin();
+        node.addresses().scrub.begin();
         secs(60).await;
     }
     secs(3 * 3_600 + 600).await;
@@ -90,7 +90,7 @@ async fn a_rate_of_nothing_turns_it_off() {
     bench.settings.store.scrub_bytes_per_s = 0;
     bench.settings.store.scrub_interval_ms = 60_000;
     let node = bench.start().await;
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(1_000).await;
     assert_eq!((shown(&node), events(&bench, "Scrub")), (ScrubSnapshot::default(), 0));
 }
@@ -99,17 +99,17 @@ async fn a_rate_of_nothing_turns_it_off() {
 async fn damage_is_shown_by_its_file_once_and_the_round_goes_on() {
     let (bench, node) = scrubbed(1).await;
     bench.disk.fail(Fault::refuse(SimOp::Read, FailureClass::Corruption).after(1));
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(60).await;
     let done = shown(&node);
     let (family, file) = (Cf::Default, "default.sst".to_owned());
     assert_eq!(done.findings, [Finding { family, file, detail: "injected".to_owned() }]);
     assert_eq!(done.last.unwrap().findings, 1);
     assert_eq!(events(&bench, "ScrubFound"), 1);
-    assert!(node.handles().store.state().failing.is_none());
+    assert!(node.addresses().store.state().failing.is_none());
     bench.acked(&node, "acme", "after").await;
     // The next round starts with no findings.
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(60).await;
     assert_eq!(shown(&node).findings, []);
 }
@@ -119,7 +119,7 @@ async fn a_store_that_cannot_be_read_right_now_is_read_on_later() {
     let (bench, node) = scrubbed(1).await;
     let refuse = Fault::refuse(SimOp::Read, FailureClass::IoError);
     bench.disk.fail(refuse.until_healed());
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(60).await;
     assert_eq!(shown(&node).reading, Some(Cf::Default));
     bench.disk.heal();
@@ -133,9 +133,9 @@ async fn a_store_that_cannot_be_read_right_now_is_read_on_later() {
 #[tokio::test(start_paused = true)]
 async fn a_round_continues_after_a_crash() {
     let (bench, node) = scrubbed(40).await;
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(3).await;
-    assert!(node.handles().board.crash("scrubber"));
+    assert!(node.addresses().board.crash("scrubber"));
     secs(30).await;
     assert_eq!((shown(&node).reading, events(&bench, "ScrubFinished")), (None, 1));
     assert!(shown(&node).bytes < size(&bench).1 - 1_000, "it did not start over");
@@ -170,10 +170,10 @@ async fn a_node_that_keeps_restarting_finishes_one_round_per_interval() {
 #[tokio::test(start_paused = true)]
 async fn a_round_with_a_finding_is_repeated_after_a_restart() {
     let (bench, node) = scrubbed(1).await;
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(60).await;
     bench.disk.fail(Fault::refuse(SimOp::Read, FailureClass::Corruption).after(1));
-    node.handles().scrub.begin();
+    node.addresses().scrub.begin();
     secs(60).await;
     let _node = restart(&bench, node).await;
     secs(60).await;

@@ -61,7 +61,7 @@ fn spec(secret: &str) -> Box<SourceSpec> {
 
 async fn create(node: &Node, secret: &str) -> Result<(), SourceStoreError> {
     let change = SourceChange::Create { name: name(), spec: spec(secret) };
-    node.handles().sources.change(change).await.map(drop)
+    node.addresses().sources.change(change).await.map(drop)
 }
 
 /// Counts the durable rows, in any column family, that contain `text`.
@@ -83,11 +83,11 @@ async fn store_many(node: &Node) {
         let row = json!({"verify": {"type": "github", "secret": format!("hunter2-s{at}")}});
         batch.put(Cf::Default, &key, row.to_string().as_bytes());
     }
-    node.handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
 }
 
 fn assert_many_are_intact(node: &Node) {
-    let set = node.handles().sources.table().now();
+    let set = node.addresses().sources.table().now();
     assert_eq!((set.stored.len(), set.unreadable.len()), (1_200, 0));
     for (name, stored) in &set.stored {
         let expected = spec(&format!("hunter2-{}", name.name));
@@ -102,7 +102,7 @@ async fn a_source_that_no_key_decrypts_fails_the_boot_unless_that_is_allowed() {
     create(&node, "hunter2").await.unwrap();
     assert_eq!((rows_with(&bench, "hunter2"), rows_with(&bench, "AENC:")), (0, 1));
     let node = restart(&mut bench, node, &[2, 1]).await.unwrap();
-    assert_eq!(node.handles().sources.table().now().stored[&name()].spec, *spec("hunter2"));
+    assert_eq!(node.addresses().sources.table().now().stored[&name()].spec, *spec("hunter2"));
 
     let error = restart(&mut bench, node, &[2]).await.err().unwrap();
     assert!(error.contains("source acme.a: unknown_key") && error.contains("key k1"), "{error}");
@@ -112,7 +112,7 @@ async fn a_source_that_no_key_decrypts_fails_the_boot_unless_that_is_allowed() {
 
     bench.options.secrets = SecretsSetup { keys: keys(&[2]), allow_undecryptable: true };
     let node = bench.start().await;
-    let (sources, store) = (&node.handles().sources, &node.handles().store);
+    let (sources, store) = (&node.addresses().sources, &node.addresses().store);
     assert!(matches!(sources.table().now().find("acme.a"), Found::Unreadable));
     assert!(matches!(sources.rewrap(store, false).await, Err(RewrapError::Undecryptable(_))));
     let change = SourceChange::Replace { name: name(), spec: spec("new"), expected: Some(1) };
@@ -142,7 +142,7 @@ async fn a_rewrap_that_fails_midway_leaves_every_source_readable_and_can_be_repe
     assert_eq!(rows_with(&bench, "hunter2"), 0, "a start with a key encrypts");
 
     let node = restart(&mut bench, node, &[2, 1]).await.unwrap();
-    let (sources, store) = (&node.handles().sources, &node.handles().store);
+    let (sources, store) = (&node.addresses().sources, &node.addresses().store);
     assert_eq!(sources.rewrap(store, true).await.unwrap().rewrapped, 1_200);
     assert_eq!(rows_under_k1(&bench), 1_200);
 
@@ -163,7 +163,7 @@ async fn an_offline_rotation_survives_a_power_cut() {
     let mut bench = bench(&[1]);
     let node = bench.start().await;
     store_many(&node).await;
-    node.handles().sources.rewrap(&node.handles().store, false).await.unwrap();
+    node.addresses().sources.rewrap(&node.addresses().store, false).await.unwrap();
     assert!(node.stop(std::time::Duration::from_secs(60)).await);
 
     let (disk, entropy, both) = (bench.disk.clone(), bench.entropy.clone(), keys(&[2, 1]).unwrap());

@@ -145,7 +145,7 @@ async fn after_failed_create() -> (Arc<Shared>, Bench, Node) {
     shared.with(|state| state.fails_next = true);
     let spec = Box::new(from_value(json!({"tenant": "acme", "sinks": [{"type": "log"}]})).unwrap());
     let created =
-        node.handles().sources.change(SourceChange::Create { name: name_of(ID).unwrap(), spec });
+        node.addresses().sources.change(SourceChange::Create { name: name_of(ID).unwrap(), spec });
     assert!(matches!(created.await, Err(SourceStoreError::Unavailable(_))));
     (shared, bench, node)
 }
@@ -153,14 +153,14 @@ async fn after_failed_create() -> (Arc<Shared>, Bench, Node) {
 /// The action, result, reconciliation and revision of each audit row, and whether it has a lifecycle event.
 async fn trail(node: &Node) -> Value {
     secs(3).await;
-    let rows = node.handles().audit.rows_after(0, 10).await.unwrap();
+    let rows = node.addresses().audit.rows_after(0, 10).await.unwrap();
     let rows = rows.into_iter().map(|(_, row)| row.unwrap());
     rows.map(|it| json!([it.action, it.result, it.detail["reconciled"], it.revision, it.publish]))
         .collect()
 }
 
 fn revision(node: &Node) -> Option<u64> {
-    node.handles().sources.table().now().stored.values().next().map(|source| source.revision)
+    node.addresses().sources.table().now().stored.values().next().map(|source| source.revision)
 }
 
 fn entry(revision: u64) -> SharedEntry {

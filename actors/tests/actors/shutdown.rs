@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::common::probe::{Journal, Probe, ProbeMsg};
 use crate::common::{Bench, UNAVAILABLE, millis, secs};
-use ankusa_actors::admin::Admin;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::node::Node;
@@ -61,7 +60,7 @@ async fn everything_acked_is_there_after_a_stop_and_the_next_start_goes_on_behin
 async fn while_a_stop_is_announced_hooks_are_still_taken_and_ready_says_draining() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "0");
+    let admin = node.handles().admin.clone();
     assert!(admin.ready().await.0);
     node.announce_stop();
     let (ready, answer) = admin.ready().await;
@@ -132,7 +131,7 @@ async fn a_stop_while_the_store_is_closed_does_not_wait_for_its_next_try() {
     let bench = Bench::default();
     let node = bench.start().await;
     bench.disk.fail(Fault::refuse(SimOp::Open, FailureClass::NoSpace).until_healed());
-    node.handles().store.reopen().await.unwrap_err();
+    node.addresses().store.reopen().await.unwrap_err();
     secs(60).await;
     assert_eq!(stop(node).await, (true, 0));
     secs(120).await;
@@ -144,7 +143,7 @@ async fn a_stop_while_core_is_down_does_not_wait_for_it() {
     let bench = Bench::default();
     let node = bench.start().await;
     bench.disk.fail_writes(FailureClass::IoError);
-    assert!(node.handles().board.crash("store"));
+    assert!(node.addresses().board.crash("store"));
     millis(1_500).await;
     assert_eq!(stop(node).await, (true, 0));
 }
@@ -174,7 +173,7 @@ async fn while_a_listener_drains_everything_behind_it_still_works() {
     let node = bench.start().await;
     hold_a_connection(&listener, Duration::from_secs(15));
     millis(1).await;
-    let batcher = node.handles().batchers[0].clone();
+    let batcher = node.addresses().batchers[0].clone();
     let stopping = tokio::spawn(stop(node));
     secs(10).await;
     let (waiting, deadline) = batcher.submit(bench.hook("acme", "of its last request")).unwrap();
@@ -203,7 +202,7 @@ async fn a_node_that_has_given_up_can_still_be_stopped() {
     let bench = Bench::default();
     let mut node = bench.start().await;
     for _ in 0..4 {
-        assert!(node.handles().board.crash("core"));
+        assert!(node.addresses().board.crash("core"));
         millis(10).await;
     }
     node.gave_up().await;
@@ -219,7 +218,7 @@ async fn hooks_that_a_node_took_with_it_when_it_gave_up_are_unknown() {
     bench.disk.slow(SimOp::Sync, Duration::from_secs(600));
     let sent = bench.sending(&node, bench.hook("acme", "in flight"));
     millis(1).await;
-    let board = node.handles().board.clone();
+    let board = node.addresses().board.clone();
     let crashing = tokio::spawn(async move {
         loop {
             board.crash("core");

@@ -74,10 +74,10 @@ impl World {
     /// Commits a hook of `acme` for an API-managed source.
     async fn accept(&self, node: &Node, id: &str) -> Seq {
         let head = head(id);
-        let admitted = node.handles().ingest.admit(&head).unwrap();
+        let admitted = node.addresses().ingest.admit(&head).unwrap();
         let mut hook = self.bench.hook("acme", "body");
         hook.envelope.source_id = id.to_owned();
-        let table = node.handles().sources.table().now();
+        let table = node.addresses().sources.table().now();
         let Found::Source(source) = table.find(id) else { panic!("no source {id}") };
         hook.sinks = Arc::clone(&source.modules);
         hook.lanes = source.lanes.lanes(id, &[], b"body");
@@ -106,7 +106,7 @@ fn head(id: &str) -> RequestHead {
 
 /// Returns the rejection for a request to this source, or `None` if it is admitted.
 fn refusal(node: &Node, id: &str) -> Option<Answer> {
-    node.handles().ingest.admit(&head(id)).err()
+    node.addresses().ingest.admit(&head(id)).err()
 }
 
 fn name(name: &str) -> SourceName {
@@ -119,7 +119,7 @@ fn spec(url: &str) -> Box<SourceSpec> {
 
 async fn create(node: &Node, of: &str, url: &str) -> Result<u64, SourceStoreError> {
     let change = SourceChange::Create { name: name(of), spec: spec(url) };
-    Ok(node.handles().sources.change(change).await?.unwrap().revision)
+    Ok(node.addresses().sources.change(change).await?.unwrap().revision)
 }
 
 async fn replace(
@@ -129,16 +129,16 @@ async fn replace(
     expected: Option<u64>,
 ) -> Result<u64, SourceStoreError> {
     let change = SourceChange::Replace { name: name(of), spec: spec(url), expected };
-    Ok(node.handles().sources.change(change).await?.unwrap().revision)
+    Ok(node.addresses().sources.change(change).await?.unwrap().revision)
 }
 
 async fn delete(node: &Node, of: &str, expected: Option<u64>) -> Result<(), SourceStoreError> {
     let change = SourceChange::Delete { name: name(of), expected };
-    node.handles().sources.change(change).await.map(drop)
+    node.addresses().sources.change(change).await.map(drop)
 }
 
 fn admin(node: &Node, bench: &Bench) -> Admin {
-    Admin::new(node.handles().clone(), bench.settings.clone(), "0")
+    node.handles().admin.clone()
 }
 
 async fn dead(node: &Node, bench: &Bench) -> Vec<(u64, String)> {
@@ -266,7 +266,7 @@ async fn a_source_whose_row_cannot_be_read_is_unavailable_never_unknown_and_its_
     batch.put(Cf::Default, &key("a"), b"{\"sinks\":");
     batch.put(Cf::Default, &key("b"), b"{\"sinks\":[{\"type\":\"http\",\"url\":\"nowhere\"}]}");
     batch.put(Cf::Default, b"s:broken", b"{}");
-    node.handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
     world.bench.disk.cut_power();
 
     let node = world.bench.start().await;
@@ -277,7 +277,7 @@ async fn a_source_whose_row_cannot_be_read_is_unavailable_never_unknown_and_its_
     assert_eq!(refusal(&node, "acme.d"), Some(Answer::unknown_source()));
     let published = r#"Sources { ids: ["acme.c"], unreadable: 2 }"#.to_owned();
     assert_eq!(world.bench.events.lines().iter().filter(|line| **line == published).count(), 1);
-    let table = node.handles().sources.table().now();
+    let table = node.addresses().sources.table().now();
     let reasons: Vec<_> =
         table.unreadable.iter().map(|(name, why)| (&*name.name, &**why)).collect();
     let expected = [("a", "its value is not a JSON object"), ("b", "sinks[0].url: leads nowhere")];
@@ -303,7 +303,7 @@ async fn a_change_publishes_only_its_source_and_releases_the_old_definition() {
     let node = world.bench.start().await;
     world.bench.events.take();
     assert_eq!(create(&node, "a", "one").await, Ok(1));
-    let old = node.handles().sources.table().now();
+    let old = node.addresses().sources.table().now();
     let source = Arc::downgrade(old.sources.get("acme.a").unwrap());
     assert_eq!(create(&node, "b", "one").await, Ok(1));
     assert_eq!(replace(&node, "b", "two", None).await, Ok(2));
@@ -335,7 +335,7 @@ async fn a_write_that_fails_is_answered_unavailable_and_the_truth_is_read_again(
         assert_eq!(refusal(&node, "acme.a"), None, "it goes on as it was");
         secs(120).await;
         // For either outcome, the visible source is the one that would survive a power cut.
-        let table = node.handles().sources.table().now();
+        let table = node.addresses().sources.table().now();
         let seen = table.stored.get(&name("a")).unwrap();
         let expected = if seen.revision == 2 { "y" } else { "x" };
         assert_eq!(durable(&world.bench), rows("a", Some(expected), seen.revision));
@@ -349,7 +349,7 @@ async fn a_crash_of_the_source_store_changes_nothing() {
     let world = World::new();
     let node = world.bench.start().await;
     create(&node, "a", "x").await.unwrap();
-    assert!(node.handles().board.crash("source_store"));
+    assert!(node.addresses().board.crash("source_store"));
     assert_eq!(refusal(&node, "acme.a"), None);
     secs(1).await;
     assert_eq!(refusal(&node, "acme.a"), None);
@@ -387,7 +387,7 @@ async fn a_backlog_that_rests_is_delivered_as_soon_as_its_source_is_mended() {
         world.accept(&node, "acme.a").await;
     }
     secs(10).await;
-    assert_eq!(node.handles().dispatch.snapshot().breakers_open, 1);
+    assert_eq!(node.addresses().dispatch.snapshot().breakers_open, 1);
     assert_eq!(replace(&node, "a", "whole", None).await, Ok(2));
     secs(2).await;
     // The remaining deliveries were parked.
@@ -416,7 +416,7 @@ async fn what_a_deleted_source_owes_is_dead_even_at_the_end_of_a_held_backlog() 
     }
     // Between the third and fourth probes of `a`.
     secs(18).await;
-    assert_eq!(node.handles().dispatch.snapshot().resting, 2);
+    assert_eq!(node.addresses().dispatch.snapshot().resting, 2);
     delete(&node, "b", None).await.unwrap();
     secs(2).await;
     assert!(dead(&node, &world.bench).await.contains(&(106, "source_gone".to_owned())));
@@ -433,7 +433,7 @@ async fn a_source_that_is_switched_off_takes_nothing_and_what_it_owes_is_dead() 
     millis(1).await;
     let off = Box::new(SourceSpec { enabled: false, ..*spec("x") });
     let change = SourceChange::Replace { name: name("a"), spec: off, expected: None };
-    node.handles().sources.change(change).await.unwrap();
+    node.addresses().sources.change(change).await.unwrap();
     assert_eq!(refusal(&node, "acme.a"), Some(Answer::unknown_source()));
     secs(600).await;
     assert_eq!(world.sink("x").deliveries().len(), 1);
@@ -451,7 +451,7 @@ async fn what_is_for_a_sink_that_is_switched_off_is_dead_until_it_is_replayed() 
             Box::new(from_value::<SourceSpec>(json!({"sinks": [off, on]})).unwrap())
         };
         let change = SourceChange::Create { name: name("a"), spec: sinks(false) };
-        node.handles().sources.change(change).await.unwrap();
+        node.addresses().sources.change(change).await.unwrap();
         for _ in 0..2 {
             world.accept(&node, "acme.a").await;
         }
@@ -460,7 +460,7 @@ async fn what_is_for_a_sink_that_is_switched_off_is_dead_until_it_is_replayed() 
         assert_eq!(seen, (0, 2));
         assert_eq!(dead(&node, &world.bench).await, [1, 2].map(|seq| (seq, "disabled".to_owned())));
         let change = SourceChange::Replace { name: name("a"), spec: sinks(true), expected: None };
-        node.handles().sources.change(change).await.unwrap();
+        node.addresses().sources.change(change).await.unwrap();
         admin(&node, &world.bench).replay(Default::default()).await.unwrap();
         secs(60).await;
         let attempts: Vec<u32> =
@@ -500,7 +500,7 @@ async fn a_source_with_deliveries_is_kept_unless_they_are_to_die() {
         let sink = json!({"type": "http", "url": "x", "ordered": ordered});
         let spec = Box::new(from_value(json!({"sinks": [sink]})).unwrap());
         let change = SourceChange::Create { name: name("a"), spec };
-        node.handles().sources.change(change).await.unwrap();
+        node.addresses().sources.change(change).await.unwrap();
         create(&node, "other", "y").await.unwrap();
         for url in ["x", "y"] {
             world.sink(url).answer_otherwise(Outcome::Retry("no".to_owned()));

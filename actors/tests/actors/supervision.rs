@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::common::probe::{Journal, Probe, ProbeMsg, states};
 use crate::common::{attention, millis, secs};
-use ankusa_actors::admin::Admin;
 use ankusa_actors::supervision::*;
 use ankusa_actors::tree::Front;
 use ractor::concurrency::JoinHandle;
@@ -575,9 +574,9 @@ async fn a_listener_that_is_down_and_a_panic_outside_the_actors_are_reported() {
     let child = ingest.clone();
     bench.front = Arc::new(move |_| Front { before: Vec::new(), after: vec![child.child(STOP)] });
     let node = bench.start().await;
-    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+    let admin = node.handles().admin.clone();
     for (panics, is_reported) in [(0, false), (1, true), (1, false), (2, true)] {
-        admin.note_panics(panics);
+        node.handles().reports.note_panics(panics);
         assert_eq!(
             attention(&admin).await.iter().any(|it| it.kind == "actor_restarted"),
             is_reported

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::common::probe::{Journal, Probe};
 use crate::common::{Bench, HTTP, UNAVAILABLE, millis, open_source, secs};
 use ankusa_actors::edge::{Answer, RequestHead};
-use ankusa_actors::model::failure::FailureClass;
+use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::sim::{Fault, SimDisk, SimOp};
@@ -45,7 +45,7 @@ impl Default for Tree {
 }
 
 fn board(node: &Node) -> Board {
-    node.handles().board.clone()
+    node.addresses().board.clone()
 }
 
 /// `id` of every child that was started more than once, in the order of the board.
@@ -110,12 +110,13 @@ async fn watched(
     watcher.await.unwrap()
 }
 
-const STOP_OF_FRONT: [&str; 6] = [
+const STOP_OF_FRONT: [&str; 7] = [
     "ingest stopped",
     "batcher-2 stopped",
     "batcher-1 stopped",
     "admin stopped",
     "control stopped",
+    "missing_hooks stopped",
     "front stopped",
 ];
 
@@ -222,16 +223,17 @@ async fn a_writer_that_cannot_read_its_state_refuses_hooks_for_as_long_as_it_tak
     }
     assert!(board(&node).report().iter().all(|child| child.state.as_str() == "running"));
     assert_eq!(restarted(&board(&node)), core_from(&board(&node), "queue"));
-    assert_eq!(node.handles().writer.blocked(), Some(FailureClass::IoError));
+    assert_eq!(node.addresses().writer.blocked(), Some(FailureClass::IoError));
     tree.bench.disk.heal();
     millis(100).await;
-    assert_eq!(node.handles().writer.blocked(), None);
+    assert_eq!(node.addresses().writer.blocked(), None);
     assert_eq!(tree.bench.acked(&node, "acme", "after").await, Seq(2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn state_that_cannot_be_read_refuses_the_boot() {
-    // The Store reads first, and adds advice to its errors. The Writer's initial reads follow.
+    // The Store reads first, and names its path. The Writer's initial reads follow.
+    let of_writer = format!("store get failed (corruption): injected. {SALVAGE_ADVICE}");
     for earlier_reads in 0..100 {
         let tree = Tree::default();
         let node = tree.bench.start().await;
@@ -239,7 +241,7 @@ async fn state_that_cannot_be_read_refuses_the_boot() {
         let fault = Fault::refuse(SimOp::Read, FailureClass::Corruption).after(earlier_reads);
         tree.bench.disk.fail(fault);
         let refused = tree.bench.try_start().await.err();
-        if refused.as_deref() == Some("store get failed (corruption): injected") {
+        if refused.as_ref() == Some(&of_writer) {
             return assert!(!tree.bench.disk.is_open());
         }
     }
@@ -369,12 +371,12 @@ async fn the_front_says_store_unavailable_at_once_while_core_is_down_and_goes_on
         remote: None,
         peer: None,
     };
-    let ingest = &node.handles().ingest;
+    let ingest = &node.addresses().ingest;
     let admitted = ingest.admit(&head).unwrap();
     let answer = ingest.accept(admitted, head, Bytes::new()).await;
     assert_eq!(answer, Answer::unavailable("store_unavailable"));
     assert_eq!(began.elapsed(), Duration::ZERO);
-    let failure = node.handles().readiness.store_failure().await;
+    let failure = node.addresses().readiness.store_failure().await;
     assert_eq!(failure, Some(FailureClass::NoSpace), "and says why");
     tree.bench.disk.heal();
     secs(2).await;
@@ -421,7 +423,7 @@ async fn a_store_that_does_not_open_any_more_never_ends_the_node() {
     assert!(board(&node).crash("store"));
     secs(600).await;
     assert!(board(&node).report().iter().all(|child| child.state.as_str() == "running"));
-    assert_eq!(node.handles().readiness.store_failure().await, Some(FailureClass::Corruption));
+    assert_eq!(node.addresses().readiness.store_failure().await, Some(FailureClass::Corruption));
     assert_eq!(tree.bench.send(&node, tree.bench.hook("acme", "refused")).await, UNAVAILABLE);
     tree.bench.disk.heal();
     secs(60).await;

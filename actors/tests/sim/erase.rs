@@ -101,7 +101,7 @@ impl World {
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(self.node.handles().clone(), self.bench.settings.clone(), "0")
+        self.node.handles().admin.clone()
     }
 
     fn hook(&self, tenant: &str, number: u64) -> NewHook {
@@ -130,32 +130,32 @@ impl World {
             remote: Some([127, 0, 0, 1].into()),
             peer: None,
         };
-        let ingest = &self.node.handles().ingest;
+        let ingest = &self.node.addresses().ingest;
         ingest.accept(ingest.admit(&head).unwrap(), head, "forged".into()).await
     }
 
     async fn create_source(&self, tenant: &str) {
         let name = SourceName::new(tenant, "own").unwrap();
         let spec = Box::new(from_value(json!({"sinks": [{"type": "log"}]})).unwrap());
-        self.node.handles().sources.change(SourceChange::Create { name, spec }).await.unwrap();
+        self.node.addresses().sources.change(SourceChange::Create { name, spec }).await.unwrap();
     }
 
     /// Gives both tenants a row of every kind. Returns an archived hook of each.
     async fn fill(&self, hooks: u64) -> [HookId; 2] {
         let archived = [self.accept(GONE, 0).await, self.accept(KEPT, 0).await];
         self.flush().await;
-        let handles = self.node.handles();
+        let addresses = self.node.addresses();
         for tenant in [GONE, KEPT] {
             self.create_source(tenant).await;
             let spec = Box::new(route(&format!("/webhooks/{tenant}/src")));
-            handles.routes.change(RouteChange::Create { id: None, spec }).await.unwrap();
+            addresses.routes.change(RouteChange::Create { id: None, spec }).await.unwrap();
             let limit = from_value(json!({"rate": 1_000, "burst": 1_000})).unwrap();
-            handles.limits.set(tenant, Some(limit)).await.unwrap();
+            addresses.limits.set(tenant, Some(limit)).await.unwrap();
             let source_id = format!("{tenant}.own");
             let job = json!({"kind": "dlq", "source_id": source_id});
             self.admin().create_replay(&job).await.unwrap();
             let sinks = SinkSelection { source_id, sink_id: String::new() };
-            handles.dispatch.set_paused(sinks, true).await.unwrap();
+            addresses.dispatch.set_paused(sinks, true).await.unwrap();
             assert_eq!(self.forge(tenant).await.status(), Some(202));
         }
         for number in 1..hooks {
@@ -163,12 +163,12 @@ impl World {
             self.accept(KEPT, number).await;
         }
         secs(5).await;
-        handles.store.sync().await.unwrap();
+        addresses.store.sync().await.unwrap();
         archived
     }
 
     async fn flush(&self) {
-        self.node.handles().archive.flush(&watch::Sender::default()).await.unwrap();
+        self.node.addresses().archive.flush(&watch::Sender::default()).await.unwrap();
     }
 
     fn status(&self) -> Value {
@@ -219,7 +219,7 @@ impl World {
     }
 
     async fn fetch(&self, id: HookId) -> Fetched {
-        self.node.handles().archive.fetch(id, LocalSearch::All).await.unwrap()
+        self.node.addresses().archive.fetch(id, LocalSearch::All).await.unwrap()
     }
 
     fn segments_with(&self, text: &str) -> usize {
@@ -348,7 +348,7 @@ async fn an_upload_that_failed_is_planned_again_without_the_tenant() {
     }
     let down = BlobError::Transport("down".to_owned());
     world.blob.fail(BlobFault::refuse(BlobVerb::Put, down).until_healed());
-    assert!(world.node.handles().archive.flush(&watch::Sender::default()).await.is_err());
+    assert!(world.node.addresses().archive.flush(&watch::Sender::default()).await.is_err());
     let uploaded = world.segments_with("acme:2");
     world.erase().await;
     world.blob.heal();
@@ -413,7 +413,7 @@ async fn a_corrupt_progress_row_closes_the_tenant_and_restarts_the_erase() {
     world.bench.stays_sound = false;
     let mut batch = Batch::default();
     batch.put(Cf::Default, &EraseKey::Progress(GONE).encode(), b"rot");
-    world.node.handles().store.apply_synced(batch, Lane::Commit).await.unwrap();
+    world.node.addresses().store.apply_synced(batch, Lane::Commit).await.unwrap();
     let world = world.reboot(0, |_| ()).await;
     world.until("state", "erased").await;
     world.assert_no_trace();
@@ -437,7 +437,7 @@ impl World {
         let fault = match kind {
             0 | 1 => return self.reboot(which % 4, |_| ()).await,
             2..=4 => {
-                self.node.handles().board.crash(CHILDREN[usize::try_from(which % 10).unwrap()]);
+                self.node.addresses().board.crash(CHILDREN[usize::try_from(which % 10).unwrap()]);
                 return self;
             }
             5 => Fault::apply_landed(IoError),
@@ -502,7 +502,7 @@ async fn erase_under_faults(seed: u64) {
     let world = world.reboot(0, |_| ()).await;
 
     let tombstone =
-        world.node.handles().store.get(Cf::Default, &EraseKey::Tombstone(GONE).encode());
+        world.node.addresses().store.get(Cf::Default, &EraseKey::Tombstone(GONE).encode());
     let erased_ms = read_u64(&tombstone.unwrap().unwrap()).unwrap();
     let stored: BTreeSet<String> = world.bench.durable().into_iter().map(|(_, it)| it).collect();
     for ((tenant, number, received_ms, was_closed), answer) in sent {

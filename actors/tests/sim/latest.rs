@@ -164,7 +164,7 @@ impl World {
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(self.process.node().handles().clone(), self.bench.settings.clone(), "sim")
+        self.process.node().handles().admin.clone()
     }
 
     fn reload(&self, keys: Value) {
@@ -174,7 +174,7 @@ impl World {
 
     /// The request has the `query` of `body`.
     fn posting(&self, tenant: &str, body: &Value) -> JoinHandle<Response> {
-        let handles = self.process.node().handles().clone();
+        let addresses = self.process.node().addresses().clone();
         let head = RequestHead {
             method: "POST".to_owned(),
             path: format!("/webhooks/{tenant}/git"),
@@ -186,8 +186,10 @@ impl World {
         };
         let body = body.to_string();
         tokio::spawn(async move {
-            let answer = match handles.ingest.begin(&head) {
-                Ok(admitted) => handles.receive(admitted, head, body.into()).await.answer,
+            let answer = match addresses.ingest.begin(&head) {
+                Ok(admitted) => {
+                    addresses.receiver.receive(admitted, head, body.into()).await.answer
+                }
                 Err(rejected) => rejected.answer,
             };
             let Answer::Send { status, body, .. } = answer else { return (None, None) };
@@ -229,7 +231,7 @@ impl World {
     }
 
     async fn stored_copy(&self, id: HookId) -> FoundHook {
-        let fetched = self.process.node().handles().archive.fetch(id, LocalSearch::All).await;
+        let fetched = self.process.node().addresses().archive.fetch(id, LocalSearch::All).await;
         let Ok(Fetched::Found(copy)) = fetched else { panic!("a dead letter is stored") };
         *copy
     }
@@ -251,7 +253,7 @@ impl World {
                 batch.put(Cf::Default, &key, json!(record).to_string().as_bytes());
             }
         }
-        self.process.node().handles().store.apply(batch, Lane::Background).await.unwrap();
+        self.process.node().addresses().store.apply(batch, Lane::Background).await.unwrap();
     }
 
     fn records(&self) -> usize {
@@ -323,7 +325,7 @@ async fn a_consumer_gets_only_the_newest_hook_and_keeps_its_lease() {
     let pulled = sources(Arc::new(SimSink::pull("deploy", policy)), json!({}));
     let world = World::of(Worker::default(), |bench| bench.sources = pulled).await;
     let receive = async || {
-        let dispatch = &world.process.node().handles().dispatch;
+        let dispatch = &world.process.node().addresses().dispatch;
         let queue = QueueName::parse("git/deploy").unwrap();
         let received = dispatch.receive(queue, 10, Duration::ZERO, None).await.unwrap();
         received.messages.iter().map(|message| message.delivery.envelope.id).collect::<Vec<_>>()

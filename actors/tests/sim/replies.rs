@@ -162,11 +162,11 @@ impl World {
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(self.process.node().handles().clone(), self.bench.settings.clone(), "sim")
+        self.process.node().handles().admin.clone()
     }
 
     fn posting(&self, source: &str, body: &str) -> JoinHandle<Exchange> {
-        let handles = self.process.node().handles().clone();
+        let addresses = self.process.node().addresses().clone();
         let body = Bytes::from(body.to_owned());
         let head = RequestHead {
             method: "POST".to_owned(),
@@ -179,8 +179,8 @@ impl World {
         };
         tokio::spawn(async move {
             let began = Instant::now();
-            let admitted = handles.ingest.admit(&head).unwrap();
-            let answer = handles.receive(admitted, head, body).await.answer;
+            let admitted = addresses.ingest.admit(&head).unwrap();
+            let answer = addresses.receiver().receive(admitted, head, body).await.answer;
             let reply = match &answer {
                 Answer::Said { body, .. } => Some(String::from_utf8(body.to_vec()).unwrap()),
                 Answer::Send { .. } | Answer::CloseUnanswered => None,
@@ -269,7 +269,7 @@ async fn nothing_waits_if_no_reply_can_come() {
 
     let crashed = world.posting("other", "crashed:2000");
     millis(100).await;
-    world.process.node().handles().dispatch.slot().cast(DispatchMsg::Crash);
+    world.process.node().addresses().dispatch.slot().cast(DispatchMsg::Crash);
     assert_unwaited(&crashed.await.unwrap());
 }
 

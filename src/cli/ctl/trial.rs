@@ -53,7 +53,9 @@ pub(super) async fn run(
     // An id of another kind is looked up in history.
     let id = match HookId::parse_typed(&args.id) {
         Some(_) => None,
-        None => search::identify(std::slice::from_ref(client), &args.id, false).await?,
+        None => search::identify(std::slice::from_ref(client), &args.id, false)
+            .await
+            .map_err(|why| why.report(false))?,
     };
     let hook = format!("/v1/hooks/{}", in_path(id.as_ref().unwrap_or(&args.id)));
     let source = match &args.file {

@@ -75,7 +75,7 @@ async fn find_with(api: &Api, id: IdInPath, fields: &Fields) -> Result<FoundHook
         return Err(Refusal::new(StatusCode::BAD_REQUEST, &body));
     };
 
-    match api.admin.handles.archive.fetch(id, search).await {
+    match api.admin.archive.fetch(id, search).await {
         Ok(Fetched::Found(hook)) => Ok(*hook),
         Ok(Fetched::Gone) => {
             let message = "the hook's tenant has been erased";
@@ -165,7 +165,7 @@ async fn describe(
 
     // History has the type that the hook had when it arrived.
     hook["event_type"] = history.get("event_type").cloned().unwrap_or_else(|| {
-        let set = api.admin.handles.sources.table().now();
+        let set = api.admin.sources.table().now();
         let source = set.sources.get(&envelope.source_id);
         json!(source.and_then(|source| source.selector().event_type(&envelope)))
     });
@@ -253,7 +253,7 @@ async fn prune(
 
     // A prune cannot be undone, so reject one that may delete a segment that is still needed.
     api.admin.writable_archive().map_err(failed)?;
-    if api.admin.handles.backup.is_superseded() {
+    if api.admin.backup.is_superseded() {
         let message =
             "this store does not know which segments the current one needs; prune on that node";
         let body = json!({"error": "not_current", "message": message});

@@ -59,7 +59,7 @@ async fn list(State(api): State<Api>, RawQuery(query): RawQuery, headers: Header
     let incidents = health.findings.incidents(is_shown);
     let mut list =
         json!({"items": items, "incidents": incidents, "unchecked": visibility.unchecked});
-    if let Some(fleet) = api.admin.fleet(&health, is_shown) {
+    if let Some(fleet) = api.admin.health.fleet_report(&health, is_shown) {
         list["fleet"] = json!(fleet);
     }
     Ok(Json(list))
@@ -70,7 +70,11 @@ async fn peers(State(api): State<Api>, RawQuery(query): RawQuery, headers: Heade
     let health = api.admin.check(Probe::Skip).await;
     let visibility = Visibility::of(&api, &headers, &health);
 
-    let mut fleet = api.admin.fleet(&health, |kind| visibility.shows(kind)).ok_or_else(no_peers)?;
+    let mut fleet = api
+        .admin
+        .health
+        .fleet_report(&health, |kind| visibility.shows(kind))
+        .ok_or_else(no_peers)?;
     fleet.unchecked.extend(visibility.unchecked);
     Ok(Json(json!(fleet)))
 }
@@ -82,7 +86,7 @@ async fn retire(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -
         node.ok_or_else(|| InvalidFilter::of("node").because("the name of a node is required"))?;
     let is_forced = fields.flag("force")?;
 
-    api.admin.handles.fleet.now().ok_or_else(no_peers)?;
+    api.admin.fleet.now().ok_or_else(no_peers)?;
     Ok(Json(api.admin.retire_peer(&node, is_forced).await?))
 }
 

@@ -48,7 +48,7 @@ async fn status(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
 
 /// Returns the handle of the backups, unless they are disabled.
 fn enabled(api: &Api) -> Result<BackupHandle, Refusal> {
-    let backup = api.admin.handles.backup.clone();
+    let backup = api.admin.backup.clone();
     if backup.settings().is_none() {
         let body = json!({"error": "backup_disabled", "message": "backup.enabled is false"});
         return Err(Refusal::new(StatusCode::CONFLICT, &body));
@@ -69,7 +69,7 @@ async fn now(
     if keep_ms.is_some() {
         entry = entry.detail(json!({"keep_ms": keep_ms}));
     }
-    control.api.admin.handles.audit.record(entry).await;
+    control.api.admin.audit.record(entry).await;
 
     let progress = backup.progress();
     let job = async move {
@@ -93,7 +93,7 @@ async fn take_over(
     let backup = enabled(&control.api)?;
 
     // Not pending, like `backup.request`.
-    control.api.admin.handles.audit.record(Entry::new("backup.take_over", "backup")).await;
+    control.api.admin.audit.record(Entry::new("backup.take_over", "backup")).await;
 
     let progress = backup.progress();
     let job = async move {
@@ -119,7 +119,7 @@ async fn discard(
     let backup = enabled(&control.api)?;
 
     let entry = Entry::new("backup.discard", "backup").detail(json!({"ids": fields.text("ids")}));
-    control.api.admin.handles.audit.record(entry).await;
+    control.api.admin.audit.record(entry).await;
 
     let progress = backup.progress();
     let job = async move {

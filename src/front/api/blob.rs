@@ -184,7 +184,7 @@ async fn write(
     let bytes = body.bytes();
     let detail = json!({"store": name, "bytes": bytes, "if_absent": if_absent});
     let entry = Entry::new("blob.put", key.as_str()).detail(detail);
-    let pending = control.api.admin.handles.audit.begin(entry).await;
+    let pending = control.api.admin.audit.begin(entry).await;
 
     // Each step is limited by the store's `op_deadline_ms` alone.
     let put = if if_absent {
@@ -204,7 +204,7 @@ async fn remove(State(control): State<Control>, RawQuery(query): RawQuery) -> An
     let ObjectRef { name, store, key } = object_ref(&control, &fields)?;
 
     let entry = Entry::new("blob.delete", key.as_str()).detail(json!({"store": name}));
-    let deleted = control.api.admin.handles.audit.run(entry, store.delete(&key, None)).await;
+    let deleted = control.api.admin.audit.run(entry, store.delete(&key, None)).await;
     deleted.map_err(|error| failed(&error))?;
     info!(store = name, %key, "object deleted");
     Ok(axum::Json(json!({"store": name, "removed": key.as_str()})).into_response())

@@ -96,7 +96,7 @@ impl<H: Handler<T, S>, T: 'static, S: HasAdmin> Handler<T, S> for Acting<H> {
 
         // The handler gets a state whose audit rows name this caller.
         let admin = state.admin().on_behalf_of(caller);
-        let audit = self.needs_audit_capacity(&request).then(|| admin.handles.audit.clone());
+        let audit = self.needs_audit_capacity(&request).then(|| admin.audit.clone());
         *state.admin() = admin;
 
         Box::pin(async move {
@@ -136,7 +136,7 @@ fn caller(request: &Request, admin: &Admin) -> Caller {
     let client =
         peer.map(|peer| client_ip(peer, &forwarded, admin.trusted_proxies()).unwrap_or(peer));
 
-    let ingest = &admin.handles.ingest;
+    let ingest = &admin.ingest;
     let new_id = || HookId::v7(ingest.clock.now_ms(), ingest.entropy.bits()).to_string();
 
     Caller {

@@ -159,7 +159,7 @@ impl Actor for ControlServer {
         if let Some(server) = state.server.take() {
             server.stop(state.args.drain).await;
         }
-        if *state.args.control.api.admin.handles.stopping.borrow() {
+        if *state.args.control.api.admin.stopping.borrow() {
             let _ = fs::remove_file(&state.args.path);
         }
         Ok(())

@@ -39,13 +39,13 @@ async fn crash(State(control): State<Control>, Query(query): Query<CrashQuery>) 
     }
 
     let name = query.child.unwrap_or_default();
-    let handles = &control.api.admin.handles;
-    let id = handles.board.id_of(&name).ok_or_else(|| failed(AdminError::NoSuchChild(name)))?;
+    let admin = &control.api.admin;
+    let id = admin.board.id_of(&name).ok_or_else(|| failed(AdminError::NoSuchChild(name)))?;
 
     // Recorded first, because the crash can take this listener or the trail with it.
-    handles.audit.record(Entry::new("node.crash", &*id)).await;
+    admin.audit.record(Entry::new("node.crash", &*id)).await;
 
-    let status = match crash_actor(&handles.board, &id).await {
+    let status = match crash_actor(&admin.board, &id).await {
         CrashOutcome::Crashed => "crashed",
         CrashOutcome::Pending => "pending",
         CrashOutcome::NotRunning => return Err(failed(AdminError::NoSuchChild(id.to_string()))),

@@ -54,8 +54,7 @@ impl From<SinkError> for Refusal {
 fn respond(api: &Api, source_id: &str, result: Result<Value, SinkError>) -> Answer {
     match result {
         Err(error @ SinkError::SourceNotFound) => {
-            let unknown =
-                UnknownName::of_source(source_id, &api.admin.handles.sources.table().now());
+            let unknown = UnknownName::of_source(source_id, &api.admin.sources.table().now());
             let body = json!({"error": error.to_string(), "message": names::describe(&unknown)});
             Err(Refusal::new(StatusCode::NOT_FOUND, &body))
         }
@@ -120,10 +119,9 @@ async fn local_hook(
     id: HookId,
     source_id: Option<&str>,
 ) -> Result<(Seq, String), Refusal> {
-    let fetched =
-        api.admin.handles.archive.fetch(id, LocalSearch::Nearby).await.map_err(|error| {
-            unavailable(&json!({"error": "store_unavailable", "message": error.to_string()}))
-        })?;
+    let fetched = api.admin.archive.fetch(id, LocalSearch::Nearby).await.map_err(|error| {
+        unavailable(&json!({"error": "store_unavailable", "message": error.to_string()}))
+    })?;
     let not_found = |message: &str| {
         let body = json!({"error": "hook_not_found", "id": id.as_str(), "message": message});
         Refusal::new(StatusCode::NOT_FOUND, &body)

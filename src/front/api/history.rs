@@ -79,7 +79,7 @@ pub(super) fn read_query(fields: &Fields) -> Result<HistoryQuery, InvalidFilter>
 }
 
 async fn search(State(api): State<Api>, parts: Parts) -> Answer {
-    let searched_at = api.admin.handles.ingest.clock.now_ms();
+    let searched_at = api.admin.ingest.clock.now_ms();
     let Json(mut page) = read_page(&api, &parts).await?;
     page["searched_at"] = json!(searched_at);
     Ok(Json(page))
@@ -122,7 +122,7 @@ pub(super) fn must_keep_history(api: &Api) -> Result<(), Refusal> {
     if api.admin.keeps_history() {
         return Ok(());
     }
-    let message = if api.admin.handles.direct.is_some() {
+    let message = if api.admin.direct.is_some() {
         "wal.type is none, so no hook is stored"
     } else {
         "add `history: true` to the configuration and restart the node; only later hooks are recorded"

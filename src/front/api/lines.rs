@@ -123,7 +123,7 @@ impl LineEditor {
         Self {
             options,
             config: api.sources.config.now(),
-            sources: api.admin.handles.sources.table().now(),
+            sources: api.admin.sources.table().now(),
             found: HashMap::new(),
             warnings: BTreeSet::new(),
         }

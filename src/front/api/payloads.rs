@@ -177,7 +177,7 @@ async fn follow(
         let field = if cursor.is_some() { "cursor" } else { "archived_only" };
         return Err(InvalidFilter::of(field).because("cannot be used with `after`").into());
     }
-    if api.admin.handles.direct.is_some() {
+    if api.admin.direct.is_some() {
         return Err(InvalidFilter::of("after")
             .because("wal.type is none, so no hook is stored")
             .into());

@@ -225,7 +225,7 @@ async fn recount(State(control): State<Control>, RawQuery(query): RawQuery) -> A
     let repair = fields.flag("repair")?;
     let admin = &control.api.admin;
     let counted: Result<Value, AdminError> = if repair {
-        admin.handles.audit.run(Entry::new("counters.repair", "store"), admin.recount(true)).await
+        admin.audit.run(Entry::new("counters.repair", "store"), admin.recount(true)).await
     } else {
         admin.recount(false).await
     };

@@ -103,7 +103,7 @@ async fn show(State(api): State<Api>) -> Json<Value> {
 async fn reload(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Json<Value>, Refusal> {
     let force = Fields::read(query.as_deref(), &["force"])?.flag("force")?;
 
-    let result = api.sources.config.reload(force, api.admin.handles.audit.caller().clone()).await;
+    let result = api.sources.config.reload(force, api.admin.audit.caller().clone()).await;
     let result = result.unwrap_or(Err(ReloadError::Unavailable("the reloader is restarting")));
     let Reloaded { changed, warnings } = result.map_err(refusal)?;
 

@@ -135,7 +135,7 @@ async fn resend(
     body: Body,
 ) -> Result<Response, Refusal> {
     // The lookup can take seconds, during which a retry can succeed.
-    let arrived_at_ms = api.admin.handles.ingest.clock.now_ms();
+    let arrived_at_ms = api.admin.ingest.clock.now_ms();
 
     let names = ["sink", "to_sink", "undelivered_only", "searched_at", "dry_run"];
     let fields = Fields::read_without_body(query.as_deref(), &body, &names)?;

@@ -98,7 +98,7 @@ async fn openapi() -> Response {
 }
 
 async fn health(State(api): State<RoutesApi>) -> Json<Value> {
-    let now = api.admin.handles.routes.table().now();
+    let now = api.admin.routes.table().now();
     Json(json!({"status": "ok", "routes": now.set.routes().len()}))
 }
 
@@ -193,7 +193,7 @@ async fn replace_rules(State(api): State<RoutesApi>, body: Body) -> Answer {
     let rules = IpRules::read(read_definition(DefinitionKind::IpRules, body).await?);
     let rules = rules.map_err(|error| bad_request("invalid_ip_rules", error))?;
     let shown = Json(json!(rules)).into_response();
-    let store = &api.admin.handles.routes;
+    let store = &api.admin.routes;
     store.change(RouteChange::Rules(rules)).await.map_err(refuse)?;
     Ok(shown)
 }
@@ -213,7 +213,7 @@ async fn dry_run(State(api): State<RoutesApi>, body: Body) -> Answer {
 
 /// Returns the current routes, or 503 while they are still loading.
 fn current_routes(api: &RoutesApi) -> Result<Arc<RoutesNow>, Refusal> {
-    let now = api.admin.handles.routes.table().now();
+    let now = api.admin.routes.table().now();
     if now.is_loading {
         let why = "the routes have not been read yet";
         return Err(refuse(RouteStoreError::Unavailable(why.to_owned())));
@@ -223,7 +223,7 @@ fn current_routes(api: &RoutesApi) -> Result<Arc<RoutesNow>, Refusal> {
 
 /// Applies a change, and responds with `status` and the resulting route, if there is one.
 async fn apply(status: StatusCode, api: &RoutesApi, change: RouteChange) -> Answer {
-    let changed = api.admin.handles.routes.change(change).await.map_err(refuse)?;
+    let changed = api.admin.routes.change(change).await.map_err(refuse)?;
     Ok(match changed {
         Some(route) => (status, Json(route.to_json())).into_response(),
         None => status.into_response(),

@@ -182,11 +182,11 @@ pub(super) fn refuse(status: StatusCode, body: &Value) -> Response {
 }
 
 async fn health(State(api): State<Api>) -> Json<Value> {
-    Json(api.admin.health())
+    Json(api.admin.liveness())
 }
 
 async fn ready(State(api): State<Api>) -> Response {
-    crate::front::ready(&api.admin).await.map(Body::new)
+    crate::front::ready(&api.admin.health.ready).await.map(Body::new)
 }
 
 async fn metrics(State(api): State<Api>) -> impl IntoResponse {
@@ -194,7 +194,7 @@ async fn metrics(State(api): State<Api>) -> impl IntoResponse {
 }
 
 async fn wal(State(api): State<Api>) -> Response {
-    if api.admin.handles.direct.is_some() {
+    if api.admin.direct.is_some() {
         return refuse(StatusCode::CONFLICT, &json!({"error": "wal_disabled"}));
     }
     Json(api.admin.wal().await).into_response()
@@ -219,7 +219,7 @@ async fn scrub(State(control): State<Control>) -> Json<Value> {
 async fn begin_scrub(State(control): State<Control>) -> Response {
     match control.api.admin.begin_scrub() {
         Ok(()) => {
-            control.api.admin.handles.audit.record(Entry::new("store.scrub", "store")).await;
+            control.api.admin.audit.record(Entry::new("store.scrub", "store")).await;
             Json(json!({"status": "scrubbing"})).into_response()
         }
         Err(error) => failed(error),
@@ -242,15 +242,15 @@ async fn dump(State(control): State<Control>) -> Response {
 }
 
 async fn reopen(State(control): State<Control>) -> Response {
-    let handles = &control.api.admin.handles;
-    match handles.audit.run(Entry::new("store.reopen", "store"), handles.store.reopen()).await {
+    let admin = &control.api.admin;
+    match admin.audit.run(Entry::new("store.reopen", "store"), admin.store.reopen()).await {
         Ok(()) => Json(json!({"status": "reopened"})).into_response(),
         Err(why) => failed(AdminError::StoreUnavailable(why)),
     }
 }
 
 async fn stop(State(control): State<Control>) -> Json<Value> {
-    control.api.admin.handles.audit.record(Entry::new("node.stop", "node")).await;
+    control.api.admin.audit.record(Entry::new("node.stop", "node")).await;
     control.stop.send_replace(true);
     Json(json!({"status": "stopping"}))
 }

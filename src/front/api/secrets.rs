@@ -21,8 +21,8 @@ async fn rewrap(
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Refusal> {
     let is_dry_run = Fields::read(query.as_deref(), &["dry_run"])?.flag("dry_run")?;
-    let handles = &control.api.admin.handles;
-    let report = handles.sources.rewrap(&handles.store, is_dry_run).await;
+    let admin = &control.api.admin;
+    let report = admin.sources.rewrap(&admin.store, is_dry_run).await;
     Ok(Json(report.map_err(|error| refused(&error))?.to_json()))
 }
 

@@ -275,13 +275,13 @@ fn full_name(path: SourceInPath) -> Result<SourceName, Refusal> {
 
 /// Rejects a change if the source store is read-only. Checked before the change itself is validated.
 fn must_be_writable(api: &Api) -> Result<(), Refusal> {
-    let writable = api.admin.handles.sources.takes_changes();
+    let writable = api.admin.sources.takes_changes();
     if writable { Ok(()) } else { Err(store_refused(&SourceStoreError::ReadOnly)) }
 }
 
 /// Catches up with other nodes, so that the checks and the kept secrets come from the current definition.
 async fn refresh(api: &Api) -> Result<(), Refusal> {
-    api.admin.handles.sources.refresh().await.map_err(|error| store_refused(&error))
+    api.admin.sources.refresh().await.map_err(|error| store_refused(&error))
 }
 
 /// Requires a stored source. Sources from the configuration can be changed only there.

@@ -32,7 +32,7 @@ async fn tail(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Respo
         unavailable(&json!({"error": "too_many_readers", "message": message}))
     })?;
 
-    let stopping = api.admin.handles.stopping.clone();
+    let stopping = api.admin.stopping.clone();
     let lines = stream::unfold((reader, stopping), |(mut reader, mut stopping)| async move {
         let line = tokio::select! {
             biased;

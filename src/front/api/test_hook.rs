@@ -49,7 +49,7 @@ async fn sign(
     let request = TestRequest::new(&config.http, id, spec, tenant, key, &sample);
     let request = request.map_err(|message| cannot_sign(&message))?.with_public_host(&config, spec);
 
-    control.api.admin.handles.audit.record(Entry::new("source.test_hook", id)).await;
+    control.api.admin.audit.record(Entry::new("source.test_hook", id)).await;
     Ok(Json(request))
 }
 

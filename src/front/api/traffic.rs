@@ -25,13 +25,13 @@ async fn hours(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     Fields::read(query.as_deref(), &[])?;
     must_keep_history(&api)?;
     let unread = || failed(AdminError::StoreUnavailable("the counts cannot be read".into()));
-    let hours = api.metrics.traffic.hours(api.admin.handles.ingest.clock.now_ms());
+    let hours = api.metrics.traffic.hours(api.admin.ingest.clock.now_ms());
     Ok(Json(json!({"hours": hours.ok_or_else(unread)?})))
 }
 
 async fn traffic(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     Fields::read(query.as_deref(), &[])?;
-    let now_ms = api.admin.handles.ingest.clock.now_ms();
+    let now_ms = api.admin.ingest.clock.now_ms();
     let backlog = api.admin.off_runtime(backlog).await;
     Ok(Json(json!({"intervals": api.metrics.traffic.intervals(backlog, now_ms)})))
 }

@@ -37,7 +37,7 @@ async fn try_filters(
     let hook = archive::find(&api, id, query).await?.envelope;
 
     // A template or a failed test can quote any part of the hook.
-    let sources = api.admin.handles.sources.table().now();
+    let sources = api.admin.sources.table().now();
     let secrets = sources.secrets_of(&hook.source_id);
     let hook = match api.authorizer.check(&headers, CREDENTIALS_SCOPE) {
         Ok(()) => secrets.as_stored(&hook).into_owned(),
@@ -58,7 +58,7 @@ fn try_on_hook(
 ) -> Result<Value, ConfigErrors> {
     let (source, _added) = api.sources.rules.with_defaults(&hook.source_id, source)?;
     let unredacted = with_secrets(api, source.clone(), &hook.source_id);
-    let fitted = api.admin.handles.sources.table().fitted(&hook.source_id);
+    let fitted = api.admin.sources.table().fitted(&hook.source_id);
     let (trial, mut warnings) = api.sources.rules.try_filters(source, hook, &fitted)?;
     let sinks = with_previews(&trial, &unredacted, hook, &mut warnings);
 
@@ -75,7 +75,7 @@ fn try_on_hook(
 /// Restores the redacted values that a replacement of the hook's source would keep, so that its header templates are tried.
 fn with_secrets(api: &Api, mut source: Map<String, Value>, source_id: &str) -> Map<String, Value> {
     let config = api.sources.config.now();
-    let set = api.admin.handles.sources.table().now();
+    let set = api.admin.sources.table().now();
     if let Some(spec) = spec_of(&config, &set, source_id) {
         keep_secrets(&mut source, spec);
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::claim_check::{ClaimReaderHandle, ClaimStores, ReadError};
+use ankusa_actors::health::ReadyReader;
 use ankusa_actors::model::claim::{ClaimRef, RefRejection, Signature};
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::ports::Clock;
@@ -36,7 +36,7 @@ use response::RedeemError;
 const OPENAPI: &str = include_str!("../../../openapi/claim_check.v1.json");
 
 pub(crate) struct Gateway {
-    pub(crate) admin: Admin,
+    pub(crate) ready: ReadyReader,
     pub(crate) authorizer: Authorizer,
     pub(crate) reader: ClaimReaderHandle,
     pub(crate) stores: ClaimStores,
@@ -71,7 +71,7 @@ pub(crate) fn routes(gateway: Gateway) -> Router {
 }
 
 async fn ready(State(gateway): State<Arc<Gateway>>) -> Response {
-    super::ready(&gateway.admin).await.map(Body::new)
+    super::ready(&gateway.ready).await.map(Body::new)
 }
 
 async fn claim(State(gateway): State<Arc<Gateway>>, request: Parts) -> Response {

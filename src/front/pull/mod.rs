@@ -12,6 +12,7 @@ mod signature;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::queues::PullActors;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,7 +77,7 @@ impl PullPort {
         if is_read && (head.method == Method::GET || head.method == Method::HEAD) {
             match head.uri.path() {
                 "/health" => return super::json(StatusCode::OK, &json!({"status": "ok"})),
-                "/ready" => return super::ready(&self.queues.admin).await,
+                "/ready" => return super::ready(&self.queues.actors.ready).await,
                 _other => {}
             }
         }

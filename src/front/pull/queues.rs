@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::admin::{Admin, Backlog};
+use ankusa_actors::admin::Backlog;
 use ankusa_actors::dispatch::{DispatchHandle, PullError};
+use ankusa_actors::health::ReadyReader;
 use ankusa_actors::model::pull::QueueName;
+use ankusa_actors::node::Handles;
 use ankusa_actors::ports::Cpu;
 use ankusa_actors::sources::{Found, SourceTable};
+use ankusa_actors::upkeep::backlog_counter::BacklogHandle;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -27,11 +30,30 @@ const COUNTS: [&str; 3] = [
 
 const EMPTY_RESPONSE: Bytes = Bytes::from_static(b"{}");
 
+/// The actors that the pull port reaches.
+#[derive(Clone)]
+pub(crate) struct PullActors {
+    pub(super) ready: ReadyReader,
+    pub(super) stopping: watch::Receiver<bool>,
+    dispatch: DispatchHandle,
+    backlogs: BacklogHandle,
+    sources: SourceTable,
+}
+
+impl PullActors {
+    pub(crate) fn of(handles: &Handles) -> Self {
+        Self {
+            ready: handles.health.ready.clone(),
+            stopping: handles.stopping.clone(),
+            dispatch: handles.admin.dispatch.clone(),
+            backlogs: handles.admin.backlogs.clone(),
+            sources: handles.admin.sources.table().clone(),
+        }
+    }
+}
+
 pub(super) struct Queues {
-    /// Lists the sinks, and serves `/ready`.
-    pub(super) admin: Admin,
-    pub(super) dispatch: DispatchHandle,
-    pub(super) sources: SourceTable,
+    pub(super) actors: PullActors,
     pub(super) cpu: Arc<dyn Cpu>,
     pub(super) instance: Arc<str>,
     /// Raised when the listener stops.
@@ -57,21 +79,21 @@ impl Queues {
         // Every other action addresses one queue.
         let queue = queue.ok_or(PullError::NoQueue)?;
         // A consumer may give up on a queue that does not exist, so a source that is still loading must not look like one.
-        if self.sources.look(|set| matches!(set.find(&queue.source_id), Found::Unreadable)) {
+        if self.actors.sources.look(|set| matches!(set.find(&queue.source_id), Found::Unreadable)) {
             return Err(Fault::unavailable());
         }
 
         let body = match action {
             Action::Receive(request) => return self.receive(queue, request).await,
             Action::Decide(decision) => {
-                let mut results = self.dispatch.decide(queue, vec![decision]).await?;
+                let mut results = self.actors.dispatch.decide(queue, vec![decision]).await?;
                 results.pop().ok_or_else(Fault::unavailable)??;
                 return Ok(EMPTY_RESPONSE);
             }
             Action::DecideBatch(entries) => self.decide_batch(queue, entries).await?,
             Action::Url => {
                 let url = format!("{}/{queue}", consumer.base_url);
-                self.dispatch.queue_status(queue).await?;
+                self.actors.dispatch.queue_status(queue).await?;
                 json!({"QueueUrl": url})
             }
             Action::Attributes(names) => self.attributes(&queue, &names, consumer).await?,
@@ -86,7 +108,10 @@ impl Queues {
         List { prefix, after, max }: &List,
         consumer: &Consumer,
     ) -> Result<Value, Fault> {
-        let set = self.admin.sources().map_err(|_| Fault::unavailable())?;
+        let set = self.actors.sources.now();
+        if set.is_loading {
+            return Err(Fault::unavailable());
+        }
 
         let mut names = Vec::new();
         for source in set.sources.iter().filter(|source| !source.switches.is_off) {
@@ -121,7 +146,7 @@ impl Queues {
         let Receive { max, wait, visibility_ms, .. } = request;
         let received = tokio::select! {
             biased;
-            received = self.dispatch.receive(queue.clone(), max, wait, visibility_ms) => received,
+            received = self.actors.dispatch.receive(queue.clone(), max, wait, visibility_ms) => received,
             _ = closing.wait_for(|closing| *closing) => return Ok(EMPTY_RESPONSE),
         }?;
         if received.messages.is_empty() {
@@ -129,14 +154,16 @@ impl Queues {
         }
 
         // The messages also depend on the sink's ordering and on the source's signer.
-        let ordered = self.sources.look(|set| {
+        let ordered = self.actors.sources.look(|set| {
             let source = set.sources.get(&queue.source_id)?;
             let at =
                 source.sinks.iter().position(|sink| sink.name() == Some(queue.sink.as_str()))?;
             source.lanes.of_sink(at).cloned()
         });
-        let signer =
-            self.sources.look(|set| set.sources.get(&queue.source_id)?.answers.resigner.clone());
+        let signer = self
+            .actors
+            .sources
+            .look(|set| set.sources.get(&queue.source_id)?.answers.resigner.clone());
 
         let bytes: usize =
             received.messages.iter().map(|message| message.delivery.envelope.body.len()).sum();
@@ -172,7 +199,7 @@ impl Queues {
             }
         }
 
-        let results = self.dispatch.decide(queue, decisions).await?;
+        let results = self.actors.dispatch.decide(queue, decisions).await?;
         let mut successful = Vec::new();
         for (id, result) in ids.into_iter().zip(results) {
             match result {
@@ -189,7 +216,7 @@ impl Queues {
         names: &[String],
         consumer: &Consumer,
     ) -> Result<Value, Fault> {
-        let status = self.dispatch.queue_status(queue.clone()).await?;
+        let status = self.actors.dispatch.queue_status(queue.clone()).await?;
 
         // Counting the backlog reads the store. At SQS, a retry waits by staying invisible, so a backoff counts like a lease.
         let needs_counts = COUNTS.iter().any(|name| is_requested(names, name));
@@ -218,7 +245,7 @@ impl Queues {
 
     /// Returns the `delay_ms` of the queue's sink.
     fn delay_ms(&self, queue: &QueueName) -> u64 {
-        let delay_ms = self.sources.look(|set| {
+        let delay_ms = self.actors.sources.look(|set| {
             let mut sinks = set.sources.get(&queue.source_id)?.sinks.iter();
             sinks.find(|sink| sink.name() == Some(queue.sink.as_str()))?.policy().delay_ms
         });
@@ -226,10 +253,8 @@ impl Queues {
     }
 
     async fn backlog(&self, queue: &QueueName) -> Result<Backlog, Fault> {
-        let report = self.admin.sink_report().await.map_err(|_| Fault::unavailable())?;
-        let mut sinks = report.sinks.into_iter();
-        let sink =
-            sinks.find(|sink| sink.source_id == queue.source_id && sink.sink_id == queue.sink);
-        sink.ok_or(PullError::NoQueue)?.backlog.ok_or_else(Fault::unavailable)
+        let PullActors { backlogs, sources, .. } = &self.actors;
+        let backlog = backlogs.of_sink(&sources.now(), &queue.source_id, &queue.sink).await;
+        backlog.ok_or_else(Fault::unavailable)
     }
 }

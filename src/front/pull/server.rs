@@ -8,12 +8,12 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::ports::{Clock, Cpu};
 use ankusa_actors::supervision::{ChildSpec, Crash, Shutdown, Slot, told_to_crash};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 
+use super::PullActors;
 use super::PullPort;
 use super::queues::Queues;
 use crate::config::Config;
@@ -31,7 +31,7 @@ pub(crate) struct PullServer {
     pub(crate) terms: Terms,
     /// The active configuration, which has the tokens.
     pub(crate) config: watch::Receiver<Arc<Config>>,
-    pub(crate) admin: Admin,
+    pub(crate) actors: PullActors,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) cpu: Arc<dyn Cpu>,
     pub(crate) metrics: Arc<Metrics>,
@@ -80,9 +80,7 @@ impl Actor for PullServer {
             clock: Arc::clone(&self.clock),
             metrics: Arc::clone(&self.metrics),
             queues: Queues {
-                admin: self.admin.clone(),
-                dispatch: self.admin.handles.dispatch.clone(),
-                sources: self.admin.handles.sources.table().clone(),
+                actors: self.actors.clone(),
                 cpu: Arc::clone(&self.cpu),
                 instance: config.node.instance.as_str().into(),
                 closing: closing.subscribe(),
@@ -110,7 +108,7 @@ impl Actor for PullServer {
         _: ActorRef<PullServerMsg>,
         state: &mut PullServerState,
     ) -> Result<(), ActorProcessingErr> {
-        if *self.admin.handles.stopping.borrow() {
+        if *self.actors.stopping.borrow() {
             crate::front::close_socket(&self.socket);
         }
         state.closing.send_replace(true);

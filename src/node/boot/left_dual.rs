@@ -8,9 +8,9 @@ use ankusa_actors::node::Node;
 use tracing::{info, warn};
 
 pub(super) fn report(node: &Node, was_restored: bool) {
-    let handles = node.handles();
-    let Ok(meta) = read_meta(&handles.store) else { return };
-    if handles.ledger.intake().is_some() {
+    let addresses = node.addresses();
+    let Ok(meta) = read_meta(&addresses.store) else { return };
+    if addresses.ledger.intake().is_some() {
         return;
     }
     let Some(node_id) = meta.node else { return };

@@ -453,7 +453,7 @@ impl<'a> Boot<'a> {
         let make_front: MakeFront = Arc::new(move |handles| front.children(handles));
         let node = Node::start_with(ports, settings.clone(), options, sources, make_front).await?;
 
-        Admin::new(node.handles().clone(), settings, VERSION).note_unused_sockets(unused_sockets);
+        node.handles().reports.note_unused_sockets(unused_sockets);
         if let Some(show) = show_overview {
             show(overview);
         }
@@ -473,7 +473,7 @@ fn after_start(started: &StartedNode, restored: RestoreOutcome, may_restore: boo
     let config = started.config.now();
     let node = &started.node;
     if restored == RestoreOutcome::PrimaryIsCorrupt {
-        node.handles().backup.upload_again(TargetName::Primary);
+        node.addresses().backup.upload_again(TargetName::Primary);
     }
 
     warn_of_unarchived_hooks(&config, node);
@@ -481,7 +481,7 @@ fn after_start(started: &StartedNode, restored: RestoreOutcome, may_restore: boo
     sink_history::record(&config);
     predecessor::record_history(&config);
     // Until the store has recorded a move, only the earlier place shows that there is an archive to move.
-    if !node.handles().archive.has_unrecorded_move() {
+    if !node.addresses().archive.has_unrecorded_move() {
         predecessor::record_archive_place(&config);
     }
     git_ignore::create(&config.instance_dir());
@@ -509,7 +509,7 @@ pub(crate) async fn engine(
 }
 
 fn warn_of_unarchived_hooks(config: &Config, node: &Node) {
-    let admin = Admin::new(node.handles().clone(), parts::settings(config), VERSION);
+    let admin = node.handles().admin.clone();
     if let Ok(hooks @ 1..) = admin.counter(Field::ArchivePending)
         && !config.has_role(Role::Storage)
     {

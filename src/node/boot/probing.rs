@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::monitor::ReportChannels;
 use ankusa_actors::ports::{BlobAdvice, BlobError, Entropy};
 use ankusa_actors::presence::MustNotRun;
 use ankusa_actors::supervision::{ChildSpec, Crash, Shutdown, Slot, told_to_crash};
@@ -110,36 +110,36 @@ impl Crash for ProberMsg {
 }
 
 impl Prober {
-    pub(in crate::node) fn child(&self, admin: &Admin) -> ChildSpec {
-        let (prober, admin) = (self.clone(), admin.clone());
-        let make = move || (prober.clone(), admin.clone());
+    pub(in crate::node) fn child(&self, reports: &ReportChannels) -> ChildSpec {
+        let (prober, reports) = (self.clone(), reports.clone());
+        let make = move || (prober.clone(), reports.clone());
         ChildSpec::new("store_prober", STOP, &Slot::default(), make)
     }
 }
 
 impl Actor for Prober {
     type Msg = ProberMsg;
-    type State = Admin;
-    type Arguments = Admin;
+    type State = ReportChannels;
+    type Arguments = ReportChannels;
 
     async fn pre_start(
         &self,
         myself: ActorRef<ProberMsg>,
-        admin: Admin,
-    ) -> Result<Admin, ActorProcessingErr> {
+        reports: ReportChannels,
+    ) -> Result<ReportChannels, ActorProcessingErr> {
         // A first boot has just probed these stores.
         let wait = if self.is_first_boot { FIRST_WAIT } else { Duration::ZERO };
         for index in 0..self.stores.len() {
             myself.send_after(wait, move || ProberMsg::Probe { index, waited: wait });
         }
-        Ok(admin)
+        Ok(reports)
     }
 
     async fn handle(
         &self,
         myself: ActorRef<ProberMsg>,
         message: ProberMsg,
-        admin: &mut Admin,
+        reports: &mut ReportChannels,
     ) -> Result<(), ActorProcessingErr> {
         let ProberMsg::Probe { index, waited } = message else { told_to_crash() };
         let Some(store) = self.stores.get(index) else { return Ok(()) };
@@ -149,7 +149,7 @@ impl Actor for Prober {
 
         // A probe that could not read disproves nothing. One that only could not delete does, as under a policy against deletes.
         if !matches!(verdict, Verdict::Unknown { check, .. } if check != Check::Delete) {
-            admin.note_object_store_fault(&store.names, fault.clone());
+            reports.note_object_store_fault(&store.names, fault.clone());
         }
 
         let safety = if let Some(fault) = fault {

@@ -47,8 +47,8 @@ impl Admin {
         limit: usize,
     ) -> Result<FollowedPage, AdminError> {
         let sources = self.loaded_sources()?;
-        let archive = &self.handles.archive;
-        let newest = FollowPosition::newest(archive, self.handles.clock.now_ms())?;
+        let archive = &self.archive;
+        let newest = FollowPosition::newest(archive, self.clock.now_ms())?;
         let caught_up = |page| FollowedPage { page, position: newest, has_more: false };
 
         // Three cases need no read.
@@ -115,7 +115,7 @@ impl Admin {
     }
 
     fn archives_new_hooks(&self) -> bool {
-        self.handles.ingest.batchers.iter().any(BatcherHandle::archives)
+        self.ingest.batchers.iter().any(BatcherHandle::archives)
     }
 
     /// Checks the hits against history, in their order, until the page is full.
@@ -126,7 +126,7 @@ impl Admin {
         hits: Vec<(Seq, PayloadHit)>,
         limit: usize,
     ) -> FilledPage {
-        let history_since_ms = self.handles.coverage().history_since_ms;
+        let history_since_ms = self.health.coverage().history_since_ms;
         let checker = HitChecker { query, sources, history_since_ms, queued: None };
         let mut builder = PageBuilder { limit: limit.max(1), ..PageBuilder::default() };
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::ArchiveConfig;
 use ankusa_actors::archive::compactor::CompactorMsg;
 use ankusa_actors::health::{Kind, Probe, Severity};
@@ -29,7 +28,7 @@ async fn a_partial_segment_is_written_after_roll_ms_and_hooks_leave_with_their_l
     rig.commit(rig.bench.hook("acme", "undelivered")).await;
     secs(29).await;
     assert_eq!(rig.ranges(), []);
-    assert!(rig.node.handles().archive.status().oldest_unarchived_ms.is_some());
+    assert!(rig.node.addresses().archive.status().oldest_unarchived_ms.is_some());
     rig.blob.take_journal();
     secs(3).await;
 
@@ -43,7 +42,7 @@ async fn a_partial_segment_is_written_after_roll_ms_and_hooks_leave_with_their_l
     );
     assert_eq!(rig.catalogue_rows(), 1);
     assert_eq!(rig.bench.stored(), [(2, "undelivered".to_owned())]);
-    assert_eq!(rig.node.handles().archive.status().oldest_unarchived_ms, None);
+    assert_eq!(rig.node.addresses().archive.status().oldest_unarchived_ms, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,7 +82,7 @@ async fn one_further_segment_is_read_during_an_upload() {
         let mut batch = Batch::default();
         batch.delete(Cf::Hooks, &HookKey(Seq(2)).encode());
         batch.delete(Cf::Hooks, &HookKey(Seq(3)).encode());
-        rig.node.handles().store.apply(batch, Lane::Background).await.unwrap();
+        rig.node.addresses().store.apply(batch, Lane::Background).await.unwrap();
     };
     tokio::join!(rig.flush(), delete_two).0.unwrap();
     rig.blob.slow(Duration::ZERO);
@@ -99,7 +98,7 @@ async fn a_segment_that_was_read_ahead_overtakes_no_failed_upload_and_survives_n
     }
     rig.blob.fail(BlobFault::refuse(BlobVerb::PutIfAbsent, BlobError::Deadline));
     rig.flush().await.unwrap_err();
-    let compactor = rig.node.handles().archive.slot().get().unwrap();
+    let compactor = rig.node.addresses().archive.slot().get().unwrap();
     for through in [Seq(1), Seq(2)] {
         let flush = |reply| CompactorMsg::Flush { through, reply };
         compactor.call(flush, None).await.unwrap().unwrap().unwrap();
@@ -160,12 +159,12 @@ async fn failures_back_off_and_archiving_resumes() {
     rig.accept("x").await;
     secs(600).await;
     // Waits of 2, 4, 8, 16, 32 and then 60 s, each shortened by up to half.
-    let status = rig.node.handles().archive.status();
+    let status = rig.node.addresses().archive.status();
     assert!((14..=25).contains(&status.failures), "{status:?}");
     assert!(status.last_error.unwrap().contains("transport: down"));
     rig.blob.heal();
     secs(61).await;
-    assert_eq!((rig.ranges(), rig.node.handles().archive.status().failures), (vec![(1, 1)], 0));
+    assert_eq!((rig.ranges(), rig.node.addresses().archive.status().failures), (vec![(1, 1)], 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -175,10 +174,10 @@ async fn a_failed_flush_is_reported_until_its_hooks_are_archived() {
     rig.accept("x").await;
     rig.flush().await.unwrap_err();
     secs(10).await;
-    assert!(rig.node.handles().archive.status().failures > 0);
+    assert!(rig.node.addresses().archive.status().failures > 0);
     rig.blob.heal();
     secs(61).await;
-    assert_eq!((rig.ranges(), rig.node.handles().archive.status().failures), (vec![(1, 1)], 0));
+    assert_eq!((rig.ranges(), rig.node.addresses().archive.status().failures), (vec![(1, 1)], 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -267,7 +266,7 @@ async fn a_hook_is_neither_archived_nor_fetched_before_its_fsync_nor_after_its_f
     millis(300).await;
     assert_eq!(rig.bench.stored().len(), 1, "it is applied");
     assert_eq!(rig.body(id).await, None);
-    assert_eq!(rig.node.handles().archive.status().oldest_unarchived_ms, None);
+    assert_eq!(rig.node.addresses().archive.status().oldest_unarchived_ms, None);
     assert_eq!(sent.await.unwrap(), UNAVAILABLE);
     rig.accept("after").await;
     secs(120).await;
@@ -306,7 +305,7 @@ async fn an_undecodable_hook_stays_local_and_does_not_block_the_others() {
     let rig = rig.power_cycle().await;
     let mut batch = Batch::default();
     batch.put(Cf::Hooks, &HookKey(Seq(2)).encode(), format!("garbage {}", ids[1]).as_bytes());
-    rig.node.handles().store.apply(batch, Lane::Background).await.unwrap();
+    rig.node.addresses().store.apply(batch, Lane::Background).await.unwrap();
     assert_eq!(rig.flush().await.unwrap().hooks, 2);
     assert_eq!((rig.ranges(), rig.bench.rows(Cf::Hooks)), (vec![(1, 3)], 1));
     assert!(rig.bench.events.lines().contains(&"Archive(Skipped { hooks: 1 })".to_owned()));
@@ -321,7 +320,7 @@ async fn a_missing_hook_does_not_shift_the_seqs_of_the_others() {
     let rig = rig.power_cycle().await;
     let mut batch = Batch::default();
     batch.delete(Cf::Hooks, &HookKey(Seq(2)).encode());
-    rig.node.handles().store.apply(batch, Lane::Background).await.unwrap();
+    rig.node.addresses().store.apply(batch, Lane::Background).await.unwrap();
     assert_eq!(rig.flush().await.unwrap().hooks, 2);
     assert_eq!((rig.ranges(), rig.bench.stored()), (vec![(1, 3)], vec![]));
     assert_eq!(rig.body(ids[2]).await.unwrap(), "three");
@@ -353,7 +352,7 @@ async fn a_predecessor_is_reported_even_if_its_segments_cannot_be_catalogued() {
     for (name, items) in [("a", 1), ("b", 0)] {
         let new = old.beside(name).await;
         secs(1).await;
-        let admin = Admin::new(new.node.handles().clone(), new.bench.settings.clone(), "test");
+        let admin = new.node.handles().admin.clone();
         let findings = admin.check(Probe::Skip).await.findings;
         assert_eq!(findings.count(Kind::StoreReplaced, Severity::Critical), items, "{name}");
     }
@@ -400,7 +399,7 @@ async fn a_segment_that_has_lost_a_hook_avoids_the_key_of_its_failed_upload() {
     assert!(rig.flush().await.is_err());
     let mut batch = Batch::default();
     batch.delete(Cf::Hooks, &HookKey(Seq(2)).encode());
-    rig.node.handles().store.apply(batch, Lane::Commit).await.unwrap();
+    rig.node.addresses().store.apply(batch, Lane::Commit).await.unwrap();
     rig.blob.heal();
     rig.flush().await.unwrap();
     assert_eq!(rig.ranges(), [(1, 3)]);

@@ -89,7 +89,7 @@ async fn a_miss_reads_only_uncatalogued_indexes_and_reports_if_it_ran_out_of_tim
         (&b, LocalSearch::Nearby, false),
         (&b, LocalSearch::All, true),
     ] {
-        let fetched = rig.node.handles().archive.fetch(missing, search).await;
+        let fetched = rig.node.addresses().archive.fetch(missing, search).await;
         assert_eq!(fetched.unwrap(), Fetched::NotFound { exhaustive });
     }
 }
@@ -102,7 +102,7 @@ async fn a_miss_reports_whether_every_local_hook_was_searched() {
     for _ in 0..45 {
         rig.accept(&large).await;
     }
-    let archive = &rig.node.handles().archive;
+    let archive = &rig.node.addresses().archive;
     for (search, exhaustive) in [(LocalSearch::Nearby, false), (LocalSearch::All, true)] {
         assert_eq!(
             archive.fetch(unknown(), search).await.unwrap(),

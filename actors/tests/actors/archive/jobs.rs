@@ -53,11 +53,11 @@ async fn another_nodes_segments_are_catalogued_on_request_and_settle_no_local_ho
     assert_eq!(b.body(one).await.unwrap(), "1", "both nodes have a segment at seq 1");
 
     let hooks = [(Seq(1), own.to_string()), (Seq(3), unarchived[1].to_string())];
-    assert_eq!(b.node.handles().archive.archived(&hooks).await, BTreeSet::from([Seq(1)]));
+    assert_eq!(b.node.addresses().archive.archived(&hooks).await, BTreeSet::from([Seq(1)]));
     b.flush().await.unwrap();
-    assert_eq!(b.node.handles().archive.archived(&hooks).await, BTreeSet::from([Seq(1), Seq(3)]));
+    assert_eq!(b.node.addresses().archive.archived(&hooks).await, BTreeSet::from([Seq(1), Seq(3)]));
     b.blob.fail(down(BlobVerb::Get));
-    assert_eq!(b.node.handles().archive.archived(&hooks).await, BTreeSet::new());
+    assert_eq!(b.node.addresses().archive.archived(&hooks).await, BTreeSet::new());
 }
 
 #[tokio::test(start_paused = true)]

@@ -66,7 +66,7 @@ impl Rig {
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(self.node.handles().clone(), self.bench.settings.clone(), "test")
+        self.node.handles().admin.clone()
     }
 
     fn progress(&self) -> Value {
@@ -393,7 +393,7 @@ async fn retention_follows_the_move_and_an_erase_stays_in_force() {
     rig.admin().erase_tenant("acme").await.unwrap();
     secs(7_200).await;
 
-    let archive = &rig.node.handles().archive;
+    let archive = &rig.node.addresses().archive;
     let prune = Prune { before_ms: u64::MAX, is_dry_run: false, report: watch::Sender::default() };
     assert!(archive.prune(prune).await.unwrap_err().to_string().contains("is moving"));
     assert_eq!(rig.catalogue_rows(), 4);

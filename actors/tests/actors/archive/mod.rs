@@ -108,23 +108,23 @@ impl Rig {
 
     async fn flush(&self) -> Result<FlushReport, ArchiveError> {
         let report = watch::Sender::default();
-        self.node.handles().archive.flush(&report).await.map(|()| report.borrow().clone())
+        self.node.addresses().archive.flush(&report).await.map(|()| report.borrow().clone())
     }
 
     fn archive(&self) -> &Archive {
-        self.node.handles().archive.archive().unwrap()
+        self.node.addresses().archive.archive().unwrap()
     }
 
     /// Catalogued, present, conflicts and skipped.
     async fn reconcile(&self, filter: NodeFilter) -> [u64; 4] {
         let report = watch::Sender::default();
-        self.archive().reconcile(&self.node.handles().archive, &filter, &report).await.unwrap();
+        self.archive().reconcile(&self.node.addresses().archive, &filter, &report).await.unwrap();
         let ReconcileReport { catalogued, present, conflicts, skipped, .. } = *report.borrow();
         [catalogued, present, conflicts, skipped]
     }
 
     async fn fetch(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
-        match self.node.handles().archive.fetch(id, LocalSearch::Nearby).await? {
+        match self.node.addresses().archive.fetch(id, LocalSearch::Nearby).await? {
             Fetched::Found(hook) => Ok(Some(*hook)),
             Fetched::NotFound { .. } | Fetched::Gone => Ok(None),
         }

@@ -32,7 +32,7 @@ struct Search {
 }
 
 fn admin(rig: &Rig) -> Admin {
-    Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "sim")
+    rig.node.handles().admin.clone()
 }
 
 impl Search {

@@ -45,7 +45,7 @@ async fn imported_locations_expire_by_the_time_in_their_id() {
     for id in old.chain([recent.to_string(), "0-has-no-time".to_owned()]) {
         batch.put(Cf::Archive, &LegacyLocationKey(id.as_bytes()).encode(), b"location");
     }
-    rig.node.handles().store.apply_synced(batch, Lane::Commit).await.unwrap();
+    rig.node.addresses().store.apply_synced(batch, Lane::Commit).await.unwrap();
     secs(HOUR_S + 60).await;
     assert_eq!(rig.catalogue_rows(), 2);
     rig.bench.clock.step_ms(2 * DAY_MS);

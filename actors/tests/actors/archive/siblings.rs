@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, NodeFilter};
 use ankusa_actors::ports::sim::{BlobFault, SimBlob};
 use ankusa_actors::ports::{BlobError, BlobVerb};
@@ -68,7 +67,7 @@ async fn a_moved_archive_is_listed_until_a_reconcile_adopts_its_copy() {
     rig.accept("later").await;
     rig.bench.options.archive = Some(ArchiveSetup { blob: other.clone(), config: under("a/") });
     let rig = rig.power_cycle().await;
-    let admin = Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "test");
+    let admin = rig.node.handles().admin.clone();
     let is_listed =
         async || attention(&admin).await.iter().any(|item| item.kind == "archive_missing");
     secs(1).await;

@@ -49,7 +49,7 @@ async fn leave_free(rig: &Rig, free_mib: u64) {
 }
 
 fn admin(rig: &Rig) -> Admin {
-    Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "test")
+    rig.node.handles().admin.clone()
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,10 +72,10 @@ async fn the_oldest_delivered_hooks_go_first_while_hooks_are_still_accepted() {
     let segment_of = |line: &String| names.iter().position(|name| line.contains(&name.key()));
     assert_eq!(Vec::from_iter(deletes.filter_map(segment_of)), [1, 2, 0]);
     assert_eq!((rig.catalogue_rows(), rig.body(waiting).await.unwrap().as_str()), (0, "waiting"));
-    assert!(rig.node.handles().store.state().accepting);
+    assert!(rig.node.addresses().store.state().accepting);
 
     // The status reports the trim for as long as retention would have kept its hooks.
-    rig.node.handles().store.sync().await.unwrap();
+    rig.node.addresses().store.sync().await.unwrap();
     let rig = rig.power_cycle().await;
     assert_eq!(admin(&rig).status()["archive_trimmed"]["until"], format_instant(newer.at_ms()));
     rig.bench.clock.step_ms(31 * DAY_MS);
@@ -137,7 +137,7 @@ async fn the_hooks_of_a_source_without_sinks_stay_after_it_has_got_one() {
     let mut rig = start(&Setup { sinks: &[], ..TRIMMED }).await;
     rig.segment(["captured"]).await;
     secs(5).await;
-    rig.node.handles().store.sync().await.unwrap();
+    rig.node.addresses().store.sync().await.unwrap();
 
     rig.bench.sources = Arc::new([open_source("src", "acme", &[HTTP])].into_iter().collect());
     let rig = rig.power_cycle().await;
@@ -163,7 +163,7 @@ async fn the_only_copy_of_an_undelivered_hook_stays_until_its_item_is_dismissed(
         let mut batch = Batch::default();
         let key = format!("m:lost:src\0{kind}\0worker");
         batch.put(Cf::Default, key.as_bytes(), loss.to_string().as_bytes());
-        rig.node.handles().store.apply_synced(batch, Lane::Commit).await.unwrap();
+        rig.node.addresses().store.apply_synced(batch, Lane::Commit).await.unwrap();
         leave_free(&rig, 60).await;
         assert_eq!(rig.ranges(), kept, "{kind}");
 

@@ -35,7 +35,7 @@ async fn a_hook_that_is_rolled_back_is_in_no_backup_whenever_the_run_starts() {
             millis(100).await;
             rig.bench.disk.slow(SimOp::Sync, Duration::ZERO);
             if crashes {
-                assert!(rig.node.handles().board.crash("writer"));
+                assert!(rig.node.addresses().board.crash("writer"));
             }
             assert_eq!(sent.await.unwrap(), UNAVAILABLE);
             drop(run.await.unwrap());

@@ -61,7 +61,7 @@ async fn a_file_that_was_hashed_earlier_is_checked_before_another_upload() {
 #[tokio::test(start_paused = true)]
 async fn the_backups_before_a_salvage_that_lost_hooks_stay_until_they_are_discarded() {
     let rig = backed_up().await;
-    let (before, store) = (rig.backup().status().last.unwrap().id, &rig.node.handles().store);
+    let (before, store) = (rig.backup().status().last.unwrap().id, &rig.node.addresses().store);
     let rows = salvage_loss(store.lease().unwrap().kv(), 1, 5..9, 10).unwrap();
     store.apply_synced(rows, Lane::Background).await.unwrap();
     secs(630).await;

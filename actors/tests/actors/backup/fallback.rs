@@ -5,7 +5,6 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::backup::{BackupSettings, BackupSetup, RestoredFrom, TargetName};
 use ankusa_actors::intake::recovery::RecoveryRequest;
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
@@ -237,7 +236,7 @@ async fn a_retired_key_does_not_select_the_backups_that_it_signed() {
 async fn a_fallback_passes_an_erase_only_with_its_marker() {
     let site = Site::new();
     let ((old, earlier, _), blob) = (site.run().await, &site.primary);
-    let admin = Admin::new(old.node.handles().clone(), old.bench.settings.clone(), "0");
+    let admin = old.node.handles().admin.clone();
     admin.erase_tenant("acme").await.unwrap();
     secs(60).await;
     site.damage_after(earlier);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::backup::BackupSettings;
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::batch::Batch;
@@ -59,7 +58,7 @@ async fn every_start_takes_a_backup_and_the_age_counts_from_the_last_success() {
 async fn an_idle_store_uploads_nothing_and_stays_fresh_until_a_row_or_its_backup_changes() {
     let settings = BackupSettings { max_age: Some(seconds(90)), ..BackupSettings::default() };
     let rig = Rig::start(settings).await;
-    let admin = Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "0");
+    let admin = rig.node.handles().admin.clone();
     let first = latest(&rig.primary).id.to_string();
     rig.accept("one").await;
     secs(200).await;
@@ -86,7 +85,7 @@ async fn an_administrative_change_is_backed_up_without_waiting_for_the_interval(
     for (action, is_backed_up) in [("dlq.evict", false), ("source.update", true)] {
         let mut batch = Batch::default();
         batch.put(Cf::Default, b"m:test", b"changed row");
-        rig.node.handles().audit.commit(batch, [Entry::new(action, "it")]).await.unwrap();
+        rig.node.addresses().audit.commit(batch, [Entry::new(action, "it")]).await.unwrap();
         secs(2).await;
         assert_eq!(key_with(&rig.primary, "changed row").is_some(), is_backed_up);
     }
@@ -112,7 +111,7 @@ async fn a_stale_backup_is_reported_and_makes_the_node_unready_only_if_required(
             ..BackupSettings::default()
         };
         let rig = Rig::start(settings).await;
-        let admin = Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "0");
+        let admin = rig.node.handles().admin.clone();
         rig.primary.fail(down(BlobVerb::Put));
         secs(89).await;
         assert_eq!(admin.ready().await.1["backup"], "ok");
@@ -164,7 +163,7 @@ async fn a_stop_waits_for_a_hanging_store_only_while_it_accepts_hooks() {
         stores[hanging].slow(seconds(1_000));
         rig.node.wind_down().await;
         rig.accept("last").await;
-        let backup = rig.node.handles().backup.clone();
+        let backup = rig.node.addresses().backup.clone();
         assert!(rig.node.stop(seconds(5)).await);
         assert!(backup.status().last_error().is_some());
         assert!(key_with(&stores[1 - hanging], "last").is_some());
@@ -189,7 +188,7 @@ async fn a_restart_of_the_store_neither_waits_for_an_upload_nor_takes_a_final_ba
     rig.run().await;
     rig.primary.slow(seconds(100));
     secs(61).await;
-    assert!(rig.node.handles().board.crash("store"));
+    assert!(rig.node.addresses().board.crash("store"));
     secs(1).await;
     rig.accept("after the restart").await;
     rig.primary.slow(Duration::ZERO);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::backup::{
     BackupSettings, RestoredFrom, TargetName, list_backups, restore_order,
 };
@@ -33,7 +32,7 @@ pub(super) async fn snapshot(rig: &Rig, seed: u64) -> Bench {
 
 async fn write(bench: &Bench, batch: Batch) {
     let node = bench.start().await;
-    node.handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+    node.addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
     assert!(node.stop(Duration::from_secs(60)).await);
 }
 
@@ -66,7 +65,7 @@ pub(super) async fn boot(bench: Bench, beside: &Rig) -> Rig {
 }
 
 async fn readiness(rig: &Rig) -> (bool, String) {
-    let admin = Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "0");
+    let admin = rig.node.handles().admin.clone();
     let (is_ready, body) = admin.ready().await;
     (is_ready, body["reasons"]["backup"].as_str().unwrap_or("ok").to_owned())
 }
@@ -142,7 +141,7 @@ async fn a_rolled_back_volume_publishes_only_after_a_takeover_and_purges_no_newe
         assert_eq!(copy.run().await, "ok");
     }
     secs(10).await;
-    let admin = Admin::new(copy.node.handles().clone(), copy.bench.settings.clone(), "0");
+    let admin = copy.node.handles().admin.clone();
     assert!(admin.status()["restore"]["resend"].is_object(), "the window is reported");
     // Without its records, the target looks like one of an earlier release.
     lose_records(&copy.primary);

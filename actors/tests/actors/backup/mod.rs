@@ -14,7 +14,6 @@ mod verifier;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::backup::{BackupError, BackupHandle, BackupSettings, BackupSetup, list_backups};
 use ankusa_actors::model::backup::Manifest;
 use ankusa_actors::node::Node;
@@ -89,7 +88,7 @@ impl Rig {
     }
 
     fn backup(&self) -> &BackupHandle {
-        &self.node.handles().backup
+        &self.node.addresses().backup
     }
 
     async fn accept(&self, body: &str) {
@@ -129,7 +128,7 @@ impl Rig {
     }
 
     async fn shows(&self, kind: &str) -> bool {
-        let admin = Admin::new(self.node.handles().clone(), self.bench.settings.clone(), "0");
+        let admin = self.node.handles().admin.clone();
         attention(&admin).await.iter().any(|item| item.kind == kind)
     }
 

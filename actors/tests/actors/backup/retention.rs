@@ -29,7 +29,7 @@ async fn changes_and_restarts_replace_no_scheduled_backup() {
     let scheduled = kept_as(&rig, "scheduled").await;
     for _ in 0..4 {
         let change = [Entry::new("source.update", "it")];
-        rig.node.handles().audit.commit(Batch::default(), change).await.unwrap();
+        rig.node.addresses().audit.commit(Batch::default(), change).await.unwrap();
         secs(5).await;
         rig.backup().secure().await.unwrap();
         rig = rig.restart(|_| ()).await;

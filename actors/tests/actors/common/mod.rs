@@ -148,7 +148,7 @@ impl Bench {
 
     /// Sends a hook in the background.
     pub fn sending(&self, node: &Node, hook: NewHook) -> JoinHandle<CommitAnswer> {
-        let batcher = node.handles().batchers[0].clone();
+        let batcher = node.addresses().batchers[0].clone();
         tokio::spawn(async move {
             match batcher.submit(hook) {
                 Ok((waiting, deadline)) => waiting.answer(deadline).await,
@@ -194,7 +194,7 @@ impl Bench {
 }
 
 async fn submit(node: &Node, hook: NewHook) -> CommitAnswer {
-    match node.handles().batchers[0].submit(hook) {
+    match node.addresses().batchers[0].submit(hook) {
         Ok((waiting, deadline)) => waiting.answer(deadline).await,
         Err(refusal) => CommitAnswer::Refused(refusal),
     }
@@ -303,7 +303,7 @@ pub async fn secs_with_peer(
         let covered = Vec::from_iter(is_ready.then_some((EPOCH_MS - 30_000, now_ms - 20_000)));
         let fleet =
             Fleet { nodes, covered, is_settled: true, every_ms: 10_000, ..Fleet::default() };
-        node.handles().fleet.simulate(fleet);
+        node.addresses().fleet.simulate(fleet);
         secs(1).await;
     }
 }

@@ -33,7 +33,7 @@ async fn a_row_that_was_told_of_and_is_not_there_is_not_counted() {
     secs(2).await;
     let due = vec![DueKey { tenant: TenantOrd(1), at_ms: EPOCH_MS, seq: Seq(1), sink: 0 }];
     let hints = Hints { due, ..Hints::default() };
-    node.handles().dispatch.synced(&Arc::new(Synced { first: Seq(1), last: Seq(1), hints }));
+    node.addresses().dispatch.synced(&Arc::new(Synced { first: Seq(1), last: Seq(1), hints }));
     world.send(&node, "two").await;
     rest().await;
     assert_eq!(world.probe().asked(), ["0 one #1", "2000 two #1"]);

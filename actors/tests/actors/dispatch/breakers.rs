@@ -123,7 +123,7 @@ async fn a_restart_closes_every_breaker_and_the_backlog_goes_first() {
     world.probe().script.answer([retry("down")]);
     world.send_many(&node, 0, "acme", 3).await;
     millis(200).await;
-    assert!(node.handles().board.crash("dispatch"));
+    assert!(node.addresses().board.crash("dispatch"));
     millis(100).await;
     world.send(&node, "new").await;
     millis(100).await;
@@ -197,11 +197,11 @@ async fn after_a_retry_or_a_restart_a_queued_hook_passes_one_that_keeps_getting_
 
         world.probe().script.answer_otherwise(Outcome::Ok);
         if is_restart {
-            assert!(node.handles().board.crash("dispatch"));
+            assert!(node.addresses().board.crash("dispatch"));
         } else {
             let sinks = SinkSelection { source_id: "s0".to_owned(), sink_id: String::new() };
             let step = RetryStep { sinks, hook: None, cursor: None };
-            node.handles().dispatch.retry(step).await.unwrap();
+            node.addresses().dispatch.retry(step).await.unwrap();
         }
         secs(2).await;
         assert_eq!(world.hooks(), 1, "{:?}", world.probe().asked());

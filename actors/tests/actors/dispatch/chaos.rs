@@ -67,7 +67,7 @@ async fn step(world: &World, node: &Node, chance: &SimEntropy, sent: &mut SentHo
         10..=12 => millis(draw_ms(chance, 3_000)).await,
         13 => world.disk.fail(fault(chance)),
         14 => {
-            node.handles().board.crash("dispatch");
+            node.addresses().board.crash("dispatch");
         }
         15 => {
             let probe = &world.probes[draw(chance, 3)];

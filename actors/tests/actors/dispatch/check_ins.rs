@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::claim_check::{ClaimCheckSettings, ClaimStore, ClaimStores};
 use ankusa_actors::dispatch::{Purgeable, ReplayStep};
 use ankusa_actors::model::claim::pack::Pack;
@@ -11,7 +10,7 @@ use ankusa_actors::model::claim::{ClaimRef, KeyLayout, PackId, RefKeys};
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::ordering::OrderBy;
-use ankusa_actors::node::{Node, NodeBuilder};
+use ankusa_actors::node::Node;
 use ankusa_actors::ports::sim::{BlobFault, Fault, SimBlob, SimOp};
 use ankusa_actors::ports::{BlobError, BlobVerb, Clock, Events, Lane, Outcome};
 
@@ -70,7 +69,7 @@ fn pass_days(world: &World, days: u64) {
 }
 
 async fn replay(node: &Node) {
-    node.handles().dispatch.replay(ReplayStep::default()).await.unwrap();
+    node.addresses().dispatch.replay(ReplayStep::default()).await.unwrap();
 }
 
 fn large(count: usize) -> Vec<String> {
@@ -183,7 +182,7 @@ async fn a_failing_store_uses_no_attempt_and_does_not_open_the_sinks_breaker() {
         world.rows().into_iter().map(|it| it.error).collect::<Vec<_>>(),
         vec![reason.clone(); 8]
     );
-    assert_eq!(node.handles().check_in.as_ref().unwrap().status().error, reason);
+    assert_eq!(node.addresses().check_in.as_ref().unwrap().status().error, reason);
     assert!(calls(&blob, "put") < 30, "no backoff");
     blob.heal();
     rest().await;
@@ -363,10 +362,10 @@ async fn an_erase_waits_for_uploads_and_empties_every_store_and_layout() {
     secs(1).await;
     local.slow(Duration::ZERO);
     purge(&world, &node, "acme", &Purgeable::ALL).await;
-    let admin = Admin::new(node.handles().clone(), NodeBuilder::default_settings(), "test");
+    let admin = node.handles().admin.clone();
     admin.erase_tenant("acme").await.unwrap();
     secs(60).await;
-    assert!(node.handles().erases.erasing("acme").unwrap().is_none());
+    assert!(node.addresses().erases.erasing("acme").unwrap().is_none());
     let other = KeyLayout::Flat.key("acme2", references(&world, 0)[1].id.pack());
     assert_eq!((local.keys(), bucket.keys().len()), (vec![other], 0));
     assert_eq!((calls(&local, "put"), world.index().as_str()), (3, "l"));

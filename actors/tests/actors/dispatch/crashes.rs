@@ -16,7 +16,7 @@ async fn rows_that_were_claimed_when_dispatch_crashed_are_delivered_by_its_succe
     secs(1).await;
     assert_eq!(world.count(Field::Inflight), 5);
     world.probe().script.slow(Duration::ZERO);
-    assert!(node.handles().board.crash("dispatch"));
+    assert!(node.addresses().board.crash("dispatch"));
     millis(100).await;
     let attempts = world.probe().attempts();
     let first = ["acme0 #1", "acme1 #1"];
@@ -41,7 +41,7 @@ async fn a_claimed_retry_comes_back_as_a_retry() {
     world.probe().script.slow(Duration::from_secs(20));
     secs(1).await;
     assert_eq!((world.count(Field::Inflight), world.count(Field::Scheduled)), (1, 0));
-    node.handles().board.crash("dispatch");
+    node.addresses().board.crash("dispatch");
     millis(100).await;
     assert_eq!(world.probe().attempts(), ["one #1", "one #2", "one #2"]);
     world.is_sound();
@@ -57,7 +57,7 @@ async fn outcomes_that_were_not_written_yet_when_dispatch_crashed_are_made_again
     world.send(&node, "one").await;
     millis(1).await;
     assert_eq!((world.probe().attempts().len(), world.count(Field::Inflight)), (1, 1));
-    node.handles().board.crash("dispatch");
+    node.addresses().board.crash("dispatch");
     rest().await;
     assert_eq!(world.probe().attempts(), ["one #1", "one #1"]);
     assert_eq!(world.hooks(), 0);
@@ -73,7 +73,7 @@ async fn a_crash_of_the_store_brings_dispatch_back_too() {
     world.probe().script.slow(Duration::from_secs(1));
     world.send_many(&node, 0, "acme", 40).await;
     secs(3).await;
-    assert!(node.handles().board.crash("store"));
+    assert!(node.addresses().board.crash("store"));
     rest().await;
     world.is_sound();
     let mut attempts = world.probe().attempts();

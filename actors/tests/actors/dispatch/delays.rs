@@ -61,7 +61,7 @@ fn all_sinks() -> SinkSelection {
 /// Returns the number of rows that became due.
 async fn retry_now(node: &Node, hook: Option<Seq>) -> u64 {
     let step = RetryStep { sinks: all_sinks(), hook, cursor: None };
-    node.handles().dispatch.retry(step).await.unwrap().made_due
+    node.addresses().dispatch.retry(step).await.unwrap().made_due
 }
 
 async fn restart(world: &World, node: Node) -> (World, Node) {
@@ -126,12 +126,12 @@ async fn a_resume_neither_ends_a_delay_nor_repeats_one() {
     let world = delayed();
     let node = world.start().await;
     send_each(&world, &node, &["before"]).await;
-    node.handles().dispatch.set_paused(all_sinks(), true).await.unwrap();
+    node.addresses().dispatch.set_paused(all_sinks(), true).await.unwrap();
     secs(99).await;
     send_each(&world, &node, &["during"]).await;
     secs(9).await;
 
-    node.handles().dispatch.set_paused(all_sinks(), false).await.unwrap();
+    node.addresses().dispatch.set_paused(all_sinks(), false).await.unwrap();
     secs(10).await;
     assert_eq!(retry_now(&node, None).await, 0);
     secs(200).await;
@@ -146,7 +146,7 @@ async fn a_restart_and_a_drain_wait() {
     send_each(&world, &node, &["a"]).await;
     let (world, node) = restart(&world, node).await;
 
-    let admin = Admin::new(node.handles().clone(), NodeBuilder::default_settings(), "");
+    let admin = node.handles().admin.clone();
     let scope = DrainScope { is_all: true, ..DrainScope::default() };
     let mut drain = Drain::new(&admin, &scope, None);
     drain.run().await.unwrap();
@@ -238,7 +238,7 @@ impl Sink for DelayedQueue {
 
 /// Receives and deletes the visible messages, and returns their bodies.
 async fn consume(node: &Node) -> Vec<String> {
-    let dispatch = &node.handles().dispatch;
+    let dispatch = &node.addresses().dispatch;
     let queue = QueueName::parse("s0/work").unwrap();
     let received = dispatch.receive(queue.clone(), 10, Duration::ZERO, None).await.unwrap();
 

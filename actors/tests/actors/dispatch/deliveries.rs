@@ -141,7 +141,7 @@ async fn nothing_is_delivered_before_the_fsync_that_makes_it_durable() {
     world.disk.slow(SimOp::Sync, Duration::from_millis(500));
     let (sent, ()) = tokio::join!(world.send(&node, "two"), async {
         millis(100).await;
-        node.handles().dispatch.wake();
+        node.addresses().dispatch.wake();
         millis(300).await;
         assert_eq!(world.hooks(), 1, "it is applied");
         assert_eq!(world.probe().attempts(), ["one #1"]);

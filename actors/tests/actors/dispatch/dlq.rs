@@ -35,14 +35,14 @@ async fn six() -> (World, Node) {
 }
 
 async fn list(node: &Node, filter: DeadFilter, limit: usize) -> DeadLetters {
-    dead(&node.handles().store, &filter, None, limit).await.unwrap()
+    dead(&node.addresses().store, &filter, None, limit).await.unwrap()
 }
 
 /// Fetches all pages, with up to `limit` entries each.
 async fn pages(node: &Node, filter: &DeadFilter, limit: usize) -> Vec<DeadLetters> {
     let (mut after, mut pages) = (None, Vec::new());
     loop {
-        let page = dead(&node.handles().store, filter, after, limit).await.unwrap();
+        let page = dead(&node.addresses().store, filter, after, limit).await.unwrap();
         // Round-trip the cursor through its text form, as a client does.
         after = page.next.map(|next| next.to_string().parse().unwrap());
         pages.push(page);
@@ -310,7 +310,7 @@ async fn follow(seed: u64, filter: &DeadFilter) {
     let (mut after, mut met) = (None, Vec::new());
     loop {
         let limit = usize::try_from(1 + draw.below(7)).unwrap();
-        let page = dead(&node.handles().store, filter, after, limit).await.unwrap();
+        let page = dead(&node.addresses().store, filter, after, limit).await.unwrap();
         met.extend(page.entries.iter().map(|entry| DeadKey {
             at_ms: entry.dead_lettered_at_ms,
             seq: entry.seq,
@@ -340,7 +340,7 @@ async fn follow(seed: u64, filter: &DeadFilter) {
     let asked = |key: &&DeadKey| filter.tenant_id.is_none() || there.get(*key) == Some(&acme);
     let missed: Vec<_> = stayed.iter().filter(asked).filter(|key| !met.contains(key)).collect();
     assert!(missed.is_empty(), "seed {seed}: {missed:?}");
-    node.handles().dispatch.slot().get().unwrap().kill();
+    node.addresses().dispatch.slot().get().unwrap().kill();
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
 use ankusa_actors::dispatch::dlq::{DeadFilter, dead};
 use ankusa_actors::dispatch::{Purgeable, ReplayStep};
 use ankusa_actors::model::counters::Field;
-use ankusa_actors::node::{Node, NodeBuilder, NodeSettings};
+use ankusa_actors::node::Node;
 use ankusa_actors::ports::Outcome;
 use ankusa_actors::ports::sim::SimBlob;
 use ankusa_actors::queue::{CommitAnswer, Refusal};
@@ -38,18 +38,17 @@ async fn kill(world: &World, node: &Node, tenant: &str, count: usize) {
 }
 
 async fn flush(node: &Node) {
-    node.handles().archive.flush(&watch::Sender::default()).await.unwrap();
+    node.addresses().archive.flush(&watch::Sender::default()).await.unwrap();
 }
 
 /// Returns the seqs of the dead letters, oldest first.
 async fn dead_seqs(node: &Node) -> Vec<u64> {
-    let dead = dead(&node.handles().store, &DeadFilter::default(), None, 1_000).await.unwrap();
+    let dead = dead(&node.addresses().store, &DeadFilter::default(), None, 1_000).await.unwrap();
     dead.entries.iter().rev().map(|entry| entry.seq.0).collect()
 }
 
-fn admin(world: &World, node: &Node) -> Admin {
-    let settings = NodeSettings { roles: world.roles, ..NodeBuilder::default_settings() };
-    Admin::new(node.handles().clone(), settings, "test")
+fn admin(node: &Node) -> Admin {
+    node.handles().admin.clone()
 }
 
 fn evictions(world: &World) -> Vec<String> {
@@ -78,10 +77,10 @@ async fn the_row_cap_rejects_hooks_until_the_oldest_rows_are_archived_and_evicte
     let node = world.start().await;
     kill(&world, &node, "acme", 3).await;
     secs(2).await;
-    assert_eq!(node.handles().dlq.full(), None, "at the cap is not above it");
+    assert_eq!(node.addresses().dlq.full(), None, "at the cap is not above it");
     kill(&world, &node, "acme", 2).await;
     secs(2).await;
-    assert_eq!(node.handles().dlq.full(), Some(Unevictable::AwaitingArchive));
+    assert_eq!(node.addresses().dlq.full(), Some(Unevictable::AwaitingArchive));
     let answer = world.try_send_to(&node, 0, "blue", "one").await;
     assert_eq!((answer, world.hooks()), (CommitAnswer::Refused(Refusal::DlqFull), 5));
 
@@ -104,7 +103,7 @@ async fn a_long_roll_does_not_make_the_cap_reject_hooks() {
     for seq in 1..=4 {
         kill(&world, &node, "acme", 1).await;
         secs(2).await;
-        assert_eq!((node.handles().dlq.full(), dead_seqs(&node).await), (None, vec![seq]));
+        assert_eq!((node.addresses().dlq.full(), dead_seqs(&node).await), (None, vec![seq]));
         secs(35).await;
     }
     stop(node).await;
@@ -157,7 +156,7 @@ async fn retention_evicts_expired_rows_that_are_archived_and_never_rejects_a_hoo
     assert_eq!(dead_seqs(&node).await, [1, 2, 3, 4], "the jump has not settled");
     world.clock.settle();
     secs(30).await;
-    assert_eq!((dead_seqs(&node).await, node.handles().dlq.full()), (vec![1, 4], None));
+    assert_eq!((dead_seqs(&node).await, node.addresses().dlq.full()), (vec![1, 4], None));
     assert_eq!(evictions(&world), [evicted("Retention", 2)]);
     world.is_sound();
     stop(node).await;
@@ -172,7 +171,7 @@ async fn rows_that_were_never_archived_are_skipped_however_many_come_first() {
     flush(&node).await;
     secs(20).await;
     assert_eq!(dead_seqs(&node).await, Vec::from_iter((1..=600).chain([604, 605])));
-    assert_eq!(node.handles().dlq.full(), None);
+    assert_eq!(node.addresses().dlq.full(), None);
     world.is_sound();
     stop(node).await;
 }
@@ -190,7 +189,7 @@ async fn a_row_whose_index_is_corrupt_is_kept() {
     let node = world.start().await;
     secs(5).await;
     assert_eq!(dead_seqs(&node).await, [1, 2]);
-    assert_eq!(node.handles().dlq.full(), Some(Unevictable::NotArchived));
+    assert_eq!(node.addresses().dlq.full(), Some(Unevictable::NotArchived));
     stop(node).await;
 }
 
@@ -201,16 +200,16 @@ async fn without_an_archive_the_queue_stays_full_across_restarts_until_an_operat
     let node = world.start().await;
     kill(&world, &node, "acme", 2).await;
     secs(2).await;
-    assert!(node.handles().board.crash("dlq_reaper"));
+    assert!(node.addresses().board.crash("dlq_reaper"));
     for _ in 0..100 {
         tokio::task::yield_now().await;
-        assert_eq!(node.handles().dlq.full(), Some(Unevictable::ArchiveDisabled));
+        assert_eq!(node.addresses().dlq.full(), Some(Unevictable::ArchiveDisabled));
     }
     stop(node).await;
 
     let node = world.start().await;
     millis(100).await;
-    let admin = admin(&world, &node);
+    let admin = admin(&node);
     let (is_ready, ready) = admin.ready().await;
     assert_eq!((is_ready, &ready["reasons"]), (false, &json!({"dlq": "archive_disabled"})));
     for remedy in ["node.roles", "ctl resend --outcome dead", "ctl purge"] {
@@ -231,7 +230,7 @@ async fn rows_replayed_while_their_index_is_read_are_delivered_and_not_evicted()
     flush(&node).await;
     blob.slow(Duration::from_secs(2));
     world.probe().script.slow(Duration::from_secs(5));
-    let (admin, filter) = (admin(&world, &node), DeadFilter::default());
+    let (admin, filter) = (admin(&node), DeadFilter::default());
     let (purged, replayed) = tokio::join!(admin.purge_dlq(&filter, None, 10), async {
         secs(1).await;
         admin.replay(ReplayStep::default()).await
@@ -252,7 +251,7 @@ async fn a_purge_follows_its_filter_limit_and_cursor_and_is_durable() {
     kill(&world, &node, "blue", 1).await;
     kill(&world, &node, "acme", 3).await;
     flush(&node).await;
-    let admin = admin(&world, &node);
+    let admin = admin(&node);
     let filter = DeadFilter { tenant_id: Some("acme".to_owned()), ..DeadFilter::default() };
     let counts = |purged: &Value| json!([purged["deleted"], purged["unarchived"], purged["more"]]);
     let bytes = world.count(Field::DeadBytes);

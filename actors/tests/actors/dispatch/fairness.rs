@@ -206,7 +206,7 @@ async fn a_tenant_has_no_more_claimed_than_its_window() {
     secs(1).await;
     assert_eq!(world.snapshot(&node).claimed, 20);
     secs(1).await;
-    let told = node.handles().dispatch.tenants_inflight();
+    let told = node.addresses().dispatch.tenants_inflight();
     assert_eq!(*told, [(TenantOrd(1), 10), (TenantOrd(2), 10)]);
     world.is_sound();
     world.kill();

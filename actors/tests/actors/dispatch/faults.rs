@@ -135,14 +135,14 @@ async fn dispatch_that_starts_beside_a_closed_store_waits_for_it() {
     world.disk.fail(Fault::refuse(SimOp::Apply, FailureClass::NoSpace).on(Lane::Commit));
     world.try_send_to(&node, 0, "acme", "refused").await;
     secs(1).await;
-    assert!(!node.handles().store.state().open);
-    node.handles().board.crash("dispatch");
+    assert!(!node.addresses().store.state().open);
+    node.addresses().board.crash("dispatch");
     secs(60).await;
-    assert!(node.handles().store.state().open);
+    assert!(node.addresses().store.state().open);
     world.send(&node, "two").await;
     secs(1).await;
     assert_eq!(world.probe().attempts(), ["one #1", "two #1"]);
-    let board = node.handles().board.report();
+    let board = node.addresses().board.report();
     let dispatch = board.iter().find(|child| &*child.id == "dispatch").unwrap();
     assert_eq!(dispatch.restarts, 1);
     world.is_sound();

@@ -49,7 +49,7 @@ async fn whenever_a_child_crashes_the_order_stays_and_everything_is_delivered() 
             let node = world.start().await;
             traffic(&world, &node).await;
             millis(at_ms).await;
-            assert!(node.handles().board.crash(child), "{child}");
+            assert!(node.addresses().board.crash(child), "{child}");
             comes_right(&world).await;
             let attempts = world.probe().attempts();
             for lane in ["a", "b"] {
@@ -136,7 +136,7 @@ async fn a_retry_that_was_claimed_comes_back_as_the_retry_of_its_lane() {
     world.probe().script.slow(Duration::from_secs(20));
     secs(1).await;
     assert_eq!((world.count(Field::LanesBlocked), world.count(Field::Inflight)), (0, 1));
-    node.handles().board.crash("dispatch");
+    node.addresses().board.crash("dispatch");
     secs(100).await;
     assert_eq!(world.probe().attempts(), ["acme0 #1", "acme0 #2", "acme0 #2", "acme1 #1"]);
     rest().await;

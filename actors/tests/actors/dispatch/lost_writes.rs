@@ -6,7 +6,7 @@ use ankusa_actors::admin::Admin;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::failure::FailureClass::{IoError, NoSpace};
 use ankusa_actors::model::ordering::OrderBy;
-use ankusa_actors::node::{Node, NodeBuilder};
+use ankusa_actors::node::Node;
 use ankusa_actors::ports::Lane;
 use ankusa_actors::ports::sim::{Fault, SimOp};
 use serde_json::json;
@@ -21,11 +21,11 @@ async fn lose_unsynced_writes(world: &World, node: &Node) {
 }
 
 fn restarts(node: &Node, id: &str) -> u64 {
-    node.handles().board.report().iter().find(|child| &*child.id == id).unwrap().restarts
+    node.addresses().board.report().iter().find(|child| &*child.id == id).unwrap().restarts
 }
 
 fn admin(node: &Node) -> Admin {
-    Admin::new(node.handles().clone(), NodeBuilder::default_settings(), "")
+    node.handles().admin.clone()
 }
 
 async fn assert_drained(world: &World, node: Node) {
@@ -146,7 +146,7 @@ async fn a_delivery_that_succeeds_while_the_disk_is_down_is_repeated_only_in_a_l
         // In a lane, the first hook's outcome is written and lost, and the second hook's is never written.
         millis(if expected.len() == 2 { 1_000 } else { 2_200 }).await;
         world.disk.fill_thin_volume(Some(0));
-        assert!(node.handles().store.sync().await.is_err());
+        assert!(node.addresses().store.sync().await.is_err());
         world.disk.fail_writes(IoError);
         secs(5).await;
         world.disk.heal();
@@ -190,7 +190,7 @@ async fn the_step_for_a_full_thin_volume_names_its_pool() {
     };
 
     world.disk.fill_thin_volume(None);
-    assert!(node.handles().store.sync().await.is_err());
+    assert!(node.addresses().store.sync().await.is_err());
     secs(1).await;
     assert!(next_step().await.contains("its pool"));
 
@@ -205,7 +205,7 @@ async fn a_thin_volume_that_passes_the_probe_but_fails_the_open_is_retried_witho
     let world = World::new(&[1]);
     let node = world.start().await;
     world.disk.fail(Fault::refuse(SimOp::Open, NoSpace).until_healed());
-    assert!(node.handles().store.reopen().await.is_err());
+    assert!(node.addresses().store.reopen().await.is_err());
 
     secs(100).await;
     world.disk.heal();
@@ -238,7 +238,7 @@ async fn the_node_is_not_ready_while_a_restart_of_the_queue_waits_for_a_delivery
     world.send(&node, "slow").await;
     secs(1).await;
 
-    assert!(node.handles().board.crash("queue"));
+    assert!(node.addresses().board.crash("queue"));
     secs(5).await;
     assert_eq!(world.try_send_to(&node, 0, "acme", "refused").await, UNAVAILABLE);
     let (is_ready, body) = admin(&node).ready().await;
@@ -264,7 +264,7 @@ async fn the_write_of_a_killed_dispatch_lands_before_its_successor_reads() {
     world.disk.queue_writes(move |lane| {
         if lane == Lane::Background { std::mem::take(&mut stall) } else { Duration::ZERO }
     });
-    assert!(node.handles().board.crash("services"));
+    assert!(node.addresses().board.crash("services"));
 
     rest().await;
     assert_eq!(restarts(&node, "dispatch"), 1);

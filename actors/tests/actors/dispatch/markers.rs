@@ -55,9 +55,9 @@ fn late_commit(seq: u64, at_ms: u64) -> Batch {
 }
 
 async fn commit_late(node: &Node, seq: u64, at_ms: u64) {
-    node.handles().store.apply(late_commit(seq, at_ms), Lane::Commit).await.unwrap();
-    node.handles().mark.raise(Seq(seq));
-    node.handles().dispatch.wake();
+    node.addresses().store.apply(late_commit(seq, at_ms), Lane::Commit).await.unwrap();
+    node.addresses().mark.raise(Seq(seq));
+    node.addresses().dispatch.wake();
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,11 +66,11 @@ async fn a_marker_stays_while_its_second_lasts_and_goes_after() {
     let node = world.start().await;
     world.send(&node, "one").await;
     millis(900).await;
-    node.handles().dispatch.wake();
+    node.addresses().dispatch.wake();
     millis(50).await;
     assert_eq!((world.hooks(), markers(&world)), (0, 1));
     millis(100).await;
-    node.handles().dispatch.wake();
+    node.addresses().dispatch.wake();
     millis(50).await;
     assert_eq!(markers(&world), 0);
     stop(node).await;
@@ -82,16 +82,16 @@ async fn a_row_that_is_not_synced_yet_keeps_its_marker() {
     let node = world.start().await;
     world.send(&node, "one").await;
     let late = late_commit(2, EPOCH_MS + 10);
-    node.handles().store.apply(late, Lane::Commit).await.unwrap();
+    node.addresses().store.apply(late, Lane::Commit).await.unwrap();
     for _ in 0..5 {
         secs(1).await;
-        node.handles().dispatch.wake();
+        node.addresses().dispatch.wake();
     }
     millis(50).await;
     assert_eq!(markers(&world), 1);
     assert_eq!(world.probe().attempts(), ["one #1"]);
-    node.handles().mark.raise(Seq(2));
-    node.handles().dispatch.wake();
+    node.addresses().mark.raise(Seq(2));
+    node.addresses().dispatch.wake();
     millis(50).await;
     assert_eq!(world.probe().attempts(), ["one #1", "late2 #1"]);
     rest().await;
@@ -113,17 +113,17 @@ async fn a_commit_that_slips_in_while_its_marker_is_removed_is_delivered() {
         // Slow down every call, so that the commit can land between two of them.
         world.disk.slow(SimOp::Read, Duration::from_millis(3));
         world.disk.slow(SimOp::Apply, Duration::from_millis(3));
-        node.handles().dispatch.wake();
+        node.addresses().dispatch.wake();
         millis(moment_ms).await;
         let late = late_commit(3, EPOCH_MS + 500);
-        node.handles().store.apply(late, Lane::Commit).await.unwrap();
+        node.addresses().store.apply(late, Lane::Commit).await.unwrap();
         millis(200).await;
         world.is_sound();
-        node.handles().mark.raise(Seq(3));
+        node.addresses().mark.raise(Seq(3));
         world.disk.heal();
-        node.handles().dispatch.wake();
+        node.addresses().dispatch.wake();
         secs(3).await;
-        node.handles().dispatch.wake();
+        node.addresses().dispatch.wake();
         secs(1).await;
         let attempts = world.probe().attempts();
         assert_eq!(attempts, ["one #1", "two #1", "late3 #1"], "after {moment_ms} ms");
@@ -175,7 +175,7 @@ async fn a_stall_of_the_writer_hides_nothing() {
         world.send(&node, "one").await;
         let stamp_ms = EPOCH_MS + 100;
         millis(100 + stall_ms).await;
-        node.handles().dispatch.wake();
+        node.addresses().dispatch.wake();
         millis(100).await;
         commit_late(&node, 2, stamp_ms).await;
         secs(1).await;

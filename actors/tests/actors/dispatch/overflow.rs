@@ -5,7 +5,7 @@ use std::time::Duration;
 use ankusa_actors::admin::Admin;
 use ankusa_actors::dispatch::{Purgeable, SinkSelection};
 use ankusa_actors::model::counters::Field;
-use ankusa_actors::node::{Node, NodeBuilder, NodeSettings};
+use ankusa_actors::node::Node;
 use serde_json::json;
 
 use crate::dispatch::world::{HTTP, World, millis, secs, stop};
@@ -22,9 +22,8 @@ async fn backlogged(sinks: &[usize], delay: Duration) -> (World, Node) {
     (world, node)
 }
 
-fn admin(world: &World, node: &Node) -> Admin {
-    let settings = NodeSettings { roles: world.roles, ..NodeBuilder::default_settings() };
-    Admin::new(node.handles().clone(), settings, "")
+fn admin(node: &Node) -> Admin {
+    node.handles().admin.clone()
 }
 
 #[tokio::test(start_paused = true)]
@@ -103,7 +102,7 @@ async fn a_purge_of_one_sink_deletes_its_overflow_and_keeps_the_rows_of_the_othe
     secs(1).await;
     for (sink_id, rows) in [("http:1", 0), ("http:0", BACKLOG)] {
         let sinks = SinkSelection { source_id: "s0".to_owned(), sink_id: sink_id.to_owned() };
-        let purged = admin(&world, &node)
+        let purged = admin(&node)
             .purge_sinks("acme", &Purgeable::ALL.into(), Some(sinks), None)
             .await
             .unwrap();

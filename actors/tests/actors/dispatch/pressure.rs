@@ -74,7 +74,7 @@ async fn replayed_deliveries_that_are_behind_are_no_reason() {
     secs(1).await;
     replayed.slow(Duration::from_millis(5));
     let mut step = ReplayStep { filter: DeadFilter::default(), cursor: None };
-    while let Some(next) = node.handles().dispatch.replay(step.clone()).await.unwrap().next {
+    while let Some(next) = node.addresses().dispatch.replay(step.clone()).await.unwrap().next {
         step.cursor = Some(next);
     }
     for _ in 0..30 {

@@ -49,7 +49,7 @@ async fn chunk(
 ) -> Result<PurgeChunk, DispatchError> {
     let states: BTreeSet<Purgeable> = states.iter().copied().collect();
     let step = PurgeStep { tenant: ord(world, tenant).unwrap(), states, cursor };
-    node.handles().dispatch.purge(step).await
+    node.addresses().dispatch.purge(step).await
 }
 
 /// Runs a purge to completion. Returns the chunks that removed something.
@@ -248,7 +248,7 @@ async fn chunks_are_of_500_with_deliveries_in_between_and_younger_hooks_stay() {
     let young = i64::try_from(sizes.len()).unwrap();
     assert_eq!(counts(&world, "acme")[..3], [young, 0, 28]);
     world.is_sound();
-    node.handles().dispatch.slot().get().unwrap().kill();
+    node.addresses().dispatch.slot().get().unwrap().kill();
 }
 
 #[tokio::test(start_paused = true)]
@@ -349,7 +349,7 @@ async fn step(world: &World, node: &Node, chance: &SimEntropy, purging: &mut Und
         6..=7 => millis(u64::try_from(draw(chance, 2_000)).unwrap()).await,
         8 => world.disk.fail(fault(chance)),
         9 => {
-            node.handles().board.crash("dispatch");
+            node.addresses().board.crash("dispatch");
         }
         10 => {
             let ms = u64::try_from(draw(chance, 3)).unwrap() * 2_000;

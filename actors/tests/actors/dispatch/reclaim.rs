@@ -25,14 +25,15 @@ fn markers(world: &World) -> usize {
 }
 
 async fn archive(node: &Node, seq: Seq) {
-    let mut writer = RowWriter::new(node.handles().store.clone());
+    let mut writer = RowWriter::new(node.addresses().store.clone());
     let hooks = [(seq, TenantOrd(1))];
     let markers = clear_archive(&mut writer, Ops::default(), &hooks).await.unwrap();
     reclaim(&mut writer, markers).await.unwrap();
 }
 
 async fn sweep(node: &Node) {
-    let (mut writer, mut sweep) = (RowWriter::new(node.handles().store.clone()), Sweep::default());
+    let (mut writer, mut sweep) =
+        (RowWriter::new(node.addresses().store.clone()), Sweep::default());
     sweep.begin();
     while sweep.is_under_way() {
         sweep.step(&mut writer).await.unwrap();
@@ -85,7 +86,7 @@ async fn a_hook_archived_between_the_read_and_the_write_of_dispatch_is_deleted_b
         world.roles.dispatch = false;
         let node = world.start().await;
         let seq = world.send(&node, "one").await;
-        let owed = Owed::look(&node.handles().store, &BTreeSet::from([seq])).await.unwrap();
+        let owed = Owed::look(&node.addresses().store, &BTreeSet::from([seq])).await.unwrap();
 
         archive(&node, seq).await;
         sweep(&node).await;
@@ -101,7 +102,7 @@ async fn a_hook_archived_between_the_read_and_the_write_of_dispatch_is_deleted_b
         assert_eq!((world.hooks(), markers(&world)), (1, 1));
 
         if rechecks {
-            owed.recheck(&mut RowWriter::new(node.handles().store.clone())).await;
+            owed.recheck(&mut RowWriter::new(node.addresses().store.clone())).await;
         } else {
             drop(owed);
             sweep(&node).await;

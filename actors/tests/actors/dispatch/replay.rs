@@ -36,7 +36,7 @@ async fn with_dead(world: &World, count: usize) -> Node {
 async fn replay(node: &Node, filter: DeadFilter) -> Vec<ReplayChunk> {
     let (mut step, mut chunks) = (ReplayStep { filter, cursor: None }, Vec::new());
     loop {
-        let chunk = node.handles().dispatch.replay(step.clone()).await.unwrap();
+        let chunk = node.addresses().dispatch.replay(step.clone()).await.unwrap();
         chunks.push(chunk);
         assert!(chunks.len() < 10, "it does not end");
         let Some(next) = chunk.next else { return chunks };
@@ -175,7 +175,7 @@ async fn a_replay_whose_write_failed_is_asked_for_again_and_delivers_once() {
         for world in [World::new(&[1]), by_source()] {
             let node = with_dead(&world, 2).await;
             world.disk.fail(fault.on(Lane::Background));
-            node.handles().dispatch.replay(ReplayStep::default()).await.unwrap_err();
+            node.addresses().dispatch.replay(ReplayStep::default()).await.unwrap_err();
             rest().await;
             replay(&node, DeadFilter::default()).await;
             rest().await;

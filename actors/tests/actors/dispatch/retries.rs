@@ -163,7 +163,7 @@ async fn a_sink_that_panics_has_failed_once_and_hurts_nobody_else() {
     world.is_sound();
     secs(5).await;
     assert_eq!(world.probe().attempts(), ["bad #1", "good #1", "bad #2"]);
-    let board = node.handles().board.report();
+    let board = node.addresses().board.report();
     let dispatch = board.iter().find(|child| &*child.id == "dispatch").unwrap();
     assert_eq!(dispatch.restarts, 0);
     world.is_sound();

@@ -20,7 +20,7 @@ use crate::dispatch::world::{HTTP, World, millis, retry, secs, stop};
 pub(super) fn admin(node: &Node) -> Admin {
     let mut settings = NodeBuilder::default_settings();
     settings.roles.dispatch = true;
-    Admin::new(node.handles().clone(), settings, "test")
+    node.handles().admin.clone()
 }
 
 pub(super) fn of_s0(sink_id: &str) -> SinkSelection {

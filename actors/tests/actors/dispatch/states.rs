@@ -128,7 +128,7 @@ async fn left(was: Was) -> (World, Node) {
         Was::Parked => rows([2, 2, 0, 0]),
         Was::Dead => rows([0, 0, 0, 2]),
     }
-    node.handles().store.sync().await.unwrap();
+    node.addresses().store.sync().await.unwrap();
     world.kill();
     (world, node)
 }

@@ -27,7 +27,7 @@ async fn the_first_failure_after_the_limit_is_the_last_and_a_replay_starts_again
     assert_eq!((world.count(Field::Dead), world.rows()[0].error.as_deref()), (1, Some("down")));
 
     let step = ReplayStep { filter: DeadFilter::default(), cursor: None };
-    node.handles().dispatch.replay(step).await.unwrap();
+    node.addresses().dispatch.replay(step).await.unwrap();
     secs(100).await;
     assert_eq!(world.probe().attempts(), ["a #1", "a #2", "a #3", "a #4"].repeat(2));
     assert_eq!(world.count(Field::Dead), 1);

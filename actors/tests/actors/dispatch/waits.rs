@@ -118,7 +118,12 @@ const CASES: &[Case] = &[
         ..BASE
     },
     Case {
-        configure: |world| respond_once_with_retry_after(world, "deferred"),
+        configure: |world| {
+            world
+                .probe()
+                .script
+                .answer([Outcome::Deferred { ms: 5_000, reason: "deferred".to_owned() }])
+        },
         steps: &[Send(1), MOMENT],
         sentence: Some(
             "Waits at least 5 seconds more because the sink's broker or its templates have too much work.",
@@ -229,7 +234,7 @@ const CASES: &[Case] = &[
         ..BASE
     },
     Case {
-        configure: |world| respond_once_with_retry_after(world, "429"),
+        configure: |world| throttle_once(world),
         steps: &[Send(1), Sleep(100), Send(1), Sleep(100)],
         sentence: Some(
             "Waits at least 5 seconds more because the worker has asked for fewer requests; \
@@ -238,7 +243,7 @@ const CASES: &[Case] = &[
         ..BASE
     },
     Case {
-        configure: |world| respond_once_with_retry_after(world, "429"),
+        configure: |world| throttle_once(world),
         steps: &[Send(1), MOMENT, Do(hang), Send(3), Sleep(5_000)],
         sentence: Some(
             "Waits for earlier attempts, because the node raises the load slowly after the worker was down or throttling.",
@@ -352,8 +357,8 @@ fn fail_with_slow_retries(world: &mut World) {
     world.probe().script.answer_otherwise(retry(&status_reason(500)));
 }
 
-fn respond_once_with_retry_after(world: &World, reason: &str) {
-    world.probe().script.answer([Outcome::RetryAfter { ms: 5_000, reason: reason.to_owned() }]);
+fn throttle_once(world: &World) {
+    world.probe().script.answer([Outcome::RetryAfter { ms: 5_000, reason: "429".to_owned() }]);
 }
 
 fn use_pull_sink(world: &mut World) {
@@ -389,7 +394,7 @@ impl Scene {
         let node = world.start().await;
         let mut settings = NodeBuilder::default_settings();
         settings.roles = world.roles;
-        let admin = Admin::new(node.handles().clone(), settings, "test");
+        let admin = node.handles().admin.clone();
 
         let mut scene = Self { world, node: Some(node), admin, hooks: 0 };
         for step in case.steps {

@@ -23,7 +23,7 @@ fn it_runs_there_alone_after_a_crash_too_and_no_ack_waits_for_them() {
         assert_eq!(world.probe().attempts().len(), delivered);
         own.block_on(secs(10));
         assert_eq!(world.probe().attempts().len(), delivered + 1);
-        node.handles().dispatch.slot().cast(DispatchMsg::Crash);
+        node.addresses().dispatch.slot().cast(DispatchMsg::Crash);
         own.block_on(secs(1));
     }
 }

@@ -313,8 +313,7 @@ impl World {
     pub(crate) fn reload_to(node: &Node, source: Source) {
         let settings = NodeBuilder::default_settings();
         let sources = [source].into_iter().collect();
-        Admin::new(node.handles().clone(), settings.clone(), "")
-            .reconfigure(&sources, &settings.rate_limits);
+        node.handles().admin.clone().reconfigure(&sources, &settings.rate_limits);
     }
 
     pub(crate) fn probe(&self) -> &Probe {
@@ -375,7 +374,7 @@ impl World {
         body: &str,
     ) -> CommitAnswer {
         let hook = self.hook(source, tenant, body);
-        match node.handles().batchers[0].submit(hook) {
+        match node.addresses().batchers[0].submit(hook) {
             Ok((waiting, deadline)) => waiting.answer(deadline).await,
             Err(refusal) => CommitAnswer::Refused(refusal),
         }
@@ -386,7 +385,7 @@ impl World {
         let mut waiting = Vec::new();
         for body in bodies {
             let hook = self.hook(0, "acme", body.as_ref());
-            waiting.push(node.handles().batchers[0].submit(hook).unwrap());
+            waiting.push(node.addresses().batchers[0].submit(hook).unwrap());
         }
         for (waiting, deadline) in waiting {
             let answer = waiting.answer(deadline).await;
@@ -399,7 +398,7 @@ impl World {
         let mut waiting = Vec::new();
         for ix in 0..count {
             let hook = self.hook(source, tenant, &format!("{tenant}{ix}"));
-            waiting.push(node.handles().batchers[0].submit(hook).unwrap());
+            waiting.push(node.addresses().batchers[0].submit(hook).unwrap());
         }
         for (waiting, deadline) in waiting {
             let answer = waiting.answer(deadline).await;
@@ -408,7 +407,7 @@ impl World {
     }
 
     pub(crate) fn snapshot(&self, node: &Node) -> DispatchSnapshot {
-        node.handles().dispatch.snapshot()
+        node.addresses().dispatch.snapshot()
     }
 
     /// Checks every row of the store against the invariants.
@@ -447,7 +446,7 @@ impl World {
 
     /// Writes directly to the store, bypassing the actors, as a buggy release would.
     pub(crate) async fn write(&self, node: &Node, batch: Batch) {
-        node.handles().store.apply(batch, Lane::Commit).await.unwrap();
+        node.addresses().store.apply(batch, Lane::Commit).await.unwrap();
     }
 
     /// Returns the delivery events, without their durations.

@@ -59,7 +59,7 @@ async fn a_job_does_not_undo_a_purge() {
     let (node, admin) = rig.start().await;
     rig.sink.answer_otherwise(Outcome::RetryAfter { ms: 60_000, reason: "later".to_owned() });
     push(&node, "1").await;
-    node.handles().archive.flush(&watch::Sender::default()).await.unwrap();
+    node.addresses().archive.flush(&watch::Sender::default()).await.unwrap();
     let searched_at = rig.bench.clock.now_ms();
     admin.purge("acme", &[Purgeable::Pending].into(), None).await.unwrap();
     rig.sink.answer_otherwise(Outcome::Ok);

@@ -139,6 +139,7 @@ fn settings() -> NodeSettings {
                 max_ms: HOUR_MS,
                 max_attempts: MAX_ATTEMPTS,
                 jitter: false,
+                ..RetryConfig::plain_backoff()
             },
             ..DispatchConfig::default()
         },
@@ -241,7 +242,7 @@ impl<D: Disk> World<D> {
             Step::Advance => self.clock.step_ms(2 * 3_600_000),
             Step::CrashDispatch => {
                 self.asked.lock().unwrap().clear();
-                assert!(self.node.as_ref().unwrap().handles().board.crash("dispatch"));
+                assert!(self.node.as_ref().unwrap().addresses().board.crash("dispatch"));
             }
             Step::Kill => self.end(false),
             Step::CutPower => self.end(true),
@@ -280,7 +281,7 @@ impl<D: Disk> World<D> {
         assert_eq!(self.send(tenant, sinks, None, 1), [refused]);
 
         // The model does not predict which writes of the restart precede the fsync of the fence.
-        let store = &self.node.as_ref().unwrap().handles().store;
+        let store = &self.node.as_ref().unwrap().addresses().store;
         self.runtime.block_on(async {
             sleep(WHILE).await;
             store.sync().await.unwrap();
@@ -315,7 +316,7 @@ impl<D: Disk> World<D> {
         hooks: usize,
     ) -> Vec<CommitAnswer> {
         let hooks: Vec<_> = (0..hooks).map(|_| self.hook(tenant, sinks, key)).collect();
-        let batcher = self.node.as_ref().unwrap().handles().batchers[0].clone();
+        let batcher = self.node.as_ref().unwrap().addresses().batchers[0].clone();
         self.runtime.block_on(async {
             let waiting: Vec<_> =
                 hooks.into_iter().map(|hook| batcher.submit(hook).unwrap()).collect();
@@ -368,7 +369,7 @@ impl<D: Disk> World<D> {
             max_rows: usize::MAX,
             max_bytes: usize::MAX,
         };
-        let store = &self.node.as_ref().unwrap().handles().store;
+        let store = &self.node.as_ref().unwrap().addresses().store;
         let page = self.runtime.block_on(store.scan(scan)).unwrap();
         page.pairs.into_iter().filter(|(key, value)| !is_sentinel(cf, key, value)).collect()
     }

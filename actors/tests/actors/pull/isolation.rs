@@ -47,7 +47,7 @@ fn two_queues() -> Bench {
 impl Rig {
     async fn receive_from(&self, name: &str, wait_s: u64) -> Result<Received, PullError> {
         let (queue, wait) = (QueueName::parse(name).unwrap(), Duration::from_secs(wait_s));
-        self.node.handles().dispatch.receive(queue, 1, wait, None).await
+        self.node.addresses().dispatch.receive(queue, 1, wait, None).await
     }
 
     fn change_to(&self, source: Source) {
@@ -71,7 +71,7 @@ async fn two_names_with_one_hash_are_two_queues() {
         let rig = rig.restart().await;
         let verdicts = vec![(leased.receipt, RELEASE)];
         let decided =
-            rig.node.handles().dispatch.decide(QueueName::parse(pay).unwrap(), verdicts).await;
+            rig.node.addresses().dispatch.decide(QueueName::parse(pay).unwrap(), verdicts).await;
         assert_eq!(decided, Ok(vec![Ok(())]));
     }
 }
@@ -194,12 +194,12 @@ async fn only_a_queue_that_expires_loses_its_oldest_messages_when_space_is_short
         if is_head_leased {
             head = Some(rig.one().await);
         }
-        let state = rig.node.handles().store.state();
+        let state = rig.node.addresses().store.state();
         let spare =
             state.limits.usable_bytes(&state.room.unwrap()) - state.limits.resume_free_bytes * 2;
         rig.bench.disk.resize(state.room.unwrap().free_bytes - spare - MIB, 4_096 * MIB);
         secs(2).await;
-        assert!(rig.node.handles().store.state().accepting);
+        assert!(rig.node.addresses().store.state().accepting);
         rig.bench.disk.resize(512 * MIB, 4_096 * MIB);
         secs(10).await;
         if let Some(head) = head {
@@ -231,12 +231,12 @@ async fn messages_that_wait_for_a_retry_are_deleted_when_space_is_short() {
     }
     secs(10).await;
     assert_eq!(rig.status().await.expired, 0);
-    let state = rig.node.handles().store.state();
+    let state = rig.node.addresses().store.state();
     let spare =
         state.limits.usable_bytes(&state.room.unwrap()) - state.limits.resume_free_bytes * 2;
     rig.bench.disk.resize(state.room.unwrap().free_bytes - spare - MIB, 4_096 * MIB);
     secs(5).await;
-    assert!(rig.node.handles().store.state().accepting && rig.status().await.expired > 0);
+    assert!(rig.node.addresses().store.state().accepting && rig.status().await.expired > 0);
     assert!(rig.poll().await.is_empty(), "a backoff has ended early");
 }
 

@@ -31,7 +31,7 @@ const DAY_MS: i64 = 86_400_000;
 /// Archives the backlog, and returns the number of its hooks.
 async fn flushed(host: &Host) -> u64 {
     let report = watch::Sender::default();
-    host.node().handles().archive.flush(&report).await.unwrap();
+    host.node().addresses().archive.flush(&report).await.unwrap();
     report.borrow().hooks
 }
 
@@ -293,7 +293,7 @@ async fn a_replaced_host_that_still_archives_is_followed_and_widens_the_window()
     secs(LONGEST_WAIT_S).await;
     let accepted_ms = a.bench.clock.now_ms();
     a.archive("a1 retried").await;
-    let (compactor, report) = (&b.node().handles().archive, watch::Sender::default());
+    let (compactor, report) = (&b.node().addresses().archive, watch::Sender::default());
     compactor.archive().unwrap().reconcile(compactor, &NodeFilter::Own, &report).await.unwrap();
     assert_eq!(b.delivered().await, "both b1 retried a1 retried");
     assert!(matches!(b.send("a1").await, CommitAnswer::Duplicate(_)));
@@ -445,7 +445,7 @@ async fn a_replay_sends_the_hooks_of_another_node_with_the_same_seqs() {
     a.archive("a3").await;
     let b = a.next("b").delivering().started().await;
     b.archive("b1").await;
-    let (compactor, report) = (&b.node().handles().archive, watch::Sender::default());
+    let (compactor, report) = (&b.node().addresses().archive, watch::Sender::default());
     compactor.archive().unwrap().reconcile(compactor, &NodeFilter::All, &report).await.unwrap();
     b.archive("b2 b3").await;
     b.blob.fail(fault(BlobVerb::GetRange, BlobError::Forbidden).below(&cold));

@@ -32,12 +32,12 @@ impl Host {
     }
 
     async fn take_over(&self) {
-        assert!(self.node().handles().backup.is_superseded());
-        self.node().handles().backup.take_over().await.unwrap();
+        assert!(self.node().addresses().backup.is_superseded());
+        self.node().addresses().backup.take_over().await.unwrap();
     }
 
     async fn reconcile(&self) {
-        let (compactor, report) = (&self.node().handles().archive, watch::Sender::default());
+        let (compactor, report) = (&self.node().addresses().archive, watch::Sender::default());
         let archive = compactor.archive().unwrap();
         archive.reconcile(compactor, &NodeFilter::Own, &report).await.unwrap();
     }
@@ -152,7 +152,7 @@ async fn a_take_over_of_only_the_secondary_finds_them_after_an_unsuspecting_reco
     b.archive("1").await;
     b.bench.disk.cut_power();
     a.reconcile().await;
-    a.node().handles().backup.take_over().await.unwrap();
+    a.node().addresses().backup.take_over().await.unwrap();
     assert_eq!(a.eventually_delivered().await, "1");
 }
 

@@ -94,7 +94,7 @@ impl Host {
     }
 
     async fn backup(&self) -> Backup {
-        self.node().handles().backup.run_now().await.unwrap();
+        self.node().addresses().backup.run_now().await.unwrap();
         let rows = Cf::ALL.into_iter().map(|cf| (cf, self.bench.disk.rows(cf))).collect();
         let from = RestoredFrom::new(BackupId::after(None, self.bench.clock.now_ms(), 1));
         Backup { rows, from, node: self.bench.options.archive.clone().unwrap().config.node }
@@ -159,7 +159,7 @@ impl Host {
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(self.node().handles().clone(), self.bench.settings.clone(), "sim")
+        self.node().handles().admin.clone()
     }
 
     fn report(&self) -> Value {
@@ -186,7 +186,7 @@ impl Host {
     /// Accepts hooks and writes a segment. Returns its key.
     async fn archive(&self, bodies: &str) -> String {
         self.accept(bodies).await;
-        let archive = &self.node().handles().archive;
+        let archive = &self.node().addresses().archive;
         archive.flush(&watch::Sender::default()).await.unwrap();
         archive.status().last_segment.unwrap().0.key
     }

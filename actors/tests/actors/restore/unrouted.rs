@@ -33,7 +33,7 @@ fn with_stored_source(mut host: Host, is_readable: &Arc<AtomicBool>) -> Host {
 async fn create_source(host: &Host) {
     let spec = Box::new(from_value(json!({"sinks": [{"type": "log"}]})).unwrap());
     let change = SourceChange::Create { name: SourceName::new("acme", "src").unwrap(), spec };
-    host.node().handles().sources.change(change).await.unwrap();
+    host.node().addresses().sources.change(change).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -45,7 +45,7 @@ async fn hooks_of_an_unknown_source_are_dead_letters_whose_replay_reaches_every_
     let b = b.restored(&backup).await;
     assert_eq!((b.delivered().await.as_str(), b.admin().counter(Field::Dead)), ("", Ok(3)));
     create_source(&b).await;
-    b.node().handles().dispatch.replay(ReplayStep::default()).await.unwrap();
+    b.node().addresses().dispatch.replay(ReplayStep::default()).await.unwrap();
     assert_eq!((b.delivered().await.as_str(), b.bench.stored()), ("1 2 3", vec![]));
 }
 

@@ -80,7 +80,7 @@ impl World {
     }
 
     fn admin(&self, request_id: &str) -> Admin {
-        let admin = Admin::new(self.node().handles().clone(), self.bench.settings.clone(), "sim");
+        let admin = self.node().handles().admin.clone();
         let request_id = Some(request_id.to_owned());
         admin.on_behalf_of(Caller { actor: "operator".to_owned(), remote_ip: None, request_id })
     }
@@ -106,7 +106,7 @@ impl World {
                 remote: None,
                 peer: None,
             };
-            let ingest = &self.node().handles().ingest;
+            let ingest = &self.node().addresses().ingest;
             let answer = ingest.accept(ingest.admit(&head).unwrap(), head, Bytes::new()).await;
             assert!(matches!(answer, Answer::Send { status: 202, .. }), "{answer:?}");
         }

@@ -29,11 +29,11 @@ impl World {
 
     async fn commit(&self, action: &'static str, rows: usize) {
         let entries = vec![Entry::new(action, "resource"); rows];
-        self.node().handles().audit.commit(Batch::default(), entries).await.unwrap();
+        self.node().addresses().audit.commit(Batch::default(), entries).await.unwrap();
     }
 
     async fn write(&self, batch: Batch) {
-        self.node().handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+        self.node().addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
     }
 }
 
@@ -41,11 +41,14 @@ impl World {
 async fn the_oldest_rows_are_pruned_for_the_caps_and_by_age() {
     let mut world = World::with(|bench| bench.options.audit.max_rows = 3).await;
     world.commit("old", 2_500).await;
-    assert!(world.node().handles().audit.admits().await, "rows that can be pruned refuse nothing");
+    assert!(
+        world.node().addresses().audit.admits().await,
+        "rows that can be pruned refuse nothing"
+    );
     secs(1).await;
     assert_eq!(world.seqs(), [2_498, 2_499, 2_500]);
 
-    world.bench.options.audit.max_bytes = world.node().handles().audit.status().bytes - 1;
+    world.bench.options.audit.max_bytes = world.node().addresses().audit.status().bytes - 1;
     world.cut_power(0).await;
     secs(1).await;
     assert_eq!(world.seqs(), [2_499, 2_500]);
@@ -74,14 +77,14 @@ async fn the_oldest_rows_are_pruned_for_the_caps_and_by_age() {
 async fn a_missing_size_is_counted_without_the_sentinels() {
     let mut world = World::with(|_| {}).await;
     world.commit("any", 1_200).await;
-    let (before, mut batch) = (world.node().handles().audit.status(), Batch::default());
+    let (before, mut batch) = (world.node().addresses().audit.status(), Batch::default());
     batch.delete(Cf::Default, META_AUDIT_USAGE);
     for key in [vec![b'a'], [&b"a"[..], &[0xff; 16]].concat(), [&b"p"[..], &[0xff; 8]].concat()] {
         batch.put(Cf::Audit, &key, b"");
     }
     world.write(batch).await;
     world.cut_power(0).await;
-    assert_eq!((world.node().handles().audit.status(), before.rows), (before, 1_200));
+    assert_eq!((world.node().addresses().audit.status(), before.rows), (before, 1_200));
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,7 +94,7 @@ async fn a_query_pages_through_every_match_and_reports_an_unreadable_row() {
     world.bench.clock.step_ms(DAY_MS);
     world.commit("common", 10_001).await;
     let page = async |filter: &AuditFilter, below, limit| {
-        let page = world.node().handles().audit.query(filter, below, limit).await.unwrap();
+        let page = world.node().addresses().audit.query(filter, below, limit).await.unwrap();
         (page.rows.iter().map(|row| row.seq).collect::<Vec<_>>(), page.next)
     };
     let rare = AuditFilter { action: Some("rare".to_owned()), ..AuditFilter::default() };
@@ -106,7 +109,7 @@ async fn a_query_pages_through_every_match_and_reports_an_unreadable_row() {
     let mut batch = Batch::default();
     batch.put(Cf::Audit, &AuditKey { audit_seq: 3, at_ms: now_ms }.encode(), b"AA\x02");
     world.write(batch).await;
-    let error = world.node().handles().audit.query(&rare, Some(5), 9).await.unwrap_err();
+    let error = world.node().addresses().audit.query(&rare, Some(5), 9).await.unwrap_err();
     assert!(error.detail.contains("unsupported_audit_row_version: 2; use cursor=3"), "{error}");
     assert_eq!(page(&rare, Some(3), 9).await, (vec![2, 1], None));
 }
@@ -114,7 +117,7 @@ async fn a_query_pages_through_every_match_and_reports_an_unreadable_row() {
 #[tokio::test(start_paused = true)]
 async fn an_action_runs_while_the_store_is_down_and_gets_one_row_afterwards() {
     let world = World::with(|_| {}).await;
-    let audit = world.admin("r").handles.audit;
+    let audit = world.admin("r").audit;
     world.bench.disk.fail_writes(IoError);
     assert_eq!(audit.run(Entry::new("down", "x"), async { Err::<(), _>(7) }).await, Err(7));
     assert!(world.admin("refused").set_rate_limit("acme", limit(1)).await.is_err());
@@ -162,15 +165,15 @@ async fn a_pause_is_refused_while_the_trail_cannot_be_written() {
     let sinks = SinkSelection { source_id: "src".to_owned(), sink_id: String::new() };
     // The pause reaches the mailbox behind the crash.
     world.bench.disk.slow(SimOp::Sync, Duration::from_secs(1));
-    let audit = world.node().handles().audit.clone();
+    let audit = world.node().addresses().audit.clone();
     tokio::spawn(async move { audit.record(Entry::new("slow", "x")).await });
     millis(1).await;
-    assert!(world.node().handles().board.crash("audit"));
+    assert!(world.node().addresses().board.crash("audit"));
     assert!(world.admin("refused").set_paused(sinks.clone(), true).await.is_err());
     secs(5).await;
     let paused = world.admin("repeated").set_paused(sinks, true).await.unwrap();
     assert_eq!(paused["paused"].as_array().unwrap().len(), 1);
     let last = world.rows().pop().unwrap();
     assert_eq!((last.seq, last.request_id.as_deref()), (2, Some("repeated")));
-    assert_eq!(world.node().handles().store.state().generation, 1, "no reopen was needed");
+    assert_eq!(world.node().addresses().store.state().generation, 1, "no reopen was needed");
 }

@@ -43,7 +43,7 @@ const CHILDREN: [&str; 9] = [
 
 /// Makes one request, and returns whether it was confirmed.
 async fn request(admin: Admin, kind: u64, n: u64) -> bool {
-    let (name, tenant, handles) = (format!("n{}", n % 3), format!("t{}", n % DEAD), &admin.handles);
+    let (name, tenant) = (format!("n{}", n % 3), format!("t{}", n % DEAD));
     let source = SourceName::new("acme", &name).unwrap();
     let spec = Box::new(from_value(json!({"sinks": [{"type": "log"}]})).unwrap());
     match kind {
@@ -55,9 +55,9 @@ async fn request(admin: Admin, kind: u64, n: u64) -> bool {
         3 => {
             let fields = json!({"path": format!("/{name}")}).as_object().unwrap().clone();
             let spec = Box::new(RouteSpec::new(RouteFields::read(fields).unwrap()).unwrap());
-            handles.routes.change(RouteChange::Put { id: name, spec }).await.is_ok()
+            admin.routes.change(RouteChange::Put { id: name, spec }).await.is_ok()
         }
-        4 => handles.routes.change(RouteChange::Delete { id: name }).await.is_ok(),
+        4 => admin.routes.change(RouteChange::Delete { id: name }).await.is_ok(),
         5 => admin.set_rate_limit(&name, limit(n + 1)).await.is_ok(),
         6 => admin.delete_rate_limit(&name).await.is_ok(),
         7 => {
@@ -73,7 +73,7 @@ async fn request(admin: Admin, kind: u64, n: u64) -> bool {
             purged.is_ok_and(|purged| purged["deleted"] != 0)
         }
         _ => {
-            let pending = handles.audit.begin(Entry::new("blob.put", name)).await;
+            let pending = admin.audit.begin(Entry::new("blob.put", name)).await;
             let is_stored = pending.is_stored();
             millis(n % 400).await;
             pending.finish(true, Value::Null).await;
@@ -161,7 +161,7 @@ impl World {
         let disk = self.bench.disk.clone();
         match chance.below(24) {
             0 | 1 => disk.fail(fault(chance)),
-            2 | 3 => _ = self.node().handles().board.crash(chance.pick(&CHILDREN)),
+            2 | 3 => _ = self.node().addresses().board.crash(chance.pick(&CHILDREN)),
             4 => self.cut_power(chance.pick(&[0, 0, 1, u64::MAX])).await,
             5..=7 => {
                 let delay = Duration::from_millis(chance.pick(&[0, 5, 60]));

@@ -23,7 +23,7 @@ fn markers(target: &SimBlob) -> Vec<String> {
 
 impl World {
     async fn backing_up(self, targets: &Targets, keys: &[&str]) -> Self {
-        self.node.handles().store.sync().await.unwrap();
+        self.node.addresses().store.sync().await.unwrap();
         let signing_keys = SigningKeys::new(keys.iter().copied());
         let settings = BackupSettings { signing_keys, ..BackupSettings::default() };
         let setup = BackupSetup {
@@ -68,7 +68,7 @@ impl World {
         };
         secs(5).await;
         assert_eq!((counters(GONE).await, counters(KEPT).await), ([1, 1, 1], [521, 520, 521]));
-        assert_eq!(self.node.handles().quarantine.size().unwrap().entries, 2);
+        assert_eq!(self.node.addresses().quarantine.size().unwrap().entries, 2);
         assert_sound(&self.bench.disk);
         // Its dedupe key is gone too.
         self.accept(GONE, 1).await;
@@ -84,7 +84,7 @@ async fn an_erase_ends_only_after_a_backup_and_a_marker_in_every_target() {
     assert_eq!(world.admin().erase_tenant(GONE).await, Ok(true));
     world.until_error("waiting for a backup").await;
     let tombstone =
-        || world.node.handles().store.get(Cf::Default, &EraseKey::Tombstone(GONE).encode());
+        || world.node.addresses().store.get(Cf::Default, &EraseKey::Tombstone(GONE).encode());
     let at_ms = read_u64(&tombstone().unwrap().unwrap()).unwrap();
 
     let world = world.reboot(0, |_| ()).await;
@@ -143,7 +143,7 @@ async fn a_store_from_the_middle_of_an_erase_takes_its_end_from_the_marker() {
     let world = world.reboot(0, |bench| bench.options.backup = Some(setup)).await;
     world.until("state", "erased").await;
     let tombstone =
-        world.node.handles().store.get(Cf::Default, &EraseKey::Tombstone(GONE).encode());
+        world.node.addresses().store.get(Cf::Default, &EraseKey::Tombstone(GONE).encode());
     assert_eq!(read_u64(&tombstone.unwrap().unwrap()), Some(at_ms));
     assert_eq!(world.stored_of_gone(), [""; 0]);
     assert_eq!(world.audited("source.delete").len(), 1);

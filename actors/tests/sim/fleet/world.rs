@@ -12,6 +12,7 @@ use ankusa_actors::fleet::RetireError;
 use ankusa_actors::health::Item;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::fleet::STATUS_KEY;
+use ankusa_actors::node::Handles;
 use ankusa_actors::ports::sim::{Fault, SimBlob, SimEntropy, SimLog, SimOp};
 use ankusa_drills_replacement::{Host, Link, Outage, Program, Rng, SharedLedger};
 use futures_util::FutureExt;
@@ -51,7 +52,7 @@ struct Machine {
     bucket: Arc<Connection<SimBlob>>,
     rescuer: SimRescuer,
     node: Option<Process>,
-    admin: Arc<OnceLock<Admin>>,
+    handles: Arc<OnceLock<Handles>>,
     /// The process of a turn, and the peer that it rescues.
     child: Option<(Process, Host)>,
     should_run: bool,
@@ -66,10 +67,10 @@ impl Machine {
         self.node.iter().chain(self.child.as_ref().map(|it| &it.0))
     }
 
-    fn serving(&self) -> Option<(&Runtime, &Admin)> {
+    fn serving(&self) -> Option<(&Runtime, &Handles)> {
         let node =
             self.node.as_ref().filter(|it| !*it.stop.borrow() && self.frozen_at_ms.is_none())?;
-        Some((&node.runtime, self.admin.get()?))
+        Some((&node.runtime, self.handles.get()?))
     }
 
     fn has_failed(&self) -> bool {
@@ -84,7 +85,7 @@ impl Machine {
     fn kill(&mut self) {
         self.kill_child();
         self.volume.disk.kill();
-        (self.node, self.admin, self.frozen_at_ms) = Default::default();
+        (self.node, self.handles, self.frozen_at_ms) = Default::default();
         self.rescuer.request.lock().unwrap().take();
     }
 }
@@ -132,7 +133,7 @@ impl World {
             bucket: connect(&bucket, 0, Link::Primary, false, &journal),
             rescuer: SimRescuer::default(),
             node: None,
-            admin: Arc::default(),
+            handles: Arc::default(),
             child: None,
             should_run: true,
             frozen_at_ms: None,
@@ -205,13 +206,13 @@ impl World {
 
     fn start_nodes(&mut self) {
         for host in 0..self.hosts.len() {
-            let Machine { node: None, should_run: true, volume, admin, .. } = &self.hosts[host]
+            let Machine { node: None, should_run: true, volume, handles, .. } = &self.hosts[host]
             else {
                 continue;
             };
             let process = self.spawn(host, |context| {
                 let mut boot = context.boot(Arc::clone(volume), context.options(&name(host)));
-                boot.admin = Arc::clone(admin);
+                boot.handles = Arc::clone(handles);
                 boot.run(Program::Node)
             });
             self.hosts[host].node = Some(process);
@@ -329,7 +330,7 @@ impl World {
     }
 
     fn read_items(&self, host: Host) {
-        let Some((runtime, admin)) = self.hosts[host].serving() else { return };
+        let Some((runtime, Handles { admin, .. })) = self.hosts[host].serving() else { return };
         let (admin, ledger, all) =
             (admin.clone(), Arc::clone(&self.ledger), Arc::clone(&self.items));
         runtime.spawn(async move {
@@ -344,7 +345,7 @@ impl World {
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        let (runtime, admin) = self.hosts[host].serving()?;
+        let (runtime, Handles { admin, .. }) = self.hosts[host].serving()?;
         let task = runtime.spawn(command(admin.clone()));
         self.pass_until(COMMAND_MS, |_| task.is_finished());
         task.abort();
@@ -454,7 +455,7 @@ impl World {
     }
 
     fn send(&self, host: Host, fate: Fate) {
-        let ((runtime, admin), mut ledger) = (self.hosts[host].serving().unwrap(), self.ledger());
+        let ((runtime, handles), mut ledger) = (self.hosts[host].serving().unwrap(), self.ledger());
         let number = ledger.send(host, fate);
         let hook = &ledger.hooks[number];
         let head = RequestHead {
@@ -466,7 +467,7 @@ impl World {
             remote: None,
             peer: None,
         };
-        let (handles, ledger) = (admin.handles.clone(), Arc::clone(&self.ledger));
+        let (handles, ledger) = (handles.clone(), Arc::clone(&self.ledger));
         runtime.spawn(async move {
             ledger.lock().unwrap().arrived(number);
             let Ok(admitted) = handles.ingest.admit(&head) else { return };
@@ -487,7 +488,7 @@ impl World {
     /// A node that boots, stops or is frozen cannot reload, so the step has no effect on its host.
     fn reload(&mut self, host: Host, file: SourceFile) {
         let machine = &mut self.hosts[host];
-        if let Some((runtime, admin)) = machine.serving() {
+        if let Some((runtime, Handles { admin, .. })) = machine.serving() {
             let _entered = runtime.enter();
             admin.reconfigure(&sources(host, file, &self.ledger), &RateLimitsConfig::default());
         } else if machine.node.is_some() {
@@ -512,9 +513,8 @@ impl World {
     }
 
     pub fn retire(&mut self, host: Host, peer: Host, is_forced: bool) -> bool {
-        let result = self.ctl(host, |admin| async move {
-            admin.handles.fleet.retire(&name(peer), is_forced).await
-        });
+        let result =
+            self.ctl(host, |admin| async move { admin.fleet.retire(&name(peer), is_forced).await });
         self.note(format!("retiring node {peer}: {result:?}"));
         let mut ledger = self.ledger();
         ledger.cover("retire_refused", result == Some(Err(RetireError::HasHooks)));

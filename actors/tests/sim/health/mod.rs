@@ -64,7 +64,7 @@ async fn fault(world: &mut World, chance: &mut Chance) {
         }
         3 => world.rename(Some(source)),
         4..=6 => {
-            let children = world.admin().handles.board.report();
+            let children = world.admin().board.report();
             let workers: Vec<_> = children.iter().filter(|it| it.strategy.is_empty()).collect();
             let on_the_path =
                 ["dispatch", "writer", "syncer", "batcher-1", "backlog_counter", "health"];

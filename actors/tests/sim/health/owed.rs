@@ -40,7 +40,7 @@ struct Run {
 
 impl Run {
     fn now_ms(&self) -> u64 {
-        self.world.admin().handles.ingest.clock.now_ms()
+        self.world.admin().ingest.clock.now_ms()
     }
 
     async fn post(&mut self, source: &'static str, id: String, flaw: Option<Flaw>) {
@@ -51,7 +51,7 @@ impl Run {
             head.path = format!("/{source}");
         }
         let now_ms = self.now_ms();
-        let status = respond(&self.world.admin().handles, head, &id).await.status();
+        let status = respond(self.world.addresses(), head, &id).await.status();
         self.world.ledger.note(&format!("{id} of {source}, flaw {flaw:?}: {status:?}"));
         let state = match status {
             Some(201) => State::Waiting,

@@ -61,7 +61,7 @@ async fn real_fault(world: &mut World, fault: &'static str) -> u64 {
         "failed" => world.ledger.set_mood(source, Mood::Fails),
         _ => {}
     }
-    respond(&world.admin().handles, head, "real").await;
+    respond(world.addresses(), head, "real").await;
     LATE_AFTER_S + if fault == "failed" { BACKLOG_GRACE_S } else { 1 }
 }
 

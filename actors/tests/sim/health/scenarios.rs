@@ -111,7 +111,7 @@ async fn expired_evicted_and_missing_hooks_stay_listed_after_their_rows_are_gone
     world.advance(120).await;
     let mut batch = Batch::default();
     batch.delete(Cf::Hooks, &HookKey(Seq::FIRST).encode());
-    world.admin().handles.store.apply_synced(batch, Lane::Background).await.unwrap();
+    world.admin().store.apply_synced(batch, Lane::Background).await.unwrap();
     world.advance(400).await;
     world.step_clock(3 * 86_400_000);
     world.restart(Some(SimDisk::kill), 0).await;

@@ -16,11 +16,11 @@ use ankusa_actors::model::keys::DeliveryKey;
 use ankusa_actors::model::pull::{PullPolicy, QueueName};
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::verify::VerifySpec;
-use ankusa_actors::node::Handles;
 use ankusa_actors::ports::sim::{SimBlob, SimDisk, SimSink};
 use ankusa_actors::ports::{Lane, Outcome, Sink};
 use ankusa_actors::sources::Source;
 use ankusa_actors::supervision::freeze;
+use ankusa_actors::tree::Addresses;
 use hmac::{Hmac, KeyInit, Mac};
 use serde_json::json;
 use sha2::Sha256;
@@ -128,9 +128,11 @@ pub fn hook(source: &str, body: &str, secret: &str) -> RequestHead {
     }
 }
 
-pub async fn respond(handles: &Handles, head: RequestHead, body: &str) -> Answer {
-    match handles.ingest.begin(&head) {
-        Ok(admitted) => handles.receive(admitted, head, body.to_owned().into()).await.answer,
+pub async fn respond(addresses: &Addresses, head: RequestHead, body: &str) -> Answer {
+    match addresses.ingest.begin(&head) {
+        Ok(admitted) => {
+            addresses.receiver.receive(admitted, head, body.to_owned().into()).await.answer
+        }
         Err(outgoing) => outgoing.answer,
     }
 }
@@ -225,7 +227,7 @@ impl World {
             self.bench.disk.corrupt_row(None);
             self.process.boot(&self.bench).await;
         }
-        self.clients.spawn(consume(self.admin().handles.dispatch, self.ledger.clone()));
+        self.clients.spawn(consume(self.admin().dispatch, self.ledger.clone()));
         if self.was_clock_set_back {
             // Neither clock knows the age of a hook any more, so its wait counts from here.
             self.ledger.lock().shown.extend(SOURCES.map(|source| (source, Instant::now())));
@@ -233,7 +235,7 @@ impl World {
     }
 
     pub fn admin(&self) -> Admin {
-        Admin::new(self.process.node().handles().clone(), self.bench.settings.clone(), "sim")
+        self.process.node().handles().admin.clone()
     }
 
     /// Stops the node, cleanly if `how` is `None`, and starts it after `down_s`.
@@ -254,12 +256,12 @@ impl World {
     pub fn send(&mut self, source: &'static str, key: Option<&str>) {
         self.sent += 1;
         let body = key.map_or(format!("hook-{}", self.sent), |key| format!("{key}-{source}"));
-        let (handles, ledger) = (self.admin().handles, self.ledger.clone());
+        let (addresses, ledger) = (self.admin().addresses, self.ledger.clone());
         let head = hook(source, &body, SECRETS[0]);
         let late_after = self.bench.options.health.late_after;
         self.clients.spawn(async move {
             let is_removed = || ledger.lock().renamed == Some(source);
-            match timeout(PROVIDER_TIMEOUT, respond(&handles, head, &body)).await {
+            match timeout(PROVIDER_TIMEOUT, respond(&addresses, head, &body)).await {
                 Ok(answer) if format!("{answer:?}").contains("duplicate") => {}
                 Ok(answer) if answer.status() == Some(201) => {
                     ledger.accepted(source, body, late_after)
@@ -279,7 +281,7 @@ impl World {
         let mark = self.bench.sources.get(source).unwrap().verifier.test_mark(body.as_bytes());
         let mut head = hook(source, &body, SECRETS[0]);
         head.headers.push(("x-ankusa-test".into(), mark.into()));
-        assert_eq!(respond(&self.admin().handles, head, &body).await.status(), Some(201));
+        assert_eq!(respond(&self.admin().addresses, head, &body).await.status(), Some(201));
         self.ledger.count("test hook", &format!("{body} for {source}"));
     }
 
@@ -291,12 +293,12 @@ impl World {
         if source == SOURCES[2] || chance.one_in(3) {
             head.path = chance.pick(&[format!("{}/x", head.path), "/webhooks/other".to_owned()]);
         }
-        assert_ne!(respond(&self.admin().handles, head, &body).await.status(), Some(201));
+        assert_ne!(respond(&self.admin().addresses, head, &body).await.status(), Some(201));
     }
 
     /// Sends the requests of a scanner that knows the source's URL. Scans page as a long run, unless a real hook separates them.
     pub async fn scan(&self, source: &str, chance: &mut Chance) {
-        let (handles, path) = (self.admin().handles, format!("/webhooks/{source}"));
+        let (addresses, path) = (self.admin().addresses, format!("/webhooks/{source}"));
         self.ledger.count("scan", &format!("a scanner tries {source}"));
         // A separate sequence, so that the default seeds still reach their rare cases.
         let mut own = Chance(!chance.0);
@@ -306,11 +308,11 @@ impl World {
             }
             let unknown = stray("POST", &format!("/webhooks/{:x}", chance.next()));
             assert!(
-                [unknown, stray("GET", &path)].iter().all(|it| handles.ingest.begin(it).is_err())
+                [unknown, stray("GET", &path)].iter().all(|it| addresses.ingest.begin(it).is_err())
             );
             if self.setup.verifies && source != SOURCES[2] {
                 assert_ne!(
-                    respond(&handles, stray("POST", &path), "probe").await.status(),
+                    respond(&addresses, stray("POST", &path), "probe").await.status(),
                     Some(201)
                 );
             }
@@ -386,7 +388,7 @@ impl World {
 
     /// Syncs the outcomes of deliveries, as the kernel does in time, so that a power cut repeats no delivery.
     pub async fn write_back(&self) {
-        let store = self.admin().handles.store;
+        let store = self.admin().store;
         store.apply_synced(Default::default(), Lane::Background).await.unwrap();
     }
 

@@ -103,7 +103,7 @@ async fn a_retry_of_a_carried_hook_gets_503_until_the_log_has_the_hook() {
     assert_eq!(started.elapsed().as_secs(), 2, "publish_timeout_ms, in virtual time");
     assert_eq!(world.send("key+early").await, PENDING);
     // A new Writer knows no recent keys.
-    assert!(world.node().handles().board.crash("writer"));
+    assert!(world.node().addresses().board.crash("writer"));
     secs(1).await;
     assert_eq!(world.send("key+after a crash").await, PENDING);
     world.heal().await;
@@ -122,7 +122,7 @@ async fn groups_in_flight_survive_a_crash_of_any_actor() {
             clients.push(world.sending(body));
             millis(10).await;
         }
-        assert!(world.node().handles().board.crash(child));
+        assert!(world.node().addresses().board.crash(child));
         for client in clients {
             assert!(matches!(client.await.unwrap(), Committed(_) | Unknown), "{child}");
         }
@@ -140,9 +140,9 @@ async fn a_hook_that_met_a_full_disk_is_written_once_there_is_space() {
     world.lose_to_a_full_disk("carried").await;
     assert_eq!(world.send("rejected").await, crate::common::UNAVAILABLE);
     assert_eq!((world.status().pending.stuck, world.bench.stored()), (1, vec![]));
-    let reopens = world.node().handles().store.state().generation;
+    let reopens = world.node().addresses().store.state().generation;
     secs(60).await;
-    assert_eq!(world.node().handles().store.state().generation, reopens, "no futile writes");
+    assert_eq!(world.node().addresses().store.state().generation, reopens, "no futile writes");
     world.heal().await;
     assert_eq!(world.delivered(), ["carried"]);
 }
@@ -150,7 +150,7 @@ async fn a_hook_that_met_a_full_disk_is_written_once_there_is_space() {
 impl World {
     /// Leaves a hook that is only in the log, and a store that is open but has too little space for it.
     pub(super) async fn lose_to_a_full_disk(&self, body: &str) {
-        let floor = self.node().handles().store.state().limits.min_free_bytes;
+        let floor = self.node().addresses().store.state().limits.min_free_bytes;
         self.bench.disk.slow(SimOp::Sync, MS(10));
         self.bench.disk.fail(Fault::refuse(SimOp::Sync, NoSpace));
         let client = self.sending(body);
@@ -158,9 +158,9 @@ impl World {
         self.bench.disk.resize(floor / 4, 1 << 41);
         assert_eq!(client.await.unwrap(), Unknown);
         secs(30).await;
-        let store = self.node().handles().store.state();
+        let store = self.node().addresses().store.state();
         assert!(
-            store.open && !store.accepting && self.node().handles().ledger.is_clean(),
+            store.open && !store.accepting && self.node().addresses().ledger.is_clean(),
             "{store:?}"
         );
     }

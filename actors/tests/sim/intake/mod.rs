@@ -196,11 +196,11 @@ impl World {
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(self.node().handles().clone(), self.bench.settings.clone(), "sim")
+        self.node().handles().admin.clone()
     }
 
     fn status(&self) -> IntakeStatus {
-        self.node().handles().ledger.intake().unwrap().status()
+        self.node().addresses().ledger.intake().unwrap().status()
     }
 
     /// A hook of the tenant `acme`. The part of the body before a `+`, if it has one, is its dedupe key.
@@ -234,9 +234,9 @@ impl World {
             peer: None,
             query: None,
         };
-        let handles = self.node().handles();
-        let admitted = handles.ingest.admit(&head).unwrap();
-        let outgoing = handles.receive(admitted, head, body.into()).await;
+        let addresses = self.node().addresses();
+        let admitted = addresses.ingest.admit(&head).unwrap();
+        let outgoing = addresses.receiver().receive(admitted, head, body.into()).await;
         (outgoing.answer.status(), outgoing.durability)
     }
 

@@ -29,7 +29,7 @@ async fn an_archive_replay_needs_no_log() {
     })
     .await;
     world.accept("a").await;
-    world.node().handles().archive.flush(&watch::Sender::default()).await.unwrap();
+    world.node().addresses().archive.flush(&watch::Sender::default()).await.unwrap();
     world.log.stop();
     secs(60).await;
     let job =

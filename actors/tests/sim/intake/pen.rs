@@ -107,7 +107,7 @@ async fn a_hook_that_another_process_quarantined_enters_the_pen_once() {
         world.log.append(0, record.clone());
         secs(4).await;
     }
-    let (size, pen) = (world.node().handles().quarantine.size().unwrap(), world.pen().await);
+    let (size, pen) = (world.node().addresses().quarantine.size().unwrap(), world.pen().await);
     assert_eq!((size.entries, &pen[0]["size"]), (1, &json!(size.bytes)));
     assert_eq!(pen[0]["reason"], ":no_match");
 }

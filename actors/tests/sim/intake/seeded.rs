@@ -100,10 +100,10 @@ impl Run<'_> {
     /// Sends one hook into the chosen faults, and records which halves failed.
     async fn send_into_faults(&mut self) {
         let failures = |world: &World| {
-            (world.node().handles().ledger.totals().fences, world.events("failure: Some"))
+            (world.node().addresses().ledger.totals().fences, world.events("failure: Some"))
         };
         let (before, groups) =
-            (failures(&self.world), self.world.node().handles().ledger.totals().entered);
+            (failures(&self.world), self.world.node().addresses().ledger.totals().entered);
         let is_quiet = self.world.status().pending.records == 0;
         if self.chance.one_in(2) {
             self.world.bench.disk.fail(disk_fault(&mut self.chance));
@@ -114,7 +114,7 @@ impl Run<'_> {
         self.send();
         millis(2_500).await;
         let after = failures(&self.world);
-        if is_quiet && self.world.node().handles().ledger.totals().entered > groups {
+        if is_quiet && self.world.node().addresses().ledger.totals().entered > groups {
             self.coverage.halves[usize::from(after.0 > before.0)]
                 [usize::from(after.1 > before.1)] += 1;
         }
@@ -122,11 +122,11 @@ impl Run<'_> {
 
     /// Keeps a checkpoint under the rule of real backups: every write that it may include must succeed.
     async fn back_up(&mut self) {
-        let handles = self.world.node().handles().clone();
-        let (totals, store) = (handles.ledger.totals(), handles.store.state());
+        let addresses = self.world.node().addresses().clone();
+        let (totals, store) = (addresses.ledger.totals(), addresses.store.state());
         let checkpoint = self.world.checkpoint();
         millis(700).await;
-        let (later, state) = (handles.ledger.totals(), handles.store.state());
+        let (later, state) = (addresses.ledger.totals(), addresses.store.state());
         let is_settled = later.resolved >= totals.entered && later.fences == totals.fences;
         let is_healthy = store.open && state.open && state.failing.is_none();
         if is_settled
@@ -199,7 +199,7 @@ impl Run<'_> {
             24 => self.world.set_sink_down(self.chance.one_in(2)),
             25 | 26 => {
                 let child = self.chance.pick(&["writer", "syncer", "intake", "store", "dispatch"]);
-                self.world.node().handles().board.crash(child);
+                self.world.node().addresses().board.crash(child);
             }
             27 | 28 => self.back_up().await,
             29 if self.chance.one_in(2) => disk.resize(1_000, 1 << 41),

@@ -37,7 +37,7 @@ pub(super) async fn disturb(world: &mut World, rng: &mut Rng, backup: &mut Optio
         (0, _) => world.restart(SimDisk::kill).await,
         (1, _) => world.restart(SimDisk::cut_power).await,
         (2, _) => {
-            world.process.node().handles().dispatch.slot().cast(DispatchMsg::Crash);
+            world.process.node().addresses().dispatch.slot().cast(DispatchMsg::Crash);
             secs(10).await;
         }
         (3, Some(backup)) => *backup = world.bench.disk.copy(),

@@ -9,10 +9,10 @@ use ankusa_actors::edge::{SourceChange, SourceStoreHandle};
 use ankusa_actors::lifecycle::LifecycleSink;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_source::SourceName;
-use ankusa_actors::node::Handles;
 use ankusa_actors::ports::sim::SimDisk;
 use ankusa_actors::ports::{Delivery, Sink};
 use ankusa_actors::sources::{BuildSource, Source, StoreSetup};
+use ankusa_actors::tree::Addresses;
 use serde_json::{Value, from_value, json};
 
 use crate::common::{Bench, open_source};
@@ -43,8 +43,8 @@ impl World {
         world
     }
 
-    fn handles(&self) -> &Handles {
-        self.process.node().handles()
+    fn addresses(&self) -> &Addresses {
+        self.process.node().addresses()
     }
 
     async fn boot(&mut self) -> Result<(), String> {

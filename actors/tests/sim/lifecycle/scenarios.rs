@@ -36,12 +36,12 @@ fn subjects(sink: &SimSink) -> Vec<String> {
 
 impl World {
     fn admin(&self) -> Admin {
-        Admin::new(self.handles().clone(), self.bench.settings.clone(), "sim")
+        self.handles().admin.clone()
     }
 
     async fn create(&self, ids: &[&str]) {
         for id in ids {
-            assert!(change(&self.handles().sources, Verb::Create, id).await, "{id}");
+            assert!(change(&self.addresses().sources, Verb::Create, id).await, "{id}");
             millis(10).await;
         }
     }
@@ -49,7 +49,7 @@ impl World {
     async fn put(&self, key: &[u8], value: &[u8]) {
         let mut batch = Batch::default();
         batch.put(Cf::Default, key, value);
-        self.handles().store.apply_synced(batch, Lane::Background).await.unwrap();
+        self.addresses().store.apply_synced(batch, Lane::Background).await.unwrap();
     }
 
     async fn restart(&mut self) -> Result<(), String> {
@@ -111,7 +111,7 @@ async fn a_failing_sink_delays_later_events_until_it_gives_up() {
 #[tokio::test(start_paused = true)]
 async fn rows_without_an_event_and_unreadable_events_are_passed() {
     let (world, [sink]) = start().await;
-    let audit = &world.handles().audit;
+    let audit = &world.addresses().audit;
     sink.answer([down()]);
     world.create(&["acme.a", "acme.lost"]).await;
     assert_eq!(audit.delete_entities(vec![2]).await.unwrap(), 1);
@@ -131,7 +131,7 @@ async fn rows_without_an_event_and_unreadable_events_are_passed() {
 async fn without_an_enabled_sink_the_cursor_still_advances() {
     let (world, []) = start().await;
     world.create(&["acme.a", "acme.b"]).await;
-    assert_eq!(world.handles().lifecycle.status().cursor, Some(2));
+    assert_eq!(world.addresses().lifecycle.status().cursor, Some(2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,7 +148,7 @@ async fn a_restore_is_announced_once_after_the_waiting_events_and_before_any_cha
     let events: Vec<_> = sink.deliveries().iter().map(event_of).collect();
     assert_eq!(events[0], events[1]);
     assert_eq!(events[2]["data"], json!({"incarnation": "second", "restored_sequence": 1}));
-    assert_eq!(world.handles().lifecycle.status().incarnation.as_deref(), Some("second"));
+    assert_eq!(world.addresses().lifecycle.status().incarnation.as_deref(), Some("second"));
 
     world.put(META_INCARNATION, b"[{").await;
     assert!(world.restart().await.unwrap_err().contains("bad_incarnation"));
@@ -164,7 +164,7 @@ async fn a_replay_sends_the_selected_events_under_their_ids_except_those_of_eras
     let erased =
         Entry::new("tenant.delete", "gone").tenant("gone").entity(json!({"tenant": "gone"}));
     world.put(&erased_key("gone"), &u64_value(world.bench.clock.now_ms())).await;
-    world.handles().audit.commit(Batch::default(), [erased]).await.unwrap();
+    world.addresses().audit.commit(Batch::default(), [erased]).await.unwrap();
     millis(10).await;
     world.create(&["gone.again"]).await;
     world.put(&erase_progress_key("closing"), b"x").await;
@@ -223,7 +223,7 @@ async fn a_replay_follows_its_rate_yields_to_new_events_and_survives_crashes() {
 
     sink.slow(std::time::Duration::from_secs(1));
     secs(1).await;
-    assert!(world.handles().board.crash("lifecycle"));
+    assert!(world.addresses().board.crash("lifecycle"));
     secs(4).await;
     world.restart().await.unwrap();
     secs(60).await;
@@ -242,7 +242,7 @@ async fn a_replay_makes_three_attempts_and_pauses_itself_if_they_keep_failing() 
     let (world, [sink]) = start().await;
     let entry = |_| Entry::new("route.create", "r").entity(json!({}));
     world
-        .handles()
+        .addresses()
         .audit
         .commit(Batch::default(), (0..120).map(entry).collect::<Vec<_>>())
         .await

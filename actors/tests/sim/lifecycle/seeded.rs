@@ -109,7 +109,7 @@ async fn disturb(world: &mut World, chance: &mut Chance) {
         4 => delay_commits(&disk, Duration::from_millis(chance.pick(&[0, 20]))),
         5 | 6 => {
             let child = chance.pick(&["lifecycle", "lifecycle", "audit", "source_store"]);
-            world.handles().board.crash(child);
+            world.addresses().board.crash(child);
         }
         7 => restart(world, SimDisk::kill).await,
         8 => {
@@ -143,7 +143,7 @@ async fn run(seed: u64) -> (usize, usize) {
         } else {
             let verb = chance.pick(&[Verb::Create, Verb::Create, Verb::Replace, Verb::Delete]);
             let id = format!("acme.s{}", chance.below(4));
-            let sources = world.handles().sources.clone();
+            let sources = world.addresses().sources.clone();
             callers.push(tokio::spawn(async move { change(&sources, verb, &id).await }));
         }
         millis(chance.pick(&[0, 1, 10, 40, 400])).await;
@@ -153,9 +153,9 @@ async fn run(seed: u64) -> (usize, usize) {
     harshness.heal(&world.bench.disk);
     receivers.iter().for_each(|receiver| receiver.is_healthy.store(true, Ordering::Relaxed));
     secs(180).await;
-    assert!(change(&world.handles().sources, Verb::Create, "acme.last").await, "seed {seed}");
+    assert!(change(&world.addresses().sources, Verb::Create, "acme.last").await, "seed {seed}");
     secs(5).await;
-    assert_eq!(world.handles().audit.backlog().unwrap(), 0, "seed {seed}");
+    assert_eq!(world.addresses().audit.backlog().unwrap(), 0, "seed {seed}");
     let (expected, mut acknowledged, mut repeats) = (committed(&world.bench.disk), 1, 0);
     for caller in callers {
         acknowledged += usize::from(caller.await.unwrap());

@@ -13,7 +13,6 @@ use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::units::DAY_MS;
 use ankusa_actors::model::verify::VerifySpec;
-use ankusa_actors::node::Handles;
 use ankusa_actors::notify::{
     NotifierArgs, NotifyEndpoint, NotifyFailure, NotifySetup, NotifyTarget, PublicUrl, RecordFile,
 };
@@ -236,13 +235,13 @@ fn bench_of_init() -> Bench {
     bench.settings.roles.storage = true;
     bench.settings.quarantine.burst = 10_000;
     bench.settings.dispatch.retry.max_attempts = 10_000;
+    bench.settings.dispatch.retry.max_elapsed_ms = Some(3 * DAY_MS);
+    bench.settings.dispatch.retry.slow_repeats = true;
 
     let options = &mut bench.options;
     options.archive =
         Some(ArchiveSetup { blob: SimBlob::empty(), config: ArchiveConfig::default() });
     options.history = Some(HistoryConfig::default());
-    options.retry_max_elapsed_ms = Some(3 * DAY_MS);
-    options.slow_repeats = true;
     options.health.critical_from = 1;
     bench
 }
@@ -277,10 +276,11 @@ impl World {
 
         let file = Arc::<MemoryFile>::default();
         let shared_file = Arc::clone(&file);
-        let settings = bench.settings.clone();
-        bench.front = Arc::new(move |handles: &Handles| {
+        bench.front = Arc::new(move |handles| {
             let args = NotifierArgs {
-                admin: Admin::new(handles.clone(), settings.clone(), "sim"),
+                health: handles.health.clone(),
+                reports: handles.reports.clone(),
+                stopping: handles.stopping.clone(),
                 setup: setup.subscribe(),
                 file: Arc::clone(&shared_file) as _,
             };
@@ -293,7 +293,7 @@ impl World {
     }
 
     pub fn admin(&self) -> Admin {
-        Admin::new(self.process.node().handles().clone(), self.bench.settings.clone(), "sim")
+        self.process.node().handles().admin.clone()
     }
 
     pub async fn entries(&self) -> Vec<Incident> {
@@ -332,10 +332,13 @@ impl World {
             remote: Some(from.into()),
             peer: None,
         };
-        let handles = self.process.node().handles();
-        if let Ok(admitted) = handles.ingest.begin(&head) {
-            let _ = timeout(Duration::from_secs(11), handles.receive(admitted, head, owned(body)))
-                .await;
+        let addresses = self.process.node().addresses();
+        if let Ok(admitted) = addresses.ingest.begin(&head) {
+            let _ = timeout(
+                Duration::from_secs(11),
+                addresses.receiver().receive(admitted, head, owned(body)),
+            )
+            .await;
         }
     }
 

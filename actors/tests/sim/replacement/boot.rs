@@ -10,6 +10,7 @@ use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest};
 use ankusa_actors::model::audit::Caller;
 use ankusa_actors::model::backup::{BackupId, Manifest};
 use ankusa_actors::model::cf::Cf;
+use ankusa_actors::node::Handles;
 use ankusa_actors::node::{
     ComparisonStep, Mode, NameRefusal, Node, NodeOptions, NodeSettings, OldStore, Ports,
     PrepareError, PrepareOptions, Restore, RestoreVolume, Restored, StoreOrigin, prepare_store,
@@ -76,7 +77,7 @@ pub struct Boot {
     pub stop: watch::Receiver<bool>,
     pub skips_delivered: bool,
     /// Set once the node serves.
-    pub admin: Arc<OnceLock<Admin>>,
+    pub handles: Arc<OnceLock<Handles>>,
     /// Starts the clients of a node or a drain.
     pub on_start: Box<dyn Fn(Admin) + Send + Sync>,
 }
@@ -112,8 +113,8 @@ impl Boot {
         if has_store && !self.compare().await {
             return Ok(());
         }
-        let (mut node, admin) = self.start().await?;
-        self.admin.get_or_init(|| admin);
+        let (mut node, _) = self.start().await?;
+        self.handles.get_or_init(|| node.handles().clone());
         tokio::select! {
             biased;
             () = self.stopped() => {
@@ -171,7 +172,7 @@ impl Boot {
         let (ports, settings, options) = self.node();
         let started = Node::start_with(ports, settings, options, self.sources.clone(), front).await;
         let node = started.map_err(|error| error.to_string())?;
-        let admin = Admin::new(node.handles().clone(), self.settings.clone(), "sim");
+        let admin = node.handles().admin.clone();
         (self.on_start)(admin.clone());
         Ok((node, admin))
     }
@@ -197,13 +198,13 @@ impl Boot {
         admin.release_backlog(false).await.map_err(|error| error.to_string())?;
         // A stored replay job can commit a hook during the flush. The binary then exits 1, and the operator runs it again.
         let mut flushed = None;
-        while flushed != Some(admin.handles.mark.get()) {
+        while flushed != Some(node.addresses().mark.get()) {
             while admin.unfinished() != Ok(0) {
                 millis(100).await;
             }
-            flushed = Some(admin.handles.mark.get());
+            flushed = Some(node.addresses().mark.get());
             if self.settings.roles.storage {
-                let _ = admin.handles.archive.flush(&watch::Sender::default()).await;
+                let _ = admin.archive.flush(&watch::Sender::default()).await;
             }
         }
         let left = admin.remaining().await.map_err(|error| error.to_string())?;

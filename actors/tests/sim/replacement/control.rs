@@ -5,13 +5,14 @@ use ankusa_actors::archive::NodeFilter;
 use ankusa_actors::edge::{Answer, Outgoing, RequestHead, SourceChange};
 use ankusa_actors::health::Probe;
 use ankusa_actors::model::stored_source::SourceName;
+use ankusa_actors::node::Handles;
 use ankusa_drills_replacement::{API_TENANT, Ctl, Request, SharedLedger, api_source};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::sources::RECEIVER;
 
-pub async fn send(admin: Admin, request: Request, ledger: SharedLedger) {
+pub async fn send(handles: Handles, request: Request, ledger: SharedLedger) {
     let head = RequestHead {
         method: "POST".to_owned(),
         path: request.path,
@@ -25,8 +26,8 @@ pub async fn send(admin: Admin, request: Request, ledger: SharedLedger) {
         remote: None,
         peer: None,
     };
-    let Outgoing { answer, durability, .. } = match admin.handles.ingest.admit(&head) {
-        Ok(admitted) => admin.handles.receive(admitted, head, request.body.into()).await,
+    let Outgoing { answer, durability, .. } = match handles.ingest.admit(&head) {
+        Ok(admitted) => handles.receive(admitted, head, request.body.into()).await,
         Err(answer) => answer.into(),
     };
     if let Answer::Send { status, body, .. } = answer {
@@ -45,16 +46,16 @@ pub async fn ctl(
         }
         Ctl::EraseStatus(tenant) => return Ok(admin.erase_status(tenant)?.into()),
         Ctl::Replays => return Ok(admin.replays()?),
-        Ctl::BackUp => drop(admin.handles.backup.run_now().await?),
-        Ctl::TakeOver => drop(admin.handles.backup.take_over().await?),
+        Ctl::BackUp => drop(admin.backup.run_now().await?),
+        Ctl::TakeOver => drop(admin.backup.take_over().await?),
         Ctl::Erase(tenant) => drop(admin.erase_tenant(tenant).await?),
         Ctl::StartReplay(job) => drop(admin.create_replay(&job).await?),
         Ctl::ResumeReplay(id) => {
             admin.update_replay(&id, &json!({"state": "running"})).await?;
         }
-        Ctl::Flush => admin.handles.archive.flush(&watch::Sender::default()).await?,
+        Ctl::Flush => admin.archive.flush(&watch::Sender::default()).await?,
         Ctl::Reconcile => {
-            let (compactor, report) = (&admin.handles.archive, watch::Sender::default());
+            let (compactor, report) = (&admin.archive, watch::Sender::default());
             admin.writable_archive()?.reconcile(compactor, &NodeFilter::Own, &report).await?;
         }
         Ctl::PutSource(name) => {

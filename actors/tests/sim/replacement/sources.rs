@@ -39,7 +39,7 @@ pub fn of_host(host: Host, config: Config, ledger: &SharedLedger) -> SourceSetup
 /// Polls the pull sink of a host for the receiver. A message that the receiver rejects returns at the end of its lease.
 pub async fn consume(admin: Admin, host: Host, ledger: SharedLedger) {
     let (dispatch, queue) =
-        (&admin.handles.dispatch, QueueName::parse(&format!("{PULLED}/{PULL_SINK}")).unwrap());
+        (&admin.dispatch, QueueName::parse(&format!("{PULLED}/{PULL_SINK}")).unwrap());
     loop {
         let received = dispatch.receive(queue.clone(), 10, Duration::from_secs(20), None).await;
         let mut messages = received.map(|it| it.messages).unwrap_or_default();

@@ -45,7 +45,7 @@ impl World {
     }
 
     async fn fetch(&self, id: HookId) -> Result<String, ArchiveError> {
-        let fetched = self.node().handles().archive.fetch(id, LocalSearch::Nearby).await?;
+        let fetched = self.node().addresses().archive.fetch(id, LocalSearch::Nearby).await?;
         let Fetched::Found(hook) = fetched else { panic!("{fetched:?}") };
         Ok(body(&hook.envelope))
     }
@@ -61,13 +61,13 @@ impl World {
 
     async fn verify(&self) -> VerifyReport {
         let report = watch::Sender::default();
-        self.node().handles().archive.archive().unwrap().verify(None, &report).await.unwrap();
+        self.node().addresses().archive.archive().unwrap().verify(None, &report).await.unwrap();
         report.borrow().clone()
     }
 
     /// Reconciles, and returns the codec of each catalogue row.
     async fn reconcile(&self) -> Vec<Option<String>> {
-        let (handle, report) = (&self.node().handles().archive, watch::Sender::default());
+        let (handle, report) = (&self.node().addresses().archive, watch::Sender::default());
         handle.archive().unwrap().reconcile(handle, &NodeFilter::All, &report).await.unwrap();
         let rows = self.bench.disk.rows(Cf::Archive).into_iter();
         rows.filter_map(|(_, row)| SegmentRow::decode(&row).ok()).map(|row| row.codec).collect()
@@ -156,7 +156,7 @@ async fn a_codec_that_does_not_decode_its_frames_archives_nothing() {
     world.send("b", OLD, &hooks, 201).await;
     secs(10).await;
 
-    let error = world.node().handles().archive.status().last_error.unwrap();
+    let error = world.node().addresses().archive.status().last_error.unwrap();
     assert!(error.contains("does not decode its own frames"), "{error}");
     assert!(!world.blob.keys().iter().any(|key| key.ends_with(".seg")));
     assert_eq!(world.search().await, (hooks, Vec::new()));

@@ -15,7 +15,7 @@ async fn run_fenced(world: &World, request: &Value) -> String {
     let id = world.start(request).await;
     world.bench.disk.fail(Fault::sync_landed(IoError));
     assert_eq!(world.ended(&id).await["state"], "done");
-    assert!(world.node().handles().ledger.totals().fences > 0);
+    assert!(world.node().addresses().ledger.totals().fences > 0);
     id
 }
 
@@ -50,16 +50,16 @@ async fn the_cursor_does_not_pass_a_copy_that_a_crash_of_the_writer_fenced() {
     // The copies are applied, and their fsync hangs for longer than the queue's drain.
     world.bench.disk.slow(SimOp::Sync, Duration::from_secs(30));
     for _ in 0..10_000 {
-        if world.node().handles().ledger.open_groups() > 0 {
+        if world.node().addresses().ledger.open_groups() > 0 {
             break;
         }
         millis(10).await;
     }
-    assert!(world.node().handles().board.crash("writer"));
+    assert!(world.node().addresses().board.crash("writer"));
     millis(100).await;
     world.bench.disk.heal();
     world.ended(&id).await;
-    assert!(world.node().handles().ledger.totals().fences > 0);
+    assert!(world.node().addresses().ledger.totals().fences > 0);
     assert_eq!(world.replayed(PLAIN, &id), hooks);
 }
 

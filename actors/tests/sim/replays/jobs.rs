@@ -109,7 +109,7 @@ async fn a_release_verifies_as_of_the_arrival_and_deduplicates() {
     assert_eq!(job["skipped_by"], json!({"duplicate": 2, "verification_failed": 1}));
     assert_eq!(world.replayed(PLAIN, id(&job)), ["good-0"]);
     assert_eq!(world.pen(), ["forged-0000-0", "b-0000-0"]);
-    assert_eq!(world.node().handles().quarantine.size().unwrap().entries, 2);
+    assert_eq!(world.node().addresses().quarantine.size().unwrap().entries, 2);
     let verification = |job: &Value| {
         let envelope = &world.attempts(PLAIN, id(job))[0].envelope;
         let term = VerificationTerm::decode(envelope.verification.as_ref().unwrap()).unwrap();

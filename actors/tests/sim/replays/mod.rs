@@ -123,7 +123,7 @@ impl World {
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(self.node().handles().clone(), self.bench.settings.clone(), "sim")
+        self.node().handles().admin.clone()
     }
 
     fn now_ms(&self) -> u64 {
@@ -150,7 +150,7 @@ impl World {
             peer: None,
             query: None,
         };
-        let (ingest, body) = (Arc::clone(&self.node().handles().ingest), body.to_owned());
+        let (ingest, body) = (Arc::clone(&self.node().addresses().ingest), body.to_owned());
         let rejected = Arc::clone(&self.rejected);
         tokio::spawn(async move {
             let admitted = ingest.admit(&head).unwrap();
@@ -190,7 +190,7 @@ impl World {
         let from = self.now_ms();
         self.send(source, OLD, bodies, 201).await;
         let to = self.now_ms();
-        self.node().handles().archive.flush(&watch::Sender::default()).await.unwrap();
+        self.node().addresses().archive.flush(&watch::Sender::default()).await.unwrap();
         secs(3).await;
         json!({"kind": "archive", "from": from, "to": to})
     }

@@ -73,7 +73,8 @@ async fn a_search_reports_a_redelivered_hook_once_without_an_archive() {
     world.dead_letter("a", &bodies("dead", 3)).await;
     world.answer(&Outcome::Permanent("no".to_owned()));
     for delivery in world.sinks[PLAIN].deliveries().iter().cycle().take(5) {
-        let fetched = world.node().handles().archive.fetch(delivery.envelope.id, LocalSearch::All);
+        let fetched =
+            world.node().addresses().archive.fetch(delivery.envelope.id, LocalSearch::All);
         let Ok(Fetched::Found(hook)) = fetched.await else { panic!("a dead letter is stored") };
         world.admin().redeliver(&hook).await.unwrap();
     }

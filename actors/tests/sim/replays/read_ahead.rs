@@ -13,7 +13,7 @@ async fn distant(world: &World, hooks: &[String], rate: u64) -> Value {
     let from = world.now_ms();
     for hook in hooks.chunks(1) {
         world.send("b", OLD, hook, 201).await;
-        world.node().handles().archive.flush(&watch::Sender::default()).await.unwrap();
+        world.node().addresses().archive.flush(&watch::Sender::default()).await.unwrap();
     }
     secs(3).await;
     world.blob.slow(Duration::from_millis(60));

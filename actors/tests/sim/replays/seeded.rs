@@ -58,7 +58,7 @@ impl World {
         let disk = self.bench.disk.clone();
         match chance.below(16) {
             0..=2 => disk.fail(fault(chance)),
-            3 | 4 => _ = self.node().handles().board.crash(chance.pick(&CHILDREN)),
+            3 | 4 => _ = self.node().addresses().board.crash(chance.pick(&CHILDREN)),
             5 => {
                 self.cut_power(chance.pick(&[0, 0, 1, 3, u64::MAX])).await;
                 assert_sound(&disk);

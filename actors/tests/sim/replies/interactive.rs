@@ -101,7 +101,7 @@ async fn the_provider_gets_502_if_a_restart_of_dispatch_cancels_the_attempt() {
     let world = World::new().await;
     let request = world.posting("app", "/cancelled:2000");
     millis(500).await;
-    world.process.node().handles().dispatch.slot().cast(DispatchMsg::Crash);
+    world.process.node().addresses().dispatch.slot().cast(DispatchMsg::Crash);
     assert_eq!(request.await.unwrap().status, Some(502));
 }
 
@@ -265,7 +265,7 @@ async fn disturb(world: &mut World, rng: &mut Rng) {
         0 => world.restart(SimDisk::kill).await,
         1 => world.restart(SimDisk::cut_power).await,
         2 => {
-            world.process.node().handles().dispatch.slot().cast(DispatchMsg::Crash);
+            world.process.node().addresses().dispatch.slot().cast(DispatchMsg::Crash);
             secs(10).await;
         }
         3 => world.bench.clock.step_ms(rng.pick(&[-3_600_000, -5_000, 5_000])),

@@ -210,7 +210,7 @@ impl Stage {
 
     pub(crate) fn commit(&mut self, tenant: &str, source: &str, bodies: &[String]) -> Done {
         for body in bodies {
-            let batcher = self.life()?.node.handles().batchers[0].clone();
+            let batcher = self.life()?.node.addresses().batchers[0].clone();
             let hook = self.hook(tenant, source, body)?;
             let (board, name) = (self.board.clone(), body.clone());
             let client = tokio::spawn(async move {
@@ -339,17 +339,17 @@ impl Stage {
     }
 
     pub(crate) fn crash(&self, child: &str) -> Done {
-        let found = self.life()?.node.handles().board.crash(child);
+        let found = self.life()?.node.addresses().board.crash(child);
         if found { Ok(()) } else { Err(format!("there is no {child}").into()) }
     }
 
     pub(crate) async fn reopen(&self) -> Result<String, Box<dyn Error>> {
-        let reopened = self.life()?.node.handles().store.reopen().await;
+        let reopened = self.life()?.node.addresses().store.reopen().await;
         Ok(reopened.map_or_else(|why| why, |()| "reopened".to_owned()))
     }
 
     pub(crate) fn admin(&self) -> Result<Admin, &'static str> {
-        Ok(Admin::new(self.life()?.node.handles().clone(), self.bench.settings.clone(), "story"))
+        Ok(self.life()?.node.handles().admin.clone())
     }
 
     pub(crate) fn land_after(&self, late: Duration) {
@@ -367,13 +367,13 @@ impl Stage {
     }
 
     pub(crate) async fn ready(&self) -> Result<String, Box<dyn Error>> {
-        let failure = self.life()?.node.handles().readiness.store_failure().await;
+        let failure = self.life()?.node.addresses().readiness.store_failure().await;
         Ok(failure
             .map_or_else(|| "ready".to_owned(), |class| format!("not ready: {}", class.as_str())))
     }
 
     pub(crate) async fn miscount(&self, tenant: &str, field: &str, to: i64) -> Done {
-        let store = &self.life()?.node.handles().store;
+        let store = &self.life()?.node.addresses().store;
         let name = TenantNameKey(tenant).encode();
         let tenant =
             store.get(Cf::Tenants, &name)?.and_then(|value| TenantNameKey::read_value(&value));

@@ -321,7 +321,7 @@ impl World {
             Step::Heal => self.heal(),
             Step::Crash { child } => {
                 let found =
-                    self.life.as_ref().is_some_and(|life| life.node.handles().board.crash(child));
+                    self.life.as_ref().is_some_and(|life| life.node.addresses().board.crash(child));
                 self.judge.note(if found { "crashing" } else { "nobody to crash" });
                 self.advance(Duration::ZERO).await;
             }
@@ -379,7 +379,7 @@ impl World {
     /// A flush that succeeds has archived every hook that was acked before it began.
     fn flush(&self) {
         let Some(life) = &self.life else { return };
-        let (archive, judge) = (life.node.handles().archive.clone(), self.judge.clone());
+        let (archive, judge) = (life.node.addresses().archive.clone(), self.judge.clone());
         let respond = self.responder();
         tokio::spawn(async move {
             let owed = judge.owed_to_archive();
@@ -400,7 +400,7 @@ impl World {
     }
 
     fn unfinished(&self) -> Vec<String> {
-        self.life.iter().flat_map(|life| self.judge.unfinished(life.node.handles())).collect()
+        self.life.iter().flat_map(|life| self.judge.unfinished(life.node.addresses())).collect()
     }
 
     /// Waits until deliveries, the archive, reclamation and eviction have nothing left to do.
@@ -441,7 +441,7 @@ impl World {
             }
             match self.try_start().await {
                 Ok(life) => {
-                    self.endpoint.set(Some(&life.node.handles().dispatch));
+                    self.endpoint.set(Some(&life.node.addresses().dispatch));
                     self.life = Some(life);
                     return;
                 }
@@ -474,8 +474,8 @@ impl World {
             .settings(self.bench.settings.clone());
         let node = builder.start(Arc::clone(&self.bench.sources)).await;
         let node = node.map_err(|error| error.to_string())?;
-        self.judge.process_has_started(node.handles().board.clone());
-        bucket.mark.set(node.handles().mark.clone()).unwrap();
+        self.judge.process_has_started(node.addresses().board.clone());
+        bucket.mark.set(node.addresses().mark.clone()).unwrap();
         Ok(Life { node, is_in })
     }
 
@@ -491,7 +491,7 @@ impl World {
         let Some(life) = &self.life else { return };
         let hook = FilteredHook::new(self.clients.len(), discards, key);
         self.judge.is_sent_to_filters(&hook, self.bench.settings.roles.storage);
-        let (ingest, judge) = (Arc::clone(&life.node.handles().ingest), self.judge.clone());
+        let (ingest, judge) = (Arc::clone(&life.node.addresses().ingest), self.judge.clone());
         let (body, head) = (hook.body.clone(), hook.head());
         let client = tokio::spawn(async move {
             let answer = match ingest.admit(&head) {
@@ -508,7 +508,7 @@ impl World {
             self.judge.is_lost(body);
             return tokio::spawn(async {});
         };
-        let batchers = Arc::clone(&life.node.handles().batchers);
+        let batchers = Arc::clone(&life.node.addresses().batchers);
         let batcher = batchers[self.clients.len() % batchers.len()].clone();
         let (body, judge) = (body.to_owned(), self.judge.clone());
         tokio::spawn(async move {
@@ -549,7 +549,7 @@ impl World {
         let body = format!("held-{}", self.others.len());
         self.judge.pen.is_sent(&body);
         let Some(life) = &self.life else { return self.judge.pen.is_lost(&body) };
-        let (ingest, judge) = (Arc::clone(&life.node.handles().ingest), self.judge.clone());
+        let (ingest, judge) = (Arc::clone(&life.node.addresses().ingest), self.judge.clone());
         let head = RequestHead {
             method: "POST".to_owned(),
             path: "/webhooks/pen".to_owned(),
@@ -572,7 +572,7 @@ impl World {
 
     fn limit(&mut self, tenant: &str, burst: u64) {
         let Some(life) = &self.life else { return };
-        let (limits, judge) = (life.node.handles().limits.clone(), self.judge.clone());
+        let (limits, judge) = (life.node.addresses().limits.clone(), self.judge.clone());
         let limit = (burst > 0).then(|| TenantLimit {
             limit: RateLimit { rate: Rate::whole(1), burst: Some(burst), ..RateLimit::default() },
             overload_share_percent: None,
@@ -601,7 +601,7 @@ impl World {
 
     fn probe(&self) {
         let Some(life) = &self.life else { return };
-        let (readiness, respond) = (life.node.handles().readiness.clone(), self.responder());
+        let (readiness, respond) = (life.node.addresses().readiness.clone(), self.responder());
         tokio::spawn(async move {
             let failure = readiness.store_failure().await;
             respond(format!("ready: {failure:?}"));
@@ -610,7 +610,7 @@ impl World {
 
     fn reopen(&self) {
         let Some(life) = &self.life else { return };
-        let (store, respond) = (life.node.handles().store.clone(), self.responder());
+        let (store, respond) = (life.node.addresses().store.clone(), self.responder());
         tokio::spawn(async move {
             let reopened = store.reopen().await;
             respond(format!("reopened: {reopened:?}"));
@@ -630,8 +630,7 @@ impl World {
     }
 
     fn admin(&self) -> Option<Admin> {
-        let handles = self.life.as_ref()?.node.handles().clone();
-        Some(Admin::new(handles, self.bench.settings.clone(), "sim"))
+        Some(self.life.as_ref()?.node.handles().admin.clone())
     }
 
     fn replay(&self) {
@@ -736,7 +735,7 @@ impl World {
         self.advance(CONVALESCENCE).await;
         self.come_to_rest().await;
         // A full DLQ was already checked above to be justified.
-        let is_full = self.life.iter().any(|life| life.node.handles().dlq.full().is_some());
+        let is_full = self.life.iter().any(|life| life.node.addresses().dlq.full().is_some());
         for tenant in TENANTS {
             let before = self.judge.committed();
             self.send(tenant, 1, None);
@@ -756,11 +755,11 @@ impl World {
         }
         self.come_to_rest().await;
         let Some(life) = &self.life else { return };
-        self.judge.inspect_archive(life.node.handles()).await;
+        self.judge.inspect_archive(life.node.addresses()).await;
         if let Some(admin) = self.admin().filter(|_| self.history.is_some()) {
             self.judge.inspect_history(&admin).await;
         }
-        if let Some(class) = life.node.handles().readiness.store_failure().await {
+        if let Some(class) = life.node.addresses().readiness.store_failure().await {
             self.judge.object(format!("a healed node is not ready: {class:?}"));
         }
         if timeout(Duration::from_secs(600), self.stop()).await.is_err() {

@@ -144,15 +144,15 @@ impl Tree {
     }
 
     pub(super) fn archive(&self) -> &ArchiveHandle {
-        &self.node.handles().archive
+        &self.node.addresses().archive
     }
 
     pub(super) fn wake_dispatch(&self) {
-        self.node.handles().dispatch.wake();
+        self.node.addresses().dispatch.wake();
     }
 
     pub(super) fn store(&self) -> &ankusa_actors::store::StoreHandle {
-        &self.node.handles().store
+        &self.node.addresses().store
     }
 
     /// Submits a hook and waits for its ack. Returns false if it was rejected.
@@ -160,7 +160,7 @@ impl Tree {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let at =
             |count: usize| usize::try_from(number).unwrap_or(0).checked_rem(count).unwrap_or(0);
-        let batchers = &self.node.handles().batchers;
+        let batchers = &self.node.addresses().batchers;
         let body = self.bodies.get(at(self.bodies.len())).cloned().unwrap_or_default();
         let envelope = envelope(number, self.clock.now_ms(), source, tenant, body);
         let hook = NewHook {

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::node::NodeBuilder;
 use ankusa_actors::ports::sim::{SimDisk, SimEngine, SimSink};
 use ankusa_actors::sources::{Source, Sources};
@@ -46,7 +45,9 @@ fn ingest_on(socket: StdTcpListener) -> MakeFront {
             body_memory: BodyMemory::new(1 << 20, metrics.body_memory.clone()),
             drain: PATIENCE,
             ingest: Arc::clone(&handles.ingest),
-            admin: Admin::new(handles.clone(), NodeBuilder::default_settings(), "test"),
+            receiver: handles.receiver.clone(),
+            ready: handles.health.ready.clone(),
+            stopping: handles.stopping.clone(),
         };
         let make = move || (IngestListener, args.clone());
         let ingest = ChildSpec::new("ingest", Shutdown::Stop(PATIENCE), &Slot::default(), make);
@@ -81,7 +82,8 @@ async fn a_hook_is_acknowledged_and_delivered_after_the_accept_loop_has_panicked
     };
     timeout(PATIENCE, delivered).await.unwrap();
     assert_eq!(sink.deliveries()[0].envelope.body, "later");
-    let ingest = node.handles().board.report().into_iter().find(|it| &*it.id == "ingest").unwrap();
+    let ingest =
+        node.addresses().board.report().into_iter().find(|it| &*it.id == "ingest").unwrap();
     assert_eq!(
         (ingest.restarts, ingest.last_failure.as_deref()),
         (1, Some("its task `accept` ended"))

@@ -8,9 +8,9 @@ use ankusa_actors::model::archive::SegmentRow;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::{HookId, Seq};
 use ankusa_actors::model::keys::{ArchiveKey, ClearedKey, DeliveryKey, SegmentKey};
-use ankusa_actors::node::Handles;
 use ankusa_actors::ports::Pair;
 use ankusa_actors::queue::CommitAnswer;
+use ankusa_actors::tree::Addresses;
 use tokio::sync::watch;
 
 use super::{Fate, Judge, Sent};
@@ -52,7 +52,7 @@ impl Judge {
     }
 
     /// The background work that a healthy node has yet to finish.
-    pub fn unfinished(&self, handles: &Handles) -> Vec<String> {
+    pub fn unfinished(&self, addresses: &Addresses) -> Vec<String> {
         let index = self.disk.rows(Cf::Index);
         let owed = decoded(&index, |key| ArchiveKey::decode(key).map(|key| key.0));
         let with_rows =
@@ -63,26 +63,26 @@ impl Judge {
                 left.push(format!("{body} owes nothing and is still stored"));
             }
         }
-        if handles.archive.archive().is_some() {
+        if addresses.archive.archive().is_some() {
             left.extend(owed.iter().map(|seq| format!("hook {seq} is not archived")));
         }
         if self.dispatch {
             let markers = decoded(&index, ClearedKey::decode);
             left.extend(markers.iter().map(|marker| format!("{marker:?} is not swept")));
-            left.extend(self.dlq_fault(handles));
+            left.extend(self.dlq_fault(addresses));
             left.extend(self.queued());
         }
         left
     }
 
     /// The queue is within its caps and accepts hooks, or exceeds them with nothing evictable and rejects hooks.
-    fn dlq_fault(&self, handles: &Handles) -> Option<String> {
-        let Ok(size) = DlqSize::read(&handles.store) else {
+    fn dlq_fault(&self, addresses: &Addresses) -> Option<String> {
+        let Ok(size) = DlqSize::read(&addresses.store) else {
             return Some("the store is closed".to_owned());
         };
         let is_over = self.dlq.max_rows.is_some_and(|cap| size.rows > cap)
             || self.dlq.max_bytes.is_some_and(|cap| size.bytes > cap);
-        let (archived, full) = (self.bucket.archived(), handles.dlq.full());
+        let (archived, full) = (self.bucket.archived(), addresses.dlq.full());
         // An eviction is not synced, so the durable rows can still include it.
         let dead = self.dead_in(|cf| self.disk.rows(cf));
         let evictable = dead.into_iter().find(|(body, _)| archived.contains(body));
@@ -93,8 +93,8 @@ impl Judge {
     }
 
     /// At the end: the catalogue lists exactly the stored segments, they verify, and every archived hook can be fetched.
-    pub async fn inspect_archive(&self, handles: &Handles) {
-        let Some(archive) = handles.archive.archive() else { return };
+    pub async fn inspect_archive(&self, addresses: &Addresses) {
+        let Some(archive) = addresses.archive.archive() else { return };
         let rows = self.disk.rows(Cf::Archive);
         let rows = rows.iter().filter(|(key, _)| SegmentKey::decode(key).is_some());
         let catalogued: BTreeSet<_> =
@@ -114,7 +114,7 @@ impl Judge {
         let by_id = self.record.lock().unwrap().by_id.clone();
         for (id, body) in by_id.iter().filter(|(_, body)| archived.contains(*body)) {
             let fetched =
-                handles.archive.fetch(HookId::parse(id).unwrap(), LocalSearch::Nearby).await;
+                addresses.archive.fetch(HookId::parse(id).unwrap(), LocalSearch::Nearby).await;
             if !matches!(&fetched, Ok(Fetched::Found(hook)) if hook.envelope.body == body.as_bytes())
             {
                 self.object(format!("{body} is archived, and a fetch returns {fetched:?}"));
