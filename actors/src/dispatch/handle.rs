@@ -20,8 +20,8 @@ use crate::audit::AuditHandle;
 use crate::model::ids::{HookId, TenantOrd};
 use crate::model::replay::ReplayJob;
 use crate::ports::KvError;
-use crate::queue::{HookFeed, Inbox, Synced};
-use crate::supervision::{Doorbell, Slot};
+use crate::queue::{HookFeed, Synced};
+use crate::supervision::{Doorbell, Inbox, Slot};
 
 /// [`Synced`] messages queued for a dispatch that is stuck. Beyond this the oldest are dropped, and it scans instead.
 const MAX_SYNCED: usize = 512;

@@ -25,7 +25,9 @@ use crate::model::units::millis;
 use crate::model::verify::Reason;
 use crate::ports::{IngestOutcome, Rejection};
 use crate::sources::Source;
-use crate::tallies::missing_hooks::{CHALLENGE_MS, FailedRequest, Origin, RequestFailure};
+use crate::tallies::missing_hooks::{
+    CHALLENGE_MS, FailedRequest, KeptHook, Origin, RequestFailure,
+};
 use crate::tallies::requests::{LastRejection, RecentRejection, SkippedHooks, SourceTally};
 use crate::tallies::{is_crawler, is_private, network};
 
@@ -170,24 +172,13 @@ impl Ingest {
             let last_rejection = tally.requests.last_rejection.as_ref();
             let follows_rejection = last_rejection.is_some_and(|last| last.at >= since_ms);
             if follows_rejection && is_verified && scheme == Some("basic") {
-                tallies.missing_hooks().retract_challenge(&source.id, since_ms);
+                tallies.missing_hooks.retract_challenge(&source.id, since_ms);
             }
 
             if is_new {
                 tally.totals.accepted += 1;
             } else {
                 tally.totals.duplicate += 1;
-            }
-
-            // The hook may be a missing one that has come again. A settled source skips their node-wide lock.
-            if !tally.is_settled {
-                let tenant = traits.tenant.as_str();
-                let event_id = if has_passed { traits.event_id() } else { None };
-                if traits.is_exempt {
-                    tallies.missing_hooks().accept_test(&source.id, tenant, event_id);
-                } else {
-                    tally.is_settled = tallies.missing_hooks().accept(&source.id, tenant, event_id);
-                }
             }
 
             let is_news = is_verified && tally.add_verified(traits.network, traits.is_forwarded());
@@ -202,6 +193,10 @@ impl Ingest {
             }
             had_failures || is_news
         });
+
+        let event_id = if has_passed { traits.event_id() } else { None };
+        let hook = KeptHook { source_id: &source.id, tenant: traits.tenant.as_str(), event_id };
+        tallies.missing_hooks.accept(hook, traits.is_exempt);
     }
 
     /// Counts a request of a known source that was rejected or quarantined, and records it if it may be a missing hook.
@@ -266,7 +261,7 @@ impl Ingest {
             let origin = if may_be_unsigned_hook { Origin::Stranger } else { Origin::Provider };
             failed = FailedRequest { origin, ..failed };
         }
-        tallies.record_failure(source_id, "", failed);
+        tallies.missing_hooks.add(source_id, "", failed);
     }
 
     /// Awaits a response, and counts it as a failure if it is too late. A response that never comes has no other count.
@@ -291,13 +286,17 @@ impl Ingest {
         }
 
         // The hook counts as missing only until its outcome is known, which is then counted as usual.
-        tallies.record_failure(
+        tallies.missing_hooks.add(
             &source.id,
             "",
             traits.failed(RequestFailure::Refused, reason, self.clock.now_ms()),
         );
         let response = response.await;
-        tallies.missing_hooks().retract(&source.id, traits.tenant.as_str(), traits.event_id());
+        tallies.missing_hooks.retract(KeptHook {
+            source_id: &source.id,
+            tenant: traits.tenant.as_str(),
+            event_id: traits.event_id(),
+        });
         response
     }
 

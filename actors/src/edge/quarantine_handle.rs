@@ -28,9 +28,9 @@ use crate::model::replay::JobKind;
 use crate::model::value_version::ValueVersion;
 use crate::ports::KvError;
 use crate::ports::lock;
-use crate::queue::{CommitAnswer, Inbox, Refusal, Reply, Waiting, closed_through, reply};
+use crate::queue::{CommitAnswer, Refusal, Reply, Waiting, closed_through, reply};
 use crate::store::{StoreHandle, after, scan};
-use crate::supervision::{Doorbell, Slot};
+use crate::supervision::{Doorbell, Inbox, Slot};
 
 /// The audited action of a deletion by age.
 pub(super) const RETENTION: &str = "quarantine.retention";

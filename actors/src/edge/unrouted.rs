@@ -82,7 +82,7 @@ impl Ingest {
         let has_method = head.method == known.method;
         let traits = self.traits(source, &known.tenant, head, has_method);
         if traits.is_plausible || (has_method && !has_headers) {
-            tallies.record_failure(
+            tallies.missing_hooks.add(
                 source_id,
                 path,
                 traits.failed(RequestFailure::Refused, reason, last.at),
@@ -95,7 +95,7 @@ impl Ingest {
             }
         } else if !is_crawler(&head.method) {
             let failed = traits.failed(RequestFailure::Implausible, reason, last.at);
-            tallies.record_failure(
+            tallies.missing_hooks.add(
                 source_id,
                 path,
                 FailedRequest { origin: Origin::Provider, ..failed },
@@ -125,7 +125,7 @@ impl Ingest {
         }
 
         let failed = traits.failed(RequestFailure::Refused, request.reason, request.last.at);
-        tallies.record_failure(source_id, "", failed);
+        tallies.missing_hooks.add(source_id, "", failed);
         tallies.sources.update(source_id, |tally| {
             tally.requests.fail(request.last.clone());
             tally.requests.failed_in_a_row <= STORED_FAILURES
@@ -158,14 +158,11 @@ impl Ingest {
             ("", FailedRequest { tenant: request.url.tenant.unwrap_or_default(), ..failed })
         };
         let tallies = self.sources.tallies();
-        tallies.record_failure(
+        tallies.missing_hooks.add(
             source_id,
             &shown_path(without_slash(&head.path), source_id),
             failed,
         );
-        for source in &sources {
-            tallies.unsettle(&source.id);
-        }
         true
     }
 
@@ -183,7 +180,7 @@ impl Ingest {
         }
 
         let failed = traits.failed(RequestFailure::Refused, request.reason, request.last.at);
-        self.sources.tallies().record_failure(
+        self.sources.tallies().missing_hooks.add(
             &source.id,
             &shown_path(without_slash(&head.path), &source.id),
             FailedRequest { origin: Origin::Stranger, ..failed },
@@ -206,7 +203,7 @@ impl Ingest {
         let owner = source_id.split_once('.').map_or(DEFAULT_TENANT, |(tenant, _)| tenant);
         let traits = self.traits(None, url.tenant.unwrap_or(owner), head, true);
         let failed = traits.failed(RequestFailure::Refused, request.reason, request.last.at);
-        self.sources.tallies().missing_hooks().add_unknown(
+        self.sources.tallies().missing_hooks.add_unknown(
             source_id,
             &shown_path(without_slash(&head.path), source_id),
             FailedRequest { origin: Origin::Stranger, ..failed },

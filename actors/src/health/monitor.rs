@@ -4,7 +4,7 @@
 //!
 //! * **Owns:** the rows of the tallies, of resent hooks and of `expect_every_ms`, and [its memory](crate::monitor): the timers, the
 //!   uptime record and the reports of other actors. It publishes the memory, which therefore survives its restart.
-//! * **Talks to:** the store; dispatch and the backlog counter, through [`HealthReader::read`].
+//! * **Talks to:** the store and the keeper of the missing hooks; dispatch and the backlog counter, through [`HealthReader::read`].
 //! * **Supervised by:** `front`, one_for_one: it keeps measuring while the core is down.
 
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ use crate::store::losses::{Dismissal, LossKey};
 use crate::store::scan;
 use crate::store::uptime::{FailedCheck, Uptime, UptimeFile};
 use crate::supervision::{Crash, Tasks, told_to_crash};
-use crate::tallies::missing_hooks::IdentifiedHook;
+use crate::tallies::missing_hooks::{IdentifiedHook, KeptHook};
 use crate::tallies::ready_peer::ReadyPeerEvidence;
 use crate::tallies::{RowChanges, Tallies};
 
@@ -366,6 +366,8 @@ impl MonitorState {
         // Until a failed write has succeeded, further changes wait in the tallies.
         if self.unwritten.is_empty() || is_final {
             let tallies = self.reader.sources.table().tallies().clone();
+            self.unwritten.extend(tallies.missing_hooks.take_changes(is_final).await);
+
             let take_changes = move || {
                 let mut changes = RowChanges::new();
                 tallies.take_changes(is_final, &mut changes);
@@ -462,7 +464,7 @@ fn load_tallies(
         .iter()
         .filter_map(|(key, dismissal)| super::missing_hooks_dismissal(key, dismissal.seen))
         .collect();
-    tallies.load_missing_hooks(&rows, &dismissals, clock.now_ms());
+    tallies.load_missing_hooks(rows, &dismissals, clock.now_ms());
     Ok(deletions)
 }
 
@@ -486,7 +488,7 @@ fn check_ready_peers(reader: &HealthReader, uptime: &mut Uptime, now_ms: u64) {
     let tallies = reader.sources.table().tallies();
     let Some(fleet) = reader.fleet.now() else {
         // The stored refusals may still be pending, if the node had peers before.
-        tallies.missing_hooks().check_ready_peers(
+        tallies.missing_hooks.check_ready_peers(
             false,
             &ReadyPeerEvidence { now_ms, ..ReadyPeerEvidence::default() },
         );
@@ -495,15 +497,14 @@ fn check_ready_peers(reader: &HealthReader, uptime: &mut Uptime, now_ms: u64) {
 
     let evidence = fleet.evidence(now_ms, |time| uptime.has_run_for(time));
     uptime.check_ready_peers(&evidence);
-    tallies.missing_hooks().check_ready_peers(true, &evidence);
+    tallies.missing_hooks.check_ready_peers(true, &evidence);
 }
 
 /// Removes the missing hooks that the dedupe index has: the node has refused only a copy.
 fn settle_copies(reader: &HealthReader, store: &dyn Moment) -> Result<(), KvError> {
     let tallies = reader.sources.table().tallies();
 
-    // Work on a copy, so that no request waits for the lock during the reads.
-    let all_missing = tallies.missing_hooks().all.clone();
+    let all_missing = tallies.missing_hooks.all();
     for (target, missing) in &all_missing {
         let source_id = &target.source_id;
         for IdentifiedHook { tenant, event_id, first_refused_ms } in missing.identified() {
@@ -512,7 +513,11 @@ fn settle_copies(reader: &HealthReader, store: &dyn Moment) -> Result<(), KvErro
             };
             let held = Held::read(store.get(Cf::Index, &key.encode())?.as_deref());
             if held.live_at(first_refused_ms).is_some() {
-                tallies.missing_hooks().settle(source_id, tenant, Some(event_id));
+                tallies.missing_hooks.settle(KeptHook {
+                    source_id,
+                    tenant,
+                    event_id: Some(event_id),
+                });
             }
         }
     }
@@ -534,11 +539,11 @@ fn forget(reader: &HealthReader, store: &dyn Moment) -> Result<(), KvError> {
         }
     }
 
-    tallies.missing_hooks().erase(&erased);
     tallies.paths.retain(|_, path| {
         let requests = &path.requests;
         let is_erased = erased.covers(&path.tenant, requests.last_accepted_ms.unwrap_or(0));
         requests.last_ms() >= oldest_ms && !is_erased
     });
+    tallies.missing_hooks.erase(erased);
     Ok(())
 }

@@ -65,6 +65,8 @@ struct StoreReadings {
     stored: Result<StoredFacts, String>,
     pauses: Result<Pauses, String>,
     sinks: SinkFacts,
+    /// The published missing hooks include every request so far.
+    has_all_refusals: bool,
 }
 
 impl StoreReadings {
@@ -77,13 +79,14 @@ impl StoreReadings {
         let owned_reader = reader.clone();
         let stored =
             reader.store.read_live(move |store| Ok(StoredFacts::read(&owned_reader, store)));
-        let (stored, pauses, sinks) = tokio::join!(
+        let (stored, pauses, sinks, has_all_refusals) = tokio::join!(
             biased;
             within_time_limit(stored),
             within_time_limit(Pauses::read(&reader.store)),
-            SinkFacts::read(reader, true)
+            SinkFacts::read(reader, true),
+            reader.sources.table().tallies().missing_hooks.catch_up()
         );
-        Some(Self { stored, pauses, sinks })
+        Some(Self { stored, pauses, sinks, has_all_refusals })
     }
 }
 
@@ -122,7 +125,11 @@ impl Health {
         let mut health = Self::of_node(reader);
         health.ready = health.known("readiness", ready.ok_or(NO_RESPONSE));
 
-        if let Some(StoreReadings { stored, pauses, sinks }) = of_store {
+        if let Some(StoreReadings { stored, pauses, sinks, has_all_refusals }) = of_store {
+            if !has_all_refusals {
+                health.add_unknown("latest refusals", NO_RESPONSE);
+            }
+
             let set = reader.sources.table().now();
             health.add_sources(reader, &set);
             health.add_sinks(reader, &set, pauses, sinks);
@@ -176,7 +183,7 @@ impl Health {
         self.has_source_store = reader.sources.takes_changes;
         self.is_source_store_down = reader.sources.is_down();
 
-        self.missing_hooks = tallies.missing_hooks().all.clone();
+        self.missing_hooks = tallies.missing_hooks.all();
         self.paths = tallies.paths.select(|path| path.requests.last_rejection.is_some());
         self.senders = tallies.senders.select(|sender| sender.last_rejection.is_some());
         self.collisions = tallies.collisions.select(|_| true);

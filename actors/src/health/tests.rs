@@ -63,7 +63,7 @@ fn send(health: &mut Health, (id, path): (&str, &str), letters: &str, age_ms: u6
         };
         let (event_id, at_ms) = (Some(letter).filter(|it| *it <= "9"), NOW_MS - age_ms);
         match letter {
-            "a" => _ = missing_hooks.accept(id, "", None),
+            "a" => missing_hooks.accept(id, "", None),
             _ => missing_hooks.add(
                 id,
                 path,

@@ -9,6 +9,8 @@ const SUSPENDED_MS: u64 = 3_000;
 /// The last refusal that the node itself has caused.
 #[derive(Default)]
 pub(super) struct LastRefusal {
+    /// Its time as the missing hooks had it at the last check.
+    published_ms: Option<u64>,
     at_ms: Option<u64>,
     /// Neither an accepted hook nor a return to readiness has followed it.
     is_unrepaired: bool,
@@ -22,8 +24,8 @@ impl LastRefusal {
         was_ready: bool,
         now_ms: u64,
     ) -> bool {
-        let new_ms = tallies.missing_hooks().last_unavailable_ms.take();
-        if new_ms.is_some() {
+        let new_ms = tallies.missing_hooks.last_unavailable_ms();
+        if new_ms != std::mem::replace(&mut self.published_ms, new_ms) {
             self.at_ms = new_ms;
             self.is_unrepaired = true;
         }
@@ -51,11 +53,26 @@ fn has_accepted_between(tallies: &Tallies, after_ms: u64, until_ms: u64) -> bool
 #[cfg(test)]
 #[test]
 fn a_refusal_suspends_the_cover_until_the_node_accepts_a_hook_or_becomes_ready() {
+    use crate::tallies::missing_hooks::{FailedRequest, Origin, RequestFailure};
+    use crate::tallies::ready_peer::ReadyPeerEvidence;
+
     for (accepted_ms, was_ready, expected) in [(4, true, false), (6, true, true), (4, false, true)]
     {
         let (tallies, mut refusals) = (Tallies::default(), LastRefusal::default());
         assert!(refusals.allows_ready_period(&tallies, true, 1));
-        tallies.missing_hooks().last_unavailable_ms = Some(5);
+        let (failure, origin) = (RequestFailure::Refused, Origin::Provider);
+        let refused = FailedRequest {
+            failure,
+            origin,
+            tenant: "",
+            event_id: None,
+            reason: "overload",
+            at_ms: 5,
+            bytes: None,
+        };
+        tallies.missing_hooks.check_ready_peers(true, &ReadyPeerEvidence::default());
+        tallies.missing_hooks.add("a", "", refused);
+        tallies.missing_hooks.apply_inbox(5);
         tallies.sources.update("a", |it| it.requests.accept(accepted_ms));
         assert!(!refusals.allows_ready_period(&tallies, was_ready, 10));
         assert_eq!(refusals.allows_ready_period(&tallies, true, 9_000_000), expected);

@@ -23,7 +23,6 @@ pub use self::args::BatcherArgs;
 use self::encode::HookEncoder;
 use super::admission::{Admission, Permit};
 use super::config::BatcherConfig;
-use super::inbox::Inbox;
 use super::key_claim::{KeyClaim, look_up};
 use super::ledger::Ledger;
 use super::reply::{Refusal, Reply, Waiting, reply};
@@ -35,7 +34,7 @@ use crate::model::filter::Selection;
 use crate::model::history::Record;
 use crate::sources::Source;
 use crate::store::StoreHandle;
-use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
+use crate::supervision::{Crash, Doorbell, Inbox, Slot, told_to_crash};
 
 /// The interval at which a waiting batch is checked for being full.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

@@ -10,7 +10,6 @@ mod erased;
 mod feed;
 mod fence;
 mod group;
-mod inbox;
 mod joined;
 mod key_claim;
 mod key_quota;
@@ -40,7 +39,6 @@ pub(crate) use erased::{
     closed_through, erased_in, erased_through, is_erased, read_all as read_erased, received_through,
 };
 pub(crate) use feed::{ENTRY_BYTES, HookFeed, HookReceiver, MAX_COPIED_BYTES, SyncedHook};
-pub(crate) use inbox::Inbox;
 pub use joined::{Joined, JoinedLanes};
 pub(crate) use key_claim::KeyClaim;
 pub use ledger::{Ledger, LedgerTotals};

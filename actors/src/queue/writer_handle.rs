@@ -10,7 +10,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::admission::Permit;
 use super::config::BatcherConfig;
-use super::inbox::Inbox;
 use super::key_claim::KeyClaim;
 use super::recent_keys::KeyEpoch;
 use super::reply::Reply;
@@ -20,7 +19,7 @@ use crate::model::failure::FailureClass;
 use crate::model::history::Record;
 use crate::model::ids::Seq;
 use crate::model::keys::Held;
-use crate::supervision::{Doorbell, Slot};
+use crate::supervision::{Doorbell, Inbox, Slot};
 
 /// The way in which a hook reaches the Writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -23,6 +23,7 @@ use crate::sources::SourceSet;
 use crate::store::damage::or_empty;
 use crate::store::{after, scan};
 use crate::tallies::Tallies;
+use crate::tallies::missing_hooks::KeptHook;
 
 /// Summaries read in one step, if the job filters by source or id.
 const SEARCH_ROWS: usize = 2_048;
@@ -210,11 +211,11 @@ fn mark_not_missing(args: &ReplayerArgs, value: &Bytes) {
     let Ok(hook) = Envelope::decode_shared(value) else { return };
     let Ok(source) = source_of(&sources, &hook) else { return };
     let Some(id) = event_id(Some(source), &hook.headers, Some(&hook.body)) else { return };
-    args.sources.tallies().missing_hooks().settle(
-        &hook.source_id,
-        hook.tenant(),
-        Some(id.as_str()),
-    );
+    args.sources.tallies().missing_hooks.settle(KeptHook {
+        source_id: &hook.source_id,
+        tenant: hook.tenant(),
+        event_id: Some(id.as_str()),
+    });
 }
 
 /// A forced duplicate stays in quarantine: its key is unverified, and the commit of the retry may still fail.

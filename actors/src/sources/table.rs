@@ -134,7 +134,7 @@ impl SourceTable {
         tallies.bodies.remove(&source_id);
         tallies.collisions.remove(&source_id);
         tallies.replies.remove(&source_id);
-        tallies.missing_hooks().remove(&source_id);
+        tallies.missing_hooks.remove(source_id);
     }
 
     /// Releases the replaced and deleted sources in the spares, so that their sinks close their connections. Returns false

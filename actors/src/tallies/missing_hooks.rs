@@ -1,5 +1,5 @@
 //! The plausible hooks that the node has refused, and that have not come again. They are part of the
-//! [tallies](super), and the health monitor stores them.
+//! [tallies](super). [One actor](keeper) changes them, and the health monitor stores them.
 //!
 //! Invariants:
 //!
@@ -10,18 +10,23 @@
 //! 3. Anyone can send a plausible request. Beyond the limits below, a request only raises a count.
 //! 4. The requests of [strangers](Origin::Stranger) have their own entries, and never change those of a provider.
 
+mod handle;
+pub(crate) mod keeper;
+
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::handle::{KeptHook, MissingHooksHandle};
 use super::ready_peer::{RETRIED_BYTES, ROUTINE_MS, ReadyPeerCount, ReadyPeerEvidence};
-use super::reasons::{explain, is_node_failure};
+use super::reasons::{UNRECORDED, explain, is_node_failure};
 use super::requests::{BURST_MS, RequestTally};
 use crate::model::erase::Erased;
 use crate::model::keys::meta::META_OWED;
+use crate::ports::Pair;
 
 /// The limits on the event ids of one source and path, and of the node.
 const MAX_IDS: usize = 1_000;
@@ -356,10 +361,10 @@ pub(crate) struct MissingHooksTable {
     /// The highest serial number of any failure or dismissal.
     serial: u64,
     /// Until the rows have been read, none is written.
-    pub(super) is_loaded: bool,
+    is_loaded: bool,
     /// The time of the last evidence. `None` without peers.
     checked_ms: Option<u64>,
-    /// The time of the last refusal for a failure of the running node, until the actor `peers` takes it.
+    /// The time of the last refusal for a failure of the running node.
     pub(crate) last_unavailable_ms: Option<u64>,
 }
 
@@ -540,19 +545,12 @@ impl MissingHooksTable {
             && self.remove_id(source_id, &format!("{tenant}/{id}"), Origin::Provider).is_some()
     }
 
-    /// Records an accepted hook. Returns true if further ones can change nothing.
-    pub(crate) fn accept(&mut self, source_id: &str, tenant: &str, event_id: Option<&str>) -> bool {
-        if self.all.is_empty() {
-            return true;
-        }
-
+    /// Records an accepted hook.
+    pub(crate) fn accept(&mut self, source_id: &str, tenant: &str, event_id: Option<&str>) {
         self.settle(source_id, tenant, event_id);
         for key in self.find(source_id, MissingHooks::has_series) {
             self.change(key, |missing| missing.series = Default::default());
         }
-
-        // A hook of this source can also be one whose source was ambiguous.
-        !self.has_ids(source_id) && !self.has_ids("")
     }
 
     /// Records an accepted test hook. It ends no run of strangers' requests, which may be a provider's that is still rejected.
@@ -565,8 +563,29 @@ impl MissingHooksTable {
         }
     }
 
-    fn has_ids(&self, source_id: &str) -> bool {
-        self.all.range(SourcePath::all_of(source_id)).any(|(_, missing)| !missing.ids.is_empty())
+    /// Returns the sources whose entries a kept hook can change. The empty id stands for all: a hook of any source can be one
+    /// whose source was ambiguous.
+    fn unsettled_sources(&self) -> BTreeSet<&str> {
+        let is_unsettled = |(key, missing): &(&SourcePath, &Arc<MissingHooks>)| {
+            !missing.ids.is_empty() || (missing.has_series() && !key.source_id.is_empty())
+        };
+        self.all.iter().filter(is_unsettled).map(|(key, _)| key.source_id.as_str()).collect()
+    }
+
+    /// Records the refused hooks that did not fit the actor's inbox. Only their number is known.
+    fn add_unrecorded(&mut self, origin: Origin, count: u64, now_ms: u64) {
+        let hooks = FailureCount {
+            count,
+            first_ms: now_ms,
+            last_ms: now_ms,
+            serial: self.next_serial(now_ms) + (count - 1),
+            reason: UNRECORDED.into(),
+            ready_peer: ReadyPeerCount::default(),
+        };
+        self.serial = hooks.serial;
+        self.change(SourcePath { origin, ..SourcePath::of_source("") }, |missing| {
+            missing.unlisted.add(&hooks)
+        });
     }
 
     /// Removes a hook that was added for its late response, now that its outcome is known.
@@ -647,7 +666,7 @@ impl MissingHooksTable {
     }
 
     /// Adds the failures that release 0.3.0 would list for these requests. It has kept no ids.
-    pub(super) fn adopt(&mut self, key: SourcePath, tenant: &str, old: &RequestTally, now_ms: u64) {
+    fn adopt(&mut self, key: SourcePath, tenant: &str, old: &RequestTally, now_ms: u64) {
         let Some(last) = &old.last_rejection else { return };
         let failure = if matches!(last.status, Some(..300)) {
             RequestFailure::Quarantined
@@ -683,7 +702,7 @@ impl MissingHooksTable {
     }
 
     /// Returns the next rows to write, or all of them if it `is_final`. `None` deletes a row.
-    pub(super) fn take_changes(&mut self, is_final: bool) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    fn take_changes(&mut self, is_final: bool) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let mut rows = Vec::new();
         let mut bytes = 0;
         while self.is_loaded
@@ -711,8 +730,16 @@ impl MissingHooksTable {
         serde_json::to_vec(missing).ok()
     }
 
+    /// Adds the stored rows. Only the first call has an effect.
+    fn load_once(&mut self, rows: &[Pair]) {
+        if !std::mem::replace(&mut self.is_loaded, true) {
+            // The row of a later version stays as it is.
+            rows.iter().for_each(|(key, value)| _ = self.load(key, value));
+        }
+    }
+
     /// Adds a row to the failures since the start. Returns `None` if it cannot be decoded.
-    pub(super) fn load(&mut self, row_key: &[u8], value: &[u8]) -> Option<()> {
+    fn load(&mut self, row_key: &[u8], value: &[u8]) -> Option<()> {
         let key = SourcePath::decode(row_key)?;
         let mut stored: MissingHooks = serde_json::from_slice(value).ok()?;
         self.serial = self.serial.max(stored.serial());
@@ -806,7 +833,8 @@ mod tests {
         erased.raise("t", 5);
         table.erase(&erased);
         assert_eq!(missing_count(&table), 1);
-        assert!(table.accept("a", "u", Some("1")));
+        table.accept("a", "u", Some("1"));
+        assert!(!table.unsettled_sources().contains("a"));
         assert!(table.take_changes(false).iter().all(|(_, value)| value.is_none()));
     }
 

@@ -24,19 +24,19 @@ pub(crate) mod requests;
 mod table;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use tokio::sync::Notify;
 
 use self::collisions::BodySamples;
 use self::constant_replies::SourceReplies;
-use self::missing_hooks::{FailedRequest, MissingHooksTable, Origin, SourcePath};
+use self::missing_hooks::{MissingHooksHandle, Origin, SourcePath};
 use self::requests::{FailureBurst, FilterFits, HookCount, PathTally, RequestTally, SourceTally};
 pub(crate) use self::table::RowChanges;
 use self::table::{TallyTable, Unsaved};
 use crate::model::cf::Cf;
 use crate::model::keys::meta::{META_COLLISIONS, META_FITS, META_REPLIES, META_REQUESTS};
-use crate::ports::{KvError, Moment, Pair, lock};
+use crate::ports::{KvError, Moment, Pair};
 
 /// The limits on the entries. Beyond them, the entry that was used least recently is dropped.
 const MAX_PATHS: usize = 65_536;
@@ -84,8 +84,7 @@ pub(crate) struct TallyTables {
     /// The connections with a PROXY protocol header that is `missing`, `unexpected` or a `stranger`'s, and the long waits at
     /// the `limit`.
     pub(crate) port: TallyTable<String, FailureBurst>,
-    /// Locked last.
-    missing_hooks: Mutex<MissingHooksTable>,
+    pub(crate) missing_hooks: Arc<MissingHooksHandle>,
     /// Wakes the health monitor, so that it stores the changes immediately.
     pub(crate) save_now: Notify,
 }
@@ -101,7 +100,7 @@ impl Default for TallyTables {
             paths: TallyTable::new(META_REQUESTS, "path", MAX_PATHS),
             senders: TallyTable::new(META_REQUESTS, "sender", MAX_SENDERS),
             port: TallyTable::new(META_REQUESTS, "port", usize::MAX),
-            missing_hooks: Mutex::default(),
+            missing_hooks: Arc::default(),
             save_now: Notify::new(),
         }
     }
@@ -151,11 +150,6 @@ impl TallyTables {
         self.fits.with(source_id, |fits| fits.fitted.clone()).unwrap_or_default()
     }
 
-    /// Locks the table of missing hooks.
-    pub(crate) fn missing_hooks(&self) -> MutexGuard<'_, MissingHooksTable> {
-        lock(&self.missing_hooks)
-    }
-
     /// Whether a network has sent verified hooks to a source.
     pub(crate) fn has_sent(&self, source_id: &str, network: Option<IpAddr>) -> bool {
         let Some(network) = network else { return false };
@@ -179,17 +173,6 @@ impl TallyTables {
         self.sources.with(source_id, |tally| tally.has_forwarder).unwrap_or(false)
     }
 
-    /// Records a failed request to a source, or to a path of that source.
-    pub(crate) fn record_failure(&self, source_id: &str, path: &str, request: FailedRequest<'_>) {
-        self.missing_hooks().add(source_id, path, request);
-        self.unsettle(source_id);
-    }
-
-    /// Makes the source's next accepted hook check the missing hooks.
-    pub(crate) fn unsettle(&self, source_id: &str) {
-        self.sources.with(source_id, |tally| tally.is_settled = false);
-    }
-
     /// Applies a stored dismissal. One with the time of a path's last hook also retires that path.
     pub(crate) fn dismiss(&self, dismissal: MissingHooksDismissal<'_>) {
         let MissingHooksDismissal { source_id, path, serial, last_ms } = dismissal;
@@ -199,27 +182,18 @@ impl TallyTables {
         });
         for origin in Origin::ALL {
             let key = SourcePath { origin, ..SourcePath::new(source_id, path) };
-            self.missing_hooks().dismiss(key, serial);
+            self.missing_hooks.dismiss(key, serial);
         }
     }
 
-    /// Adds the stored missing hooks, after the other rows. Only the first call has an effect.
+    /// Adds the stored missing hooks, after the other rows. A second call changes nothing.
     pub(crate) fn load_missing_hooks(
         &self,
-        rows: &[Pair],
+        rows: Vec<Pair>,
         dismissals: &[MissingHooksDismissal<'_>],
         now_ms: u64,
     ) {
-        let mut table = self.missing_hooks();
-        if table.is_loaded {
-            return;
-        }
-        table.is_loaded = true;
-        for (key, value) in rows {
-            // The row of a later version stays as it is.
-            let _ = table.load(key, value);
-        }
-        drop(table);
+        self.missing_hooks.load(rows);
 
         // A crash may have lost the effect of a dismissal on the rows.
         for dismissal in dismissals {
@@ -239,7 +213,7 @@ impl TallyTables {
                     && dismissal.last_ms >= last_ms
             });
             if !is_dismissed {
-                self.missing_hooks().adopt(SourcePath::new(source_id, path), tenant, old, now_ms);
+                self.missing_hooks.adopt(SourcePath::new(source_id, path), tenant, old, now_ms);
             }
         };
 
@@ -253,14 +227,8 @@ impl TallyTables {
             });
         }
 
-        // A source that accepted a hook before the load may now have missing hooks, so it is no longer settled.
-        let sources = self.sources.select(|tally| tally.is_settled || tally.requests.has_bursts());
-        for source_id in sources.keys() {
+        for source_id in self.sources.select(|tally| tally.requests.has_bursts()).keys() {
             self.sources.update_known(source_id, |tally| {
-                tally.is_settled = false;
-                if !tally.requests.has_bursts() {
-                    return false;
-                }
                 adopt(source_id, "", "", &tally.requests);
                 tally.requests.clear_bursts();
                 true
@@ -268,7 +236,7 @@ impl TallyTables {
         }
     }
 
-    /// Returns the rows to write. Without `is_final`, it postpones the changes that do not affect the health.
+    /// Returns the rows to write, apart from those of the missing hooks. Without `is_final`, it postpones the changes that do not affect the health.
     pub(crate) fn take_changes(&self, is_final: bool, into: &mut RowChanges) {
         let at_least = if is_final { Unsaved::Routine } else { Unsaved::Urgent };
         self.sources.take_changes(at_least, into);
@@ -279,7 +247,6 @@ impl TallyTables {
         self.paths.take_changes(at_least, into);
         self.senders.take_changes(at_least, into);
         self.port.take_changes(at_least, into);
-        into.extend(self.missing_hooks().take_changes(is_final));
     }
 
     /// Adds a stored row. Returns false if it cannot be decoded.
@@ -310,6 +277,10 @@ mod tests {
     fn changes(tallies: &Tallies, is_final: bool) -> RowChanges {
         let mut rows = RowChanges::new();
         tallies.take_changes(is_final, &mut rows);
+        let taken = tallies.missing_hooks.take_changes(is_final);
+        let apply = async { tallies.missing_hooks.apply_inbox(0) };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        rows.extend(runtime.block_on(async { tokio::join!(biased; taken, apply).0 }));
         rows
     }
 
@@ -353,9 +324,10 @@ mod tests {
                 last_ms,
             };
             let dismissals = [dismissal("github", "", dismissed_ms), dismissal("shop", "/shop", 0)];
-            tallies.load_missing_hooks(&new, &dismissals, 9);
+            tallies.load_missing_hooks(new.to_vec(), &dismissals, 9);
+            tallies.missing_hooks.apply_inbox(9);
             let missing: Vec<_> =
-                tallies.missing_hooks().all.values().map(|it| it.total().count).collect();
+                tallies.missing_hooks.all().values().map(|it| it.total().count).collect();
             assert_eq!(missing, expected);
             assert_eq!(changes(&tallies, false)[&new[0].0].as_ref(), Some(&new[0].1));
             assert_eq!(tallies.sources.get("github").unwrap().requests.hooks.failed, 0);
@@ -375,7 +347,7 @@ mod tests {
         tallies.sources.update("shop", |_| true);
         let dismissal =
             MissingHooksDismissal { source_id: "shop", path: "/shop", serial: 0, last_ms: 0 };
-        tallies.load_missing_hooks(std::slice::from_ref(&strangers), &[dismissal], 9);
+        tallies.load_missing_hooks(vec![strangers.clone()], &[dismissal], 9);
 
         let expected = [source, strangers].map(|(key, value)| (key, Some(value)));
         assert_eq!(changes(&tallies, false), RowChanges::from(expected));

@@ -1,5 +1,8 @@
 //! The reasons for rejecting or quarantining a request, in words for people.
 
+/// The reason of the refusals that were only counted.
+pub(super) const UNRECORDED: &str = "unrecorded";
+
 /// Whether the reason is a 503 or a closed connection, which a load balancer can retry on another node. A provider's
 /// keys are usually unavailable to all nodes.
 pub(crate) fn is_node_failure(reason: &str) -> bool {
@@ -35,6 +38,7 @@ pub(crate) fn explain(reason: &str) -> &str {
             "the path does not accept this method; the source's methods can add it, and its reply returns the worker's response"
         }
         "ip_denied" => "an IP rule denies the client's address",
+        UNRECORDED => "the node refused more requests at once than it could record",
         "overload" => "the node was overloaded",
         "store_unavailable" => "the node could not store the hook",
         "not_published" => "a sink did not confirm the hook, or its filter could not decide it",

@@ -390,9 +390,6 @@ pub(crate) struct SourceTally {
     /// Such a hook has come through a public proxy that is not trusted, such as a CDN.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_forwarder: bool,
-    /// An accepted hook cannot change the [missing hooks](super::missing_hooks), so it need not lock them.
-    #[serde(skip)]
-    pub(crate) is_settled: bool,
 }
 
 impl SourceTally {

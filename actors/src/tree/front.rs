@@ -14,12 +14,16 @@ use crate::queue::batcher::{Batcher, BatcherArgs};
 use crate::supervision::{
     Backoff, ChildSpec, Exhausted, Intensity, Shutdown, Slot, Strategy, SupervisorArgs,
 };
+use crate::tallies::missing_hooks::keeper::{MissingHooksKeeper, MissingHooksKeeperArgs};
 
 /// The ingest listener has drained by then, so no client waits for a publish that is still in flight.
 const STOP_DIRECT: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 
 /// No handler of the key fetcher waits, and its requests in progress are abandoned.
 const STOP_KEYS: Shutdown = Shutdown::Stop(Duration::from_secs(1));
+
+/// No handler of this actor waits, and its inbox outlives it.
+const STOP_MISSING_HOOKS: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 
 /// The time limit for the monitor to finish a reading, and to write the tallies.
 const STOP_MONITOR: Shutdown = Shutdown::Stop(Duration::from_secs(5));
@@ -33,6 +37,7 @@ impl Tree {
         let Front { before, after } = (self.front)(&self.handles());
         let mut children = Vec::new();
         children.extend(self.direct());
+        children.push(self.missing_hooks());
         children.extend(self.monitor());
         children.extend(self.peers());
         children.extend(before);
@@ -62,6 +67,17 @@ impl Tree {
             handle: handle.clone(),
         };
         Some(ChildSpec::new("direct", STOP_DIRECT, handle.slot(), move || (Direct, args.clone())))
+    }
+
+    fn missing_hooks(&self) -> ChildSpec {
+        let handle = &self.addresses.sources.table().tallies().missing_hooks;
+        let args = MissingHooksKeeperArgs {
+            clock: Arc::clone(&self.ports.clock),
+            handle: Arc::clone(handle),
+        };
+        ChildSpec::new("missing_hooks", STOP_MISSING_HOOKS, &handle.slot, move || {
+            (MissingHooksKeeper, args.clone())
+        })
     }
 
     fn monitor(&self) -> Option<ChildSpec> {

@@ -66,8 +66,15 @@ async fn fault(world: &mut World, chance: &mut Chance) {
         4..=6 => {
             let children = world.admin().board.report();
             let workers: Vec<_> = children.iter().filter(|it| it.strategy.is_empty()).collect();
-            let on_the_path =
-                ["dispatch", "writer", "syncer", "batcher-1", "backlog_counter", "health"];
+            let on_the_path = [
+                "dispatch",
+                "writer",
+                "syncer",
+                "batcher-1",
+                "backlog_counter",
+                "health",
+                "missing_hooks",
+            ];
             let child = if chance.one_in(2) {
                 chance.pick(&on_the_path)
             } else {

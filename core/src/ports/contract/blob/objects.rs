@@ -4,9 +4,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{BlobTrial, len};
-use crate::ports::{
-    BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, BlobError, BlobKey, BlobListing, GET_MAX_BYTES,
-};
+use crate::ports::blob_key::BLOB_KEY_MAX_BYTES;
+use crate::ports::{BLOB_KEY_PART_MAX_BYTES, BlobError, BlobKey, BlobListing, GET_MAX_BYTES};
 
 pub async fn a_put_object_comes_back(trial: &BlobTrial) {
     for (key, body) in [("a", &b"1"[..]), ("folder/deep/er", b"22"), ("bytes", b"\0\r\n\xff\xfe")] {

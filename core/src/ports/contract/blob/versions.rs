@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{BlobTrial, len, noise};
-use crate::ports::{BlobError, BlobMeta, BlobReader, READ_CHUNK_BYTES};
+use crate::ports::blob_reader::READ_CHUNK_BYTES;
+use crate::ports::{BlobError, BlobMeta, BlobReader};
 
 impl BlobTrial {
     pub(super) async fn head(&self, key: &str) -> Result<BlobMeta, BlobError> {

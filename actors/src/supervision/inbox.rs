@@ -4,9 +4,7 @@
 //! holds a permit, so the permits bound it.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
-
-use crate::ports::lock;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Created with the supervision tree. It outlives its actor, so a restarted actor finds the remaining items.
 pub(crate) struct Inbox<T> {
@@ -14,29 +12,33 @@ pub(crate) struct Inbox<T> {
 }
 
 impl<T> Inbox<T> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<T>> {
+        self.items.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn push(&self, item: T) {
-        lock(&self.items).push_back(item);
+        self.lock().push_back(item);
     }
 
     /// Removes the next item if `fits` accepts it.
     pub(crate) fn pop_if(&self, fits: impl FnOnce(&T) -> bool) -> Option<T> {
-        let mut items = lock(&self.items);
+        let mut items = self.lock();
         if fits(items.front()?) { items.pop_front() } else { None }
     }
 
     /// Up to `max` items, oldest first.
     pub(crate) fn take(&self, max: usize) -> Vec<T> {
-        let mut items = lock(&self.items);
+        let mut items = self.lock();
         let count = items.len().min(max);
         items.drain(..count).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        lock(&self.items).is_empty()
+        self.lock().is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {
-        lock(&self.items).len()
+        self.lock().len()
     }
 }
 
