@@ -131,11 +131,6 @@ pub struct NodeOptions {
     /// Without it, a source that fetches its public keys responds with 503.
     pub key_client: Option<Arc<dyn KeyClient>>,
     pub dlq: DlqConfig,
-    /// `dispatch.retry.max_elapsed_ms`. The `max_attempts` of [`NodeSettings::dispatch`] also applies.
-    pub retry_max_elapsed_ms: Option<u64>,
-    /// `dispatch.retry.slow_repeats`.
-    #[doc(hidden)]
-    pub slow_repeats: bool,
     /// See [`Retries::max_elapsed_is_default`].
     #[doc(hidden)]
     pub max_elapsed_is_default: bool,
@@ -195,8 +190,7 @@ impl NodeOptions {
 
     /// Returns the retries of a sink that has none of its own.
     fn retries(&self, settings: &NodeSettings) -> Retries {
-        let mut retries = Retries::new(settings.dispatch.retry.into(), self.retry_max_elapsed_ms);
-        retries.slow_repeats = self.slow_repeats;
+        let mut retries = Retries::from(settings.dispatch.retry);
         retries.max_elapsed_is_default = self.max_elapsed_is_default;
         retries
     }

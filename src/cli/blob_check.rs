@@ -77,7 +77,7 @@ async fn check(config: &Config) -> Result<bool, String> {
         }
     }
 
-    if config.has_peers {
+    if config.intake.peers {
         return Ok(check_peers(&opened.stores.backup, &config.storage.key_prefix).await);
     }
     Ok(true)

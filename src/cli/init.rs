@@ -290,7 +290,7 @@ fn locations(
     // Variables can move the ports.
     let mut located =
         Config::locate(&args.config, &Environment::of_the_process()).unwrap_or_default();
-    located.notify.public_url = notify.public_address().map(str::to_owned);
+    located.http.public_url = notify.public_address().map(str::to_owned);
     let file = |variable: &str| layout.secrets_dir.join(file_name(variable, sources));
 
     let mut text = format!("Wrote {}.\n", shell_word(args.config.display()));
@@ -314,7 +314,7 @@ fn provider_steps(
     sources: &[ProviderSource],
     file: impl Fn(&str) -> PathBuf,
 ) -> String {
-    let public_address = located.notify.public_address();
+    let public_address = located.http.public_address();
     let mut text = String::new();
     for source in sources {
         let _ = writeln!(text, "\nSource {}:", source.id);

@@ -68,11 +68,10 @@ pub use sections::claim_check::{
 pub use sections::control::ControlConfig;
 pub use sections::egress::EgressSection;
 pub use sections::health::HealthConfig;
-#[doc(hidden)]
-pub use sections::health::NotifyConfig;
 pub use sections::http::{Http2Config, HttpConfig};
 pub use sections::intake::{
     IntakeBucket, IntakeConfig, IntakeKafka, IntakePending, IntakeSasl, IntakeTls, IntakeType,
+    WhenDown,
 };
 pub use sections::lifecycle::LifecycleConfig;
 pub use sections::log::{LogConfig, LogFormat, LogLevel};
@@ -114,29 +113,9 @@ pub struct Config {
     pub tracing: TracingConfig,
     pub wal: WalConfig,
     pub health: HealthConfig,
-    /// The key `health.late_after_ms`, or `None` for its default. It is here for the same reason as
-    /// [`Self::retry_max_elapsed_ms`].
-    #[serde(skip)]
-    pub late_after_ms: Option<u64>,
-    /// `health.critical_from`, likewise.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub critical_from: Option<u64>,
-    /// `health.notify`, `health.heartbeat_url` and `http.public_url`, likewise.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub notify: NotifyConfig,
     pub batcher: BatcherConfig,
     pub queue: QueueConfig,
     pub store: StoreConfig,
-    /// `store.confirm_replacement`. It is here for the same reason as [`Self::retry_max_elapsed_ms`].
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub confirms_replacement: bool,
-    /// `store.skip_delivered`, likewise.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub skips_delivered: bool,
     pub tenants: TenantsConfig,
     pub dedupe: DedupeConfig,
     pub rate_limits: RateLimitsConfig,
@@ -146,14 +125,6 @@ pub struct Config {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryConfig>,
     pub dispatch: DispatchConfig,
-    /// The key `dispatch.retry.max_elapsed_ms`. It is here because the struct of its section cannot gain a field.
-    /// `Serialize` omits it.
-    #[serde(skip)]
-    pub retry_max_elapsed_ms: Option<u64>,
-    /// `dispatch.retry.slow_repeats`, likewise.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub slow_repeats: bool,
     /// Not a key: the file sets `dispatch.retry.max_elapsed_ms`, even if to its default.
     #[serde(skip)]
     #[doc(hidden)]
@@ -179,17 +150,6 @@ pub struct Config {
     pub codecs: Codecs,
     pub archive: ArchiveRetention,
     pub intake: IntakeConfig,
-    /// It is here for the same reason as [`Self::retry_max_elapsed_ms`].
-    #[serde(skip)]
-    pub intake_bucket: IntakeBucket,
-    /// `intake.when_down: accept`, likewise.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub accepts_without_log: bool,
-    /// `intake.peers`, likewise.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub has_peers: bool,
     pub backup: BackupConfig,
     pub claim_check: ClaimCheckConfig,
     /// The sources, by id.
@@ -216,6 +176,8 @@ impl Default for Config {
         // The time limit ends the retries.
         let mut dispatch = DispatchConfig::default();
         dispatch.retry.max_attempts = MAX_COUNT;
+        dispatch.retry.max_elapsed_ms = Some(DEFAULT_MAX_ELAPSED_MS);
+        dispatch.retry.slow_repeats = true;
 
         Self {
             node: NodeConfig::default(),
@@ -227,14 +189,9 @@ impl Default for Config {
             tracing: TracingConfig::default(),
             wal: WalConfig::default(),
             health: HealthConfig::default(),
-            late_after_ms: None,
-            critical_from: None,
-            notify: NotifyConfig::default(),
             batcher: BatcherConfig::default(),
             queue: QueueConfig::default(),
             store: StoreConfig::default(),
-            confirms_replacement: true,
-            skips_delivered: true,
             tenants: TenantsConfig::default(),
             dedupe: DedupeConfig::default(),
             rate_limits: RateLimitsConfig::default(),
@@ -242,8 +199,6 @@ impl Default for Config {
             audit: AuditConfig::default(),
             history: Some(HistoryConfig::default()),
             dispatch,
-            retry_max_elapsed_ms: Some(DEFAULT_MAX_ELAPSED_MS),
-            slow_repeats: true,
             retry_max_elapsed_is_set: false,
             attempt_timeout_is_set: false,
             pull: None,
@@ -257,9 +212,6 @@ impl Default for Config {
             codecs: Codecs::default(),
             archive: ArchiveRetention::default(),
             intake: IntakeConfig::default(),
-            intake_bucket: IntakeBucket::default(),
-            accepts_without_log: false,
-            has_peers: false,
             backup: BackupConfig::default(),
             claim_check: ClaimCheckConfig::default(),
             sources: BTreeMap::new(),
@@ -275,32 +227,13 @@ impl Config {
     /// Returns the keys and their values. Sources and object stores are not redacted.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         // Every map in a config has string keys, so it always serializes to JSON.
-        let mut json = serde_json::to_value(self).unwrap_or_default();
-
-        // `Serialize` skips the keys that are fields of `Config` instead of their section. Put them in their sections.
-        json["dispatch"]["retry"]["max_elapsed_ms"] = self.retry_max_elapsed_ms.into();
-        json["dispatch"]["retry"]["slow_repeats"] = self.slow_repeats.into();
-        json["health"]["late_after_ms"] = millis(self.health_settings().late_after).into();
-        json["health"]["critical_from"] = self.health_settings().critical_from.into();
-        json["health"]["notify"] = serde_json::json!(self.notify.targets);
-        json["health"]["heartbeat_url"] = serde_json::json!(self.notify.heartbeat_url);
-        json["intake"]["bucket"] = serde_json::json!(self.intake_bucket);
-        json["intake"]["when_down"] =
-            if self.accepts_without_log { "accept" } else { "reject" }.into();
-        json["intake"]["peers"] = self.has_peers.into();
-        if self.intake_bucket.is_selected {
-            json["intake"]["type"] = "bucket".into();
-        }
-        json["http"]["public_url"] = serde_json::json!(self.notify.public_url);
-        json["store"]["confirm_replacement"] = self.confirms_replacement.into();
-        json["store"]["skip_delivered"] = self.skips_delivered.into();
-        json
+        serde_json::to_value(self).unwrap_or_default()
     }
 
     pub(crate) fn health_settings(&self) -> HealthSettings {
         let mut settings = HealthSettings::default();
-        settings.late_after = self.late_after_ms.map_or(settings.late_after, Duration::from_millis);
-        settings.critical_from = self.critical_from.unwrap_or(settings.critical_from);
+        settings.late_after = Duration::from_millis(self.health.late_after_ms);
+        settings.critical_from = self.health.critical_from;
 
         let stores = self.object_stores();
         let place_of = |scope| stores.iter().find(|named| named.scope == scope)?.store.place();

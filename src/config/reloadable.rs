@@ -21,14 +21,16 @@ pub(crate) const SETTINGS: &[Reloadable] = &[
         }
     }),
     // Only a start reads these two, so a change needs no restart.
-    ("store.confirm_replacement", |to, from| to.confirms_replacement = from.confirms_replacement),
-    ("store.skip_delivered", |to, from| to.skips_delivered = from.skips_delivered),
+    ("store.confirm_replacement", |to, from| {
+        to.store.confirm_replacement = from.store.confirm_replacement
+    }),
+    ("store.skip_delivered", |to, from| to.store.skip_delivered = from.store.skip_delivered),
     ("rate_limits", |to, from| to.rate_limits.clone_from(&from.rate_limits)),
     ("egress", |to, from| to.egress.clone_from(&from.egress)),
-    ("http.public_url", |to, from| to.notify.public_url.clone_from(&from.notify.public_url)),
-    ("health.notify", |to, from| to.notify.targets.clone_from(&from.notify.targets)),
+    ("http.public_url", |to, from| to.http.public_url.clone_from(&from.http.public_url)),
+    ("health.notify", |to, from| to.health.notify.clone_from(&from.health.notify)),
     ("health.heartbeat_url", |to, from| {
-        to.notify.heartbeat_url.clone_from(&from.notify.heartbeat_url);
+        to.health.heartbeat_url.clone_from(&from.health.heartbeat_url);
     }),
 ];
 
@@ -36,9 +38,7 @@ pub(crate) const SETTINGS: &[Reloadable] = &[
 pub(crate) const LIFETIMES: &[Reloadable] = &[
     ("dispatch.retry", |to, from| {
         to.dispatch.retry = from.dispatch.retry;
-        to.retry_max_elapsed_ms = from.retry_max_elapsed_ms;
         to.retry_max_elapsed_is_set = from.retry_max_elapsed_is_set;
-        to.slow_repeats = from.slow_repeats;
     }),
     ("archive.retention_days", |to, from| to.archive.retention_days = from.archive.retention_days),
     ("storage.catalogue_retention_days", |to, from| {

@@ -225,7 +225,7 @@ async fn serve(
     }
 
     // A delivery can take minutes. A load balancer that has no other node would reject hooks for that long, so stay ready.
-    if !config.now().has_peers && node.addresses().dispatch.snapshot().running > 0 {
+    if !config.now().intake.peers && node.addresses().dispatch.snapshot().running > 0 {
         await_deliveries(node.end_long_deliveries(), &mut signals).await;
     }
 

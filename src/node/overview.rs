@@ -26,7 +26,7 @@ pub(crate) fn describe_store(config: &Config) -> Option<String> {
     let store = std::path::absolute(&store).unwrap_or(store);
     let durability = match config.wal.kind {
         WalType::Disk => "Durable to power loss on THIS host only.",
-        WalType::Dual if config.accepts_without_log => {
+        WalType::Dual if config.intake.accepts_without_log() => {
             "Each ack also waits for the intake log, unless that is down."
         }
         WalType::Dual => "Each ack also waits for the intake log.",

@@ -254,7 +254,10 @@ impl Reloader {
         }
 
         let mut notify = None;
-        if old.egress != config.egress || old.notify != config.notify {
+        if old.egress != config.egress
+            || old.health != config.health
+            || old.http.public_url != config.http.public_url
+        {
             let setup = rules.notify_setup(&config);
             notify = Some(setup.map_err(|errors| ReloadError::Invalid(errors.to_string()))?);
         }

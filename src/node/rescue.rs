@@ -66,7 +66,7 @@ pub(crate) fn text(error: impl ToString) -> String {
 pub(super) async fn setup(active: &watch::Receiver<Arc<Config>>) -> Option<FleetSetup> {
     let config = Arc::clone(&active.borrow());
     let rescuer = Arc::new(Children { active: active.clone() });
-    if !config.has_peers {
+    if !config.intake.peers {
         rescuer.keep_only(Vec::new()).await;
         return None;
     }

@@ -97,7 +97,7 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<OpenedStores, Strin
     let claims = ClaimStores::new(claims, config.claim_check_settings(), &world.events);
 
     // The back-fill and the final backup must not wait for a circuit breaker after an outage.
-    if config.accepts_without_log && config.intake_settings().is_some() {
+    if config.intake.accepts_without_log() && config.intake_settings().is_some() {
         backup.primary = opener.without_breaker(primary.named, world)?;
     }
 

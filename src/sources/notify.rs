@@ -25,7 +25,7 @@ impl SourceRules {
         let mut setup = NotifySetup { node: node_name(config), ..NotifySetup::default() };
         let mut errors = Vec::new();
 
-        for (index, target) in config.notify.targets.iter().enumerate() {
+        for (index, target) in config.health.notify.iter().enumerate() {
             match MessageEndpoint::new(&target.sink(), &routes.outbound) {
                 Ok(endpoint) => setup.targets.push(NotifyTarget {
                     fingerprint: target.fingerprint(),
@@ -40,14 +40,14 @@ impl SourceRules {
             }
         }
 
-        if let Some(url) = &config.notify.heartbeat_url {
+        if let Some(url) = &config.health.heartbeat_url {
             match HeartbeatEndpoint::new(url.reveal(), &routes.outbound) {
                 Ok(endpoint) => setup.heartbeat = Some(Arc::new(endpoint)),
                 Err(error) => errors.push(ConfigError::at(HEARTBEAT_URL, error.problem)),
             }
         }
 
-        if let Some(address) = config.notify.public_address() {
+        if let Some(address) = config.http.public_address() {
             let prefix = config.http.ingest().prefix;
             let has_tenant = config.http.routing == Routing::TenantPath;
             match PublicUrlClient::new(address, prefix, has_tenant, &routes.outbound) {

@@ -137,7 +137,7 @@ impl PublicHost {
         }
 
         // The URL that a provider signs is the one that it calls, and may have another host than the node's.
-        let urls = [source.verify.url.as_deref(), config.notify.public_address()];
+        let urls = [source.verify.url.as_deref(), config.http.public_address()];
         Some(urls.into_iter().flatten().find_map(Self::in_url).unwrap_or(Self::Unknown))
     }
 

@@ -1159,18 +1159,6 @@ fn the_reference_shows_every_key_with_its_default() {
     let mut defaults = serde_json::to_value(Config::default()).unwrap();
     reference.as_object_mut().unwrap().remove("sources").unwrap();
     reference.as_object_mut().unwrap().remove("lifecycle").unwrap();
-    defaults["dispatch"]["retry"]["max_elapsed_ms"] = json!(259_200_000);
-    defaults["dispatch"]["retry"]["slow_repeats"] = json!(true);
-    defaults["health"]["critical_from"] = json!(1);
-    defaults["store"]["confirm_replacement"] = json!(true);
-    defaults["store"]["skip_delivered"] = json!(true);
-    defaults["health"]["late_after_ms"] = json!(900_000);
-    defaults["health"]["notify"] = json!([]);
-    defaults["health"]["heartbeat_url"] = Value::Null;
-    defaults["http"]["public_url"] = Value::Null;
-    defaults["intake"]["peers"] = json!(false);
-    defaults["intake"]["when_down"] = json!("reject");
-    defaults["intake"]["bucket"] = json!({"interval_ms": 100, "keep_ms": 86_400_000});
     defaults["pull"] = json!(parse("pull: {}").unwrap().pull);
     defaults.as_object_mut().unwrap().remove("sources").unwrap();
     // The reference also shows the blocks of store types that are not selected, although they have no effect.
@@ -1722,18 +1710,6 @@ fn a_shown_configuration_hides_what_is_secret_and_nothing_else() {
     assert!(!shown.to_string().contains("whsec_"), "{shown}");
 
     let mut expected = serde_json::to_value(Config::default()).unwrap();
-    expected["dispatch"]["retry"]["slow_repeats"] = json!(true);
-    expected["dispatch"]["retry"]["max_elapsed_ms"] = json!(259_200_000);
-    expected["store"]["confirm_replacement"] = json!(true);
-    expected["store"]["skip_delivered"] = json!(true);
-    expected["http"]["public_url"] = json!(null);
-    expected["health"]["critical_from"] = json!(1);
-    expected["health"]["late_after_ms"] = json!(900_000);
-    expected["health"]["notify"] = json!([]);
-    expected["health"]["heartbeat_url"] = json!(null);
-    expected["intake"]["peers"] = json!(false);
-    expected["intake"]["when_down"] = json!("reject");
-    expected["intake"]["bucket"] = json!({"interval_ms": 100, "keep_ms": 86_400_000});
     expected["admin"]["tokens"] = json!([{"name": "ops", "token": "[REDACTED]", "scopes": ["*"]}]);
     expected["sources"] = json!({"a": {
         "tenant": "default",

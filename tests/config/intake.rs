@@ -120,7 +120,7 @@ fn an_unmet_requirement_of_peers_is_reported_once_at_its_key() {
         ("backup.signing_key", json!("k".repeat(32))),
     ];
     let config = dual(&keys).unwrap();
-    assert!(config.has_peers && !dual(&[]).unwrap().has_peers);
+    assert!(config.intake.peers && !dual(&[]).unwrap().intake.peers);
     assert!(!config.warnings().concat().contains("intake.fleet"));
     for (prefix, warns) in [("a/hooks/", true), ("eu/node-a/hooks/", true), ("data/a/", false)] {
         let config = dual(&[&keys[..], &[("storage.key_prefix", json!(prefix))]].concat()).unwrap();

@@ -16,7 +16,10 @@ fn a_time_limit_replaces_only_the_default_of_max_attempts() {
         ("max_elapsed_ms: 3d, max_attempts: 84", (Some(THREE_DAYS_MS), 84)),
     ] {
         let config = parse(&format!("dispatch: {{retry: {{{retry}}}}}")).unwrap();
-        assert_eq!((config.retry_max_elapsed_ms, config.dispatch.retry.max_attempts), expected);
+        assert_eq!(
+            (config.dispatch.retry.max_elapsed_ms, config.dispatch.retry.max_attempts),
+            expected
+        );
         assert_eq!(redacted(&config)["dispatch"]["retry"]["max_elapsed_ms"].as_u64(), expected.0);
     }
 }
@@ -52,7 +55,7 @@ fn an_error_names_the_bound() {
 fn slow_repeats_is_a_boolean_of_the_node() {
     for is_on in [false, true] {
         let config = parse(&format!("dispatch: {{retry: {{slow_repeats: {is_on}}}}}")).unwrap();
-        assert_eq!(config.slow_repeats, is_on);
+        assert_eq!(config.dispatch.retry.slow_repeats, is_on);
         assert_eq!(redacted(&config)["dispatch"]["retry"]["slow_repeats"], is_on);
     }
     let error = parse("dispatch: {retry: {slow_repeats: 5}}").unwrap_err();

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::shares::{InflightLimits, RowsAndBytes, SharePercents};
-use crate::model::retry::{RETRY_AFTER_MAX_MS, RetryPolicy};
+use crate::model::retry::{RETRY_AFTER_MAX_MS, Retries, RetryPolicy};
+use crate::model::sink_policy::MAX_COUNT;
+use crate::model::units::DAY_MS;
 
 /// The default limit of stalled attempts, per slot. Each costs a connection and a hook in memory.
 const STALLED_PER_SLOT: usize = 8;
@@ -93,22 +95,51 @@ pub struct RetryConfig {
     pub base_ms: u64,
     /// The longest wait, in milliseconds, >= `base_ms`.
     pub max_ms: u64,
-    /// Attempts before the row becomes a dead letter, > 0. The defaults spread them over three to six hours.
+    /// Attempts before the row becomes a dead letter, > 0.
     pub max_attempts: u32,
     /// Spreads retries of hooks that failed together.
     pub jitter: bool,
+    /// See [`Retries::max_elapsed_ms`].
+    pub max_elapsed_ms: Option<u64>,
+    /// See [`Retries::slow_repeats`].
+    pub slow_repeats: bool,
+}
+
+impl RetryConfig {
+    /// Three days outlast a weekend.
+    pub const DEFAULT_MAX_ELAPSED_MS: u64 = 3 * DAY_MS;
+
+    /// The default backoff, which a number of attempts ends, for every kind of failure.
+    pub fn plain_backoff() -> Self {
+        let RetryPolicy { base_ms, max_ms, max_attempts, jitter } = RetryPolicy::default();
+        Self { base_ms, max_ms, max_attempts, jitter, max_elapsed_ms: None, slow_repeats: false }
+    }
 }
 
 impl Default for RetryConfig {
+    /// The time limit ends the retries.
     fn default() -> Self {
-        Self { base_ms: 100, max_ms: 300_000, max_attempts: 84, jitter: true }
+        Self {
+            max_attempts: MAX_COUNT,
+            max_elapsed_ms: Some(Self::DEFAULT_MAX_ELAPSED_MS),
+            slow_repeats: true,
+            ..Self::plain_backoff()
+        }
     }
 }
 
 impl From<RetryConfig> for RetryPolicy {
     fn from(config: RetryConfig) -> Self {
-        let RetryConfig { base_ms, max_ms, max_attempts, jitter } = config;
+        let RetryConfig { base_ms, max_ms, max_attempts, jitter, .. } = config;
         Self { base_ms, max_ms, max_attempts, jitter }
+    }
+}
+
+impl From<RetryConfig> for Retries {
+    fn from(config: RetryConfig) -> Self {
+        let mut retries = Self::new(config.into(), config.max_elapsed_ms);
+        retries.slow_repeats = config.slow_repeats;
+        retries
     }
 }
 

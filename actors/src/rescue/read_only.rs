@@ -101,8 +101,6 @@ pub(super) fn options(peer: NodeOptions, progress: &watch::Sender<()>) -> NodeOp
         audit: peer.audit,
         key_client: peer.key_client,
         dlq: peer.dlq,
-        retry_max_elapsed_ms: peer.retry_max_elapsed_ms,
-        slow_repeats: peer.slow_repeats,
         max_elapsed_is_default: peer.max_elapsed_is_default,
         longest_attempt_ms: peer.longest_attempt_ms,
         history: peer.history,

@@ -32,6 +32,10 @@ pub struct StoreConfig {
     /// With this much free space, hooks are accepted again, in bytes, >= `min_free_bytes`. Capped at an eighth of the
     /// disk, and raised along with the floor. If it is close to `min_free_bytes`, a nearly full disk flaps.
     pub resume_free_bytes: u64,
+    /// Whether an operator must confirm the start of a new store, if the backups show that the node has had another.
+    pub confirm_replacement: bool,
+    /// Whether a store that is older than its backups skips the deliveries that they show as made.
+    pub skip_delivered: bool,
 }
 
 impl Default for StoreConfig {
@@ -47,6 +51,8 @@ impl Default for StoreConfig {
             reserve_bytes: 64 << 20,
             min_free_bytes: 64 << 20,
             resume_free_bytes: 128 << 20,
+            confirm_replacement: true,
+            skip_delivered: true,
         }
     }
 }

@@ -54,8 +54,13 @@ fn bench(source: Source) -> Bench {
     let mut bench = Bench::default();
     bench.settings.roles = Roles { edge: true, dispatch: true, storage: false };
     bench.settings.ingest.routing = Routing::TenantPath;
-    bench.settings.dispatch.retry =
-        RetryConfig { base_ms: 10_000, max_ms: 10_000, max_attempts: 3, jitter: false };
+    bench.settings.dispatch.retry = RetryConfig {
+        base_ms: 10_000,
+        max_ms: 10_000,
+        max_attempts: 3,
+        jitter: false,
+        ..RetryConfig::plain_backoff()
+    };
     bench.options.history = Some(HistoryConfig::default());
     bench.sources = Arc::new([source].into_iter().collect());
     bench
@@ -121,7 +126,7 @@ impl Rig {
         };
         let addresses = self.node.addresses();
         let admitted = addresses.ingest.begin(&head).unwrap();
-        let outgoing = addresses.receiver.receive(admitted, head, body.to_owned().into()).await;
+        let outgoing = addresses.receiver().receive(admitted, head, body.to_owned().into()).await;
         let Answer::Send { body, .. } = outgoing.answer else { panic!("no response") };
         HookId::parse(body.parse::<Value>().unwrap()["id"].as_str()?)
     }
@@ -209,7 +214,7 @@ async fn hooks_wait_for_a_consumer_without_using_attempts() {
 #[tokio::test(start_paused = true)]
 async fn the_time_limit_of_retries_starts_with_the_first_failure() {
     let mut bench = bench(source(POLICY));
-    bench.options.retry_max_elapsed_ms = Some(5_000);
+    bench.settings.dispatch.retry.max_elapsed_ms = Some(5_000);
     let rig = Rig::on(bench).await;
     rig.send("acme", &["a"]).await;
     for dead in [0, 1] {

@@ -135,8 +135,13 @@ impl World {
         bench.sources = sources(worker.clone(), json!({}));
         bench.settings.roles.dispatch = true;
         bench.settings.ingest.routing = Routing::TenantPath;
-        bench.settings.dispatch.retry =
-            RetryConfig { base_ms: HOUR_MS, max_ms: HOUR_MS, max_attempts: 100, jitter: false };
+        bench.settings.dispatch.retry = RetryConfig {
+            base_ms: HOUR_MS,
+            max_ms: HOUR_MS,
+            max_attempts: 100,
+            jitter: false,
+            ..RetryConfig::plain_backoff()
+        };
         bench.options.history = Some(HistoryConfig::default());
         configure(&mut bench);
 
@@ -188,7 +193,7 @@ impl World {
         tokio::spawn(async move {
             let answer = match addresses.ingest.begin(&head) {
                 Ok(admitted) => {
-                    addresses.receiver.receive(admitted, head, body.into()).await.answer
+                    addresses.receiver().receive(admitted, head, body.into()).await.answer
                 }
                 Err(rejected) => rejected.answer,
             };

@@ -19,7 +19,7 @@ const RESPONSE_CHARS: usize = 200;
 
 /// Exits 1 unless every URL has confirmed the message.
 pub(super) fn run(config: &Config) -> ExitCode {
-    if config.notify.targets.is_empty() {
+    if config.health.notify.is_empty() {
         print_error(format_args!(
             "{NOTIFY} has no URL; under health, write notify: [{{url: URL}}]"
         ));

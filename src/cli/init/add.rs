@@ -41,7 +41,7 @@ pub(super) fn run(path: &Path, sources: &[ProviderSource]) -> io::Result<String>
     for (variable, secret) in &secrets.by_variable {
         entries = with_file(&entries, variable, secret);
     }
-    if let Some(address) = config.notify.public_address() {
+    if let Some(address) = config.http.public_address() {
         entries = with_public_address(&entries, address);
     }
     text.add_sources(&entries).map_err(io::Error::other)?;
@@ -234,7 +234,7 @@ fn next_steps(path: &Path, config: &Config, sources: &[ProviderSource]) -> Strin
     let path = shell_word(path.display());
     let mut text =
         "Reload before you give a provider its URL. Until then, its hooks get 404.\n".to_owned();
-    if config.has_peers {
+    if config.intake.peers {
         text += "Copy the file and the new secrets to each peer, and reload it too.\n";
     }
     if config.backup.enabled {

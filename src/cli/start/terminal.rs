@@ -80,7 +80,7 @@ async fn print_events(events: Option<TailReader>) {
 /// Lists the node's URLs and its store. It has no token, and no worker's URL, which may contain one.
 fn summary(config: &Config, ports: BoundPorts) -> String {
     let mut rows = ports.ingest.map(|port| source_rows(config, port)).unwrap_or_default();
-    if let Some(address) = config.notify.public_address() {
+    if let Some(address) = config.http.public_address() {
         rows.push(("Public URL", address.to_owned()));
     }
     if let Some(port) = ports.admin {

@@ -69,20 +69,21 @@ fn yield_to_written_retries(config: &mut Config, written: &Figment) {
 
     // Written waits apply to every failure.
     if (is_written("base_ms") || is_written("max_ms")) && !is_written("slow_repeats") {
-        config.slow_repeats = false;
+        config.dispatch.retry.slow_repeats = false;
     }
 
     // The default time limit must not end the retries before the attempts or the waits that the file asks for.
     let max_attempts = RetryPolicy::default().max_attempts;
     let waits_ms = RetryPolicy { max_attempts, ..config.dispatch.retry.into() }.horizon_ms();
-    let outlasts_limit = config.retry_max_elapsed_ms.is_some_and(|limit_ms| waits_ms > limit_ms);
+    let outlasts_limit =
+        config.dispatch.retry.max_elapsed_ms.is_some_and(|limit_ms| waits_ms > limit_ms);
     config.retry_max_elapsed_is_set = is_written("max_elapsed_ms");
     if !config.retry_max_elapsed_is_set && (is_written("max_attempts") || outlasts_limit) {
-        config.retry_max_elapsed_ms = None;
+        config.dispatch.retry.max_elapsed_ms = None;
     }
 
     // Without a time limit, the number of attempts ends the retries.
-    if config.retry_max_elapsed_ms.is_none() && !is_written("max_attempts") {
+    if config.dispatch.retry.max_elapsed_ms.is_none() && !is_written("max_attempts") {
         config.dispatch.retry.max_attempts = max_attempts;
     }
 }

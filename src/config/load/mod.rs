@@ -29,10 +29,8 @@ use figment::{Figment, Metadata, Profile, Provider};
 use serde::Deserialize;
 
 use super::error::Findings;
-use super::sections::{admin, claim_check, dispatch, health, intake, store};
-use super::{
-    Config, ConfigError, ConfigErrors, Environment, IntakeBucket, LifecycleConfig, WalType, key,
-};
+use super::sections::{admin, claim_check, intake};
+use super::{Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, WalType, key};
 use interpolate::Expansion;
 use needs::Needs;
 use shape::{Shaper, TreeOrigin};
@@ -94,7 +92,7 @@ impl Config {
 
         // An offline command can work without the bucket, with `ANKUSA_WAL_TYPE=disk`.
         if needs != Needs::All && config.wal.kind != WalType::Dual {
-            config.has_peers = false;
+            config.intake.peers = false;
         }
 
         environment.warn_about_ignored(text, config.storage.store.block.as_str(), &mut findings);
@@ -142,9 +140,6 @@ impl Config {
             root.remove("edition");
         }
 
-        let detached = DetachedKeys::take_from(&mut tree);
-        let notify =
-            health::take_notify(&mut tree).map_err(|error| at_path(&error, Some(&tree)))?;
         let mut config = match Self::deserialize(&tree) {
             Ok(config) => config,
             Err(error) => {
@@ -153,8 +148,6 @@ impl Config {
                 return Err(at_path(&error, Some(&tree)).into());
             }
         };
-        detached.store_in(&mut config);
-        config.notify = notify;
 
         for (id, source) in &config.sources {
             if source.sinks.is_empty() && !archive_only.contains(id) {
@@ -203,53 +196,6 @@ fn warn_about_blocks_without_type(given: &Figment, findings: &mut Findings) {
                 format!("has no effect unless storage.type is {block}; the default is local");
             findings.warn(&key, text);
         }
-    }
-}
-
-/// The keys that are fields of [`Config`], because the struct of their section cannot gain a field. Serde does not know
-/// them, so they leave the tree before it is deserialized.
-struct DetachedKeys {
-    retry_max_elapsed: Option<Value>,
-    slow_repeats: Option<Value>,
-    late_after_ms: Option<u64>,
-    critical_from: Option<u64>,
-    when_down: Option<Value>,
-    peers: Option<Value>,
-    intake_bucket: IntakeBucket,
-    confirm_replacement: Option<bool>,
-    skip_delivered: Option<bool>,
-}
-
-impl DetachedKeys {
-    fn take_from(tree: &mut Value) -> Self {
-        Self {
-            retry_max_elapsed: dispatch::take_retry(tree, "max_elapsed_ms"),
-            slow_repeats: dispatch::take_retry(tree, "slow_repeats"),
-            late_after_ms: health::take(tree, "late_after_ms"),
-            critical_from: health::take(tree, "critical_from"),
-            when_down: intake::take(tree, "when_down"),
-            peers: intake::take(tree, "peers"),
-            intake_bucket: intake::take_bucket(tree).unwrap_or_default(),
-            confirm_replacement: store::take_flag(tree, "confirm_replacement"),
-            skip_delivered: store::take_flag(tree, "skip_delivered"),
-        }
-    }
-
-    fn store_in(self, config: &mut Config) {
-        if let Some(limit) = self.retry_max_elapsed {
-            config.retry_max_elapsed_ms = limit.to_u128().and_then(|ms| u64::try_from(ms).ok());
-        }
-        let slow_repeats = self.slow_repeats.as_ref().and_then(Value::to_bool);
-        config.slow_repeats = slow_repeats.unwrap_or(config.slow_repeats);
-        config.late_after_ms = self.late_after_ms;
-        config.critical_from = self.critical_from;
-        config.accepts_without_log =
-            self.when_down.as_ref().and_then(Value::as_str) == Some("accept");
-        config.has_peers = self.peers.as_ref().and_then(Value::to_bool) == Some(true);
-        config.intake_bucket = self.intake_bucket;
-        config.confirms_replacement =
-            self.confirm_replacement.unwrap_or(config.confirms_replacement);
-        config.skips_delivered = self.skip_delivered.unwrap_or(config.skips_delivered);
     }
 }
 

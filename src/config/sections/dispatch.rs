@@ -1,16 +1,15 @@
 //! Section `dispatch`. Its struct is [`ankusa_actors::dispatch::DispatchConfig`].
 
-use ankusa_actors::dispatch::{DispatchConfig, RESERVED_PART, ShareConfig};
+use ankusa_actors::dispatch::{DispatchConfig, RESERVED_PART, RetryConfig, ShareConfig};
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::retry::Retries;
 use ankusa_actors::model::sink_spec::MAX_TIMEOUT_MS;
-use figment::value::Value;
 
 use super::sources::warn_about_tenants;
 use super::{Warnings, at_least};
 use crate::config::key::child;
 use crate::config::schema::{Kind, MANY, MAX_BUDGET_BYTES, MS, over_zero};
-use crate::config::{Config, ConfigError, DEFAULT_MAX_ELAPSED_MS, NAME};
+use crate::config::{Config, ConfigError, NAME};
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[(&str, Kind)] = &[
@@ -37,21 +36,12 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("tenants.weights.*", over_zero(100)),
 ];
 
-/// Removes a key of `dispatch.retry` from a valid tree, and returns it. See [`Config::retry_max_elapsed_ms`].
-pub(in crate::config) fn take_retry(root: &mut Value, key: &str) -> Option<Value> {
-    let Value::Dict(_, root) = root else { return None };
-    let Value::Dict(_, dispatch) = root.get_mut("dispatch")? else { return None };
-    let Value::Dict(_, retry) = dispatch.get_mut("retry")? else { return None };
-    retry.remove(key)
-}
-
 impl Config {
     /// Returns the retries of a sink that has none of its own.
     pub(crate) fn retries(&self) -> Retries {
-        let mut retries = Retries::new(self.dispatch.retry.into(), self.retry_max_elapsed_ms);
-        retries.slow_repeats = self.slow_repeats;
+        let mut retries = Retries::from(self.dispatch.retry);
         retries.max_elapsed_is_default = !self.retry_max_elapsed_is_set
-            && self.retry_max_elapsed_ms == Some(DEFAULT_MAX_ELAPSED_MS);
+            && self.dispatch.retry.max_elapsed_ms == Some(RetryConfig::DEFAULT_MAX_ELAPSED_MS);
         retries
     }
 

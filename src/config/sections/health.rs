@@ -7,7 +7,8 @@ use ankusa_actors::health::Severity;
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::model::sink_spec::HttpSinkSpec;
 use ankusa_actors::model::transform::TransformSpec;
-use figment::value::Value;
+use ankusa_actors::model::units::millis;
+use ankusa_actors::monitor::HealthSettings;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -35,36 +36,30 @@ const FINGERPRINT_DIGITS: usize = 16;
 pub struct HealthConfig {
     /// In direct mode, the time for which a sink's failed publish fails `/ready`, in milliseconds; 0 disables this.
     pub sink_error_window_ms: u64,
+    /// The delivery target: the age at which unfinished work is late, in milliseconds.
+    pub late_after_ms: u64,
+    /// See [`HealthSettings::critical_from`].
+    pub critical_from: u64,
+    pub notify: Vec<NotifyTargetConfig>,
+    pub heartbeat_url: Option<Secret>,
 }
 
 impl Default for HealthConfig {
     fn default() -> Self {
-        Self { sink_error_window_ms: DirectConfig::default().sink_error_window_ms }
-    }
-}
-
-/// The keys of the notifier: `health.notify`, `health.heartbeat_url` and `http.public_url`.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
-pub struct NotifyConfig {
-    #[serde(rename = "notify")]
-    pub(crate) targets: Vec<NotifyTargetConfig>,
-    pub(crate) heartbeat_url: Option<Secret>,
-    #[serde(skip)]
-    pub(crate) public_url: Option<String>,
-}
-
-impl NotifyConfig {
-    /// Returns `http.public_url` in the form that the path of a source follows.
-    pub(crate) fn public_address(&self) -> Option<&str> {
-        self.public_url.as_deref().map(|url| url.trim().trim_end_matches('/'))
+        let HealthSettings { late_after, critical_from, .. } = HealthSettings::default();
+        Self {
+            sink_error_window_ms: DirectConfig::default().sink_error_window_ms,
+            late_after_ms: millis(late_after),
+            critical_from,
+            notify: Vec::new(),
+            heartbeat_url: None,
+        }
     }
 }
 
 /// An element of `health.notify`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NotifyTargetConfig {
+pub struct NotifyTargetConfig {
     url: Secret,
     #[serde(default = "every_severity")]
     pub(crate) min_severity: Severity,
@@ -146,37 +141,8 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("heartbeat_url", Kind::SecretOrNull),
 ];
 
-/// Removes a key of `health` from a valid tree, and returns it. See [`crate::config::Config::late_after_ms`].
-pub(in crate::config) fn take(root: &mut Value, key: &str) -> Option<u64> {
-    u64::try_from(remove(root, "health", key)?.to_u128()?).ok()
-}
-
-/// Like [`take`], for the keys of [`NotifyConfig`]. After an error, the tree is unchanged.
-pub(in crate::config) fn take_notify(
-    root: &mut Value,
-) -> Result<NotifyConfig, Box<figment::Error>> {
-    // With the section around them, an error has the complete path.
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Sections {
-        health: NotifyConfig,
-    }
-
-    let sections = Sections::deserialize(&*root)?;
-    remove(root, "health", "notify");
-    remove(root, "health", "heartbeat_url");
-    let public_url = remove(root, "http", "public_url").and_then(Value::into_string);
-    Ok(NotifyConfig { public_url, ..sections.health })
-}
-
-fn remove(root: &mut Value, section: &str, key: &str) -> Option<Value> {
-    let Value::Dict(_, root) = root else { return None };
-    let Value::Dict(_, section) = root.get_mut(section)? else { return None };
-    section.remove(key)
-}
-
 pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
-    let targets = &config.notify.targets;
+    let targets = &config.health.notify;
     if targets.len() > MAX_TARGETS {
         let constraint = format!("a list of at most {MAX_TARGETS}");
         errors.push(ConfigError::must(NOTIFY, constraint, targets.len().to_string()));
@@ -194,7 +160,7 @@ pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
 }
 
 pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
-    for (index, target) in config.notify.targets.iter().enumerate() {
+    for (index, target) in config.health.notify.iter().enumerate() {
         if Url::parse(target.url.reveal()).is_ok_and(|url| is_teams_connector(&url)) {
             warnings.warn(&child(&element(NOTIFY, index), "url"), USE_TEAMS_WORKFLOW);
         }

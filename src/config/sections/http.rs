@@ -57,6 +57,8 @@ pub struct HttpConfig {
     pub store_headers: StoreHeadersConfig,
     pub http2: Http2Config,
     pub tls: TlsConfig,
+    /// The URL at which providers reach this port.
+    pub public_url: Option<String>,
 }
 
 impl Default for HttpConfig {
@@ -80,11 +82,17 @@ impl Default for HttpConfig {
             store_headers: StoreHeadersConfig::default(),
             http2: Http2Config::default(),
             tls: TlsConfig::default(),
+            public_url: None,
         }
     }
 }
 
 impl HttpConfig {
+    /// Returns `public_url` in the form that the path of a source follows.
+    pub(crate) fn public_address(&self) -> Option<&str> {
+        self.public_url.as_deref().map(|url| url.trim().trim_end_matches('/'))
+    }
+
     /// Returns the settings that the ingest handler applies to each request.
     pub fn ingest(&self) -> IngestConfig {
         IngestConfig {
@@ -186,7 +194,7 @@ pub(crate) fn public_url_problem(text: &str, prefix: &str) -> Option<String> {
 
 pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
     let problem =
-        config.notify.public_address().and_then(|url| public_url_problem(url, &config.http.prefix));
+        config.http.public_address().and_then(|url| public_url_problem(url, &config.http.prefix));
     errors.extend(problem.map(|problem| ConfigError::at(PUBLIC_URL, problem)));
 
     let prefix = &config.http.prefix;

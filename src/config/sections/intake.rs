@@ -52,22 +52,42 @@ pub struct IntakeConfig {
     pub max_record_bytes: usize,
     pub recover_on_boot: bool,
     pub verify_topic: bool,
+    pub bucket: IntakeBucket,
+    pub when_down: WhenDown,
+    /// Whether the nodes of the fleet watch each other, and deliver a lost node's hooks.
+    pub peers: bool,
 }
 
-/// `intake.type: bucket` is in [`Config::intake_bucket`].
+/// What happens to a hook while the intake log is down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WhenDown {
+    Reject,
+    Accept,
+}
+
+impl IntakeConfig {
+    pub(crate) fn accepts_without_log(&self) -> bool {
+        self.when_down == WhenDown::Accept
+    }
+
+    pub(crate) fn is_in_bucket(&self) -> bool {
+        self.kind == IntakeType::Bucket
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum IntakeType {
     Kafka,
+    Bucket,
 }
 
-/// The keys of `intake.bucket`, and whether `intake.type` selects them.
+/// The keys of `intake.bucket`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct IntakeBucket {
-    #[serde(skip)]
-    pub is_selected: bool,
     /// The least average time between the starts of two writes, unless batches are full.
     pub interval_ms: u64,
     /// The least age of an object that is deleted.
@@ -77,7 +97,7 @@ pub struct IntakeBucket {
 impl Default for IntakeBucket {
     fn default() -> Self {
         let BucketLogSettings { interval, keep, .. } = BucketLogSettings::default();
-        Self { is_selected: false, interval_ms: millis(interval), keep_ms: millis(keep) }
+        Self { interval_ms: millis(interval), keep_ms: millis(keep) }
     }
 }
 
@@ -136,6 +156,9 @@ impl Default for IntakeConfig {
             max_record_bytes: settings.max_record_bytes,
             recover_on_boot: settings.recover_on_boot,
             verify_topic: settings.verify_topic,
+            bucket: IntakeBucket::default(),
+            when_down: WhenDown::Reject,
+            peers: false,
         }
     }
 }
@@ -261,15 +284,15 @@ impl Config {
             max_pending_bytes: intake.pending.max_bytes,
             max_record_bytes: intake.max_record_bytes,
             recover_on_boot: intake.recover_on_boot,
-            verify_topic: intake.verify_topic && !self.intake_bucket.is_selected,
+            verify_topic: intake.verify_topic && !self.intake.is_in_bucket(),
             backup_max_age: ms(self.backup.max_age_ms?),
         })
     }
 
     /// Returns the settings of the intake log if the node has one, and it is in a bucket.
     pub(crate) fn bucket_log(&self) -> Option<BucketLogSettings> {
-        let bucket = self.intake_bucket;
-        if self.wal.kind != WalType::Dual || !bucket.is_selected {
+        let bucket = self.intake.bucket;
+        if self.wal.kind != WalType::Dual || !self.intake.is_in_bucket() {
             return None;
         }
 
@@ -301,10 +324,10 @@ impl Config {
     /// Returns the lines of configuration that turn off every use of conditional creates in the primary backup store.
     fn lines_without_conditional_creates(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        if self.intake_bucket.is_selected && self.wal.kind == WalType::Dual {
+        if self.intake.is_in_bucket() && self.wal.kind == WalType::Dual {
             lines.push("wal: {type: disk}".to_owned());
         }
-        if self.intake_bucket.is_selected && self.has_peers {
+        if self.intake.is_in_bucket() && self.intake.peers {
             lines.push("intake: {peers: false}".to_owned());
         }
 
@@ -346,24 +369,6 @@ pub(in crate::config) fn rename_tls_flag(file: &mut Dict) {
     }
 }
 
-/// Removes a key of this section from a valid tree, and returns its value.
-pub(in crate::config) fn take(root: &mut Value, key: &str) -> Option<Value> {
-    let Value::Dict(_, root) = root else { return None };
-    let Value::Dict(_, intake) = root.get_mut("intake")? else { return None };
-    intake.remove(key)
-}
-
-/// Removes `intake.bucket` and `intake.type: bucket` from a valid tree, and returns them.
-pub(in crate::config) fn take_bucket(root: &mut Value) -> Option<IntakeBucket> {
-    let Value::Dict(_, root) = root else { return None };
-    let Value::Dict(_, intake) = root.get_mut("intake")? else { return None };
-
-    // `IntakeType` has no other variant.
-    let kind = intake.insert("type", "kafka");
-    let keys = intake.remove("bucket").and_then(|keys| keys.deserialize().ok()).unwrap_or_default();
-    Some(IntakeBucket { is_selected: kind?.as_str() == Some("bucket"), ..keys })
-}
-
 /// Applies the defaults of a log in a bucket. `written` has the file and the variables.
 pub(in crate::config) fn add_bucket_defaults(config: &mut Config, written: &Figment) {
     if config.bucket_log().is_none() {
@@ -387,7 +392,7 @@ pub(super) fn check(config: &Config, adapters: &dyn AdapterChecks, errors: &mut 
     check_dual_mode(config, errors);
 
     let intake = &config.intake;
-    if config.intake_bucket.is_selected {
+    if config.intake.is_in_bucket() {
         check_bucket(config, errors);
     } else if !intake.kafka.brokers.is_empty() {
         errors.extend(intake.kafka_spec().and_then(|spec| adapters.intake_tls(&spec)).err());
@@ -404,7 +409,7 @@ pub(super) fn check(config: &Config, adapters: &dyn AdapterChecks, errors: &mut 
 /// Checks the keys without which dual mode cannot work.
 fn check_dual_mode(config: &Config, errors: &mut Vec<ConfigError>) {
     let mut fail = |key: &str, text: &str| errors.push(ConfigError::at(key, text));
-    let is_kafka = !config.intake_bucket.is_selected;
+    let is_kafka = !config.intake.is_in_bucket();
 
     if is_kafka && !cfg!(feature = "kafka") {
         let text = "needs the Kafka client, which this build lacks; set intake.type to bucket, or build with \
@@ -441,7 +446,7 @@ fn check_dual_mode(config: &Config, errors: &mut Vec<ConfigError>) {
 
 fn check_bucket(config: &Config, errors: &mut Vec<ConfigError>) {
     let intake = &config.intake;
-    let interval_ms = config.intake_bucket.interval_ms;
+    let interval_ms = config.intake.bucket.interval_ms;
     if interval_ms > intake.publish_timeout_ms / 2 {
         let constraint =
             format!("<= half of intake.publish_timeout_ms ({})", intake.publish_timeout_ms);
@@ -471,7 +476,7 @@ fn has_backups_in(config: &Config, directory: &Path) -> bool {
 
 /// Checks the requirements of `intake.peers`, except those that [`check`] has reported for dual mode.
 pub(super) fn check_peers(config: &Config, errors: &mut Vec<ConfigError>) {
-    if !config.has_peers {
+    if !config.intake.peers {
         return;
     }
     let mut fail = |key: &str, text: &str| errors.push(ConfigError::at(key, text));
@@ -525,7 +530,7 @@ pub(super) fn check_node_id(config: &Config, errors: &mut Vec<ConfigError>) {
 
 /// Returns a warning if the node's name is in the part of the prefix that peers must share. That can be a coincidence.
 fn unshared_parent(config: &Config) -> Option<String> {
-    if !config.has_peers {
+    if !config.intake.peers {
         return None;
     }
     let name = config.intake.node_id.as_deref()?;
@@ -549,8 +554,8 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
         if has_log_settings(config) {
             warnings.push("intake has no effect except for node_id: wal.type is not dual");
         }
-    } else if config.intake_bucket.is_selected {
-        if !config.has_peers {
+    } else if config.intake.is_in_bucket() {
+        if !config.intake.peers {
             warnings.unused(&["intake.fleet"], "intake.type is bucket");
         }
         let keys = ["intake.topic", "intake.kafka", "intake.verify_topic"];
@@ -568,6 +573,4 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
 /// Whether a key of the intake log differs from its default.
 fn has_log_settings(config: &Config) -> bool {
     IntakeConfig { node_id: None, ..config.intake.clone() } != IntakeConfig::default()
-        || config.accepts_without_log
-        || config.intake_bucket != IntakeBucket::default()
 }

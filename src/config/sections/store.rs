@@ -1,7 +1,5 @@
 //! Section `store`. Its struct is [`ankusa_actors::store::StoreConfig`].
 
-use figment::value::Value;
-
 use super::at_least;
 use crate::config::schema::{GIB, Kind, MAX_BUDGET_BYTES, MAX_MS, MS, over_zero};
 use crate::config::{Config, ConfigError};
@@ -21,13 +19,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("confirm_replacement", Kind::Flag),
     ("skip_delivered", Kind::Flag),
 ];
-
-/// Removes a flag that the section's struct lacks from a valid tree, and returns it.
-pub(in crate::config) fn take_flag(root: &mut Value, key: &str) -> Option<bool> {
-    let Value::Dict(_, root) = root else { return None };
-    let Value::Dict(_, store) = root.get_mut("store")? else { return None };
-    store.remove(key)?.to_bool()
-}
 
 pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
     let store = &config.store;

@@ -36,7 +36,6 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::backup::TargetName;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::{Node, NodeOptions, Ports};
@@ -362,7 +361,7 @@ impl<'a> Boot<'a> {
     /// running node's file would otherwise take over.
     async fn repeat_failed_checks(&mut self) -> Result<(), BootError> {
         let config = self.config();
-        if self.is_first_boot && config.backup.enabled && config.confirms_replacement {
+        if self.is_first_boot && config.backup.enabled && config.store.confirm_replacement {
             let records =
                 presence::acquire_missing(std::mem::take(&mut self.options.presence)).await;
             match records {
@@ -388,7 +387,7 @@ impl<'a> Boot<'a> {
     /// Returns the error of a boot that has found a second node.
     async fn refused(&self, collision: String) -> BootError {
         let config = self.config();
-        if !config.confirms_replacement {
+        if !config.store.confirm_replacement {
             return collision.into();
         }
 

@@ -37,7 +37,7 @@ impl AgeCheck<'_> {
     /// Returns `None` if the check is off. It does not use the store, so it can overlap a recovery.
     pub(crate) async fn find_latest(&self) -> Option<Vec<LatestInTarget>> {
         let TreeInputs { ports, options, .. } = &self.inputs;
-        let backup = options.backup.as_ref().filter(|_| self.config.skips_delivered)?;
+        let backup = options.backup.as_ref().filter(|_| self.config.store.skip_delivered)?;
         let patience = if options.is_draining { DRAIN_PATIENCE } else { BOOT_PATIENCE };
         Some(LatestInTarget::find(&backup.targets(&ports.cpu), patience).await)
     }

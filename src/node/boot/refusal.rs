@@ -60,7 +60,7 @@ pub(crate) fn check(config: &Config) -> Result<(), ReplacementUnconfirmed> {
     let has_own_store = NameRefusal::is_of_own_store(&stored);
     let has_copy = predecessor::has_store(&config.instance_dir()) && !has_own_store;
     let applies = has_copy || refusal_of(config).repeats(&stored);
-    if applies && config.confirms_replacement {
+    if applies && config.store.confirm_replacement {
         return Err(unconfirmed(config, has_own_store));
     }
 
@@ -114,7 +114,7 @@ fn unconfirmed(config: &Config, has_own_store: bool) -> ReplacementUnconfirmed {
     } else {
         format!(". In both cases, also move its outdated copy {} away", shown(store_path(config)))
     };
-    let leave_fleet = if config.has_peers {
+    let leave_fleet = if config.intake.peers {
         ", and its own intake.fleet unless it is meant to rescue the other node's hooks"
     } else {
         ""

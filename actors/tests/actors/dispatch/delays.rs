@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
 use ankusa_actors::dispatch::{RetryConfig, RetryStep, SinkSelection, Verdict};
 use ankusa_actors::drain::{Drain, DrainScope};
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::pull::{PULL_MODULE, PullPolicy, QueueName};
 use ankusa_actors::model::sink_policy::SinkPolicy;
-use ankusa_actors::node::{Node, NodeBuilder};
+use ankusa_actors::node::Node;
 use ankusa_actors::ports::{Delivery, Outcome, Sink};
 use ankusa_actors::sources::Source;
 use async_trait::async_trait;
@@ -83,9 +82,14 @@ async fn finish(world: &World, node: Node) {
 async fn only_the_sink_with_the_delay_waits_and_its_time_limit_starts_afterwards() {
     let mut world = World::new(&[2]);
     set_delay(&world, Some(DELAY_MS));
-    world.dispatch.retry =
-        RetryConfig { base_ms: 10_000, max_ms: 10_000, max_attempts: 1_000, jitter: false };
-    world.options.retry_max_elapsed_ms = Some(25_000);
+    world.dispatch.retry = RetryConfig {
+        base_ms: 10_000,
+        max_ms: 10_000,
+        max_attempts: 1_000,
+        jitter: false,
+        ..RetryConfig::plain_backoff()
+    };
+    world.dispatch.retry.max_elapsed_ms = Some(25_000);
     world.probe().script.answer(vec![retry("down"); 2]);
 
     let node = world.start().await;

@@ -127,9 +127,9 @@ impl Rig {
 
     async fn with_max_attempts(max_attempts: u32) -> Self {
         let mut world = World::new(&[1]);
-        world.options.slow_repeats = true;
+        world.dispatch.retry.slow_repeats = true;
         world.options.longest_attempt_ms = Some(TIMEOUT_MS);
-        world.options.retry_max_elapsed_ms = Some(72 * HOUR_S * 1_000);
+        world.dispatch.retry.max_elapsed_ms = Some(72 * HOUR_S * 1_000);
         world.dispatch.retry.max_attempts = max_attempts;
 
         let handler = Arc::new(Handler::default());

@@ -115,7 +115,13 @@ async fn a_hook_with_a_dead_row_stays_when_its_other_sinks_have_it() {
 #[tokio::test(start_paused = true)]
 async fn attempts_are_used_up_one_by_one() {
     let mut world = world();
-    world.dispatch.retry = RetryConfig { base_ms: 10, max_ms: 20, max_attempts: 3, jitter: false };
+    world.dispatch.retry = RetryConfig {
+        base_ms: 10,
+        max_ms: 20,
+        max_attempts: 3,
+        jitter: false,
+        ..RetryConfig::plain_backoff()
+    };
     let node = world.start().await;
     world.probe().script.answer([retry("one"), retry("two"), retry("three"), retry("four")]);
     world.send(&node, "hook").await;

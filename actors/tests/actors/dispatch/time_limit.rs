@@ -10,9 +10,14 @@ use crate::dispatch::world::{HTTP, World, retry, secs, stop};
 /// Makes every attempt fail. Attempts are 10 seconds apart, and limited to 25 seconds.
 fn failing(mut world: World) -> World {
     world.dispatch.breaker_failures = 0;
-    world.dispatch.retry =
-        RetryConfig { base_ms: 10_000, max_ms: 10_000, max_attempts: 1_000, jitter: false };
-    world.options.retry_max_elapsed_ms = Some(25_000);
+    world.dispatch.retry = RetryConfig {
+        base_ms: 10_000,
+        max_ms: 10_000,
+        max_attempts: 1_000,
+        jitter: false,
+        ..RetryConfig::default()
+    };
+    world.dispatch.retry.max_elapsed_ms = Some(25_000);
     world.probe().script.answer(vec![retry("down"); 20]);
     world
 }
@@ -97,7 +102,7 @@ async fn a_first_failure_in_the_future_is_reset_once_the_clock_is_corrected() {
 async fn a_jump_that_is_corrected_does_not_end_the_retries() {
     for by_ms in [86_400_000, -86_400_000] {
         let mut world = failing(World::new(&[1]));
-        world.options.retry_max_elapsed_ms = Some(3_600_000);
+        world.dispatch.retry.max_elapsed_ms = Some(3_600_000);
         let node = world.start().await;
         world.send(&node, "a").await;
         secs(5).await;
@@ -114,7 +119,7 @@ async fn a_jump_that_is_corrected_does_not_end_the_retries() {
 #[tokio::test(start_paused = true)]
 async fn a_row_without_a_time_limit_does_not_store_its_first_failure() {
     let mut world = failing(World::new(&[1]));
-    world.options.retry_max_elapsed_ms = None;
+    world.dispatch.retry.max_elapsed_ms = None;
     let node = world.start().await;
     world.send(&node, "a").await;
     secs(45).await;

@@ -22,8 +22,13 @@ const ERASED: &str = "gone";
 pub(super) async fn generate_world(rng: &mut Rng, has_log: bool) -> World {
     let worker = Worker { concurrency: rng.pick(&[None, None, Some(1)]), ..Worker::default() };
     World::of(worker, |bench| {
-        bench.settings.dispatch.retry =
-            RetryConfig { base_ms: 2_000, max_ms: 2_000, max_attempts: 3, jitter: false };
+        bench.settings.dispatch.retry = RetryConfig {
+            base_ms: 2_000,
+            max_ms: 2_000,
+            max_attempts: 3,
+            jitter: false,
+            ..RetryConfig::plain_backoff()
+        };
         if has_log {
             add_intake_log(bench);
         }

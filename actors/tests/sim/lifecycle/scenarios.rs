@@ -36,7 +36,7 @@ fn subjects(sink: &SimSink) -> Vec<String> {
 
 impl World {
     fn admin(&self) -> Admin {
-        self.handles().admin.clone()
+        self.process.node().handles().admin.clone()
     }
 
     async fn create(&self, ids: &[&str]) {
@@ -73,7 +73,8 @@ impl World {
 #[tokio::test(start_paused = true)]
 async fn each_event_is_retried_until_the_time_limit() {
     let (mut bench, sink) = (Bench::default(), Arc::new(SimSink::new(HTTP, "http")));
-    (bench.options.retry_max_elapsed_ms, bench.settings.dispatch.retry.jitter) = (Some(250), false);
+    (bench.settings.dispatch.retry.max_elapsed_ms, bench.settings.dispatch.retry.jitter) =
+        (Some(250), false);
     sink.answer(vec![down(); 8]);
     let world = World::new(bench, vec![Arc::clone(&sink) as Arc<dyn Sink>]).await;
     world.create(&["acme.a", "acme.b"]).await;

@@ -98,7 +98,7 @@ pub(super) fn check_durability(config: &Config, findings: &mut Findings) {
             "the topic may have too few replicas or too short a retention; remove this key",
         );
     }
-    if is_dual && !config.accepts_without_log {
+    if is_dual && !config.intake.accepts_without_log() {
         findings.advise_setting(
             "intake.when_down",
             "hooks get 503 while the intake log is down, and some providers never retry; on a persistent volume, the node can accept them",
@@ -192,7 +192,7 @@ pub(super) fn check_request_costs(config: &Config, findings: &mut Findings) {
     }
 
     if config.bucket_log().is_some()
-        && config.intake_bucket.interval_ms == default.intake_bucket.interval_ms
+        && config.intake.bucket.interval_ms == default.intake.bucket.interval_ms
         && config.intake.publish_timeout_ms >= MIN_PUBLISH_TIMEOUT_MS
     {
         findings.advise_setting(
@@ -262,7 +262,7 @@ pub(super) fn is_one_of_several(config: &Config, text: &str) -> bool {
     let has_variable = |key| written_text(text, key).is_some_and(|name| name.contains("${"));
     let mut catch_ups = config.sources.values().flat_map(|source| &source.catch_up);
 
-    config.has_peers
+    config.intake.peers
         || has_variable("intake.node_id")
         || has_variable("storage.key_prefix")
         || config.source_store.kind == SourceStoreType::Redis
@@ -270,7 +270,7 @@ pub(super) fn is_one_of_several(config: &Config, text: &str) -> bool {
 }
 
 pub(super) fn check_several_nodes(config: &Config, findings: &mut Findings) {
-    if !config.has_peers {
+    if !config.intake.peers {
         findings.advice(
             "intake.peers",
             "with several nodes, no other node delivers the hooks of a lost or removed node; under intake, write peers: true",
@@ -305,14 +305,14 @@ pub(super) fn check_several_nodes(config: &Config, findings: &mut Findings) {
 pub(super) fn check_paging(config: &Config, text: &str, findings: &mut Findings) {
     // An admin port beyond loopback is the only sign of a Prometheus that the configuration has.
     let is_scraped = config.admin.enabled && !config.admin.ip.is_loopback();
-    if !is_scraped && config.notify.targets.is_empty() {
+    if !is_scraped && config.health.notify.is_empty() {
         findings.advice(
             NOTIFY,
             "unless Prometheus watches this node, no warning reaches a person; under health, write notify: [{url: \"${file:/PATH}\"}] \
              with the webhook URL of your chat in that file",
         );
     }
-    if !is_scraped && config.notify.heartbeat_url.is_none() {
+    if !is_scraped && config.health.heartbeat_url.is_none() {
         findings.advice(
             HEARTBEAT_URL,
             "unless Prometheus or a cron job watches this node, its death pages nobody; under health, write heartbeat_url: URL \
@@ -320,7 +320,7 @@ pub(super) fn check_paging(config: &Config, text: &str, findings: &mut Findings)
         );
     }
 
-    if !is_scraped && config.has_role(Role::Edge) && config.notify.public_url.is_none() {
+    if !is_scraped && config.has_role(Role::Edge) && config.http.public_url.is_none() {
         findings.advice(
             PUBLIC_URL,
             "a dead proxy loses every hook while the node looks healthy; under http, write public_url with the address that \
@@ -329,7 +329,7 @@ pub(super) fn check_paging(config: &Config, text: &str, findings: &mut Findings)
     }
 
     // Peers share their file and their secrets, so only a variable can give each its own URL.
-    if config.has_peers
+    if config.intake.peers
         && let Some(url) = written_text(text, HEARTBEAT_URL)
         && (!url.replace("${file:", "").contains("${") || has_name_only_in_query(config))
     {
@@ -342,7 +342,7 @@ pub(super) fn check_paging(config: &Config, text: &str, findings: &mut Findings)
 
 /// Uptime Kuma identifies a monitor by the path, so a node's name at the end of its URL only changes an ignored parameter.
 fn has_name_only_in_query(config: &Config) -> bool {
-    let parts = config.notify.heartbeat_url.as_ref().and_then(|url| url.reveal().split_once('?'));
+    let parts = config.health.heartbeat_url.as_ref().and_then(|url| url.reveal().split_once('?'));
     parts.zip(config.intake.node_id.as_deref()).is_some_and(|((path, query), name)| {
         path.contains("/api/push/") && !path.ends_with(name) && query.ends_with(name)
     })

@@ -7,10 +7,9 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use futures_util::stream;
-use http_body_util::StreamBody;
-use hyper::body::{Body, Frame};
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Method, Request};
+use reqwest::Body;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -66,11 +65,7 @@ async fn open(file: &Path) -> Result<(UploadSource, Option<u64>), BlobFailure> {
 
 /// Builds the request body. It stops at the declared length, so a file that grows during the upload is sent at its
 /// original size.
-fn request_body(
-    source: UploadSource,
-    bytes: Option<u64>,
-    progress: TransferProgress,
-) -> impl Body<Data = Bytes, Error = io::Error> + Send + 'static {
+fn request_body(source: UploadSource, bytes: Option<u64>, progress: TransferProgress) -> Body {
     let left = bytes.unwrap_or(u64::MAX);
     let chunks =
         stream::try_unfold((source.take(left), progress), |(mut source, progress)| async {
@@ -85,7 +80,7 @@ fn request_body(
             if read == 0 {
                 return Ok(None);
             }
-            Ok(Some((Frame::data(Bytes::from(chunk)), (source, progress))))
+            io::Result::Ok(Some((Bytes::from(chunk), (source, progress))))
         });
-    StreamBody::new(Box::pin(chunks))
+    Body::wrap_stream(chunks)
 }
