@@ -149,7 +149,7 @@ impl SinkHeaders {
             configured,
             signer: spec.signer()?,
             is_reserved: reserved_headers(spec.auth.as_deref()),
-            ordered: spec.ordered.clone(),
+            ordered: spec.ordered.clone().map(|ordered| ordered.by),
             first_verification: OnceLock::new(),
             events,
         })

@@ -95,12 +95,12 @@ pub(crate) fn build_as(
     files: Option<CredentialFiles>,
     signer: Option<Arc<Resigner>>,
 ) -> Result<Arc<dyn Sink>, SinkSpecError> {
-    if let Some(by) = spec.ordered() {
-        spec.lane_options().check(by)?;
+    if let Some(ordered) = spec.ordered() {
+        ordered.check()?;
     }
     match spec.kind() {
         SinkKind::Log => Ok(Arc::new(ConfiguredLogSink::new(spec)?)),
-        SinkKind::Pull(pull) => Ok(Arc::new(PullSink::new(spec, pull)?)),
+        SinkKind::Pull(pull) => Ok(Arc::new(PullSink::new(pull)?)),
         SinkKind::Http(spec) => Ok(Arc::new(HttpSink::with_files(spec, outbound, files, signer)?)),
         SinkKind::Broker(spec) => Ok(Arc::new(broker::build(spec, outbound, files)?)),
         _ => Err(SinkSpecError::new("type", "is not supported by this build")),

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 
 use ankusa_actors::model::pull::{PULL_MODULE, PullPolicy};
 use ankusa_actors::model::sink_policy::SinkPolicy;
-use ankusa_actors::model::sink_spec::{PullSpec, SinkSpec, SinkSpecError};
+use ankusa_actors::model::sink_spec::{PullSpec, SinkSpecError};
 use ankusa_actors::ports::{Delivery, Outcome, Sink};
 
 pub(super) struct PullSink {
@@ -14,10 +14,9 @@ pub(super) struct PullSink {
 }
 
 impl PullSink {
-    pub(super) fn new(spec: &SinkSpec, pull: &PullSpec) -> Result<Self, SinkSpecError> {
-        let name = spec.name().ok_or_else(|| SinkSpecError::new("name", "is required"))?;
-        let (policy, pulled) = pull.policies()?;
-        let policy = policy.with_delay(spec.delay_ms())?;
+    pub(super) fn new(spec: &PullSpec) -> Result<Self, SinkSpecError> {
+        let name = spec.name.as_deref().ok_or_else(|| SinkSpecError::new("name", "is required"))?;
+        let (policy, pulled) = spec.policies()?;
         Ok(Self { name: name.to_owned(), policy, pulled })
     }
 }

@@ -700,13 +700,15 @@ fn a_source_says_where_the_key_of_a_hook_is() {
 fn a_sink_says_what_it_is_ordered_by_in_one_of_five_ways() {
     let log =
         |ordered: &str| format!("sources: {{a: {{sinks: [{{type: log, ordered: {ordered}}}]}}}}");
-    let by = |ordered: &str| parse(&log(ordered)).unwrap().sources["a"].sinks[0].ordered().cloned();
+    let by = |ordered: &str| {
+        parse(&log(ordered)).unwrap().sources["a"].sinks[0].ordered_by().next().cloned()
+    };
     assert_eq!(by("false"), None);
     assert_eq!((by("true"), by("{by: source}")), (Some(OrderBy::Source), Some(OrderBy::Source)));
     assert_eq!(by("{by: {header: X-Order}}"), Some(OrderBy::Header("X-Order".to_owned())));
     assert_eq!(by("{by: {json: /order/id}}"), Some(OrderBy::Json("/order/id".to_owned())));
     let http = parse(&sink("url: https://w.example/\nsecret: s\nordered: true")).unwrap();
-    assert_eq!(http.sources["a"].sinks[0].ordered(), Some(&OrderBy::Source));
+    assert_eq!(http.sources["a"].sinks[0].ordered_by().next(), Some(&OrderBy::Source));
     for (ordered, got) in
         [("maybe", "\"maybe\""), ("1", "1"), ("[source]", "a list"), ("{}", "a mapping")]
     {
@@ -727,7 +729,7 @@ fn ordered_takes_a_list_and_latest() {
     let sink = &config.sources["a"].sinks[0];
     let by = [OrderBy::Header("x-repo".to_owned()), OrderBy::Json("ref".to_owned())];
     assert!(sink.ordered_by().eq(&by));
-    assert!(sink.lane_options().latest);
+    assert!(sink.wants_latest());
 
     for (ordered, start) in [
         ("{latest: true}", "latest: needs by, such as by: [{json: repository.id}, {json: ref}],"),

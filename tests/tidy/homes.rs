@@ -1,20 +1,12 @@
 //! Knowledge that belongs to one file. Tests and drills may repeat it, to check the node independently.
 
-use super::source::{Failure, Kind, Source, Token, follows};
+use super::source::{Failure, Kind, Source, Token};
 
 const ROWS: &str = "core/src/model/store/keys/meta.rs";
-const SINKS: &str = "core/src/model/sources/sink_spec/released.rs";
 
 pub(crate) fn singleton_rows_are_in_their_table(sources: &[Source]) -> Vec<Failure> {
     outside(sources, ROWS, &format!("declare this row in {ROWS}"), |tokens, at| {
         tokens[at].kind == Kind::Str && tokens[at].text.starts_with("m:")
-    })
-}
-
-/// `SinkSpec::Log` is also a pull sink, which a match could overlook.
-pub(crate) fn sinks_are_matched_by_kind(sources: &[Source]) -> Vec<Failure> {
-    outside(sources, SINKS, "match `SinkSpec::kind()` instead", |tokens, at| {
-        follows(tokens, at, &["SinkSpec", "::", "Log"])
     })
 }
 
@@ -41,8 +33,7 @@ mod tests {
     use super::super::source::file;
     use super::*;
 
-    const CODE: &str = "// \"m:a\" and SinkSpec::Log\nf(b\"m:a\");\nformat!(\"m:{b}\");\nf(\"form:\");\n\
-                        let SinkSpec::Log(_) = a;\nlet SinkKind::Log = a;\n";
+    const CODE: &str = "// \"m:a\"\nf(b\"m:a\");\nformat!(\"m:{b}\");\nf(\"form:\");\n";
 
     fn lines(rule: fn(&[Source]) -> Vec<Failure>, path: &str) -> Vec<usize> {
         rule(&[file(path, CODE)]).iter().map(|failure| failure.line).collect()
@@ -54,11 +45,5 @@ mod tests {
         for path in [ROWS, "actors/tests/a.rs", "drills/src/a.rs"] {
             assert_eq!(lines(singleton_rows_are_in_their_table, path), [0; 0]);
         }
-    }
-
-    #[test]
-    fn a_match_of_the_released_variant_fails() {
-        assert_eq!(lines(sinks_are_matched_by_kind, "src/a.rs"), [5]);
-        assert_eq!(lines(sinks_are_matched_by_kind, SINKS), [0; 0]);
     }
 }

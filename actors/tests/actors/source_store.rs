@@ -44,7 +44,7 @@ impl BuildSource for Builder {
             Arc::clone(sink) as _
         };
         let sinks: Vec<_> = urls.into_iter().map(sink).collect();
-        let lanes = LaneRules::new(spec.sinks.iter().map(|sink| sink.ordered().cloned()));
+        let lanes = LaneRules::new(spec.sinks.iter().map(|sink| Some(sink.ordered()?.by.clone())));
         let modules = Source::modules_of(&sinks);
         let switches = Switches::of(spec);
         Ok(Source { sinks, modules, lanes, switches, ..open_source(id, &spec.tenant, &[]) })
@@ -137,13 +137,13 @@ async fn delete(node: &Node, of: &str, expected: Option<u64>) -> Result<(), Sour
     node.addresses().sources.change(change).await.map(drop)
 }
 
-fn admin(node: &Node, bench: &Bench) -> Admin {
+fn admin(node: &Node) -> Admin {
     node.handles().admin.clone()
 }
 
-async fn dead(node: &Node, bench: &Bench) -> Vec<(u64, String)> {
+async fn dead(node: &Node) -> Vec<(u64, String)> {
     let filter = Default::default();
-    let page = admin(node, bench).dlq(&filter, None, 100).await.unwrap();
+    let page = admin(node).dlq(&filter, None, 100).await.unwrap();
     let entry = |entry: &Value| {
         (entry["seq"].as_u64().unwrap(), entry["reason_class"].as_str().unwrap().to_owned())
     };
@@ -283,7 +283,7 @@ async fn a_source_whose_row_cannot_be_read_is_unavailable_never_unknown_and_its_
     let expected = [("a", "its value is not a JSON object"), ("b", "sinks[0].url: leads nowhere")];
     assert_eq!(reasons, expected);
     secs(3_600).await;
-    assert_eq!(dead(&node, &world.bench).await, [], "it waits");
+    assert_eq!(dead(&node).await, [], "it waits");
     let attempts = world.sink("x").deliveries().len();
 
     // Its name is still reserved and its revision is known, so a replace repairs it.
@@ -371,7 +371,7 @@ async fn a_source_that_is_mended_mends_what_waits_for_it() {
     secs(600).await;
     assert_eq!(world.sink("whole").deliveries().len(), 3);
     assert_eq!(world.sink("broken").deliveries().len(), in_vain);
-    assert_eq!(dead(&node, &world.bench).await, []);
+    assert_eq!(dead(&node).await, []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -419,7 +419,7 @@ async fn what_a_deleted_source_owes_is_dead_even_at_the_end_of_a_held_backlog() 
     assert_eq!(node.addresses().dispatch.snapshot().resting, 2);
     delete(&node, "b", None).await.unwrap();
     secs(2).await;
-    assert!(dead(&node, &world.bench).await.contains(&(106, "source_gone".to_owned())));
+    assert!(dead(&node).await.contains(&(106, "source_gone".to_owned())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -437,7 +437,7 @@ async fn a_source_that_is_switched_off_takes_nothing_and_what_it_owes_is_dead() 
     assert_eq!(refusal(&node, "acme.a"), Some(Answer::unknown_source()));
     secs(600).await;
     assert_eq!(world.sink("x").deliveries().len(), 1);
-    assert_eq!(dead(&node, &world.bench).await, [(1, "disabled".to_owned())]);
+    assert_eq!(dead(&node).await, [(1, "disabled".to_owned())]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -458,10 +458,10 @@ async fn what_is_for_a_sink_that_is_switched_off_is_dead_until_it_is_replayed() 
         secs(3_600).await;
         let seen = (world.sink("x").deliveries().len(), world.sink("y").deliveries().len());
         assert_eq!(seen, (0, 2));
-        assert_eq!(dead(&node, &world.bench).await, [1, 2].map(|seq| (seq, "disabled".to_owned())));
+        assert_eq!(dead(&node).await, [1, 2].map(|seq| (seq, "disabled".to_owned())));
         let change = SourceChange::Replace { name: name("a"), spec: sinks(true), expected: None };
         node.addresses().sources.change(change).await.unwrap();
-        admin(&node, &world.bench).replay(Default::default()).await.unwrap();
+        admin(&node).replay(Default::default()).await.unwrap();
         secs(60).await;
         let attempts: Vec<u32> =
             world.sink("x").deliveries().iter().map(|delivery| delivery.attempt).collect();
@@ -488,7 +488,7 @@ async fn rows_on_their_way_to_a_sink_that_is_changed_go_to_what_it_is_now() {
     // The attempt in flight finishes with its original configuration.
     secs(20).await;
     assert_eq!(world.sink("slow").deliveries().len(), 1);
-    let counters = admin(&node, &world.bench).queue().await.unwrap();
+    let counters = admin(&node).queue().await.unwrap();
     assert_eq!((&counters["queue"]["inflight"], &counters["hooks"]), (&json!(0), &json!(0)));
 }
 
@@ -512,7 +512,7 @@ async fn a_source_with_deliveries_is_kept_unless_they_are_to_die() {
         }
         // Every row waits for a distant retry, or in a lane behind such a row.
         secs(600).await;
-        let admin = admin(&node, &world.bench);
+        let admin = admin(&node);
         let kept = admin.delete_source(name("a"), None, Deliveries::Keep).await;
         let HasDeliveries { pending, inflight } = counts(&kept);
         assert_eq!((pending, inflight), (4, 0), "ordered: {ordered}");
@@ -525,7 +525,7 @@ async fn a_source_with_deliveries_is_kept_unless_they_are_to_die() {
         secs(2).await;
         let gone = |seq: &u64| (*seq, "source_gone".to_owned());
         let expected: Vec<_> = seqs.iter().map(gone).collect();
-        assert_eq!(dead(&node, &world.bench).await, expected, "ordered: {ordered}");
+        assert_eq!(dead(&node).await, expected, "ordered: {ordered}");
         assert_eq!(refusal(&node, "acme.a"), Some(Answer::unknown_source()));
         let queue = admin.queue().await.unwrap()["queue"].clone();
         assert_eq!((&queue["scheduled"], &queue["lane_members"]), (&json!(4), &json!(0)));
@@ -554,7 +554,7 @@ async fn a_node_that_does_not_dispatch_lets_no_deliveries_die() {
     world.bench.settings.roles.dispatch = false;
     let node = world.bench.start().await;
     create(&node, "a", "x").await.unwrap();
-    let admin = admin(&node, &world.bench);
+    let admin = admin(&node);
     let refused = admin.delete_source(name("a"), None, Deliveries::DeadLetter).await;
     assert_eq!(refused, Err(SourceError::Admin(AdminError::RoleNotEnabled("dispatch"))));
     world.accept(&node, "acme.a").await;

@@ -15,7 +15,7 @@ fn failing(mut world: World) -> World {
         max_ms: 10_000,
         max_attempts: 1_000,
         jitter: false,
-        ..RetryConfig::default()
+        ..RetryConfig::plain_backoff()
     };
     world.dispatch.retry.max_elapsed_ms = Some(25_000);
     world.probe().script.answer(vec![retry("down"); 20]);
@@ -71,7 +71,7 @@ async fn a_restart_keeps_the_first_failure_and_allows_one_more_attempt() {
 #[tokio::test(start_paused = true)]
 async fn a_jump_of_the_clock_counts_only_once_it_has_settled() {
     let world = failing(World::new(&[1]));
-    world.probe().policy.lock().unwrap().retry_max_elapsed_ms = Some(3_600_000);
+    world.probe().policy.lock().unwrap().retry.max_elapsed_ms = Some(3_600_000);
     let node = world.start().await;
     world.send(&node, "a").await;
     secs(5).await;

@@ -123,7 +123,7 @@ impl Draft<'_> {
         let broker = &self.sink.broker;
         let envelope = self.envelope;
 
-        let lane = self.sink.ordered.as_ref().map(|order| order.delivered_key(envelope));
+        let lane = self.sink.ordered.as_ref().map(|order| order.by.delivered_key(envelope));
         let content = DeliveryContent {
             envelope,
             replay_id: self.replay_id,

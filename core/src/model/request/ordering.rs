@@ -8,16 +8,12 @@ mod options;
 mod spelling;
 
 use std::borrow::Cow;
-use std::fmt;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
-use serde::de::value::MapAccessDeserializer;
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use self::options::{LaneOptions, MAX_LANE_VALUES};
+pub use self::options::{LaneOptions, MAX_LANE_VALUES, Ordered, deserialize, serialize};
 pub use self::spelling::fold_ordering_keys;
 use super::header_name::is_header_name;
 use crate::model::digest::sha256_hex;
@@ -48,55 +44,6 @@ pub enum OrderBy {
     Header(String),
     /// The string, number or boolean at this path in a JSON body. Hooks without one share one lane.
     Json(String),
-}
-
-/// The `{by: ...}` form.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Spec<T> {
-    by: T,
-}
-
-/// Reads `true`, `false` or `{by: ...}`.
-///
-/// # Errors
-/// The value has any other form.
-pub fn deserialize<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<OrderBy>, D::Error> {
-    deserializer.deserialize_any(SpecVisitor)
-}
-
-/// Writes `false` or `{by: ...}`.
-///
-/// # Errors
-/// The serializer fails.
-pub fn serialize<S: serde::Serializer>(
-    ordered: &Option<OrderBy>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    match ordered {
-        Some(by) => Spec { by }.serialize(serializer),
-        None => false.serialize(serializer),
-    }
-}
-
-struct SpecVisitor;
-
-impl<'de> Visitor<'de> for SpecVisitor {
-    type Value = Option<OrderBy>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(EXPECTED)
-    }
-
-    fn visit_bool<E>(self, ordered: bool) -> Result<Self::Value, E> {
-        Ok(ordered.then_some(OrderBy::Source))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
-        Spec::deserialize(MapAccessDeserializer::new(map)).map(|Spec { by }| Some(by))
-    }
 }
 
 /// Describes the valid forms, for error messages.
@@ -174,9 +121,14 @@ impl LaneRules {
     /// Reads the rules of `sinks`.
     pub fn of(sinks: &[SinkSpec]) -> Self {
         Self {
-            rules: sinks.iter().map(|sink| sink.ordered().cloned()).collect(),
+            rules: sinks.iter().map(|sink| Some(sink.ordered()?.by.clone())).collect(),
             origins: (0..).zip(sinks.iter().map(|sink| sink.name().map(str::to_owned))).collect(),
-            options: sinks.iter().map(|sink| sink.lane_options().clone()).collect(),
+            options: sinks
+                .iter()
+                .map(|sink| {
+                    sink.ordered().map(|ordered| ordered.options.clone()).unwrap_or_default()
+                })
+                .collect(),
         }
     }
 
@@ -297,7 +249,7 @@ mod tests {
     use super::*;
 
     fn read(spec: Value) -> Result<Option<OrderBy>, String> {
-        deserialize(spec).map_err(|error| error.to_string())
+        deserialize(spec).map(|ordered| Some(ordered?.by)).map_err(|error| error.to_string())
     }
 
     fn headers(all: &[(&'static str, &'static str)]) -> Vec<(Bytes, Bytes)> {
@@ -321,7 +273,7 @@ mod tests {
             (json!({"by": {"json": "/order/id"}}), json),
         ] {
             assert_eq!(read(spec.clone()), Ok(Some(by.clone())));
-            assert_eq!(serialize(&Some(by), serde_json::value::Serializer).unwrap(), spec);
+            assert_eq!(serialize(&Some(by.into()), serde_json::value::Serializer).unwrap(), spec);
         }
         assert_eq!(serialize(&None, serde_json::value::Serializer).unwrap(), json!(false));
     }

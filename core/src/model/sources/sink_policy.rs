@@ -26,8 +26,6 @@ pub struct SinkPolicy {
     /// The limit of attempts per second.
     pub rate_limit: Option<Gcra>,
     pub retry: SinkRetry,
-    /// The sink's `retry.max_elapsed_ms`.
-    pub retry_max_elapsed_ms: Option<u64>,
     /// The sink's own timeout of an attempt, in milliseconds.
     pub timeout_ms: Option<u64>,
     /// Whether attempts share a connection and mostly wait for a confirmation, as those to a broker do. They take no slot
@@ -50,11 +48,11 @@ impl SinkPolicy {
     /// The effective retries. A sink with a time limit of its own does not inherit `max_attempts`, which could end them first.
     pub fn retries(&self, node: Retries) -> Retries {
         let mut inherited = node.backoff;
-        if self.retry_max_elapsed_ms.is_some() {
+        if self.retry.max_elapsed_ms.is_some() {
             inherited.max_attempts = MAX_COUNT;
         }
         let yields = node.max_elapsed_is_default && self.retry.max_attempts.is_some();
-        let max_elapsed_ms = self.retry_max_elapsed_ms.or(node.max_elapsed_ms.filter(|_| !yields));
+        let max_elapsed_ms = self.retry.max_elapsed_ms.or(node.max_elapsed_ms.filter(|_| !yields));
         let mut retries = Retries::new(self.retry.over(inherited), max_elapsed_ms);
 
         // A broker runs no handler, and a sink's own waits apply to all its failures.
@@ -100,6 +98,9 @@ pub struct SinkRetry {
     pub max_attempts: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<bool>,
+    /// 1 to [`Retries::MAX_ELAPSED_MS`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_elapsed_ms: Option<u64>,
 }
 
 impl SinkRetry {
@@ -140,14 +141,17 @@ mod tests {
     #[test]
     fn a_time_limit_of_the_sink_replaces_only_an_inherited_max_attempts() {
         let node = Retries::new(RetryPolicy::default(), Some(9));
-        for (max_attempts, retry_max_elapsed_ms, expected) in [
+        for (max_attempts, max_elapsed_ms, expected) in [
             (None, None, (84, Some(9))),
             (Some(3), None, (3, Some(9))),
             (None, Some(5), (MAX_COUNT, Some(5))),
             (Some(3), Some(5), (3, Some(5))),
         ] {
             let retry = SinkRetry { max_attempts, ..SinkRetry::default() };
-            let policy = SinkPolicy { retry, retry_max_elapsed_ms, ..SinkPolicy::default() };
+            let policy = SinkPolicy {
+                retry: SinkRetry { max_elapsed_ms, ..retry },
+                ..SinkPolicy::default()
+            };
             let retries = policy.retries(node);
             assert_eq!((retries.backoff.max_attempts, retries.max_elapsed_ms), expected);
         }

@@ -1,10 +1,10 @@
 //! The configuration of one sink: the mapping under `sources.<id>.sinks[n]`.
 
 mod accepted;
+mod any_type;
 mod auth;
 pub mod broker;
 mod pull;
-mod released;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -28,7 +28,7 @@ use super::retry::Retries;
 use super::sink_policy::{
     MAX_COUNT, MAX_DELAY_MS, MAX_RETRY_MS, SinkPolicy, SinkRateLimit, SinkRetry,
 };
-use crate::model::ordering::{self, LaneOptions, OrderBy};
+use crate::model::ordering::{self, Ordered};
 use crate::model::pull::PULL_MODULE;
 use crate::model::standard_webhooks::Signer;
 use crate::model::transform::TransformSpec;
@@ -50,13 +50,15 @@ pub const HTTP_MODULE: &str = "Elixir.Ankusa.Sink.Http";
 pub const LOG_MODULE: &str = "Elixir.Ankusa.Sink.Log";
 
 /// The configuration of a sink. [`Self::kind`] returns its `type`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::large_enum_variant, reason = "boxing would change the public API")]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "most sinks have the large type")]
 pub enum SinkSpec {
-    /// `log`, or `pull` if [`LogSinkSpec::pull`] is set.
     Log(LogSinkSpec),
+    Pull(PullSpec),
     Http(HttpSinkSpec),
     /// Any of [`broker::TYPES`].
+    #[serde(untagged)]
     Broker(Box<BrokerSinkSpec>),
 }
 
@@ -119,7 +121,7 @@ const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// A sink without an address. Unless [`Self::pull`] is set, it writes a line to the node's log and is not durable.
+/// A sink that writes a line to the node's log. It is not durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogSinkSpec {
@@ -131,11 +133,7 @@ pub struct LogSinkSpec {
     pub enabled: bool,
     /// See [`HttpSinkSpec::ordered`].
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
-    pub ordered: Option<OrderBy>,
-    /// The further keys of `ordered`. They are serialized only as a part of a [`SinkSpec`].
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub lane_options: LaneOptions,
+    pub ordered: Option<Ordered>,
     /// See [`HttpSinkSpec::filter`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<Value>,
@@ -143,22 +141,11 @@ pub struct LogSinkSpec {
     #[serde(default, skip_serializing_if = "is_zero")]
     #[doc(hidden)]
     pub delay_ms: u64,
-    /// Makes this a sink of `type: pull`, which requires a name. It is a field because [`SinkSpec`] cannot gain a variant.
-    #[serde(skip)]
-    pub pull: Option<PullSpec>,
 }
 
 impl Default for LogSinkSpec {
     fn default() -> Self {
-        Self {
-            name: None,
-            enabled: true,
-            ordered: None,
-            lane_options: LaneOptions::default(),
-            filter: None,
-            delay_ms: 0,
-            pull: None,
-        }
+        Self { name: None, enabled: true, ordered: None, filter: None, delay_ms: 0 }
     }
 }
 
@@ -203,11 +190,7 @@ pub struct HttpSinkSpec {
     /// Delivers a hook only after its predecessor in the lane was delivered or dead-lettered. `true` uses one lane per
     /// source and tenant; `{by: ...}` uses one per header or body value. A failing hook blocks only its own lane.
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
-    pub ordered: Option<OrderBy>,
-    /// The further keys of `ordered`. They are serialized only as a part of a [`SinkSpec`].
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub lane_options: LaneOptions,
+    pub ordered: Option<Ordered>,
     /// A private certificate authority and a client certificate, for an `https://` URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<SinkTls>,
@@ -221,9 +204,6 @@ pub struct HttpSinkSpec {
     pub permanent_statuses: Option<Vec<u16>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<SinkRetry>,
-    /// The key `retry.max_elapsed_ms`, 1 to [`Retries::MAX_ELAPSED_MS`]. It is serialized only as a part of a [`SinkSpec`].
-    #[serde(skip)]
-    pub retry_max_elapsed_ms: Option<u64>,
     /// Selects the hooks that the sink gets; all if absent. [`crate::model::filter::Selector`] parses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<Value>,
@@ -297,13 +277,11 @@ impl HttpSinkSpec {
             auth: None,
             max_response_bytes: default_max_response_bytes(),
             ordered: None,
-            lane_options: LaneOptions::default(),
             tls: None,
             concurrency: None,
             rate_limit: None,
             permanent_statuses: None,
             retry: None,
-            retry_max_elapsed_ms: None,
             filter: None,
             transform: None,
             as_provider: false,
@@ -357,14 +335,8 @@ impl HttpSinkSpec {
     ///
     /// The first of their keys that is out of bounds.
     pub fn policy(&self) -> Result<SinkPolicy, SinkSpecError> {
-        policy(
-            self.concurrency,
-            self.rate_limit,
-            self.retry,
-            self.retry_max_elapsed_ms,
-            self.timeout_ms,
-        )?
-        .with_delay(self.delay_ms)
+        policy(self.concurrency, self.rate_limit, self.retry, self.timeout_ms)?
+            .with_delay(self.delay_ms)
     }
 
     /// Builds the signer for the sink's deliveries. Returns `None` if it has no secret and may send unsigned.
@@ -400,7 +372,6 @@ fn policy(
     concurrency: Option<u32>,
     rate_limit: Option<SinkRateLimit>,
     retry: Option<SinkRetry>,
-    retry_max_elapsed_ms: Option<u64>,
     timeout_ms: u64,
 ) -> Result<SinkPolicy, SinkSpecError> {
     let retry = retry.unwrap_or_default();
@@ -408,7 +379,7 @@ fn policy(
     check_range("retry.base_ms", retry.base_ms, 1..=MAX_RETRY_MS)?;
     check_range("retry.max_ms", retry.max_ms, retry.base_ms.unwrap_or(1)..=MAX_RETRY_MS)?;
     check_range("retry.max_attempts", retry.max_attempts.map(u64::from), 1..=MAX_COUNT.into())?;
-    check_range("retry.max_elapsed_ms", retry_max_elapsed_ms, 1..=Retries::MAX_ELAPSED_MS)?;
+    check_range("retry.max_elapsed_ms", retry.max_elapsed_ms, 1..=Retries::MAX_ELAPSED_MS)?;
 
     let rate_limit = match rate_limit {
         Some(limit) => limit.limiter().map_err(|error| {
@@ -425,7 +396,6 @@ fn policy(
         concurrency: concurrency.and_then(|limit| usize::try_from(limit).ok()),
         rate_limit,
         retry,
-        retry_max_elapsed_ms,
         is_pipelined: false,
         timeout_ms: Some(timeout_ms),
     })

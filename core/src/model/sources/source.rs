@@ -246,7 +246,7 @@ impl SourceSpec {
 
         if let Some(catch_up) = &self.catch_up {
             catch_up.check(self.dedupe.as_ref())?;
-            if self.sinks.iter().any(|sink| sink.lane_options().latest) {
+            if self.sinks.iter().any(|sink| sink.wants_latest()) {
                 let problem = "cannot be combined with a sink's ordered.latest, because a redelivered hook would supersede newer \
                                ones; remove one of them, or give that sink its own source";
                 return invalid_key("catch_up", problem.to_owned());

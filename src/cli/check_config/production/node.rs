@@ -291,7 +291,7 @@ pub(super) fn check_several_nodes(config: &Config, findings: &mut Findings) {
                  name the event's id, or write dedupe: {json: \".\"} if no two events have the same body",
             );
         }
-        if source.enabled && source.sinks.iter().any(|sink| sink.lane_options().latest) {
+        if source.enabled && source.sinks.iter().any(|sink| sink.wants_latest()) {
             findings.advice(
                 &child(&child("sources", id), "sinks"),
                 "ordered.latest compares only the hooks of one node, so an older hook on another node can be delivered last; \

@@ -37,7 +37,7 @@ pub(super) fn check(config: &Config, key: &str, source: &SourceSpec, findings: &
     let has_queue = config.wal.kind != WalType::None;
 
     check_verification(key, source, findings);
-    let can_catch_up = has_queue && !source.sinks.iter().any(|sink| sink.lane_options().latest);
+    let can_catch_up = has_queue && !source.sinks.iter().any(|sink| sink.wants_latest());
     if source.verify.kind == VerifyType::Github && source.catch_up.is_none() && can_catch_up {
         findings.advice(
             &child(key, "catch_up"),

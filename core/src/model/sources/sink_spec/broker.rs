@@ -17,7 +17,7 @@ pub use self::types::{
     RabbitMqSpec, RedisSpec, SaslMechanism, SqsSpec,
 };
 use super::{SinkSpecError, SinkTls, enabled_by_default, is_enabled, is_zero};
-use crate::model::ordering::{self, LaneOptions, OrderBy};
+use crate::model::ordering::{self, Ordered};
 use crate::model::sink_policy::{SinkPolicy, SinkRateLimit, SinkRetry};
 
 /// The values of `type` that name a broker.
@@ -43,11 +43,7 @@ pub struct BrokerSinkSpec {
     pub enabled: bool,
     /// See [`super::HttpSinkSpec::ordered`].
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
-    pub ordered: Option<OrderBy>,
-    /// The further keys of `ordered`. They are serialized only as a part of a [`super::SinkSpec`].
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub lane_options: LaneOptions,
+    pub ordered: Option<Ordered>,
     /// A larger body is checked in to the object store, and the message carries its claim.
     #[serde(default = "forms::size::<65_536>")]
     pub inline_max_bytes: usize,
@@ -64,9 +60,6 @@ pub struct BrokerSinkSpec {
     pub rate_limit: Option<SinkRateLimit>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<SinkRetry>,
-    /// See [`super::HttpSinkSpec::retry_max_elapsed_ms`].
-    #[serde(skip)]
-    pub retry_max_elapsed_ms: Option<u64>,
     /// See [`super::HttpSinkSpec::filter`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<Value>,
@@ -204,13 +197,7 @@ impl BrokerSinkSpec {
     /// The first of their keys that is out of bounds.
     pub fn policy(&self) -> Result<SinkPolicy, SinkSpecError> {
         let (_, timeout_ms) = self.broker.timeout_ms();
-        let policy = super::policy(
-            self.concurrency,
-            self.rate_limit,
-            self.retry,
-            self.retry_max_elapsed_ms,
-            timeout_ms,
-        )?;
+        let policy = super::policy(self.concurrency, self.rate_limit, self.retry, timeout_ms)?;
         SinkPolicy { is_pipelined: true, ..policy }.with_delay(self.delay_ms)
     }
 

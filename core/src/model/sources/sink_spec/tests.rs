@@ -4,6 +4,7 @@ use serde_json::{Value, from_value, json, to_value};
 
 use super::*;
 use crate::model::gcra::Rate;
+use crate::model::ordering::OrderBy;
 
 fn refused(spec: Value) -> String {
     from_value::<SinkSpec>(spec).unwrap_err().to_string()
@@ -57,14 +58,12 @@ fn every_key_is_read_and_written_as_it_was() {
         allow_unsigned: true,
         auth: None,
         max_response_bytes: 0,
-        ordered: Some(OrderBy::Source),
-        lane_options: LaneOptions::default(),
+        ordered: Some(OrderBy::Source.into()),
         tls: Some(SinkTls { ca_file: Some("/ca.pem".into()), ..SinkTls::default() }),
         concurrency: Some(4),
         rate_limit: Rate::whole(10).map(|rate| SinkRateLimit { rate, burst: None }),
         permanent_statuses: Some(Vec::new()),
         retry: Some(SinkRetry { max_attempts: Some(3), ..SinkRetry::default() }),
-        retry_max_elapsed_ms: None,
         filter: None,
         transform: None,
         as_provider: true,
@@ -105,9 +104,10 @@ fn every_sink_with_retries_keeps_its_time_limit() {
         let policy = match &spec {
             SinkSpec::Http(spec) => spec.policy(),
             SinkSpec::Broker(spec) => spec.policy(),
-            SinkSpec::Log(spec) => spec.pull.unwrap().policies().map(|(policy, _)| policy),
+            SinkSpec::Pull(spec) => spec.policies().map(|(policy, _)| policy),
+            SinkSpec::Log(_) => unreachable!(),
         };
-        assert_eq!(policy.unwrap().retry_max_elapsed_ms, Some(7));
+        assert_eq!(policy.unwrap().retry.max_elapsed_ms, Some(7));
     }
     let log = json!({"type": "log", "retry": {"max_elapsed_ms": 7}});
     assert!(refused(log).starts_with("unknown field `retry`"));
