@@ -176,7 +176,7 @@ impl SourceRules {
         errors.extend(self.filter_errors(key, source));
         errors.extend(self.pull_errors(key, source));
         errors.extend(self.as_provider_error(key, source));
-        if let Some((name, url)) = source.remote_keys.url()
+        if let Some((name, url)) = source.verify.fetched_url()
             && let Err(denied) = self.routes().key_client.check(&url)
         {
             errors.push(ConfigError::at(child(&child(key, "verify"), name), denied));

@@ -22,7 +22,7 @@ pub(super) fn signer(source: &SourceSpec) -> Option<Resigner> {
     if !has_as_provider && source.sinks.iter().all(|sink| sink.pull().is_none()) {
         return None;
     }
-    let signer = Resigner::new(&source.verify, &source.remote_keys).ok()?;
+    let signer = Resigner::new(&source.verify).ok()?;
     let signer = signer.with_header_case(source.keep_header_case == Some(true));
     Some(if has_as_provider { signer } else { signer.for_instructions() })
 }

@@ -78,6 +78,7 @@ impl LocalSource {
             let problem = |error| match error {
                 ConfigError::Bound { constraint, .. } => format!("must be {constraint}"),
                 ConfigError::At { text, .. } => text,
+                ConfigError::Unset { variable, .. } => format!("{variable} is not set"),
             };
             let problems: Vec<_> = errors.into_vec().into_iter().map(problem).collect();
             format!(
@@ -103,7 +104,7 @@ impl LocalSource {
 
     /// Marks `hook` as verified by this source, and returns a signer that tries only one secret.
     fn signer_of(&self, hook: &mut Envelope) -> Result<Resigner, String> {
-        let signer = Resigner::new(&self.spec.verify, &self.spec.remote_keys);
+        let signer = Resigner::new(&self.spec.verify);
         let signer = signer.map_err(|error| error.to_string())?.for_instructions();
         hook.verification = Some(signer.passed());
         Ok(signer)

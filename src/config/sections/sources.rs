@@ -151,7 +151,7 @@ pub(crate) fn check_spec(
         errors.extend(store_headers_errors(key, lists.errors(source)));
     }
 
-    let keys = &source.remote_keys;
+    let keys = &source.verify;
     let has_public_key = source.verify.kind == VerifyType::Jwt && source.verify.secret.is_none();
     if has_public_key
         && keys.body_hash_claim.is_none()

@@ -72,7 +72,7 @@ impl LineSource {
         let spec = spec_of(config, sources, id)?.clone();
         let own_limit = sources.sources.get(id)?.answers.conventions.max_body_bytes;
 
-        let signer = Resigner::new(&spec.verify, &spec.remote_keys).ok()?.for_instructions();
+        let signer = Resigner::new(&spec.verify).ok()?.for_instructions();
         Some(Self {
             spec,
             signer: signer.with_body_limit(own_limit.unwrap_or(config.http.max_body_bytes)),

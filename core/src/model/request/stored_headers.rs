@@ -141,7 +141,7 @@ fn reusable_credential<'v>(
 ) -> Option<&'v BearerVerifier> {
     match verifier {
         // A token with the hash of its body is a signature.
-        Verifier::Bearer(_) if source.remote_keys.body_hash_claim.is_some() => None,
+        Verifier::Bearer(_) if source.verify.body_hash_claim.is_some() => None,
         Verifier::Bearer(bearer) => Some(bearer),
         // A signature is valid for one body only, and a certificate is not sent in a header.
         Verifier::None | Verifier::Signature(_) | Verifier::Mtls(_) => None,
@@ -198,7 +198,7 @@ impl StoredHeaders {
 
         // The token is in a query parameter or else in a header. It is dropped even if no list names it.
         let bearer = reusable_credential(source, verifier);
-        let token_query = source.remote_keys.token_query.clone();
+        let token_query = source.verify.token_query.clone();
         let token_header = match bearer {
             Some(bearer) if token_query.is_none() => {
                 Some(bearer.header.as_deref().unwrap_or("authorization").to_owned())

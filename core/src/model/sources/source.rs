@@ -1,7 +1,5 @@
 //! The configuration of a source: who may send to it, how senders are verified, and where its hooks are delivered.
 
-mod released;
-
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -20,13 +18,13 @@ use crate::model::ids::DEFAULT_TENANT;
 use crate::model::rate_limit::RateLimit;
 use crate::model::stored_headers::StoreHeadersSpec;
 use crate::model::verify::{
-    RemoteKeysSpec, RemoteVerifier, Resigner, Rotation, Verifier, VerifySpec, VerifySpecError,
-    VerifyType, invalid_key,
+    RemoteVerifier, Resigner, Rotation, Verifier, VerifySpec, VerifySpecError, VerifyType,
+    invalid_key,
 };
 
 /// The mapping under `sources.<id>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", deny_unknown_fields)]
+#[serde(deny_unknown_fields)]
 pub struct SourceSpec {
     /// A source of the tenant `default` is shared: it serves the URLs of every tenant, and its hooks are stored under the
     /// tenant in the URL. Any other source serves only the URLs of its own tenant.
@@ -41,9 +39,6 @@ pub struct SourceSpec {
     /// The verification of incoming hooks. Default: none.
     #[serde(default)]
     pub verify: VerifySpec,
-    /// The keys of the `verify` block that [`VerifySpec`] lacks.
-    #[serde(skip)]
-    pub remote_keys: RemoteKeysSpec,
     #[serde(default)]
     pub on_verify_failure: OnVerifyFailure,
     /// The status for a quarantined hook: 401, or by default 202, which the source's success response replaces.
@@ -184,7 +179,6 @@ impl SourceSpec {
             tenant: default_tenant(),
             enabled: true,
             verify: VerifySpec::default(),
-            remote_keys: RemoteKeysSpec::default(),
             on_verify_failure: OnVerifyFailure::default(),
             quarantine_status: None,
             handshake: None,
@@ -215,8 +209,8 @@ impl SourceSpec {
     ///
     /// The first key that is missing, unusable or without effect, as in `verify.secret[1]`.
     pub fn protocol(&self) -> Result<Protocol, VerifySpecError> {
-        let verifier = self.remote_keys.verifier(&self.verify).map_err(below("verify"))?;
-        let remote = self.remote_keys.build(&self.verify).map_err(below("verify"))?;
+        let verifier = self.verify.build().map_err(below("verify"))?;
+        let remote = self.verify.remote_verifier().map_err(below("verify"))?;
 
         let handshake = match &self.handshake {
             Some(spec) => Some(spec.build(&self.verify).map_err(below("handshake"))?),
@@ -273,7 +267,7 @@ impl SourceSpec {
             has_subpaths: self.subpaths == Some(true),
             compared: ComparedSettings::of(self),
             resigner: None,
-            rotation: Rotation::of(&self.verify, &self.remote_keys).unwrap_or_default(),
+            rotation: Rotation::of(&self.verify).unwrap_or_default(),
         };
         Ok(Protocol { verifier, answers })
     }

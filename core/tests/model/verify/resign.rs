@@ -30,7 +30,7 @@ fn verifier(verify: &Value) -> Verifier {
 
 fn signer(verify: &Value) -> Resigner {
     let source = source(verify);
-    Resigner::new(&source.verify, &source.remote_keys).unwrap()
+    Resigner::new(&source.verify).unwrap()
 }
 
 fn with(verify: &Value, key: &str, value: impl Into<Value>) -> Value {

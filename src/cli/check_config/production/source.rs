@@ -113,7 +113,7 @@ fn check_verification(key: &str, source: &SourceSpec, findings: &mut Findings) {
     }
 
     // `ankusa init` writes this placeholder.
-    if json!([source.verify.url, source.remote_keys]).to_string().contains("//hooks.example/") {
+    if json!(source.verify).to_string().contains("//hooks.example/") {
         findings.loss(
             &child(key, "verify"),
             "every hook fails verification; replace hooks.example with the name that the provider was given",

@@ -203,13 +203,13 @@ fn warn_about_forward_headers(source: &SourceSpec, findings: &mut Findings) {
 
 /// Reports the ways in which a forged hook can pass a source that fetches its keys, or whose provider signs no body.
 fn warn_about_weak_verification(source: &SourceSpec, findings: &mut Findings) {
-    let keys = &source.remote_keys;
+    let keys = &source.verify;
     if keys.webhook_id.as_deref() == Some("WEBHOOK_ID") {
         let text = "is the id of PayPal's simulator, with which anyone can send hooks";
         findings.warn("verify.webhook_id", text);
     }
 
-    if let Some((key, url)) = keys.url()
+    if let Some((key, url)) = keys.fetched_url()
         && url.scheme() == "http"
         && !is_loopback(&url)
     {

@@ -97,7 +97,7 @@ impl KeyLocation {
 fn is_livekit(source: &SourceSpec) -> bool {
     source.verify.kind == VerifyType::Jwt
         && source.verify.reads_header("authorization")
-        && source.remote_keys.body_hash_claim.as_deref() == Some("sha256")
+        && source.verify.body_hash_claim.as_deref() == Some("sha256")
 }
 
 /// Whether the provider sends each event to a source only once. Its signatures stay valid for long, so a hook with a known id

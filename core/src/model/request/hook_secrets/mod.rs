@@ -84,7 +84,7 @@ impl SecretRules {
     pub fn of(source: &SourceSpec, verifier: &Verifier) -> Self {
         let has_public_key = source.verify.secret.is_none()
             && !matches!(source.verify.kind, VerifyType::None | VerifyType::Mtls);
-        let proof = match (verifier, &source.remote_keys.body_hash_claim) {
+        let proof = match (verifier, &source.verify.body_hash_claim) {
             (Verifier::Bearer(_), None) => HeaderSecret::Token,
             _ if has_public_key => HeaderSecret::PublicSignature,
             (Verifier::Bearer(_), Some(_)) => HeaderSecret::Token,

@@ -62,7 +62,7 @@ impl VerifySpec {
         if self.kind == VerifyType::None {
             Ok(Verifier::None)
         } else if matches!(self.kind, VerifyType::Bearer | VerifyType::Jwt) {
-            self.bearer().map(Verifier::Bearer)
+            self.with_token_keys(Verifier::Bearer(self.bearer()?))
         } else if self.kind == VerifyType::Basic {
             self.basic().map(Verifier::Bearer)
         } else if self.kind == VerifyType::Mtls {

@@ -61,7 +61,7 @@ pub(in crate::model) use mailgun::token as mailgun_token;
 pub use public_key::{
     Algorithm, MAX_PUBLIC_KEYS, MAX_SIGNATURES, PublicKeyError, PublicKeys, RsaPadding,
 };
-pub use remote::{Content, KeySet, KeySetError, KeyUrl, RemoteKeysSpec, RemoteVerifier, Signed};
+pub use remote::{Content, KeySet, KeySetError, KeyUrl, RemoteVerifier, Signed};
 pub use request::Request;
 #[doc(hidden)]
 pub use resign::{Resigner, Target};

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::descriptor::{Parse, Timestamp, TimestampFormat, TimestampSource};
 use super::sign::{Proof, SignError, lists_signatures, sign};
@@ -21,8 +22,8 @@ use super::signed_time::SignedTime;
 use super::template::Piece;
 use super::variants::Variants;
 use super::{
-    CUSTOM_SCHEME, EVIDENCE_HEADER, Judge, Keys, RemoteKeysSpec, Request, SecretSpec,
-    SignatureVerifier, Verifier, VerifySpec, VerifySpecError, VerifyType,
+    CUSTOM_SCHEME, EVIDENCE_HEADER, Judge, Keys, Request, SecretSpec, SignatureVerifier, Verifier,
+    VerifySpec, VerifySpecError, VerifyType,
 };
 use crate::model::digest::hmac_sha256;
 use crate::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
@@ -58,7 +59,6 @@ pub struct Target<'a> {
 #[derive(Debug)]
 pub struct Resigner {
     verify: VerifySpec,
-    remote: RemoteKeysSpec,
     verifier: Verifier,
     /// One verifier for each secret, if there are several and a request can have only one.
     alternatives: Vec<Verifier>,
@@ -69,11 +69,25 @@ pub struct Resigner {
     keeps_header_case: bool,
 }
 
+/// The keys of a `verify` block that [`Instructions`] have apart. Exported files contain that form.
+const REMOTE_KEYS: [&str; 9] = [
+    "jwks_url",
+    "issuer",
+    "audience",
+    "claims",
+    "body_hash_claim",
+    "topic_arns",
+    "webhook_id",
+    "endpoint",
+    "token_query",
+];
+
 /// The inputs that `ankusa listen` needs to sign a verified hook with its own secret. They contain no secret.
 #[derive(Serialize, Deserialize)]
 struct Instructions {
-    verify: VerifySpec,
-    remote: RemoteKeysSpec,
+    /// The `verify` block without its [`REMOTE_KEYS`].
+    verify: Map<String, Value>,
+    remote: Map<String, Value>,
     /// The first value of each header that the scheme reads, in hex.
     headers: BTreeMap<String, String>,
 }
@@ -81,8 +95,8 @@ struct Instructions {
 impl Resigner {
     /// # Errors
     /// The first invalid key of the `verify` block.
-    pub fn new(verify: &VerifySpec, remote: &RemoteKeysSpec) -> Result<Self, VerifySpecError> {
-        let verifier = remote.verifier(verify)?;
+    pub fn new(verify: &VerifySpec) -> Result<Self, VerifySpecError> {
+        let verifier = verify.build()?;
 
         let secrets = verify.secret.as_ref().map(SecretSpec::as_slice).unwrap_or_default();
         let mut alternatives = Vec::new();
@@ -90,15 +104,14 @@ impl Resigner {
             for secret in secrets {
                 let with_one_secret =
                     VerifySpec { secret: Some(secret.as_str().into()), ..verify.clone() };
-                alternatives.push(remote.verifier(&with_one_secret)?);
+                alternatives.push(with_one_secret.build()?);
             }
         }
 
-        let covers = coverage(&verifier, verify, remote);
+        let covers = coverage(&verifier, verify);
         let passed = verifier.verification(Ok(())).encode_covering(covers.as_deref()).into();
         Ok(Self {
             verify: verify.clone(),
-            remote: remote.clone(),
             verifier,
             alternatives,
             passed,
@@ -281,14 +294,14 @@ impl Resigner {
 
     /// Returns the header of a token that is bound to its body, and so is stored.
     fn bound_token(&self) -> Option<&str> {
-        if self.remote.body_hash_claim.is_some() { self.header() } else { None }
+        if self.verify.body_hash_claim.is_some() { self.header() } else { None }
     }
 
     /// Whether a new token would need a claim that can have several values. The wrong value could grant more than the sender had.
     pub fn guesses_claims(&self) -> bool {
         self.verify.secret.is_some()
             && self.bound_token().is_none()
-            && required_claims(&self.remote).any(|(_, values)| values.len() > 1)
+            && required_claims(&self.verify).any(|(_, values)| values.len() > 1)
     }
 
     fn signature(&self) -> Option<&SignatureVerifier> {
@@ -315,9 +328,9 @@ impl Resigner {
             Verifier::Signature(verifier) => Some(&verifier.descriptor.signature_header),
             Verifier::Bearer(verifier) => {
                 // A token that is neither configured nor bound to its body is not stored, so none is sent.
-                let is_sent = self.verify.secret.is_some() || self.remote.body_hash_claim.is_some();
+                let is_sent = self.verify.secret.is_some() || self.verify.body_hash_claim.is_some();
                 let name = verifier.header.as_deref().unwrap_or("authorization");
-                (is_sent && self.remote.token_query.is_none()).then_some(name)
+                (is_sent && self.verify.token_query.is_none()).then_some(name)
             }
             Verifier::None | Verifier::Mtls(_) => None,
         }
@@ -333,7 +346,7 @@ impl Resigner {
 
     /// Returns the query parameter with the token.
     pub fn parameter(&self) -> Option<&str> {
-        self.remote.token_query.as_deref()
+        self.verify.token_query.as_deref()
     }
 
     pub fn is_svix(&self) -> bool {
@@ -406,7 +419,7 @@ impl Resigner {
                  rejects hooks that have waited"
             }
             Verifier::Bearer(bearer)
-                if bearer.is_jwt() && self.remote.body_hash_claim.is_none() =>
+                if bearer.is_jwt() && self.verify.body_hash_claim.is_none() =>
             {
                 "the provider's token is not stored, so the handler gets a token with only the claims in verify"
             }
@@ -439,7 +452,9 @@ impl Resigner {
             url: self.verify.url.as_ref().map(|_| "http://worker".to_owned()),
             ..self.verify.clone()
         };
-        let remote = if has_secret { self.remote.clone() } else { RemoteKeysSpec::default() };
+        let mut verify: Map<_, _> = serde_json::from_value(json!(verify)).unwrap_or_default();
+        let remote = REMOTE_KEYS.iter().filter_map(|key| verify.shift_remove_entry(*key));
+        let remote = remote.filter(|_| has_secret).collect();
 
         let of_body = ["content-type", "content-encoding"].into_iter();
         let of_body = of_body.filter_map(|name| Some((name, hook.header(name)?.clone())));
@@ -473,7 +488,7 @@ impl Resigner {
         // A consumer that does not get the signature learns only that there was one, and the claims about a body.
         if self.verify.secret.is_none() {
             None
-        } else if self.remote.body_hash_claim.is_some() {
+        } else if self.verify.body_hash_claim.is_some() {
             let signature_at = value.iter().rposition(|byte| *byte == b'.').unwrap_or(0);
             Some(&value[..signature_at])
         } else {
@@ -493,11 +508,14 @@ impl Resigner {
         let unknown = |error: &dyn std::error::Error| format!("unknown signature scheme: {error}");
         let parsed = serde_json::from_str(text).map_err(|error| unknown(&error))?;
         let Some(Instructions { mut verify, remote, headers }) = parsed else { return Ok(None) };
+        verify.extend(remote);
 
+        let mut verify =
+            VerifySpec::deserialize(Value::Object(verify)).map_err(|error| unknown(&error))?;
         if verify.secret.is_some() {
             verify.secret = Some(secret.into());
         }
-        let signer = Self::new(&verify, &remote).map_err(|error| error.to_string())?;
+        let signer = Self::new(&verify).map_err(|error| error.to_string())?;
 
         for (name, value) in headers {
             let value = hex::decode(value).map_err(|error| unknown(&error))?;
@@ -522,7 +540,7 @@ fn can_hold_own_signature(verifier: &SignatureVerifier) -> bool {
 
 /// Names what a scheme authenticates besides the body and a time, if the scheme's name does not imply it. Otherwise a change
 /// of the scheme could get a header or a claim of an earlier hook signed that nothing has checked.
-fn coverage(verifier: &Verifier, verify: &VerifySpec, remote: &RemoteKeysSpec) -> Option<String> {
+fn coverage(verifier: &Verifier, verify: &VerifySpec) -> Option<String> {
     let is_usual =
         |piece: &Piece| matches!(piece, Piece::Literal(_) | Piece::Body | Piece::Timestamp);
     match verifier {
@@ -535,22 +553,22 @@ fn coverage(verifier: &Verifier, verify: &VerifySpec, remote: &RemoteKeysSpec) -
             verify.signed.clone()
         }
         // The header of a stored token, whose claims a new token copies.
-        Verifier::Bearer(_) if verify.secret.is_some() && remote.body_hash_claim.is_some() => {
+        Verifier::Bearer(_) if verify.secret.is_some() && verify.body_hash_claim.is_some() => {
             Some(verify.token_header.as_deref().unwrap_or("authorization").to_owned())
         }
         // The claims that a new token gets from the configuration.
         Verifier::Bearer(bearer) if bearer.is_jwt() && verify.secret.is_some() => {
-            serde_json::to_string(&required_claims(remote).collect::<Vec<_>>()).ok()
+            serde_json::to_string(&required_claims(verify).collect::<Vec<_>>()).ok()
         }
         Verifier::None | Verifier::Signature(_) | Verifier::Bearer(_) | Verifier::Mtls(_) => None,
     }
 }
 
 /// Returns the name and the accepted values of each claim that a token must have.
-fn required_claims(remote: &RemoteKeysSpec) -> impl Iterator<Item = (&str, &[String])> {
-    let named = [("iss", &remote.issuer), ("aud", &remote.audience)].into_iter();
+fn required_claims(verify: &VerifySpec) -> impl Iterator<Item = (&str, &[String])> {
+    let named = [("iss", &verify.issuer), ("aud", &verify.audience)].into_iter();
     let named = named.filter_map(|(name, values)| Some((name, values.as_ref()?.as_slice())));
-    named.chain(remote.claims().map(|(name, values)| (name.as_str(), values.as_slice())))
+    named.chain(verify.claims().map(|(name, values)| (name.as_str(), values.as_slice())))
 }
 
 /// Checks a stored hook as of its arrival, at which the clock may have been wrong by `margin_s`.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Judge, RemoteKeysSpec, Request, Verifier, VerifySpec};
+use super::{Judge, Request, Verifier, VerifySpec};
 use crate::model::digest::sha256_hex;
 
 /// The hex digits of a secret's hash that identify it. They are too few to confirm a guess.
@@ -19,7 +19,7 @@ pub struct Rotation {
 
 impl Rotation {
     /// Returns `None` for a block without secrets and keys.
-    pub(in crate::model) fn of(verify: &VerifySpec, remote: &RemoteKeysSpec) -> Option<Self> {
+    pub(in crate::model) fn of(verify: &VerifySpec) -> Option<Self> {
         // The block is edited as JSON, in which secrets and public keys have the same form.
         let mut block = serde_json::to_value(verify).ok()?;
         let key = if verify.secret.is_some() { "secret" } else { "public_key" };
@@ -37,7 +37,7 @@ impl Rotation {
         for secret in all_but_last {
             block[key] = secret.clone();
             let with_one_secret: VerifySpec = serde_json::from_value(block.clone()).ok()?;
-            earlier.push(remote.verifier(&with_one_secret).ok()?);
+            earlier.push(with_one_secret.build().ok()?);
         }
 
         Some(Self { ids: list.iter().map(secret_id).collect(), earlier })

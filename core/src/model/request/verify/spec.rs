@@ -1,5 +1,7 @@
 //! The `verify` block of a source, in YAML or JSON.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::descriptor::{
@@ -92,6 +94,35 @@ pub struct VerifySpec {
     /// [`super::Peer`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers: Option<TextsSpec>,
+
+    /// With `jwt`, instead of `secret` or `public_key`: the URL of the issuer's JSON Web Key Set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jwks_url: Option<String>,
+    /// With `jwt`: the accepted values of `iss`. Required with `jwks_url`, unless `body_hash_claim` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<TextsSpec>,
+    /// Like `issuer`, for `aud`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audience: Option<TextsSpec>,
+    /// With `jwt`: more claims that a token must have, each with its accepted values. An empty map states that every token of the
+    /// issuer is meant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claims: Option<BTreeMap<String, TextsSpec>>,
+    /// With `jwt`: the claim that must contain the SHA-256 of the body, in hex or base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body_hash_claim: Option<String>,
+    /// Required with `aws_sns`: the accepted topics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_arns: Option<TextsSpec>,
+    /// Required with `paypal`: the id that PayPal assigned to the webhook.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_id: Option<String>,
+    /// With `aws_sns` and `paypal`: the origin that the node contacts instead of the provider's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// With `bearer`, instead of `token_header`: the query parameter whose value is the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_query: Option<String>,
 }
 
 /// The verification types.
@@ -131,7 +162,7 @@ pub enum VerifyType {
     Mtls,
     /// A user name and password in the `Authorization` header.
     Basic,
-    /// A JSON Web Token in a header. This type can fetch its keys, and the next two do: see [`super::RemoteKeysSpec`].
+    /// A JSON Web Token in a header. This type can fetch its keys, and the next two do.
     Jwt,
     AwsSns,
     Paypal,

@@ -15,7 +15,6 @@ mod static_jwt;
 
 pub use key_set::{KeySet, KeySetError};
 pub(super) use paypal::HEADERS as PAYPAL_HEADERS;
-pub use spec::RemoteKeysSpec;
 pub(super) use static_jwt::StaticJwt;
 
 use super::{Reason, Request};

@@ -1,8 +1,5 @@
-//! The keys of a `verify` block that `VerifySpec` lacks, and their validation.
+//! Validates the keys of a `verify` block that concern tokens and fetched keys.
 
-use std::collections::BTreeMap;
-
-use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
 use super::super::Verifier;
@@ -32,65 +29,17 @@ const SNS_AND_PAYPAL: KeyScope =
     KeyScope { types: &[VerifyType::AwsSns, VerifyType::Paypal], text: "types aws_sns and paypal" };
 const BEARER: KeyScope = KeyScope { types: &[VerifyType::Bearer], text: "type bearer" };
 
-/// The part of a source's `verify` block that is not in [`VerifySpec`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
-pub struct RemoteKeysSpec {
-    /// With `jwt`, instead of `secret` or `public_key`: the URL of the issuer's JSON Web Key Set.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub jwks_url: Option<String>,
-    /// With `jwt`: the accepted values of `iss`. Required with `jwks_url`, unless `body_hash_claim` is set.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub issuer: Option<TextsSpec>,
-    /// Like `issuer`, for `aud`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub audience: Option<TextsSpec>,
-    /// With `jwt`: more claims that a token must have, each with its accepted values. An empty map states that every token of the
-    /// issuer is meant.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub claims: Option<BTreeMap<String, TextsSpec>>,
-    /// With `jwt`: the claim that must contain the SHA-256 of the body, in hex or base64.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub body_hash_claim: Option<String>,
-    /// Required with `aws_sns`: the accepted topics.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub topic_arns: Option<TextsSpec>,
-    /// Required with `paypal`: the id that PayPal assigned to the webhook.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub webhook_id: Option<String>,
-    /// With `aws_sns` and `paypal`: the origin that the node contacts instead of the provider's.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub endpoint: Option<String>,
-    /// With `bearer`, instead of `token_header`: the query parameter whose value is the token.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub token_query: Option<String>,
-}
-
-impl RemoteKeysSpec {
-    /// The names of the fields.
-    pub(in crate::model) const KEYS: [&str; 9] = [
-        "jwks_url",
-        "issuer",
-        "audience",
-        "claims",
-        "body_hash_claim",
-        "topic_arns",
-        "webhook_id",
-        "endpoint",
-        "token_query",
-    ];
-
-    /// Builds the check of a block whose other keys are `verify`. Returns `None` if it fetches no keys.
+impl VerifySpec {
+    /// Builds the check with fetched keys. Returns `None` if the block fetches none.
     ///
     /// # Errors
     /// The first key that is missing, unusable or without effect.
-    pub fn build(&self, verify: &VerifySpec) -> Result<Option<RemoteVerifier>, VerifySpecError> {
-        let kind = verify.kind;
-        self.reject_keys_of_other_types(kind)?;
+    pub fn remote_verifier(&self) -> Result<Option<RemoteVerifier>, VerifySpecError> {
+        let kind = self.kind;
+        self.reject_remote_keys_of_other_types(kind)?;
 
-        let scheme = if kind == VerifyType::Jwt && !self.has_static_keys(verify)? {
-            RemoteScheme::Jwt(self.fetched_jwt(verify)?)
+        let scheme = if kind == VerifyType::Jwt && !self.has_static_keys()? {
+            RemoteScheme::Jwt(self.fetched_jwt()?)
         } else if kind == VerifyType::AwsSns {
             RemoteScheme::Sns(self.topics()?)
         } else if kind == VerifyType::Paypal {
@@ -100,20 +49,19 @@ impl RemoteKeysSpec {
         };
 
         let endpoint = self.endpoint.as_deref().map(origin).transpose()?;
-        Ok(Some(RemoteVerifier { scheme, tolerance_seconds: verify.tolerance(), endpoint }))
+        Ok(Some(RemoteVerifier { scheme, tolerance_seconds: self.tolerance(), endpoint }))
     }
 
-    /// Like [`VerifySpec::build`], but the verifier of a `jwt` block with a secret or a public key accepts its tokens,
-    /// and that of a `bearer` block applies `token_query`.
-    pub(in crate::model) fn verifier(
+    /// Lets the verifier of a `jwt` block with a secret or a public key accept its tokens, and that of a `bearer` block apply
+    /// `token_query`.
+    pub(in crate::model) fn with_token_keys(
         &self,
-        verify: &VerifySpec,
+        mut verifier: Verifier,
     ) -> Result<Verifier, VerifySpecError> {
-        let mut verifier = verify.build()?;
         let Verifier::Bearer(bearer) = &mut verifier else { return Ok(verifier) };
 
-        if bearer.is_jwt() && self.has_static_keys(verify)? {
-            bearer.tokens.accept(StaticJwt::new(verify, self.jwt_rules()?)?);
+        if bearer.is_jwt() && self.has_static_keys()? {
+            bearer.tokens.accept(StaticJwt::new(self, self.jwt_rules()?)?);
         }
 
         if let Some(name) = &self.token_query {
@@ -131,7 +79,7 @@ impl RemoteKeysSpec {
     }
 
     /// Returns the configured URL that the node contacts, with its key.
-    pub fn url(&self) -> Option<(&'static str, Url)> {
+    pub fn fetched_url(&self) -> Option<(&'static str, Url)> {
         for (key, text) in [("jwks_url", &self.jwks_url), ("endpoint", &self.endpoint)] {
             if let Some(text) = text
                 && let Ok(url) = http_url(key, text)
@@ -142,7 +90,7 @@ impl RemoteKeysSpec {
         None
     }
 
-    fn reject_keys_of_other_types(&self, kind: VerifyType) -> Result<(), VerifySpecError> {
+    fn reject_remote_keys_of_other_types(&self, kind: VerifyType) -> Result<(), VerifySpecError> {
         JWT.check(kind, "jwks_url", self.jwks_url.is_some())?;
         JWT.check(kind, "issuer", self.issuer.is_some())?;
         JWT.check(kind, "audience", self.audience.is_some())?;
@@ -158,8 +106,8 @@ impl RemoteKeysSpec {
     ///
     /// # Errors
     /// It has several kinds of keys, among which a token's `alg` would choose.
-    fn has_static_keys(&self, verify: &VerifySpec) -> Result<bool, VerifySpecError> {
-        match (&verify.secret, &verify.public_key, &self.jwks_url) {
+    fn has_static_keys(&self) -> Result<bool, VerifySpecError> {
+        match (&self.secret, &self.public_key, &self.jwks_url) {
             (None, None, _) => Ok(false),
             (Some(_), None, None) | (None, Some(_), None) => Ok(true),
             (Some(_), _, _) => {
@@ -171,7 +119,7 @@ impl RemoteKeysSpec {
         }
     }
 
-    fn fetched_jwt(&self, verify: &VerifySpec) -> Result<jwt::FetchedJwt, VerifySpecError> {
+    fn fetched_jwt(&self) -> Result<jwt::FetchedJwt, VerifySpecError> {
         let url = required(
             "jwks_url",
             self.jwks_url.as_deref(),
@@ -183,7 +131,7 @@ impl RemoteKeysSpec {
             target: url[Position::BeforePath..].to_owned(),
             is_certificate: false,
         };
-        Ok(jwt::FetchedJwt { url, bearer: verify.bearer()?, rules: self.jwt_rules()? })
+        Ok(jwt::FetchedJwt { url, bearer: self.bearer()?, rules: self.jwt_rules()? })
     }
 
     pub(in crate::model) fn claims(&self) -> impl Iterator<Item = (&String, &TextsSpec)> {
