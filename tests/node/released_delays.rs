@@ -464,7 +464,7 @@ async fn the_rows_keep_the_end_of_a_delay_the_start_of_a_burst_and_the_regular_r
         .collect();
     let stored_times = |sink: &str, time: fn(&DeliveryRow) -> Option<u64>| -> Vec<u64> {
         rows.iter()
-            .filter(|row| row.sink_name().is_some_and(|name| name == sink))
+            .filter(|row| row.sink_name.as_deref().is_some_and(|name| name == sink))
             .filter_map(time)
             .collect()
     };

@@ -209,7 +209,7 @@ impl ReleasedNewest {
             let is_delivery = *cf == Cf::Deliveries && !is_sentinel(*cf, key, value);
             is_delivery && DeliveryKey::decode(key).unwrap().seq.0 == seq
         })?;
-        DeliveryRow::decode(&row).unwrap().waiting_since_ms()
+        DeliveryRow::decode(&row).unwrap().waiting_since_ms
     }
 
     async fn assert_resend_job(&self) {

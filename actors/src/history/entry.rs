@@ -534,7 +534,7 @@ impl DeliveryEntry {
     /// Takes the state of an unfinished or dead delivery from its row in the queue, which `sink` would get now.
     fn apply_row(&mut self, row: DeliveryRow, sink: Option<SinkRef<'_>>) {
         if row.replay.is_some()
-            && let Some(name) = row.sink_name()
+            && let Some(name) = row.sink_name.as_deref()
         {
             self.note_sink(name);
         }

@@ -88,7 +88,7 @@ pub(super) async fn records(
     for (seq, value) in hooks {
         // A copy from the archive is not a new hook. Replaying it from the log would deliver it to every sink.
         let rows = store.scan(scan(Cf::Deliveries, DeliveryKey::of_hook(seq), 1)).await?.pairs;
-        if rows.iter().any(|(_, row)| DeliveryRow::decode(row).is_ok_and(|row| row.is_of_copy())) {
+        if rows.iter().any(|(_, row)| DeliveryRow::decode(row).is_ok_and(|row| row.is_of_copy)) {
             continue;
         }
 

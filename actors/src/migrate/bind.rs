@@ -200,7 +200,7 @@ fn expand(
             at_ms,
             ..row.clone()
         };
-        let bound = bound.with_sink_name(spec.name());
+        let bound = DeliveryRow { sink_name: spec.name().map(str::to_owned), ..bound };
         page.ops.batch_mut().put(Cf::Deliveries, &key, &bound.encode(ValueVersion::V0));
 
         let place = match lane {

@@ -104,7 +104,7 @@ async fn fence_hook(
         let key = DeliveryKey::decode(key)
             .ok_or_else(|| corrupt("a key of the deliveries column family"))?;
         let row = DeliveryRow::decode(row).map_err(|error| corrupt(&error.to_string()))?;
-        is_copy |= row.is_of_copy();
+        is_copy |= row.is_of_copy;
         fenced_rows.push(FencedRow { sink: key.sink, at_ms: row.at_ms, lane: row.lane });
     }
 

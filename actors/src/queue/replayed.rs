@@ -106,7 +106,7 @@ impl ReplayEncoder {
                 ..DeliveryRow::pending(module, &source.id, stored_size(&value), 0)
             };
             let is_undecided = selection.is_undecided_for(sink.into()) && !overrides_filter;
-            let row = row.with_by_hand(is_by_hand(sink.into())).with_undecided(is_undecided);
+            let row = DeliveryRow { is_by_hand: is_by_hand(sink.into()), is_undecided, ..row };
             (sink, PendingRow::replayed(source.assign(row, sink.into()), is_copy, self.version))
         };
 

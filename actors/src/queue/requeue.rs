@@ -119,8 +119,9 @@ impl Survivor {
         };
 
         let rows = source.recovered_rows(hook, &selected, size, 0).into_iter();
-        let pending =
-            |row: DeliveryRow| PendingRow::of(row.with_out_of_order(!self.is_in_order), version);
+        let pending = |row: DeliveryRow| {
+            PendingRow::of(DeliveryRow { is_out_of_order: !self.is_in_order, ..row }, version)
+        };
         (rows.map(|(sink, row)| (sink, pending(row))).collect(), outcome)
     }
 

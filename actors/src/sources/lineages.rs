@@ -33,7 +33,11 @@ impl Source {
     /// Returns `row` as a row of the sink at this position, whatever the index in its key is.
     pub(crate) fn assign(&self, row: DeliveryRow, index: usize) -> DeliveryRow {
         let name = self.sinks.get(index).and_then(|sink| sink.name());
-        row.with_sink_name(name).with_sink_digest(self.sink_digest(index))
+        DeliveryRow {
+            sink_name: name.map(str::to_owned),
+            sink_digest: self.sink_digest(index),
+            ..row
+        }
     }
 
     /// Returns the current position of a row's sink.

@@ -75,14 +75,17 @@ impl Source {
             let row = DeliveryRow::pending(module, &self.id, size, at_ms);
             if let Some(RowSink { index, .. }) = present {
                 let lane = lanes.get(usize::from(index)).copied().flatten();
-                let row = row.with_undecided(selection.is_undecided_for(index.into()));
-                rows.push((index, self.assign(DeliveryRow { lane, ..row }, index.into())));
+                let is_undecided = selection.is_undecided_for(index.into());
+                rows.push((
+                    index,
+                    self.assign(DeliveryRow { lane, is_undecided, ..row }, index.into()),
+                ));
             } else if let Some(index) = unused_indexes.next() {
                 let name = match wanted.sink.name {
                     Some(name) => name.to_owned(),
                     None => format!("unnamed-{}", wanted.sink.index),
                 };
-                rows.push((index, row.with_sink_name(Some(&name))));
+                rows.push((index, DeliveryRow { sink_name: Some(name), ..row }));
             }
         }
 
@@ -164,7 +167,7 @@ mod tests {
             let hook = Envelope::new(HookId::v7(1, 2), "a", body);
             let record = source.record(&source.selector().select(&hook));
             let rows = source.recovered_rows(&hook, &record, 1, 0);
-            assert_eq!(rows[0].1.is_undecided(), is_undecided, "{body}");
+            assert_eq!(rows[0].1.is_undecided, is_undecided, "{body}");
         }
     }
 
@@ -194,7 +197,9 @@ mod tests {
         ] {
             let rows = source(after).recovered_rows(&hook, &record, 1, 0);
             assert_eq!(
-                rows.iter().map(|(index, row)| (*index, row.sink_name())).collect::<Vec<_>>(),
+                rows.iter()
+                    .map(|(index, row)| (*index, row.sink_name.as_deref()))
+                    .collect::<Vec<_>>(),
                 [expected]
             );
         }

@@ -254,7 +254,7 @@ async fn imported_hooks_get_a_row_per_sink_once_their_source_exists() {
     for ((seq, sink), row) in &rows {
         assert_eq!(row.state == RowState::Pending, (6..=8).contains(seq));
         assert_eq!(
-            (row.sink_name(), row.lane.is_some()),
+            (row.sink_name.as_deref(), row.lane.is_some()),
             [(Some("first"), false), (None, true)][usize::from(*sink)]
         );
     }

@@ -80,13 +80,17 @@ fn the_row_of_a_copy_is_written_and_read_as_the_golden_bytes() {
     let row = DeliveryRow::pending("Elixir.Ankusa.Sink.Http", "github", 300, 0);
     let row = DeliveryRow { replay: Some(ID.to_owned()), ..row };
     let encode = |is_copy| {
-        PendingRow::replayed(row.clone().with_sink_name(Some("billing")), is_copy, ValueVersion::V0)
-            .bytes(NOW_MS)
+        PendingRow::replayed(
+            DeliveryRow { sink_name: Some("billing".into()), ..row.clone() },
+            is_copy,
+            ValueVersion::V0,
+        )
+        .bytes(NOW_MS)
     };
     assert_eq!(encode(true), golden("row_of_copy"));
     let mut stored = DeliveryRow::decode(&encode(true)).unwrap();
-    assert_eq!((stored.is_of_copy(), stored.sink_name()), (true, Some("billing")));
-    stored.unmark_copy();
+    assert_eq!((stored.is_of_copy, stored.sink_name.as_deref()), (true, Some("billing")));
+    stored.is_of_copy = false;
     assert_eq!(stored.encode(ValueVersion::V0), encode(false));
 }
 

@@ -242,8 +242,7 @@ fn what_a_row_does_not_say_is_none() {
         lane: None,
         size: 9,
         source_id: None,
-        replay: None,
-        unknown: Vec::new(),
+        ..DeliveryRow::default()
     };
     assert_eq!(DeliveryRow::decode(&map(&row_keys())), Ok(expected));
     for (at, (name, _)) in row_keys().into_iter().enumerate() {

@@ -119,7 +119,7 @@ fn the_row_of_a_named_sink_is_written_and_read_as_the_golden_bytes() {
         let new = PendingRow::of_sink(name, None, None, module, "github", 1234, version);
         assert_eq!(new.bytes(1_688_169_000_086), stored, "{version:?}");
         let row = DeliveryRow::decode(&stored).unwrap();
-        assert_eq!((row.sink_name(), row.encode(version)), (name, stored), "{version:?}");
+        assert_eq!((row.sink_name.as_deref(), row.encode(version)), (name, stored), "{version:?}");
     }
 }
 
@@ -131,12 +131,15 @@ fn a_row_with_a_response_is_written_and_read_as_the_golden_bytes() {
     {
         let error = Some("worker answered 500".to_owned());
         let failed = DeliveryRow { attempts: 1, error, ..DeliveryRow::decode(&first).unwrap() };
-        let row = failed.clone().with_response(Some("earlier")).with_response(Some("no database"));
+        let row = DeliveryRow { response: Some("no database".into()), ..failed.clone() };
         assert_eq!(row.encode(version), stored, "{version:?}");
         let row = DeliveryRow::decode(&stored).unwrap();
-        assert_eq!((row.response(), row.sink_name()), (Some("no database"), Some("billing")));
+        assert_eq!(
+            (row.response(), row.sink_name.as_deref()),
+            (Some("no database"), Some("billing"))
+        );
         assert_eq!(DeliveryRow { attempts: 0, ..row.clone() }.response(), None, "replayed");
-        assert_eq!(row.with_response(None), failed);
+        assert_eq!(DeliveryRow { response: None, ..row }, failed);
     }
 }
 
@@ -146,11 +149,14 @@ fn a_row_with_a_run_is_written_and_read_as_the_golden_bytes() {
     for ((version, stored), (_, without)) in
         versions(ROWS, "failed_after_a_run").into_iter().zip(without_run)
     {
-        assert_eq!(DeliveryRow::decode(&without).unwrap().with_runs(1).encode(version), stored);
+        assert_eq!(
+            DeliveryRow { runs: 1, ..DeliveryRow::decode(&without).unwrap() }.encode(version),
+            stored
+        );
         let row = DeliveryRow::decode(&stored).unwrap();
         assert_eq!(row.runs(), 1);
         assert_eq!(DeliveryRow { attempts: 0, ..row.clone() }.runs(), 0);
-        assert_eq!(row.with_runs(0).encode(version), without);
+        assert_eq!(DeliveryRow { runs: 0, ..row }.encode(version), without);
     }
 }
 
@@ -160,11 +166,11 @@ fn a_row_with_a_first_failure_is_written_and_read_as_the_golden_bytes() {
     for ((version, stored), (_, without)) in
         versions(ROWS, "failed_with_time_limit").into_iter().zip(failed)
     {
-        let row = DeliveryRow::decode(&without).unwrap().with_first_failure_ms(at_ms);
+        let row = DeliveryRow { first_failure_ms: at_ms, ..DeliveryRow::decode(&without).unwrap() };
         assert_eq!(row.encode(version), stored, "{version:?}");
         let row = DeliveryRow::decode(&stored).unwrap();
         assert_eq!(row.first_failure_ms(), at_ms);
-        assert_eq!(row.with_first_failure_ms(None).encode(version), without);
+        assert_eq!(DeliveryRow { first_failure_ms: None, ..row }.encode(version), without);
     }
 }
 

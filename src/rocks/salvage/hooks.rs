@@ -387,6 +387,8 @@ fn rebuild_row(
         DeliveryRow::pending(DEFAULT_MODULE, &envelope.source_id, 0, envelope.received_at_ms);
     if let Some(template) = template {
         row.module.clone_from(&template.module);
+        row.sink_name.clone_from(&template.sink_name);
+        row.sink_digest = template.sink_digest;
         row.unknown.clone_from(&template.unknown);
     }
 

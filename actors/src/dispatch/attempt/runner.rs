@@ -60,7 +60,7 @@ impl Schedulable for DeliveryJob {
     }
 
     fn arrival(&self) -> Option<HookArrival> {
-        let is_repeat = self.row.is_of_copy() || may_have_run(&self.row);
+        let is_repeat = self.row.is_of_copy || may_have_run(&self.row);
         let arrival = HookArrival {
             at_ms: self.envelope.received_at_ms,
             is_replayed: self.row.replay.is_some(),

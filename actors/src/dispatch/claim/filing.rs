@@ -89,7 +89,7 @@ impl<'a> PageFiling<'a> {
         // hook shows whether it is interactive, superseded, delayed or still undecided.
         let needs_hook =
             target.has_interactive() || target.is_latest() || target.policy.delay_ms.is_some();
-        if target.queue.is_some() || needs_hook || row.is_undecided() {
+        if target.queue.is_some() || needs_hook || row.is_undecided {
             return false;
         }
         self.file_for(target, due, &row, ops, results)

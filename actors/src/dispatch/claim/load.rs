@@ -278,7 +278,7 @@ pub(crate) struct RowClaimer<'a> {
 
 /// Whether the row's due time is still the Writer's commit timestamp.
 pub(super) fn is_as_committed(row: &DeliveryRow, due_ms: u64) -> bool {
-    let is_by_writer = row.replay.is_none() || row.is_of_copy();
+    let is_by_writer = row.replay.is_none() || row.is_of_copy;
     let is_untouched = row.attempts == 0 && row.error.is_none() && row.delay_end_ms().is_none();
     row.at_ms == due_ms && is_untouched && is_by_writer
 }
@@ -382,7 +382,7 @@ impl RowClaimer<'_> {
         }
         let Some(source) = self.targets.source(&hook.source_id) else { return false };
 
-        let selected = match unrouted.selected_sinks() {
+        let selected = match unrouted.selected_sinks.clone() {
             Some(selected) => selected,
             None => {
                 // The row is the only copy for each sink whose filter is still wrong.
@@ -399,7 +399,7 @@ impl RowClaimer<'_> {
         let at_ms = self.now_ms.saturating_sub(1);
         let rows = source.recovered_rows(hook, &selected, unrouted.size, at_ms).into_iter();
         let routed =
-            |row| DeliveryRow { replay: unrouted.replay.clone(), ..row }.with_out_of_order(true);
+            |row| DeliveryRow { replay: unrouted.replay.clone(), is_out_of_order: true, ..row };
         let rows: Vec<_> = rows.map(|(sink, row)| (sink, routed(row))).collect();
 
         let cleared = ops.route((&due.key, due.value), &rows, self.now_ms, self.rules.version);
@@ -452,7 +452,7 @@ impl RowClaimer<'_> {
 
         match target {
             Ok(target) => {
-                let row = row.with_undecided(false);
+                let row = DeliveryRow { is_undecided: false, ..row };
                 let timing = Timing::of(target.sink_ref(), &row, &envelope);
                 let target = Arc::clone(target);
                 Ok(DeliveryJob {
@@ -568,7 +568,7 @@ impl RowClaimer<'_> {
         let attempts = row.attempts;
 
         let error = Some(reason.clone());
-        let row = DeliveryRow { state: RowState::Dead, at_ms, error, ..row.with_response(None) };
+        let row = DeliveryRow { state: RowState::Dead, at_ms, error, response: None, ..row };
         DeadLetter {
             row: row.encode(self.rules.version),
             at_ms,

@@ -93,7 +93,10 @@ fn wait_end_ms(row: &DeliveryRow, delay_ms: u64) -> Option<u64> {
 #[test]
 fn a_message_waits_until_its_delay_or_its_backoff_ends() {
     let new = || DeliveryRow::pending(PULL_MODULE, "s", 1, 10_000);
-    assert_eq!(wait_end_ms(&new().with_delay_end_ms(20_000), 5_000), Some(20_000));
+    assert_eq!(
+        wait_end_ms(&DeliveryRow { delay_end_ms: Some(20_000), ..new() }, 5_000),
+        Some(20_000)
+    );
     assert_eq!(wait_end_ms(&new(), 5_000), Some(15_000));
     assert_eq!(wait_end_ms(&new(), 0), None);
     assert_eq!(

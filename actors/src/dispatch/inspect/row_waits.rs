@@ -79,7 +79,7 @@ impl RowWaits {
             Some(end_ms) => self.since_ms = self.since_ms.min(end_ms),
             None => self.undelayed_at_ms = self.undelayed_at_ms.min(row.at_ms),
         }
-        self.since_ms = self.since_ms.min(row.waiting_since_ms().unwrap_or(u64::MAX));
+        self.since_ms = self.since_ms.min(row.waiting_since_ms.unwrap_or(u64::MAX));
 
         // The age of a replayed row that keeps failing must survive a restart.
         if row.replay.is_some()

@@ -343,13 +343,12 @@ impl ReplayBuilder<'_> {
             (_, Some(Ok(row))) if row.replay == replay => {}
             (_, Some(Ok(row))) if row.is_dead_interaction() && !self.is_by_hand => {}
             (Some(tenant), Some(Ok(mut row))) if self.has_a_readable_hook(dead).await? => {
-                row.unmark_copy();
+                row.is_of_copy = false;
                 let Some(row) = self.redirected(dead, row).await? else {
                     revived.chunk.skipped += 1;
                     return Ok(());
                 };
-                let is_undecided = row.is_undecided() && !self.is_by_hand;
-                let row = row.with_undecided(is_undecided);
+                let is_undecided = row.is_undecided && !self.is_by_hand;
                 let is_by_hand = self.is_by_hand && self.needs_mark_by_hand(&dead.source_id);
                 let row = DeliveryRow {
                     state: RowState::Pending,
@@ -357,7 +356,10 @@ impl ReplayBuilder<'_> {
                     at_ms: self.now_ms,
                     error: None,
                     replay,
-                    ..row.with_by_hand(is_by_hand).with_waiting_since_ms(None)
+                    is_undecided,
+                    is_by_hand,
+                    waiting_since_ms: None,
+                    ..row
                 };
                 revived.ops.revive(&dead.key, tenant, &row, self.version);
                 revived.tenants.insert(tenant);
@@ -398,7 +400,9 @@ impl ReplayBuilder<'_> {
         // The claim of an unrouted row replaces it by a row for each sink that it records.
         if dead.key.sink == UNROUTED_SINK {
             let sinks = source.record_only(to.index);
-            return Ok(self.moves_unrouted.then(|| row.with_selected_sinks(&sinks)));
+            return Ok(self
+                .moves_unrouted
+                .then_some(DeliveryRow { selected_sinks: Some(sinks), ..row }));
         }
 
         // The hook is read only if the sink has lanes, because the hook's content selects the lane.

@@ -45,7 +45,7 @@ pub(crate) struct PullLease {
 
 impl PullLease {
     pub(crate) fn new(claimed: Claimed, row: DeliveryRow, hook: &Envelope, began_ms: u64) -> Self {
-        let queue = QueueId::of(&hook.source_id, row.sink_name().unwrap_or_default());
+        let queue = QueueId::of(&hook.source_id, row.sink_name.as_deref().unwrap_or_default());
         let lane = row.lane.map(|lane| LaneKey { tenant: claimed.tenant, lane });
         let hook = Arc::new(Envelope {
             received_at_ms: hook.received_at_ms,
@@ -79,7 +79,7 @@ impl PullLease {
 
     /// The pull queue that now has the source and the sink name of this lease.
     pub(crate) fn current_queue(&self, targets: &SinkTargets) -> Option<QueueId> {
-        targets.queue(&self.hook.source_id, self.row.sink_name().unwrap_or_default())
+        targets.queue(&self.hook.source_id, self.row.sink_name.as_deref().unwrap_or_default())
     }
 
     pub(crate) fn into_job(self, target: Arc<SinkTarget>) -> DeliveryJob {

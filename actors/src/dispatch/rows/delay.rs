@@ -92,7 +92,8 @@ fn stored_ms(row: &DeliveryRow, arrival_ms: u64, now: BothClocks) -> u64 {
 /// is cleared, because `ctl retry` would otherwise treat the row as failed and end its delay.
 pub(crate) fn delayed_by(row: DeliveryRow, left_ms: u64, now: BothClocks) -> DeliveryRow {
     let at_ms = now.steady_ms.saturating_add(left_ms);
-    DeliveryRow { at_ms, error: None, ..row }.with_delay_end_ms(now.wall_ms.saturating_add(left_ms))
+    let delay_end_ms = Some(now.wall_ms.saturating_add(left_ms));
+    DeliveryRow { at_ms, delay_end_ms, error: None, ..row }
 }
 
 /// Whether a claim has delayed the row, and that time has not come.
@@ -117,7 +118,12 @@ mod tests {
     #[test]
     fn the_delay_counts_from_the_arrival_and_a_burst_bounds_it() {
         let left = |first_ms, now_ms| {
-            delay_left_ms(DELAY_MS, &row().with_burst_start_ms(first_ms), 10_000, at(now_ms))
+            delay_left_ms(
+                DELAY_MS,
+                &DeliveryRow { burst_start_ms: first_ms, ..row() },
+                10_000,
+                at(now_ms),
+            )
         };
         assert_eq!(
             [10_000, 10_999, 11_000].map(|now_ms| left(None, now_ms)),

@@ -36,7 +36,7 @@ pub(crate) fn indexed_as(
         && has(&LaneMemberKey { tenant, lane, seq, sink }.encode())?
     {
         IndexedAs::Member
-    } else if let (Some(source_id), Some(name)) = (&row.source_id, row.sink_name())
+    } else if let (Some(source_id), Some(name)) = (&row.source_id, row.sink_name.as_deref())
         && has(&QueueId::of(source_id, name).due(tenant, key).encode())?
     {
         IndexedAs::Queued

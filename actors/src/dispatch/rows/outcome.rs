@@ -160,8 +160,11 @@ impl OutcomeRules {
         if done.plan == RetryPlan::QueueWithoutAttempt
             && let Some(AttemptFailure { next: Next::RetryIn(_), reason }) = failure
         {
-            let row = done.job.row.with_response(done.response.text.as_deref());
-            let row = DeliveryRow { error: Some(reason), ..row };
+            let row = DeliveryRow {
+                error: Some(reason),
+                response: done.response.text.clone(),
+                ..done.job.row
+            };
             let change = self.park(row, lane.is_some(), done.at_ms, BREAKER_OPEN);
             return SettledRow::without_attempt(claimed, lane, change);
         }
@@ -184,19 +187,19 @@ impl OutcomeRules {
         let FinishedAttempt { mut job, response, plan, at_ms, shown_ms, took_ms, .. } = done;
         let AttemptFailure { next, reason } = failure;
         let attempts = job.row.attempts.saturating_add(1);
-        job.row = job.row.with_response(response.text.as_deref());
+        job.row.response.clone_from(&response.text);
 
         // The time of the first failure is stored only for its two readers: `max_elapsed_ms`, and the health, which takes the
         // age of a replayed row from it.
         let is_timed = retries.max_elapsed_ms.is_some() || job.row.replay.is_some();
         let first_failure_ms = is_timed.then(|| self.first_failure_ms(&job.row, shown_ms));
-        job.row = job.row.with_first_failure_ms(first_failure_ms);
+        job.row.first_failure_ms = first_failure_ms;
 
         // Both keys are always rewritten, so that a replayed row loses those of its earlier attempts.
         let uses_step = retries.slow_repeats && plan == RetryPlan::Repeat && !is_early;
         let runs = job.row.runs().saturating_add(uses_step.into());
         let regular_run_ms = job.row.regular_run_ms();
-        job.row = job.row.with_runs(runs).with_regular_run_ms(regular_run_ms);
+        (job.row.runs, job.row.regular_run_ms) = (runs, regular_run_ms);
 
         match next {
             Next::RetryIn(wait_ms) => {

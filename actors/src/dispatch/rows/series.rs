@@ -48,7 +48,7 @@ pub(crate) struct InheritedWait {
 
 impl InheritedWait {
     pub(crate) fn of(row: &DeliveryRow) -> Self {
-        Self { waiting_since_ms: row.waiting_since_ms(), burst_start_ms: row.burst_start_ms() }
+        Self { waiting_since_ms: row.waiting_since_ms, burst_start_ms: row.burst_start_ms() }
     }
 
     /// Takes the earlier of each pair of times.
@@ -61,7 +61,11 @@ impl InheritedWait {
     }
 
     pub(crate) fn stored_in(self, row: DeliveryRow) -> DeliveryRow {
-        row.with_waiting_since_ms(self.waiting_since_ms).with_burst_start_ms(self.burst_start_ms)
+        DeliveryRow {
+            waiting_since_ms: self.waiting_since_ms,
+            burst_start_ms: self.burst_start_ms,
+            ..row
+        }
     }
 }
 
@@ -86,7 +90,7 @@ impl SeriesRow {
         let of_query = LaneRules::series_of_query(series, hook);
 
         // A resend by id is a rollback. It supersedes what has arrived before it, and gives way to what arrives afterwards.
-        let resend = row.replay.as_deref().filter(|_| row.is_by_hand()).and_then(HookId::parse);
+        let resend = row.replay.as_deref().filter(|_| row.is_by_hand).and_then(HookId::parse);
         let at_ms = resend.map_or(hook.received_at_ms, |replay_id| replay_id.at_ms());
         let is_live = row.replay.is_none() || resend.is_some();
 
@@ -150,7 +154,7 @@ impl SupersededRow {
         delay_ms: u64,
     ) -> Self {
         let mut wait =
-            InheritedWait { waiting_since_ms: row.waiting_since_ms(), burst_start_ms: None };
+            InheritedWait { waiting_since_ms: row.waiting_since_ms, burst_start_ms: None };
 
         // A replayed hook can be months old without having waited, and nobody waits for a test.
         if row.replay.is_none() && !is_test_hook(hook) {

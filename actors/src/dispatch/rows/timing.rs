@@ -27,7 +27,7 @@ impl Timing {
     pub(crate) fn of(sink: SinkRef<'_>, row: &DeliveryRow, hook: &Envelope) -> Self {
         if sink.source.interactive_sink(hook) != Some(sink.index) {
             Self::Event
-        } else if row.is_by_hand() {
+        } else if row.is_by_hand {
             Self::ByHand
         } else {
             Self::Interactive

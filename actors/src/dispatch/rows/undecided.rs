@@ -15,7 +15,7 @@ pub(crate) fn filter_failure(
     row: &DeliveryRow,
     hook: &Envelope,
 ) -> Option<String> {
-    if !row.is_undecided() {
+    if !row.is_undecided {
         return None;
     }
 

@@ -80,7 +80,7 @@ impl DispatchState {
         for (DeliveryJob { claimed, lane, row, .. }, reason) in jobs {
             // The reason replaces the row's last error, so `park` needs none of its own.
             let error = Some(truncate_reason(reason));
-            let row = DeliveryRow { error, ..row.with_response(None) };
+            let row = DeliveryRow { error, response: None, ..row };
             let change = self.rules.park(row, lane.is_some(), until_ms, "");
             self.outcomes.extend([SettledRow::without_attempt(claimed, lane, change)]);
         }

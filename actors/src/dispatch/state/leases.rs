@@ -272,7 +272,9 @@ impl DispatchState {
         let now_ms = self.clock.now_ms();
         let found = self.writer.store().read_live(move |store| locate(store, receipt, now_ms));
         let Some((lease, key)) = found.await? else { return Ok(()) };
-        if lease.hook.source_id != target.source.id || lease.row.sink_name() != Some(&target.id) {
+        if lease.hook.source_id != target.source.id
+            || lease.row.sink_name.as_deref() != Some(&target.id)
+        {
             return Ok(());
         }
 

@@ -366,7 +366,7 @@ impl DispatchState {
 
         // After a restart, the module and the name identify the queue of the lease.
         let claimed = ops.claim(&due.key, due.value);
-        let row = job.row.with_sink_name(job.target.sink.name());
+        let row = DeliveryRow { sink_name: job.target.sink.name().map(str::to_owned), ..job.row };
         let module = Some(PULL_MODULE.to_owned());
         let row = DeliveryRow { at_ms: now_ms.saturating_add(lease_ms), module, ..row };
         ops.rewrite(&claimed, &row.encode(self.rules.version));

@@ -14,6 +14,7 @@ use crate::dispatch::rows::stored::RowCursor;
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::delivery::DeliveryRow;
 use crate::model::ids::Seq;
 use crate::model::ops::Ops;
 use crate::model::pause::PauseKey;
@@ -202,7 +203,8 @@ impl DispatchState {
         for WaitingRow { due, row } in found {
             ops.move_due(&due.key, due.value, now_ms);
             if is_early_run {
-                let row = row.with_regular_run_ms(Some(due.key.at_ms)).encode(self.rules.version);
+                let row = DeliveryRow { regular_run_ms: Some(due.key.at_ms), ..row }
+                    .encode(self.rules.version);
                 ops.batch_mut().put(Cf::Deliveries, &due.key.row().encode(), &row);
             }
         }

@@ -61,9 +61,14 @@ impl HookEncoder {
                 let digest = source.as_ref().and_then(|source| source.sink_digest(index));
                 let row = if selection.is_undecided_for(index) {
                     let row = DeliveryRow::pending(module, &envelope.source_id, size, 0);
-                    let row =
-                        DeliveryRow { lane, ..row }.with_sink_name(name).with_sink_digest(digest);
-                    PendingRow::of(row.with_undecided(true), version)
+                    let row = DeliveryRow {
+                        lane,
+                        sink_name: name.map(str::to_owned),
+                        sink_digest: digest,
+                        is_undecided: true,
+                        ..row
+                    };
+                    PendingRow::of(row, version)
                 } else {
                     PendingRow::of_sink(
                         name,

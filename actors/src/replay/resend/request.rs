@@ -151,7 +151,7 @@ impl JobDecider<'_> {
         if sink.source.selector().select(request).is_sure_of(sink.index) {
             return Ok(false);
         }
-        Ok(self.rows_of(hook, from_sink).await?.iter().any(DeliveryRow::is_undecided))
+        Ok(self.rows_of(hook, from_sink).await?.iter().any(|row| row.is_undecided))
     }
 
     /// Reads the sink's rows in the queue.

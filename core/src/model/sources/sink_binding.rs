@@ -25,8 +25,8 @@ pub struct OwnedRowSink {
 impl OwnedRowSink {
     /// Reads the sink of `row`, whose key contains `index`.
     pub fn of(index: u16, row: &DeliveryRow) -> Self {
-        let name = row.sink_name().map(str::to_owned);
-        Self { index, module: row.module.clone(), name, digest: row.sink_digest() }
+        let name = row.sink_name.clone();
+        Self { index, module: row.module.clone(), name, digest: row.sink_digest }
     }
 
     pub fn as_row(&self) -> RowSink<'_> {
@@ -47,7 +47,7 @@ impl<'a> RowSink<'a> {
     /// Reads the sink of `row`, whose key contains `index`.
     pub fn of(index: u16, row: &'a DeliveryRow) -> Self {
         let module = row.module.as_deref();
-        Self { index, module, name: row.sink_name(), digest: row.sink_digest() }
+        Self { index, module, name: row.sink_name.as_deref(), digest: row.sink_digest }
     }
 
     /// Whether the row can bind to a sink of this module.

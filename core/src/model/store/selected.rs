@@ -105,10 +105,7 @@ mod tests {
             assert_eq!(Envelope::misfiltered(&unfit), ["a", "http:1"]);
             assert!(Envelope::misfiltered(&value).is_empty());
             let row = PendingRow::unrouted("s", 1, Some(&selected), version).bytes(5);
-            assert_eq!(
-                DeliveryRow::decode(&row).unwrap().selected_sinks().as_ref(),
-                Some(&selected)
-            );
+            assert_eq!(DeliveryRow::decode(&row).unwrap().selected_sinks.as_ref(), Some(&selected));
         }
     }
 }

@@ -200,6 +200,7 @@ pub(crate) fn row() -> impl Strategy<Value = DeliveryRow> {
             source_id: texts.2,
             replay: texts.3,
             unknown,
+            ..DeliveryRow::default()
         },
     )
 }

@@ -1,14 +1,7 @@
 //! The start of the worker's response to a row's last failed attempt.
-//!
-//! It has its own key in the row, apart from the error, because errors are logged and a response may contain secrets.
-
-use super::DeliveryRow;
-use crate::model::etf::Reader;
 
 /// The most bytes kept of a response, because the row is rewritten at every attempt.
 pub const MAX_RESPONSE_TEXT_BYTES: usize = 512;
-
-const KEY: &str = "response";
 
 /// Ends a truncated response.
 const ELLIPSIS: &str = "...";
@@ -37,20 +30,4 @@ pub fn response_text(response: &str) -> Option<String> {
 fn printable(c: char) -> char {
     let is_bidi = matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     if c.is_control() || is_bidi { char::REPLACEMENT_CHARACTER } else { c }
-}
-
-impl DeliveryRow {
-    /// Returns the start of the response to the last attempt. A replay resets `attempts`, which discards it.
-    pub fn response(&self) -> Option<&str> {
-        if self.attempts == 0 {
-            return None;
-        }
-        Reader::bare(self.extra_value(KEY)?).text().ok()
-    }
-
-    /// Replaces the response. A row without one has no key for it.
-    #[must_use]
-    pub fn with_response(self, response: Option<&str>) -> Self {
-        self.with_extra_text(KEY, response)
-    }
 }
