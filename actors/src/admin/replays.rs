@@ -53,7 +53,7 @@ impl Admin {
 
         let mut missing = Vec::new();
         let mut fleet = None;
-        if draft.kind == JobKind::Archive && !draft.is_search() {
+        if draft.kind == JobKind::Archive {
             let times = draft.filter.from.unwrap_or(0)..=draft.filter.to.unwrap_or(u64::MAX);
             let coverage = self.health.coverage();
             let gaps = coverage.gaps(SearchScope::Archive, times.clone()).await;
@@ -77,7 +77,7 @@ impl Admin {
 
     pub(super) fn parse_job_request(&self, request: &Value) -> ReplayResult<ReplayJob> {
         self.must_dispatch()?;
-        let is_search = request["kind"] == JobKind::SEARCH || request["kind"] == JobKind::RESEND;
+        let is_search = JobKind::of_request(request).is_some_and(JobKind::has_search);
         if let Some(fields) = request.as_object().filter(|_| is_search) {
             return self.parse_search_request(fields.clone());
         }
@@ -97,7 +97,7 @@ impl Admin {
                 let message = "lifecycle requires lifecycle.sinks in the node's configuration";
                 return Err(InvalidField::new("kind", message).into());
             }
-            JobKind::Dlq | JobKind::Lifecycle => {}
+            JobKind::Dlq | JobKind::Lifecycle | JobKind::Search | JobKind::Resend => {}
             JobKind::Quarantine => self.must_be_edge()?,
             JobKind::Archive => {
                 self.must_be_edge()?;
@@ -117,9 +117,7 @@ impl Admin {
         };
         let (spec, criteria) = SearchCriteria::parse(request, context)?;
 
-        let mut draft = draft_job(spec, filter, None);
-        draft.set_search(&json!(criteria));
-        Ok(draft)
+        Ok(ReplayJob { search: Some(json!(criteria)), ..draft_job(spec, filter, None) })
     }
 
     /// The least time by which the range of an archive job must end before now, so that its hooks are archived.
@@ -412,7 +410,7 @@ fn describe(view: JobView) -> JobReply {
     let retried = job.counts.skipped_by.remove(RETRIED).unwrap_or(0);
     job.counts.skipped = job.counts.skipped.saturating_sub(retried);
     let still_waiting = StillWaiting::take_from(&mut job.counts);
-    let is_resend = job.kind_name() == JobKind::RESEND;
+    let is_resend = job.kind == JobKind::Resend;
 
     let waiting = waiting.map(|(wait, error)| match error {
         Some(error) => format!("{}: {error}", wait.as_str()),
@@ -420,7 +418,7 @@ fn describe(view: JobView) -> JobReply {
     });
     JobReply {
         id: job.id.to_string(),
-        kind: job.kind_name().to_owned(),
+        kind: job.kind.as_str().to_owned(),
         state: job.state,
         filter: job.selection(),
         rate: job.rate,

@@ -228,7 +228,7 @@ impl Archive {
         if early_limit_ms != late_limit_ms {
             // Frames are in seq order, and only the index has their seqs.
             let index = self.bucket.index(&row.idx_key).await?;
-            let last_seq = job.last_seq();
+            let last_seq = job.last_seq;
             let late = index.entries.values().filter(|location| Some(location.seq) > last_seq);
             first_late_offset = late.map(|location| location.offset).min();
         }
@@ -272,7 +272,7 @@ pub(super) fn frames_of(segment: Segment, row: &SegmentRow) -> Result<Vec<Frame>
 /// reuses seqs. In both cases the time of the job's creation decides.
 fn latest_ms(job: &ReplayJob, slot: Seq, row: &SegmentRow, seq: Seq) -> Option<u64> {
     let to_ms = job.filter.to.unwrap_or(u64::MAX);
-    let last_seq = if slot < SHARED_SLOTS { job.last_seq() } else { None };
+    let last_seq = if slot < SHARED_SLOTS { job.last_seq } else { None };
     match last_seq {
         Some(last) if seq <= last => Some(to_ms),
         // Only the Compactor that wrote a segment records its digest.

@@ -96,14 +96,12 @@ pub(crate) fn draft_job(
     sink_ids: Option<Vec<String>>,
 ) -> ReplayJob {
     let mut job = ReplayJob::new(HookId::v7(0, 0), spec, 0);
-    match (&option, job.kind) {
-        (Some(error), JobKind::Quarantine) => job.set_clock_error_ms(error.as_u64().unwrap_or(0)),
-        (Some(filter), _) => job.set_payload_filter(filter),
-        (None, _) => {}
+    if job.kind == JobKind::Quarantine {
+        job.clock_error_ms = option.as_ref().and_then(Value::as_u64);
+    } else {
+        job.payload_filter = option;
     }
-    if let Some(ids) = &sink_ids {
-        job.set_sink_ids(ids);
-    }
+    job.sink_ids = sink_ids;
     job
 }
 
@@ -115,7 +113,7 @@ pub(super) fn find_same<'a>(
     let mut live_jobs = 0;
     for job in jobs {
         if (job.state.is_live() || has_completed_search_of(job, new))
-            && job.kind_name() == new.kind_name()
+            && job.kind == new.kind
             && job.selection() == new.selection()
         {
             return Ok(Some(job));

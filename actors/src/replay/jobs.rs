@@ -154,7 +154,7 @@ impl JobTable {
             Some(_) => "replay.update",
         };
         Entry::new(action, job.id.as_str()).detail(json!({
-            "kind": job.kind_name(),
+            "kind": job.kind.as_str(),
             "filter": recorded_selection(job),
             "state": job.state.as_str(),
             "rate": job.rate,

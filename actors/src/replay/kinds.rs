@@ -44,18 +44,18 @@ pub(super) async fn prepare(args: &ReplayerArgs, job: &mut ReplayJob) -> Result<
             job.cursor = republish::start(args)?;
             job.counts.total = args.audit.status().rows;
         }
-        JobKind::Archive if SearchCriteria::of(job).is_some_and(|search| search.reads_queue()) => {
+        JobKind::Resend if SearchCriteria::of(job).is_some_and(|search| search.reads_queue()) => {
             repair_dead_letters(&args.store, args.archive.archive()).await;
-            job.set_last_seq(args.archive.synced_through());
+            job.last_seq = Some(args.archive.synced_through());
         }
-        JobKind::Archive if job.is_search() => {
+        JobKind::Search | JobKind::Resend => {
             // Without history, only the caller knows of hooks whose times are in the future.
             let newest_ms = newest_in_history(args).await?.or(job.filter.to);
             job.upto_ms = newest_ms.max(Some(job.created_at_ms));
         }
         JobKind::Archive if job.filter.to.is_none_or(|to| to > job.created_at_ms) => {
             job.upto_ms = Some(job.created_at_ms);
-            job.set_last_seq(args.archive.synced_through());
+            job.last_seq = Some(args.archive.synced_through());
         }
         // The first step of an archive job counts the catalogue, in the background.
         JobKind::Archive => {}
@@ -76,7 +76,11 @@ async fn newest_in_history(args: &ReplayerArgs) -> Result<Option<u64>, KvError> 
 /// The least time between two steps. Short steps keep a live delivery from waiting behind a burst.
 pub(super) const fn interval(kind: JobKind) -> Duration {
     match kind {
-        JobKind::Dlq | JobKind::Archive | JobKind::Lifecycle => Duration::from_millis(10),
+        JobKind::Dlq
+        | JobKind::Archive
+        | JobKind::Lifecycle
+        | JobKind::Search
+        | JobKind::Resend => Duration::from_millis(10),
         // Each step also syncs the quarantine, and old hooks between new ones can end an archive segment early.
         JobKind::Quarantine => Duration::from_millis(100),
     }
@@ -101,7 +105,7 @@ pub(super) async fn step(
 
     match step.job.kind {
         JobKind::Dlq => revive(args, jobs, step).await?,
-        JobKind::Archive if step.job.is_search() => work.matches.step(args, jobs, step).await?,
+        JobKind::Search | JobKind::Resend => work.matches.step(args, jobs, step).await?,
         JobKind::Archive | JobKind::Quarantine if !args.has_edge => {
             pause(step, "paused automatically: this kind of job requires the role edge");
         }
@@ -126,7 +130,7 @@ fn stop(args: &ReplayerArgs, job: &mut ReplayJob, state: JobStatus, why: &str) {
 /// Whether no source of the job has one of the selected sinks, so that the job would skip all remaining hooks for it.
 fn has_lost_a_sink(args: &ReplayerArgs, job: &ReplayJob) -> bool {
     let of_search = || Some(vec![SearchCriteria::of(job)?.receiving_sink()?.to_owned()]);
-    let Some(ids) = job.sink_ids().or_else(of_search) else { return false };
+    let Some(ids) = job.sink_ids.clone().or_else(of_search) else { return false };
     let sources = args.sources.now();
 
     let Some(source_id) = &job.filter.source_id else {

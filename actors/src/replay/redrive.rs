@@ -236,12 +236,12 @@ async fn read(
     let segments = archive.next_selected(reader, start, job, is_last_attempt).await?;
     let pending = |segment| PendingSegment { segment, undecided: BTreeSet::new(), is_begun: false };
     let mut segments: VecDeque<_> = segments.into_iter().map(pending).collect();
-    let Some(filter) = job.payload_filter() else { return Ok(SegmentsRead { total, segments }) };
+    let Some(filter) = &job.payload_filter else { return Ok(SegmentsRead { total, segments }) };
 
     let sources = args.sources.now();
     let store = args.store.clone();
     let narrowed = args.cpu.run_bulk(move || {
-        let filter = HookFilter::parse(&filter).map_err(|_| "the stored filter is invalid")?;
+        let filter = HookFilter::parse(filter).map_err(|_| "the stored filter is invalid")?;
         let matcher = HookMatcher::new(filter, Arc::clone(&sources));
         for pending in &mut segments {
             narrow(pending, &matcher, &sources, &store)?;
@@ -260,7 +260,7 @@ async fn archive_backlog(args: &ReplayerArgs, job: &ReplayJob) -> Result<(), Arc
 
     // An object store that only fails writes does not block the replay of an older range.
     let may_need_backlog =
-        job.last_seq().is_some() || args.archive.status().oldest_unarchived_ms <= job.filter.to;
+        job.last_seq.is_some() || args.archive.status().oldest_unarchived_ms <= job.filter.to;
     if may_need_backlog { Err(error) } else { Ok(()) }
 }
 

@@ -140,7 +140,7 @@ async fn precheck(
     hooks: &[QuarantinedHook],
 ) -> Result<PrecheckedHooks, StepBlocked> {
     let force = step.job.filter.force;
-    let error_ms = step.job.clock_error_ms().unwrap_or(0);
+    let error_ms = step.job.clock_error_ms.unwrap_or(0);
     let mut checked = Vec::new();
     for QuarantinedHook { key, value } in hooks {
         let is_retried = force && is_retried(args, value).map_err(StepBlocked::by)?;

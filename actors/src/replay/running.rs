@@ -141,7 +141,7 @@ impl ReplayerState {
         self.jobs.save(job.clone(), SaveMode::Synced { audit }).await?;
         self.runs.insert(id, JobRun::at(Instant::now() + IDLE));
         let filter = recorded_selection(&job);
-        info!(replay = %id, kind = job.kind_name(), %filter, rate = job.rate, "replay job created");
+        info!(replay = %id, kind = job.kind.as_str(), %filter, rate = job.rate, "replay job created");
         Ok(Created { job, is_new: true })
     }
 
@@ -348,7 +348,7 @@ impl ReplayerState {
     fn emit_progress(&self, before: &ReplayJob, after: &ReplayJob) {
         let moved = after.counts.moved - before.counts.moved;
         if moved > 0 {
-            self.emit(ReplayEvent::Moved { kind: before.kind, count: moved });
+            self.emit(ReplayEvent::Moved { kind: before.kind.stored(), count: moved });
         }
         for reason in SkipReason::ALL {
             let count = after.counts.skipped_for(reason) - before.counts.skipped_for(reason);
@@ -373,7 +373,7 @@ async fn traced_step(
     let moved_before = step.job.counts.moved;
     let span = spans::replay(|span| {
         span.text("ankusa.replay_id", step.job.id);
-        span.text("ankusa.replay.kind", step.job.kind_name());
+        span.text("ankusa.replay.kind", step.job.kind.as_str());
     });
 
     let result = kinds::step(args, jobs, work, step).instrument(span.clone()).await;

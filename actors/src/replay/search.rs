@@ -1,7 +1,4 @@
 //! The selection of a job of the kind `resend` or `search`: the criteria of `GET /v1/history`, and the sink that gets the matches.
-//!
-//! [`JobKind`] is released and cannot grow, so such a job is stored as an archive job with a [search](ReplayJob::search).
-//! Like an archive job, it keeps the segments of its range from being deleted.
 
 use std::ops::{ControlFlow, Range};
 
@@ -129,7 +126,7 @@ impl JobSearch {
         query.since_ms = query.since_ms.max(job.filter.from);
         query.until_ms = [query.until_ms, job.filter.to, job.upto_ms].into_iter().flatten().min();
 
-        let filter = job.payload_filter().map(|filter| HookFilter::parse(&filter));
+        let filter = job.payload_filter.as_ref().map(HookFilter::parse);
         Ok(Self { criteria, query, filter: filter.transpose().map_err(|error| error.to_string())? })
     }
 }
@@ -141,8 +138,8 @@ impl SearchCriteria {
         context: SearchContext,
     ) -> Result<(JobSpec, Self), InvalidField> {
         let now_ms = context.now_ms;
-        let is_resend = request.get("kind").is_some_and(|kind| kind == JobKind::RESEND);
-        let kind = if is_resend { JobKind::RESEND } else { JobKind::SEARCH };
+        let is_resend = request.get("kind").is_some_and(|kind| kind == JobKind::Resend.as_str());
+        let kind = if is_resend { JobKind::Resend } else { JobKind::Search };
 
         let fields = &mut request;
         let mut criteria = Self {
@@ -168,13 +165,16 @@ impl SearchCriteria {
         criteria.query()?;
 
         if let Some(name) = request.keys().find(|name| !COMMON_FIELDS.contains(&name.as_str())) {
-            return Err(InvalidField::new(name, format!("is not a field of the kind {kind}")));
+            return Err(InvalidField::new(
+                name,
+                format!("is not a field of the kind {}", kind.as_str()),
+            ));
         }
 
         // The rest has the form of a request for dead letters, whose range is optional too.
         request.insert("kind".to_owned(), json!(JobKind::Dlq));
         let mut spec = JobSpec::parse(&Value::Object(request), now_ms, 0)?;
-        spec.kind = JobKind::Archive;
+        spec.kind = kind;
         spec.filter.from = spec.filter.since.take();
         spec.filter.to = spec.filter.until.take();
 
@@ -252,7 +252,7 @@ impl SearchCriteria {
 
     /// Returns `None` for a job of another kind, or if the stored search is invalid.
     pub(super) fn of(job: &ReplayJob) -> Option<Self> {
-        serde_json::from_value(job.search()?).ok()
+        serde_json::from_value(job.search.clone()?).ok()
     }
 
     pub(super) const fn is_resend(&self) -> bool {

@@ -21,9 +21,9 @@ impl StoreHandle {
         Ok(rows.map(|(key, value)| (key, ReplayJob::decode(&value))).collect())
     }
 
-    /// Returns the running and paused jobs of one kind. A row that cannot be decoded never runs, so it needs nothing.
+    /// Returns the running and paused jobs of one [stored](JobKind::stored) kind. A row that cannot be decoded never runs, so it needs nothing.
     pub(crate) async fn live_replay_jobs(&self, kind: JobKind) -> Result<Vec<ReplayJob>, KvError> {
         let jobs = self.replay_jobs().await?.into_iter().filter_map(|(_, job)| job.ok());
-        Ok(jobs.filter(|job| job.kind == kind && job.state.is_live()).collect())
+        Ok(jobs.filter(|job| job.kind.stored() == kind && job.state.is_live()).collect())
     }
 }

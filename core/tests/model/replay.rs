@@ -43,8 +43,8 @@ fn a_job_is_written_and_read_as_the_golden_bytes() {
     assert_eq!((filter.from, filter.to), (Some(NOW_MS - 9_000), Some(NOW_MS - 5_000)));
 
     let search = job("search").unwrap();
-    assert_eq!((search.kind_name(), search.cursor.last_hook()), ("search", HookId::parse(ID)));
-    assert_eq!(search.search().unwrap()["searched_at"], NOW_MS - 1_000);
+    assert_eq!((search.kind.as_str(), search.cursor.last_hook()), ("search", HookId::parse(ID)));
+    assert_eq!(search.search.as_ref().unwrap()["searched_at"], NOW_MS - 1_000);
     let selection = json!({
         "source_id": "shop", "since": NOW_MS - 9_000, "until": NOW_MS - 5_000,
         "outcome": "dead", "text": "ada", "undelivered_only": true, "to_sink": "worker",
@@ -60,15 +60,15 @@ fn a_job_is_written_and_read_as_the_golden_bytes() {
 #[test]
 fn newer_parts_of_a_selection_are_stored_where_an_older_release_rejects_them() {
     let mut job = ReplayJob::decode(&golden("archive_in_segment")).unwrap();
-    job.set_payload_filter(&json!({"json.n": 1}));
-    job.set_sink_ids(&["search".to_owned()]);
-    job.set_last_seq(Seq(7));
-    job.set_search(&json!({"to_sink": "a"}));
+    job.payload_filter = Some(json!({"json.n": 1}));
+    job.sink_ids = Some(vec!["search".to_owned()]);
+    job.last_seq = Some(Seq(7));
+    job.search = Some(json!({"to_sink": "a"}));
     let row = job.encode();
     let term = Term::decode(&row).unwrap();
     let stored = |key| term.get("filter").and_then(|filter| filter.get(key)?.as_binary());
     assert_eq!(stored("payload"), Some(&br#"{"json.n":1}"#[..]));
-    assert_eq!((stored("last_seq"), job.last_seq()), (Some(&b"7"[..]), Some(Seq(7))));
+    assert_eq!((stored("last_seq"), job.last_seq), (Some(&b"7"[..]), Some(Seq(7))));
     assert_eq!(stored("sink_ids"), Some(&br#"["search"]"#[..]));
     assert_eq!(stored("search"), Some(&br#"{"to_sink":"a"}"#[..]));
     assert_eq!(ReplayJob::decode(&row).unwrap().selection(), job.selection());
@@ -153,7 +153,7 @@ fn an_invalid_request_names_its_field() {
 #[test]
 fn the_clock_error_is_stored_where_an_earlier_release_ignores_it() {
     let mut job = ReplayJob::decode(&golden("new")).unwrap();
-    job.set_clock_error_ms(900_000);
+    job.clock_error_ms = Some(900_000);
     assert!(job.encode().ends_with(b"\x77\x0eclock_error_ms\x62\x00\x0d\xbb\xa0"));
-    assert_eq!(ReplayJob::decode(&job.encode()).unwrap().clock_error_ms(), Some(900_000));
+    assert_eq!(ReplayJob::decode(&job.encode()).unwrap().clock_error_ms, Some(900_000));
 }

@@ -162,7 +162,7 @@ impl SearchReplay<'_> {
         json: bool,
     ) -> Result<ExitCode, String> {
         let mut request = json!({
-            "kind": JobKind::SEARCH, "to_sink": self.sink, "rate": self.rate, "max_lag_ms": job.max_lag_ms,
+            "kind": JobKind::Search.as_str(), "to_sink": self.sink, "rate": self.rate, "max_lag_ms": job.max_lag_ms,
         });
         for (name, value) in &self.parameters {
             request[name] = json!(value);

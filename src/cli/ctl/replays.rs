@@ -33,7 +33,7 @@ use super::{count, gaps, other_nodes, usage};
 const POLL: Duration = Duration::from_millis(200);
 
 /// The kind that sends the result of a search. It is a job only with `--job`.
-const SEARCH: &str = JobKind::SEARCH;
+const SEARCH: &str = JobKind::Search.as_str();
 
 /// The names in `skipped_by` that are no [`SkipReason`], and their explanations.
 const OTHER_SKIPS: [(&str, &str); 9] = [
@@ -102,7 +102,7 @@ pub(super) enum ReplaysVerb {
 pub(super) struct StartArgs {
     /// The hooks to send: dead letters, archived hooks, quarantined hooks, lifecycle events, or the result of
     /// `ctl search` with the same options
-    #[arg(value_parser = PossibleValuesParser::new(JobKind::ALL.map(JobKind::as_str).into_iter().chain([SEARCH])))]
+    #[arg(value_parser = PossibleValuesParser::new(JobKind::STORED.map(JobKind::as_str).into_iter().chain([SEARCH])))]
     kind: String,
     #[command(flatten)]
     pub(super) job: JobArgs,
@@ -620,7 +620,7 @@ pub(super) fn explain(job: &JobReply, id: &str) {
 
     // A resend prints its own counts, and a search job has retried the hooks that were still queued.
     let has_retried =
-        job.kind == JobKind::RESEND || job.counts.skipped_by.contains_key("still_queued");
+        job.kind == JobKind::Resend.as_str() || job.counts.skipped_by.contains_key("still_queued");
     if job.state == JobStatus::Done && job.counts.moved == 0 && !has_retried {
         match job.counts.skipped {
             0 => print_error(format_args!("no {noun} matched the filter")),

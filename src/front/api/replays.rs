@@ -49,8 +49,9 @@ async fn create(State(api): State<Api>, parts: Parts, body: Body) -> Result<Resp
     }
 
     // The job's counts reveal what a search finds.
-    let is_resend = request["kind"] == JobKind::RESEND;
-    if is_resend || request["kind"] == JobKind::SEARCH {
+    let kind = JobKind::of_request(&request);
+    let is_resend = kind == Some(JobKind::Resend);
+    if kind.is_some_and(JobKind::has_search) {
         api.authorizer.admit(&parts.uri, &parts.headers, "history:read")?;
     }
     if !request["text"].is_null() {
@@ -83,11 +84,11 @@ async fn create(State(api): State<Api>, parts: Parts, body: Body) -> Result<Resp
 /// Checks the names by which a job selects hooks. Lifecycle events have no sinks of a source, and outlive their source.
 async fn check_names(api: &Api, headers: &HeaderMap, request: &Value) -> Result<(), InvalidFilter> {
     let text = |field: &str| request[field].as_str().filter(|name| !name.trim().is_empty());
-    let place = match text("kind") {
-        Some(JobKind::RESEND | JobKind::SEARCH | "archive") => HookPlace::Archive,
-        Some("dlq") => HookPlace::Queue,
-        Some("quarantine") => HookPlace::Quarantine,
-        Some(_) | None => return Ok(()),
+    let place = match JobKind::of_request(request) {
+        Some(JobKind::Resend | JobKind::Search | JobKind::Archive) => HookPlace::Archive,
+        Some(JobKind::Dlq) => HookPlace::Queue,
+        Some(JobKind::Quarantine) => HookPlace::Quarantine,
+        Some(JobKind::Lifecycle) | None => return Ok(()),
     };
     let names = SelectedNames {
         source_id: text("source_id"),

@@ -48,7 +48,7 @@ impl ReplaySeries {
             .set(MAX_LIVE_JOBS as u64);
 
         // Export each series at zero before its first event.
-        for kind in JobKind::ALL {
+        for kind in JobKind::STORED {
             series.moved.of([("kind", kind.as_str())]);
         }
         for reason in SkipReason::ALL {

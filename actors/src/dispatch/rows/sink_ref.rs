@@ -93,7 +93,7 @@ impl SinkChoice {
 
     /// Returns `None` if the job sends to every sink.
     pub(crate) fn of(job: &ReplayJob) -> Option<Self> {
-        job.sink_ids().map(Self::Ids).or_else(|| job.filter.sinks.clone().map(Self::Indexes))
+        job.sink_ids.clone().map(Self::Ids).or_else(|| job.filter.sinks.clone().map(Self::Indexes))
     }
 
     /// Whether the sink is chosen by its position instead of its name.

@@ -91,7 +91,7 @@ async fn walk_queue(
     job: &ReplayJob,
     search: &JobSearch,
 ) -> Result<Matches, StepBlocked> {
-    let end = job.last_seq().unwrap_or_default().plus(1);
+    let end = job.last_seq.unwrap_or_default().plus(1);
     let mut next = Some(job.cursor.last_seq().map_or(Seq::FIRST, |seq| seq.plus(1)));
     let mut matches = Matches::default();
     while let Some(start) = next.filter(|_| matches.loaded.is_empty()) {

@@ -25,7 +25,7 @@ type SearchParameters = [(&'static str, String)];
 
 fn request(args: &ResendArgs, parameters: &SearchParameters) -> Value {
     let mut request = json!({
-        "kind": JobKind::RESEND, "to_sink": args.to_sink, "undelivered_only": args.undelivered, "rate": args.rate,
+        "kind": JobKind::Resend.as_str(), "to_sink": args.to_sink, "undelivered_only": args.undelivered, "rate": args.rate,
         "skipped": args.skipped,
     });
     for (name, value) in parameters {

@@ -17,12 +17,6 @@ pub use request::{InvalidField, JobPatch, JobSpec};
 /// The most jobs that are running or paused.
 pub const MAX_LIVE_JOBS: usize = 16;
 
-/// The keys of the entries of [`ReplayJob::unknown`] that hold a part of the selection as JSON text. No term has these bytes.
-const PAYLOAD_ENTRY: &[u8] = &[];
-const SINK_IDS_ENTRY: &[u8] = &[0];
-const LAST_SEQ_ENTRY: &[u8] = &[1];
-const SEARCH_ENTRY: &[u8] = &[2];
-
 /// The origin of the hooks that a job sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -35,18 +29,15 @@ pub enum JobKind {
     Quarantine,
     /// Lifecycle events are sent again, under their ids.
     Lifecycle,
+    /// The matches of a [search](ReplayJob::search) are copied to one sink.
+    Search,
+    /// The matches of a search are sent again, each in the way that its deliveries allow.
+    Resend,
 }
 
 impl JobKind {
-    /// The kind of a job with a [search](ReplayJob::search) in requests and responses.
-    #[doc(hidden)]
-    pub const SEARCH: &str = "search";
-
-    /// The same, if its search has a member of this name.
-    #[doc(hidden)]
-    pub const RESEND: &str = "resend";
-
-    pub const ALL: [Self; 4] = [Self::Dlq, Self::Archive, Self::Quarantine, Self::Lifecycle];
+    /// The kinds that a row and a metric can name. See [`Self::stored`].
+    pub const STORED: [Self; 4] = [Self::Dlq, Self::Archive, Self::Quarantine, Self::Lifecycle];
 
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -54,18 +45,35 @@ impl JobKind {
             Self::Archive => "archive",
             Self::Quarantine => "quarantine",
             Self::Lifecycle => "lifecycle",
+            Self::Search => "search",
+            Self::Resend => "resend",
         }
     }
 
-    pub fn parse(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.as_str() == text)
+    /// Returns the kind of a request.
+    pub fn of_request(request: &Value) -> Option<Self> {
+        Self::deserialize(&request["kind"]).ok()
+    }
+
+    fn parse_stored(text: &str) -> Option<Self> {
+        Self::STORED.into_iter().find(|kind| kind.as_str() == text)
+    }
+
+    pub const fn has_search(self) -> bool {
+        matches!(self, Self::Search | Self::Resend)
+    }
+
+    /// A job with a search is stored as an archive job. Like that, it keeps the segments of its range from being deleted.
+    #[must_use]
+    pub const fn stored(self) -> Self {
+        if self.has_search() { Self::Archive } else { self }
     }
 
     /// The fields of [`JobFilter`] that apply to this kind.
     const fn filter_fields(self) -> &'static [&'static str] {
         match self {
             Self::Dlq => &["source_id", "id", "since", "until", "sinks"],
-            Self::Archive => &["source_id", "from", "to", "sinks"],
+            Self::Archive | Self::Search | Self::Resend => &["source_id", "from", "to", "sinks"],
             Self::Quarantine => &["source_id", "id", "since", "until", "force"],
             Self::Lifecycle => &["since", "until", "tenant"],
         }
@@ -339,9 +347,17 @@ pub struct ReplayJob {
     pub counts: JobCounts,
     /// The cause of a failure or an automatic pause, or the last corrupt segment.
     pub error: Option<String>,
-    /// Keys unknown to this release, as encoded `(key, value)` terms. They are preserved when the row is rewritten. The
-    /// [payload filter](Self::payload_filter), the [sink ids](Self::sink_ids), the [last seq](Self::last_seq) and the search are
-    /// entries too, under keys that no term has.
+    /// Restricts an archive job or a search to the hooks that this filter in the sinks' grammar selects.
+    pub payload_filter: Option<Value>,
+    /// Restricts a job to the sinks with these ids, wherever they are in their source's list at each step.
+    pub sink_ids: Option<Vec<String>>,
+    /// The store's last committed seq at the creation of a job whose range had not ended by then.
+    pub last_seq: Option<Seq>,
+    /// The criteria of a kind that [has a search](JobKind::has_search).
+    pub search: Option<Value>,
+    /// A quarantine job assumes that the clock was wrong by up to this much, in either direction.
+    pub clock_error_ms: Option<u64>,
+    /// Keys unknown to this release, as encoded `(key, value)` terms. They are preserved when the row is rewritten.
     pub unknown: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -362,96 +378,35 @@ impl ReplayJob {
             upto_ms: None,
             counts: JobCounts::default(),
             error: None,
+            payload_filter: None,
+            sink_ids: None,
+            last_seq: None,
+            search: None,
+            clock_error_ms: None,
             unknown: Vec::new(),
         }
-    }
-
-    /// Restricts an archive job to the hooks that a filter in the sinks' grammar selects.
-    pub fn set_payload_filter(&mut self, filter: &Value) {
-        self.set_entry(PAYLOAD_ENTRY, filter);
-    }
-
-    /// Returns the filter in the sinks' grammar. One that is not JSON is `null`, which is not a valid filter.
-    pub fn payload_filter(&self) -> Option<Value> {
-        self.entry(PAYLOAD_ENTRY).map(|text| serde_json::from_slice(text).unwrap_or_default())
-    }
-
-    /// Restricts a job to the sinks with these ids, wherever they are in their source's list at each step.
-    pub fn set_sink_ids(&mut self, ids: &[String]) {
-        self.set_entry(SINK_IDS_ENTRY, &json!(ids));
-    }
-
-    /// Returns the ids of the selected sinks. A corrupt list selects none.
-    pub fn sink_ids(&self) -> Option<Vec<String>> {
-        self.entry(SINK_IDS_ENTRY).map(|text| serde_json::from_slice(text).unwrap_or_default())
-    }
-
-    /// Ends an archive job at this seq of the store.
-    pub fn set_last_seq(&mut self, seq: Seq) {
-        self.set_entry(LAST_SEQ_ENTRY, &json!(seq.0));
-    }
-
-    /// Returns the store's last committed seq at the creation of an archive job whose range had not ended by then.
-    pub fn last_seq(&self) -> Option<Seq> {
-        serde_json::from_slice(self.entry(LAST_SEQ_ENTRY)?).ok().map(Seq)
-    }
-
-    /// Makes an archive job a search job, which sends the matches of these criteria instead of reading segments.
-    #[doc(hidden)]
-    pub fn set_search(&mut self, criteria: &Value) {
-        self.set_entry(SEARCH_ENTRY, criteria);
-    }
-
-    /// Returns the criteria of a search job. If they are not JSON, they are `null`, which is not a valid search.
-    #[doc(hidden)]
-    pub fn search(&self) -> Option<Value> {
-        self.entry(SEARCH_ENTRY).map(|text| serde_json::from_slice(text).unwrap_or_default())
-    }
-
-    #[doc(hidden)]
-    pub fn is_search(&self) -> bool {
-        self.entry(SEARCH_ENTRY).is_some()
-    }
-
-    /// Returns the kind that the job was requested with.
-    #[doc(hidden)]
-    pub fn kind_name(&self) -> &'static str {
-        match self.search() {
-            Some(search) if search.get(JobKind::RESEND).is_some() => JobKind::RESEND,
-            Some(_) => JobKind::SEARCH,
-            None => self.kind.as_str(),
-        }
-    }
-
-    fn set_entry(&mut self, entry: &[u8], value: &Value) {
-        self.unknown.retain(|(key, _)| key != entry);
-        self.unknown.push((entry.to_vec(), value.to_string().into_bytes()));
-    }
-
-    fn entry(&self, entry: &[u8]) -> Option<&[u8]> {
-        self.unknown.iter().find(|(key, _)| key == entry).map(|(_, text)| text.as_slice())
     }
 
     /// Returns everything that the job selects by, under the names of the request's fields.
     pub fn selection(&self) -> Value {
         let mut selection = json!(self.filter);
-        if let Some(Value::Object(criteria)) = self.search() {
+        if let Some(Value::Object(criteria)) = self.search.clone() {
             let JobFilter { from: since, to: until, .. } = self.filter;
             selection =
                 json!(JobFilter { since, until, from: None, to: None, ..self.filter.clone() });
             // Two requests for the same hooks are the same job, whenever their callers searched.
-            let is_selecting = |name: &str| name != "searched_at" && name != JobKind::RESEND;
+            let is_selecting = |name: &str| name != "searched_at" && name != "resend";
             for (name, value) in criteria.into_iter().filter(|(name, _)| is_selecting(name)) {
                 selection[name] = value;
             }
         }
-        if let Some(filter) = self.payload_filter() {
-            selection["filter"] = filter;
+        if let Some(filter) = &self.payload_filter {
+            selection["filter"] = filter.clone();
         }
-        if let Some(ids) = self.sink_ids() {
+        if let Some(ids) = &self.sink_ids {
             selection["sinks"] = json!(ids);
         }
-        if let Some(error_ms) = self.clock_error_ms() {
+        if let Some(error_ms) = self.clock_error_ms {
             selection["clock_error_ms"] = json!(error_ms);
         }
         selection
@@ -471,14 +426,13 @@ impl ReplayJob {
     pub fn has_valid_cursor(&self) -> bool {
         match (&self.cursor, self.kind) {
             (JobCursor::Start, _) | (JobCursor::Segment { .. }, JobKind::Archive) => true,
-            (JobCursor::After(_), JobKind::Archive) => {
-                self.is_search()
-                    && (self.cursor.last_hook().is_some() || self.cursor.last_seq().is_some())
+            (JobCursor::After(_), JobKind::Search | JobKind::Resend) => {
+                self.cursor.last_hook().is_some() || self.cursor.last_seq().is_some()
             }
             (JobCursor::After(key), JobKind::Dlq) => DeadKey::decode(key).is_some(),
             (JobCursor::After(key), JobKind::Quarantine) => QuarantineKey::decode(key).is_some(),
             (JobCursor::After(_), JobKind::Lifecycle) => self.cursor.audit_seqs().is_some(),
-            (JobCursor::Segment { .. }, _) => false,
+            (JobCursor::After(_), JobKind::Archive) | (JobCursor::Segment { .. }, _) => false,
         }
     }
 

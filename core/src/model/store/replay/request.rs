@@ -164,9 +164,9 @@ impl<'a> RequestFields<'a> {
     }
 
     fn kind(&self) -> Result<JobKind, InvalidField> {
-        let kind = self.0.get("kind").and_then(Value::as_str).and_then(JobKind::parse);
+        let kind = self.0.get("kind").and_then(Value::as_str).and_then(JobKind::parse_stored);
         kind.ok_or_else(|| {
-            let kinds = JobKind::ALL.map(JobKind::as_str).join(", ");
+            let kinds = JobKind::STORED.map(JobKind::as_str).join(", ");
             InvalidField::new("kind", format!("must be one of {kinds}"))
         })
     }

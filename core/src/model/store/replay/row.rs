@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{
-    JobCounts, JobCursor, JobFilter, JobKind, JobStatus, LAST_SEQ_ENTRY, PAYLOAD_ENTRY, ReplayJob,
-    SEARCH_ENTRY, SINK_IDS_ENTRY,
-};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::{JobCounts, JobCursor, JobFilter, JobKind, JobStatus, ReplayJob};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::etf::{EtfError, Reader, Term, TermWriter};
@@ -13,7 +13,8 @@ use crate::model::ids::{HookId, Seq};
 use crate::model::keys::ReplayKey;
 
 /// The keys that this release reads and writes.
-const KEYS: [&str; 19] = [
+const KEYS: [&str; 20] = [
+    CLOCK_ERROR,
     "created_at",
     "cursor",
     "dead",
@@ -42,48 +43,22 @@ const PAYLOAD: &str = "payload";
 const SEARCH: &str = "search";
 const SINK_IDS: &str = "sink_ids";
 
-/// Those keys, each with its entry in [`ReplayJob::unknown`].
-const ENTRIES: [(&str, &[u8]); 4] = [
-    (PAYLOAD, PAYLOAD_ENTRY),
-    (SINK_IDS, SINK_IDS_ENTRY),
-    (LAST_SEQ, LAST_SEQ_ENTRY),
-    (SEARCH, SEARCH_ENTRY),
-];
-
-/// The encoded atom `clock_error_ms`. It is outside of `filter`, because a release that ignores it only skips more hooks.
-const CLOCK_ERROR: &[u8] = b"\x77\x0eclock_error_ms";
+/// It is outside of `filter`, because a release that ignores it only skips more hooks.
+const CLOCK_ERROR: &str = "clock_error_ms";
 
 impl ReplayJob {
-    /// Lets a new quarantine job assume that the clock was wrong by up to this much, in either direction.
-    #[doc(hidden)]
-    pub fn set_clock_error_ms(&mut self, error_ms: u64) {
-        let mut value = Vec::new();
-        TermWriter::bare(&mut value).uint(error_ms);
-        self.unknown.push((CLOCK_ERROR.to_vec(), value));
-    }
-
-    #[doc(hidden)]
-    pub fn clock_error_ms(&self) -> Option<u64> {
-        let mut term = Vec::new();
-        TermWriter::versioned(&mut term);
-        term.extend(self.entry(CLOCK_ERROR)?);
-        Term::decode(&term).ok()?.as_u64()
-    }
-
     /// Adds the job's row to `batch`.
     pub fn put(&self, batch: &mut Batch) {
         batch.put(Cf::Default, &ReplayKey(self.id.as_str()).encode(), &self.encode());
     }
 
-    /// Encodes the row deterministically: the known keys in alphabetical order, then the unknown ones.
+    /// Encodes the row deterministically: the known keys in alphabetical order, then the clock error and the unknown ones.
     pub fn encode(&self) -> Vec<u8> {
-        // `ENTRIES` are written into the filter instead.
-        let is_term = |key: &[u8]| ENTRIES.iter().all(|(_, entry)| *entry != key);
-        let unknown = self.unknown.iter().filter(|(key, _)| is_term(key));
+        let keys = KEYS.len() - usize::from(self.clock_error_ms.is_none()) + self.unknown.len();
         let counts = &self.counts;
 
         let mut out = Vec::with_capacity(512);
-        TermWriter::versioned(&mut out).map(KEYS.len() + unknown.clone().count(), |map| {
+        TermWriter::versioned(&mut out).map(keys, |map| {
             map.key("created_at").uint(self.created_at_ms);
             write_cursor(map.key("cursor"), &self.cursor);
             map.key("dead").uint(counts.dead);
@@ -92,7 +67,7 @@ impl ReplayJob {
             write_filter(map.key("filter"), self);
             write_optional(map.key("finished_at"), self.finished_at_ms);
             map.key("id").text(self.id.as_str());
-            map.key("kind").atom(self.kind.as_str());
+            map.key("kind").atom(self.kind.stored().as_str());
             map.key("max_lag_ms").uint(self.max_lag_ms);
             map.key("moved").uint(counts.moved);
             map.key("rate").uint(self.rate);
@@ -108,7 +83,13 @@ impl ReplayJob {
             map.key("updated_at").uint(self.updated_at_ms);
             write_optional(map.key("upto"), self.upto_ms);
 
-            for (key, value) in unknown {
+            if let Some(error_ms) = self.clock_error_ms {
+                let (mut key, mut value) = (Vec::new(), Vec::new());
+                TermWriter::bare(&mut key).atom(CLOCK_ERROR);
+                TermWriter::bare(&mut value).uint(error_ms);
+                map.raw_pair(&key, &value);
+            }
+            for (key, value) in &self.unknown {
                 map.raw_pair(key, value);
             }
         });
@@ -121,23 +102,22 @@ impl ReplayJob {
     /// The value is not a valid job, or has a kind, a state or a filter field that this release does not know.
     pub fn decode(value: &[u8]) -> Result<Self, EtfError> {
         let term = Term::decode(value)?;
-        let mut unknown = unknown_pairs(value)?;
-        let kind = required(&term, "kind", |kind| JobKind::parse(kind.as_atom()?))?;
-
-        // `JobFilter` has no fields for these keys of the filter, so they are kept as entries of `unknown`.
+        let stored_kind = required(&term, "kind", |kind| JobKind::parse_stored(kind.as_atom()?))?;
         let filter = term.get("filter").ok_or(EtfError::MissingKey("filter"))?;
-        for (key, entry) in ENTRIES {
-            if let Some(text) = optional(filter, key, Term::as_binary)? {
-                unknown.push((entry.to_vec(), text.to_vec()));
-            }
-        }
+
+        let search: Option<Value> = optional(filter, SEARCH, json_or_default)?;
+        let kind = match &search {
+            Some(search) if search.get("resend").is_some() => JobKind::Resend,
+            Some(_) => JobKind::Search,
+            None => stored_kind,
+        };
 
         let skipped_by = optional(&term, "skipped_by", read_skipped_by)?;
         let number = |key| required(&term, key, Term::as_u64);
         Ok(Self {
             id: required(&term, "id", |id| HookId::parse(&text(id)?))?,
             kind,
-            filter: read_filter(filter, kind)?,
+            filter: read_filter(filter, stored_kind)?,
             rate: number("rate")?,
             max_lag_ms: number("max_lag_ms")?,
             state: required(&term, "state", |state| JobStatus::parse(state.as_atom()?))?,
@@ -156,7 +136,14 @@ impl ReplayJob {
                 dead: number("dead")?,
             },
             error: optional(&term, "error", lossy_text)?,
-            unknown,
+            payload_filter: optional(filter, PAYLOAD, json_or_default)?,
+            sink_ids: optional(filter, SINK_IDS, json_or_default)?,
+            last_seq: optional(filter, LAST_SEQ, json_or_default::<Option<u64>>)?
+                .flatten()
+                .map(Seq),
+            search,
+            clock_error_ms: term.get(CLOCK_ERROR).and_then(Term::as_u64),
+            unknown: unknown_pairs(value)?,
         })
     }
 }
@@ -176,6 +163,11 @@ fn unknown_pairs(job: &[u8]) -> Result<Vec<EncodedPair>, EtfError> {
         Ok::<_, EtfError>(())
     })?;
     Ok(unknown)
+}
+
+/// Reads JSON text. The default of a corrupt one is an invalid filter or search, or a list that selects no sink.
+fn json_or_default<T: DeserializeOwned + Default>(term: &Term<'_>) -> Option<T> {
+    Some(serde_json::from_slice(term.as_binary()?).unwrap_or_default())
 }
 
 fn read_skipped_by(term: &Term<'_>) -> Option<BTreeMap<String, u64>> {
@@ -220,10 +212,10 @@ fn read_cursor(term: &Term<'_>) -> Option<JobCursor> {
 /// Writes only the fields that are set.
 fn write_filter(writer: &mut TermWriter<'_>, job: &ReplayJob) {
     let JobFilter { source_id, id, tenant, since, until, from, to, sinks, force } = &job.filter;
-    let last_seq = job.entry(LAST_SEQ_ENTRY);
-    let payload = job.entry(PAYLOAD_ENTRY);
-    let search = job.entry(SEARCH_ENTRY);
-    let sink_ids = job.entry(SINK_IDS_ENTRY);
+    let last_seq = job.last_seq.map(|seq| seq.0.to_string());
+    let payload = job.payload_filter.as_ref().map(Value::to_string);
+    let search = job.search.as_ref().map(Value::to_string);
+    let sink_ids = job.sink_ids.as_ref().map(|ids| json!(ids).to_string());
 
     // A map begins with its size, so this list has one item for each key below.
     let is_set = [
@@ -255,19 +247,19 @@ fn write_filter(writer: &mut TermWriter<'_>, job: &ReplayJob) {
             map.key("id").text(id);
         }
         if let Some(json) = last_seq {
-            map.key(LAST_SEQ).binary(json);
+            map.key(LAST_SEQ).text(&json);
         }
         if let Some(json) = payload {
-            map.key(PAYLOAD).binary(json);
+            map.key(PAYLOAD).text(&json);
         }
         if let Some(json) = search {
-            map.key(SEARCH).binary(json);
+            map.key(SEARCH).text(&json);
         }
         if let Some(since) = since {
             map.key("since").uint(*since);
         }
         if let Some(json) = sink_ids {
-            map.key(SINK_IDS).binary(json);
+            map.key(SINK_IDS).text(&json);
         }
         if let Some(sinks) = sinks {
             map.key("sinks").list(sinks.iter(), |writer, sink| writer.uint(*sink));
