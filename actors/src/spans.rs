@@ -255,7 +255,7 @@ pub(crate) fn attempted(span: &Span, outcome: Option<&Outcome>) {
     let class = match outcome {
         Some(Outcome::Ok) => return,
         Some(Outcome::Permanent(_)) => "permanent",
-        Some(Outcome::RetryAfter { .. }) => "retry_after",
+        Some(Outcome::RetryAfter { .. } | Outcome::Deferred { .. }) => "retry_after",
         Some(Outcome::Retry(_)) | None => "transient",
     };
     span.in_scope(|| describe(|span| span.fail(class)));

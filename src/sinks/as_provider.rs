@@ -103,7 +103,7 @@ impl HandlerFailure {
     pub(super) fn of(status: u16, outcome: &Outcome) -> Option<Self> {
         let is_rejection = REJECTIONS.contains(&status);
         match outcome {
-            Outcome::Ok | Outcome::RetryAfter { .. } => None,
+            Outcome::Ok | Outcome::RetryAfter { .. } | Outcome::Deferred { .. } => None,
             Outcome::Permanent(_) if status < 300 => None,
             Outcome::Permanent(_) if is_rejection => Some(Self::PermanentRejection),
             Outcome::Permanent(_) => Some(Self::Permanent),

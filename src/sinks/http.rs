@@ -43,7 +43,7 @@ use super::pool::ConnectionPool;
 use super::response::{SinkSecrets, may_have_credentials};
 use super::spelling::SpelledNames;
 use super::target::{host_and_target, parse_url};
-use super::transform::{self, Renderer};
+use super::transform::Renderer;
 use super::{public_host, reply, urls};
 use crate::credentials::CredentialFiles;
 
@@ -253,15 +253,10 @@ impl Sink for HttpSink {
     fn is_throttle(&self, outcome: &Outcome) -> bool {
         match outcome {
             Outcome::Retry(reason) => *reason == status_reason(429),
-            Outcome::RetryAfter { reason, .. } => {
-                self.is_deferral(outcome) || [429, 503].map(status_reason).contains(reason)
-            }
+            Outcome::Deferred { .. } => true,
+            Outcome::RetryAfter { reason, .. } => [429, 503].map(status_reason).contains(reason),
             Outcome::Ok | Outcome::Permanent(_) => false,
         }
-    }
-
-    fn is_deferral(&self, outcome: &Outcome) -> bool {
-        transform::is_deferral(outcome)
     }
 
     fn destination(&self) -> Option<&str> {

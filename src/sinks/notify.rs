@@ -69,7 +69,8 @@ impl MessageEndpoint {
             Outcome::Ok => {}
             Outcome::Retry(reason)
             | Outcome::Permanent(reason)
-            | Outcome::RetryAfter { reason, .. } => {
+            | Outcome::RetryAfter { reason, .. }
+            | Outcome::Deferred { reason, .. } => {
                 *reason = anonymous(reason, &self.url);
             }
         }

@@ -26,11 +26,6 @@ const NO_CAPACITY: &str = "transform: too many large rendered bodies are in flig
 /// The wait after a deferral, in milliseconds.
 const DEFERRAL_MS: u64 = 500;
 
-/// Whether the node had no memory for the rendered body, and so sent nothing.
-pub(super) fn is_deferral(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::RetryAfter { reason, .. } if reason == NO_CAPACITY)
-}
-
 /// The node's capacity for renders and their results.
 #[derive(Clone)]
 pub(super) struct RenderCapacity {
@@ -100,7 +95,7 @@ impl Renderer {
             rendered.body.len().saturating_sub(delivery.envelope.body.len() + FREE_GROWTH_BYTES);
         let memory = Arc::clone(&self.capacity.growth_bytes)
             .try_acquire_many_owned(u32::try_from(growth).unwrap_or(u32::MAX))
-            .map_err(|_| Outcome::RetryAfter { ms: DEFERRAL_MS, reason: NO_CAPACITY.to_owned() })?;
+            .map_err(|_| Outcome::Deferred { ms: DEFERRAL_MS, reason: NO_CAPACITY.to_owned() })?;
         Ok(CountedRender { _memory: memory, rendered })
     }
 }
@@ -150,7 +145,7 @@ mod tests {
         let delivery = Delivery::new(Envelope::new(HookId::v7(1, 1), "s", "{}"));
         let first = renderer.render(&delivery).await.unwrap();
         let Err(second) = renderer.render(&delivery).await else { panic!("both were rendered") };
-        assert!(is_deferral(&second), "{second:?}");
+        assert!(matches!(second, Outcome::Deferred { .. }), "{second:?}");
         assert_eq!(class_name(NO_CAPACITY), TRANSFORM);
         drop(first);
         assert!(renderer.render(&delivery).await.is_ok());

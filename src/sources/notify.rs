@@ -67,7 +67,9 @@ impl NotifyEndpoint for MessageEndpoint {
         let (reason, retry_after) = match attempted.outcome {
             Outcome::Ok => return Ok(()),
             Outcome::Retry(reason) | Outcome::Permanent(reason) => (reason, Duration::ZERO),
-            Outcome::RetryAfter { ms, reason } => (reason, Duration::from_millis(ms)),
+            Outcome::RetryAfter { ms, reason } | Outcome::Deferred { ms, reason } => {
+                (reason, Duration::from_millis(ms))
+            }
         };
         Err(NotifyFailure { reason, response: attempted.response, retry_after })
     }

@@ -299,7 +299,7 @@ impl Bucket {
         }
 
         // Only a failed request is replaced. A copy that is missing or corrupt must not pass for a good one.
-        if matches!(read, Err(ArchiveError::Bucket { .. }))
+        if matches!(read, Err(ArchiveError::Bucket { .. } | ArchiveError::UnknownCodec { .. }))
             && let Some(original) = self.local_move.read_original(key, part).await
         {
             return Ok(original);

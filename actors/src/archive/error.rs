@@ -12,9 +12,13 @@ pub enum ArchiveError {
     /// An object is corrupt, missing or of a newer format. Retrying does not help.
     #[error("{key}: {}: {reason}", reason.as_str())]
     Corrupt { key: String, reason: FormatError },
-    /// The object store failed or rejected a request, or a segment has an [unknown codec](Self::is_unknown_codec).
-    #[error("{}", describe_bucket_error(key, error))]
+    /// The object store failed or rejected a request.
+    #[error("object store request for {key} failed: {error}")]
     Bucket { key: String, error: BlobError },
+    /// A segment was written with a [`Codec`](crate::model::archive::Codec) that this node does not have. Like one in cold storage,
+    /// it is intact, so it must not take the paths of a corrupt one, which give up on its hooks.
+    #[error("{key}: {}: {codec}", UnknownCodec::CODE)]
+    UnknownCodec { key: String, codec: UnknownCodec },
     #[error(transparent)]
     Store(#[from] KvError),
     /// A row of the local store cannot be decoded. `key` is in hex.
@@ -23,19 +27,6 @@ pub enum ArchiveError {
     /// The operation did not finish, and may succeed if repeated.
     #[error("{0}")]
     Interrupted(&'static str),
-}
-
-/// Returns the message of an error that [`ArchiveError::unknown_codec`] has built.
-fn unknown_codec_message(error: &BlobError) -> Option<&str> {
-    let BlobError::Misconfigured(message) = error else { return None };
-    message.starts_with(UnknownCodec::CODE).then_some(message)
-}
-
-fn describe_bucket_error(key: &str, error: &BlobError) -> String {
-    match unknown_codec_message(error) {
-        Some(message) => format!("{key}: {message}"),
-        None => format!("object store request for {key} failed: {error}"),
-    }
 }
 
 impl ArchiveError {
@@ -47,10 +38,8 @@ impl ArchiveError {
         Self::Bucket { key: key.to_owned(), error }
     }
 
-    /// This enum cannot grow. Like one in cold storage, such a segment is intact and readable after an operator's action, so
-    /// it must not take the paths of a corrupt one, which give up on its hooks.
     pub(super) fn unknown_codec(key: &str, codec: &UnknownCodec) -> Self {
-        Self::bucket(key, BlobError::Misconfigured(format!("{}: {codec}", UnknownCodec::CODE)))
+        Self::UnknownCodec { key: key.to_owned(), codec: codec.clone() }
     }
 
     pub(super) fn segment(key: &str, error: SegmentError) -> Self {
@@ -60,9 +49,13 @@ impl ArchiveError {
         }
     }
 
-    /// Whether a segment was written with a [`Codec`](crate::model::archive::Codec) that this node does not have.
-    pub fn is_unknown_codec(&self) -> bool {
-        matches!(self, Self::Bucket { error, .. } if unknown_codec_message(error).is_some())
+    pub const fn is_unknown_codec(&self) -> bool {
+        matches!(self, Self::UnknownCodec { .. })
+    }
+
+    /// Whether an object cannot be read now, although it may be intact.
+    pub(crate) const fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Bucket { .. } | Self::UnknownCodec { .. })
     }
 
     /// Classifies the failed read of an object that should exist.
@@ -87,7 +80,7 @@ impl ArchiveError {
 
     pub(crate) fn to_last_error(&self) -> LastError {
         let of_bucket = if let Self::Bucket { error, .. } = self { Some(error) } else { None };
-        LastError::new(self, of_bucket.filter(|_| !self.is_unknown_codec()))
+        LastError::new(self, of_bucket)
     }
 
     pub(super) const fn is_missing(&self) -> bool {
@@ -114,7 +107,7 @@ pub(super) fn unless_unreadable<T>(
     result: Result<T, ArchiveError>,
 ) -> Result<ObjectResult<T>, ArchiveError> {
     match &result {
-        Err(error @ ArchiveError::Bucket { .. }) if !error.is_transient() => Ok(result),
+        Err(error) if error.is_unreadable() && !error.is_transient() => Ok(result),
         Ok(_) | Err(_) => unless_corrupt(result),
     }
 }

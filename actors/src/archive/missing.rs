@@ -107,7 +107,9 @@ impl Archive {
         // The row lacks the size of the index, so only a read shows that it is complete. One in cold storage need only exist.
         match unless_unreadable(self.bucket.index(&row.idx_key).await)? {
             Ok(_) => Ok(()),
-            Err(ArchiveError::Bucket { .. }) => self.bucket.size(&row.idx_key).await.map(drop),
+            Err(ArchiveError::Bucket { .. } | ArchiveError::UnknownCodec { .. }) => {
+                self.bucket.size(&row.idx_key).await.map(drop)
+            }
             Err(error) => Err(error),
         }
     }
@@ -157,7 +159,7 @@ impl Archive {
             let is_missing = match unless_unreadable(self.bucket.header(&row.key).await)? {
                 Ok(_) => false,
                 // A rejected request does not show whether the segment exists.
-                Err(ArchiveError::Bucket { .. }) => was_missing,
+                Err(ArchiveError::Bucket { .. } | ArchiveError::UnknownCodec { .. }) => was_missing,
                 Err(error) => error.is_missing(),
             };
             if !is_missing {

@@ -144,7 +144,9 @@ impl Archive {
         &self,
         result: Result<T, ArchiveError>,
     ) -> Result<ObjectResult<T>, ArchiveError> {
-        if let Err(error @ ArchiveError::Bucket { key, .. }) = &result
+        if let Err(
+            error @ (ArchiveError::Bucket { key, .. } | ArchiveError::UnknownCodec { key, .. }),
+        ) = &result
             && (error.is_unknown_codec() || self.bucket.keys(key).await.is_ok())
         {
             return Ok(result);

@@ -98,7 +98,10 @@ impl ArchiveVerifier<'_> {
             Ok(object) => return Ok(Some(object)),
             Err(ArchiveError::Corrupt { key, reason }) => self.report_bad(key, reason),
             Err(error) if error.is_transient() => self.transient.keep_if_transient(error),
-            Err(ref error @ ArchiveError::Bucket { ref key, .. }) => {
+            Err(
+                ref error @ (ArchiveError::Bucket { ref key, .. }
+                | ArchiveError::UnknownCodec { ref key, .. }),
+            ) => {
                 let reason =
                     if error.is_unknown_codec() { UnknownCodec::CODE } else { "unreadable" };
                 let key = key.clone();

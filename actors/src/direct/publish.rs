@@ -85,7 +85,7 @@ impl PublishFailure {
         let is_reachable = is_throttle || matches!(outcome, Outcome::Permanent(_));
         let (error, retry_after_ms) = match outcome {
             Outcome::Ok => return None,
-            Outcome::RetryAfter { ms, reason } => (reason, ms),
+            Outcome::RetryAfter { ms, reason } | Outcome::Deferred { ms, reason } => (reason, ms),
             Outcome::Permanent(reason) | Outcome::Retry(reason) => (reason, 0),
         };
         let response = response.as_deref().and_then(response_text);

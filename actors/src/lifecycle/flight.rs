@@ -107,9 +107,7 @@ impl EventInFlight {
         let attempt = *self.attempts.get(index)?;
 
         // A deferral does not count as an attempt.
-        if let Outcome::RetryAfter { ms, .. } = outcome
-            && target.sink.is_deferral(&outcome)
-        {
+        if let Outcome::Deferred { ms, .. } = outcome {
             *self.attempts.get_mut(index)? = attempt.saturating_sub(1);
             return Some(Duration::from_millis(ms));
         }
@@ -124,7 +122,7 @@ impl EventInFlight {
             Outcome::Retry(reason) => {
                 (self.after_failure(args, target, attempt, 0, elapsed), reason)
             }
-            Outcome::RetryAfter { ms, reason } => {
+            Outcome::RetryAfter { ms, reason } | Outcome::Deferred { ms, reason } => {
                 (self.after_failure(args, target, attempt, ms, elapsed), reason)
             }
         };

@@ -198,7 +198,7 @@ impl PendingSegment {
                 }
             }
             Err(defect) => {
-                let is_corrupt = !matches!(defect, ArchiveError::Bucket { .. });
+                let is_corrupt = !defect.is_unreadable();
                 let (reason, what) = if is_corrupt {
                     (SkipReason::CorruptSegment, "a corrupt segment")
                 } else {
@@ -236,12 +236,14 @@ async fn read(
     let segments = archive.next_selected(reader, start, job, is_last_attempt).await?;
     let pending = |segment| PendingSegment { segment, undecided: BTreeSet::new(), is_begun: false };
     let mut segments: VecDeque<_> = segments.into_iter().map(pending).collect();
-    let Some(filter) = &job.payload_filter else { return Ok(SegmentsRead { total, segments }) };
+    let Some(filter) = job.payload_filter.clone() else {
+        return Ok(SegmentsRead { total, segments });
+    };
 
     let sources = args.sources.now();
     let store = args.store.clone();
     let narrowed = args.cpu.run_bulk(move || {
-        let filter = HookFilter::parse(filter).map_err(|_| "the stored filter is invalid")?;
+        let filter = HookFilter::parse(&filter).map_err(|_| "the stored filter is invalid")?;
         let matcher = HookMatcher::new(filter, Arc::clone(&sources));
         for pending in &mut segments {
             narrow(pending, &matcher, &sources, &store)?;

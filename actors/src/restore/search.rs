@@ -186,9 +186,11 @@ impl SearchPass<'_> {
             // Only the failure of a single object lets the pass continue.
             let result = match self.read(segment, state).await {
                 Ok(()) => Ok(()),
-                Err(error @ (ArchiveError::Bucket { .. } | ArchiveError::Corrupt { .. })) => {
-                    Err(error)
-                }
+                Err(
+                    error @ (ArchiveError::Bucket { .. }
+                    | ArchiveError::UnknownCodec { .. }
+                    | ArchiveError::Corrupt { .. }),
+                ) => Err(error),
                 Err(error) => return Err(error),
             };
             let Err(error) = self.bounded(state, self.archive.isolate(result)).await? else {

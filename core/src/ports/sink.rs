@@ -55,6 +55,8 @@ pub enum Outcome {
     Permanent(String),
     /// Retry after at least this many milliseconds.
     RetryAfter { ms: u64, reason: String },
+    /// The delivery has waited inside the node, and the receiver has not failed it. A throttle that does not use an attempt.
+    Deferred { ms: u64, reason: String },
     /// Retry according to the retry policy.
     Retry(String),
 }
@@ -62,7 +64,7 @@ pub enum Outcome {
 /// The circumstances of one [attempt](Sink::attempt).
 #[derive(Clone, Copy, Debug)]
 pub struct AttemptTerms<'a> {
-    /// The time at which the caller drops the attempt. A sink with a queue of its own returns a [deferral](Sink::is_deferral)
+    /// The time at which the caller drops the attempt. A sink with a queue of its own returns a [deferral](Outcome::Deferred)
     /// before then if the delivery has spent its time in that queue.
     pub deadline: Instant,
     /// The reference (`urn:ankusa:claim:...`) of the hook's checked-in body. A sink that [needs a claim](Sink::needs_claim) and
@@ -122,9 +124,10 @@ impl Outcome {
     pub fn cause_in_reason(&self) -> FailureCause {
         match self {
             Self::Ok => FailureCause::Unknown,
-            Self::Permanent(reason) | Self::RetryAfter { reason, .. } | Self::Retry(reason) => {
-                FailureCause::of_reason(reason)
-            }
+            Self::Permanent(reason)
+            | Self::RetryAfter { reason, .. }
+            | Self::Deferred { reason, .. }
+            | Self::Retry(reason) => FailureCause::of_reason(reason),
         }
     }
 }
@@ -192,12 +195,6 @@ pub trait Sink: Send + Sync + 'static {
     /// Whether this result of [`Sink::deliver`] is a throttle: the receiver is up and requests fewer deliveries. A throttle
     /// slows the sink, and does not count as a failure for its circuit breaker.
     fn is_throttle(&self, outcome: &Outcome) -> bool {
-        matches!(outcome, Outcome::RetryAfter { .. })
-    }
-
-    /// Whether this [`Outcome::RetryAfter`] is a deferral: the delivery waited inside the node, and the receiver did not
-    /// fail it. A deferral is a throttle that does not use an attempt.
-    fn is_deferral(&self, _outcome: &Outcome) -> bool {
-        false
+        matches!(outcome, Outcome::RetryAfter { .. } | Outcome::Deferred { .. })
     }
 }

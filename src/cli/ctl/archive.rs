@@ -22,7 +22,7 @@ use super::jobs::{JOB_TIMEOUT, last_line, object, request, show, successful};
 use super::render;
 use super::render::OutputShape;
 use super::reply::{elements, number};
-use super::search::{identify, print_unidentified};
+use super::search::identify;
 use super::time::TimeArg;
 
 /// The facts that `ctl hook` prints first, in this order.
@@ -106,7 +106,7 @@ impl HookArgs {
         json: bool,
     ) -> Result<Option<Self>, String> {
         let id = identify(nodes, &self.id, self.redeliver).await;
-        let id = id.inspect_err(|why| print_unidentified(why, json && !self.body))?;
+        let id = id.map_err(|why| why.report(json && !self.body))?;
         Ok(id.map(|id| Self { id, ..self.clone() }))
     }
 

@@ -18,7 +18,7 @@ use super::jobs::{object, request, show};
 use super::named::{KnownSink, SelectedNames, sinks_of};
 use super::render::{self, OutputShape};
 use super::reply::{self, elements, number};
-use super::search::{identify, print_unidentified};
+use super::search::identify;
 
 /// The fields in the tables. `--json` has all of them.
 const DELIVERY_COLUMNS: [&str; 8] =
@@ -415,7 +415,7 @@ async fn retried_hook_id(
         return Ok(args.id.clone());
     };
     let id = identify(from_ref(client), typed, true).await;
-    Ok(id.inspect_err(|why| print_unidentified(why, json))?.or_else(|| args.id.clone()))
+    Ok(id.map_err(|why| why.report(json))?.or_else(|| args.id.clone()))
 }
 
 /// Repeats the request until every row has been examined. With `json`, an error response is printed and becomes `None`.

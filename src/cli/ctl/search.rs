@@ -603,13 +603,12 @@ pub(super) async fn matching(
 }
 
 /// Returns the id of the one hook that `typed` names, after the nodes did not find it as a hook id. `None` leaves their
-/// response in effect. `must_be_unique` searches all of history instead of stopping at the first match. An error
-/// starts with its code and a colon.
+/// response in effect. `must_be_unique` searches all of history instead of stopping at the first match.
 pub(super) async fn identify(
     nodes: &[NodeClient],
     typed: &str,
     must_be_unique: bool,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, Unidentified> {
     // A provider's event id can have the form of a hook id. More often it is a hook id, which does not justify a scan.
     let as_id = HookId::parse_typed(typed);
     let extent = if as_id.is_some() {
@@ -635,27 +634,38 @@ pub(super) async fn identify(
     }
     let typed = printable(typed);
     let is_complete = matches.is_complete();
+    let ambiguous = |message| Unidentified { error: "ambiguous_id", message };
     match matches.hooks.len() {
         0 if !is_complete => Ok(None),
-        0 => Err(format!(
-            "hook_not_found: no hook has the id {typed}.\n{}",
-            matches.history_limits()
-        )),
+        0 => Err(Unidentified {
+            error: "hook_not_found",
+            message: format!("no hook has the id {typed}.\n{}", matches.history_limits()),
+        }),
         1 if must_be_unique && !is_complete => {
-            Err(format!("ambiguous_id: {typed} may name another hook too; use the full id"))
+            Err(ambiguous(format!("{typed} may name another hook too; use the full id")))
         }
         1 => Ok(matches.hooks.into_keys().next()),
-        _ => Err(format!(
-            "ambiguous_id: {typed} names several hooks; use the id of one:\n{}",
+        _ => Err(ambiguous(format!(
+            "{typed} names several hooks; use the id of one:\n{}",
             matches.table().trim_end()
-        )),
+        ))),
     }
 }
 
-/// With `json`, prints an error of [`identify`] as a node would send it.
-pub(super) fn print_unidentified(why: &str, json: bool) {
-    if json && let Some((error, message)) = why.split_once(": ") {
-        print_remark(&format!("{}\n", json!({"error": error, "message": message})));
+/// An error of [`identify`], with the fields of a node's error.
+pub(super) struct Unidentified {
+    error: &'static str,
+    message: String,
+}
+
+impl Unidentified {
+    /// Returns the error's text. With `json`, also prints it as a node would send it.
+    pub(super) fn report(self, json: bool) -> String {
+        let Self { error, message } = self;
+        if json {
+            print_remark(&format!("{}\n", json!({"error": error, "message": message})));
+        }
+        format!("{error}: {message}")
     }
 }
 

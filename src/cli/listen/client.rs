@@ -128,7 +128,7 @@ impl QueueClient {
             Some(Outcome::Ok) => json!({"Outcome": "delivered"}),
             Some(Outcome::Permanent(reason)) => json!({"Outcome": "permanent", "Error": reason}),
             Some(Outcome::Retry(reason)) => json!({"Outcome": "retry", "Error": reason}),
-            Some(Outcome::RetryAfter { ms, reason }) => {
+            Some(Outcome::RetryAfter { ms, reason } | Outcome::Deferred { ms, reason }) => {
                 json!({"Outcome": "retry", "Error": reason, "RetryAfterMs": ms})
             }
         };

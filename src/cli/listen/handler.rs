@@ -68,6 +68,7 @@ impl WorkerClient {
             Outcome::Ok
             | Outcome::Permanent(_)
             | Outcome::RetryAfter { .. }
+            | Outcome::Deferred { .. }
             | Outcome::Retry(_) => Ok(attempted),
         }
     }

@@ -20,9 +20,9 @@ impl AttemptLine<'_> {
         match &self.attempted.outcome {
             Outcome::Ok => ("delivered", None),
             Outcome::Permanent(reason) => ("rejected", Some(reason.as_str())),
-            Outcome::Retry(reason) | Outcome::RetryAfter { reason, .. } => {
-                ("failed", Some(reason.as_str()))
-            }
+            Outcome::Retry(reason)
+            | Outcome::RetryAfter { reason, .. }
+            | Outcome::Deferred { reason, .. } => ("failed", Some(reason.as_str())),
         }
     }
 

@@ -235,9 +235,9 @@ async fn flush(
     Fields::read(query.as_deref(), &[])?;
     api.admin.writable_archive().map_err(failed)?;
     Ok(stream_job(|report| async move {
-        let handles = &api.admin.handles;
+        let admin = &api.admin;
         let entry = Entry::new("archive.flush", "archive");
-        handles.audit.run(entry, handles.archive.flush(&report)).await
+        admin.audit.run(entry, admin.archive.flush(&report)).await
     }))
 }
 
@@ -268,10 +268,10 @@ async fn prune(
     }
 
     Ok(stream_job(|report| async move {
-        let handles = &api.admin.handles;
-        let pruned = handles.archive.prune(Prune { before_ms, is_dry_run, report });
+        let admin = &api.admin;
+        let pruned = admin.archive.prune(Prune { before_ms, is_dry_run, report });
         let entry = Entry::new("archive.prune", "archive").detail(json!({"until": until_ms}));
-        if is_dry_run { pruned.await } else { handles.audit.run(entry, pruned).await }
+        if is_dry_run { pruned.await } else { admin.audit.run(entry, pruned).await }
     }))
 }
 
@@ -294,15 +294,15 @@ async fn reconcile(
     let detail = json!({"node": fields.text("node"), "all": matches!(filter, NodeFilter::All)});
     let entry = Entry::new("archive.reconcile", "archive").detail(detail);
     Ok(stream_job(|report| async move {
-        let handles = &api.admin.handles;
+        let admin = &api.admin;
         let job = async {
-            archive.reconcile(&handles.archive, &filter, &report).await?;
+            archive.reconcile(&admin.archive, &filter, &report).await?;
             match filter {
                 NodeFilter::Own | NodeFilter::All => archive.check_complete(&report).await,
                 NodeFilter::Named(_) => Ok(()),
             }
         };
-        handles.audit.run(entry, job).await
+        admin.audit.run(entry, job).await
     }))
 }
 
@@ -351,9 +351,7 @@ fn explain(error: &ArchiveError) -> (StatusCode, Value) {
             StatusCode::INTERNAL_SERVER_ERROR,
             json!({"error": "corrupt_value", "family": family, "key": key, "reason": reason}),
         ),
-        ArchiveError::Bucket { .. } if error.is_unknown_codec() => {
-            unavailable("archive_unavailable", error.to_string())
-        }
+        ArchiveError::UnknownCodec { .. } => unavailable("archive_unavailable", error.to_string()),
         ArchiveError::Bucket { error: cause, .. } => {
             unavailable("archive_unavailable", format!("{error}; {}", what_to_do(cause)))
         }

@@ -12,7 +12,6 @@ use async_trait::async_trait;
 use tokio::time::Instant;
 
 use super::publisher::Publisher;
-use super::wait::DEFERRED;
 use super::{ErrorClass, Message, PublishError};
 
 pub(in crate::sinks) struct BrokerSink {
@@ -84,6 +83,9 @@ impl BrokerSink {
             ErrorClass::Throttled => {
                 Outcome::RetryAfter { ms: throttle_ms(attempt, rand::random()), reason }
             }
+            ErrorClass::Deferred => {
+                Outcome::Deferred { ms: throttle_ms(attempt, rand::random()), reason }
+            }
             ErrorClass::Transient => Outcome::Retry(reason),
         }
     }
@@ -109,11 +111,6 @@ impl Sink for BrokerSink {
 
     async fn attempt(&self, delivery: &Delivery, terms: AttemptTerms<'_>) -> Attempted {
         Attempted::from((self.publish(delivery, terms.claim, Some(terms.deadline)).await, None))
-    }
-
-    fn is_deferral(&self, outcome: &Outcome) -> bool {
-        let Outcome::RetryAfter { reason, .. } = outcome else { return false };
-        reason.split_once(": ").is_some_and(|(_kind, cause)| cause.starts_with(DEFERRED))
     }
 
     fn inline_max_bytes(&self) -> Option<usize> {

@@ -205,8 +205,7 @@ async fn tenants_take_turns_in_a_batch_and_a_full_queue_defers() {
     let mut attempts: Vec<_> = (1..=5).map(|number| rig.deliver("a", number)).collect();
     rig.deliver("b", 11);
     let refused = attempts.pop().unwrap().await.unwrap();
-    assert!(rig.sink.is_deferral(&refused));
-    let Outcome::RetryAfter { ms: 1..=500, reason } = refused else { panic!() };
+    let Outcome::Deferred { ms: 1..=500, reason } = refused else { panic!() };
     assert!(reason.contains("batch_queue_full"), "{reason}");
 
     first.send(Ok(())).unwrap();
@@ -258,7 +257,10 @@ async fn messages_behind_a_working_broker_are_sent_or_deferred_and_those_behind_
     assert!(rig.request().await.is_none());
     let outcomes = futures_util::future::try_join_all(attempts).await.unwrap();
     assert_eq!(outcomes[..7], vec![Outcome::Ok; 7]);
-    assert!(outcomes[7..].iter().all(|outcome| rig.sink.is_deferral(outcome)), "{outcomes:?}");
+    assert!(
+        outcomes[7..].iter().all(|outcome| matches!(outcome, Outcome::Deferred { .. })),
+        "{outcomes:?}"
+    );
 
     for attempt in [10, 11].map(|number| rig.deliver("a", number)) {
         assert!(matches!(attempt.await.unwrap(), Outcome::Retry(_)));
@@ -282,5 +284,5 @@ async fn only_responses_to_earlier_messages_extend_the_timeout_of_one_that_was_s
     assert!(hanging.0.is_finished());
     assert!(matches!(hanging.0.await.unwrap(), Outcome::Retry(_)));
     expired.1.send(Err(PublishError::transient("expired in the library's queue"))).unwrap();
-    assert!(rig.sink.is_deferral(&expired.0.await.unwrap()));
+    assert!(matches!(expired.0.await.unwrap(), Outcome::Deferred { .. }));
 }

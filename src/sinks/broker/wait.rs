@@ -16,9 +16,6 @@ use tokio::time::{Instant, timeout_at};
 use super::publisher::PublisherSettings;
 use super::{ErrorClass, PublishError, Published};
 
-/// The start of a deferral's reason.
-pub(super) const DEFERRED: &str = "deferred: ";
-
 /// A deferral is returned this long before the caller's deadline, so that the caller's timer does not fire first.
 const MARGIN: Duration = Duration::from_millis(50);
 
@@ -27,7 +24,7 @@ const RESOLUTION: Duration = Duration::from_millis(10);
 const MAX_RESPONSES: usize = 8_192;
 
 pub(in crate::sinks) fn deferred(reason: &str) -> PublishError {
-    PublishError::throttled(format!("{DEFERRED}{reason}"))
+    PublishError { class: ErrorClass::Deferred, reason: format!("deferred: {reason}") }
 }
 
 /// The latest evidence that the broker is working.

@@ -10,10 +10,8 @@ use crate::model::sink_spec::FAILURE_STATUSES;
 use crate::ports::{DeliveryResult, Outcome, Sink};
 
 impl AttemptResult {
-    pub(super) fn of(sink: &dyn Sink, outcome: Outcome) -> Self {
-        if let Outcome::RetryAfter { ms, .. } = outcome
-            && sink.is_deferral(&outcome)
-        {
+    pub(super) fn of(outcome: Outcome) -> Self {
+        if let Outcome::Deferred { ms, .. } = outcome {
             return Self::Deferred { wait_ms: ms };
         }
         Self::Returned(outcome)
@@ -42,7 +40,7 @@ impl AttemptResult {
             }
             Self::Returned(outcome) if sink.is_throttle(outcome) => SinkSignal::Throttled(None),
             Self::Returned(Outcome::Retry(_)) => SinkSignal::Failed(FailureKind::of(cause, took)),
-            Self::Returned(Outcome::RetryAfter { .. }) => {
+            Self::Returned(Outcome::RetryAfter { .. } | Outcome::Deferred { .. }) => {
                 // The hook has to wait for its `Retry-After`, so it cannot return to the queue.
                 let kind = FailureKind::of(cause, took);
                 SinkSignal::Failed(if kind.is_of_sink() { FailureKind::Unknown } else { kind })

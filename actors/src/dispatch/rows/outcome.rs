@@ -229,9 +229,9 @@ impl OutcomeRules {
             | AttemptResult::NotAwaited
             | AttemptResult::Deferred { .. } => return None,
             AttemptResult::Returned(Outcome::Permanent(reason)) => (Next::GiveUp, reason.clone()),
-            AttemptResult::Returned(Outcome::RetryAfter { ms, reason }) => {
-                (retry(*ms), reason.clone())
-            }
+            AttemptResult::Returned(
+                Outcome::RetryAfter { ms, reason } | Outcome::Deferred { ms, reason },
+            ) => (retry(*ms), reason.clone()),
             AttemptResult::Returned(Outcome::Retry(reason)) => (retry(0), reason.clone()),
             AttemptResult::TimedOut => {
                 let timeout_ms = millis(self.timeouts.of(done.job.target.policy));

@@ -86,7 +86,7 @@ fn signal_of(verdict: &Verdict, lease: Option<&PullLease>) -> SinkSignal {
             SinkSignal::Throttled(Some(Duration::from_millis(*ms)))
         }
         (Outcome::Retry(_), Some(429)) => SinkSignal::Throttled(None),
-        (Outcome::Retry(_) | Outcome::RetryAfter { .. }, _) => {
+        (Outcome::Retry(_) | Outcome::RetryAfter { .. } | Outcome::Deferred { .. }, _) => {
             let took = lease.map(|lease| lease.began.elapsed());
             SinkSignal::Failed(FailureKind::of(cause_of(verdict), took.unwrap_or_default()))
         }

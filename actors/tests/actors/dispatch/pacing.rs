@@ -182,7 +182,7 @@ async fn a_sink_has_its_own_retry_schedule_which_survives_a_restart() {
 async fn a_deferral_uses_no_attempt_and_does_not_open_the_breaker() {
     let mut world = World::new(&[1]);
     (world.dispatch.retry.max_attempts, world.dispatch.breaker_failures) = (1, 1);
-    let deferral = Outcome::RetryAfter { ms: 100, reason: "deferred".to_owned() };
+    let deferral = Outcome::Deferred { ms: 100, reason: "deferred".to_owned() };
     world.probe().script.answer([deferral.clone(), deferral]);
     let node = world.start().await;
     world.send_many(&node, 0, "acme", 1).await;

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
-use ankusa_actors::dispatch::{DispatchConfig, DispatchSnapshot};
+use ankusa_actors::dispatch::{DispatchConfig, DispatchSnapshot, RetryConfig};
 use ankusa_actors::edge::Routing;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -106,10 +105,6 @@ impl Sink for Probe {
 
     fn policy(&self) -> SinkPolicy {
         *self.policy.lock().unwrap()
-    }
-
-    fn is_deferral(&self, outcome: &Outcome) -> bool {
-        matches!(outcome, Outcome::RetryAfter { reason, .. } if reason == "deferred")
     }
 
     fn inline_max_bytes(&self) -> Option<usize> {
@@ -223,7 +218,10 @@ impl World {
             clock,
             entropy: Arc::new(SimEntropy::seeded(7)),
             events: Arc::default(),
-            dispatch: DispatchConfig::default(),
+            dispatch: DispatchConfig {
+                retry: RetryConfig::plain_backoff(),
+                ..DispatchConfig::default()
+            },
             roles: Roles { edge: true, dispatch: true, storage: false },
             options: NodeOptions::default(),
             routing: Routing::Path,

@@ -131,7 +131,7 @@ pub fn hook(source: &str, body: &str, secret: &str) -> RequestHead {
 pub async fn respond(addresses: &Addresses, head: RequestHead, body: &str) -> Answer {
     match addresses.ingest.begin(&head) {
         Ok(admitted) => {
-            addresses.receiver.receive(admitted, head, body.to_owned().into()).await.answer
+            addresses.receiver().receive(admitted, head, body.to_owned().into()).await.answer
         }
         Err(outgoing) => outgoing.answer,
     }
@@ -147,6 +147,7 @@ async fn consume(dispatch: DispatchHandle, ledger: Ledger) {
                 _ if ledger.mood(SOURCES[2]) == Mood::Returns => Verdict::Return,
                 outcome @ (Outcome::Retry(_)
                 | Outcome::RetryAfter { .. }
+                | Outcome::Deferred { .. }
                 | Outcome::Permanent(_)) => {
                     Verdict::Report(Report { outcome, status: None, response: None })
                 }
@@ -234,6 +235,10 @@ impl World {
         }
     }
 
+    pub fn addresses(&self) -> &Addresses {
+        self.process.node().addresses()
+    }
+
     pub fn admin(&self) -> Admin {
         self.process.node().handles().admin.clone()
     }
@@ -256,7 +261,7 @@ impl World {
     pub fn send(&mut self, source: &'static str, key: Option<&str>) {
         self.sent += 1;
         let body = key.map_or(format!("hook-{}", self.sent), |key| format!("{key}-{source}"));
-        let (addresses, ledger) = (self.admin().addresses, self.ledger.clone());
+        let (addresses, ledger) = (self.addresses().clone(), self.ledger.clone());
         let head = hook(source, &body, SECRETS[0]);
         let late_after = self.bench.options.health.late_after;
         self.clients.spawn(async move {
@@ -281,7 +286,7 @@ impl World {
         let mark = self.bench.sources.get(source).unwrap().verifier.test_mark(body.as_bytes());
         let mut head = hook(source, &body, SECRETS[0]);
         head.headers.push(("x-ankusa-test".into(), mark.into()));
-        assert_eq!(respond(&self.admin().addresses, head, &body).await.status(), Some(201));
+        assert_eq!(respond(self.addresses(), head, &body).await.status(), Some(201));
         self.ledger.count("test hook", &format!("{body} for {source}"));
     }
 
@@ -293,12 +298,12 @@ impl World {
         if source == SOURCES[2] || chance.one_in(3) {
             head.path = chance.pick(&[format!("{}/x", head.path), "/webhooks/other".to_owned()]);
         }
-        assert_ne!(respond(&self.admin().addresses, head, &body).await.status(), Some(201));
+        assert_ne!(respond(self.addresses(), head, &body).await.status(), Some(201));
     }
 
     /// Sends the requests of a scanner that knows the source's URL. Scans page as a long run, unless a real hook separates them.
     pub async fn scan(&self, source: &str, chance: &mut Chance) {
-        let (addresses, path) = (self.admin().addresses, format!("/webhooks/{source}"));
+        let (addresses, path) = (self.addresses().clone(), format!("/webhooks/{source}"));
         self.ledger.count("scan", &format!("a scanner tries {source}"));
         // A separate sequence, so that the default seeds still reach their rare cases.
         let mut own = Chance(!chance.0);

@@ -147,7 +147,7 @@ async fn attempt(shared: &SharedRunner, started: StartedItem<DeliveryJob>, timer
             response.cause = attempted.failure_cause();
             response.text = attempted.response.as_deref().and_then(response_text);
             reply = attempted.reply;
-            AttemptResult::of(&*sink, attempted.outcome)
+            AttemptResult::of(attempted.outcome)
         }
         Some(Err(_panic)) => AttemptResult::Panicked,
         None => AttemptResult::TimedOut,

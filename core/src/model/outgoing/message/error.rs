@@ -15,6 +15,8 @@ pub enum ErrorClass {
     Config,
     /// The broker is up and requests fewer messages. The delivery is retried after [`throttle_ms`].
     Throttled,
+    /// The message has waited behind others in the node. Like a throttle, but it uses no attempt.
+    Deferred,
     /// The delivery is retried according to the retry policy.
     Transient,
 }
