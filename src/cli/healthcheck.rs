@@ -6,11 +6,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use hyper::{Method, StatusCode};
-use tokio::net::{TcpStream, UnixStream};
+use hyper::header::HOST;
+use hyper::{Request, StatusCode};
+use reqwest::Body;
 
 use super::ctl::socket;
-use super::http::{RequestError, send_empty};
+use super::http::{self, RequestError};
 use super::{ConfigFile, print_error, run_to_completion};
 use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
 use crate::node::boot::origin::{self, Origin};
@@ -90,23 +91,13 @@ fn select_target(file: &ConfigFile) -> Result<ProbeTarget, ConfigErrors> {
 }
 
 async fn get_ready(target: ProbeTarget) -> Result<StatusCode, RequestError> {
-    let response = match target {
-        ProbeTarget::Port(address) => {
-            let connection = connected(TcpStream::connect(address)).await?;
-            send_empty(connection, Method::GET, "/ready", TIMEOUT).await?
-        }
+    let (client, base_url) = match target {
+        ProbeTarget::Port(address) => (http::client(), format!("http://{address}")),
         ProbeTarget::Socket(path) => {
-            let connection = connected(UnixStream::connect(path)).await?;
-            send_empty(connection, Method::GET, "/ready", TIMEOUT).await?
+            (http::client().unix_socket(path), "http://localhost".to_owned())
         }
     };
-    Ok(response.status())
-}
-
-async fn connected<T>(
-    connecting: impl Future<Output = std::io::Result<T>>,
-) -> Result<T, RequestError> {
-    let connected = tokio::time::timeout(TIMEOUT, connecting).await;
-    let connected = connected.map_err(|_| RequestError::Timeout(TIMEOUT))?;
-    connected.map_err(|error| RequestError::Broken(error.to_string()))
+    let request = Request::get("/ready").header(HOST, "localhost").body(Body::default());
+    let request = request.map_err(|error| RequestError::Invalid(error.to_string()))?;
+    Ok(http::send(client, &base_url, request, TIMEOUT).await?.status())
 }

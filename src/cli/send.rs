@@ -1,5 +1,6 @@
 //! `ankusa send`: posts a signed test hook to a source of a node. With `--to`, [`handler`] runs the command.
 
+mod connection;
 mod deliveries;
 mod handler;
 mod proxy_headers;
@@ -21,19 +22,20 @@ use ankusa_actors::model::subpath::Subpath;
 use bytes::Bytes;
 use clap::Args;
 use http_body_util::Full;
-use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{Request, Response, StatusCode};
+use reqwest::Body;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UnixStream};
 use url::{Position, Url, form_urlencoded};
 
+use self::connection::send_request;
 pub(super) use self::recorded::{is_blank, is_recorded};
 use super::arguments::invalid;
 use super::check_config::sample;
 use super::ctl::socket;
-use super::http::{read_body, send_request};
+use super::http::read_body;
 use super::{ConfigFile, print_error, print_result, try_to_completion};
 use crate::config::urls::{self, reachable};
 use crate::config::{Config, Environment, HttpConfig, Needs, ProviderTable, bounded};
@@ -422,7 +424,7 @@ async fn exchange(
     http: &HttpConfig,
     ca_file: Option<PathBuf>,
     request: Request<Full<Bytes>>,
-) -> Result<Response<Incoming>, String> {
+) -> Result<Response<Body>, String> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let stream = TcpStream::connect((host, url.port_or_known_default().unwrap_or_default())).await;
     let mut stream = stream.map_err(|error| format!("{error}; is the node running?"))?;

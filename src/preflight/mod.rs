@@ -208,7 +208,10 @@ mod tests {
         let errors =
             Config::checked(Needs::Store, text, TextOrigin::Named("test"), &Environment::default())
                 .err();
-        let expected = ConfigError::at("sources.a.sinks[0].sasl.mechanism", "${M} is not set");
+        let expected = ConfigError::Unset {
+            key: "sources.a.sinks[0].sasl.mechanism".into(),
+            variable: "M".into(),
+        };
         assert_eq!(errors, Some(ConfigErrors::from(expected)));
     }
 }

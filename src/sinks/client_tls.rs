@@ -22,6 +22,10 @@ impl ClientTls {
         TlsClient::new(files, trust).map(Self)
     }
 
+    pub(crate) async fn config(&self) -> rustls::ClientConfig {
+        rustls::ClientConfig::clone(&*self.0.config().await)
+    }
+
     /// Performs the handshake on `stream`, and verifies the peer's certificate for the host of `url`.
     pub(crate) async fn connect(
         &self,

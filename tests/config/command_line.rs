@@ -348,7 +348,7 @@ fn the_health_check_asks_the_port_hooks_arrive_on_else_the_admin_port_else_the_s
 
     let (code, _, err) = health(control);
     assert_eq!(code, Some(1));
-    assert!(err.starts_with("not ready: the connection broke: "), "{err}");
+    assert!(err.starts_with("not ready: cannot connect: "), "{err}");
 }
 
 #[test]

@@ -117,7 +117,7 @@ async fn init_warns_about_another_data_directory_or_store_and_quotes_its_command
         let written = run(command).await;
         let found = ["ANKUSA_DATA_DIR", "already has a store"].map(|it| written.err.contains(it));
         assert_eq!(found, [is_unusual; 2], "{written:?}");
-        assert_eq!(written.out.contains(r"start --config 'it'\''s.yml' &"), is_unusual);
+        assert_eq!(written.out.contains(r#"start --config "it's.yml" &"#), is_unusual);
     }
 }
 
@@ -314,7 +314,7 @@ async fn send_puts_the_event_type_where_the_source_reads_it_and_keeps_the_body()
         (&["header", "--body", given, "--socket", &socket], given),
         (&["json", "--body", given, "--key", "k"], r#"{"all":[{"kind":"a b"}],"n":1.1,"id":"k"}"#),
         (&["form"], "kind=a+b"),
-        (&["query", "--body", "[]"], "[]"),
+        (&["query", "--body", "[1]"], "[1]"),
     ] {
         let sent = send(&node, &[args, &["--type", "a b", "--header", "X-More: 1"]].concat()).await;
         assert_eq!(sent.code, Some(0), "{sent:?}");

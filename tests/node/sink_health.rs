@@ -75,9 +75,12 @@ async fn a_failure_is_shown_with_its_sink_and_response_and_a_retry_delivers_it()
     );
     let listed =
         ctl(&node, &["deliveries", "--state", "dead", "--source", "demo", "--limit", "7"]).await;
+    // Only a hook's own route says what a delivery waits for.
+    let mut dead = dead.clone();
+    dead.as_object_mut().unwrap().retain(|field, _| !field.starts_with("wait"));
     assert_eq!(
         (&listed["deliveries"][0], listed["deliveries"].as_array().unwrap().len()),
-        (dead, 7)
+        (&dead, 7)
     );
     assert!(node.ctl(&["sinks"]).await.out.contains("last response to demo http:1: no order_id"));
     sampled(&node, r#"ankusa_sink_backlog{source_id="demo",sink_id="billing"} 30"#).await;

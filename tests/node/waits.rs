@@ -15,7 +15,7 @@ async fn start(worker: &Worker, key: &str, value: Value) -> TestNode {
 }
 
 #[tokio::test]
-async fn ctl_hook_names_the_limit_and_the_route_does_so_only_on_request() {
+async fn ctl_hook_and_its_route_name_the_limit() {
     let worker = Worker::start(Answer::status(200)).await;
     let node = start(&worker, "rate_limit", json!({"rate": 0.000_278})).await;
     node.accepted(b"first").await;
@@ -29,12 +29,10 @@ async fn ctl_hook_names_the_limit_and_the_route_does_so_only_on_request() {
     let after_sink = text.lines().skip_while(|line| !line.starts_with("sink ")).nth(1).unwrap();
     assert!(after_sink.starts_with("wait ") && after_sink.ends_with(reason), "{text}");
 
-    let hook = node.ctl(&["--json", "hook", &id]).await.value();
-    let mut delivery = hook["deliveries"][0].as_object().unwrap().clone();
-    assert!(delivery.remove("wait").unwrap().as_str().unwrap().ends_with(reason));
-    assert!(delivery.remove("wait_until").unwrap().as_u64() > hook["received_at"].as_u64());
-    let plain = node.admin(&format!("/v1/hooks/{id}")).await.value();
-    assert_eq!(plain["deliveries"], json!([delivery]));
+    let hook = node.admin(&format!("/v1/hooks/{id}")).await.value();
+    let delivery = &hook["deliveries"][0];
+    assert!(delivery["wait"].as_str().unwrap().ends_with(reason));
+    assert!(delivery["wait_until"].as_u64() > hook["received_at"].as_u64());
 }
 
 #[tokio::test]

@@ -8,9 +8,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use hyper::{Method, Response, StatusCode};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use reqwest::Body;
 use serde_json::{Map, Value, json};
 
 use super::super::{print_error, print_remark, print_result};
@@ -110,7 +110,7 @@ impl HookArgs {
         Ok(id.map(|id| Self { id, ..self.clone() }))
     }
 
-    async fn send(&self, client: &NodeClient) -> Result<Response<Incoming>, String> {
+    async fn send(&self, client: &NodeClient) -> Result<Response<Body>, String> {
         let (method, target) = if self.redeliver {
             (Method::POST, self.target("/redeliver"))
         } else if self.body {
@@ -329,7 +329,7 @@ async fn prune_plan(client: &NodeClient, target: &str) -> Result<ActionPlan, Str
 /// Reads a job's progress lines, draws a bar if standard error is a terminal, and returns the last line. A flush counts
 /// hooks up to `pending`; the other jobs count days.
 async fn follow(
-    response: Response<Incoming>,
+    response: Response<Body>,
     pending: Option<u64>,
 ) -> Result<Map<String, Value>, String> {
     let unit = if pending.is_some() { "hooks" } else { "days" };

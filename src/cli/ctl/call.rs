@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use http_body_util::BodyExt;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response, StatusCode};
+use reqwest::Body;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use url::form_urlencoded::{Serializer, byte_serialize};
@@ -104,7 +104,7 @@ impl ApiCall {
         Self { on_ok, ..self }
     }
 
-    async fn read(&self, response: Response<Incoming>) -> Result<(StatusCode, Bytes), String> {
+    async fn read(&self, response: Response<Body>) -> Result<(StatusCode, Bytes), String> {
         let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
         if status == StatusCode::OK {
             (self.on_ok)(&body);
@@ -113,17 +113,17 @@ impl ApiCall {
     }
 
     /// Sends the request and returns the response head.
-    pub(super) async fn send(&self, client: &NodeClient) -> Result<Response<Incoming>, String> {
+    pub(super) async fn send(&self, client: &NodeClient) -> Result<Response<Body>, String> {
         let mut request = Request::builder().method(&self.method).uri(&self.target);
         if let Some(preference) = self.preference {
             request = request.header("prefer", preference);
         }
         let request = match &self.body {
             Some(body) => {
-                let body = Full::new(Bytes::from(body.to_string()));
+                let body = Body::from(body.to_string());
                 request.header(CONTENT_TYPE, "application/json").body(body)
             }
-            None => request.body(Full::default()),
+            None => request.body(Body::default()),
         };
         let request = request.map_err(|error| error.to_string())?;
         client.send(request, self.timeout).await
@@ -158,7 +158,7 @@ impl ApiCall {
     /// Prints the response to this request.
     pub(super) async fn print(
         &self,
-        response: Response<Incoming>,
+        response: Response<Body>,
         json: bool,
     ) -> Result<ExitCode, String> {
         if response.status() == StatusCode::OK && self.shape == OutputShape::Lines {
@@ -187,11 +187,11 @@ impl ApiCall {
 }
 
 /// Streams a response body to standard output.
-pub(super) async fn stream(response: Response<Incoming>) -> Result<ExitCode, RequestError> {
+pub(super) async fn stream(response: Response<Body>) -> Result<ExitCode, RequestError> {
     let mut body = response.into_body();
     let mut out = Stdout::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| RequestError::Broken(error.to_string()))?;
+        let frame = frame.map_err(|error| RequestError::broken(&error))?;
         if let Some(data) = frame.data_ref()
             && out.write_all(data).inspect_err(report_write_error).is_err()
         {

@@ -1,53 +1,54 @@
 //! The connection to one node: its control socket, or its admin port.
 
-use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper::body::{Body, Incoming};
-use hyper::header::{HOST, HeaderValue};
 use hyper::{Method, Request, Response};
+use reqwest::Body;
 
-use super::super::http::send_request;
+use super::super::http::{self, RequestError};
 use super::remote::RemoteNode;
 use super::socket;
 
-pub(super) enum NodeClient {
+pub(in crate::cli) enum NodeClient {
     Socket(PathBuf),
     Remote(Box<RemoteNode>),
 }
 
 impl NodeClient {
     /// Sends `request`, whose URI is a path and a query, on a new connection and returns the response head.
-    pub(super) async fn send<B>(
+    pub(in crate::cli) async fn send(
         &self,
-        mut request: Request<B>,
+        request: Request<Body>,
         limit: Duration,
-    ) -> Result<Response<Incoming>, String>
-    where
-        B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
-    {
+    ) -> Result<Response<Body>, String> {
         match self {
             Self::Socket(path) => {
-                request.headers_mut().insert(HOST, HeaderValue::from_static("localhost"));
-                let response = send_request(socket::connect(path).await?, request, limit).await;
-                response.map_err(|error| error.to_string())
+                let client = http::client().unix_socket(path.as_path());
+                http::send(client, "http://localhost", request, limit).await.map_err(|error| {
+                    match error {
+                        RequestError::Connect(cause) => {
+                            socket::connect_error(&path.display().to_string(), &cause)
+                        }
+                        RequestError::Timeout(_)
+                        | RequestError::Broken(_)
+                        | RequestError::Invalid(_) => error.to_string(),
+                    }
+                })
             }
             Self::Remote(remote) => remote.send(request, limit).await,
         }
     }
 
     /// Sends a request without a body.
-    pub(super) async fn send_empty(
+    pub(in crate::cli) async fn send_empty(
         &self,
         method: Method,
         target: &str,
         limit: Duration,
-    ) -> Result<Response<Incoming>, String> {
-        let request = Request::builder().method(method).uri(target).body(Full::<Bytes>::default());
+    ) -> Result<Response<Body>, String> {
+        let request = Request::builder().method(method).uri(target).body(Body::default());
         self.send(request.map_err(|error| error.to_string())?, limit).await
     }
 }

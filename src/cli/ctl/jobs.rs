@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use hyper::{Method, Response};
+use reqwest::Body;
 use serde_json::{Map, Value};
 
 use super::super::http::read_body;
@@ -23,15 +23,15 @@ pub(super) async fn request(
     method: Method,
     target: &str,
     json: bool,
-) -> Result<Option<Response<Incoming>>, String> {
+) -> Result<Option<Response<Body>>, String> {
     successful(client.send_empty(method, target, JOB_TIMEOUT).await?, json).await
 }
 
 /// Handles an error response as [`request`] does.
 pub(super) async fn successful(
-    response: Response<Incoming>,
+    response: Response<Body>,
     json: bool,
-) -> Result<Option<Response<Incoming>>, String> {
+) -> Result<Option<Response<Body>>, String> {
     let status = response.status();
     if status.is_success() {
         return Ok(Some(response));
@@ -45,7 +45,7 @@ pub(super) async fn successful(
 }
 
 /// Reads the body of a response as a JSON object.
-pub(super) async fn object(response: Response<Incoming>) -> Result<Map<String, Value>, String> {
+pub(super) async fn object(response: Response<Body>) -> Result<Map<String, Value>, String> {
     let (_, body) = read_body(response).await.map_err(|error| error.to_string())?;
     parse(&body)
 }
@@ -66,7 +66,7 @@ pub(super) fn show(object: Map<String, Value>, json: bool) -> ExitCode {
 
 /// Reads a job's lines and returns the last, which has `done` or `error`. `draw` gets each earlier line.
 pub(super) async fn last_line(
-    response: Response<Incoming>,
+    response: Response<Body>,
     draw: impl Fn(&Map<String, Value>),
 ) -> Result<Map<String, Value>, String> {
     let mut body = response.into_body();

@@ -11,7 +11,7 @@ mod blob;
 mod call;
 mod catch_up;
 mod chunked;
-mod client;
+pub(super) mod client;
 mod columns;
 mod confirm;
 mod count;

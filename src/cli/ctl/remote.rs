@@ -3,24 +3,20 @@
 //! No error quotes the token or a rejected URL, which may contain one. Redirects are not followed and proxy variables are
 //! ignored, so the token goes only to the host in the URL.
 
-use std::error::Error;
 use std::fs::File;
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ankusa_actors::model::input::{decode_text, trimmed};
 use ankusa_actors::model::sink_spec::SinkTls;
-use bytes::Bytes;
 use clap::Args;
-use hyper::body::{Body, Incoming};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use reqwest::Body;
 use url::{Position, Url};
 
-use super::super::http::send_request;
+use super::super::http::{self, RequestError};
 use super::super::print_error;
 use crate::front::api::names::LENIENT;
 use crate::front::api::route_guard::routes_endpoints;
@@ -32,9 +28,6 @@ const TOKEN_VARIABLE: &str = "ANKUSA_TOKEN";
 
 /// The most bytes read from a token file.
 const MAX_TOKEN_BYTES: u64 = 16 << 10;
-
-/// The timeout for connecting, and for the TLS handshake.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The credentials for `--url`.
 #[derive(Debug, Args)]
@@ -96,7 +89,7 @@ fn read_token(file: &Path) -> Result<String, String> {
     decode_text(&bytes).map_err(|error| format!("--token-file: {error}"))
 }
 
-pub(super) struct RemoteNode {
+pub(in crate::cli) struct RemoteNode {
     /// Its path is the prefix that a reverse proxy expects, if any.
     url: Url,
     authorization: Option<HeaderValue>,
@@ -142,14 +135,11 @@ impl RemoteNode {
         self.url.as_str().trim_end_matches('/')
     }
 
-    pub(super) async fn send<B>(
+    pub(super) async fn send(
         &self,
-        mut request: Request<B>,
+        request: Request<Body>,
         limit: Duration,
-    ) -> Result<Response<Incoming>, String>
-    where
-        B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
-    {
+    ) -> Result<Response<Body>, String> {
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
         let is_admin = serves(&admin_endpoints(), &method, &path);
@@ -159,7 +149,6 @@ impl RemoteNode {
             ));
         }
 
-        self.address(&mut request).map_err(|error| format!("--url: {error}"))?;
         let response = self.exchange(request, limit).await;
         let response = response.map_err(|error| format!("{}: {error}", self.url()))?;
 
@@ -184,42 +173,36 @@ impl RemoteNode {
         Ok(response)
     }
 
-    /// Adds the URL's path prefix, the host, the token and the preferences.
-    fn address<B>(&self, request: &mut Request<B>) -> Result<(), hyper::http::Error> {
-        let prefix = self.url.path().trim_end_matches('/');
-        *request.uri_mut() = format!("{prefix}{}", request.uri()).parse()?;
-        request.headers_mut().insert(HOST, self.url.authority().parse()?);
+    /// Adds the token and the preferences, and sends the request.
+    async fn exchange(
+        &self,
+        mut request: Request<Body>,
+        limit: Duration,
+    ) -> Result<Response<Body>, String> {
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
         if self.is_one_of_several {
             request.headers_mut().append("prefer", HeaderValue::from_static(LENIENT));
         }
-        Ok(())
-    }
 
-    async fn exchange<B>(
-        &self,
-        request: Request<B>,
-        limit: Duration,
-    ) -> Result<Response<Incoming>, String>
-    where
-        B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
-    {
-        let host = self.url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let port = self.url.port_or_known_default().unwrap_or_default();
-        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await;
-        let stream = stream.map_err(|_| "cannot connect: timed out")?;
-        let stream = stream.map_err(|error| format!("cannot connect: {error}"))?;
-
-        let Some(tls) = &self.tls else {
-            let response = send_request(stream, request, limit).await;
-            return response.map_err(|error| format!("{error}; if the port uses TLS, write https"));
+        let client = match &self.tls {
+            Some(tls) => http::client().tls_backend_preconfigured(tls.config().await),
+            None => http::client(),
         };
-        let stream = timeout(CONNECT_TIMEOUT, tls.connect(&self.url, stream)).await;
-        let stream = stream.map_err(|_| "the TLS handshake timed out")?;
-        let stream = stream.map_err(|error| format!("the TLS handshake failed: {error}"))?;
-        send_request(stream, request, limit).await.map_err(|error| error.to_string())
+        http::send(client, self.url(), request, limit).await.map_err(|error| {
+            match (&error, &self.tls) {
+                (RequestError::Broken(_) | RequestError::Timeout(_), None) => {
+                    format!("{error}; if the port uses TLS, write https")
+                }
+                (RequestError::Connect(cause), Some(_))
+                    if cause.kind() == ErrorKind::InvalidData =>
+                {
+                    format!("the TLS handshake failed: {cause}")
+                }
+                _ => error.to_string(),
+            }
+        })
     }
 }
 

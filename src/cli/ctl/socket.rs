@@ -68,7 +68,7 @@ pub(in crate::cli) async fn connect(path: &Path) -> Result<UnixStream, String> {
     connected.map_err(|error| connect_error(&path.display().to_string(), &error))
 }
 
-fn connect_error(at: &str, error: &Error) -> String {
+pub(super) fn connect_error(at: &str, error: &Error) -> String {
     let is = |kind| error.kind() == kind;
     if is(ErrorKind::NotFound) {
         format!("no control socket at {at}: is the node running? Use --socket for another path")

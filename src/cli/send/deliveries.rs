@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cli::ctl::socket;
-use crate::cli::http::{read_body, send_empty};
+use crate::cli::ctl::client::NodeClient;
+use crate::cli::http::read_body;
 use crate::cli::print_error;
 use crate::host::HostClock;
 
@@ -139,8 +139,8 @@ impl HookProgress {
 }
 
 async fn get(socket: &Path, target: &str) -> Option<(StatusCode, Bytes)> {
-    let connection = socket::connect(socket).await.ok()?;
-    read_body(send_empty(connection, Method::GET, target, WAIT).await.ok()?).await.ok()
+    let node = NodeClient::Socket(socket.to_owned());
+    read_body(node.send_empty(Method::GET, target, WAIT).await.ok()?).await.ok()
 }
 
 /// Returns `None` if the node does not respond, or if it lacks the hook and may not be the one that got it.

@@ -136,7 +136,7 @@ fn class_of(word: &str) -> Result<FailureClass, Box<dyn Error>> {
 
 /// Applies overrides such as `dispatch.retry.max_attempts=3` to the defaults, with no jitter and a first backoff of 1 s.
 fn settings(words: &[(String, String)]) -> Result<Settings, Box<dyn Error>> {
-    let retry = RetryConfig { base_ms: 1_000, jitter: false, ..RetryConfig::default() };
+    let retry = RetryConfig { base_ms: 1_000, jitter: false, ..RetryConfig::plain_backoff() };
     let dispatch = DispatchConfig { retry, ..DispatchConfig::default() };
     let mut all = json!({"dispatch": dispatch});
     for (path, value) in words {

@@ -372,7 +372,7 @@ impl Default for Settings {
                 attempt_timeout_ms: 5_000,
                 breaker_open_ms: 500,
                 breaker_max_open_ms: 2_000,
-                retry: RetryConfig { max_ms: 2_000, ..RetryConfig::default() },
+                retry: RetryConfig { max_ms: 2_000, ..RetryConfig::plain_backoff() },
                 ..DispatchConfig::default()
             },
             quarantine: QuarantineConfig::default(),

@@ -11,6 +11,7 @@ use super::super::call::with_query;
 use super::super::client::NodeClient;
 use super::super::render;
 use super::{BlobFailure, LsArgs, send_checked};
+use crate::cli::http::RequestError;
 
 pub(super) async fn run(
     client: &NodeClient,
@@ -27,7 +28,9 @@ pub(super) async fn run(
     let mut formatter = ListingFormatter { json, is_complete: false };
     let mut rest: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the listing was interrupted: {error}"))?;
+        let frame = frame.map_err(|error| {
+            format!("the listing was interrupted: {}", RequestError::broken(&error))
+        })?;
         let Ok(data) = frame.into_data() else { continue };
 
         // A frame can end within a line, which stays in `rest`.

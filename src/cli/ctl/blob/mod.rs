@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use hyper::body::Incoming;
 use hyper::{Method, Response, StatusCode};
+use reqwest::Body;
 use serde_json::{Value, json};
 
 use super::super::http::read_body;
@@ -249,11 +249,11 @@ async fn send_checked(
     client: &NodeClient,
     method: Method,
     target: &str,
-) -> Result<Response<Incoming>, BlobFailure> {
+) -> Result<Response<Body>, BlobFailure> {
     check_status(client.send_empty(method, target, RESPONSE_TIMEOUT).await?).await
 }
 
-async fn check_status(response: Response<Incoming>) -> Result<Response<Incoming>, BlobFailure> {
+async fn check_status(response: Response<Body>) -> Result<Response<Body>, BlobFailure> {
     if response.status().is_success() {
         return Ok(response);
     }
@@ -262,12 +262,12 @@ async fn check_status(response: Response<Incoming>) -> Result<Response<Incoming>
     Err(BlobFailure::ErrorResponse(status, value))
 }
 
-async fn bytes(response: Response<Incoming>) -> Result<Bytes, BlobFailure> {
+async fn bytes(response: Response<Body>) -> Result<Bytes, BlobFailure> {
     let (_, body) = read_body(response).await.map_err(|error| error.to_string())?;
     Ok(body)
 }
 
-async fn read_json(response: Response<Incoming>) -> Result<Value, BlobFailure> {
+async fn read_json(response: Response<Body>) -> Result<Value, BlobFailure> {
     let body = bytes(response).await?;
     serde_json::from_slice(&body).map_err(|error| BlobFailure::Other(error.to_string()))
 }

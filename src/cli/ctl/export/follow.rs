@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use hyper::{Method, StatusCode};
+use reqwest::Body;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -163,7 +163,7 @@ struct Follower<'a> {
     prefix: String,
     export: ExportState,
     position: String,
-    tail: Option<Incoming>,
+    tail: Option<Body>,
     /// The reason that the last request failed, which is printed already.
     outage: Option<String>,
 }
@@ -255,7 +255,7 @@ impl<'a> Follower<'a> {
 
     /// Opens the tail of all sources. With that of one quiet source, the position would fall behind the others' hooks, and
     /// the next page would have to read them from the archive.
-    async fn open_tail(&self) -> Result<Incoming, RequestFailure> {
+    async fn open_tail(&self) -> Result<Body, RequestFailure> {
         let response = self.node.send_empty(Method::GET, "/v1/tail", DEFAULT_TIMEOUT).await;
         let response = response.map_err(RequestFailure::Temporary)?;
         if response.status().is_success() {
@@ -293,7 +293,7 @@ impl<'a> Follower<'a> {
 }
 
 /// Waits for an event. Returns false if the tail ends, breaks or stays silent instead. An empty line is only a heartbeat.
-async fn next_event(tail: &mut Incoming) -> bool {
+async fn next_event(tail: &mut Body) -> bool {
     while let Ok(Some(Ok(frame))) = timeout(TAIL_SILENCE, tail.frame()).await {
         if frame.data_ref().is_some_and(|data| !data.trim_ascii().is_empty()) {
             return true;
