@@ -10,10 +10,9 @@ use clap::{Args, Command};
 
 use super::node_user::{self, Opens};
 use super::{env_file, print_error};
-use crate::config::{Config, ConfigErrors, DEFAULT_PATH, EXIT_CONFIG, Environment, Needs};
-
-/// The end of the message for a reference to a variable that is not set.
-const UNSET: &str = "} is not set";
+use crate::config::{
+    Config, ConfigError, ConfigErrors, DEFAULT_PATH, EXIT_CONFIG, Environment, Needs,
+};
 
 /// The file that `ankusa init` writes.
 const LOCAL_PATH: &str = "./ankusa.yml";
@@ -63,8 +62,8 @@ impl ConfigFile {
     /// Like [`Self::load_for`], for a command that may write to a store.
     pub(super) fn load_to_write(&self, needs: Needs, opens: Opens) -> Result<Config, ExitCode> {
         let loaded = Config::load_for(needs, self.path(), &Environment::of_the_process());
-        let (config, warnings) = loaded.map_err(|errors| {
-            let lacks_variable = errors.to_string().contains(UNSET);
+        let (config, _) = loaded.map_err(|errors| {
+            let lacks_variable = errors.unset_variables().next().is_some();
             let code = invalid(errors);
             if lacks_variable {
                 print_error("note: --env-file FILE reads the node's variables from a file");
@@ -75,7 +74,9 @@ impl ConfigFile {
         // Without the node's variables, this command could work on another store than the node does.
         if let Some(warning) = env_file::unapplied_warning(self.path()) {
             print_error(format_args!("warning: {warning}"));
-        } else if let Some(unset) = warnings.iter().find(|warning| warning.ends_with(UNSET)) {
+        } else if let Some(unset) =
+            config.unexpanded.iter().find(|error| matches!(error, ConfigError::Unset { .. }))
+        {
             print_error(format_args!(
                 "warning: {unset}. This command does not need it, but the node's other variables may change the \
                  locations below: pass them with --env-file FILE"
@@ -151,9 +152,7 @@ pub(super) fn invalid(errors: ConfigErrors) -> ExitCode {
         ));
     }
 
-    // Such an error reads `KEY: ${NAME} is not set`.
-    let mut unset = text.lines().filter_map(|line| line.strip_suffix(UNSET)?.split_once(": ${"));
-    if let Some((_, name)) = unset.find(|(key, _)| *key == "intake.node_id") {
+    if let Some((_, name)) = errors.unset_variables().find(|(key, _)| *key == "intake.node_id") {
         print_error(format_args!(
             "note: each node needs its own name, such as {name}=node-a. The packaged service reads that line from \
              /etc/ankusa/environment, and a command reads that file with --env-file"

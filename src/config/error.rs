@@ -29,6 +29,9 @@ pub enum ConfigError {
     Bound { key: String, constraint: String, got: String },
     #[error("{key}: {text}")]
     At { key: String, text: String },
+    /// The value refers to a variable that does not exist.
+    #[error("{key}: ${{{variable}}} is not set")]
+    Unset { key: String, variable: String },
 }
 
 impl ConfigError {
@@ -51,8 +54,13 @@ impl ConfigError {
         Self::At { key, text: shortened(text.into(), MAX_TEXT_CHARS) }
     }
 
+    pub(super) fn unset(key: &str, variable: &str) -> Self {
+        let short = |text: &str| shortened(text.to_owned(), MAX_KEY_CHARS);
+        Self::Unset { key: short(key), variable: short(variable) }
+    }
+
     pub(crate) fn key(&self) -> &str {
-        let (Self::Bound { key, .. } | Self::At { key, .. }) = self;
+        let (Self::Bound { key, .. } | Self::At { key, .. } | Self::Unset { key, .. }) = self;
         key
     }
 }
@@ -68,6 +76,14 @@ impl ConfigErrors {
     /// `errors` is not empty.
     pub fn none_of(errors: Vec<ConfigError>) -> Result<(), Self> {
         if errors.is_empty() { Ok(()) } else { Err(Self(errors)) }
+    }
+
+    /// Returns each key that refers to a variable that does not exist, with that variable.
+    pub(crate) fn unset_variables(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().filter_map(|error| match error {
+            ConfigError::Unset { key, variable } => Some((key.as_str(), variable.as_str())),
+            ConfigError::Bound { .. } | ConfigError::At { .. } => None,
+        })
     }
 
     pub(crate) fn into_vec(self) -> Vec<ConfigError> {

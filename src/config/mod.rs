@@ -31,7 +31,7 @@ use ankusa_actors::history::HistoryConfig;
 use ankusa_actors::model::archive::Codecs;
 use ankusa_actors::model::sink_policy::MAX_COUNT;
 use ankusa_actors::model::source::SourceSpec;
-use ankusa_actors::model::units::{DAY_MS, millis};
+use ankusa_actors::model::units::DAY_MS;
 use ankusa_actors::ports::BlobScope;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
@@ -158,6 +158,9 @@ pub struct Config {
     #[serde(skip)]
     #[doc(hidden)]
     pub sources_lacking_sinks: BTreeSet<String>,
+    /// Not a key: the references that were not expanded, because the command does not use their keys.
+    #[serde(skip)]
+    pub unexpanded: Vec<ConfigError>,
     /// Not a key: the credentials above that were read from files.
     #[serde(skip)]
     pub credential_files: CredentialFiles,
@@ -216,6 +219,7 @@ impl Default for Config {
             claim_check: ClaimCheckConfig::default(),
             sources: BTreeMap::new(),
             sources_lacking_sinks: BTreeSet::new(),
+            unexpanded: Vec::new(),
             credential_files: CredentialFiles::default(),
             added_defaults: AddedDefaults::default(),
             text: Text::default(),

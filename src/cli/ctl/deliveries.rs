@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::super::{print_error, print_result};
 use super::call::{ApiCall, LONG_TIMEOUT, PageArgs, with_query};
 use super::client::NodeClient;
-use super::jobs::{object, request, show};
+use super::jobs::{RequestFailed, object, request, show};
 use super::named::{KnownSink, SelectedNames, sinks_of};
 use super::render::{self, OutputShape};
 use super::reply::{self, elements, number};
@@ -409,7 +409,7 @@ async fn retried_hook_id(
     client: &NodeClient,
     args: &RetryArgs,
     json: bool,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, RequestFailed> {
     let Some(typed) = args.id.as_deref().filter(|typed| HookId::parse_typed(typed).is_none())
     else {
         return Ok(args.id.clone());
@@ -425,7 +425,7 @@ pub(super) async fn retry_totals(
     args: &RetryArgs,
     json: bool,
     label: &str,
-) -> Result<Option<Map<String, Value>>, String> {
+) -> Result<Option<Map<String, Value>>, RequestFailed> {
     let id = retried_hook_id(client, args, json).await?;
 
     // A request retries one source.

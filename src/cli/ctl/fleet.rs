@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use ankusa_actors::admin::FleetReport;
 use futures_util::future::join_all;
-use hyper::Method;
+use hyper::{Method, Response};
+use reqwest::Body;
 use serde_json::{Map, Value, json};
 
 use super::super::{print_error, print_remark, print_result};
@@ -20,6 +21,7 @@ use super::client::NodeClient;
 use super::count::{ReplayCount, ReplaySelection};
 use super::deliveries::{self, RetryArgs};
 use super::dlq::{DlqVerb, ReplayArgs};
+use super::jobs::RequestFailed;
 use super::render::{self, OutputShape};
 use super::replays::{self, ReplaysVerb, StartArgs};
 use super::resend::{self, ResendArgs, ResendTarget};
@@ -35,7 +37,7 @@ const NOT_FOUND: &str = "hook_not_found";
 type Object = Map<String, Value>;
 
 /// Each node's response, in the order of the options.
-struct NodeResponses<'a>(Vec<(&'a NodeClient, Result<Object, String>)>);
+struct NodeResponses<'a>(Vec<(&'a NodeClient, Result<Object, RequestFailed>)>);
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "most verbs take one node")]
 pub(super) async fn run(
@@ -84,7 +86,7 @@ pub(super) async fn run(
 async fn statuses(nodes: &[NodeClient], args: &StatusArgs, json: bool) -> ExitCode {
     let read = async |node: &NodeClient| {
         let status = ApiCall::get("/v1/node").object(node).await?;
-        Ok(status::with_health(node, status, json).await)
+        Ok::<_, String>(status::with_health(node, status, json).await)
     };
     let responses = NodeResponses::of(nodes, read).await;
     let shown = responses.show(json, |all| all.statuses(args));
@@ -103,7 +105,7 @@ async fn resend_on_all(
     if args.confirm.is_dry_run() {
         let plan = async |node: &NodeClient| {
             let plan = resend::plan_job(node, args, &parameters).await?;
-            Ok(json!(plan).as_object().cloned().unwrap_or_default())
+            Ok::<_, String>(json!(plan).as_object().cloned().unwrap_or_default())
         };
         return Ok(NodeResponses::of(nodes, plan).await.show(json, NodeResponses::sections));
     }
@@ -164,7 +166,7 @@ async fn dry_run(
         let ReplayCount { matched, fleet } = selection.count(node).await?;
         let fields = [("matched", json!(matched)), ("dry_run", json!(true))];
         let fields = fields.into_iter().chain(fleet.map(|fleet| ("fleet", json!(fleet))));
-        Ok(fields.map(|(name, value)| (name.to_owned(), value)).collect::<Object>())
+        Ok::<_, String>(fields.map(|(name, value)| (name.to_owned(), value)).collect::<Object>())
     };
     let responses = NodeResponses::of(nodes, plan).await;
     responses.report_other_nodes();
@@ -174,22 +176,26 @@ async fn dry_run(
 async fn retry(nodes: &[NodeClient], args: &RetryArgs, json: bool) -> ExitCode {
     let retry = async |node: &NodeClient| {
         let totals = deliveries::retry_totals(node, args, false, &format!("{node}: ")).await?;
-        Ok(totals.unwrap_or_default())
+        Ok::<_, RequestFailed>(totals.unwrap_or_default())
     };
     let mut responses = NodeResponses::of(nodes, retry).await;
 
     // With --id, only one node has the hook.
     if responses.results().next().is_some() {
-        responses
-            .0
-            .retain(|(_, result)| !result.as_ref().is_err_and(|why| why.starts_with(NOT_FOUND)));
+        responses.0.retain(|(_, result)| !result.as_ref().is_err_and(is_not_found));
     }
     responses.show(json, NodeResponses::sections)
 }
 
+fn is_not_found(error: &RequestFailed) -> bool {
+    error.code.as_deref() == Some(NOT_FOUND)
+}
+
 async fn look_up<'a>(nodes: &'a [NodeClient], args: &HookArgs) -> NodeResponses<'a> {
     let call = ApiCall::get(args.target("")).timeout(LOOKUP_TIMEOUT);
-    let read = async |node: &NodeClient| call.object(node).await;
+    let read = async |node: &NodeClient| {
+        object_of(jobs::successful(call.send(node).await?, false).await?).await
+    };
     NodeResponses::of(nodes, read).await
 }
 
@@ -213,7 +219,7 @@ async fn hook(nodes: &[NodeClient], args: &HookArgs, json: bool) -> Result<ExitC
         responses = look_up(nodes, &args).await;
     }
 
-    let is_incomplete = responses.report(|why| !why.starts_with(NOT_FOUND));
+    let is_incomplete = responses.report(|error| !is_not_found(error));
     let best = responses.results().min_by_key(|(_, hook)| copy_rank(hook));
     let Some((node, found)) = best.map(|(node, hook)| (node, hook.clone())) else {
         if json && !args.body {
@@ -238,9 +244,13 @@ async fn hook(nodes: &[NodeClient], args: &HookArgs, json: bool) -> Result<ExitC
     }))
 }
 
-async fn redeliver(node: &NodeClient, args: &HookArgs) -> Result<Object, String> {
-    let response = jobs::request(node, Method::POST, &args.target("/redeliver"), false).await?;
-    jobs::object(response.ok_or("the node rejected the request")?).await
+async fn redeliver(node: &NodeClient, args: &HookArgs) -> Result<Object, RequestFailed> {
+    object_of(jobs::request(node, Method::POST, &args.target("/redeliver"), false).await?).await
+}
+
+async fn object_of(response: Option<Response<Body>>) -> Result<Object, RequestFailed> {
+    let response = response.ok_or_else(|| "the node rejected the request".to_owned())?;
+    Ok(jobs::object(response).await?)
 }
 
 fn heading(node: &NodeClient) -> String {
@@ -249,22 +259,25 @@ fn heading(node: &NodeClient) -> String {
 
 impl<'a> NodeResponses<'a> {
     /// Runs `request` for all nodes concurrently.
-    async fn of(
+    async fn of<E: Into<RequestFailed>>(
         nodes: &'a [NodeClient],
-        request: impl AsyncFn(&NodeClient) -> Result<Object, String>,
+        request: impl AsyncFn(&NodeClient) -> Result<Object, E>,
     ) -> Self {
         let request = &request;
         let results = join_all(nodes.iter().map(|node| async move {
             // A frozen node accepts connections, and would delay the other results by a long timeout.
             ApiCall::get("/health").send(node).await?;
-            request(node).await
+            request(node).await.map_err(Into::into)
         }));
         let results = results.await;
 
         let mut responses = Vec::new();
         for (node, result) in nodes.iter().zip(results) {
             // Connection errors start with the URL, which the output adds to every error.
-            let without_url = |why: String| why.trim_prefix(&format!("{node}: ")).to_owned();
+            let without_url = |RequestFailed { code, text }| RequestFailed {
+                code,
+                text: text.trim_prefix(&format!("{node}: ")).to_owned(),
+            };
             responses.push((node, result.map_err(without_url)));
         }
         Self(responses)
@@ -289,13 +302,13 @@ impl<'a> NodeResponses<'a> {
     }
 
     /// Prints the errors that `is_failure` selects, and returns whether there was one.
-    fn report(&self, is_failure: impl Fn(&str) -> bool) -> bool {
+    fn report(&self, is_failure: impl Fn(&RequestFailed) -> bool) -> bool {
         let mut has_failed = false;
         for (node, result) in &self.0 {
             if let Err(why) = result
                 && is_failure(why)
             {
-                print_error(format_args!("{node}: {why}"));
+                print_error(format_args!("{node}: {}", why.text));
                 has_failed = true;
             }
         }
@@ -317,7 +330,7 @@ impl<'a> NodeResponses<'a> {
     fn to_json(&self) -> String {
         let nodes = self.0.iter().map(|(node, result)| match result {
             Ok(result) => json!({"url": node.to_string(), "result": result}),
-            Err(why) => json!({"url": node.to_string(), "error": why}),
+            Err(why) => json!({"url": node.to_string(), "error": why.text}),
         });
         let mut all = json!({"nodes": nodes.collect::<Vec<_>>()});
 
@@ -346,7 +359,7 @@ impl<'a> NodeResponses<'a> {
         let mut failed = Vec::new();
         for (node, result) in &self.0 {
             if let Err(why) = result {
-                failed.push((*node, attention::unread(why)));
+                failed.push((*node, attention::unread(&why.text)));
             }
         }
         let lists = self.results().map(|(node, status)| (node, status::list(status)));

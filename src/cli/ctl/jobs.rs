@@ -8,7 +8,7 @@ use hyper::{Method, Response};
 use reqwest::Body;
 use serde_json::{Map, Value};
 
-use super::super::http::read_body;
+use super::super::http::{RequestError, read_body};
 use super::super::{print_remark, print_result};
 use super::client::NodeClient;
 use super::render::OutputShape;
@@ -17,13 +17,32 @@ use super::{render, with_newline};
 /// Time allowed for a response to begin. A lookup may search the whole local store.
 pub(super) const JOB_TIMEOUT: Duration = Duration::from_secs(3_600);
 
+/// A request that has failed.
+pub(super) struct RequestFailed {
+    /// The field `error`, if the node has responded.
+    pub(super) code: Option<String>,
+    pub(super) text: String,
+}
+
+impl From<String> for RequestFailed {
+    fn from(text: String) -> Self {
+        Self { code: None, text }
+    }
+}
+
+impl From<RequestFailed> for String {
+    fn from(error: RequestFailed) -> Self {
+        error.text
+    }
+}
+
 /// Sends a request. An error response becomes `Err`, or with `json` is printed and becomes `None`.
 pub(super) async fn request(
     client: &NodeClient,
     method: Method,
     target: &str,
     json: bool,
-) -> Result<Option<Response<Body>>, String> {
+) -> Result<Option<Response<Body>>, RequestFailed> {
     successful(client.send_empty(method, target, JOB_TIMEOUT).await?, json).await
 }
 
@@ -31,14 +50,15 @@ pub(super) async fn request(
 pub(super) async fn successful(
     response: Response<Body>,
     json: bool,
-) -> Result<Option<Response<Body>>, String> {
+) -> Result<Option<Response<Body>>, RequestFailed> {
     let status = response.status();
     if status.is_success() {
         return Ok(Some(response));
     }
     let error = object(response).await.unwrap_or_default();
     if !json {
-        return Err(render::error_response(status, &error.into()));
+        let code = error.get("error").and_then(Value::as_str).map(str::to_owned);
+        return Err(RequestFailed { code, text: render::error_response(status, &error.into()) });
     }
     print_remark(&format!("{}\n", Value::Object(error)));
     Ok(None)
@@ -72,7 +92,7 @@ pub(super) async fn last_line(
     let mut body = response.into_body();
     let mut buffer = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the connection broke: {error}"))?;
+        let frame = frame.map_err(|error| RequestError::broken(&error).to_string())?;
         buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
 
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {

@@ -20,6 +20,7 @@ use super::super::{print_error, print_remark, print_result};
 use super::call::{ApiCall, given_parameters};
 use super::client::NodeClient;
 use super::export::{Page, ScanProgress, page};
+use super::jobs::RequestFailed;
 use super::named::{ListedField, SelectedNames};
 use super::render::{error_response, field, printable};
 use super::reply::Reply;
@@ -653,19 +654,20 @@ pub(super) async fn identify(
 }
 
 /// An error of [`identify`], with the fields of a node's error.
+#[derive(serde::Serialize)]
 pub(super) struct Unidentified {
     error: &'static str,
     message: String,
 }
 
 impl Unidentified {
-    /// Returns the error's text. With `json`, also prints it as a node would send it.
-    pub(super) fn report(self, json: bool) -> String {
-        let Self { error, message } = self;
+    /// With `json`, also prints the error as a node would send it.
+    pub(super) fn report(self, json: bool) -> RequestFailed {
         if json {
-            print_remark(&format!("{}\n", json!({"error": error, "message": message})));
+            print_remark(&format!("{}\n", json!(self)));
         }
-        format!("{error}: {message}")
+        let Self { error, message } = self;
+        RequestFailed { code: Some(error.to_owned()), text: format!("{error}: {message}") }
     }
 }
 

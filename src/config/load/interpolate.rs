@@ -34,6 +34,17 @@ pub(super) struct Expansion {
     pub(super) errors: Vec<ConfigError>,
 }
 
+/// The reason that a reference cannot be expanded.
+#[derive(Debug, thiserror::Error)]
+enum ReferenceError {
+    #[error("${{{0}}} is not set")]
+    Unset(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+use ReferenceError::{Other, Unset};
+
 /// Replaces every reference in every string value, and returns the values that refer to files.
 ///
 /// # Errors
@@ -54,12 +65,12 @@ pub(super) fn expand(dict: &mut Dict, environment: &Environment) -> Expansion {
 
 /// Returns the key of a value that has a reference. Reads no variable or file, and changes nothing.
 pub(super) fn first_reference(dict: &mut Dict) -> Option<String> {
-    let refused = expand_with(dict, &|_| Err(String::new())).errors;
+    let refused = expand_with(dict, &|_| Err(Other(String::new()))).errors;
     refused.first().map(|error| error.key().to_owned())
 }
 
 /// Returns the value of a reference, which is the text between its braces.
-type Lookup<'a> = &'a dyn Fn(&str) -> Result<String, String>;
+type Lookup<'a> = &'a dyn Fn(&str) -> Result<String, ReferenceError>;
 
 fn expand_with(dict: &mut Dict, lookup: Lookup<'_>) -> Expansion {
     let mut expansion = Expansion::default();
@@ -79,7 +90,8 @@ impl Expansion {
                     self.files.push(FileReference { key: key.to_owned(), template, value });
                 }
                 Ok(resolved) => *text = resolved,
-                Err(problem) => self.errors.push(ConfigError::at(key, problem)),
+                Err(Unset(variable)) => self.errors.push(ConfigError::unset(key, &variable)),
+                Err(Other(problem)) => self.errors.push(ConfigError::at(key, problem)),
             },
             Value::Dict(_, dict) => {
                 for (name, value) in dict {
@@ -99,9 +111,10 @@ impl Expansion {
 /// Replaces the references in `text`, which is the value of a key whose last name is `name`.
 pub(super) fn resolve(text: &str, name: &str, environment: &Environment) -> Result<String, String> {
     resolve_with(text, name, &|reference| value_of(reference, environment))
+        .map_err(|error| error.to_string())
 }
 
-fn resolve_with(text: &str, name: &str, lookup: Lookup<'_>) -> Result<String, String> {
+fn resolve_with(text: &str, name: &str, lookup: Lookup<'_>) -> Result<String, ReferenceError> {
     let mut resolved = String::new();
     let mut rest = text;
     while let Some((before, reference)) = rest.split_once("${") {
@@ -112,7 +125,8 @@ fn resolve_with(text: &str, name: &str, lookup: Lookup<'_>) -> Result<String, St
             continue;
         }
 
-        let (reference, after) = reference.split_once('}').ok_or("`${` is never closed")?;
+        let (reference, after) =
+            reference.split_once('}').ok_or_else(|| Other("`${` is never closed".to_owned()))?;
         resolved.push_str(before);
         resolved.push_str(without_line_breaks(name, &lookup(reference)?));
         rest = after;
@@ -127,12 +141,12 @@ pub(super) fn without_line_breaks<'v>(name: &str, value: &'v str) -> &'v str {
 }
 
 /// Returns the value of one reference. `reference` is the text between its braces.
-fn value_of(reference: &str, environment: &Environment) -> Result<String, String> {
+fn value_of(reference: &str, environment: &Environment) -> Result<String, ReferenceError> {
     if let Some(path) = reference.strip_prefix("file:") {
-        return read_referenced_file(path);
+        return read_referenced_file(path).map_err(Other);
     }
     if reference.starts_with("sm:") {
-        return Err("secret managers (${sm:...}) are not in this release".to_owned());
+        return Err(Other("secret managers (${sm:...}) are not in this release".to_owned()));
     }
 
     let (name, default) = match reference.split_once(":-") {
@@ -140,14 +154,16 @@ fn value_of(reference: &str, environment: &Environment) -> Result<String, String
         None => (reference, None),
     };
     if !is_variable(name) || default.is_some_and(|default| default.contains("${")) {
-        return Err("not a reference: write ${VAR}, ${VAR:-default} or ${file:/path}".to_owned());
+        return Err(Other(
+            "not a reference: write ${VAR}, ${VAR:-default} or ${file:/path}".to_owned(),
+        ));
     }
 
-    match (environment.get(name)?, default) {
+    match (environment.get(name).map_err(Other)?, default) {
         // As in a shell, `:-` also replaces a variable that is set but empty.
         (None | Some(""), Some(default)) => Ok(default.to_owned()),
         (Some(value), _) => Ok(value.to_owned()),
-        (None, None) => Err(format!("${{{name}}} is not set")),
+        (None, None) => Err(Unset(name.to_owned())),
     }
 }
 

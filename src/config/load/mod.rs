@@ -101,6 +101,7 @@ impl Config {
         config.text = file::Text(Some(text.to_owned()));
         config.credential_files = credential_files::select(&mut config, &references, environment);
         findings.warnings.extend(admin::scope_warnings(&config));
+        config.unexpanded = findings.unexpanded;
         Ok((config, findings.warnings))
     }
 
