@@ -62,26 +62,19 @@ use crate::supervision::Board;
 use crate::upkeep::backlog_counter::BacklogHandle;
 use crate::upkeep::{DlqHandle, RecountHandle, ScrubHandle};
 
-#[doc(hidden)]
 pub use attention::DismissError;
 pub use backup::describe_run;
 pub use drain::Remaining;
-#[doc(hidden)]
 pub use drain::Unreleased;
 pub use dump::{Dump, DumpCursor};
 pub use erase::EraseError;
 pub use hooks::{describe_hook, hide_source_id, mask_secrets};
-#[doc(hidden)]
 pub use payloads::FollowedPage;
-#[doc(hidden)]
 pub use peers::{FleetReport, NodeReport, NodeState};
-#[doc(hidden)]
 pub use quarantine::{QuarantineEntry, QuarantineList};
 pub use recount::recounted;
-#[doc(hidden)]
 pub use replays::JobReply;
 pub use replays::ReplayRequestError;
-#[doc(hidden)]
 pub use sinks::SinkEntry;
 pub use sinks::{Backlog, SinkError, SinkReport, SinkStatus};
 pub use sources::{Deliveries, SourceError};

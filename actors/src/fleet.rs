@@ -159,7 +159,7 @@ pub struct SourceDifferences {
 }
 
 impl Fleet {
-    pub fn peers(&self) -> impl Iterator<Item = &Member> {
+    pub(crate) fn peers(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().filter(|member| !member.is_self)
     }
 
@@ -175,12 +175,12 @@ impl Fleet {
         ReadyPeerEvidence { ready: &self.covered, now_ms, delay_ms, is_starting }
     }
 
-    pub fn is_peer_ready(&self) -> bool {
+    pub(crate) fn is_peer_ready(&self) -> bool {
         self.peers().any(|peer| peer.is_ready)
     }
 
     /// Whether `node` is absent or unready, and this node is the ready one with the lowest name.
-    pub fn stands_in_for(&self, node: &str) -> bool {
+    pub(crate) fn stands_in_for(&self, node: &str) -> bool {
         let is_present =
             |member: &&Member| member.is_ready || member.is_self || member.state == State::Stopped;
         let is_absent = !self.nodes.iter().filter(is_present).any(|member| member.node == node);
@@ -273,7 +273,7 @@ impl FleetHandle {
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum ReadError {
+pub(crate) enum ReadError {
     #[error("the object does not exist")]
     Missing,
     #[error(transparent)]
@@ -284,7 +284,7 @@ pub enum ReadError {
 
 /// # Errors
 /// `prefix` has no valid status of a node of `fleet`, or the request failed.
-pub async fn read_status(
+pub(crate) async fn read_status(
     store: &Arc<dyn Blob>,
     keys: &SigningKeys,
     fleet: &str,

@@ -47,14 +47,11 @@ pub mod catch_up;
 pub mod claim_check;
 pub mod direct;
 pub mod dispatch;
-#[doc(hidden)]
 pub mod drain;
 pub mod edge;
 pub mod erase;
-#[doc(hidden)]
 pub mod fleet;
 mod handles;
-#[doc(hidden)]
 pub mod health;
 pub mod history;
 pub mod intake;
@@ -64,14 +61,11 @@ pub mod lifetimes;
 pub mod migrate;
 pub mod monitor;
 pub mod node;
-#[doc(hidden)]
 pub mod notify;
 mod peers;
-#[doc(hidden)]
 pub mod presence;
 pub mod queue;
 pub mod replay;
-#[doc(hidden)]
 pub mod rescue;
 mod restore;
 pub mod secret_ids;
@@ -88,6 +82,3 @@ pub mod tree;
 pub mod upkeep;
 
 pub use ankusa_core::{model, ports};
-
-/// Whether this build includes the in-memory ports.
-pub const SIM: bool = cfg!(feature = "sim");

@@ -5,7 +5,6 @@
 
 use crate::model::retry::Retries;
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetimes {
     pub retry: Retries,

@@ -20,9 +20,7 @@ pub struct HealthSettings {
     /// The delivery target: the age at which unfinished work is late.
     pub late_after: Duration,
     /// The number of a source's or a sink's missing or undelivered hooks, older than the target, from which they are critical.
-    #[doc(hidden)]
     pub critical_from: u64,
-    #[doc(hidden)]
     pub places: Places,
     /// False for a simulation in which the monitor's writes would take the faults that are meant for others.
     pub(crate) is_monitored: bool,
@@ -40,7 +38,6 @@ impl Default for HealthSettings {
 }
 
 /// The names of the object stores, such as `the bucket s3://hooks`. `None` is the store's disk, or a log in a broker.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Places {
     pub archive: Option<String>,

@@ -22,19 +22,16 @@ use crate::supervision::{Supervisor, SupervisorArgs, SupervisorMsg};
 use crate::tree::{Addresses, MakeFront, Tree};
 
 pub use crate::handles::Handles;
-#[doc(hidden)]
 pub use crate::restore::choice::{
     NotRestored, OpenLog, Restore, RestoreVolume, Restored, check_restored,
 };
 pub use crate::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
-#[doc(hidden)]
 pub use old_store::{ComparisonStep, OldStore};
 pub(crate) use other_prefixes::has_own_backup;
 pub use preparation::{PrepareError, PrepareOptions, StoreOrigin, prepare_store};
 pub use recovery::recover;
-#[doc(hidden)]
 pub use refusal::NameRefusal;
 pub use rehearsal::rehearse_start;
 

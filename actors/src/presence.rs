@@ -57,7 +57,6 @@ const MAX_DISPUTES: u32 = 3;
 const DISPUTE_WINDOW: Duration = Duration::from_secs(60);
 
 /// The key of the record for backups, below `storage.key_prefix`.
-#[doc(hidden)]
 pub const BACKUP_RECORD: &str = "nodes/backup.json";
 
 /// The most bytes of a record that are read.

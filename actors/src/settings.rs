@@ -100,13 +100,10 @@ pub struct NodeOptions {
     /// The codecs of the archive's segments.
     pub codecs: Codecs,
     /// `archive` again, with separate connections. With it, a search or a replay downloads more segments concurrently.
-    #[doc(hidden)]
     pub read_ahead: Option<ArchiveSetup>,
     /// The object store in the data directory, if it exists although `archive` is a bucket. Only a move uses it.
-    #[doc(hidden)]
     pub local_archive: Option<ArchiveSetup>,
     /// The last start had its archive in the data directory, and this one has a bucket.
-    #[doc(hidden)]
     pub begins_archive_move: bool,
     pub audit: AuditConfig,
     /// Without it, backups are disabled.
@@ -120,7 +117,6 @@ pub struct NodeOptions {
     /// With it, the node is in dual mode. The store must have been recovered from this log.
     pub intake: Option<IntakeSetup>,
     /// `intake.when_down: accept`. It needs `backup`.
-    #[doc(hidden)]
     pub accepts_without_log: bool,
     /// Without it, the key `catch_up` of a source has no effect.
     pub catch_up: Option<CatchUpSetup>,
@@ -132,35 +128,26 @@ pub struct NodeOptions {
     pub key_client: Option<Arc<dyn KeyClient>>,
     pub dlq: DlqConfig,
     /// See [`Retries::max_elapsed_is_default`].
-    #[doc(hidden)]
     pub max_elapsed_is_default: bool,
     /// The cap on an HTTP sink's own timeout, in milliseconds. Without it, the cap is `dispatch.attempt_timeout_ms`.
-    #[doc(hidden)]
     pub longest_attempt_ms: Option<u64>,
     /// The connections that the ingest port can have, if they are limited.
-    #[doc(hidden)]
     pub max_connections: Option<usize>,
     /// Without it, and in direct mode, the node keeps no history and deletes any that its store has.
     pub history: Option<HistoryConfig>,
     /// Without it, API-managed sources are in the local store.
     pub shared_sources: Option<SharedSetup>,
     pub secrets: SecretsSetup,
-    #[doc(hidden)]
     pub health: HealthSettings,
     /// The store is new, although the backup store or the data directory shows an earlier one.
-    #[doc(hidden)]
     pub has_predecessor: bool,
     /// The places of the backups, as the status of a new store names them.
-    #[doc(hidden)]
     pub backup_places: Vec<String>,
     /// The records with which the node keeps a second one from using its keys.
-    #[doc(hidden)]
     pub presence: Vec<Presence>,
     /// `intake.peers`. It needs `backup`, with a signing key.
-    #[doc(hidden)]
     pub fleet: Option<FleetSetup>,
     /// `intake.fleet`, with `intake.peers`. An offline command has no `fleet`, but applies the peers' erases too.
-    #[doc(hidden)]
     pub fleet_name: Option<String>,
 }
 

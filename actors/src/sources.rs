@@ -116,12 +116,12 @@ impl Source {
 
     /// Returns the tenant of a hook whose URL names `url_tenant`, or `None` if that URL does not reach this source. A
     /// source of the tenant `default` serves every tenant's URL; any other source serves only its own tenant's.
-    pub fn tenant_of<'a>(&'a self, url_tenant: Option<&'a str>) -> Option<&'a str> {
+    pub(crate) fn tenant_of<'a>(&'a self, url_tenant: Option<&'a str>) -> Option<&'a str> {
         let tenant = url_tenant.unwrap_or(&self.tenant);
         (self.tenant == DEFAULT_TENANT || self.tenant == tenant).then_some(tenant)
     }
 
-    pub const fn secrets(&self) -> HookSecrets<'_> {
+    pub(crate) const fn secrets(&self) -> HookSecrets<'_> {
         HookSecrets::new(&self.answers.secrets, &self.stored_headers)
     }
 
@@ -184,14 +184,6 @@ impl Source {
         archives && !self.selector().discards()
     }
 
-    /// Returns the name of each sink, in sink order. Empty if no sink is named.
-    pub fn sink_names(&self) -> Vec<Option<String>> {
-        if self.sinks.iter().all(|sink| sink.name().is_none()) {
-            return Vec::new();
-        }
-        self.sinks.iter().map(|sink| sink.name().map(str::to_owned)).collect()
-    }
-
     /// Returns the value of `modules` for these sinks.
     pub fn modules_of(sinks: &[Arc<dyn Sink>]) -> Arc<[&'static str]> {
         sinks.iter().map(|sink| sink.module()).collect()
@@ -233,10 +225,6 @@ impl Sources {
 
     pub fn len(&self) -> usize {
         self.0.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
     }
 }
 
@@ -314,7 +302,7 @@ impl SourceSet {
     }
 
     /// Returns a set of only the configured sources, for use until the API-managed ones are loaded.
-    pub fn loading(configured: &Sources) -> Self {
+    pub(crate) fn loading(configured: &Sources) -> Self {
         let none = Self::new(configured, BTreeMap::new(), BTreeMap::new());
         Self { is_loading: true, ..none }
     }

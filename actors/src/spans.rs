@@ -46,13 +46,12 @@ static IS_ON: AtomicBool = AtomicBool::new(false);
 static TRACER: OnceLock<BoxedTracer> = OnceLock::new();
 
 /// Starts to create spans. The subscriber must have an OpenTelemetry layer that activates their contexts.
-pub fn turn_on() {
+pub(crate) fn turn_on() {
     IS_ON.store(true, Ordering::Relaxed);
 }
 
 /// Like [`turn_on`], but the spans of requests come directly from `tracer`, which must be that of the layer. Every request
 /// has a span, and the layer costs the same whether or not it is sampled.
-#[doc(hidden)]
 pub fn turn_on_with(tracer: BoxedTracer) {
     TRACER.get_or_init(|| tracer);
     turn_on();
@@ -73,7 +72,7 @@ macro_rules! span {
 pub struct Attributes<'a>(&'a SpanRef<'a>);
 
 impl Attributes<'_> {
-    pub fn text(&self, key: &'static str, value: impl std::fmt::Display) {
+    pub(crate) fn text(&self, key: &'static str, value: impl std::fmt::Display) {
         self.0.set_attribute(KeyValue::new(key, secret_ids::hide(&value.to_string()).into_owned()));
     }
 
@@ -123,7 +122,7 @@ pub(crate) fn run<T, E>(
 }
 
 /// The span of one request, as a child of the provider's span.
-pub fn ingest(headers: &[(Bytes, Bytes)]) -> Span {
+pub(crate) fn ingest(headers: &[(Bytes, Bytes)]) -> Span {
     if !is_on() {
         return Span::none();
     }
@@ -137,7 +136,6 @@ fn resume_provider(headers: &[(Bytes, Bytes)]) -> Option<ContextGuard> {
 }
 
 /// The span of [`ingest`]: in `context` after [`turn_on_with`], and otherwise in `span`.
-#[doc(hidden)]
 pub struct RequestSpan {
     context: Option<Context>,
     span: Span,

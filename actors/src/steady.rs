@@ -19,7 +19,7 @@ use crate::ports::lock;
 const IGNORED_MS: u64 = 1_000;
 
 /// Created with the tree, so that a restarted actor continues from the same time.
-pub struct SteadyClock {
+pub(crate) struct SteadyClock {
     wall: Arc<dyn Clock>,
     now: ForwardClock,
     settled: ForwardClock,
@@ -53,7 +53,7 @@ impl ForwardClock {
 }
 
 impl SteadyClock {
-    pub fn over(wall: Arc<dyn Clock>) -> Self {
+    pub(crate) fn over(wall: Arc<dyn Clock>) -> Self {
         Self {
             now: ForwardClock::at(wall.now_ms()),
             settled: ForwardClock::at(wall.settled_ms()),

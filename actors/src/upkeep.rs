@@ -12,7 +12,7 @@ mod scrub_handle;
 pub mod scrubber;
 
 pub(crate) use dlq_eviction::EvictionWalk;
-pub use dlq_eviction::Evictor;
+pub(crate) use dlq_eviction::Evictor;
 pub use dlq_limits::{DlqConfig, DlqHandle, Unevictable};
 pub use recount_handle::{RecountHandle, RecountReport};
 pub use scrub_handle::{Finding, LastScrub, ScrubHandle, ScrubSnapshot};

@@ -29,7 +29,7 @@ impl PiecesBody {
 ///
 /// # Errors
 /// `deadline`, or the read failed.
-pub async fn read_in_time(
+pub(crate) async fn read_in_time(
     body: &BlobBody,
     range: Range<u64>,
     deadline: impl Into<Option<Instant>>,

@@ -93,7 +93,7 @@ impl<T: Clone + Send> Cached<T> {
     }
 
     /// Drops a value that the store rejected. Returns whether there was one.
-    pub async fn forget(&self) -> bool {
+    pub(crate) async fn forget(&self) -> bool {
         lock(&self.entry).take().is_some()
     }
 

@@ -37,11 +37,11 @@ pub async fn base64_digest(kind: DigestKind, pieces: &[Bytes]) -> String {
 
 /// An incremental MD5.
 #[derive(Clone, Default)]
-pub struct RunningMd5(Md5);
+pub(crate) struct RunningMd5(Md5);
 
 impl RunningMd5 {
     /// Hashes the next part.
-    pub async fn add(&mut self, pieces: &[Bytes]) {
+    pub(crate) async fn add(&mut self, pieces: &[Bytes]) {
         if total(pieces) <= INLINE_MAX_BYTES {
             pieces.iter().for_each(|piece| self.0.update(piece));
             return;
@@ -58,7 +58,7 @@ impl RunningMd5 {
     }
 
     /// Returns the digest of all parts so far, in standard padded base64.
-    pub fn base64(&self) -> String {
+    pub(crate) fn base64(&self) -> String {
         STANDARD.encode(self.0.clone().finalize())
     }
 }

@@ -8,7 +8,7 @@ use super::options::TransportOptions;
 pub const PARTS_AT_ONCE: usize = 4;
 
 /// Part sizes are multiples of this many bytes, as GCS requires.
-pub const PART_STEP_BYTES: u64 = 256 << 10;
+pub(crate) const PART_STEP_BYTES: u64 = 256 << 10;
 
 /// Returns the ranges of the parts in order, or `None` if the object is sent in one request. Parts grow if `parts_max`
 /// parts of the configured size are not enough.

@@ -65,11 +65,11 @@ impl Default for TransportOptions {
 }
 
 /// Larger transfers use `upload_timeout_ms`, and do not count towards the breaker's latency.
-pub const SMALL_MAX_BYTES: u64 = 1 << 20;
+pub(crate) const SMALL_MAX_BYTES: u64 = 1 << 20;
 
 impl TransportOptions {
     /// Returns the timeout of an attempt that transfers `bytes` in either direction.
-    pub const fn timeout(&self, bytes: u64) -> Duration {
+    pub(crate) const fn timeout(&self, bytes: u64) -> Duration {
         Duration::from_millis(if bytes > SMALL_MAX_BYTES {
             self.upload_timeout_ms
         } else {

@@ -74,7 +74,6 @@ pub enum Verdict {
 
 impl Verdict {
     /// Whether the store accepted or applied the second create. Unlike the other findings, no faulty read can cause this one.
-    #[doc(hidden)]
     pub fn overwrites(&self) -> bool {
         matches!(self, Self::Unsafe { why: IGNORES_THE_CONDITION | REPLACED_DESPITE_REJECTION, .. })
     }

@@ -9,7 +9,7 @@ use http::{HeaderMap, StatusCode, header::RETRY_AFTER};
 const WAITS_MS: [u64; 3] = [200, 1_000, 5_000];
 
 /// Returns whether a status indicates a transient failure.
-pub const fn is_transient(status: StatusCode) -> bool {
+pub(crate) const fn is_transient(status: StatusCode) -> bool {
     matches!(status.as_u16(), 408 | 429 | 500 | 502 | 503 | 504)
 }
 

@@ -62,7 +62,11 @@ impl SideChannel {
     ///
     /// # Errors
     /// `transport` if no complete response arrives in time. The operation then retries.
-    pub async fn ask(&self, request: Request, deadline: Instant) -> Result<Answer, BlobError> {
+    pub(crate) async fn ask(
+        &self,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<Answer, BlobError> {
         self.ask_with_hint(request, deadline, "").await
     }
 

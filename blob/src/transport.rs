@@ -29,7 +29,7 @@ use super::retry::{is_transient, retry_after, wait};
 use super::spec_error::BlobSpecError;
 
 /// The maximum size of a response that is not an object, such as a listing page or an error, in bytes.
-pub const PAGE_MAX_BYTES: u64 = 16 << 20;
+pub(crate) const PAGE_MAX_BYTES: u64 = 16 << 20;
 
 pub(crate) const AGENT: &str = concat!("ankusa/", env!("CARGO_PKG_VERSION"));
 
@@ -56,7 +56,6 @@ pub trait Dialect: Send + Sync {
     async fn authorize(&self, request: &mut Request, deadline: Instant) -> Result<(), BlobError>;
 
     /// Returns whether a response bears the store's mark. Called for every 2xx and 416.
-    #[doc(hidden)]
     fn is_from_store(&self, _ask: &Ask, _answer: &Answer) -> bool {
         true
     }
@@ -122,7 +121,7 @@ impl Ask {
 
 /// The retry state of one request.
 #[derive(Debug, Default)]
-pub struct Tries {
+pub(crate) struct Tries {
     failures: u32,
     throttles: u32,
     /// Whether the credentials have been renewed, which happens at most once per request.
@@ -226,7 +225,7 @@ impl Transport {
         &self.options
     }
 
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.world.clock.now_ms()
     }
 
@@ -283,7 +282,7 @@ impl Transport {
     ///
     /// # Errors
     /// No final response arrived within the retries or the deadline.
-    pub async fn try_once(
+    pub(crate) async fn try_once(
         &self,
         dialect: &dyn Dialect,
         ask: &Ask,

@@ -2,7 +2,6 @@
 //!
 //! Items marked `#[doc(hidden)]` are public only for the node's other packages, and can change in any release.
 
-#[doc(hidden)]
 pub mod canary;
 pub mod model;
 pub mod ports;

@@ -36,7 +36,7 @@ pub enum ConfigError {
 
 impl ConfigError {
     /// `key` must be `constraint`, but is `got`.
-    pub fn must(
+    pub(crate) fn must(
         key: impl Into<String>,
         constraint: impl Into<String>,
         got: impl Into<String>,
@@ -49,7 +49,7 @@ impl ConfigError {
     }
 
     /// Any other error at `key`.
-    pub fn at(key: impl Into<String>, text: impl Into<String>) -> Self {
+    pub(crate) fn at(key: impl Into<String>, text: impl Into<String>) -> Self {
         let key = shortened(key.into(), MAX_KEY_CHARS);
         Self::At { key, text: shortened(text.into(), MAX_TEXT_CHARS) }
     }
@@ -74,7 +74,7 @@ impl ConfigErrors {
     ///
     /// # Errors
     /// `errors` is not empty.
-    pub fn none_of(errors: Vec<ConfigError>) -> Result<(), Self> {
+    pub(crate) fn none_of(errors: Vec<ConfigError>) -> Result<(), Self> {
         if errors.is_empty() { Ok(()) } else { Err(Self(errors)) }
     }
 

@@ -29,9 +29,7 @@ use ankusa_actors::edge::{QuarantineConfig, RateLimitsConfig};
 use ankusa_actors::health::HealthSettings;
 use ankusa_actors::history::HistoryConfig;
 use ankusa_actors::model::archive::Codecs;
-use ankusa_actors::model::sink_policy::MAX_COUNT;
 use ankusa_actors::model::source::SourceSpec;
-use ankusa_actors::model::units::DAY_MS;
 use ankusa_actors::ports::BlobScope;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
@@ -49,7 +47,6 @@ pub use load::defaults::AddedDefaults;
 pub(crate) use load::defaults::{PROVIDERS, ProviderTable, SourceDefaults};
 pub(crate) use load::edit::{ConfigText, MergedKeys};
 pub use load::environment::Environment;
-#[doc(hidden)]
 pub use load::file::Text;
 pub(crate) use load::file::{bounded, read, read_document};
 pub(crate) use load::interpolate::is_variable;
@@ -95,10 +92,7 @@ pub use sections::wal::{WalConfig, WalType};
 pub const DEFAULT_PATH: &str = "/etc/ankusa/ankusa.yml";
 
 /// The exit code for an invalid configuration: EX_CONFIG.
-pub const EXIT_CONFIG: u8 = 78;
-
-/// The default of `dispatch.retry.max_elapsed_ms`. Three days outlast a weekend.
-pub(crate) const DEFAULT_MAX_ELAPSED_MS: u64 = 3 * DAY_MS;
+pub(crate) const EXIT_CONFIG: u8 = 78;
 
 /// The complete configuration of a node. Its default is that of an empty file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,11 +121,9 @@ pub struct Config {
     pub dispatch: DispatchConfig,
     /// Not a key: the file sets `dispatch.retry.max_elapsed_ms`, even if to its default.
     #[serde(skip)]
-    #[doc(hidden)]
     pub retry_max_elapsed_is_set: bool,
     /// Not a key: the file or a variable sets `dispatch.attempt_timeout_ms`, even if to its default.
     #[serde(skip)]
-    #[doc(hidden)]
     pub attempt_timeout_is_set: bool,
     /// Without it, the node has no pull port.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -156,7 +148,6 @@ pub struct Config {
     pub sources: BTreeMap<String, SourceSpec>,
     /// Not a key: the ids of the sources that have no sink, although the file does not have `sinks: []` for them.
     #[serde(skip)]
-    #[doc(hidden)]
     pub sources_lacking_sinks: BTreeSet<String>,
     /// Not a key: the references that were not expanded, because the command does not use their keys.
     #[serde(skip)]
@@ -166,22 +157,14 @@ pub struct Config {
     pub credential_files: CredentialFiles,
     /// Not a key.
     #[serde(skip)]
-    #[doc(hidden)]
     pub added_defaults: AddedDefaults,
     /// Not a key.
     #[serde(skip)]
-    #[doc(hidden)]
     pub text: Text,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        // The time limit ends the retries.
-        let mut dispatch = DispatchConfig::default();
-        dispatch.retry.max_attempts = MAX_COUNT;
-        dispatch.retry.max_elapsed_ms = Some(DEFAULT_MAX_ELAPSED_MS);
-        dispatch.retry.slow_repeats = true;
-
         Self {
             node: NodeConfig::default(),
             log: LogConfig::default(),
@@ -201,7 +184,7 @@ impl Default for Config {
             quarantine: QuarantineConfig::default(),
             audit: AuditConfig::default(),
             history: Some(HistoryConfig::default()),
-            dispatch,
+            dispatch: DispatchConfig::default(),
             retry_max_elapsed_is_set: false,
             attempt_timeout_is_set: false,
             pull: None,
@@ -251,7 +234,7 @@ impl Config {
     }
 
     /// Returns this instance's directory, which contains the store and, by default, the control socket.
-    pub fn instance_dir(&self) -> PathBuf {
+    pub(crate) fn instance_dir(&self) -> PathBuf {
         self.node.data_dir.join(&self.node.instance)
     }
 

@@ -36,7 +36,7 @@ const STORE_WAIT: Duration = Duration::from_secs(2);
 /// The week is also written while the disk is too full for hooks, to keep their refusals, but only with this much free space.
 const MIN_FREE_BYTES: u64 = 1 << 20;
 
-pub enum GaugesMsg {
+pub(crate) enum GaugesMsg {
     /// Take a sample, and schedule the next one after the interval.
     Sample,
     /// Panic, for a drill.
@@ -50,7 +50,7 @@ impl Crash for GaugesMsg {
 }
 
 #[derive(Clone)]
-pub struct GaugesArgs {
+pub(crate) struct GaugesArgs {
     pub interval: Duration,
     /// The store's location, which selects the file system whose free space is reported.
     pub data_dir: PathBuf,
@@ -60,11 +60,11 @@ pub struct GaugesArgs {
     pub metrics: Arc<Metrics>,
 }
 
-pub struct GaugesState {
+pub(crate) struct GaugesState {
     args: GaugesArgs,
 }
 
-pub struct Gauges;
+pub(crate) struct Gauges;
 
 impl Actor for Gauges {
     type Msg = GaugesMsg;

@@ -53,7 +53,7 @@ const DURABILITY: HeaderName = HeaderName::from_static("ankusa-durability");
 const MAX_DISCARDED_BYTES: usize = 64 * 1024;
 const DISCARD_WITHIN: Duration = Duration::from_secs(1);
 
-pub enum IngestServerMsg {
+pub(crate) enum IngestServerMsg {
     /// Panic, for a drill.
     Crash,
 }
@@ -84,7 +84,7 @@ pub(crate) struct IngestListenerArgs {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-pub struct IngestServerState {
+pub(crate) struct IngestServerState {
     server: Option<Server>,
     args: IngestListenerArgs,
 }

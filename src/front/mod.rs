@@ -8,7 +8,6 @@ pub mod gauges;
 pub mod http;
 pub mod ingest;
 pub(crate) mod inherited;
-#[doc(hidden)]
 pub mod pull;
 pub(crate) mod starting;
 

@@ -21,7 +21,7 @@ use super::limits::ConnectionLimits;
 use super::notified_file::NotifiedFile;
 use super::reloader::Reloader;
 use super::sockets::Sockets;
-use crate::config::{self, Config, HttpConfig, TlsConfig};
+use crate::config::{Config, HttpConfig, TlsConfig};
 use crate::front::api::admin::{AdminServer, AdminServerArgs};
 use crate::front::api::auth::Authorizer;
 use crate::front::api::control::{ControlServer, ControlServerArgs};
@@ -314,7 +314,6 @@ impl FrontParts {
         Api {
             admin: admin.clone(),
             metrics: Arc::clone(&self.metrics),
-            config: Arc::new(config::redacted(&self.config)),
             sources: SourcesApi {
                 rules: Arc::clone(&self.rules),
                 config: self.reloadable.live.clone(),

@@ -43,7 +43,7 @@ fn locations(store: &Path) -> [PathBuf; 2] {
 ///
 /// # Errors
 /// The file system's error.
-pub fn remove_checkpoint(store: &Path) -> io::Result<()> {
+pub(crate) fn remove_checkpoint(store: &Path) -> io::Result<()> {
     // RocksDB builds a checkpoint under a `.tmp` name and then renames it.
     let paths = locations(store).map(|path| [path.with_added_extension("tmp"), path]);
     for path in paths.as_flattened() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Instant;
-use std::{io, path::Path, path::PathBuf};
+use std::{io, path::PathBuf};
 
 use ankusa_actors::model::batch::{Batch, Change};
 use ankusa_actors::model::cf::Cf;
@@ -45,7 +45,7 @@ const INLINE_KEYS_MAX: usize = 128;
 const ROW_HEAD_BYTES: usize = 16;
 
 /// The RocksDB implementation of [`Kv`]. Dropping it closes the database once the last call has returned.
-pub struct RocksKv {
+pub(crate) struct RocksKv {
     commit: Worker<Batch>,
     /// Writes outside the commit path. RocksDB serializes them anyway.
     background: Worker<Batch>,
@@ -84,10 +84,6 @@ impl RocksKv {
             database,
             checkpoint_turn,
         })
-    }
-
-    pub fn path(&self) -> &Path {
-        self.database.db.path()
     }
 
     async fn multi_get_on_blocking_pool(

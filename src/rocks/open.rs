@@ -97,20 +97,20 @@ impl RocksEngine {
 
     /// Declares the object stores that are on the store's volume.
     #[must_use]
-    pub fn sharing_volume(self, shared_volume: SharedVolume) -> Self {
+    pub(crate) fn sharing_volume(self, shared_volume: SharedVolume) -> Self {
         Self { shared_volume, ..self }
     }
 
     /// Reports reclaimed disk space to `events`.
     #[must_use]
-    pub fn with_events(self, events: Arc<dyn Events>) -> Self {
+    pub(crate) fn with_events(self, events: Arc<dyn Events>) -> Self {
         Self { events: Some(events), ..self }
     }
 
     /// Makes the first open fail, before RocksDB opens the store, if `admit` rejects an existing store. A torn end of the WAL or
     /// the manifest has been cut off by then.
     #[must_use]
-    pub fn admitting(self, admit: Admit) -> Self {
+    pub(crate) fn admitting(self, admit: Admit) -> Self {
         Self { admit: Mutex::new(Some(admit)), ..self }
     }
 

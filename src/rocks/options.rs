@@ -23,7 +23,7 @@ use super::sizing::Sizing;
 const MIB: u64 = 1 << 20;
 
 /// Limit on the total size of a store's memtables, in bytes, regardless of the sizes per column family.
-pub const MEMTABLES_MAX_BYTES: u64 = 256 << 20;
+pub(crate) const MEMTABLES_MAX_BYTES: u64 = 256 << 20;
 
 /// The bytes of a table or blob file after which the kernel starts writing them to the disk.
 const BYTES_PER_SYNC: u64 = 2 * MIB;

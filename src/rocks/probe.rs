@@ -78,7 +78,7 @@ pub(super) fn drop_stale_uptime(store: &Path, closed: SystemTime) -> io::Result<
 ///
 /// # Errors
 /// The file system's error.
-pub fn create_synced(directory: &Path) -> io::Result<()> {
+pub(crate) fn create_synced(directory: &Path) -> io::Result<()> {
     let parent = match directory.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _other => Path::new("."),

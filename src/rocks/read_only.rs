@@ -21,13 +21,17 @@ use super::open::check_not_locked;
 const MAX_OPEN_FILES: i32 = 64;
 
 /// Decides from a store's rows whether it may be opened. An error is the class and text of the refusal.
-pub type Admit = Arc<dyn Fn(&dyn Moment) -> Result<(), (FailureClass, String)> + Send + Sync>;
+pub(crate) type Admit =
+    Arc<dyn Fn(&dyn Moment) -> Result<(), (FailureClass, String)> + Send + Sync>;
 
 /// Runs `read` on the store in `path`, which is empty if it does not exist. Blocks the calling thread.
 ///
 /// # Errors
 /// Another process has the store open.
-pub fn read_only<T>(path: &Path, read: impl FnOnce(&dyn Moment) -> T) -> Result<T, OpenError> {
+pub(crate) fn read_only<T>(
+    path: &Path,
+    read: impl FnOnce(&dyn Moment) -> T,
+) -> Result<T, OpenError> {
     check_not_locked(path).map_err(|OpenRefusal { class, detail }| OpenError {
         path: path.to_owned(),
         class,

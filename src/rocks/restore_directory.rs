@@ -19,7 +19,7 @@ use super::disk_space;
 use super::open::blocking_io;
 use super::probe::{create_synced, make_private, sync_directory};
 
-pub const RESTORE_MARKER: &str = "RESTORE-IN-PROGRESS";
+pub(crate) const RESTORE_MARKER: &str = "RESTORE-IN-PROGRESS";
 
 const MARKER_TEMPORARY: &str = "RESTORE-IN-PROGRESS.tmp";
 const CURRENT_TEMPORARY: &str = "CURRENT.restored";
@@ -35,7 +35,7 @@ const UNCONFIRMED: &str = "confirmed=false\n";
 
 /// The content of the marker: the backup's id or `fresh`, then `name=value` lines for the steps after the download.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RestoreMarker {
+pub(crate) struct RestoreMarker {
     /// `None` if no backup existed.
     pub backup: Option<String>,
     pub next_seq: Option<u64>,
@@ -43,7 +43,7 @@ pub struct RestoreMarker {
 }
 
 impl RestoreMarker {
-    pub fn of(manifest: &Manifest) -> Self {
+    pub(crate) fn of(manifest: &Manifest) -> Self {
         Self {
             backup: Some(manifest.id.to_string()),
             next_seq: manifest.next_seq,
@@ -79,7 +79,7 @@ fn marker_value<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
 
 /// The state of a store directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Contents {
+pub(crate) enum Contents {
     /// No database files. The directory may not exist.
     Empty,
     Database,
@@ -94,7 +94,7 @@ pub enum Contents {
 impl Contents {
     /// # Errors
     /// The directory cannot be read.
-    pub fn of(store: &Path) -> io::Result<Self> {
+    pub(crate) fn of(store: &Path) -> io::Result<Self> {
         let names = match file_names(store) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Empty),
             names => names?,
@@ -139,7 +139,7 @@ fn is_store_data(name: &str) -> bool {
 
 /// A store directory that this process has locked for a restore. Cheap to clone.
 #[derive(Clone)]
-pub struct RestoreDirectory {
+pub(crate) struct RestoreDirectory {
     path: PathBuf,
     spare_bytes: u64,
     /// The target that is being read.
@@ -156,7 +156,7 @@ impl RestoreDirectory {
     ///
     /// # Errors
     /// The file system's error, or another process is restoring into it.
-    pub fn lock(path: &Path) -> io::Result<(Self, Contents)> {
+    pub(crate) fn lock(path: &Path) -> io::Result<(Self, Contents)> {
         create_synced(path)?;
         let lock = File::open(path)?;
         // Any other error means that the file system has no locks.
@@ -182,7 +182,7 @@ impl RestoreDirectory {
 
     /// Rejects a backup that would leave less than `spare_bytes` free on the disk.
     #[must_use]
-    pub fn leaving_free(self, spare_bytes: u64) -> Self {
+    pub(crate) fn leaving_free(self, spare_bytes: u64) -> Self {
         Self { spare_bytes, ..self }
     }
 
@@ -218,7 +218,7 @@ impl RestoreDirectory {
         )
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
@@ -226,7 +226,7 @@ impl RestoreDirectory {
     ///
     /// # Errors
     /// The file system's error.
-    pub async fn begin_fresh(&self) -> Result<(), KvError> {
+    pub(crate) async fn begin_fresh(&self) -> Result<(), KvError> {
         self.run(|path| mark_and_clear(path, &RestoreMarker::default().encode(), &BTreeSet::new()))
             .await
     }
@@ -235,7 +235,7 @@ impl RestoreDirectory {
     ///
     /// # Errors
     /// The file system's error.
-    pub async fn commit(&self) -> Result<(), KvError> {
+    pub(crate) async fn commit(&self) -> Result<(), KvError> {
         self.run(|path| {
             // The names of the other files must be durable before `CURRENT` appears.
             sync_directory(path)?;
@@ -251,7 +251,7 @@ impl RestoreDirectory {
     ///
     /// # Errors
     /// The file system's error.
-    pub async fn revert(&self) -> Result<(), KvError> {
+    pub(crate) async fn revert(&self) -> Result<(), KvError> {
         self.remove(CURRENT).await
     }
 
@@ -264,7 +264,7 @@ impl RestoreDirectory {
     ///
     /// # Errors
     /// The file system's error.
-    pub async fn finish(self) -> Result<(), KvError> {
+    pub(crate) async fn finish(self) -> Result<(), KvError> {
         self.remove(RESTORE_MARKER).await
     }
 

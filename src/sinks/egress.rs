@@ -32,7 +32,7 @@ pub trait Lookup: Send + Sync + 'static {
 
 /// The system resolver: `/etc/hosts`, `/etc/resolv.conf` and any other configured source.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SystemLookup;
+pub(crate) struct SystemLookup;
 
 #[async_trait]
 impl Lookup for SystemLookup {

@@ -55,8 +55,9 @@ use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::ports::Sink;
 
 pub(crate) use self::client_tls::ClientTls;
+pub(crate) use self::egress::SystemLookup;
 pub(crate) use self::egress::denial;
-pub use self::egress::{Lookup, SystemLookup, check_url};
+pub use self::egress::{Lookup, check_url};
 pub use self::http::HttpSink;
 pub(crate) use self::key_client::HttpKeyClient;
 use self::log::ConfiguredLogSink;

@@ -76,7 +76,7 @@ impl Outbound {
     /// Sets `node.instance`, which queue messages contain, and `dispatch.sink_concurrency`, the default of
     /// `batch_max_inflight`.
     #[must_use]
-    pub fn with_node(mut self, instance: &str, sink_concurrency: Option<usize>) -> Self {
+    pub(crate) fn with_node(mut self, instance: &str, sink_concurrency: Option<usize>) -> Self {
         self.brokers.instance = instance.into();
         self.brokers.sink_concurrency = sink_concurrency;
         self
@@ -84,7 +84,7 @@ impl Outbound {
 
     /// Reports dropped headers and the events of broker sinks to `events`.
     #[must_use]
-    pub fn with_events(self, events: Arc<dyn Events>) -> Self {
+    pub(crate) fn with_events(self, events: Arc<dyn Events>) -> Self {
         Self { events: Some(events), ..self }
     }
 

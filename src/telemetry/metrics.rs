@@ -80,14 +80,16 @@ pub use direct::DirectSeries;
 use dispatch::DispatchSeries;
 pub use dlq::DlqGauges;
 use erase::EraseSeries;
-pub use gauges::{DispatchGauges, Gauges, QueueGauges};
+pub use gauges::Gauges;
+pub(crate) use gauges::{DispatchGauges, QueueGauges};
 use history::HistorySeries;
 use ingest::IngestSeries;
 use intake::IntakeSeries;
 pub use lifecycle::LifecycleSeries;
 use limits::LimitSeries;
 use listeners::ListenerFamilies;
-pub use listeners::{Cut, HandshakeFailure, ListenerSeries, ParseFailure};
+pub use listeners::ListenerSeries;
+pub(crate) use listeners::{Cut, HandshakeFailure, ParseFailure};
 use pull_port::PullPortSeries;
 use recovery::RecoverySeries;
 use reload::ReloadSeries;
@@ -97,7 +99,7 @@ use silence::SilenceSeries;
 pub use sinks::SinkSeries;
 use sources::SourceStoreSeries;
 use store::StoreSeries;
-pub use store_gauges::RoomGauges;
+pub(crate) use store_gauges::RoomGauges;
 use traffic::Traffic;
 use wal::WalSeries;
 
@@ -289,7 +291,7 @@ impl Metrics {
     }
 
     /// Returns a child's restart count and the number of times that its failure domain exceeded its restart limit.
-    pub fn restarts_counted(&self, child: &str) -> (u64, u64) {
+    pub(crate) fn restarts_counted(&self, child: &str) -> (u64, u64) {
         let count = |found: Option<Counter>| found.map_or(0, |counter| counter.get());
         (
             count(self.restarts.find([("child", child)])),
@@ -299,7 +301,7 @@ impl Metrics {
 
     /// Sets the pending deliveries per tenant from the node's total, `all`, and the tenants with the `most`. A tenant that
     /// only a URL has named is counted as `other`.
-    pub fn set_tenants_pending(&self, all: u64, mut most: Vec<(String, u64)>) {
+    pub(crate) fn set_tenants_pending(&self, all: u64, mut most: Vec<(String, u64)>) {
         most.retain(|(tenant, _)| self.limits.is_named(tenant));
         self.gauges.set_tenants_pending(all, most);
     }

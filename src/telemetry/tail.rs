@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::broadcast::{self, error::RecvError};
 
 /// The maximum number of concurrent readers.
-pub const MAX_READERS: i64 = 16;
+pub(crate) const MAX_READERS: i64 = 16;
 
 /// The number of events by which a reader can fall behind without losing any.
 const BUFFER_EVENTS: usize = 4_096;
@@ -101,7 +101,7 @@ impl Tail {
     }
 
     /// Starts reading the events of one source, or of all. Returns `None` if there are [`MAX_READERS`] already.
-    pub fn read(&self, source_id: Option<String>) -> Option<TailReader> {
+    pub(crate) fn read(&self, source_id: Option<String>) -> Option<TailReader> {
         let reader = TailReader {
             receiver: self.sender.subscribe(),
             source_id,
@@ -117,7 +117,7 @@ impl Tail {
 
 /// One reader of the stream.
 #[derive(Debug)]
-pub struct TailReader {
+pub(crate) struct TailReader {
     receiver: broadcast::Receiver<Arc<TailEntry>>,
     source_id: Option<String>,
     readers: Gauge,
@@ -126,7 +126,7 @@ pub struct TailReader {
 
 impl TailReader {
     /// Waits for the next event. Cancel safe.
-    pub async fn next(&mut self) -> Option<Value> {
+    pub(crate) async fn next(&mut self) -> Option<Value> {
         loop {
             match self.receiver.recv().await {
                 Ok(entry) => {

@@ -28,7 +28,7 @@ impl Admin {
     }
 
     /// Age of the oldest hook that waits to be archived, in milliseconds.
-    pub fn oldest_unarchived_age_ms(&self) -> Option<u64> {
+    pub(crate) fn oldest_unarchived_age_ms(&self) -> Option<u64> {
         let received_at_ms = self.archive.status().oldest_unarchived_ms?;
         Some(self.clock.now_ms().saturating_sub(received_at_ms))
     }

@@ -44,7 +44,6 @@ pub enum DismissError {
 
 impl Admin {
     /// Reads the health of the node. It waits for no actor for longer than a few seconds.
-    #[doc(hidden)]
     pub async fn check(&self, probe: Probe) -> Health {
         self.health.read(probe).await
     }
@@ -53,7 +52,6 @@ impl Admin {
     ///
     /// # Errors
     /// After a store error, repeat the call.
-    #[doc(hidden)]
     pub async fn dismiss(&self, id: &str) -> Result<Value, DismissError> {
         let health = self.check(Probe::Skip).await;
         let open = health.findings.open.iter();

@@ -22,7 +22,6 @@ pub fn describe_run(run: &RunReport) -> Value {
 
 impl Admin {
     /// The deliveries that were skipped since the store was compared with a newer backup; `None` if it was not.
-    #[doc(hidden)]
     pub fn skipped_deliveries(&self) -> Option<u64> {
         Some(ComparisonRecord::read(&self.store).ok()??.skipped)
     }

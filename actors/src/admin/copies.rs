@@ -22,7 +22,6 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    #[doc(hidden)]
     pub async fn retrying_copy(
         &self,
         id: HookId,
@@ -50,7 +49,6 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    #[doc(hidden)]
     pub async fn has_more_deliveries(
         &self,
         hook: &FoundHook,

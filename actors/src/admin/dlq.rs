@@ -97,7 +97,6 @@ impl Admin {
 
     /// Like [`Self::replay_to`]. With `to`, the dead letters go to the sink of their source that has this name. Without
     /// `is_by_hand`, the hook is one of many, so it supersedes no newer hook.
-    #[doc(hidden)]
     pub async fn replay_as(
         &self,
         mut step: ReplayStep,

@@ -29,7 +29,6 @@ const JOB_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RESUME_AFTER: Duration = Duration::from_secs(1);
 
 /// The hooks that a complete release has left in quarantine.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct Unreleased {
     /// They do not verify, or are not hooks to deliver.
@@ -40,7 +39,7 @@ pub struct Unreleased {
 
 impl Unreleased {
     /// Returns how many of the `quarantined` hooks may still need a delivery.
-    pub fn among(self, quarantined: usize) -> usize {
+    pub(crate) fn among(self, quarantined: usize) -> usize {
         // The count is limited, so the subtraction alone could hide the undecided hooks.
         let left = (quarantined as u64).saturating_sub(self.rejected).max(self.undecided);
         usize::try_from(left).map_or(quarantined, |left| left.min(quarantined))
@@ -151,7 +150,6 @@ impl Admin {
     }
 
     /// Queues the quarantined hooks that the present secrets verify. Returns `None` if the job has not examined them all.
-    #[doc(hidden)]
     pub async fn release_quarantine(&self) -> Result<Option<Unreleased>, ReplayRequestError> {
         let jobs = &self.replays;
         let request = json!({"kind": "quarantine"});

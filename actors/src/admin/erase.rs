@@ -37,7 +37,6 @@ impl Admin {
     }
 
     /// Fails if [`Self::erase_tenant`] would reject the tenant now.
-    #[doc(hidden)]
     pub fn check_erase(&self, tenant: &str) -> Result<(), EraseError> {
         if !is_name(tenant) {
             return Err(EraseError::InvalidTenant);

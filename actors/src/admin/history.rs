@@ -92,7 +92,6 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    #[doc(hidden)]
     pub async fn why_missing(&self, id: HookId) -> Result<Option<String>, AdminError> {
         let coverage = self.health.coverage();
         let at_ms = id.at_ms();

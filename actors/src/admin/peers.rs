@@ -117,7 +117,6 @@ impl Admin {
 
     /// # Errors
     /// See [`RetireError`].
-    #[doc(hidden)]
     pub async fn retire_peer(&self, node: &str, is_forced: bool) -> Result<Value, RetireError> {
         let view = self.fleet.now().unwrap_or_default();
         let member =

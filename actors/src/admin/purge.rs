@@ -44,7 +44,6 @@ impl Admin {
     }
 
     /// Like [`Self::purge`], and only for the rows of `sinks`, if they are given.
-    #[doc(hidden)]
     pub async fn purge_sinks(
         &self,
         tenant_id: &str,
@@ -56,7 +55,6 @@ impl Admin {
     }
 
     /// Like [`Self::purge_sinks`], and only for the rows of one hook, if `hook_id` is given.
-    #[doc(hidden)]
     pub async fn purge_selected(
         &self,
         tenant_id: &str,

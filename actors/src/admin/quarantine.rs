@@ -30,7 +30,6 @@ const MAX_READ_BYTES: usize = 64 << 20;
 const MAX_HEADER_BYTES: usize = 256;
 
 /// The response to `GET /v1/quarantine`.
-#[doc(hidden)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct QuarantineList {
     pub entries: Vec<QuarantineEntry>,
@@ -40,7 +39,6 @@ pub struct QuarantineList {
     pub stopped_at: Option<u64>,
 }
 
-#[doc(hidden)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct QuarantineEntry {
     pub id: Option<String>,
@@ -123,7 +121,6 @@ impl Admin {
     /// Like [`Self::quarantine_matching`], with the event id and type that each hook would have if it were released now, and
     /// with its sender if `may_read_headers`. `key` selects as in history.
     /// If a limit ends that search, `stopped_at` is the time of the first hook that it did not read.
-    #[doc(hidden)]
     pub async fn search_quarantine(
         &self,
         filter: &HeldFilter,

@@ -33,7 +33,6 @@ impl Admin {
     }
 
     /// Runs `read` where it cannot delay an ack. A read of the counters folds every change since the last flush.
-    #[doc(hidden)]
     pub async fn off_runtime<T: Send + 'static>(&self, read: fn(&Self) -> T) -> T {
         let own = self.clone();
         let done = self.cpu.run_blocking(move || read(&own)).await;

@@ -82,7 +82,6 @@ impl Admin {
     }
 
     /// Replaces the lifetimes and, if they were built again, the sinks of lifecycle events.
-    #[doc(hidden)]
     pub fn apply_reloaded(&self, lifetimes: Lifetimes, lifecycle: Option<Vec<LifecycleSink>>) {
         self.lifetimes.send_replace(lifetimes);
         if lifecycle.is_some() {
@@ -91,7 +90,6 @@ impl Admin {
     }
 
     /// Builds the runtime sources again. Returns false if their actor is not running.
-    #[doc(hidden)]
     pub async fn rebuild_stored_sources(&self) -> bool {
         for _ in 0..REBUILD_TRIES {
             if self.sources.slot().call(SourceStoreMsg::Rebuild).await.is_some() {

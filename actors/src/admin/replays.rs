@@ -232,7 +232,6 @@ impl Admin {
     }
 
     /// Like [`Self::redeliver_to`]. Without `is_by_hand`, the hook is one of many, and is left out if it is interactive.
-    #[doc(hidden)]
     pub async fn redeliver_as(
         &self,
         hook: &FoundHook,
@@ -253,7 +252,6 @@ impl Admin {
     }
 
     /// Like [`Self::redeliver_as`], unless the hook [has more deliveries](Self::has_more_deliveries) than `known_deliveries`.
-    #[doc(hidden)]
     pub async fn redeliver_once(
         &self,
         hook: &FoundHook,
@@ -375,7 +373,6 @@ pub(super) fn excluded(why: Exclusion) -> ReplayRequestError {
 }
 
 /// A job, as the admin API returns it. Times are Unix milliseconds.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct JobReply {
     pub id: String,

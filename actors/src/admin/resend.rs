@@ -17,7 +17,6 @@ impl Admin {
     ///
     /// # Errors
     /// See [`ReplayRequestError`].
-    #[doc(hidden)]
     pub async fn resend(
         &self,
         hook: FoundHook,
@@ -43,7 +42,6 @@ impl Admin {
     ///
     /// # Errors
     /// See [`ReplayRequestError`].
-    #[doc(hidden)]
     pub async fn plan_resend(&self, request: &Value) -> ReplayResult<ResendPlan> {
         let created_at_ms = self.clock.now_ms();
         let draft = ReplayJob { created_at_ms, ..self.parse_job_request(request)? };

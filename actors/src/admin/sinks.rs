@@ -30,7 +30,6 @@ pub enum SinkError {
 }
 
 /// An element of `GET /v1/sinks`. A count is `None` if it is unknown, or if an older node lacks it.
-#[doc(hidden)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SinkEntry {

@@ -52,7 +52,6 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    #[doc(hidden)]
     pub async fn deliveries_of(&self, seq: Seq) -> Result<Value, AdminError> {
         let mut explained = Vec::new();
         for mut entry in self.delivery_entries(seq).await? {

@@ -50,19 +50,16 @@ const TRIM_RETRY: Duration = Duration::from_secs(10);
 
 const MOVING: &str = "the archive is moving to the bucket; prune it once `ankusa ctl status` no longer shows the move";
 
-pub enum CatalogueKeeperMsg {
+pub(crate) enum CatalogueKeeperMsg {
     /// Catalogue the predecessor's segments if that is pending, or else check for a rollback.
     Reconcile,
     ApplyRetention,
     /// Delete the oldest segments if disk space is short.
     Trim,
-    #[doc(hidden)]
     Prune(Prune, RpcReplyPort<Result<(), ArchiveError>>),
     /// Remove the rows of an archive that this node no longer inherits.
-    #[doc(hidden)]
     Release(PeerArchive, RpcReplyPort<Result<bool, ArchiveError>>),
     /// Run the next step of a move, if there is one.
-    #[doc(hidden)]
     Move,
     /// Panic, for a drill.
     Crash,
@@ -75,7 +72,7 @@ impl Crash for CatalogueKeeperMsg {
 }
 
 #[derive(Clone)]
-pub struct CatalogueKeeperArgs {
+pub(crate) struct CatalogueKeeperArgs {
     pub archive: Archive,
     pub events: Arc<dyn Events>,
     pub compactor: ArchiveHandle,
@@ -83,14 +80,14 @@ pub struct CatalogueKeeperArgs {
     pub stopping: watch::Receiver<bool>,
 }
 
-pub struct CatalogueKeeperState {
+pub(crate) struct CatalogueKeeperState {
     args: CatalogueKeeperArgs,
     /// The slots whose segments this start looks for.
     slots: Vec<Seq>,
     mover: Mover,
 }
 
-pub struct CatalogueKeeper;
+pub(crate) struct CatalogueKeeper;
 
 impl Actor for CatalogueKeeper {
     type Msg = CatalogueKeeperMsg;

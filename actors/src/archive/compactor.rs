@@ -87,10 +87,8 @@ pub enum CompactorMsg {
         reply: RpcReplyPort<Result<Discarded, ArchiveError>>,
     },
     /// Shorten a long `roll_ms` for the hooks that wait now.
-    #[doc(hidden)]
     Expedite,
     /// Count the segments of a directory again, because a move has added earlier ones.
-    #[doc(hidden)]
     RebuildManifest {
         directory: Directory,
         reply: RpcReplyPort<Result<(), ArchiveError>>,
@@ -106,7 +104,7 @@ impl Crash for CompactorMsg {
 }
 
 #[derive(Clone)]
-pub struct CompactorArgs {
+pub(crate) struct CompactorArgs {
     pub archive: Archive,
     pub entropy: Arc<dyn Entropy>,
     pub events: Arc<dyn Events>,
@@ -114,7 +112,7 @@ pub struct CompactorArgs {
     pub stopping: watch::Receiver<bool>,
 }
 
-pub struct CompactorState {
+pub(crate) struct CompactorState {
     /// The last flush of a stop has completed, so the bucket works.
     has_flushed: bool,
     /// The synced mark at the last `Expedite`.
@@ -144,7 +142,7 @@ pub struct CompactorState {
 /// * **Messages:** [`CompactorMsg`] has the timers, the Syncer's wake-up signal, and requests such as a flush, the adoption of a
 ///   segment that a reconcile has found, and the discard of an erased tenant's obligations.
 /// * **Restart:** one_for_one in `services`. The successor reads the backlog from the archive obligations in the store.
-pub struct Compactor;
+pub(crate) struct Compactor;
 
 impl Actor for Compactor {
     type Msg = CompactorMsg;

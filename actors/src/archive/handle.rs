@@ -119,7 +119,7 @@ impl ArchiveHandle {
     }
 
     /// Notifies the Compactor of an fsync. Notifications coalesce, so this is cheap enough to call for each one.
-    pub fn synced(&self) {
+    pub(crate) fn synced(&self) {
         self.wake.ring();
     }
 
@@ -129,7 +129,6 @@ impl ArchiveHandle {
     }
 
     /// Whether this start begins a move of the archive, and the store has not recorded that yet.
-    #[doc(hidden)]
     pub fn has_unrecorded_move(&self) -> bool {
         self.archive.as_ref().is_some_and(|archive| archive.bucket.local_move.is_unrecorded())
     }
@@ -163,7 +162,6 @@ impl ArchiveHandle {
     ///
     /// # Errors
     /// The first failure. A repeated call continues.
-    #[doc(hidden)]
     pub async fn prune(&self, prune: Prune) -> Result<(), ArchiveError> {
         let pruned = self.keeper.call(|reply| CatalogueKeeperMsg::Prune(prune, reply)).await;
         pruned.ok_or(ArchiveError::Interrupted("the catalogue keeper is not running"))?

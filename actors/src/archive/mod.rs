@@ -63,7 +63,6 @@ pub(crate) use peers::{ArchiveRevision, InheritedArchive, PeerArchive, PeerReade
 pub(crate) use read_ahead::ReadAhead;
 pub use reconcile::{NodeFilter, ReconcileReport};
 pub(crate) use replaced::Protection;
-#[doc(hidden)]
 pub use retention::{Prune, PruneReport};
 pub(crate) use selection::SelectedSegment;
 pub(crate) use survey::{CatalogueSurvey, SegmentRank, SurveyedSegment};
@@ -134,7 +133,7 @@ impl Archive {
         Self { read_ahead: setup.map(|setup| Arc::clone(&setup.blob)), ..self }
     }
 
-    pub fn config(&self) -> &ArchiveConfig {
+    pub(crate) fn config(&self) -> &ArchiveConfig {
         &self.config
     }
 

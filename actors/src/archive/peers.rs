@@ -45,7 +45,7 @@ pub(crate) trait PeerReader: Send + Sync {
 
 /// Identifies the archive of one peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerArchive {
+pub(crate) struct PeerArchive {
     pub(crate) node: String,
     pub(crate) prefix: String,
     /// As in its status.

@@ -26,7 +26,6 @@ use crate::store::scan;
 const MAX_DELETE_WAIT_MS: u64 = 7 * DAY_MS;
 
 /// A request to delete this node's segments before their retention ends.
-#[doc(hidden)]
 pub struct Prune {
     /// Selects the segments whose newest hook is older, in Unix milliseconds.
     pub before_ms: u64,
@@ -35,7 +34,6 @@ pub struct Prune {
 }
 
 /// Totals of a prune.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct PruneReport {
     segments: u64,

@@ -20,7 +20,7 @@ use crate::store::Lease;
 const MAX_WAITING: usize = 1_000;
 
 /// An action that has ended.
-pub struct Finished {
+pub(crate) struct Finished {
     caller: Arc<Caller>,
     entry: Entry,
     /// False if it was refused before it had any effect.

@@ -32,7 +32,7 @@ pub struct AuditStatus {
 }
 
 /// A batch, and the changes that it makes.
-pub struct Commit {
+pub(crate) struct Commit {
     pub(super) caller: Arc<Caller>,
     pub(super) batch: Batch,
     pub(super) entries: Vec<Entry>,
@@ -77,7 +77,7 @@ impl AuditHandle {
         }
     }
 
-    pub fn slot(&self) -> &Slot<AuditMsg> {
+    pub(crate) fn slot(&self) -> &Slot<AuditMsg> {
         &self.slot
     }
 
@@ -92,7 +92,7 @@ impl AuditHandle {
     }
 
     /// Whether lifecycle events are enabled.
-    pub fn publishes(&self) -> bool {
+    pub(crate) fn publishes(&self) -> bool {
         self.publishes
     }
 
@@ -101,7 +101,7 @@ impl AuditHandle {
     }
 
     /// The receiver is notified after every commit.
-    pub fn subscribe(&self) -> watch::Receiver<AuditStatus> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<AuditStatus> {
         self.status.subscribe()
     }
 
@@ -178,7 +178,7 @@ impl RowWriter {
     /// # Errors
     /// As [`RowWriter::apply`]. If the trail is unavailable, nothing is written and the writer is unsettled, but can be
     /// settled without a reopen.
-    pub async fn commit(
+    pub(crate) async fn commit(
         &mut self,
         audit: &AuditHandle,
         batch: Batch,

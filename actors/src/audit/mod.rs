@@ -52,7 +52,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The changes that a restored store repeats by itself, so that they need no early backup.
 const AUTOMATIC_ACTIONS: [&str; 2] = ["dlq.evict", "quarantine.retention"];
 
-pub enum AuditMsg {
+pub(crate) enum AuditMsg {
     Commit(Box<Commit>),
     /// Store an action as pending, and reply whether that succeeded.
     Begin(Arc<Caller>, Box<Entry>, RpcReplyPort<bool>),
@@ -78,7 +78,7 @@ impl Crash for AuditMsg {
 }
 
 #[derive(Clone)]
-pub struct AuditArgs {
+pub(crate) struct AuditArgs {
     pub(crate) config: AuditConfig,
     pub(crate) lifetimes: watch::Receiver<Lifetimes>,
     pub(crate) instance: String,
@@ -88,7 +88,7 @@ pub struct AuditArgs {
     pub(crate) handle: AuditHandle,
 }
 
-pub struct AuditState {
+pub(crate) struct AuditState {
     trail: Trail,
     waiting: WaitingRows,
     /// A `Prune` is in the mailbox.
@@ -97,7 +97,7 @@ pub struct AuditState {
     is_retrying: bool,
 }
 
-pub struct Audit;
+pub(crate) struct Audit;
 
 impl Actor for Audit {
     type Msg = AuditMsg;

@@ -103,7 +103,7 @@ impl AuditHandle {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub fn entity(&self, audit_seq: u64) -> Result<Option<Vec<u8>>, KvError> {
+    pub(crate) fn entity(&self, audit_seq: u64) -> Result<Option<Vec<u8>>, KvError> {
         self.store.get(Cf::Audit, &AuditEntityKey { audit_seq }.encode())
     }
 
@@ -111,7 +111,7 @@ impl AuditHandle {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub fn key(&self) -> Result<Option<Vec<u8>>, KvError> {
+    pub(crate) fn key(&self) -> Result<Option<Vec<u8>>, KvError> {
         self.store.get(Cf::Default, META_AUDIT_KEY)
     }
 

@@ -65,7 +65,6 @@ impl Target {
     }
 
     /// Describes the permissions that are missing outside `backup/`. Writes and deletes are tried only if `may_write`.
-    #[doc(hidden)]
     pub async fn missing_permissions(&self, may_write: bool) -> Vec<String> {
         let mut missing = Vec::new();
         for access in [TargetAccess::Records, TargetAccess::WriteMarkers] {

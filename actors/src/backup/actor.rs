@@ -38,7 +38,7 @@ const CHANGE_DELAY_FACTOR: u32 = 3;
 
 type RunResult = Result<RunReport, BackupError>;
 
-pub enum BackupMsg {
+pub(crate) enum BackupMsg {
     /// The interval has elapsed. Only the newest timer counts.
     Tick { timer: u64 },
     /// Run a backup that begins after this message.
@@ -70,7 +70,7 @@ impl Crash for BackupMsg {
 }
 
 #[derive(Clone)]
-pub struct BackupArgs {
+pub(crate) struct BackupArgs {
     pub settings: BackupSettings,
     pub lifetimes: watch::Receiver<Lifetimes>,
     pub source: CheckpointSource,
@@ -103,7 +103,7 @@ struct RepairRequest {
     key: Option<String>,
 }
 
-pub struct BackupState {
+pub(crate) struct BackupState {
     args: BackupArgs,
     /// Exactly one of these two is set.
     uploader: Option<Uploader>,
@@ -130,7 +130,7 @@ pub struct BackupState {
 /// * **Messages:** [`BackupMsg`] has the timer, requests for a backup or a repair, the results of verifications, and
 ///   notifications of an administrative change and of the end of a run.
 /// * **Restart:** one_for_one in `services`. The run in progress is abandoned, and the successor starts a new one immediately.
-pub struct Backup;
+pub(crate) struct Backup;
 
 impl Actor for Backup {
     type Msg = BackupMsg;

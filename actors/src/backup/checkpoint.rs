@@ -29,7 +29,7 @@ const SPACE_POLL: Duration = Duration::from_secs(1);
 
 /// The store, and the two writers that can roll back a hook.
 #[derive(Clone)]
-pub struct CheckpointSource {
+pub(crate) struct CheckpointSource {
     pub store: StoreHandle,
     pub ledger: Ledger,
     pub quarantine: QuarantineHandle,

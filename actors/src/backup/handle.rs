@@ -60,7 +60,7 @@ impl BackupHandle {
         }
     }
 
-    pub fn slot(&self) -> &Slot<BackupMsg> {
+    pub(crate) fn slot(&self) -> &Slot<BackupMsg> {
         &self.slot
     }
 
@@ -98,7 +98,6 @@ impl BackupHandle {
     }
 
     /// Like [`Self::run_now`], and keeps the backup for at least `keep`.
-    #[doc(hidden)]
     pub async fn run_and_keep(&self, keep: Duration) -> Result<RunReport, BackupError> {
         self.call(|reply| BackupMsg::Keep(keep, reply)).await
     }
@@ -154,7 +153,7 @@ impl BackupHandle {
     }
 
     /// The targets in which another copy of this store is current, each with the error that names both remedies.
-    pub fn superseded_in(&self) -> BTreeMap<TargetName, String> {
+    pub(crate) fn superseded_in(&self) -> BTreeMap<TargetName, String> {
         self.standing.borrow().superseded.clone()
     }
 
@@ -193,7 +192,6 @@ impl BackupHandle {
     }
 
     /// Whether the last backup contains a file that is corrupt.
-    #[doc(hidden)]
     pub fn is_damaged(&self) -> bool {
         self.standing.borrow().is_damaged
     }

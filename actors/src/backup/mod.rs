@@ -48,7 +48,7 @@ mod verification;
 pub mod verifier;
 
 pub(crate) use access::TargetAccess;
-pub use checkpoint::CheckpointSource;
+pub(crate) use checkpoint::CheckpointSource;
 pub(crate) use clock::compare_clock;
 pub use config::{BackupSettings, BackupSetup};
 pub use download::Progress;
@@ -57,14 +57,13 @@ pub(crate) use fallback::{CurrentStore, erase_digest, fallback_to};
 pub(crate) use fork::{ForkKind, has_had_backup, open_forks, record_start};
 pub use handle::BackupHandle;
 pub(crate) use handle::NOT_CURRENT;
-#[doc(hidden)]
 pub use latest::LatestInTarget;
-#[doc(hidden)]
 pub use report::TargetReply;
 pub use report::{Verification, list_backups, verification_report};
 pub use restore_order::restore_order;
 pub(crate) use restored_lineage::descend_from;
-pub use status::{BackupPublisher, BackupStatus, RunReport};
+pub(crate) use status::BackupPublisher;
+pub use status::{BackupStatus, RunReport};
 pub use target::{ListedBackup, Target};
 
 pub use crate::model::backup::{RestoredFrom, TargetName};

@@ -50,7 +50,6 @@ async fn verify_latest(
 }
 
 /// The result for one target, in a response and in [`BackupStatus::verified`](super::BackupStatus::verified).
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum TargetReply {

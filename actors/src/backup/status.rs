@@ -80,7 +80,7 @@ pub(super) struct StoreStanding {
 
 /// The result of reading a target's latest backup back.
 #[derive(Clone, Debug)]
-pub enum VerificationResult {
+pub(crate) enum VerificationResult {
     /// The backup has passed or failed.
     Decided(Value),
     /// The target could not be read.
@@ -91,7 +91,7 @@ pub enum VerificationResult {
 
 /// The sending side of the status. The tree gives it to the Backup actor alone.
 #[derive(Clone)]
-pub struct BackupPublisher {
+pub(crate) struct BackupPublisher {
     pub(super) status: watch::Sender<BackupStatus>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) standing: watch::Sender<StoreStanding>,

@@ -26,7 +26,7 @@ const MAX_RETRY: Duration = Duration::from_secs(300);
 /// A retry reads the backup from its start, so it waits a second longer per this many bytes that the failed attempt has read.
 const RETRY_BYTES_PER_SECOND: u64 = 4 << 20;
 
-pub enum BackupVerifierMsg {
+pub(crate) enum BackupVerifierMsg {
     Verify,
     /// Panic, for a drill.
     Crash,
@@ -39,18 +39,18 @@ impl Crash for BackupVerifierMsg {
 }
 
 #[derive(Clone)]
-pub struct BackupVerifierArgs {
+pub(crate) struct BackupVerifierArgs {
     pub interval: Duration,
     pub(crate) schedule: Schedule,
     pub backup: BackupHandle,
     pub stopping: watch::Receiver<bool>,
 }
 
-pub struct BackupVerifierState {
+pub(crate) struct BackupVerifierState {
     args: BackupVerifierArgs,
 }
 
-pub struct BackupVerifier;
+pub(crate) struct BackupVerifier;
 
 impl Actor for BackupVerifier {
     type Msg = BackupVerifierMsg;

@@ -34,7 +34,7 @@ const FIND_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The reason that bodies were not checked in.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CheckInError {
+pub(crate) enum CheckInError {
     #[error("claim check-in failed: {0}")]
     Store(BlobError),
     #[error("claim check-in failed: pack_id_collision: {PACK_IDS} pack ids were already in use")]
@@ -71,7 +71,7 @@ pub struct CheckIn {
 }
 
 /// The check-in of one pack. A tenant erase waits until it is dropped.
-pub struct Upload {
+pub(crate) struct Upload {
     check_in: CheckIn,
     tenant: String,
 }
@@ -87,7 +87,7 @@ impl CheckIn {
         Self { stores, clock, cpu, entropy, events, status: Arc::default() }
     }
 
-    pub fn stores(&self) -> &ClaimStores {
+    pub(crate) fn stores(&self) -> &ClaimStores {
         &self.stores
     }
 
@@ -99,18 +99,18 @@ impl CheckIn {
     ///
     /// # Errors
     /// No store confirmed the pack.
-    pub async fn one(&self, hook: &Envelope) -> Result<ClaimRef, CheckInError> {
+    pub(crate) async fn one(&self, hook: &Envelope) -> Result<ClaimRef, CheckInError> {
         let rows = self.begin(hook.tenant()).write(vec![Item::of(hook)]).await?;
         rows.first().map(|row| self.reference(row)).ok_or(CheckInError::Stopping)
     }
 
-    pub fn begin(&self, tenant: &str) -> Upload {
+    pub(crate) fn begin(&self, tenant: &str) -> Upload {
         self.status.send_modify(|status| *status.uploads.entry(tenant.into()).or_default() += 1);
         Upload { check_in: self.clone(), tenant: tenant.to_owned() }
     }
 
     /// Returns the reference to a claim. If it is signed, its lifetime starts now.
-    pub fn reference(&self, row: &ClaimRow) -> ClaimRef {
+    pub(crate) fn reference(&self, row: &ClaimRow) -> ClaimRef {
         let settings = self.stores.settings();
         let now = Duration::from_millis(latest_ms(&*self.clock));
         let exp = now.saturating_add(settings.ref_lifetime());
@@ -161,7 +161,7 @@ impl CheckIn {
 
 impl Upload {
     /// Returns those of `packs` that a store has, and will keep for the grace period.
-    pub async fn reusable(&self, packs: BTreeSet<PackId>) -> BTreeSet<PackId> {
+    pub(crate) async fn reusable(&self, packs: BTreeSet<PackId>) -> BTreeSet<PackId> {
         let deadline = Some(Instant::now() + FIND_DEADLINE);
         let mut found = BTreeSet::new();
         for pack in packs {
@@ -189,7 +189,7 @@ impl Upload {
     ///
     /// # Errors
     /// No store confirmed the pack. One may still have it; no reference to it exists.
-    pub async fn write(&self, items: Vec<Item>) -> Result<Vec<ClaimRow>, CheckInError> {
+    pub(crate) async fn write(&self, items: Vec<Item>) -> Result<Vec<ClaimRow>, CheckInError> {
         let span = spans::claim_check(|span| {
             span.text("ankusa.tenant_id", &self.tenant);
             span.count("ankusa.claims", items.len());

@@ -10,9 +10,10 @@ mod stores;
 pub mod sweeper;
 
 pub(crate) use check_in::TRUSTED_FOR;
-pub use check_in::{CheckIn, CheckInError, CheckInStatus, Upload};
+pub use check_in::{CheckIn, CheckInStatus};
+pub(crate) use check_in::{CheckInError, Upload};
 pub use read::{ClaimBytes, ClaimReaderArgs, ClaimReaderHandle, FoundClaim};
 pub use stores::{
-    ClaimCheckSettings, ClaimStore, ClaimStores, IntegrityCheck, Location, ReadError, ReadSettings,
+    ClaimCheckSettings, ClaimStore, ClaimStores, IntegrityCheck, ReadError, ReadSettings,
     StorePlacement,
 };

@@ -21,7 +21,8 @@ use crate::model::ids::is_name;
 use crate::ports::{Blob, BlobBody, BlobError, BlobKey, BlobListing, BlobPager, Events};
 use health::StoreHealth;
 
-pub use reading::{Location, ReadError};
+pub(crate) use reading::Location;
+pub use reading::ReadError;
 pub use settings::{ClaimCheckSettings, IntegrityCheck, ReadSettings, StorePlacement};
 
 /// The limit of concurrent deletes in one store.
@@ -100,7 +101,7 @@ impl ClaimStores {
     }
 
     /// Returns the stores that may hold objects, in the configured order.
-    pub fn all(&self) -> impl Iterator<Item = &ClaimStore> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &ClaimStore> {
         self.0.stores.iter().map(|watched| &watched.store).filter(|store| (store.is_created)())
     }
 
@@ -149,7 +150,7 @@ impl ClaimStores {
     ///
     /// # Errors
     /// The store's error.
-    pub async fn delete(&self, store: &ClaimStore, key: &BlobKey) -> Result<(), BlobError> {
+    pub(crate) async fn delete(&self, store: &ClaimStore, key: &BlobKey) -> Result<(), BlobError> {
         let deleted = store.blob.delete(key, None).await;
         // A delete that failed may have taken effect.
         self.0.deletions.fetch_add(1, Ordering::SeqCst);

@@ -49,7 +49,7 @@ impl Crash for SweeperMsg {
 pub struct SweeperHandle(Slot<SweeperMsg>);
 
 impl SweeperHandle {
-    pub fn slot(&self) -> &Slot<SweeperMsg> {
+    pub(crate) fn slot(&self) -> &Slot<SweeperMsg> {
         &self.0
     }
 
@@ -63,14 +63,14 @@ impl SweeperHandle {
 }
 
 #[derive(Clone)]
-pub struct SweeperArgs {
+pub(crate) struct SweeperArgs {
     pub(crate) stores: ClaimStores,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) events: Arc<dyn Events>,
     pub(crate) store: StoreHandle,
 }
 
-pub struct SweeperState {
+pub(crate) struct SweeperState {
     args: SweeperArgs,
     writer: RowWriter,
     /// The next lease to read; `None` once all are read.
@@ -83,7 +83,7 @@ pub struct SweeperState {
     spent: u64,
 }
 
-pub struct Sweeper;
+pub(crate) struct Sweeper;
 
 impl Actor for Sweeper {
     type Msg = SweeperMsg;

@@ -52,7 +52,7 @@ impl Linger {
     }
 
     /// The time at which a batch that starts at `now` is submitted.
-    pub fn until(&self, now: Instant) -> Instant {
+    pub(crate) fn until(&self, now: Instant) -> Instant {
         now.max(self.last_tick(now) + self.longest(now))
     }
 

@@ -108,7 +108,7 @@ impl Default for DispatchHandle {
 impl DispatchHandle {
     /// Returns a handle whose changes are recorded in `audit`, in the name of its caller. They are then synced too.
     #[must_use]
-    pub fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
+    pub(crate) fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
         Self { audit: Some(audit.clone()), ..self.clone() }
     }
 
@@ -165,7 +165,7 @@ impl DispatchHandle {
     ///
     /// # Errors
     /// The rows may have been made due.
-    pub async fn pull(&self, step: PullStep) -> Result<Option<Vec<u8>>, DispatchError> {
+    pub(crate) async fn pull(&self, step: PullStep) -> Result<Option<Vec<u8>>, DispatchError> {
         self.call(|reply| DispatchMsg::Pull(step, reply)).await
     }
 

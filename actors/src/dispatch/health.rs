@@ -98,7 +98,6 @@ impl RecentAttempts {
     }
 }
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecentSummary {
     pub attempts: usize,

@@ -66,10 +66,8 @@ use tokio::sync::watch;
 
 pub use backpressure::Linger;
 pub use config::{DispatchConfig, RetryConfig, ShareConfig};
-#[doc(hidden)]
 pub use handle::WaitRequest;
 pub use handle::{DispatchError, DispatchHandle, DispatchSnapshot, TenantsInflight};
-#[doc(hidden)]
 pub use health::RecentSummary;
 pub use health::{SinkFailure, SinkHealth};
 pub use inspect::deliveries::{DeliveryFilter, DeliveryStatus};
@@ -90,11 +88,10 @@ pub use pull::requests::{
 pub(crate) use rows::pauses::Pauses;
 pub(crate) use rows::sink_ref::{SinkChoice, SinkRef, describe_sink};
 pub use rows::stored::RowCursor;
-#[doc(hidden)]
 pub use shares::RESERVED_PART;
-pub use state::{DispatchState, TENANTS_SHOWN};
+pub(crate) use state::DispatchState;
+pub use state::TENANTS_SHOWN;
 // Public only for a fuzz target.
-#[doc(hidden)]
 pub use state::{decode_failing_sinks, encode_failing_sinks};
 
 use crate::audit::AuditHandle;
@@ -138,10 +135,8 @@ pub enum DispatchMsg {
     /// Return the health of every sink.
     Health(RpcReplyPort<Result<HealthBySink, KvError>>),
     /// Return whether a sink of the source with this id is being sent this hook.
-    #[doc(hidden)]
     IsDelivering(String, HookId, RpcReplyPort<Result<bool, KvError>>),
     /// Return the reason for which a row that is due or claimed is not being attempted.
-    #[doc(hidden)]
     Wait(Box<WaitRequest>),
     /// Start no more attempts of events, because the node is about to stop. Returns the number that are running.
     StopAttempts(RpcReplyPort<Result<usize, KvError>>),
@@ -158,14 +153,12 @@ impl Crash for DispatchMsg {
 }
 
 #[derive(Clone)]
-pub struct DispatchArgs {
+pub(crate) struct DispatchArgs {
     pub config: DispatchConfig,
     pub lifetimes: watch::Receiver<Lifetimes>,
     /// The limit up to which an HTTP sink's own timeout can exceed `attempt_timeout_ms`.
-    #[doc(hidden)]
     pub longest_attempt: Duration,
     /// The most requests that may wait for a reply.
-    #[doc(hidden)]
     pub max_waiting_requests: usize,
     /// `batcher.busy_delay_ms`.
     pub max_linger: Duration,
@@ -192,7 +185,6 @@ pub struct DispatchArgs {
     pub handle: DispatchHandle,
     /// Without it, sinks get no claims.
     pub check_in: Option<CheckIn>,
-    #[doc(hidden)]
     pub skip_listing: SkipListing,
 }
 
@@ -204,7 +196,7 @@ pub struct DispatchArgs {
 ///   those of operators, the Replayer, the DlqReaper and the consumers of pull queues.
 /// * **Restart:** one_for_one in `services`. The successor makes the claimed rows due again, so an attempt whose outcome was lost
 ///   is repeated.
-pub struct Dispatch;
+pub(crate) struct Dispatch;
 
 impl Actor for Dispatch {
     type Msg = DispatchMsg;

@@ -87,7 +87,6 @@ pub(crate) struct SinkPace {
 
 /// The sinks that have rows in flight leave one part in this many of their tenant's bytes. From this many rows up, they also
 /// leave its last row, which would be too large a part of a lower limit.
-#[doc(hidden)]
 pub const RESERVED_PART: usize = 8;
 
 /// A sink beyond its small share may have this many rows in flight for each running attempt: its own, and the next.

@@ -118,7 +118,7 @@ impl Leftovers {
     }
 
     /// The deliveries that need no operator's decision, only time or the end of a pause.
-    pub const fn waiting(&self) -> u64 {
+    pub(crate) const fn waiting(&self) -> u64 {
         self.failing + self.paused + self.held + self.to_pull + self.replaying + self.replay_paused
     }
 

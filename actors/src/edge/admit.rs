@@ -42,19 +42,16 @@ impl Admitted {
     }
 
     /// Records that the request has reached the host before the node could read it.
-    #[doc(hidden)]
     pub const fn set_arrival(&mut self, at: Instant) {
         self.arrived_at = at;
     }
 
     /// Whether a sink passes on the scheme of the URL that the provider has called.
-    #[doc(hidden)]
     pub fn needs_scheme(&self) -> bool {
         self.source.answers.keeps_host
     }
 
     /// Whether a sink or `ankusa listen` may repeat the provider's request with the spelling of its header names.
-    #[doc(hidden)]
     pub fn needs_spelling(&self) -> bool {
         self.source.answers.resigner.as_ref().is_some_and(|signer| signer.keeps_header_case())
     }
@@ -260,7 +257,7 @@ impl Ingest {
     }
 
     /// Returns the body limit of a source, in bytes.
-    pub fn max_body_bytes(&self, source: &Source) -> usize {
+    pub(crate) fn max_body_bytes(&self, source: &Source) -> usize {
         source.answers.conventions.max_body_bytes.unwrap_or(self.config.max_body_bytes)
     }
 
@@ -312,7 +309,6 @@ impl Ingest {
     }
 
     /// Whether a path has the form of a source's URL.
-    #[doc(hidden)]
     pub fn is_ingest_path(&self, path: &str) -> bool {
         self.resolve(path).is_some_and(|url| !url.source_id.contains('/'))
     }

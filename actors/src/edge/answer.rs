@@ -77,7 +77,7 @@ impl Answer {
     }
 
     /// The source's custom response to an accepted hook.
-    pub fn said(response: &Response) -> Self {
+    pub(crate) fn said(response: &Response) -> Self {
         let Response { status, content_type, body } = response.clone();
         Self::Said { status, content_type, body, durable: true }
     }
@@ -98,7 +98,7 @@ impl Answer {
     }
 
     /// The hook duplicates `original` and is not stored.
-    pub fn duplicate(original: HookId) -> Self {
+    pub(crate) fn duplicate(original: HookId) -> Self {
         let body = format!(r#"{{"id":"{original}","status":"accepted","duplicate":true}}"#);
         Self::Send { status: 201, body, retry_after_s: None, durable: true }
     }
@@ -182,12 +182,12 @@ impl Answer {
     }
 
     /// 503: the intake log cannot accept the hook now. Nothing was stored.
-    pub fn intake_unavailable(retry_after_s: u32) -> Self {
+    pub(crate) fn intake_unavailable(retry_after_s: u32) -> Self {
         Self::error(503, r#"{"error":"intake_unavailable"}"#.to_owned(), Some(retry_after_s))
     }
 
     /// 503: an earlier hook with the same dedupe key is not yet in both the store and the intake log.
-    pub fn intake_pending() -> Self {
+    pub(crate) fn intake_pending() -> Self {
         Self::unavailable("intake_pending")
     }
 
@@ -233,12 +233,12 @@ impl Answer {
         Self::error(status, body.to_owned(), None)
     }
 
-    pub fn dedupe_quota() -> Self {
+    pub(crate) fn dedupe_quota() -> Self {
         let body = r#"{"error":"dedupe_quota"}"#.to_owned();
         Self::error(503, body, Some(RETRY_LATER_S))
     }
 
-    pub fn dlq_full() -> Self {
+    pub(crate) fn dlq_full() -> Self {
         Self::error(503, r#"{"error":"dlq_full"}"#.to_owned(), Some(RETRY_LATER_S))
     }
 

@@ -45,7 +45,6 @@ const UNEXPECTED_TLS: &str = "tls_on_plain_port";
 const MINUTE_MS: u64 = 60_000;
 
 /// The reason that a connection ended without a request.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionFailure {
     /// A trusted proxy sent no valid PROXY protocol header.
@@ -340,7 +339,6 @@ impl Ingest {
     }
 
     /// Counts a connection that ended without a request. `opening` is the start of the bytes that it sent.
-    #[doc(hidden)]
     pub fn count_connection(
         &self,
         failure: ConnectionFailure,

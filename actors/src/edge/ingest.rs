@@ -131,7 +131,12 @@ impl Ingest {
 
     /// Verifies, queues and waits for the commit. [`crate::node::Handles::receive`] also serves the other modes, the
     /// sources whose keys are fetched, and replies.
-    pub async fn finish(&self, admitted: Admitted, head: RequestHead, body: Bytes) -> Outgoing {
+    pub(crate) async fn finish(
+        &self,
+        admitted: Admitted,
+        head: RequestHead,
+        body: Bytes,
+    ) -> Outgoing {
         self.finish_on(AckPath::Store, None, &mut ReplyWait::default(), admitted, head, body).await
     }
 

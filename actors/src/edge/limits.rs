@@ -163,22 +163,21 @@ impl LimitsHandle {
         Self { slot: Slot::default(), shared: Arc::new(shared), audit: None }
     }
 
-    pub fn slot(&self) -> &Slot<RateLimiterMsg> {
+    pub(crate) fn slot(&self) -> &Slot<RateLimiterMsg> {
         &self.slot
     }
 
     /// `http.max_body_bytes`, the minimum for any byte limit.
-    pub fn max_body_bytes(&self) -> u64 {
+    pub(crate) fn max_body_bytes(&self) -> u64 {
         self.shared.max_body_bytes
     }
 
     /// Whether there is a limit per client address.
-    pub fn limits_clients(&self) -> bool {
+    pub(crate) fn limits_clients(&self) -> bool {
         !self.shared.configured.load().client_ip.is_none()
     }
 
     /// Lets the hooks that have queued during a restart pass, as far as they were sent within the limits.
-    #[doc(hidden)]
     pub fn credit_pause(&self) {
         self.shared.credit_until_ns.store(self.shared.now_ns() + CREDIT_FOR_NS, Ordering::Relaxed);
     }
@@ -252,12 +251,12 @@ impl LimitsHandle {
     }
 
     /// `rate_limits.default`.
-    pub fn of_others(&self) -> Option<RateLimit> {
+    pub(crate) fn of_others(&self) -> Option<RateLimit> {
         self.shared.configured.load().default
     }
 
     /// Every tenant that has a limit of its own, in the order of their ids.
-    pub fn named(&self) -> Vec<String> {
+    pub(crate) fn named(&self) -> Vec<String> {
         let overrides = self.shared.overrides.read().unwrap_or_else(PoisonError::into_inner);
         let mut all: Vec<String> =
             overrides.keys().chain(self.shared.configured.load().tenants.keys()).cloned().collect();

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use self::counting::SizeCount;
-pub use self::removal::Recorded;
+pub(crate) use self::removal::Recorded;
 use super::quarantine_handle::{PendingHook, QuarantineHandle};
 use super::quarantine_usage::PenSize;
 use crate::model::batch::Batch;
@@ -51,7 +51,7 @@ const RETRY: Duration = Duration::from_millis(50);
 /// A quarantined hook has no seq. Real seqs start at 1.
 const QUARANTINED: CommitAnswer = CommitAnswer::Committed(Seq(0));
 
-pub enum QuarantineMsg {
+pub(crate) enum QuarantineMsg {
     /// There are hooks in the inbox.
     Flush,
     /// Delete what a failed write may have left, and retry until that is durable.
@@ -79,7 +79,7 @@ impl Crash for QuarantineMsg {
 }
 
 #[derive(Clone)]
-pub struct QuarantineArgs {
+pub(crate) struct QuarantineArgs {
     pub config: StoreConfig,
     pub store: StoreHandle,
     pub handle: QuarantineHandle,
@@ -95,7 +95,7 @@ struct QuarantineFence {
     recount: bool,
 }
 
-pub struct QuarantineState {
+pub(crate) struct QuarantineState {
     args: QuarantineArgs,
     writer: RowWriter,
     space: SpaceBudget,
@@ -103,7 +103,7 @@ pub struct QuarantineState {
     counting: Option<SizeCount>,
 }
 
-pub struct Quarantine;
+pub(crate) struct Quarantine;
 
 impl Actor for Quarantine {
     type Msg = QuarantineMsg;

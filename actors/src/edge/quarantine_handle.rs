@@ -46,7 +46,7 @@ const CHUNK_ROWS: usize = 500;
 
 /// The reason that a hook is not put into the quarantine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PenRefusal {
+pub(crate) enum PenRefusal {
     /// The hook does not fit into its share of `quarantine.max_bytes`, or of the free disk space.
     Full,
     /// The quarantine cannot be written now.
@@ -97,11 +97,11 @@ impl QuarantineHandle {
 
     /// Returns a handle whose changes are recorded in `audit`, in the name of its caller.
     #[must_use]
-    pub fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
+    pub(crate) fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
         Self { audit: Some(audit.clone()), ..self.clone() }
     }
 
-    pub fn slot(&self) -> &Slot<QuarantineMsg> {
+    pub(crate) fn slot(&self) -> &Slot<QuarantineMsg> {
         &self.slot
     }
 
@@ -122,7 +122,7 @@ impl QuarantineHandle {
     ///
     /// # Errors
     /// The bucket is empty. The error is the wait in seconds, at least one.
-    pub fn promise(&self, source_id: &str) -> Result<Promise, u32> {
+    pub(crate) fn promise(&self, source_id: &str) -> Result<Promise, u32> {
         let shared = &self.shared;
         let now_ns = shared.now_ns();
         let mut buckets = shared.buckets();
@@ -290,13 +290,13 @@ impl QuarantineHandle {
     ///
     /// # Errors
     /// The store's error, or `not_running`.
-    pub async fn recount(&self) -> Result<(PenSize, PenSize), KvError> {
+    pub(crate) async fn recount(&self) -> Result<(PenSize, PenSize), KvError> {
         self.slot.call(|reply| QuarantineMsg::Recount { reply }).await.ok_or_else(restarting)?
     }
 
     /// Waits for the batch being written, and returns false if a failed one is still being rolled back. If the actor is not
     /// running, none of its writes can still get a 503.
-    pub async fn barrier(&self) -> bool {
+    pub(crate) async fn barrier(&self) -> bool {
         !self.slot.is_running() || self.slot.call(QuarantineMsg::Barrier).await == Some(true)
     }
 
@@ -450,7 +450,7 @@ impl SharedQuarantine {
 }
 
 /// A reserved token in a source's bucket. Dropping it releases the token.
-pub struct Promise {
+pub(crate) struct Promise {
     shared: Arc<SharedQuarantine>,
     source_id: String,
     /// The token has not been consumed.
@@ -459,7 +459,7 @@ pub struct Promise {
 
 impl Promise {
     /// Consumes the token: the hook is quarantined or stored.
-    pub fn keep(mut self) {
+    pub(crate) fn keep(mut self) {
         self.is_open = false;
         let now_ns = self.shared.now_ns();
         if let Some(bucket) = self.shared.buckets().get_mut(&self.source_id) {

@@ -28,7 +28,7 @@ use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
 /// The most tenants with an override. Limits in the configuration do not count.
-pub const MAX_OVERRIDES: usize = 10_000;
+pub(crate) const MAX_OVERRIDES: usize = 10_000;
 
 /// The delay before a failed read of the rows is retried.
 const RETRY: Duration = Duration::from_millis(500);
@@ -44,7 +44,7 @@ pub enum SetError {
     TooMany,
 }
 
-pub enum RateLimiterMsg {
+pub(crate) enum RateLimiterMsg {
     /// Set or remove a tenant's override. Replies whether it had one.
     Set { tenant: String, limit: Option<TenantLimit>, reply: RpcReplyPort<Result<bool, SetError>> },
     /// The same, with an audit row.
@@ -62,20 +62,20 @@ impl Crash for RateLimiterMsg {
 }
 
 #[derive(Clone)]
-pub struct RateLimiterArgs {
+pub(crate) struct RateLimiterArgs {
     pub events: Arc<dyn Events>,
     pub store: StoreHandle,
     pub handle: LimitsHandle,
 }
 
-pub struct RateLimiterState {
+pub(crate) struct RateLimiterState {
     args: RateLimiterArgs,
     /// The stored overrides; `None` while they are unknown.
     rows: Option<BTreeMap<String, TenantLimit>>,
     writer: RowWriter,
 }
 
-pub struct RateLimiter;
+pub(crate) struct RateLimiter;
 
 impl Actor for RateLimiter {
     type Msg = RateLimiterMsg;
@@ -246,7 +246,7 @@ fn outcome_unknown() -> KvError {
 impl LimitsHandle {
     /// Returns a handle whose changes are recorded in `audit`, in the name of its caller.
     #[must_use]
-    pub fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
+    pub(crate) fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
         let mut handle = self.clone();
         handle.audit = Some(audit.clone());
         handle

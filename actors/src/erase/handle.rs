@@ -55,7 +55,7 @@ pub struct EraseHandle {
 }
 
 impl EraseHandle {
-    pub fn slot(&self) -> &Slot<EraserMsg> {
+    pub(crate) fn slot(&self) -> &Slot<EraserMsg> {
         &self.slot
     }
 

@@ -41,7 +41,7 @@ use tracing::warn;
 
 pub use handle::{EraseHandle, Erasing};
 pub(crate) use markers::{adopt_erases, adoption_in};
-pub use state::EraserState;
+pub(crate) use state::EraserState;
 
 use crate::archive::{ArchiveHandle, PeerReader};
 use crate::audit::AuditHandle;
@@ -63,7 +63,7 @@ use crate::replay::ReplayHandle;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
 
-pub enum EraserMsg {
+pub(crate) enum EraserMsg {
     /// Replies whether the erase is new.
     Begin { tenant: String, caller: Caller, reply: RpcReplyPort<Result<bool, KvError>> },
     /// Start the next stage that is due, unless one is running.
@@ -84,7 +84,7 @@ impl Crash for EraserMsg {
 
 /// An optional handle is `None` if this node does not run its actor.
 #[derive(Clone)]
-pub struct EraserArgs {
+pub(crate) struct EraserArgs {
     pub(crate) ingest: IngestConfig,
     /// The longest time of an attempt.
     pub(crate) longest_attempt: Duration,
@@ -116,7 +116,7 @@ pub struct EraserArgs {
     pub(crate) handle: EraseHandle,
 }
 
-pub struct Eraser;
+pub(crate) struct Eraser;
 
 impl Actor for Eraser {
     type Msg = EraserMsg;

@@ -45,7 +45,7 @@ impl Drop for StageEndNotifier {
     }
 }
 
-pub struct EraserState {
+pub(crate) struct EraserState {
     args: EraserArgs,
     myself: ActorRef<EraserMsg>,
     /// Settled while `erasing` has exactly the tenants whose progress or finishing rows are durable.

@@ -339,7 +339,6 @@ fn all_losses(health: &Health) -> Losses {
 
 impl Health {
     /// Whether the archive before this time may have the only copy of hooks that an open item advises to replay.
-    #[doc(hidden)]
     pub fn needs_archive_before(&self, before_ms: u64) -> bool {
         let losses = all_losses(self);
         self.findings.open.iter().any(|finding| {

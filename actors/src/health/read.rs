@@ -99,7 +99,7 @@ async fn within_time_limit<T>(read: impl Future<Output = Result<T, KvError>>) ->
 impl HealthReader {
     /// Reads the node. It waits for no actor for longer than a few seconds, and never fails: whatever cannot be read is in
     /// [`Health::unknown`].
-    pub async fn read(&self, probe: Probe) -> Health {
+    pub(crate) async fn read(&self, probe: Probe) -> Health {
         let ready = timeout(READY_WAIT, ReadyChecks::read(&self.ready, probe));
         let (ready, of_store) = tokio::join!(biased; ready, StoreReadings::read(self));
 

@@ -76,7 +76,7 @@ impl SinkStatus {
     }
 
     /// Whether this is an active pull sink that no consumer polls.
-    pub fn lacks_consumer(&self) -> bool {
+    pub(crate) fn lacks_consumer(&self) -> bool {
         let Some(queue) = self.queue() else { return false };
         let limit_ms = if queue.leases == 0 { NO_CONSUMER_MS } else { NO_BUSY_CONSUMER_MS };
         !self.is_disabled && self.paused_at_ms.is_none() && queue.idle_ms >= limit_ms

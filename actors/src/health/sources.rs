@@ -179,7 +179,6 @@ impl SourceHealth {
     }
 
     /// Returns the latest rejected and quarantined requests, newest first.
-    #[doc(hidden)]
     pub fn rejections(&self) -> serde_json::Value {
         serde_json::json!(self.tally.totals.rejections)
     }
@@ -192,7 +191,6 @@ impl SourceHealth {
 
 impl Health {
     /// Returns the refused hooks of a source that have not come again, oldest first.
-    #[doc(hidden)]
     pub fn owed(&self, source_id: &str, shows_ids: bool) -> Vec<serde_json::Value> {
         let entries = self.missing_hooks.range(SourcePath::all_of(source_id));
         let mut rows: Vec<_> = entries.flat_map(|(key, missing)| missing.list(&key.path)).collect();

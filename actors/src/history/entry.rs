@@ -29,7 +29,6 @@ pub struct HistoryEntry {
     pub id: HookId,
     seq: Option<u64>,
     pub(crate) source_id: String,
-    #[doc(hidden)]
     pub tenant_id: String,
     received_at: u64,
     pub(crate) event_type: Option<String>,
@@ -40,7 +39,6 @@ pub struct HistoryEntry {
     size: u64,
     verification: Option<Value>,
     pub outcome: Outcome,
-    #[doc(hidden)]
     pub deliveries: Vec<DeliveryEntry>,
 }
 
@@ -53,7 +51,6 @@ fn as_text<S: Serializer>(id: &HookId, serializer: S) -> Result<S::Ok, S::Error>
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct DeliveryEntry {
     /// The id that the sink has now. A removed sink has the id that it had at the commit.
     pub sink: String,

@@ -17,17 +17,13 @@ pub(crate) mod sweeper;
 
 pub use config::HistoryConfig;
 pub(crate) use coverage::{Coverage, SearchScope};
-#[doc(hidden)]
 pub use entry::DeliveryEntry;
 pub use entry::HistoryEntry;
 pub use names::{HookPlace, SelectedNames, UnknownName};
 pub use outcome::Outcome;
-#[doc(hidden)]
 pub use payloads::FollowPosition;
 pub(crate) use payloads::{FollowScan, PayloadHit, PayloadScan};
 pub use payloads::{PayloadCursor, PayloadPage};
-#[doc(hidden)]
 pub use peers::CoveredNodes;
-#[doc(hidden)]
 pub use query::parse_statuses;
 pub use query::{HistoryCursor, HistoryPage, HistoryQuery, Unreadable};

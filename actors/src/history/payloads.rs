@@ -31,7 +31,6 @@ pub(crate) use self::criteria::PayloadHit;
 use self::criteria::{ExaminedHooks, PayloadCriteria};
 pub use self::cursor::PayloadCursor;
 use self::cursor::ScanPosition;
-#[doc(hidden)]
 pub use self::follow::FollowPosition;
 pub(crate) use self::follow::FollowScan;
 use self::segments::{ObjectFailure, is_scanned};
@@ -76,19 +75,15 @@ pub struct PayloadPage {
     /// The number of hooks that were left out because the filter is undecided for them.
     pub undecided: u64,
     /// The undecided hooks whose event type or outcome is unknown, other than the expired ones.
-    #[doc(hidden)]
     pub history_missing: u64,
     /// The undecided hooks whose event type or outcome is unknown, and that are older than the retention of history.
-    #[doc(hidden)]
     pub history_expired: u64,
     /// The start of that retention; `None` without history.
-    #[doc(hidden)]
     pub history_since: Option<u64>,
     /// The likely mistakes of the filter, and the first path that does not fit a hook of this page.
     pub warnings: Vec<String>,
     pub scanned_bytes: u64,
     /// `None` without `intake.peers`.
-    #[doc(hidden)]
     pub fleet: Option<CoveredNodes>,
 }
 

@@ -34,17 +34,13 @@ pub struct HistoryQuery {
     /// Omits the local hooks that will never be archived. Only a search in payloads applies it.
     pub archived_only: bool,
     /// The id of a sink that selected the hook. `outcome` and `statuses` then refer to this sink.
-    #[doc(hidden)]
     pub sink: Option<String>,
     /// The response status of any recorded attempt.
-    #[doc(hidden)]
     pub statuses: Option<RangeInclusive<u16>>,
     /// Text in the body, in any case. Only a search in payloads applies it.
-    #[doc(hidden)]
     pub text: Option<String>,
     /// Selects the archived hooks of other nodes, within the retention of history. It completes a search of history, and only a
     /// search in payloads applies it.
-    #[doc(hidden)]
     pub inherited_only: bool,
     /// A search in payloads adds the unfinished deliveries to each hook that history lacks, whatever it selects by.
     pub(crate) needs_queued_rows: bool,
@@ -87,7 +83,6 @@ impl HistoryQuery {
 ///
 /// # Errors
 /// The text is neither.
-#[doc(hidden)]
 pub fn parse_statuses(text: &str) -> Result<RangeInclusive<u16>, &'static str> {
     let text = text.trim().to_ascii_lowercase();
     let range = match text.strip_suffix("xx") {
@@ -182,7 +177,6 @@ pub struct HistoryPage {
     /// The start of history, in Unix milliseconds: it has every later hook, except in the gaps. `None` if it is empty.
     pub oldest_at: Option<u64>,
     /// `None` without `intake.peers`.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fleet: Option<CoveredNodes>,
 }
@@ -195,16 +189,13 @@ pub struct Unreadable {
     pub to: u64,
     pub reason: String,
     /// The start of the configured retention, if this is a gap that ends before it.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retained_since: Option<u64>,
     /// Only for such a gap of history: whether the node may still have the hooks themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub hooks_remain: Option<bool>,
     /// Whether a fault caused this gap, and not a setting. It then counts even before the beginning of history.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub lost: bool,
 }
 
@@ -215,7 +206,6 @@ impl Unreadable {
 
     /// Whether this gap may hide a match. Without a start, a search of history is for the hooks since its beginning.
     /// With `needs_all`, expired history is also a gap while the node may have its hooks.
-    #[doc(hidden)]
     pub fn may_hide_match(&self, is_scan: bool, needs_all: bool) -> bool {
         let is_before_history = self.from == 0 && !self.lost;
         if is_before_history && !is_scan {

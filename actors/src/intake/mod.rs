@@ -22,13 +22,12 @@ mod safeguard;
 mod stored;
 mod trim;
 
-#[doc(hidden)]
-pub use stored::awaits_replay;
+pub(crate) use stored::awaits_replay;
 pub(crate) use stored::{is_logged, record_mode};
 
-#[doc(hidden)]
-pub use crate::queue::dual::stored::replay_end;
-pub use crate::queue::dual::stored::{read_meta, read_producer};
+pub use crate::queue::dual::stored::read_meta;
+pub(crate) use crate::queue::dual::stored::read_producer;
+pub(crate) use crate::queue::dual::stored::replay_end;
 pub use crate::queue::dual::{
     IntakeHandle, IntakeSettings, IntakeSetup, IntakeStatus, PendingTotals,
 };

@@ -23,8 +23,7 @@ pub(crate) fn is_logged(store: &StoreHandle) -> Result<bool, KvError> {
 ///
 /// # Errors
 /// The store cannot be read.
-#[doc(hidden)]
-pub fn awaits_replay(store: &StoreHandle) -> Result<bool, KvError> {
+pub(crate) fn awaits_replay(store: &StoreHandle) -> Result<bool, KvError> {
     Ok(store.get(Cf::Default, META_INTAKE_RECOVERING)?.is_some()
         || super::replay_end(store)?.is_some()
         || (RestoreRecord::read(store)?.was_logged && !LogFacts::read(store)?.is_replayed))

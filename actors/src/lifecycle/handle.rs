@@ -40,7 +40,7 @@ pub struct LifecycleSinkStatus {
 
 /// The result of sending one event again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Resent {
+pub(crate) enum Resent {
     /// The numbers of sinks that accepted it and that gave up.
     Sent {
         delivered: u64,
@@ -50,7 +50,7 @@ pub enum Resent {
 }
 
 /// A replay job's request to send the events of these rows again.
-pub struct Resend {
+pub(crate) struct Resend {
     pub(super) replay_id: HookId,
     pub(super) rows: VecDeque<AuditRow>,
     pub(super) results: mpsc::UnboundedSender<Resent>,
@@ -66,7 +66,7 @@ pub struct LifecycleHandle {
 }
 
 impl LifecycleHandle {
-    pub fn slot(&self) -> &Slot<PublisherMsg> {
+    pub(crate) fn slot(&self) -> &Slot<PublisherMsg> {
         &self.slot
     }
 

@@ -24,8 +24,9 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 
-pub use handle::{LifecycleHandle, LifecycleSinkStatus, LifecycleStatus, Resend, Resent};
-pub use publishing::PublisherState;
+pub use handle::{LifecycleHandle, LifecycleSinkStatus, LifecycleStatus};
+pub(crate) use handle::{Resend, Resent};
+pub(crate) use publishing::PublisherState;
 
 use crate::audit::AuditHandle;
 use crate::lifetimes::Lifetimes;
@@ -59,7 +60,7 @@ impl fmt::Debug for LifecycleSink {
     }
 }
 
-pub enum PublisherMsg {
+pub(crate) enum PublisherMsg {
     /// Start the next event, if none is in flight.
     Wake,
     /// Call the sink with this index.
@@ -77,7 +78,7 @@ impl Crash for PublisherMsg {
 }
 
 #[derive(Clone)]
-pub struct PublisherArgs {
+pub(crate) struct PublisherArgs {
     pub(crate) instance: String,
     /// Has `dispatch.retry`, which a sink's own `retry` overrides.
     pub(crate) lifetimes: watch::Receiver<Lifetimes>,
@@ -100,7 +101,7 @@ impl PublisherArgs {
     }
 }
 
-pub struct Publisher;
+pub(crate) struct Publisher;
 
 impl Actor for Publisher {
     type Msg = PublisherMsg;

@@ -18,7 +18,7 @@ use crate::supervision::Tasks;
 /// The longest time between two polls of the outbox, and so the delay after an error of the store.
 const POLL: Duration = Duration::from_secs(1);
 
-pub struct PublisherState {
+pub(crate) struct PublisherState {
     args: PublisherArgs,
     myself: ActorRef<PublisherMsg>,
     outbox: Outbox,

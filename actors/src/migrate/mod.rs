@@ -34,7 +34,7 @@ use crate::ports::{Direction, Kv, KvError, Lane, Moment, Scan};
 use crate::store::{BootError, after, check_families, format_of, undisturbed};
 
 /// The limits of one page.
-pub const PAGE_ROWS: usize = 500;
+pub(crate) const PAGE_ROWS: usize = 500;
 const PAGE_BYTES: usize = 4 << 20;
 
 /// The interval between progress lines in the log.

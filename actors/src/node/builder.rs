@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ractor::ActorProcessingErr;
 
 use super::{Node, NodeOptions, NodeSettings, Ports, Roles};
-use crate::dispatch::DispatchConfig;
+use crate::dispatch::{DispatchConfig, RetryConfig};
 use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, Routing};
 use crate::model::value_version::ValueVersion;
 use crate::ports::sim::{JournalEvents, SimClock, SimCpu, SimEntropy};
@@ -65,7 +65,10 @@ impl NodeBuilder {
             tenants: TenantsConfig::default(),
             dedupe: DedupeConfig::default(),
             store: StoreConfig::default(),
-            dispatch: DispatchConfig::default(),
+            dispatch: DispatchConfig {
+                retry: RetryConfig::plain_backoff(),
+                ..DispatchConfig::default()
+            },
         }
     }
 
@@ -106,7 +109,6 @@ impl NodeBuilder {
 
     /// Sets whether the health monitor runs. By default it does not, because its writes would take the faults that a test has
     /// prepared for others.
-    #[doc(hidden)]
     pub fn monitored(mut self, is_monitored: bool) -> Self {
         self.is_monitored = is_monitored;
         self

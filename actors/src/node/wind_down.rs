@@ -27,7 +27,6 @@ impl Node {
     /// Announces a stop, lets the running deliveries end, archives the waiting hooks and uploads most of the final backup. Only a
     /// delivery can take longer than `dispatch.attempt_timeout_ms`. It also waits for backup stores that hang. Afterwards
     /// only interactive hooks start, so [`Node::stop`] must follow.
-    #[doc(hidden)]
     pub async fn wind_down(&self) {
         self.announce_stop();
 
@@ -48,7 +47,6 @@ impl Node {
 
     /// Lets the deliveries end for which [`Node::stop`] would not wait long enough. A clean stop without a wind-down calls
     /// this first. No delivery starts afterwards.
-    #[doc(hidden)]
     pub async fn end_long_deliveries(&self) {
         if self.longest_attempt > self.attempt_timeout {
             self.end_deliveries("waiting for the running deliveries to end").await;

@@ -66,7 +66,7 @@ pub struct Admission {
 
 /// Capacity for one hook, released on drop.
 #[derive(Debug)]
-pub struct Permit {
+pub(crate) struct Permit {
     admission: Arc<Admission>,
     tenant: TenantName,
     bytes: usize,
@@ -84,7 +84,7 @@ impl Admission {
     ///
     /// # Errors
     /// `Overload` if the partition is full, `TenantOverload` if this tenant has used up its share.
-    pub fn admit(
+    pub(crate) fn admit(
         self: &Arc<Self>,
         tenant: &str,
         bytes: usize,
@@ -125,7 +125,8 @@ impl Admission {
         self.usage().all.records
     }
 
-    pub fn bytes(&self) -> usize {
+    #[cfg(test)]
+    fn bytes(&self) -> usize {
         self.usage().all.bytes
     }
 

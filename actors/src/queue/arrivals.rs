@@ -12,7 +12,7 @@ const MAX: usize = 16;
 
 /// Collected by Dispatch from [`super::Synced`] messages.
 #[derive(Clone, Debug, Default)]
-pub struct Arrivals {
+pub(crate) struct Arrivals {
     keys: Vec<DueKey>,
     /// Some rows are not in `keys`.
     lost: bool,
@@ -20,7 +20,7 @@ pub struct Arrivals {
 
 impl Arrivals {
     /// The due keys that a batch puts, up to one more than are kept.
-    pub fn in_batch(batch: &Batch) -> Vec<DueKey> {
+    pub(crate) fn in_batch(batch: &Batch) -> Vec<DueKey> {
         let keys = batch.changes().filter_map(|change| match change {
             Change::Put { cf: Cf::Index, key, value: _ } => DueKey::decode(key),
             Change::Put { .. } | Change::Delete { .. } | Change::Merge { .. } => None,
@@ -28,7 +28,7 @@ impl Arrivals {
         keys.take(MAX + 1).collect()
     }
 
-    pub fn add(&mut self, keys: &[DueKey]) {
+    pub(crate) fn add(&mut self, keys: &[DueKey]) {
         if self.lost || self.keys.len() + keys.len() > MAX {
             self.lose();
         } else {
@@ -37,13 +37,13 @@ impl Arrivals {
     }
 
     /// Records that rows have arrived whose keys are unknown.
-    pub fn lose(&mut self) {
+    pub(crate) fn lose(&mut self) {
         self.keys.clear();
         self.lost = true;
     }
 
     /// Every row since the last call, oldest first. Empty if some were lost: the caller has to scan.
-    pub fn take(&mut self) -> Vec<DueKey> {
+    pub(crate) fn take(&mut self) -> Vec<DueKey> {
         std::mem::take(self).keys
     }
 }

@@ -19,7 +19,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-pub use self::args::BatcherArgs;
+pub(crate) use self::args::BatcherArgs;
 use self::encode::HookEncoder;
 use super::admission::{Admission, Permit};
 use super::config::BatcherConfig;
@@ -39,7 +39,7 @@ use crate::supervision::{Crash, Doorbell, Inbox, Slot, told_to_crash};
 /// The interval at which a waiting batch is checked for being full.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-pub enum BatcherMsg {
+pub(crate) enum BatcherMsg {
     /// There are hooks in the inbox.
     Flush,
     /// Panic, for a drill.
@@ -135,7 +135,7 @@ impl BatcherHandle {
         self.store.keeps_history
     }
 
-    pub fn slot(&self) -> &Slot<BatcherMsg> {
+    pub(crate) fn slot(&self) -> &Slot<BatcherMsg> {
         &self.slot
     }
 
@@ -159,7 +159,7 @@ impl BatcherHandle {
     /// `Overload` if the partition is full or the commit path is stalled, so that a stall delays only the requests
     /// already in flight; `TenantOverload` if the tenant has used up its share; `StoreUnavailable` while commits are
     /// impossible or the disk has no space for new hooks; `DlqFull` while the dead-letter queue is full.
-    pub fn submit_within(
+    pub(crate) fn submit_within(
         &self,
         hook: NewHook,
         share_percent: Option<u32>,
@@ -208,11 +208,11 @@ impl BatcherHandle {
 }
 
 /// No state is kept between flushes.
-pub struct BatcherState {
+pub(crate) struct BatcherState {
     args: BatcherArgs,
 }
 
-pub struct Batcher;
+pub(crate) struct Batcher;
 
 impl Actor for Batcher {
     type Msg = BatcherMsg;

@@ -67,7 +67,7 @@ impl Default for BatcherConfig {
 
 impl BatcherConfig {
     /// `busy_delay_ms`, capped at a tenth of `start_deadline_ms`.
-    pub fn max_linger(&self) -> Duration {
+    pub(crate) fn max_linger(&self) -> Duration {
         Duration::from_millis(self.busy_delay_ms.min(self.start_deadline_ms / 10))
     }
 }

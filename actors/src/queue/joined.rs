@@ -12,7 +12,7 @@ const MAX: usize = 65_536;
 
 /// The lanes that were joined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Joined {
+pub(crate) struct Joined {
     pub lanes: BTreeSet<LaneKey>,
     /// Unknown lanes were joined too: the markers have to be scanned.
     pub lost: bool,
@@ -20,12 +20,12 @@ pub struct Joined {
 
 /// Collected by Dispatch from [`super::Synced`] messages.
 #[derive(Clone, Debug, Default)]
-pub struct JoinedLanes {
+pub(crate) struct JoinedLanes {
     joined: Joined,
 }
 
 impl JoinedLanes {
-    pub fn add(&mut self, lanes: impl IntoIterator<Item = LaneKey>) {
+    pub(crate) fn add(&mut self, lanes: impl IntoIterator<Item = LaneKey>) {
         self.joined.lanes.extend(lanes);
         if self.joined.lost || self.joined.lanes.len() > MAX {
             self.lose();
@@ -33,12 +33,12 @@ impl JoinedLanes {
     }
 
     /// Records that unknown lanes were joined.
-    pub fn lose(&mut self) {
+    pub(crate) fn lose(&mut self) {
         self.joined = Joined { lanes: BTreeSet::new(), lost: true };
     }
 
     /// Everything since the last call.
-    pub fn take(&mut self) -> Joined {
+    pub(crate) fn take(&mut self) -> Joined {
         std::mem::take(&mut self.joined)
     }
 }

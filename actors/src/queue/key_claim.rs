@@ -21,7 +21,7 @@ type IndexRow = Result<Option<Vec<u8>>, KvError>;
 
 /// The dedupe key of a hook on its way to the Writer, and the result of its lookup.
 #[derive(Clone, Debug)]
-pub struct KeyClaim {
+pub(crate) struct KeyClaim {
     /// The encoded store key.
     pub key: Bytes,
     /// See [`KeyAliases::is_exact`].
@@ -38,7 +38,7 @@ pub struct KeyClaim {
 
 /// An alias of a hook's key, and the result of its lookup.
 #[derive(Clone, Debug)]
-pub struct AliasLookup {
+pub(crate) struct AliasLookup {
     /// The encoded store key.
     pub key: Vec<u8>,
     /// `Nothing` if the stored key is exact.

@@ -24,16 +24,17 @@ use crate::sync::{Arc, Mutex, MutexGuard};
 
 /// The caller of one hook, and the permit that it holds until the reply.
 #[derive(Debug)]
-pub struct Caller {
+pub(crate) struct Caller {
     pub reply: Reply,
     /// The reply to send once the group is synced.
     pub answer: CommitAnswer,
+    #[expect(dead_code, reason = "it is held until the reply")]
     pub permit: Permit,
 }
 
 /// The seqs and callers of one store batch. A batch that expires dedupe keys has none.
 #[derive(Debug)]
-pub struct Group {
+pub(crate) struct Group {
     /// Above `last` if the group has no hook.
     pub first: Seq,
     pub last: Seq,
@@ -45,7 +46,7 @@ pub struct Group {
 
 impl Group {
     /// Rejects the callers. This is safe only if the group was never applied, or has been fenced durably.
-    pub fn refuse(self) {
+    pub(crate) fn refuse(self) {
         for caller in self.callers {
             caller.reply.send(CommitAnswer::Refused(Refusal::StoreUnavailable));
         }
@@ -110,14 +111,14 @@ impl Ledger {
 
     /// Returns the due time for the next group's rows: now, but never earlier than a previous group's, even if the wall
     /// clock steps back or the Writer restarts. Dispatch relies on this to skip ranges that can hold no new rows.
-    pub fn stamp(&self, now_ms: u64) -> u64 {
+    pub(crate) fn stamp(&self, now_ms: u64) -> u64 {
         let mut groups = self.groups();
         groups.stamp_ms = groups.stamp_ms.max(now_ms);
         groups.stamp_ms
     }
 
     /// Enters a group that is about to be applied. After a failure it returns the group, which must not be applied.
-    pub fn enter(&self, group: Group) -> Result<(), Group> {
+    pub(crate) fn enter(&self, group: Group) -> Result<(), Group> {
         let mut groups = self.groups();
         if groups.failed {
             return Err(group);
@@ -140,7 +141,8 @@ impl Ledger {
     }
 
     /// Records that the last entered group has been applied, in the store's first generation.
-    pub fn applied(&self) {
+    #[cfg(test)]
+    fn applied(&self) {
         self.applied_in(1);
     }
 
@@ -152,7 +154,7 @@ impl Ledger {
 
     /// Attaches the caller of a duplicate to the original hook `seq`. The caller gets its reply once the original is
     /// synced, which may already be the case, and is rejected if the original is fenced.
-    pub fn join(&self, seq: Seq, caller: Caller) {
+    pub(crate) fn join(&self, seq: Seq, caller: Caller) {
         let failed = {
             let LedgerState { open, fenced, failed, .. } = &mut *self.groups();
             let holds = |group: &&mut Group| (group.first..=group.last).contains(&seq);
@@ -168,12 +170,12 @@ impl Ledger {
         caller.reply.send(if failed { refused } else { caller.answer });
     }
 
-    /// The last seq that an fsync starting now would cover; `None` if there is nothing to sync, or after a failure.
-    pub fn syncable(&self) -> Option<Seq> {
+    #[cfg(test)]
+    fn syncable(&self) -> Option<Seq> {
         self.begin_sync().map(|unsynced| unsynced.last)
     }
 
-    /// Like [`Self::syncable`], with the generation that the fsync needs.
+    /// The groups that an fsync starting now would cover; `None` if there is nothing to sync, or after a failure.
     pub(super) fn begin_sync(&self) -> Option<UnsyncedGroups> {
         let mut groups = self.groups();
         if groups.failed {
@@ -188,7 +190,7 @@ impl Ledger {
     }
 
     /// Removes every applied group up to `last`. Call it only after the covering fsync has returned.
-    pub fn take_synced(&self, last: Seq) -> Vec<Group> {
+    pub(crate) fn take_synced(&self, last: Seq) -> Vec<Group> {
         let mut groups = self.groups();
         let applied = if groups.is_sync_stale { 0 } else { groups.applied.len() };
         let covered =
@@ -198,12 +200,12 @@ impl Ledger {
     }
 
     /// Records a failure: no group is entered or synced until the fence completes.
-    pub fn fail(&self) {
+    pub(crate) fn fail(&self) {
         self.groups().failed = true;
     }
 
     /// Withdraws every group from the Syncer and returns the seq ranges to delete, oldest first.
-    pub fn fence(&self) -> Vec<(Seq, Seq)> {
+    pub(crate) fn fence(&self) -> Vec<(Seq, Seq)> {
         let mut groups = self.groups();
         groups.failed = true;
         groups.applied.clear();
@@ -222,7 +224,7 @@ impl Ledger {
     }
 
     /// Completes a fence that is durable: rejects its callers and allows new groups.
-    pub fn fenced(&self) {
+    pub(crate) fn fenced(&self) {
         let refused = {
             let mut groups = self.groups();
             groups.failed = false;
@@ -233,7 +235,7 @@ impl Ledger {
 
     /// Replies `Unknown` to all callers, because the fence is overdue or no Writer is left to run it. The groups remain
     /// until they are fenced. Returns the number of callers.
-    pub fn abandon_callers(&self) -> usize {
+    pub(crate) fn abandon_callers(&self) -> usize {
         let abandoned: Vec<Caller> = {
             let LedgerState { fenced, open, .. } = &mut *self.groups();
             let groups = fenced.iter_mut().chain(open);
@@ -269,7 +271,7 @@ impl Ledger {
     ///
     /// # Errors
     /// `StoreUnavailable` while a failure is being fenced; `Overload` while the oldest open group is older than `stall`.
-    pub fn admits(&self, now: Instant, stall: Duration) -> Result<(), Refusal> {
+    pub(crate) fn admits(&self, now: Instant, stall: Duration) -> Result<(), Refusal> {
         let groups = self.groups();
         if groups.failed {
             return Err(Refusal::StoreUnavailable);
@@ -290,7 +292,7 @@ impl Ledger {
         LedgerTotals { entered: *entered, resolved, fences: *fences, is_failed: *failed }
     }
 
-    pub fn is_failed(&self) -> bool {
+    pub(crate) fn is_failed(&self) -> bool {
         self.groups().failed
     }
 

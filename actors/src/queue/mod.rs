@@ -31,7 +31,7 @@ pub mod writer;
 mod writer_handle;
 
 pub use admission::Admission;
-pub use arrivals::Arrivals;
+pub(crate) use arrivals::Arrivals;
 pub(crate) use batcher::SubmitOptions;
 pub use batcher::{BatcherHandle, NewHook};
 pub use config::{BatcherConfig, DedupeConfig, TenantsConfig};
@@ -39,7 +39,7 @@ pub(crate) use erased::{
     closed_through, erased_in, erased_through, is_erased, read_all as read_erased, received_through,
 };
 pub(crate) use feed::{ENTRY_BYTES, HookFeed, HookReceiver, MAX_COPIED_BYTES, SyncedHook};
-pub use joined::{Joined, JoinedLanes};
+pub(crate) use joined::{Joined, JoinedLanes};
 pub(crate) use key_claim::KeyClaim;
 pub use ledger::{Ledger, LedgerTotals};
 pub use mark::SyncedMark;
@@ -47,8 +47,9 @@ pub(crate) use replayed::{ReplayCommitter, ReplayEncoder, ReplayedHook};
 pub use reply::{CommitAnswer, Refusal, Reply, Waiting};
 pub(crate) use reply::{CommitOutcome, reply};
 pub(crate) use requeue::{Requeued, Requeuer, Survivor};
-pub use sole_rows::SoleRows;
+pub(crate) use sole_rows::SoleRows;
 pub(crate) use summary::summary_row;
-pub use synced::{Hints, Subscriber, Synced};
+pub use synced::{Hints, Synced};
 pub use syncer::SyncerHandle;
-pub use writer_handle::{Ended, ExpiredKey, ExpiredKeys, WriterHandle};
+pub use writer_handle::WriterHandle;
+pub(crate) use writer_handle::{Ended, ExpiredKey};

@@ -102,7 +102,7 @@ impl Reply {
         settle(&self.state, STARTED)
     }
 
-    pub fn send(mut self, answer: CommitAnswer) {
+    pub(crate) fn send(mut self, answer: CommitAnswer) {
         if let Some(sender) = self.sender.take() {
             // The caller may be gone; that does not change the outcome.
             let _ = sender.send(CommitOutcome { answer, is_local: self.is_local });

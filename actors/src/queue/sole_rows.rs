@@ -14,7 +14,7 @@ const MAX_RUNS: usize = 16_384;
 
 /// Collected by Dispatch from [`super::Synced`] messages.
 #[derive(Clone, Debug, Default)]
-pub struct SoleRows {
+pub(crate) struct SoleRows {
     /// Ascending.
     runs: VecDeque<Range<Seq>>,
     /// No hook up to this one counts as sole.
@@ -23,7 +23,7 @@ pub struct SoleRows {
 
 impl SoleRows {
     /// Adds synced hooks, ascending and above all earlier ones. A synced seq is never assigned again.
-    pub fn add(&mut self, hooks: &[Seq]) {
+    pub(crate) fn add(&mut self, hooks: &[Seq]) {
         for seq in hooks {
             match self.runs.back_mut() {
                 Some(last) if last.end == *seq => last.end = seq.plus(1),
@@ -35,12 +35,12 @@ impl SoleRows {
     }
 
     /// Excludes the hooks up to `seq`, even if they are added later.
-    pub fn forget_through(&mut self, seq: Seq) {
+    pub(crate) fn forget_through(&mut self, seq: Seq) {
         self.forgotten = self.forgotten.max(seq);
     }
 
     /// Returns those of `hooks` that may have more obligations than one row.
-    pub fn others(&self, hooks: impl IntoIterator<Item = Seq>) -> Vec<Seq> {
+    pub(crate) fn others(&self, hooks: impl IntoIterator<Item = Seq>) -> Vec<Seq> {
         let is_sole = |seq: &Seq| {
             let run = self.runs.get(self.runs.partition_point(|run| run.end <= *seq));
             *seq > self.forgotten && run.is_some_and(|run| run.contains(seq))

@@ -38,4 +38,4 @@ impl Hints {
 }
 
 /// Called by the Syncer on the ack path: it must not wait, and must bound what it queues.
-pub type Subscriber = Arc<dyn Fn(&Arc<Synced>) + Send + Sync>;
+pub(crate) type Subscriber = Arc<dyn Fn(&Arc<Synced>) + Send + Sync>;

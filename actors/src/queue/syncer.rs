@@ -33,7 +33,7 @@ use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
 /// The time for which results wait for the fsync of a group. It leaves half a second for their write and their own fsync.
 const RESULT_WAIT: Duration = Duration::from_millis(500);
 
-pub enum SyncerMsg {
+pub(crate) enum SyncerMsg {
     /// There are applied groups in the ledger.
     Sync,
     /// Dispatch has written the first results since the last fsync.
@@ -73,7 +73,7 @@ impl Default for SyncerHandle {
 }
 
 impl SyncerHandle {
-    pub fn slot(&self) -> &Slot<SyncerMsg> {
+    pub(crate) fn slot(&self) -> &Slot<SyncerMsg> {
         &self.slot
     }
 
@@ -94,7 +94,7 @@ impl SyncerHandle {
 }
 
 #[derive(Clone)]
-pub struct SyncerArgs {
+pub(crate) struct SyncerArgs {
     pub events: Arc<dyn Events>,
     pub store: StoreHandle,
     pub ledger: Ledger,
@@ -104,7 +104,7 @@ pub struct SyncerArgs {
     pub handle: SyncerHandle,
 }
 
-pub struct SyncerState {
+pub(crate) struct SyncerState {
     args: SyncerArgs,
     /// The deadline of the oldest result that no fsync has covered.
     results_due: Option<Instant>,
@@ -118,7 +118,7 @@ pub struct SyncerState {
 /// * **Messages:** [`SyncerMsg::Sync`] is the Writer's wake-up signal after it has applied a group, and
 ///   [`SyncerMsg::ResultsWritten`] is that of dispatch.
 /// * **Restart:** one_for_all with the [`Writer`](super::writer::Writer), whose successor fences the unacknowledged groups.
-pub struct Syncer;
+pub(crate) struct Syncer;
 
 impl Actor for Syncer {
     type Msg = SyncerMsg;

@@ -48,7 +48,7 @@ const NOTE_AFTER: Duration = Duration::from_secs(1);
 /// The most groups committed before other messages get a turn.
 const GROUPS_PER_MESSAGE: u64 = 16;
 
-pub enum WriterMsg {
+pub(crate) enum WriterMsg {
     /// There are batches in the inbox, or there is capacity for another group.
     Commit,
     /// Load the state from the store, and retry until that succeeds.
@@ -75,7 +75,7 @@ impl Crash for WriterMsg {
 }
 
 #[derive(Clone)]
-pub struct WriterArgs {
+pub(crate) struct WriterArgs {
     pub config: BatcherConfig,
     pub tenants: TenantsConfig,
     pub dedupe: DedupeConfig,
@@ -91,7 +91,7 @@ pub struct WriterArgs {
     pub handle: WriterHandle,
 }
 
-pub struct WriterState {
+pub(crate) struct WriterState {
     args: WriterArgs,
     /// The tenant ordinals and the dedupe state; `None` until they have been loaded.
     loaded: Option<LoadedState>,
@@ -117,7 +117,7 @@ pub struct WriterState {
 ///   [`WriterMsg`] fences and retries after a failure, records the synced mark, deletes expired dedupe keys and closes tenants.
 /// * **Restart:** one_for_all with the [`Syncer`](super::syncer::Syncer). The successor fences the groups that are left in the
 ///   [`Ledger`], and loads its state from the store.
-pub struct Writer;
+pub(crate) struct Writer;
 
 impl Actor for Writer {
     type Msg = WriterMsg;

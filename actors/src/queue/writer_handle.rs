@@ -23,7 +23,7 @@ use crate::supervision::{Doorbell, Inbox, Slot};
 
 /// The way in which a hook reaches the Writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     Ingest,
     /// From the quarantine.
     Release,
@@ -48,7 +48,7 @@ impl Origin {
 
 /// One encoded hook, which lacks only its seq and its due time.
 #[derive(Debug)]
-pub struct CommitEntry {
+pub(crate) struct CommitEntry {
     pub origin: Origin,
     pub tenant: Cow<'static, str>,
     /// Unix milliseconds.
@@ -82,7 +82,7 @@ pub(super) struct CommitBatch {
 
 /// A due entry of the expiry index, and the result of looking up its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExpiredKey {
+pub(crate) struct ExpiredKey {
     /// The encoded entry.
     pub entry: Vec<u8>,
     /// The encoded dedupe key; `None` if the entry cannot be decoded.
@@ -93,7 +93,7 @@ pub struct ExpiredKey {
 
 /// The outcome of removing expired keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ended {
+pub(crate) struct Ended {
     /// False if the lookup was too old and nothing was done.
     pub looked: bool,
     /// Keys removed together with their entries.
@@ -106,7 +106,7 @@ pub struct Ended {
 
 /// A chunk of the dedupe sweep, for the Writer to remove.
 #[derive(Debug)]
-pub struct ExpiredKeys {
+pub(crate) struct ExpiredKeys {
     pub(super) keys: Vec<ExpiredKey>,
     /// See [`KeyClaim::seen`].
     pub(super) seen: u64,
@@ -169,13 +169,13 @@ impl WriterHandle {
         self.status.send_modify(|status| status.blocked = Some(class));
     }
 
-    pub fn slot(&self) -> &Slot<WriterMsg> {
+    pub(crate) fn slot(&self) -> &Slot<WriterMsg> {
         &self.slot
     }
 
     /// Queues a batch once there is capacity. Every caller in it gets a reply: if no capacity is free in time or no
     /// Writer is running, the entries are dropped, which rejects them.
-    pub async fn commit(&self, entries: Vec<CommitEntry>) {
+    pub(crate) async fn commit(&self, entries: Vec<CommitEntry>) {
         let Some(deadline) = entries.iter().map(|entry| entry.deadline).max() else { return };
         let bytes = entries.iter().map(CommitEntry::bytes).sum::<usize>();
 
@@ -192,7 +192,7 @@ impl WriterHandle {
     }
 
     /// Returns the epoch of a dedupe key lookup that begins now.
-    pub fn look_at_keys(&self) -> u64 {
+    pub(crate) fn look_at_keys(&self) -> u64 {
         self.key_epoch.get()
     }
 
@@ -202,7 +202,7 @@ impl WriterHandle {
 
     /// Has the Writer remove these keys, which were looked up in epoch `seen`. Returns once the removal is applied, or
     /// `None` if the Writer is unavailable or the write failed: retry later.
-    pub async fn end_expired(&self, keys: Vec<ExpiredKey>, seen: u64) -> Option<Ended> {
+    pub(crate) async fn end_expired(&self, keys: Vec<ExpiredKey>, seen: u64) -> Option<Ended> {
         let (reply, ended) = oneshot::channel();
         // A message that cannot be sent is dropped, and so is `reply`.
         self.slot.cast(WriterMsg::RemoveExpired(ExpiredKeys { keys, seen, reply }));

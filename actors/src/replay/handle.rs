@@ -54,7 +54,7 @@ impl From<DispatchError> for ReplayError {
 
 /// The result of a request for a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Created {
+pub(crate) struct Created {
     pub job: ReplayJob,
     /// False if a live job already had this kind and filter.
     pub is_new: bool,
@@ -133,11 +133,11 @@ fn has_completed_search_of(job: &ReplayJob, new: &ReplayJob) -> bool {
 impl ReplayHandle {
     /// Returns a handle whose changes are recorded in `audit`, in the name of its caller.
     #[must_use]
-    pub fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
+    pub(crate) fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
         Self { audit: Some(audit.clone()), ..self.clone() }
     }
 
-    pub fn slot(&self) -> &Slot<ReplayerMsg> {
+    pub(crate) fn slot(&self) -> &Slot<ReplayerMsg> {
         &self.slot
     }
 
@@ -145,7 +145,7 @@ impl ReplayHandle {
     ///
     /// # Errors
     /// The jobs have not been read yet.
-    pub fn list(&self) -> Result<Vec<JobView>, ReplayError> {
+    pub(crate) fn list(&self) -> Result<Vec<JobView>, ReplayError> {
         let published = self.published.borrow();
         Ok(published.jobs.as_ref().ok_or_else(restarting)?.values().rev().cloned().collect())
     }
@@ -162,7 +162,7 @@ impl ReplayHandle {
     ///
     /// # Errors
     /// See [`ReplayError`].
-    pub async fn create(&self, spec: JobSpec) -> Result<Created, ReplayError> {
+    pub(crate) async fn create(&self, spec: JobSpec) -> Result<Created, ReplayError> {
         self.create_like(draft_job(spec, None, None)).await
     }
 
@@ -181,7 +181,11 @@ impl ReplayHandle {
     ///
     /// # Errors
     /// See [`ReplayError`].
-    pub async fn update(&self, id: HookId, patch: JobPatch) -> Result<ReplayJob, ReplayError> {
+    pub(crate) async fn update(
+        &self,
+        id: HookId,
+        patch: JobPatch,
+    ) -> Result<ReplayJob, ReplayError> {
         self.call(|reply| ReplayerMsg::Update(id, patch, self.audit.clone(), reply)).await
     }
 

@@ -13,7 +13,8 @@
 //! To add a kind, add a [`JobKind`](crate::model::replay::JobKind), a module for its step, and its arms in `kinds`.
 //!
 //! * **Owns:** the job rows (`j:`), and the next segments of each running archive job.
-//! * **Talks to:** the store, Dispatch, the Writer, the Quarantine, the archive and the lifecycle Publisher.
+//! * **Talks to:** the store, Dispatch, the Writer, the Quarantine, the archive, the lifecycle Publisher, the key fetcher and
+//!   the keeper of the missing hooks.
 //! * **Supervised by:** `services`, one_for_one. Running jobs continue from their stored cursors.
 
 mod commit;
@@ -34,19 +35,17 @@ use std::sync::Arc;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 pub(crate) use commit::{Exclusion, source_of};
+pub(crate) use handle::Created;
 pub(crate) use handle::draft_job;
-pub use handle::{Created, JobView, ReplayError, ReplayHandle};
+pub use handle::{JobView, ReplayError, ReplayHandle};
 pub(crate) use repair::repair_dead_letters;
 pub(crate) use resend::{
     CheckedCopy, CopyError, CopyRequest, CopySender, KnownDeliveries, PlanInputs, RETRIED,
     plan_resend,
 };
-#[doc(hidden)]
-pub use resend::{
-    CheckedRedelivery, HookResend, ResendOptions, ResendPlan, ResendReport, SinkResult,
-    StillWaiting,
-};
-pub use running::ReplayerState;
+pub(crate) use resend::{CheckedRedelivery, HookResend};
+pub use resend::{ResendOptions, ResendPlan, ResendReport, SinkResult, StillWaiting};
+pub(crate) use running::ReplayerState;
 pub(crate) use search::{HookSearch, MatchVisitor, SearchContext, SearchCriteria};
 
 use crate::archive::ArchiveHandle;
@@ -64,17 +63,15 @@ use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
 use crate::upkeep::DlqHandle;
 
-pub enum ReplayerMsg {
+pub(crate) enum ReplayerMsg {
     /// Collect the outcomes of deliveries, and advance the running jobs.
     Tick,
     /// Create a job like this draft, with a new id and the current time.
     Create(Box<ReplayJob>, Option<AuditHandle>, RpcReplyPort<Result<Created, ReplayError>>),
     Update(HookId, JobPatch, Option<AuditHandle>, RpcReplyPort<Result<ReplayJob, ReplayError>>),
     /// Send one hook again.
-    #[doc(hidden)]
     Resend(Box<HookResend>, Option<AuditHandle>, RpcReplyPort<Result<ResendReport, ReplayError>>),
     /// Copy one hook, unless it has a delivery that the caller has not seen.
-    #[doc(hidden)]
     Redeliver(Box<CheckedRedelivery>),
     /// Delete the jobs that name this tenant or one of its sources. Replies with their number.
     Forget(String, RpcReplyPort<Result<u64, ReplayError>>),
@@ -89,7 +86,7 @@ impl Crash for ReplayerMsg {
 }
 
 #[derive(Clone)]
-pub struct ReplayerArgs {
+pub(crate) struct ReplayerArgs {
     /// Whether the roles `edge` and `storage` run.
     pub(crate) has_edge: bool,
     pub(crate) has_compactor: bool,
@@ -117,7 +114,7 @@ pub struct ReplayerArgs {
     pub(crate) handle: ReplayHandle,
 }
 
-pub struct Replayer;
+pub(crate) struct Replayer;
 
 impl Actor for Replayer {
     type Msg = ReplayerMsg;

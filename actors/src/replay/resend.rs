@@ -37,10 +37,9 @@ pub(crate) use job::RETRIED;
 pub(super) use job::ResendJob;
 pub(crate) use plan::{PlanInputs, plan_resend};
 pub(super) use single::resend_hook;
-#[doc(hidden)]
+pub(crate) use {checked::CheckedRedelivery, single::HookResend};
 pub use {
-    checked::CheckedRedelivery,
     counts::StillWaiting,
     plan::ResendPlan,
-    single::{HookResend, ResendOptions, ResendReport, SinkResult},
+    single::{ResendOptions, ResendReport, SinkResult},
 };

@@ -73,7 +73,7 @@ impl JobRun {
     }
 }
 
-pub struct ReplayerState {
+pub(crate) struct ReplayerState {
     args: ReplayerArgs,
     myself: ActorRef<ReplayerMsg>,
     jobs: JobTable,

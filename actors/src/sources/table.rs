@@ -52,7 +52,6 @@ impl SourceTable {
     }
 
     /// Returns the paths of a source's filters that have fitted its hooks.
-    #[doc(hidden)]
     pub fn fitted(&self, source_id: &str) -> Vec<u64> {
         self.0.tallies.fitted(source_id)
     }

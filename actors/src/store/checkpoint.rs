@@ -4,15 +4,6 @@ use super::StoreHandle;
 use crate::ports::{Checkpoint, KvError};
 
 impl StoreHandle {
-    /// Takes a checkpoint: [`crate::ports::Kv::checkpoint`]. The lease ends with this call, so reading the files never
-    /// delays a reopen.
-    ///
-    /// # Errors
-    /// The checkpoint failed. A failed flush is reported to the Store first.
-    pub async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
-        self.take_checkpoint(true).await
-    }
-
     pub(crate) async fn take_checkpoint(&self, must_flush: bool) -> Result<Checkpoint, KvError> {
         let lease = self.lease()?;
         let kv = lease.kv();

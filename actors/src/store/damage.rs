@@ -60,7 +60,6 @@ impl StoreHandle {
     }
 
     /// Returns the corruption that was met since the last call. Only for a drain, which takes no backup and shows no health.
-    #[doc(hidden)]
     pub fn take_corruption(&self) -> Option<String> {
         self.db.corruption.send_replace(None)
     }
@@ -107,7 +106,6 @@ impl StoreHandle {
 ///
 /// # Errors
 /// The new store cannot be read.
-#[doc(hidden)]
 pub fn salvage_loss(
     store: &dyn Kv,
     hooks: u64,
@@ -129,7 +127,6 @@ pub fn salvage_loss(
 ///
 /// # Errors
 /// The new store cannot be read.
-#[doc(hidden)]
 pub fn salvage_history_gap(
     store: &dyn Kv,
     from_ms: u64,

@@ -32,7 +32,7 @@ pub struct RoomLimits {
 
 /// Whether there is enough space for a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recovery {
+pub(crate) enum Recovery {
     Fits,
     /// Only after the reserve is deleted.
     FitsWithReserve,
@@ -58,13 +58,13 @@ impl RoomLimits {
     }
 
     /// Whether new hooks are accepted. `accepting` is the previous state, for hysteresis.
-    pub fn accepts(&self, room: &DiskRoom, accepting: bool) -> bool {
+    pub(crate) fn accepts(&self, room: &DiskRoom, accepting: bool) -> bool {
         let floor = if accepting { self.min_free_bytes } else { self.resume_free_bytes };
         self.usable_bytes(room) >= floor
     }
 
     /// Whether to create or resize the reserve now. Its space was already unavailable to new hooks.
-    pub fn lacks_reserve(&self, room: &DiskRoom) -> bool {
+    pub(crate) fn lacks_reserve(&self, room: &DiskRoom) -> bool {
         room.reserve_bytes != self.reserve_bytes && self.accepts(room, false)
     }
 }
@@ -153,7 +153,7 @@ impl MeasuredSpace {
 impl Recovery {
     /// With space for the WAL and two memtables, the reserve is kept. With less, the only requirement is that the WAL can
     /// be rewritten: the rest is a margin that a small disk may never have.
-    pub fn on(room: &DiskRoom) -> Self {
+    pub(crate) fn on(room: &DiskRoom) -> Self {
         let needs = room.recovery_bytes();
         let ample = room.wal_bytes.saturating_add(room.memtable_bytes.saturating_mul(2));
         if room.free_bytes >= needs.max(ample) {

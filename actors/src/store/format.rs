@@ -32,7 +32,7 @@ pub(crate) fn check_families(store: &dyn Moment) -> Result<(), BootError> {
 ///
 /// # Errors
 /// The format is newer than this release, or the store has rows of an unknown format.
-pub fn format_of(store: &dyn Moment) -> Result<Option<u64>, BootError> {
+pub(crate) fn format_of(store: &dyn Moment) -> Result<Option<u64>, BootError> {
     let format = declared(|key| store.get(Cf::Default, key))?;
     if format.is_none() {
         for cf in Cf::ALL {

@@ -421,13 +421,18 @@ impl StoreHandle {
     }
 
     /// Reads rows only to check that they are readable: [`crate::ports::Kv::verify`].
-    pub async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {
+    pub(crate) async fn verify(
+        &self,
+        cf: Cf,
+        from: Vec<u8>,
+        max_bytes: u64,
+    ) -> Result<Verified, KvError> {
         self.lease()?.kv().verify(cf, from, max_bytes).await
     }
 
     /// Compares the counters with the rows, in one snapshot. Reads the entire index and looks up each row that it
     /// references. Aborts with `not_running` when the store is being closed.
-    pub async fn recount(&self) -> Result<Recounted, KvError> {
+    pub(crate) async fn recount(&self) -> Result<Recounted, KvError> {
         let lease = self.lease()?;
         let db = Arc::clone(&self.db);
         let generation = lease.generation;
@@ -443,7 +448,7 @@ impl StoreHandle {
 
     /// Durably corrects wrong counters, even if they have changed since the recount. Do not retry: after an error the
     /// correction may have landed, and only another recount can show whether it did.
-    pub async fn correct(&self, wrong: &[Miscount]) -> Result<(), KvError> {
+    pub(crate) async fn correct(&self, wrong: &[Miscount]) -> Result<(), KvError> {
         self.apply_synced(recount::corrections(wrong).finish(), Lane::Background).await
     }
 

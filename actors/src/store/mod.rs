@@ -38,7 +38,6 @@ mod reopen;
 mod replay_jobs;
 pub(crate) mod undelivered;
 // Public only for a fuzz target.
-#[doc(hidden)]
 pub mod restore_record;
 mod rewrite;
 mod row_writer;
@@ -56,22 +55,24 @@ pub use boot::BootError;
 pub(crate) use budget::SpaceBudget;
 pub(crate) use changes::Changes;
 pub use config::StoreConfig;
-#[doc(hidden)]
 pub use damage::{salvage_history_gap, salvage_loss};
-pub use disk_space::{Demand, Recovery, RoomLimits};
+pub use disk_space::{Demand, RoomLimits};
+pub use format::check_current;
 pub(crate) use format::check_families;
-pub use format::{check_current, format_of};
+pub(crate) use format::format_of;
 pub use handle::{Lease, OpenNotes, StoreFailure, StoreHandle, StoreState};
 pub(crate) use lost_writes::LostWrites;
-pub use offline::{OfflineError, OfflineRecount, next_seq_offline, recount_offline};
+pub(crate) use offline::next_seq_offline;
+pub use offline::{OfflineError, OfflineRecount, recount_offline};
 pub use paging::{after, scan};
 pub use recount::{RECOUNT_ROWS_MAX, Recount, Recounted};
 pub(crate) use recount::{count_all, undisturbed};
-pub use reopen::{PROBE_RETRY, ReopenPlan};
+pub use reopen::PROBE_RETRY;
 pub(crate) use rewrite::{close_offline, open_offline};
-pub use row_writer::{RowWriter, not_settled};
+pub use row_writer::RowWriter;
+pub(crate) use row_writer::not_settled;
 pub(crate) use schedule::{SOON, Schedule};
-pub use state::{LOOK_EVERY, StoreActorState};
+pub use state::StoreActorState;
 
 use crate::model::failure::FailureClass;
 use crate::ports::{Engine, Entropy, Events};

@@ -60,7 +60,7 @@ pub async fn recount_offline(
 ///
 /// # Errors
 /// The reason that a boot would fail with.
-pub async fn next_seq_offline(engine: &dyn Engine) -> Result<u64, OfflineError> {
+pub(crate) async fn next_seq_offline(engine: &dyn Engine) -> Result<u64, OfflineError> {
     let kv = engine.open().await?;
     let checked = boot::check_any_format(kv.as_ref()).await;
     let next_seq = kv.get(Cf::Default, META_NEXT_SEQ);

@@ -35,7 +35,7 @@ impl StoreHandle {
     }
 
     /// Runs `read` off the runtime on one snapshot of the store, so that counters and rows agree with each other.
-    pub async fn read_snapshot<T: Send + 'static>(
+    pub(crate) async fn read_snapshot<T: Send + 'static>(
         &self,
         read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
     ) -> Result<T, KvError> {
@@ -44,7 +44,7 @@ impl StoreHandle {
 
     /// Runs `read` off the runtime without a snapshot: for the only writer of the rows it reads, or for a caller that
     /// checks them again. Releasing a snapshot can trigger compactions.
-    pub async fn read_live<T: Send + 'static>(
+    pub(crate) async fn read_live<T: Send + 'static>(
         &self,
         read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
     ) -> Result<T, KvError> {

@@ -13,21 +13,21 @@ const MAX_DOUBLINGS: u32 = 16;
 
 /// The backoff state between reopens.
 #[derive(Debug, Default)]
-pub struct ReopenPlan {
+pub(crate) struct ReopenPlan {
     /// Consecutive opens that failed.
     failures: u32,
 }
 
 impl ReopenPlan {
     /// Returns the delay from a reported failure to its reopen: at most one reopen per `reopen_min_interval_ms`.
-    pub fn after_report(config: &StoreConfig, since_last: Option<Duration>) -> Duration {
+    pub(crate) fn after_report(config: &StoreConfig, since_last: Option<Duration>) -> Duration {
         let interval = Duration::from_millis(config.reopen_min_interval_ms);
         since_last.map_or(Duration::ZERO, |since| interval.saturating_sub(since))
     }
 
     /// Returns the delay after a failed open. It doubles up to the cap, less a jitter of up to a quarter, so that nodes
     /// whose disks recovered together do not replay their WALs simultaneously. `unit` is random in `[0, 1)`.
-    pub fn after_failed_open(&mut self, config: &StoreConfig, unit: f64) -> Duration {
+    pub(crate) fn after_failed_open(&mut self, config: &StoreConfig, unit: f64) -> Duration {
         let doubled =
             config.reopen_backoff_ms.saturating_mul(1 << self.failures.min(MAX_DOUBLINGS));
         self.failures = self.failures.saturating_add(1);
@@ -35,7 +35,7 @@ impl ReopenPlan {
         wait.mul_f64(1.0 - unit.clamp(0.0, 1.0) / 4.0)
     }
 
-    pub fn opened(&mut self) {
+    pub(crate) fn opened(&mut self) {
         self.failures = 0;
     }
 }

@@ -444,7 +444,6 @@ pub(crate) fn fallback_advice(Fallback { restored, latest }: Fallback) -> String
 }
 
 /// The part of the report that affects the health.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct RestoreHealth {
     /// The end of the period for which providers must resend, in Unix milliseconds.

@@ -19,7 +19,7 @@ impl StoreHandle {
     ///
     /// # Errors
     /// The old files may remain. A failed flush is reported to the Store first.
-    pub async fn rewrite_files(&self, cf: Cf) -> Result<Vec<PathBuf>, KvError> {
+    pub(crate) async fn rewrite_files(&self, cf: Cf) -> Result<Vec<PathBuf>, KvError> {
         let deadline = Instant::now() + BUSY_LIMIT;
         // The old files must leave the backups too.
         let _counted = self.db.writes.begin_any();

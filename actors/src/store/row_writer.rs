@@ -38,7 +38,7 @@ impl RowWriter {
         Self { store, settlement: Settlement::InFlight }
     }
 
-    pub fn store(&self) -> &StoreHandle {
+    pub(crate) fn store(&self) -> &StoreHandle {
         &self.store
     }
 
@@ -47,7 +47,7 @@ impl RowWriter {
     /// # Errors
     /// If the store was closed, nothing was written and [`RowWriter::is_settled`] is unchanged. Otherwise the batch may
     /// have landed, and the writer is unsettled.
-    pub async fn apply(&mut self, batch: Batch) -> Result<(), KvError> {
+    pub(crate) async fn apply(&mut self, batch: Batch) -> Result<(), KvError> {
         if batch.is_empty() {
             return Ok(());
         }
@@ -58,7 +58,7 @@ impl RowWriter {
     ///
     /// # Errors
     /// As [`RowWriter::apply`].
-    pub async fn apply_on(&mut self, batch: Batch, lane: Lane) -> Result<(), KvError> {
+    pub(crate) async fn apply_on(&mut self, batch: Batch, lane: Lane) -> Result<(), KvError> {
         self.apply_in_generation(batch, lane).await.map(drop)
     }
 
@@ -81,7 +81,7 @@ impl RowWriter {
     ///
     /// # Errors
     /// As [`RowWriter::apply`].
-    pub async fn apply_synced(&mut self, batch: Batch, lane: Lane) -> Result<(), KvError> {
+    pub(crate) async fn apply_synced(&mut self, batch: Batch, lane: Lane) -> Result<(), KvError> {
         let lease = self.store.lease_for_write().await?;
         let before = self.begin_write();
         let written = self.store.apply_synced_with(&lease, batch, lane).await;
@@ -100,7 +100,7 @@ impl RowWriter {
     }
 
     /// Records a failure in this generation of the store, such as another actor's fsync of this writer's batches.
-    pub fn failed_in(&mut self, generation: u64) {
+    pub(crate) fn failed_in(&mut self, generation: u64) {
         self.settlement = Settlement::FailedIn(match self.settlement {
             Settlement::FailedIn(earlier) => earlier.max(generation),
             Settlement::Settled | Settlement::InFlight | Settlement::AfterBarrier => generation,
@@ -108,7 +108,7 @@ impl RowWriter {
     }
 
     /// Whether the owner's memory is known to match the store.
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.settlement == Settlement::Settled
     }
 
@@ -130,7 +130,7 @@ impl RowWriter {
     }
 
     /// Whether the store is open, healthy, and was reopened after the last failure.
-    pub fn can_settle(&self) -> bool {
+    pub(crate) fn can_settle(&self) -> bool {
         self.check_reopened().is_ok()
     }
 
@@ -138,7 +138,7 @@ impl RowWriter {
     ///
     /// # Errors
     /// The store's current failure, or `not_running`. Retry later.
-    pub fn check_reopened(&self) -> Result<(), KvError> {
+    pub(crate) fn check_reopened(&self) -> Result<(), KvError> {
         let state = self.store.state();
         let reopened = match self.settlement {
             Settlement::Settled | Settlement::InFlight | Settlement::AfterBarrier => true,
@@ -152,13 +152,13 @@ impl RowWriter {
     }
 
     /// The owner has compared its memory with the store, and no write has failed since.
-    pub fn settled(&mut self) {
+    pub(crate) fn settled(&mut self) {
         self.settlement = Settlement::Settled;
     }
 }
 
 /// The error for a request that has to wait until the store has been reopened.
-pub fn not_settled() -> KvError {
+pub(crate) fn not_settled() -> KvError {
     KvError {
         class: FailureClass::NotRunning,
         op: "apply",

@@ -46,8 +46,7 @@ const PAGE_BYTES: usize = 2 << 20;
 
 /// The part of a skip that Dispatch stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum SkipListing {
+pub(crate) enum SkipListing {
     /// A drain ends the life of its store, so no item could ask about its skips.
     Off,
     WithoutHooks,

@@ -15,7 +15,7 @@ use crate::model::failure::FailureClass;
 use crate::ports::{DiskRoom, Event, Kv, KvError, ReopenResult};
 
 /// The interval between disk polls. Hooks are rejected, or accepted again, within this time of a change in free space.
-pub const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// An open that failed for lack of space is retried early once this many more bytes are free.
 const RETRY_OPEN_FREED_BYTES: u64 = 1 << 20;

@@ -11,7 +11,6 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 /// The id by which the root supervisor is crashed. The root has no row, because no supervisor reports on it.
-#[doc(hidden)]
 pub const ROOT_ID: &str = "node";
 
 /// The state of a child.
@@ -57,7 +56,6 @@ pub struct ChildReport {
 
 /// The result of [`Board::crash_and_wait`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum CrashOutcome {
     /// The child has failed. If it is a supervisor, it may still be stopping its own children.
     Crashed,
@@ -99,7 +97,6 @@ impl Board {
     }
 
     /// Returns the id that `name` spells. Case and separators do not count, so `DlqReaper` and `dlq-reaper` are `dlq_reaper`.
-    #[doc(hidden)]
     pub fn id_of(&self, name: &str) -> Option<Arc<str>> {
         let letters = |name: &str| name.replace(['_', '-', ' '], "").to_lowercase();
         let wanted = letters(name);
@@ -120,7 +117,6 @@ impl Board {
     }
 
     /// Makes a child panic, and waits up to `limit` until it has failed.
-    #[doc(hidden)]
     pub async fn crash_and_wait(&self, id: &str, limit: Duration) -> CrashOutcome {
         let Some(crashed) = self.send_crash(id) else { return CrashOutcome::NotRunning };
         match timeout(limit, crashed).await {

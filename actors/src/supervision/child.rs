@@ -93,13 +93,16 @@ impl ChildSpec {
     }
 
     /// A supervisor as a child, with the stop limit that its own children need.
-    pub fn subtree(id: &str, make: impl Fn() -> SupervisorArgs + Send + Sync + 'static) -> Self {
+    pub(crate) fn subtree(
+        id: &str,
+        make: impl Fn() -> SupervisorArgs + Send + Sync + 'static,
+    ) -> Self {
         Self::supervisor(id, Shutdown::Stop(make().stop_limit()), make)
     }
 
     /// Runs the child, and every task it spawns, on `runtime`; with `None`, on its supervisor's.
     #[must_use]
-    pub fn on(self, runtime: Option<Handle>) -> Self {
+    pub(crate) fn on(self, runtime: Option<Handle>) -> Self {
         let Some(runtime) = runtime else { return self };
         let start = move |supervisor| -> StartFuture {
             let mut starting = (self.start)(supervisor);

@@ -22,7 +22,7 @@ impl<M: Message> Doorbell<M> {
     }
 
     /// Sends the wake-up, unless one is already pending.
-    pub fn ring(&self) {
+    pub(crate) fn ring(&self) {
         if !self.is_pending.swap(true, Ordering::AcqRel) && !self.slot.cast((self.message)()) {
             self.is_pending.store(false, Ordering::Release);
         }
@@ -30,7 +30,7 @@ impl<M: Message> Doorbell<M> {
 
     /// Rearms the signal. The actor calls it before it checks for work, and when it starts, because a predecessor may
     /// have died with the wake-up unread.
-    pub fn answered(&self) {
+    pub(crate) fn answered(&self) {
         // A plain store would let the check run first, and miss the work of a sender that still saw the signal.
         self.is_pending.swap(false, Ordering::AcqRel);
     }

@@ -277,7 +277,6 @@ impl Tree {
 
     pub(super) fn source_store(&self) -> Option<ChildSpec> {
         let args = SourceStoreArgs {
-            configured: Arc::clone(&self.sources.configured),
             setup: self.sources.store.clone()?,
             events: Arc::clone(&self.ports.events),
             store: self.addresses.store.clone(),
@@ -604,7 +603,6 @@ impl Tree {
         let args = RecounterArgs {
             events: Arc::clone(&self.ports.events),
             store: self.addresses.store.clone(),
-            handle: self.addresses.recount.clone(),
         };
         let slot = self.addresses.recount.slot().clone();
         ChildSpec::new("recounter", Shutdown::Stop(STOP_RECOUNTER), &slot, move || {

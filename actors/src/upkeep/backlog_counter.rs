@@ -38,13 +38,12 @@ const OVERDUE: Duration = Duration::from_secs(60);
 /// A slow count is reused for this multiple of its duration.
 const REUSE_FACTOR: u32 = 20;
 
-pub enum BacklogCounterMsg {
+pub(crate) enum BacklogCounterMsg {
     /// Count, unless the last count can be reused, and then reply.
     Count(RpcReplyPort<()>),
     /// Panic, for a drill.
     Crash,
     /// Count now, and then reply.
-    #[doc(hidden)]
     Recount(RpcReplyPort<()>),
 }
 
@@ -75,7 +74,7 @@ pub struct BacklogHandle {
 }
 
 impl BacklogHandle {
-    pub fn slot(&self) -> &Slot<BacklogCounterMsg> {
+    pub(crate) fn slot(&self) -> &Slot<BacklogCounterMsg> {
         &self.slot
     }
 
@@ -135,20 +134,20 @@ impl BacklogHandle {
 }
 
 #[derive(Clone)]
-pub struct BacklogCounterArgs {
+pub(crate) struct BacklogCounterArgs {
     pub clock: Arc<dyn Clock>,
     pub store: StoreHandle,
     pub handle: BacklogHandle,
 }
 
-pub struct BacklogCounterState {
+pub(crate) struct BacklogCounterState {
     args: BacklogCounterArgs,
     next_count: Instant,
     /// Read before the last count that succeeded.
     counted: Option<(Changes, CountScope)>,
 }
 
-pub struct BacklogCounter;
+pub(crate) struct BacklogCounter;
 
 impl Actor for BacklogCounter {
     type Msg = BacklogCounterMsg;

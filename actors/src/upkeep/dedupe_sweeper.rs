@@ -26,7 +26,7 @@ use crate::queue::{DedupeConfig, Ended, ExpiredKey, WriterHandle};
 use crate::store::{StoreHandle, after, scan};
 use crate::supervision::{Crash, told_to_crash};
 
-pub enum DedupeSweeperMsg {
+pub(crate) enum DedupeSweeperMsg {
     /// Sweep one chunk, then continue: soon if it was full, otherwise after the interval.
     Sweep,
     /// Panic, for a drill.
@@ -40,7 +40,7 @@ impl Crash for DedupeSweeperMsg {
 }
 
 #[derive(Clone)]
-pub struct DedupeSweeperArgs {
+pub(crate) struct DedupeSweeperArgs {
     pub config: DedupeConfig,
     /// The clock that the Writer stamps keys with.
     pub clock: Arc<dyn Clock>,
@@ -49,7 +49,7 @@ pub struct DedupeSweeperArgs {
     pub writer: WriterHandle,
 }
 
-pub struct DedupeSweeperState {
+pub(crate) struct DedupeSweeperState {
     args: DedupeSweeperArgs,
     /// The first entry not yet passed to the Writer. `None` starts at the beginning.
     cursor: Option<Vec<u8>>,
@@ -60,7 +60,7 @@ pub struct DedupeSweeperState {
 /// * **State:** [`DedupeSweeperState`] has a cursor in the expiry index.
 /// * **Messages:** [`DedupeSweeperMsg::Sweep`] is its own timer.
 /// * **Restart:** one_for_one in `services`. The successor immediately sweeps from the start of the index.
-pub struct DedupeSweeper;
+pub(crate) struct DedupeSweeper;
 
 impl Actor for DedupeSweeper {
     type Msg = DedupeSweeperMsg;

@@ -30,7 +30,7 @@ pub(crate) struct EvictionWalk {
 
 /// The handles that an eviction needs.
 #[derive(Clone)]
-pub struct Evictor {
+pub(crate) struct Evictor {
     pub store: StoreHandle,
     pub dispatch: DispatchHandle,
     pub archive: ArchiveHandle,

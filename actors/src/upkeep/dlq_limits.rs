@@ -51,7 +51,7 @@ impl Unevictable {
     }
 
     /// The cause and the remedies, for the log and for `/ready`.
-    pub fn advice(self) -> String {
+    pub(crate) fn advice(self) -> String {
         let cause = match self {
             Self::ArchiveDisabled => {
                 "this node has no archive. Add storage to node.roles to archive hooks received from then on"

@@ -46,7 +46,7 @@ const WARN_EVERY: Duration = Duration::from_secs(3_600);
 /// The rows to read for a segment to be among them, even if the others are sentinels.
 const SEGMENT_PROBE_ROWS: usize = 3;
 
-pub enum DlqReaperMsg {
+pub(crate) enum DlqReaperMsg {
     /// Check the size of the queue, and run one step of a pass if one is due.
     Tick,
     /// Panic, for a drill.
@@ -60,7 +60,7 @@ impl Crash for DlqReaperMsg {
 }
 
 #[derive(Clone)]
-pub struct DlqReaperArgs {
+pub(crate) struct DlqReaperArgs {
     pub config: DlqConfig,
     pub lifetimes: watch::Receiver<Lifetimes>,
     /// Whether this node archives its hooks.
@@ -70,7 +70,7 @@ pub struct DlqReaperArgs {
     pub handle: DlqHandle,
 }
 
-pub struct DlqReaperState {
+pub(crate) struct DlqReaperState {
     args: DlqReaperArgs,
     /// The pass in progress; its cursor is `None` between passes.
     walk: EvictionWalk,
@@ -91,7 +91,7 @@ pub struct DlqReaperState {
 /// * **State:** [`DlqReaperState`] has the cursor of the pass in progress, the last size of the queue and the time of the next pass.
 /// * **Messages:** [`DlqReaperMsg::Tick`] is its own timer.
 /// * **Restart:** one_for_one in `services`. The successor starts a new pass. A full queue stays marked as full in [`DlqHandle`].
-pub struct DlqReaper;
+pub(crate) struct DlqReaper;
 
 impl Actor for DlqReaper {
     type Msg = DlqReaperMsg;

@@ -46,20 +46,20 @@ impl Crash for QuarantineReaperMsg {
 }
 
 #[derive(Clone)]
-pub struct QuarantineReaperArgs {
+pub(crate) struct QuarantineReaperArgs {
     pub lifetimes: watch::Receiver<Lifetimes>,
     pub clock: Arc<dyn Clock>,
     pub events: Arc<dyn Events>,
     pub quarantine: QuarantineHandle,
 }
 
-pub struct QuarantineReaperState {
+pub(crate) struct QuarantineReaperState {
     args: QuarantineReaperArgs,
     /// The receive time at which the sweep continues, so that each chunk does not read the hooks that stay again.
     since_ms: Option<u64>,
 }
 
-pub struct QuarantineReaper;
+pub(crate) struct QuarantineReaper;
 
 impl Actor for QuarantineReaper {
     type Msg = QuarantineReaperMsg;

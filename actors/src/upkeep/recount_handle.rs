@@ -24,7 +24,7 @@ pub struct RecountHandle {
 }
 
 impl RecountHandle {
-    pub fn slot(&self) -> &Slot<RecounterMsg> {
+    pub(crate) fn slot(&self) -> &Slot<RecounterMsg> {
         &self.slot
     }
 

@@ -15,12 +15,12 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::recount_handle::{RecountHandle, RecountReport};
+use super::recount_handle::RecountReport;
 use crate::ports::{Event, Events, KvError};
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
 
-pub enum RecounterMsg {
+pub(crate) enum RecounterMsg {
     /// Count the rows, and with `repair` correct the counters.
     Recount { repair: bool, reply: RpcReplyPort<Result<RecountReport, KvError>> },
     /// Panic, for a drill.
@@ -34,18 +34,17 @@ impl Crash for RecounterMsg {
 }
 
 #[derive(Clone)]
-pub struct RecounterArgs {
+pub(crate) struct RecounterArgs {
     pub events: Arc<dyn Events>,
     pub store: StoreHandle,
-    pub handle: RecountHandle,
 }
 
 /// Nothing is remembered between counts.
-pub struct RecounterState {
+pub(crate) struct RecounterState {
     args: RecounterArgs,
 }
 
-pub struct Recounter;
+pub(crate) struct Recounter;
 
 impl Actor for Recounter {
     type Msg = RecounterMsg;

@@ -65,7 +65,7 @@ impl Default for ScrubHandle {
 }
 
 impl ScrubHandle {
-    pub fn slot(&self) -> &Slot<ScrubberMsg> {
+    pub(crate) fn slot(&self) -> &Slot<ScrubberMsg> {
         &self.slot
     }
 

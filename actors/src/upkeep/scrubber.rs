@@ -45,7 +45,7 @@ const RETRY: Duration = Duration::from_secs(5);
 /// The most corrupt files that are listed. Further ones are only logged and counted.
 const FINDINGS_MAX: usize = 100;
 
-pub enum ScrubberMsg {
+pub(crate) enum ScrubberMsg {
     /// Start a round, unless one is in progress.
     Begin,
     /// Like `Begin`, but continue the round that an earlier process did not finish.
@@ -63,7 +63,7 @@ impl Crash for ScrubberMsg {
 }
 
 #[derive(Clone)]
-pub struct ScrubberArgs {
+pub(crate) struct ScrubberArgs {
     pub config: StoreConfig,
     pub events: Arc<dyn Events>,
     pub store: StoreHandle,
@@ -105,7 +105,7 @@ impl ScrubCursor {
     }
 }
 
-pub struct ScrubberState {
+pub(crate) struct ScrubberState {
     args: ScrubberArgs,
     round: Option<ScrubRound>,
     rounds: u64,
@@ -113,7 +113,7 @@ pub struct ScrubberState {
     timer: Option<JoinHandle<Result<(), MessagingErr<ScrubberMsg>>>>,
 }
 
-pub struct Scrubber;
+pub(crate) struct Scrubber;
 
 impl Actor for Scrubber {
     type Msg = ScrubberMsg;

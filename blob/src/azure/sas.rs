@@ -70,7 +70,7 @@ impl Sas {
     }
 
     /// Appends the token to the query of a URL.
-    pub fn append(&self, url: &mut Url) {
+    pub(crate) fn append(&self, url: &mut Url) {
         let query = match url.query() {
             Some(query) if !query.is_empty() => format!("{query}&{}", self.query),
             Some(_) | None => self.query.clone(),
@@ -79,12 +79,12 @@ impl Sas {
     }
 
     /// Returns whether `text` contains the signature.
-    pub fn is_in(&self, text: &str) -> bool {
+    pub(crate) fn is_in(&self, text: &str) -> bool {
         self.secrets.iter().any(|secret| text.contains(secret))
     }
 
     /// Returns a message if the token has expired or is not yet valid at `now_s`, in seconds since the Unix epoch.
-    pub fn lapse(&self, now_s: i64) -> Option<String> {
+    pub(crate) fn lapse(&self, now_s: i64) -> Option<String> {
         if let Some(ends) = &self.ends
             && ends.at_s <= now_s
         {

@@ -40,7 +40,8 @@ use http::{HeaderValue, Method, StatusCode};
 use tokio::time::Instant;
 
 pub use listing::{Page, parse_listing};
-pub use object::{Uploaded, content_range, md5_of, parse_uploaded, persisted};
+pub(crate) use object::content_range;
+pub use object::{Uploaded, md5_of, parse_uploaded};
 pub use places::Places;
 pub use refusal::{About, error, parse_error};
 pub use resumable::reached;

@@ -38,7 +38,7 @@ pub fn md5_of(headers: &HeaderMap) -> Option<&str> {
 ///
 /// # Errors
 /// The range is invalid or does not start at 0.
-pub fn persisted(range: Option<&str>) -> Result<u64, String> {
+pub(crate) fn persisted(range: Option<&str>) -> Result<u64, String> {
     let Some(range) = range else { return Ok(0) };
     let last = range.trim().strip_prefix("bytes=0-").and_then(|last| last.parse::<u64>().ok());
     match last {
@@ -51,7 +51,7 @@ pub fn persisted(range: Option<&str>) -> Result<u64, String> {
 }
 
 /// Returns the first offset and the object size from a `Content-Range` such as `bytes 2-5/10`.
-pub fn content_range(reported: &str) -> Option<(u64, u64)> {
+pub(crate) fn content_range(reported: &str) -> Option<(u64, u64)> {
     let (range, size) = reported.trim().strip_prefix("bytes ")?.split_once('/')?;
     let (first, _last) = range.split_once('-')?;
     Some((first.parse().ok()?, size.parse().ok()?))

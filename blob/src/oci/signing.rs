@@ -30,7 +30,7 @@ pub const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-content-sha256
 pub const GENERIC: &[&str] = &["date", "(request-target)", "host"];
 
 /// The headers that a federation request signs. Its servers do not expect `host`.
-pub const GENERIC_FEDERATION: &[&str] = &["date", "(request-target)"];
+pub(crate) const GENERIC_FEDERATION: &[&str] = &["date", "(request-target)"];
 
 /// The body headers, which are signed if present.
 const BODY_HEADERS: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_SHA256];
@@ -75,7 +75,7 @@ impl SigningKey {
     ///
     /// # Errors
     /// The kernel provides no randomness.
-    pub async fn generate() -> Result<Self, BlobError> {
+    pub(crate) async fn generate() -> Result<Self, BlobError> {
         // This takes roughly 100 ms.
         match tokio::task::spawn_blocking(|| KeyPair::generate(KeySize::Rsa2048)).await {
             Ok(Ok(pair)) => Ok(Self(Arc::new(pair))),
@@ -114,7 +114,6 @@ impl SigningKey {
     ///
     /// # Errors
     /// Signing failed.
-    #[doc(hidden)]
     pub async fn jwt(&self, key_id: Option<&str>, claims: &Value) -> Result<String, BlobError> {
         let mut header = json!({"alg": "RS256", "typ": "JWT"});
         if let Some(id) = key_id {

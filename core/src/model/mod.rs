@@ -8,13 +8,10 @@ mod request;
 mod sources;
 mod store;
 mod text;
-#[doc(hidden)]
 pub mod units;
 
-#[doc(hidden)]
 pub use objects::fleet;
 pub use objects::{archive, backup, claim, intake};
-#[doc(hidden)]
 pub use outgoing::failure_cause;
 pub use outgoing::{
     egress, forward, http_answer, idempotency, lifecycle, message, phash2, public_host,
@@ -25,24 +22,18 @@ pub use request::{
     certificate, client_ip, conventions, dedupe, filter, gcra, handshake, hook_secrets, network,
     ordering, peer_identity, proxy_protocol, rate_limit, route, stored_headers, trace, verify,
 };
-#[doc(hidden)]
 pub use request::{subpath, url_check};
 pub use sources::catch_up;
-#[doc(hidden)]
 pub use sources::compared_settings;
-#[doc(hidden)]
 pub use sources::reply;
 pub use sources::{
     kek, retry, secret_fields, shared_source, sink_binding, sink_change, sink_lineage, sink_policy,
     sink_spec, source, stored_secrets, stored_source,
 };
-#[doc(hidden)]
 pub use store::expectation;
-#[doc(hidden)]
 pub use store::history;
 #[cfg(test)]
 use store::map_store;
-#[doc(hidden)]
 pub use store::selected;
 pub use store::{
     audit, batch, cf, counters, delivery, envelope, erase, etf, failure, ids, invariants, keys,

@@ -307,10 +307,8 @@ impl BlobError {
     pub const NO_CONDITIONAL_WRITES: &str = "the store has no conditional writes";
 
     /// The `misconfigured` message of a 404 that no object store has sent.
-    #[doc(hidden)]
     pub const NO_OBJECT_STORE: &str = "404: no object store found at this endpoint";
 
-    #[doc(hidden)]
     pub fn lacks_conditional_writes(&self) -> bool {
         matches!(self, Self::Misconfigured(why) if why.starts_with(Self::NO_CONDITIONAL_WRITES))
     }

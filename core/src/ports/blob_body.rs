@@ -22,7 +22,6 @@ pub trait BlobSource: Send + Sync + 'static {
     async fn read(&self, range: Range<u64>) -> Result<Bytes, BlobError>;
 
     /// Checks the bytes against the checksums that they contain, if their format has any.
-    #[doc(hidden)]
     async fn is_intact(&self) -> Result<bool, BlobError> {
         Ok(true)
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// The longest key, in bytes: the limit of S3, GCS and OCI.
-pub const BLOB_KEY_MAX_BYTES: usize = 1_024;
+pub(crate) const BLOB_KEY_MAX_BYTES: usize = 1_024;
 
 /// The longest part between two slashes, in bytes: the file name limit, less space for the suffix of an unfinished write.
 pub const BLOB_KEY_PART_MAX_BYTES: usize = 230;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::blob::{Blob, BlobError, BlobKey, GET_MAX_BYTES};
 
 /// The largest chunk that a [`BlobReader`] returns, in bytes.
-pub const READ_CHUNK_BYTES: u64 = 4 << 20;
+pub(crate) const READ_CHUNK_BYTES: u64 = 4 << 20;
 
 /// Reads an object, or a range of any length, in chunks. Each chunk is one request under the store's own deadline, and
 /// all chunks come from the version that existed when the reader was opened. The store's digest is not checked.

@@ -9,7 +9,6 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 
 pub mod blob;
-#[doc(hidden)]
 pub mod intake;
 mod opens;
 mod rows;

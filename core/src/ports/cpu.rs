@@ -21,7 +21,6 @@ pub trait Cpu: Send + Sync + 'static {
     }
 
     /// The same for work that no ack or delivery waits for. The thread may have a lower priority.
-    #[doc(hidden)]
     fn spawn_bulk(&self, work: Box<dyn FnOnce() + Send>) {
         self.spawn_blocking(work);
     }
@@ -42,7 +41,6 @@ impl dyn Cpu {
     }
 
     /// The same through [`Cpu::spawn_bulk`].
-    #[doc(hidden)]
     pub async fn run_bulk<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

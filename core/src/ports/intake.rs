@@ -53,7 +53,6 @@ impl IntakeError {
     }
 
     /// The log rejects this host's timestamps. A retry has a new timestamp, so it succeeds once the clock is correct.
-    #[doc(hidden)]
     pub fn wrong_clock() -> Self {
         let detail = "the broker rejects this host's records, usually for their timestamps; check the host's clock";
         Self::new(IntakeClass::Unavailable, detail)
@@ -80,7 +79,6 @@ pub struct LogPage {
 
 impl LogPage {
     /// Returns at most `max_records` records, starting at `from`.
-    #[doc(hidden)]
     #[must_use]
     pub fn part(&self, from: u64, max_records: usize) -> Self {
         let first = self.records.partition_point(|(position, _)| *position < from);
@@ -94,7 +92,6 @@ impl LogPage {
 }
 
 /// The result of [`IntakeLog::read_on`].
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogRead {
     Page(LogPage),
@@ -106,7 +103,6 @@ pub enum LogRead {
 }
 
 /// The result of [`IntakeLog::append`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// The number of positions that belong to this call alone, and the highest of them. Some may hold no record.
@@ -178,7 +174,6 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
     }
 
     /// [`Self::publish`], with the number of positions that the records take.
-    #[doc(hidden)]
     async fn append(
         &self,
         partition: u32,
@@ -189,7 +184,6 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
     }
 
     /// [`Self::read`], but damage is a result, and a page may have more records if they had to be fetched anyway.
-    #[doc(hidden)]
     async fn read_on(
         &self,
         partition: u32,
@@ -200,20 +194,17 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
     }
 
     /// The time that this many bytes take on the slowest link on which the log must work.
-    #[doc(hidden)]
     fn upload_time(&self, _bytes: usize) -> Duration {
         Duration::ZERO
     }
 
     /// If this is still the log `log`, and it has lost the positions before `end`, keeps them from being used again. An older
     /// backup would skip the new records there.
-    #[doc(hidden)]
     async fn skip_to(&self, _log: &LogIdentity, _end: u64) -> Result<(), IntakeError> {
         Ok(())
     }
 
     /// Returns a reader of the log `log`, if that still exists at a place from which a node may have moved to this one.
-    #[doc(hidden)]
     async fn find_earlier(
         &self,
         _log: &LogIdentity,
@@ -222,25 +213,21 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Returns true once if a publish has found earlier records missing, which the end of the log then no longer shows.
-    #[doc(hidden)]
     async fn take_loss(&self) -> bool {
         false
     }
 
     /// The value of `intake.type`.
-    #[doc(hidden)]
     fn kind(&self) -> &'static str {
         "kafka"
     }
 
     /// The least time for which the node must keep a record, if the log is one that the node [trims](Self::trim).
-    #[doc(hidden)]
     fn keeps(&self) -> Option<Duration> {
         None
     }
 
     /// Deletes records below the position `before` that were written by `until_ms`, unless this is another log than `log`.
-    #[doc(hidden)]
     async fn trim(
         &self,
         _log: &LogIdentity,

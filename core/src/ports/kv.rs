@@ -154,7 +154,6 @@ pub trait Kv: Send + Sync + 'static {
     ///
     /// # Errors
     /// One of those batches may have failed. Only a reopen shows its outcome.
-    #[doc(hidden)]
     async fn barrier(&self) -> Result<(), KvError> {
         self.apply(Batch::default(), Lane::Commit).await?;
         self.apply(Batch::default(), Lane::Background).await
@@ -163,7 +162,6 @@ pub trait Kv: Send + Sync + 'static {
     /// Returns a number that grows with every batch that readers can see, and that an open recovers with the batches. A
     /// lower number after a reopen therefore shows that writes were lost. With `None`, every reopen counts as a loss, so a
     /// wrapper must forward this call.
-    #[doc(hidden)]
     fn write_position(&self) -> Option<u64> {
         None
     }
@@ -227,7 +225,6 @@ pub trait Kv: Send + Sync + 'static {
 
     /// Like [`Kv::checkpoint`], but may return a short WAL in place of a new table per column family. That WAL also has
     /// the values that were replaced or deleted since the last flush.
-    #[doc(hidden)]
     async fn checkpoint_unflushed(&self) -> Result<Checkpoint, KvError> {
         self.checkpoint().await
     }
@@ -314,13 +311,11 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// Returns the node's record of its uptime; empty if there is none, or if it cannot be read.
-    #[doc(hidden)]
     async fn read_uptime(&self) -> Vec<u8> {
         Vec::new()
     }
 
     /// Overwrites that record in place, whether the database is open or closed. The default keeps none.
-    #[doc(hidden)]
     async fn write_uptime(&self, _record: Vec<u8>, _needs_sync: bool) -> Result<(), KvError> {
         Ok(())
     }

@@ -30,11 +30,10 @@ pub use blob::{
     Blob, BlobAdvice, BlobBody, BlobEntry, BlobError, BlobKey, BlobKeyError, BlobMeta, BlobScope,
     BlobSource, BlobStores, BlobVerb, GET_MAX_BYTES, MultipartConditions, is_range_asked,
 };
-pub use blob_key::{BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, is_unfinished};
+pub use blob_key::{BLOB_KEY_PART_MAX_BYTES, is_unfinished};
 pub use blob_listing::{BlobListing, BlobPage, BlobPager};
-pub use blob_reader::{BlobReader, READ_CHUNK_BYTES};
+pub use blob_reader::BlobReader;
 pub use clock::Clock;
-#[doc(hidden)]
 pub use clock::latest_ms;
 pub use cpu::Cpu;
 pub use disk::{DiskUsage, SharedVolume, wal_limit_bytes};
@@ -42,7 +41,6 @@ pub use entropy::Entropy;
 pub use events::BrokerEvent;
 pub use events::ClaimEvent;
 pub use events::ClaimReadEvent;
-#[doc(hidden)]
 pub use events::HookDetails;
 pub use events::KeysEvent;
 pub use events::SharedSourcesEvent;
@@ -55,7 +53,6 @@ pub use events::{DirectEvent, DirectFailure};
 pub use events::{IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
 pub use events::{ReplayEvent, ReplayWait};
 pub use github::GitHubApi;
-#[doc(hidden)]
 pub use intake::{Appended, LogRead};
 pub use intake::{IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings};
 pub use key_client::KeyClient;
@@ -63,9 +60,7 @@ pub use kv::{
     Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, OpenReport,
     Page, Pair, Scan, StoreCut, StoreStats, Verified,
 };
-#[doc(hidden)]
 pub use lock::lock;
-#[doc(hidden)]
 pub use restart::panics;
 pub use shared_sources::{
     PeerResponder, PeerResponses, SharedEntry, SharedError, SharedHead, SharedSources,

@@ -6,11 +6,9 @@ use crate::model::message::pulled::{self, DecodedDelivery};
 use crate::model::ordering::OrderBy;
 
 /// The system attribute with which `ankusa listen` signs a hook as its provider. `All` does not include it.
-#[doc(hidden)]
 pub const SIGNING_ATTRIBUTE: &str = "Ankusa.Signing";
 
 /// The system attribute with which `ankusa listen` spells header names as the provider did. `All` does not include it.
-#[doc(hidden)]
 pub const NAMES_ATTRIBUTE: &str = "Ankusa.HeaderNames";
 
 /// Returns the body and the attributes of the message. `instance` is `node.instance`, and `ordered` is the sink's rule.

@@ -23,4 +23,4 @@ pub use host::{SimClock, SimCpu, SimEntropy};
 pub use intake::{LogFault, SimLog};
 pub use journal::JournalEvents;
 pub use sink::SimSink;
-pub use store::{SimEngine, SimKv};
+pub use store::SimEngine;

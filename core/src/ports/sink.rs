@@ -40,7 +40,6 @@ impl Delivery {
         str::from_utf8(value).ok()
     }
 
-    #[doc(hidden)]
     pub fn subpath(&self) -> Option<Subpath<'_>> {
         Subpath::in_headers(&self.forwarded)
     }
@@ -84,7 +83,6 @@ impl AttemptTerms<'_> {
 }
 
 /// The conditions under which a provider waits for a reply.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTerms {
     /// The end of the wait for the response's body.
@@ -103,16 +101,13 @@ pub struct Attempted {
     /// The HTTP status of the response.
     pub status: Option<u16>,
     /// Set by a successful attempt with [`AttemptTerms::reply`].
-    #[doc(hidden)]
     pub reply: Option<Box<WorkerReply>>,
     /// `None` if the sink gives only a reason.
-    #[doc(hidden)]
     pub cause: Option<FailureCause>,
 }
 
 impl Attempted {
     /// Returns the cause of a failure. That of a custom sink is recovered from its reason.
-    #[doc(hidden)]
     pub fn failure_cause(&self) -> FailureCause {
         self.cause.unwrap_or_else(|| self.outcome.cause_in_reason())
     }
@@ -120,7 +115,6 @@ impl Attempted {
 
 impl Outcome {
     /// See [`FailureCause::of_reason`].
-    #[doc(hidden)]
     pub fn cause_in_reason(&self) -> FailureCause {
         match self {
             Self::Ok => FailureCause::Unknown,

@@ -9,7 +9,6 @@ use ankusa_actors::model::input::decode_text;
 pub(super) const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 
 /// The text from which a configuration was parsed, if any. It may contain secrets, and does not make two configurations differ.
-#[doc(hidden)]
 #[derive(Clone, Default, Eq)]
 pub struct Text(pub(crate) Option<String>);
 

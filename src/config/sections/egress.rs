@@ -62,7 +62,7 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
 
 impl Config {
     /// Returns a warning if `environment` names a proxy that deliveries do not use.
-    pub fn proxy_warning(&self, environment: &Environment) -> Option<String> {
+    pub(crate) fn proxy_warning(&self, environment: &Environment) -> Option<String> {
         let mut sinks = self.sources.values().flat_map(|source| &source.sinks);
         let may_use_http = self.source_store.kind != SourceStoreType::Static
             || sinks.any(|sink| matches!(sink.kind(), SinkKind::Http(_)));

@@ -113,7 +113,7 @@ impl ObjectStore {
     }
 
     /// Returns the directory of a local store, which defaults to `default_root`, or `None` for a remote store.
-    pub fn local_root(&self, default_root: &Path) -> Option<PathBuf> {
+    pub(crate) fn local_root(&self, default_root: &Path) -> Option<PathBuf> {
         match &self.block {
             Block::Local(local) => {
                 Some(local.root.clone().unwrap_or_else(|| default_root.to_owned()))
@@ -126,7 +126,7 @@ impl ObjectStore {
     ///
     /// # Errors
     /// The first configuration error in the block, with a key relative to the block.
-    pub fn open(
+    pub(crate) fn open(
         &self,
         default_root: &Path,
         scope: BlobScope,
@@ -156,7 +156,7 @@ impl ObjectStore {
     }
 
     /// Describes the credential source of a remote store.
-    pub fn credentials(&self, environment: &Environment) -> Option<CredentialReport> {
+    pub(crate) fn credentials(&self, environment: &Environment) -> Option<CredentialReport> {
         let mut report = match &self.block {
             Block::Local(_) => return None,
             Block::S3(spec) => s3::credentials::report(spec, environment),
@@ -188,7 +188,7 @@ impl ObjectStore {
     }
 
     /// Describes the store for display, without secrets.
-    pub fn shown(&self, default_root: &Path) -> String {
+    pub(crate) fn shown(&self, default_root: &Path) -> String {
         let at = |endpoint: Option<&str>| {
             endpoint
                 .map(|endpoint| format!(" at {}", redacted_endpoint(endpoint)))
@@ -346,7 +346,7 @@ impl Config {
     }
 
     /// Returns the default directory of a local store.
-    pub fn local_root(&self) -> PathBuf {
+    pub(crate) fn local_root(&self) -> PathBuf {
         self.instance_dir().join("segments")
     }
 }

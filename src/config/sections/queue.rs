@@ -1,7 +1,6 @@
 //! Section `queue`: local storage of hooks.
 
 use ankusa_actors::model::cf::Cf;
-use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::upkeep::DlqConfig;
 use serde::{Deserialize, Serialize};
 
@@ -20,15 +19,6 @@ pub struct QueueConfig {
     pub value_version: u8,
     pub dlq: DlqConfig,
     pub rocksdb: RocksdbConfig,
-}
-
-impl QueueConfig {
-    pub const fn value_version(&self) -> ValueVersion {
-        match self.value_version {
-            0 => ValueVersion::V0,
-            _one => ValueVersion::V1,
-        }
-    }
 }
 
 /// Section `queue.rocksdb`: read at every open and reopen of the store.
@@ -83,10 +73,10 @@ pub struct WriteBuffersConfig {
 
 impl RocksdbConfig {
     /// The smallest memtable size that RocksDB supports.
-    pub const MIN_WRITE_BUFFER_BYTES: usize = 65_536;
+    pub(crate) const MIN_WRITE_BUFFER_BYTES: usize = 65_536;
 
     /// Returns the memtable size of a column family, in bytes.
-    pub fn write_buffer_of(&self, cf: Cf) -> usize {
+    pub(crate) fn write_buffer_of(&self, cf: Cf) -> usize {
         let own = &self.write_buffers;
         let whole = self.write_buffer_bytes;
         let (set, share) = match cf {

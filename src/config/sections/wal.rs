@@ -90,7 +90,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
 
 impl Config {
     /// Returns the settings of direct mode, or `None` in another mode.
-    pub fn direct(&self) -> Option<DirectConfig> {
+    pub(crate) fn direct(&self) -> Option<DirectConfig> {
         let wal = &self.wal;
         (wal.kind == WalType::None).then_some(DirectConfig {
             publish_timeout_ms: wal.publish_timeout_ms,

@@ -50,7 +50,7 @@ impl Serve for PortRoutes {
     }
 }
 
-pub enum AdminServerMsg {
+pub(crate) enum AdminServerMsg {
     /// Panic, for a drill.
     Crash,
 }
@@ -62,7 +62,7 @@ impl Crash for AdminServerMsg {
 }
 
 #[derive(Clone)]
-pub struct AdminServerArgs {
+pub(crate) struct AdminServerArgs {
     pub socket: Arc<TcpListener>,
     pub terms: Terms,
     pub drain: Duration,
@@ -72,12 +72,12 @@ pub struct AdminServerArgs {
     pub stopping: watch::Receiver<bool>,
 }
 
-pub struct AdminServerState {
+pub(crate) struct AdminServerState {
     server: Option<Server>,
     args: AdminServerArgs,
 }
 
-pub struct AdminServer;
+pub(crate) struct AdminServer;
 
 impl Actor for AdminServer {
     type Msg = AdminServerMsg;

@@ -41,7 +41,7 @@ struct Token {
 
 /// The reason that a request is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub(crate) enum Refused {
     /// A missing or unknown token: 401.
     Unauthorized,
     /// A token without this scope: 403.
@@ -79,7 +79,7 @@ impl Authorizer {
     ///
     /// # Errors
     /// The token is missing or unknown, or lacks the scope.
-    pub fn check(&self, headers: &HeaderMap, scope: &'static str) -> Result<(), Refused> {
+    pub(crate) fn check(&self, headers: &HeaderMap, scope: &'static str) -> Result<(), Refused> {
         self.rules.borrow().check_token(headers, scope).map(drop)
     }
 

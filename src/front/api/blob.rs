@@ -26,7 +26,7 @@ use super::table::{DELETE, GET, PUT, Table};
 use crate::blob::advice::what_to_do;
 
 /// Maximum size of one range read, in bytes.
-pub const RANGE_MAX_BYTES: u64 = 8 << 20;
+pub(crate) const RANGE_MAX_BYTES: u64 = 8 << 20;
 
 /// The header in which `stat` returns an object's version, for the `version` parameter of a range read.
 pub(crate) const VERSION_HEADER: &str = "ankusa-object-version";

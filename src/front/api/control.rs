@@ -33,7 +33,7 @@ const SOCKET_MODE: u32 = 0o600;
 const BACKLOG: i32 = 1024;
 
 /// Binds the socket. Replaces a stale socket left by a killed node. Fails if the path is a live socket or is not a socket.
-pub fn bind(path: &Path) -> io::Result<UnixListener> {
+pub(crate) fn bind(path: &Path) -> io::Result<UnixListener> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
     }
@@ -96,7 +96,7 @@ impl Serve for LocalRoutes {
     }
 }
 
-pub enum ControlServerMsg {
+pub(crate) enum ControlServerMsg {
     /// Panic, for a drill.
     Crash,
 }
@@ -108,7 +108,7 @@ impl Crash for ControlServerMsg {
 }
 
 #[derive(Clone)]
-pub struct ControlServerArgs {
+pub(crate) struct ControlServerArgs {
     pub socket: Arc<UnixListener>,
     /// The socket file. A stop removes it. After a kill it remains, and the next start replaces it.
     pub path: PathBuf,
@@ -117,12 +117,12 @@ pub struct ControlServerArgs {
     pub control: Control,
 }
 
-pub struct ControlServerState {
+pub(crate) struct ControlServerState {
     server: Option<Server>,
     args: ControlServerArgs,
 }
 
-pub struct ControlServer;
+pub(crate) struct ControlServer;
 
 impl Actor for ControlServer {
     type Msg = ControlServerMsg;

@@ -35,7 +35,7 @@ const MAX_LIMIT: usize = 200;
 
 /// The state of the routes API.
 #[derive(Clone)]
-pub struct RoutesApi {
+pub(crate) struct RoutesApi {
     pub admin: Admin,
     pub authorizer: Authorizer,
 }
@@ -44,7 +44,7 @@ type Answer = Result<Response, Refusal>;
 type IdInPath = Result<Path<String>, PathRejection>;
 
 /// The routes of the listener.
-pub fn listener_routes(api: RoutesApi) -> Router {
+pub(crate) fn listener_routes(api: RoutesApi) -> Router {
     let routes = public().merge(guarded()).router(api.authorizer.clone());
     routes.fallback(not_found).method_not_allowed_fallback(not_found).with_state(api)
 }

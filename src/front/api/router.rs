@@ -49,18 +49,16 @@ pub const OPENAPI: &str = include_str!("../../../openapi/admin.v1.json");
 
 /// The state that all routes share.
 #[derive(Clone)]
-pub struct Api {
+pub(crate) struct Api {
     pub admin: Admin,
     pub metrics: Arc<Metrics>,
-    /// The configuration at boot, redacted. `GET /v1/config` returns the active one.
-    pub config: Arc<Value>,
     pub sources: SourcesApi,
     pub authorizer: Authorizer,
 }
 
 /// The state of the control socket's routes.
 #[derive(Clone)]
-pub struct Control {
+pub(crate) struct Control {
     pub api: Api,
     pub allow_crash: bool,
     /// Set by `POST /v1/stop`.
@@ -72,7 +70,7 @@ pub struct Control {
 
 /// Adapts a router to [`Serve`].
 #[derive(Clone)]
-pub struct Routes(pub Router);
+pub(crate) struct Routes(pub Router);
 
 impl Serve for Routes {
     type Body = Body;
@@ -89,7 +87,7 @@ impl Serve for Routes {
 }
 
 /// The routes of the admin port.
-pub fn admin_routes(api: Api) -> Router {
+pub(crate) fn admin_routes(api: Api) -> Router {
     shared_routes(api, || OPENAPI)
 }
 
@@ -139,7 +137,7 @@ fn table(document: fn() -> &'static str) -> Table<Api> {
 }
 
 /// The routes of the control socket: those of the admin port, plus the node-local ones.
-pub fn control_routes(control: Control) -> Router {
+pub(crate) fn control_routes(control: Control) -> Router {
     let local = local_table().router(control.api.authorizer.clone());
     let local = local.method_not_allowed_fallback(not_found).with_state(control.clone());
     let local = storeless::guard(local, &control.api.admin);
@@ -149,7 +147,6 @@ pub fn control_routes(control: Control) -> Router {
 }
 
 /// Lists the endpoints of the control socket, for its documentation.
-#[doc(hidden)]
 pub fn control_endpoints() -> Vec<Endpoint> {
     [admin_endpoints(), local_table().endpoints(), route_guard::guarded().endpoints()].concat()
 }

@@ -37,7 +37,7 @@ pub(super) const BODY_WITHIN: Duration = Duration::from_secs(10);
 
 /// The state that the sources API needs in addition to the stored sources.
 #[derive(Clone)]
-pub struct SourcesApi {
+pub(crate) struct SourcesApi {
     pub(crate) rules: Arc<SourceRules>,
     /// The active configuration, which has the other sources.
     pub(crate) config: LiveConfig,

@@ -23,7 +23,7 @@ const CHECK_INTERVAL_BYTES: u64 = 8 << 20;
 
 /// The directory for spool files, and the space that must stay free there.
 #[derive(Clone, Debug)]
-pub struct Spool {
+pub(crate) struct Spool {
     pub folder: PathBuf,
     /// Free space that hooks need, in bytes. A body that would leave less is rejected.
     pub leave_bytes: u64,

@@ -93,14 +93,14 @@ pub enum Acceptor {
 
 impl Acceptor {
     /// Creates a listener for this incarnation of the actor, on a TCP socket that outlives it.
-    pub fn tcp(socket: &StdTcpListener) -> io::Result<Self> {
+    pub(crate) fn tcp(socket: &StdTcpListener) -> io::Result<Self> {
         let socket = socket.try_clone()?;
         socket.set_nonblocking(true)?;
         Ok(Self::Tcp(TcpListener::from_std(socket)?))
     }
 
     /// Like [`Self::tcp`], for a Unix socket.
-    pub fn unix(socket: &StdUnixListener) -> io::Result<Self> {
+    pub(crate) fn unix(socket: &StdUnixListener) -> io::Result<Self> {
         let socket = socket.try_clone()?;
         socket.set_nonblocking(true)?;
         Ok(Self::Unix(UnixListener::from_std(socket)?))
@@ -109,7 +109,7 @@ impl Acceptor {
 
 /// A request extension that marks a head that two parsers could read differently. Such a request must be rejected.
 #[derive(Clone, Copy, Debug)]
-pub struct Ambiguous;
+pub(crate) struct Ambiguous;
 
 /// A request handler. An error closes the connection without a response.
 pub trait Serve: Clone + Send + Sync + 'static {
@@ -120,11 +120,9 @@ pub trait Serve: Clone + Send + Sync + 'static {
     const ALLOWS_HALF_CLOSE: bool = true;
 
     /// Whether a stop waits briefly for one more request on each connection, because the clients may not retry.
-    #[doc(hidden)]
     const AWAITS_LAST_REQUESTS: bool = false;
 
     /// The longest time before a request reads its body. An HTTP/2 connection that has ended keeps unread bodies for that long.
-    #[doc(hidden)]
     const READS_BODY_WITHIN: Duration = Duration::ZERO;
 
     fn serve(
@@ -135,7 +133,6 @@ pub trait Serve: Clone + Send + Sync + 'static {
 
     /// Like [`Self::serve`], with the header names that the request has spelled with capitals, separated by commas. The
     /// parser has converted them to lower case. A request extension would cost every request three allocations.
-    #[doc(hidden)]
     fn serve_spelled(
         &self,
         request: Request<Incoming>,
@@ -158,7 +155,6 @@ pub trait Serve: Clone + Send + Sync + 'static {
     }
 
     /// Reports a connection that failed before a request could be read. `opening` is the start of the bytes that it sent.
-    #[doc(hidden)]
     fn connection_failed(
         &self,
         _failure: ConnectionFailure,
@@ -221,7 +217,7 @@ impl Server {
 
     /// Stops accepting, and responds to requests already read with `Connection: close`. Returns true once all connections
     /// have ended, or false if `drain` expires first.
-    pub async fn stop(self, drain: Duration) -> bool {
+    pub(crate) async fn stop(self, drain: Duration) -> bool {
         self.stop_and_close(ListenerStop { drain, stays_open: false }, || ()).await
     }
 

@@ -55,7 +55,7 @@ impl Tls {
     ///
     /// # Errors
     /// A file is unusable. The error names its configuration key.
-    pub fn open(
+    pub(crate) fn open(
         config: &TlsConfig,
         http2: bool,
         series: Arc<ListenerSeries>,

@@ -60,7 +60,7 @@ pub struct StoreReader {
 
 impl StoreReader {
     /// Whether `directory` contains a file of a store.
-    pub fn is_store(directory: &Path) -> bool {
+    pub(crate) fn is_store(directory: &Path) -> bool {
         catalog::FileListing::read(directory).is_ok_and(|listing| listing.is_store())
     }
 

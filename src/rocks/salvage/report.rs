@@ -86,7 +86,7 @@ pub struct SalvageReport {
 pub struct SeqRanges(Vec<Range<u64>>);
 
 impl SeqRanges {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -58,7 +58,7 @@ impl ArchiveSeries {
         }
     }
 
-    pub fn set_oldest_age_ms(&self, age_ms: u64) {
+    pub(crate) fn set_oldest_age_ms(&self, age_ms: u64) {
         self.oldest_age.set(age_ms as f64 / 1_000.0);
     }
 

@@ -61,7 +61,7 @@ impl BackupSeries {
         series
     }
 
-    pub fn set_age(&self, age: Duration) {
+    pub(crate) fn set_age(&self, age: Duration) {
         self.age.set(age.as_secs_f64());
     }
 

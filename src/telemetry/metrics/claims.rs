@@ -84,7 +84,7 @@ impl ClaimSeries {
         series
     }
 
-    pub fn set_leases(&self, leases: u64) {
+    pub(crate) fn set_leases(&self, leases: u64) {
         self.leases.set(leases);
     }
 

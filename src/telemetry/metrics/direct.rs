@@ -44,7 +44,7 @@ impl DirectSeries {
         }
     }
 
-    pub fn sample(&self, direct: &DirectHandle) {
+    pub(crate) fn sample(&self, direct: &DirectHandle) {
         self.inflight.set(direct.inflight() as u64);
         self.inflight_bytes.set(direct.inflight_bytes() as u64);
     }

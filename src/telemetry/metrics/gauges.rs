@@ -16,7 +16,7 @@ type Count = Gauge<u64, AtomicU64>;
 
 /// A sample of the queue's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueGauges {
+pub(crate) struct QueueGauges {
     /// Rows waiting for their first attempt, including lane members.
     pub pending: u64,
     /// Rows waiting for a retry.
@@ -41,7 +41,7 @@ pub struct QueueGauges {
 
 /// A sample of dispatch's in-memory state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DispatchGauges {
+pub(crate) struct DispatchGauges {
     /// Attempts in progress.
     pub running: u64,
     /// Rows claimed and not finished.
@@ -167,15 +167,15 @@ impl Gauges {
         }
     }
 
-    pub fn set_store(&self, stats: StoreStats) {
+    pub(crate) fn set_store(&self, stats: StoreStats) {
         self.store.set(stats);
     }
 
-    pub fn set_room(&self, room: RoomGauges) {
+    pub(crate) fn set_room(&self, room: RoomGauges) {
         self.room.set(room);
     }
 
-    pub fn set_wal_limit(&self, bytes: u64) {
+    pub(crate) fn set_wal_limit(&self, bytes: u64) {
         self.room.wal_limit_bytes.set(bytes);
     }
 
@@ -183,7 +183,7 @@ impl Gauges {
         self.room.set_accepting(accepting);
     }
 
-    pub fn set_queue(&self, queue: QueueGauges) {
+    pub(crate) fn set_queue(&self, queue: QueueGauges) {
         self.queue_pending.set(queue.pending);
         self.queue_scheduled.set(queue.scheduled);
         self.queue_inflight.set(queue.inflight);
@@ -196,17 +196,17 @@ impl Gauges {
         self.queue_oldest_due_age.set_ms(queue.oldest_due_age_ms);
     }
 
-    pub fn set_quarantine(&self, entries: u64, bytes: u64) {
+    pub(crate) fn set_quarantine(&self, entries: u64, bytes: u64) {
         self.quarantine_entries.set(entries);
         self.quarantine_bytes.set(bytes);
     }
 
-    pub fn set_disk(&self, free_bytes: u64, total_bytes: u64) {
+    pub(crate) fn set_disk(&self, free_bytes: u64, total_bytes: u64) {
         self.disk_free_bytes.set(free_bytes);
         self.disk_total_bytes.set(total_bytes);
     }
 
-    pub fn set_dispatch(&self, dispatch: DispatchGauges) {
+    pub(crate) fn set_dispatch(&self, dispatch: DispatchGauges) {
         self.dispatch_running.set(dispatch.running);
         self.dispatch_claimed.set(dispatch.claimed);
         self.dispatch_claimed_bytes.set(dispatch.claimed_bytes);
@@ -217,7 +217,7 @@ impl Gauges {
     }
 
     /// Sets the number of claimed deliveries for these tenants.
-    pub fn set_tenants_inflight(&self, rows: impl IntoIterator<Item = (String, u64)>) {
+    pub(crate) fn set_tenants_inflight(&self, rows: impl IntoIterator<Item = (String, u64)>) {
         set_tenants(&self.dispatch_tenant_inflight, rows);
     }
 

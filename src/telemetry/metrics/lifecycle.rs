@@ -48,7 +48,7 @@ impl LifecycleSeries {
         Self { delivered, failed, dropped, lag }
     }
 
-    pub fn set_lag_ms(&self, lag_ms: u64) {
+    pub(crate) fn set_lag_ms(&self, lag_ms: u64) {
         self.lag.set_ms(lag_ms);
     }
 

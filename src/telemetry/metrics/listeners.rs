@@ -12,7 +12,7 @@ use super::series::count;
 
 /// The reason that a request head was rejected: the `kind` label of `ankusa_http_parse_failures_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ParseFailure {
+pub(crate) enum ParseFailure {
     /// Not HTTP, or a protocol violation: 400, or a closed connection with HTTP/2.
     Invalid,
     /// Different parsers could interpret the request differently: 400.
@@ -25,7 +25,7 @@ pub enum ParseFailure {
 
 /// The reason that the node closed a connection: the `reason` label of `ankusa_http_connections_cut_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Cut {
+pub(crate) enum Cut {
     /// `idle_timeout_ms`.
     Idle,
     /// `header_timeout_ms`.
@@ -38,7 +38,7 @@ pub enum Cut {
 
 /// The reason that a TLS handshake failed: the `reason` label of `ankusa_tls_handshake_failures_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum HandshakeFailure {
+pub(crate) enum HandshakeFailure {
     Timeout,
     /// The client closed the connection.
     Closed,
@@ -162,21 +162,21 @@ pub struct ListenerSeries {
 
 impl ListenerSeries {
     /// Records that a connection was opened.
-    pub fn opened(&self) {
+    pub(crate) fn opened(&self) {
         self.open.inc();
     }
 
     /// Records that a connection was closed.
-    pub fn closed(&self) {
+    pub(crate) fn closed(&self) {
         self.open.dec();
     }
 
     /// Records that the listener reached its connection limit.
-    pub fn at_limit(&self) {
+    pub(crate) fn at_limit(&self) {
         self.at_limit.inc();
     }
 
-    pub fn parse_failed(&self, kind: ParseFailure) {
+    pub(crate) fn parse_failed(&self, kind: ParseFailure) {
         count(&self.parse_failures, &kind);
     }
 
@@ -185,7 +185,7 @@ impl ListenerSeries {
         self.proxy_headers.inc() + 1
     }
 
-    pub fn cut(&self, why: Cut) {
+    pub(crate) fn cut(&self, why: Cut) {
         count(&self.cuts, &why);
     }
 
@@ -194,18 +194,18 @@ impl ListenerSeries {
         self.evicted.inc_by(connections as u64);
     }
 
-    pub fn handshake_failed(&self, why: HandshakeFailure) {
+    pub(crate) fn handshake_failed(&self, why: HandshakeFailure) {
         count(&self.handshake_failures, &why);
     }
 
     /// Records a change of the certificate files, and whether the new files are usable.
-    pub fn reloaded(&self, usable: bool) {
+    pub(crate) fn reloaded(&self, usable: bool) {
         let counter = if usable { &self.reloads_ok } else { &self.reloads_failed };
         counter.inc();
     }
 
     /// Sets the expiry of the active certificate, in Unix seconds.
-    pub fn certificate_ends(&self, not_after_s: i64) {
+    pub(crate) fn certificate_ends(&self, not_after_s: i64) {
         let series = self.certificate_ends.of([("listener", &self.listener)]);
         series.set(u64::try_from(not_after_s).unwrap_or(0));
     }

@@ -70,7 +70,7 @@ impl StoreGauges {
 
 /// A sample of the free space on the store's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RoomGauges {
+pub(crate) struct RoomGauges {
     /// Whether there is enough free space for new hooks.
     pub accepting: bool,
     /// Free space, excluding the reserve.

@@ -16,7 +16,6 @@ const NO_ARCHIVE: &str = "this node has no archive and deletes a hook with its l
                           quickly will be missed; configure `storage`";
 
 /// One page of an export that follows new hooks.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct FollowedPage {
     /// Its hooks are oldest first, and its gaps are only those that it has passed.
@@ -38,7 +37,6 @@ impl Admin {
     ///
     /// # Errors
     /// The store, its runtime sources or the object store cannot be read.
-    #[doc(hidden)]
     pub async fn follow_payloads(
         &self,
         query: HistoryQuery,

@@ -12,7 +12,7 @@ use crate::ports::{BlobError, BlobKey};
 
 /// The store and the layout in which a pack was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Location {
+pub(crate) struct Location {
     store: usize,
     layout: KeyLayout,
 }
@@ -66,7 +66,7 @@ impl ClaimStores {
     ///
     /// # Errors
     /// [`ReadError::NotFound`] only if every store responded; otherwise the failure of a store.
-    pub async fn read(
+    pub(crate) async fn read(
         &self,
         tenant_and_pack: (&str, PackId),
         range: Placement,

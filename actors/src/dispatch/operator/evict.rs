@@ -50,18 +50,18 @@ impl DlqSize {
 
     /// The amount by which this is above `other`.
     #[must_use]
-    pub const fn above(self, other: Self) -> Self {
+    pub(crate) const fn above(self, other: Self) -> Self {
         Self {
             rows: self.rows.saturating_sub(other.rows),
             bytes: self.bytes.saturating_sub(other.bytes),
         }
     }
 
-    pub const fn exceeds(self, cap: Self) -> bool {
+    pub(crate) const fn exceeds(self, cap: Self) -> bool {
         self.rows > cap.rows || self.bytes > cap.bytes
     }
 
-    pub const fn add(&mut self, other: Self) {
+    pub(crate) const fn add(&mut self, other: Self) {
         self.rows += other.rows;
         self.bytes += other.bytes;
     }

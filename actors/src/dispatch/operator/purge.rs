@@ -86,7 +86,7 @@ pub struct PurgeChunk {
 }
 
 impl Purged {
-    pub const fn of(&self, state: Purgeable) -> u64 {
+    pub(crate) const fn of(&self, state: Purgeable) -> u64 {
         match state {
             Purgeable::Pending => self.pending,
             Purgeable::Inflight => self.inflight,

@@ -123,7 +123,7 @@ impl PurgeCursor {
     }
 
     /// The state that is being scanned.
-    pub fn state(&self) -> Purgeable {
+    pub(crate) fn state(&self) -> Purgeable {
         self.state
     }
 }

@@ -76,7 +76,6 @@ pub enum Verdict {
     Return,
     Report(Report),
     /// A report of a failure whose cause the consumer knows.
-    #[doc(hidden)]
     Failure(Report, FailureCause),
 }
 

@@ -95,7 +95,7 @@ enum TurnResult {
     StoreNotReady,
 }
 
-pub struct DispatchState {
+pub(crate) struct DispatchState {
     args: DispatchArgs,
     myself: ActorRef<DispatchMsg>,
     clock: Arc<dyn Clock>,

@@ -180,7 +180,6 @@ impl DispatchState {
 }
 
 /// Returns the value of `m:failing_sinks`, which has the oldest failed hook of each sink's queue.
-#[doc(hidden)]
 pub fn encode_failing_sinks(periods: &BTreeMap<QueueId, Seq>) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     for (queue, oldest) in periods {
@@ -191,7 +190,6 @@ pub fn encode_failing_sinks(periods: &BTreeMap<QueueId, Seq>) -> Vec<u8> {
 }
 
 /// The inverse of [`encode_failing_sinks`]. Returns `None` for a corrupt row, or one of another version.
-#[doc(hidden)]
 pub fn decode_failing_sinks(bytes: &[u8]) -> Option<BTreeMap<QueueId, Seq>> {
     let mut periods = BTreeMap::new();
     let mut rest = bytes.strip_prefix(&[VERSION])?;

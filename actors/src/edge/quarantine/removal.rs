@@ -18,7 +18,7 @@ use crate::store::losses::{Loss, LossKey, Losses, UNVERIFIED};
 use crate::store::undelivered::{HookSet, IMPLAUSIBLE, of_quarantined, resent_group};
 
 /// The trail of a deletion, and its entry before the counts are known.
-pub type Recorded = (AuditHandle, Entry);
+pub(crate) type Recorded = (AuditHandle, Entry);
 
 impl QuarantineState {
     /// Durably deletes these hooks, and returns the number and size of those that existed.

@@ -70,11 +70,11 @@ pub struct RouteStoreHandle {
 impl RouteStoreHandle {
     /// Returns a handle whose changes are recorded in `audit`, in the name of its caller.
     #[must_use]
-    pub fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
+    pub(crate) fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
         Self { audit: Some(audit.clone()), ..self.clone() }
     }
 
-    pub fn slot(&self) -> &Slot<RouteStoreMsg> {
+    pub(crate) fn slot(&self) -> &Slot<RouteStoreMsg> {
         &self.slot
     }
 

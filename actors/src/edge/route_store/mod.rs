@@ -37,7 +37,7 @@ const LOAD_AGAIN: Duration = Duration::from_secs(1);
 /// `None` for a delete or a change of the rules.
 type ChangeResult = Result<Option<Arc<Route>>, RouteStoreError>;
 
-pub enum RouteStoreMsg {
+pub(crate) enum RouteStoreMsg {
     /// Read the rows, unless they have been read meanwhile.
     Load,
     Change(Box<RouteChange>, RpcReplyPort<ChangeResult>),
@@ -53,7 +53,7 @@ impl Crash for RouteStoreMsg {
 }
 
 #[derive(Clone)]
-pub struct RouteStoreArgs {
+pub(crate) struct RouteStoreArgs {
     pub settings: RoutesSettings,
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
@@ -61,7 +61,7 @@ pub struct RouteStoreArgs {
     pub handle: RouteStoreHandle,
 }
 
-pub struct RouteStoreState {
+pub(crate) struct RouteStoreState {
     args: RouteStoreArgs,
     /// The published set.
     set: Arc<RouteSet>,
@@ -73,7 +73,7 @@ pub struct RouteStoreState {
     audit: Option<AuditHandle>,
 }
 
-pub struct RouteStore;
+pub(crate) struct RouteStore;
 
 impl Actor for RouteStore {
     type Msg = RouteStoreMsg;

@@ -85,11 +85,11 @@ impl SourceStoreHandle {
 
     /// Returns a handle whose changes are recorded in `audit`, in the name of its caller.
     #[must_use]
-    pub fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
+    pub(crate) fn on_behalf_of(&self, audit: &AuditHandle) -> Self {
         Self { audit: Some(audit.clone()), ..self.clone() }
     }
 
-    pub fn slot(&self) -> &Slot<SourceStoreMsg> {
+    pub(crate) fn slot(&self) -> &Slot<SourceStoreMsg> {
         &self.slot
     }
 

@@ -26,7 +26,8 @@ use serde_json::{Value, json};
 use tracing::{info, warn};
 
 pub use handle::{SourceChange, SourceStoreError, SourceStoreHandle};
-pub use rewrap::{RewrapError, RewrapProgress, Rewrapped, Undecryptable, rewrap_offline};
+pub(crate) use rewrap::RewrapProgress;
+pub use rewrap::{RewrapError, Rewrapped, Undecryptable, rewrap_offline};
 pub use secrets::SecretsSetup;
 pub use shared::SharedSetup;
 pub(crate) use shared::{SharedStore, SharedStoreArgs};
@@ -41,7 +42,7 @@ use crate::model::keys::{SourceKey, SourceRevisionKey, decimal_value};
 use crate::model::source::SourceSpec;
 use crate::model::stored_source::SourceName;
 use crate::ports::{Event, Events, KvError, Lane};
-use crate::sources::{BuildSource, Sources, StoreSetup, StoredSource};
+use crate::sources::{BuildSource, StoreSetup, StoredSource};
 use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
@@ -90,7 +91,7 @@ impl ChangeKind {
     }
 }
 
-pub enum SourceStoreMsg {
+pub(crate) enum SourceStoreMsg {
     /// Read the rows, unless they have been read meanwhile.
     Load,
     /// The timer that releases old definitions, and checks the shared store.
@@ -118,9 +119,7 @@ impl Crash for SourceStoreMsg {
 }
 
 #[derive(Clone)]
-pub struct SourceStoreArgs {
-    /// The configured sources at boot. The active ones are in the table of `handle`.
-    pub configured: Arc<Sources>,
+pub(crate) struct SourceStoreArgs {
     pub setup: StoreSetup,
     pub events: Arc<dyn Events>,
     pub store: StoreHandle,
@@ -128,7 +127,7 @@ pub struct SourceStoreArgs {
     pub handle: SourceStoreHandle,
 }
 
-pub struct SourceStoreState {
+pub(crate) struct SourceStoreState {
     args: SourceStoreArgs,
     stored: BTreeMap<SourceName, Arc<StoredSource>>,
     unreadable: BTreeMap<SourceName, String>,
@@ -148,7 +147,7 @@ pub struct SourceStoreState {
     must_rebuild: bool,
 }
 
-pub struct SourceStore;
+pub(crate) struct SourceStore;
 
 impl Actor for SourceStore {
     type Msg = SourceStoreMsg;

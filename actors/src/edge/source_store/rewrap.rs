@@ -80,7 +80,7 @@ impl From<KvError> for RewrapError {
 }
 
 /// A rewrap between two batches.
-pub struct RewrapProgress {
+pub(crate) struct RewrapProgress {
     pub(super) report: Rewrapped,
     /// The first key of the next batch; `None` after the last one.
     pub(super) next: Option<Vec<u8>>,

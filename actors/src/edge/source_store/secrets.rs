@@ -48,7 +48,7 @@ pub(super) struct BootRefused {
 impl SourceStoreHandle {
     /// Returns a handle whose actor uses these keys. `entropy` provides the IVs.
     #[must_use]
-    pub fn with_secrets(mut self, setup: &SecretsSetup, entropy: &Arc<dyn Entropy>) -> Self {
+    pub(crate) fn with_secrets(mut self, setup: &SecretsSetup, entropy: &Arc<dyn Entropy>) -> Self {
         self.encryption = setup
             .keys
             .clone()

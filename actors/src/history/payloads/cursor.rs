@@ -56,7 +56,6 @@ pub struct PayloadCursor {
 
 impl PayloadCursor {
     /// The receive time that the scan has reached in the archive, in Unix milliseconds.
-    #[doc(hidden)]
     pub fn reached_ms(&self) -> Option<u64> {
         match self.position {
             ScanPosition::Local(_) => None,

@@ -27,7 +27,6 @@ use crate::sources::SourceSet;
 use crate::store::scan;
 
 /// The point up to which a reader has read the hooks.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowPosition {
     /// Identifies the store's last restore, after which the seqs can belong to other hooks.

@@ -10,7 +10,7 @@ use crate::queue::config::BatcherConfig;
 use crate::queue::writer_handle::WriterHandle;
 
 #[derive(Clone)]
-pub struct BatcherArgs {
+pub(crate) struct BatcherArgs {
     pub config: BatcherConfig,
     pub version: ValueVersion,
     pub handle: BatcherHandle,

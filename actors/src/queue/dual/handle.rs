@@ -127,7 +127,7 @@ impl IntakeHandle {
         }))
     }
 
-    pub fn settings(&self) -> &IntakeSettings {
+    pub(crate) fn settings(&self) -> &IntakeSettings {
         &self.0.setup.settings
     }
 

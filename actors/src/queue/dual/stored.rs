@@ -37,7 +37,7 @@ pub(crate) fn read_unlogged(store: &StoreHandle) -> Result<Unlogged, KvError> {
 ///
 /// # Errors
 /// The read failed.
-pub fn replay_end(store: &StoreHandle) -> Result<Option<u64>, KvError> {
+pub(crate) fn replay_end(store: &StoreHandle) -> Result<Option<u64>, KvError> {
     Ok(store.get(Cf::Default, META_INTAKE_REPLAY_END)?.map(|end| read_u64(&end).unwrap_or(0)))
 }
 
@@ -49,7 +49,7 @@ fn corrupt(error: BadIntakeRow) -> KvError {
 ///
 /// # Errors
 /// A read failed.
-pub fn read_producer(store: &StoreHandle, node: &str) -> Result<Producer, KvError> {
+pub(crate) fn read_producer(store: &StoreHandle, node: &str) -> Result<Producer, KvError> {
     Ok(Producer::new(node, &read_incarnation(store)?))
 }
 

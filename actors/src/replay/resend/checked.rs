@@ -22,7 +22,7 @@ pub(crate) enum CheckedCopy {
     Attempted(Result<u64, CopyError>),
 }
 
-pub struct CheckedRedelivery {
+pub(crate) struct CheckedRedelivery {
     pub(in crate::replay) known: KnownDeliveries,
     pub(in crate::replay) copy: CopyRequest,
     pub(in crate::replay) audit: AuditHandle,

@@ -26,7 +26,7 @@ pub struct ResendOptions {
     pub is_dry_run: bool,
 }
 
-pub struct HookResend {
+pub(crate) struct HookResend {
     pub(crate) hook: FoundHook,
     pub(crate) options: ResendOptions,
 }

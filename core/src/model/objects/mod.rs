@@ -3,6 +3,5 @@
 pub mod archive;
 pub mod backup;
 pub mod claim;
-#[doc(hidden)]
 pub mod fleet;
 pub mod intake;

@@ -71,7 +71,6 @@ impl Egress {
     }
 
     /// Whether every private address may be used.
-    #[doc(hidden)]
     pub const fn allows_private(&self) -> bool {
         self.allow_private
     }

@@ -30,20 +30,16 @@ const REGENERATED: [&str; 3] = ["host", "content-length", "content-type"];
 pub const CONTENT_ENCODING: &str = "content-encoding";
 
 /// Marks a hook of `ankusa send`. Like every header with the node's prefix, it is not forwarded.
-#[doc(hidden)]
 pub const TEST_HOOK_HEADER: &str = "x-ankusa-test";
 
 /// In a source's fixed response to a test hook: the JSON that the node would otherwise have sent.
-#[doc(hidden)]
 pub const TEST_RESULT_HEADER: &str = "x-ankusa-test-result";
 
 /// The header in which a proxy passes on the scheme of the public URL.
-#[doc(hidden)]
 pub const SCHEME_HEADER: &str = "x-forwarded-proto";
 
 /// Lists the names that a hook's request spelled with capitals, separated by commas. The names of stored headers are in
 /// lower case, and a token's header is not stored at all. It is not forwarded or shown.
-#[doc(hidden)]
 pub const NAMES_HEADER: &str = "x-ankusa-header-names";
 
 /// The prefix of the node's own headers, which a provider cannot set.
@@ -206,7 +202,6 @@ pub fn dropped(
 
 /// Returns the value of [`NAMES_HEADER`]. The node's is the last. One that a sender has set is harmless, because a sender
 /// chooses the spelling anyway.
-#[doc(hidden)]
 pub fn spelled_names(envelope: &Envelope) -> Option<&Bytes> {
     envelope.headers.iter().rfind(|(name, _)| name == NAMES_HEADER).map(|(_, names)| names)
 }

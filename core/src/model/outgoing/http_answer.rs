@@ -6,22 +6,17 @@ use crate::model::date::imf_date_s;
 pub const PERMANENT_STATUSES: [u16; 7] = [400, 401, 403, 404, 410, 413, 422];
 
 /// The start of the reason for a timeout. Released versions of `ankusa listen` report it too, so it must not change.
-#[doc(hidden)]
 pub const NO_ANSWER: &str = "no answer from ";
 
 /// Follows the reason for a failure if a sink with `as_provider` has not signed the hook. The cause comes after it.
-#[doc(hidden)]
 pub const NOT_SIGNED: &str = "; not signed as the provider, because ";
 
 /// The node's response to one of its own deliveries. Other servers use the status too, and a proxy may drop a header, so a
 /// sink recognizes it by its body.
-#[doc(hidden)]
 pub const LOOP_STATUS: u16 = 508;
-#[doc(hidden)]
 pub const LOOP_BODY: &str = r#"{"error":"loop_detected"}"#;
 
 /// Returns the reason for a failure with this status.
-#[doc(hidden)]
 pub fn status_reason(status: u16) -> String {
     match status {
         300..=399 => format!("worker answered {status}, and redirects are not followed"),

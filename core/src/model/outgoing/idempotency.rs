@@ -6,7 +6,7 @@ use crate::model::digest::sha256_hex;
 use crate::model::envelope::Envelope;
 
 /// Returns `tenant:source:dedupe key`, or the hook id without a dedupe key. Identical for every attempt, replay and sink.
-pub fn idempotency_key(envelope: &Envelope) -> Vec<u8> {
+pub(crate) fn idempotency_key(envelope: &Envelope) -> Vec<u8> {
     idempotency_key_parts(envelope, dedupe_key(envelope)).concat()
 }
 
@@ -18,7 +18,6 @@ pub fn idempotency_key_header(envelope: &Envelope) -> Vec<u8> {
 
 /// Returns the parts of the idempotency key, for a caller that joins them in its own buffer. `key` is the hook's
 /// [`dedupe_key`], or its [`header_form`].
-#[doc(hidden)]
 pub fn idempotency_key_parts<'a>(envelope: &'a Envelope, key: Option<&'a [u8]>) -> [&'a [u8]; 5] {
     match key {
         Some(key) => [envelope.tenant().as_bytes(), b":", envelope.source_id.as_bytes(), b":", key],

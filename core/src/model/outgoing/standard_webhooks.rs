@@ -57,7 +57,6 @@ impl Signer {
     /// # Errors
     ///
     /// The error of `out`.
-    #[doc(hidden)]
     pub fn sign_into(
         &self,
         id: &str,

@@ -38,7 +38,6 @@ pub fn client_ip<V: AsRef<[u8]>>(
 
 /// Whether `client` has forwarded the request for another address, as a CDN does. `forwarded_for` is the value of the first
 /// `X-Forwarded-For` header. The client can forge that.
-#[doc(hidden)]
 pub fn claims_to_forward(client: IpAddr, forwarded_for: &[u8]) -> bool {
     let leftmost = forwarded_for.split(|byte| *byte == b',').next().unwrap_or_default();
     parse_entry(leftmost) != Ok(client.to_canonical())

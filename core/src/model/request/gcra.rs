@@ -13,7 +13,7 @@ use std::num::NonZeroU64;
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// The maximum time to refill a burst. A longer one would be a quota, and could overflow nanosecond sums.
-pub const MAX_FILL_NS: u64 = 366 * 86_400 * SECOND_NS;
+pub(crate) const MAX_FILL_NS: u64 = 366 * 86_400 * SECOND_NS;
 
 /// A rate per second, in millionths. At least one millionth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ impl Rate {
     /// One millionth per second.
     pub const MIN: Self = Self(NonZeroU64::MIN);
 
-    pub fn from_millionths(millionths: u64) -> Option<Self> {
+    pub(crate) fn from_millionths(millionths: u64) -> Option<Self> {
         NonZeroU64::new(millionths).map(Self)
     }
 
@@ -45,12 +45,12 @@ impl Rate {
     }
 
     /// Returns the rate per second, if it is an integer.
-    pub fn as_whole(self) -> Option<u64> {
+    pub(crate) fn as_whole(self) -> Option<u64> {
         (self.0.get().is_multiple_of(Self::MILLIONTHS)).then(|| self.0.get() / Self::MILLIONTHS)
     }
 
     /// Returns the rate per second. Exact below 9e9.
-    pub fn as_f64(self) -> f64 {
+    pub(crate) fn as_f64(self) -> f64 {
         // Six decimal places always parse back to the same millionths.
         let whole = self.0.get() / Self::MILLIONTHS;
         let fraction = self.0.get() % Self::MILLIONTHS;
@@ -78,7 +78,6 @@ impl Gcra {
     pub const CLOSED: Self = Self { rate: Rate::MIN, unit_ns: 1, burst_ns: 0 };
 
     /// Returns the same rate with a burst that takes `extra_ns` longer to fill. [`Self::CLOSED`] stays closed.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_longer_burst(self, extra_ns: u64) -> Self {
         if self.burst_ns == 0 {
@@ -113,7 +112,7 @@ impl Gcra {
     }
 
     /// Returns the cost of `units` that arrive together.
-    pub fn many(&self, units: u64) -> u64 {
+    pub(crate) fn many(&self, units: u64) -> u64 {
         self.rate.time_ns(units)
     }
 

@@ -140,7 +140,6 @@ impl Handshake {
     }
 
     /// Like [`Self::may_have_signed`], for the body in the form that `verifier` checks, which may be the decompressed one.
-    #[doc(hidden)]
     pub fn may_have_signed_request<H: AsRef<[u8]>>(
         &self,
         verifier: &Verifier,

@@ -16,9 +16,7 @@ pub mod proxy_protocol;
 pub mod rate_limit;
 pub mod route;
 pub mod stored_headers;
-#[doc(hidden)]
 pub mod subpath;
 pub mod trace;
-#[doc(hidden)]
 pub mod url_check;
 pub mod verify;

@@ -55,7 +55,7 @@ impl OrderBy {
     ///
     /// # Errors
     /// The invalid key, relative to the sink, and the reason.
-    pub fn check(&self) -> Result<(), SinkSpecError> {
+    pub(crate) fn check(&self) -> Result<(), SinkSpecError> {
         match self {
             Self::Source => Ok(()),
             Self::Header(name) if is_header_name(name) => Ok(()),
@@ -284,7 +284,10 @@ mod tests {
             (json!("yes"), format!("invalid type: string \"yes\", expected {EXPECTED}")),
             (json!(null), format!("invalid type: null, expected {EXPECTED}")),
             (json!({}), "missing field `by`".to_owned()),
-            (json!({"by": "source", "x": 1}), "unknown field `x`, expected `by`".to_owned()),
+            (
+                json!({"by": "source", "x": 1}),
+                "unknown field `x`, expected `by` or `latest`".to_owned(),
+            ),
             (
                 json!({"by": "tenant"}),
                 "unknown variant `tenant`, expected one of `source`, `header`, `json`".to_owned(),

@@ -55,7 +55,6 @@ pub enum ProxyHeaderError {
 
 impl ProxyHeader {
     /// Whether these bytes begin with the signature of a header.
-    #[doc(hidden)]
     pub fn is_start_of(bytes: &[u8]) -> bool {
         bytes.starts_with(V1_SIGNATURE) || bytes.starts_with(V2_SIGNATURE)
     }

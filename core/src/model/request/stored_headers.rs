@@ -16,7 +16,7 @@ use crate::model::reply::COOKIE;
 use crate::model::source::SourceSpec;
 
 /// The maximum number of names in each list. Every header of every request is compared with each name.
-pub const MAX_NAMES: usize = 64;
+pub(crate) const MAX_NAMES: usize = 64;
 
 /// The `drop_query` entry that matches every parameter.
 const ALL_PARAMETERS: &str = "*";
@@ -262,7 +262,6 @@ impl StoredHeaders {
     }
 
     /// Whether cookies pass between the provider and the sink that replies.
-    #[doc(hidden)]
     pub const fn passes_cookies(&self) -> bool {
         self.passes_cookies
     }

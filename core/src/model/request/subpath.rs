@@ -14,7 +14,7 @@ use crate::model::percent;
 pub const SUBPATH_HEADER: &str = "x-ankusa-subpath";
 
 /// The maximum length of a subpath as it was sent, in bytes.
-pub const MAX_SUBPATH_BYTES: usize = 1_024;
+pub(crate) const MAX_SUBPATH_BYTES: usize = 1_024;
 
 /// The punctuation that a segment may have unescaped (RFC 3986, section 3.3), and the start of an escape.
 const PUNCTUATION: &[u8] = b"-._~!$&'()*+,;=:@%";

@@ -148,7 +148,6 @@ impl CatchUpSpec {
     }
 
     /// Returns the `x-github-hook-id` of the polled webhook. That of an app is unknown.
-    #[doc(hidden)]
     pub fn webhook_id(&self) -> Option<&str> {
         self.hook.is_some().then(|| self.hook_id())
     }
@@ -191,7 +190,6 @@ impl CatchUpSpec {
 
     /// Returns the id of the webhook or the app that sent a request, if it is not the one that is polled. `header` returns a
     /// header of the request.
-    #[doc(hidden)]
     pub fn other_sender<'a>(&self, header: impl Fn(&str) -> Option<&'a [u8]>) -> Option<u64> {
         let (polled, name) = match &self.app_id {
             Some(app_id) => (app_id.as_str(), "x-github-hook-installation-target-id"),
@@ -204,7 +202,6 @@ impl CatchUpSpec {
     }
 
     /// The time for which this host keeps deliveries. GitHub Enterprise Server keeps them for seven days.
-    #[doc(hidden)]
     pub fn retention_ms(&self) -> u64 {
         let host = self.host();
         let is_cloud = host == "api.github.com" || host.ends_with(".ghe.com");

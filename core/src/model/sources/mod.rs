@@ -1,10 +1,8 @@
 //! The settings of sources and their sinks, their stored forms, and their secrets.
 
 pub mod catch_up;
-#[doc(hidden)]
 pub mod compared_settings;
 pub mod kek;
-#[doc(hidden)]
 pub mod reply;
 pub mod retry;
 pub mod secret_fields;

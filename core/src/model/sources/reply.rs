@@ -214,7 +214,6 @@ pub fn decompressed(encoding: Option<&[u8]>, body: &[u8]) -> Result<Bytes, DropC
 
 /// Returns up to `max_bytes` of a worker's response, from the `start` that has arrived. Returns `None` if that cannot be
 /// decompressed.
-#[doc(hidden)]
 pub fn decompressed_start<'a>(
     encoding: Option<&[u8]>,
     start: &'a [u8],

@@ -82,10 +82,8 @@ pub struct Retries {
     /// An attempt that fails this many milliseconds after the first failure is the last.
     pub max_elapsed_ms: Option<u64>,
     /// `dispatch.retry.slow_repeats`: after an attempt that may have run the handler, wait much longer than the backoff.
-    #[doc(hidden)]
     pub slow_repeats: bool,
     /// Nobody has chosen `max_elapsed_ms`, so it does not apply to a sink that sets `max_attempts`.
-    #[doc(hidden)]
     pub max_elapsed_is_default: bool,
 }
 
@@ -107,7 +105,6 @@ impl Retries {
 
     /// Returns the wait of `slow_repeats` after run number `run`, counted from 1, in milliseconds. It has no jitter, so that
     /// hooks that have failed together keep their order.
-    #[doc(hidden)]
     pub fn repeat_wait_ms(&self, run: u32, elapsed_ms: u64) -> u64 {
         let earlier_runs = usize::try_from(run.saturating_sub(1)).unwrap_or(usize::MAX);
         let wait_ms = REPEAT_WAITS_S[earlier_runs.min(REPEAT_WAITS_S.len() - 1)] * 1_000;
@@ -118,7 +115,6 @@ impl Retries {
     }
 
     /// Returns the longest single wait, apart from a `Retry-After`, in milliseconds.
-    #[doc(hidden)]
     pub fn longest_wait_ms(&self) -> u64 {
         let longest_repeat_ms = 2 * REPEAT_WAITS_S[REPEAT_WAITS_S.len() - 1] * 1_000;
         self.backoff.max_ms.max(if self.slow_repeats { longest_repeat_ms } else { 0 })

@@ -51,7 +51,6 @@ impl<'a> RowSink<'a> {
     }
 
     /// Whether the row can bind to a sink of this module.
-    #[doc(hidden)]
     pub fn allows(self, module: &str) -> bool {
         self.module == Some(module) || (self.name.is_some() && module != LOG_MODULE)
     }

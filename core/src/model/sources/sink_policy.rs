@@ -11,7 +11,6 @@ pub const MAX_COUNT: u32 = 1_000_000;
 /// The maximum of a sink's `retry.base_ms` and `retry.max_ms`: one day.
 pub const MAX_RETRY_MS: u64 = 86_400_000;
 /// The maximum of a sink's `delay_ms`: one hour.
-#[doc(hidden)]
 pub const MAX_DELAY_MS: u64 = 3_600_000;
 
 /// The default burst is the attempts of this time: a tenth of a second.
@@ -32,15 +31,12 @@ pub struct SinkPolicy {
     /// of `dispatch.concurrency`.
     pub is_pipelined: bool,
     /// Set if the sink starts at a low concurrency: the time within which the worker should get to a request.
-    #[doc(hidden)]
     pub slow_start_ms: Option<u64>,
     /// The sink's `keep_host`, which can explain a rejection.
-    #[doc(hidden)]
     pub keeps_host: bool,
     /// Nothing in the sink's requests can identify the node, so a rejection cannot be due to a wrong secret.
     pub sends_no_credentials: bool,
     /// The sink's `delay_ms`, 1 to [`MAX_DELAY_MS`].
-    #[doc(hidden)]
     pub delay_ms: Option<u64>,
 }
 
@@ -78,7 +74,7 @@ impl SinkRateLimit {
     ///
     /// # Errors
     /// The field that is out of range.
-    pub fn limiter(self) -> Result<Option<Gcra>, LimitError> {
+    pub(crate) fn limiter(self) -> Result<Option<Gcra>, LimitError> {
         let per_attempt_ns = Gcra::of_ones(self.rate, 1).map_or(u64::MAX, |limit| limit.one());
         let burst = self.burst.unwrap_or(DEFAULT_BURST_NS.div_ceil(per_attempt_ns));
         let limit = RateLimit { rate: Some(self.rate), burst: Some(burst), ..RateLimit::default() };
@@ -105,7 +101,7 @@ pub struct SinkRetry {
 
 impl SinkRetry {
     /// The effective schedule. An inherited `max_ms` never shortens the sink's own `base_ms`.
-    pub fn over(self, node: RetryPolicy) -> RetryPolicy {
+    pub(crate) fn over(self, node: RetryPolicy) -> RetryPolicy {
         RetryPolicy {
             base_ms: self.base_ms.unwrap_or(node.base_ms),
             max_ms: self.max_ms.unwrap_or(node.max_ms.max(self.base_ms.unwrap_or(0))),

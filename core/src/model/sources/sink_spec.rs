@@ -17,7 +17,6 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-#[doc(hidden)]
 pub use self::accepted::AcceptedResponse;
 pub use self::auth::{AwsAuth, GoogleAuth, Oauth2Auth, Oauth2ClientAuth, SinkAuth};
 pub use self::broker::BrokerSinkSpec;
@@ -34,9 +33,9 @@ use crate::model::standard_webhooks::Signer;
 use crate::model::transform::TransformSpec;
 
 /// The maximum number of signing secrets per sink. Each signs every delivery.
-pub const MAX_SECRETS: usize = 8;
+pub(crate) const MAX_SECRETS: usize = 8;
 /// The maximum number of headers that a sink may add.
-pub const MAX_HEADERS: usize = 64;
+pub(crate) const MAX_HEADERS: usize = 64;
 /// The maximum of a sink's timeout, in milliseconds. `dispatch.attempt_timeout_ms` may end an attempt earlier.
 pub const MAX_TIMEOUT_MS: u64 = 600_000;
 /// The maximum of a sink's `max_response_bytes`.
@@ -139,7 +138,6 @@ pub struct LogSinkSpec {
     pub filter: Option<Value>,
     /// See [`HttpSinkSpec::delay_ms`].
     #[serde(default, skip_serializing_if = "is_zero")]
-    #[doc(hidden)]
     pub delay_ms: u64,
 }
 
@@ -216,15 +214,12 @@ pub struct HttpSinkSpec {
     pub as_provider: bool,
     /// Passes on the host and the scheme of the URL that the provider has called.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub keep_host: bool,
     /// The error responses that count as deliveries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub accepted_responses: Vec<AcceptedResponse>,
     /// The time from a hook's arrival to its first attempt, in milliseconds, 0 to [`MAX_DELAY_MS`].
     #[serde(default, skip_serializing_if = "is_zero")]
-    #[doc(hidden)]
     pub delay_ms: u64,
 }
 
@@ -407,7 +402,6 @@ impl SinkPolicy {
     /// # Errors
     ///
     /// The delay exceeds [`MAX_DELAY_MS`].
-    #[doc(hidden)]
     pub fn with_delay(self, delay_ms: u64) -> Result<Self, SinkSpecError> {
         check_range("delay_ms", Some(delay_ms), 0..=MAX_DELAY_MS)?;
         Ok(Self { delay_ms: (delay_ms > 0).then_some(delay_ms), ..self })

@@ -52,11 +52,9 @@ pub struct SourceSpec {
     pub response: Option<ResponseSpec>,
     /// The sink whose response the provider gets instead, if it comes in time. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub reply: Option<ReplySpec>,
     /// Whether the paths below the source's URL belong to the source. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub subpaths: Option<bool>,
     /// The methods of hooks. Default: the preset's, or POST.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,7 +70,6 @@ pub struct SourceSpec {
     pub dedupe: Option<DedupeSpec>,
     /// With `false`, the id alone is the dedupe key. See [`Self::dedupes_per_endpoint`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub dedupe_per_endpoint: Option<bool>,
     /// The webhook whose missed hooks GitHub is asked to redeliver. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,7 +80,6 @@ pub struct SourceSpec {
     pub forward_headers: Option<Vec<String>>,
     /// Whether a request as the provider spells its header names as they arrived. Default: false, for lower case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub keep_header_case: Option<bool>,
     /// Headers and query parameters that are not stored. Default: the lists of `http.store_headers`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -146,29 +142,21 @@ pub struct Answers {
     pub secrets: SecretRules,
     /// The source's event type and filters.
     pub selector: Selector,
-    #[doc(hidden)]
     pub rotation: Rotation,
     /// Set for a source whose hooks a sink or `ankusa listen` may sign again.
-    #[doc(hidden)]
     pub resigner: Option<Arc<Resigner>>,
     /// See [`SourceSpec::quarantines_with_401`].
-    #[doc(hidden)]
     pub quarantines_with_401: bool,
-    #[doc(hidden)]
     pub reply: Option<ReplyRule>,
     /// See [`ReplyRule::constant_replies_of`].
     pub constant_replies_of: Option<String>,
     /// The source sets `response.body`, which the provider then gets even if an interactive hook has not run.
-    #[doc(hidden)]
     pub has_response_body: bool,
     /// One of the sinks has `keep_host`.
-    #[doc(hidden)]
     pub keeps_host: bool,
     /// See [`SourceSpec::subpaths`].
-    #[doc(hidden)]
     pub has_subpaths: bool,
     /// The settings that the nodes of a fleet compare.
-    #[doc(hidden)]
     pub compared: ComparedSettings,
 }
 
@@ -289,7 +277,6 @@ impl SourceSpec {
     }
 
     /// Whether a hook that fails verification is quarantined and still gets 401, so that its provider retries it.
-    #[doc(hidden)]
     pub fn quarantines_with_401(&self) -> bool {
         self.on_verify_failure == OnVerifyFailure::Quarantine && self.quarantine_status == Some(401)
     }

@@ -11,7 +11,7 @@ use crate::model::ids::is_name;
 use crate::model::keys::SourceKey;
 
 /// The maximum size of a value that is decoded, in bytes. The API limits request bodies to at most a sixteenth of this.
-pub const MAX_VALUE_BYTES: usize = stored_secrets::MAX_PLAIN_BYTES;
+pub(crate) const MAX_VALUE_BYTES: usize = stored_secrets::MAX_PLAIN_BYTES;
 
 /// The identity of an API-managed source.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -51,7 +51,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    pub fn with_capacity(ops: usize, bytes: usize) -> Self {
+    pub(crate) fn with_capacity(ops: usize, bytes: usize) -> Self {
         Self { arena: Vec::with_capacity(bytes), ops: Vec::with_capacity(ops), shared_bytes: 0 }
     }
 
@@ -115,7 +115,6 @@ impl Batch {
     }
 
     /// Splits the batch in two: the hooks, then everything else. Used by a canary that a drill must catch.
-    #[doc(hidden)]
     pub fn split_off_hooks(self) -> [Self; 2] {
         let is_hook = |op: &Op| matches!(op, Op::Put { cf: Cf::Hooks, .. });
         let (hooks, others) = self.ops.into_iter().partition(is_hook);

@@ -58,7 +58,7 @@ impl Field {
     ];
 
     /// Returns its number in the key. The Elixir implementation documents 7, 8 and 9; the others follow its listed order.
-    pub const fn number(self) -> u8 {
+    pub(crate) const fn number(self) -> u8 {
         match self {
             Self::Pending => 1,
             Self::Scheduled => 2,
@@ -75,7 +75,7 @@ impl Field {
         }
     }
 
-    pub fn from_number(number: u8) -> Option<Self> {
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|field| field.number() == number)
     }
 
@@ -127,7 +127,7 @@ pub fn operand(delta: i64) -> Vec<u8> {
 
 /// Encodes an operand that corrects a counter from `stored` to `counted`, preserving deltas merged before or after it. An
 /// invalid stored value counts as 0, as in a fold.
-pub fn correction(stored: Option<i128>, counted: i64) -> Vec<u8> {
+pub(crate) fn correction(stored: Option<i128>, counted: i64) -> Vec<u8> {
     wide_operand(i128::from(counted).saturating_sub(stored.unwrap_or(0)))
 }
 

@@ -107,13 +107,12 @@ impl Envelope {
     }
 
     /// Appends the encoded envelope to `out`.
-    pub fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
+    pub(crate) fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
         self.write(version, None, &[], out);
     }
 
     /// Encodes the envelope together with the sinks that were selected for it, and the ids of those that a mismatched filter
     /// left out.
-    #[doc(hidden)]
     pub fn encode_with(
         &self,
         version: ValueVersion,
@@ -126,7 +125,6 @@ impl Envelope {
     }
 
     /// Returns the ids of the sinks that a mismatched filter left out of a stored hook.
-    #[doc(hidden)]
     pub fn misfiltered(value: &[u8]) -> Vec<&str> {
         // The pair is last and ends with NUL, so most hooks need no parsing.
         if !value.ends_with(&[0]) {

@@ -62,21 +62,17 @@ impl<'a> EraseKey<'a> {
 /// The key of a finishing row, in the `default` column family. The value is an [`EraseProgress`]. The row keeps its tenant
 /// closed to new hooks, but unlike a progress row it erases only the hooks that the tombstone covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct FinishingKey<'a>(pub &'a str);
 
 impl<'a> FinishingKey<'a> {
-    #[doc(hidden)]
     pub fn encode(self) -> Vec<u8> {
         [META_ERASING, self.0.as_bytes()].concat()
     }
 
-    #[doc(hidden)]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         tenant_after(META_ERASING, bytes).map(Self)
     }
 
-    #[doc(hidden)]
     pub fn all() -> Range<Vec<u8>> {
         rows_under(META_ERASING)
     }
@@ -113,7 +109,6 @@ impl Erased {
         self.0.get(tenant).is_some_and(|through_ms| received_at_ms <= *through_ms)
     }
 
-    #[doc(hidden)]
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().map(|(tenant, through_ms)| (tenant.as_str(), *through_ms))
     }

@@ -29,7 +29,7 @@ pub const VERSION: u8 = 131;
 pub const MAX_DEPTH: usize = 64;
 
 /// The maximum number of characters in an atom.
-pub const MAX_ATOM_CHARS: usize = 255;
+pub(crate) const MAX_ATOM_CHARS: usize = 255;
 
 mod tag {
     pub(super) const NEW_FLOAT: u8 = 70;

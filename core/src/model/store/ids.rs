@@ -79,7 +79,7 @@ impl HookId {
     }
 
     /// Builds the id of a lifecycle event, a UUID of version 8, from a hash. It has no time, and is never stored or parsed.
-    pub fn v8(hash: u128) -> Self {
+    pub(crate) fn v8(hash: u128) -> Self {
         Self::from_bits((hash & !(VERSION_MASK | VARIANT_MASK)) | VERSION_8 | VARIANT)
     }
 

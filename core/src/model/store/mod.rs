@@ -8,10 +8,8 @@ pub mod delivery;
 pub mod envelope;
 pub mod erase;
 pub mod etf;
-#[doc(hidden)]
 pub mod expectation;
 pub mod failure;
-#[doc(hidden)]
 pub mod history;
 pub mod ids;
 pub mod invariants;
@@ -24,6 +22,5 @@ pub mod pull;
 pub mod quarantine;
 pub mod reason;
 pub mod replay;
-#[doc(hidden)]
 pub mod selected;
 pub mod value_version;

@@ -85,7 +85,6 @@ impl QueueId {
     }
 
     /// The inverse of [`Self::of_second`].
-    #[doc(hidden)]
     pub const fn second(self) -> u64 {
         self.0
     }

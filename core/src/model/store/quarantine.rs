@@ -60,7 +60,7 @@ pub struct RequestFacts {
 
 impl RequestFacts {
     /// The facts of a summary that does not record them. A hook whose response is unknown may have been acknowledged.
-    pub fn implied_by(reason: &str) -> Self {
+    pub(crate) fn implied_by(reason: &str) -> Self {
         Self { is_plausible: reason != UNSIGNED, is_acknowledged: true }
     }
 }
@@ -73,7 +73,6 @@ pub struct HeldKey {
 }
 
 impl HeldKey {
-    #[doc(hidden)]
     pub fn of_hook(hook: &Envelope) -> Self {
         Self { received_at_ms: hook.received_at_ms, id: hook.id.as_str().as_bytes().to_vec() }
     }
@@ -96,7 +95,6 @@ impl HeldKey {
 }
 
 impl Summary {
-    #[doc(hidden)]
     pub fn of_hook(hook: &Envelope, reason: &'static str) -> Self {
         Self {
             id: hook.id.to_string(),
@@ -118,13 +116,11 @@ impl Summary {
     }
 
     /// Like [`Self::encode`], with a reason that another process recorded.
-    #[doc(hidden)]
-    pub fn encode_with(&self, reason: &str, envelope_bytes: usize) -> (Vec<u8>, u64) {
+    pub(crate) fn encode_with(&self, reason: &str, envelope_bytes: usize) -> (Vec<u8>, u64) {
         self.encode_judged(reason, RequestFacts::implied_by(reason), envelope_bytes)
     }
 
     /// Like [`Self::encode_with`], and records those of `facts` that the reason does not imply.
-    #[doc(hidden)]
     pub fn encode_judged(
         &self,
         reason: &str,
@@ -176,7 +172,6 @@ impl StoredSummary {
     }
 
     /// Like [`Self::decode`], and returns the facts of the hook's request.
-    #[doc(hidden)]
     pub fn decode_judged(value: &[u8]) -> Result<(Self, RequestFacts), EtfError> {
         let mut id = None;
         let mut source_id = None;
@@ -226,7 +221,7 @@ impl StoredSummary {
 }
 
 /// Whether a summary's size field equals the size of the rest of the summary plus `envelope_bytes`.
-pub fn says_its_size(value: &[u8], envelope_bytes: usize) -> bool {
+pub(crate) fn says_its_size(value: &[u8], envelope_bytes: usize) -> bool {
     let Ok(summary) = StoredSummary::decode(value) else { return false };
 
     let mut size_field = Vec::new();
@@ -259,7 +254,6 @@ pub struct HeldFilter {
 
 impl HeldFilter {
     /// The audit entry of a purge with this filter, without its counts.
-    #[doc(hidden)]
     pub fn purge_entry(&self, limit: usize) -> Entry {
         let Self { source_id, id, since_ms, until_ms } = self;
         let filter = serde_json::json!({"source_id": source_id, "id": id, "since": since_ms, "until": until_ms});

@@ -9,9 +9,7 @@ use crate::model::transform::REASON_PREFIX;
 pub const TRANSFORM: &str = "transform";
 
 /// The same for the interactive hooks that were not delivered, and the beginning of their reasons.
-#[doc(hidden)]
 pub const INTERACTIVE: &str = "interactive";
-#[doc(hidden)]
 pub const INTERACTIVE_PREFIX: &str = "interactive: ";
 
 /// The beginning of the reasons of [`ReasonClass::Filter`].

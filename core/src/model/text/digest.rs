@@ -2,7 +2,6 @@
 
 use aws_lc_rs::{digest, hmac};
 
-#[doc(hidden)]
 pub fn sha256(bytes: impl AsRef<[u8]>) -> [u8; 32] {
     let mut sum = [0; digest::SHA256_OUTPUT_LEN];
     sum.copy_from_slice(digest::digest(&digest::SHA256, bytes.as_ref()).as_ref());

@@ -28,7 +28,6 @@ pub async fn a_batch_lands_although_its_caller_gave_up(engine: &dyn Engine) {
     assert_eq!(rows(&*kv, Cf::Default).await, pairs(&[(b"a", b"1"), (b"b", b"2")]));
 }
 
-#[doc(hidden)]
 pub async fn a_barrier_and_a_close_wait_for_abandoned_batches(engine: &dyn Engine) {
     fn abandon(kv: &dyn Kv, key: &[u8], lane: Lane) {
         // One poll submits the batch.
@@ -48,7 +47,6 @@ pub async fn a_barrier_and_a_close_wait_for_abandoned_batches(engine: &dyn Engin
     }
 }
 
-#[doc(hidden)]
 pub async fn the_write_position_grows_with_batches_and_survives_a_reopen(engine: &dyn Engine) {
     let mut kv = open(engine).await;
     let mut position = kv.write_position().expect("the store reports its write position");
@@ -74,7 +72,6 @@ pub async fn the_write_position_grows_with_batches_and_survives_a_reopen(engine:
     }
 }
 
-#[doc(hidden)]
 pub async fn an_open_reports_a_clean_close(engine: &dyn Engine) {
     let kv = open(engine).await;
     apply(&*kv, puts(Cf::Hooks, &ABCDE)).await;

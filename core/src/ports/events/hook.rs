@@ -20,7 +20,6 @@ pub struct HookEvent<'a> {
 }
 
 /// The facts of a [`HookEvent`] that take work to find, so that they are built only while a reader wants them.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HookDetails {
     pub event_type: Option<String>,

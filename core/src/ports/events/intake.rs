@@ -34,7 +34,6 @@ pub struct IntakeRisks {
     /// The time since the node had last accounted for every record of its partition.
     pub read_lag: Duration,
     /// The Unix time in milliseconds since which acknowledged hooks may be only on this host.
-    #[doc(hidden)]
     pub only_local_since_ms: Option<u64>,
 }
 

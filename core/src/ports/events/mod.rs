@@ -38,7 +38,6 @@ pub use dispatch::{BrokerEvent, DeliveryResult, DispatchEvent, DlqEviction};
 pub use erase::EraseEvent;
 pub use filter::FilterEvent;
 pub use history::HistoryEvent;
-#[doc(hidden)]
 pub use hook::HookDetails;
 pub use hook::{HookEvent, HookStep};
 pub use ingest::{IngestOutcome, QuarantineDeletion, RefusedReason, Rejection};
@@ -164,7 +163,6 @@ pub enum Event<'a> {
         keys: u64,
     },
     /// The sink of a source's `reply` has accepted a hook.
-    #[doc(hidden)]
     Replied(ReplyOutcome),
     /// The wall clock changed by more than the time that passed.
     ClockJumped,
@@ -203,13 +201,11 @@ pub trait Events: Send + Sync + 'static {
     fn hook(&self, _event: &HookEvent<'_>) {}
 
     /// Whether a live reader wants [`HookDetails`] now. Called for every hook and every attempt.
-    #[doc(hidden)]
     fn wants_hook_details(&self) -> bool {
         false
     }
 
     /// Like [`Self::hook`], with the details if they were wanted.
-    #[doc(hidden)]
     fn hook_with_details(&self, event: &HookEvent<'_>, _details: Option<&HookDetails>) {
         self.hook(event);
     }

@@ -239,7 +239,6 @@ impl SimDisk {
 
     /// Fills a thin volume until [`SimDisk::heal`]. Its file system reports free space and accepts writes, but every fsync
     /// fails. With `kept_batches`, the next open recovers only that many of the unsynced batches.
-    #[doc(hidden)]
     pub fn fill_thin_volume(&self, kept_batches: Option<u64>) {
         let class = FailureClass::NoSpace;
         let sync = match kept_batches {
@@ -253,7 +252,6 @@ impl SimDisk {
 
     /// From now on, every batch waits behind the earlier ones of its lane, and then for as long as `wait` returns, before it
     /// takes effect. [`SimDisk::heal`] does not end that. `wait` must not use the disk.
-    #[doc(hidden)]
     pub fn queue_writes(&self, wait: impl FnMut(Lane) -> Duration + Send + 'static) {
         self.state().write_waits = Some(WriteWaits(Box::new(wait)));
     }
@@ -267,7 +265,6 @@ impl SimDisk {
     }
 
     /// Returns the number of opens that lacked a batch that readers had seen, after a power cut or a failed sync.
-    #[doc(hidden)]
     pub fn lossy_opens(&self) -> u64 {
         self.state().lossy_opens
     }
@@ -475,7 +472,6 @@ impl SimDisk {
     }
 
     /// Makes every read that includes this row fail, as a flipped bit would. `None` repairs it.
-    #[doc(hidden)]
     pub fn corrupt_row(&self, row: Option<(Cf, Vec<u8>)>) {
         self.state().corrupt = row;
     }

@@ -87,13 +87,11 @@ impl Fault {
 
     /// Like `sync_drops_pages`, but the pages are also evicted. The unsynced batches stay readable in this open, and the next
     /// open recovers none of them, nor any later batch.
-    #[doc(hidden)]
     pub fn sync_loses_pages(class: FailureClass) -> Self {
         Self::sync_loses_pages_keeping(class, 0)
     }
 
     /// Like `sync_loses_pages`, but the oldest `batches` unsynced batches were written.
-    #[doc(hidden)]
     pub fn sync_loses_pages_keeping(class: FailureClass, batches: u64) -> Self {
         Self { effect: Effect::PagesLost { kept: batches }, ..Self::refuse(SimOp::Sync, class) }
     }

@@ -83,7 +83,7 @@ impl Engine for SimEngine {
 
 /// An open database on a simulated disk. Dropping it closes it, once its submitted batches are applied.
 #[derive(Debug)]
-pub struct SimKv {
+pub(crate) struct SimKv {
     disk: Arc<SimDisk>,
     open: u64,
     lanes: Arc<Lanes>,

@@ -151,7 +151,6 @@ fn is_log_intact(file: &DataFile) -> io::Result<bool> {
 }
 
 /// Passes `bytes` to every decoder of a store's files, both with and without the enclosing checksum.
-#[doc(hidden)]
 pub fn fuzz_store_files(bytes: &[u8]) {
     let layout = table::TableLayout::read(&bytes);
     for handle in &layout.blocks {

@@ -210,7 +210,7 @@ impl SharedStoreState {
 impl SourceStoreHandle {
     /// Returns a handle for the shared store, if there is one.
     #[must_use]
-    pub fn shared_through(mut self, shared: Option<&SharedSetup>) -> Self {
+    pub(crate) fn shared_through(mut self, shared: Option<&SharedSetup>) -> Self {
         self.shared = shared.cloned();
         self
     }

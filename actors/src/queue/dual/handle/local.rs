@@ -44,7 +44,6 @@ impl IntakeHandle {
     }
 
     /// The receive time of the oldest acked hook that may have no copy off this host, in Unix milliseconds.
-    #[doc(hidden)]
     pub fn only_local_since_ms(&self) -> Option<u64> {
         let state = self.state();
         let bypassed_ms = state.unlogged().map(|period| period.from_ms);
@@ -57,7 +56,6 @@ impl IntakeHandle {
     }
 
     /// Lets the first hooks of a process wait for a log that is about to become usable, for at most `limit`.
-    #[doc(hidden)]
     pub async fn await_gate(&self, limit: Duration) {
         let is_over = || {
             let state = self.state();

@@ -187,11 +187,6 @@ impl IntakeHandle {
         self.state().hold()
     }
 
-    /// The number of gaps in the log that this store has reported.
-    pub fn gaps(&self) -> u64 {
-        self.log_state().gaps
-    }
-
     fn progress(&self) -> LogProgress {
         *self.0.progress.borrow()
     }

@@ -104,7 +104,6 @@ pub enum InvalidCodec {
 }
 
 /// The codec of a segment, which this program does not have.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownCodec {
     #[error("only a program with the codec {0:?} can read this segment")]
@@ -150,20 +149,17 @@ impl Codecs {
     }
 
     /// Returns the codec of new segments.
-    #[doc(hidden)]
     pub fn written(&self) -> &dyn Codec {
         self.written.as_deref().unwrap_or(&Raw)
     }
 
     /// Returns every codec, [`Raw`] first.
-    #[doc(hidden)]
     pub fn all(&self) -> impl Iterator<Item = &dyn Codec> {
         let raw: &dyn Codec = &Raw;
         std::iter::once(raw).chain(self.added.iter().map(|codec| &**codec as &dyn Codec))
     }
 
     /// Returns the codec that a catalogue row names.
-    #[doc(hidden)]
     pub fn by_name(&self, name: &str) -> Result<&dyn Codec, UnknownCodec> {
         let found = self.all().find(|codec| codec.name() == name);
         found.ok_or_else(|| UnknownCodec::Name(name.to_owned()))
@@ -171,7 +167,6 @@ impl Codecs {
 
     /// Returns the codec that a header declares. The Elixir implementation writes 0 for a codec without an id. Such frames
     /// are read as raw ones, and the CRC decides.
-    #[doc(hidden)]
     pub fn by_id(&self, id: u8) -> Result<&dyn Codec, UnknownCodec> {
         if id == 0 {
             return Ok(&Raw);

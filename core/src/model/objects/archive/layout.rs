@@ -106,7 +106,6 @@ impl Layout {
     }
 
     /// The prefix of the node names that one store has registered.
-    #[doc(hidden)]
     pub fn names(&self, store_id: &str) -> String {
         format!("{}archive/stores/{store_id}/", self.key_prefix)
     }

@@ -16,7 +16,6 @@ mod segment;
 
 use crate::model::digest::sha256;
 
-#[doc(hidden)]
 pub use codec::UnknownCodec;
 pub use codec::{Codec, Codecs, InvalidCodec, Raw};
 pub use index::{Index, Location};
@@ -24,7 +23,6 @@ pub use layout::{Day, Directory, Layout, SegmentName, is_same_node, node_name};
 pub use manifest::DayManifest;
 pub use row::SegmentRow;
 pub use segment::{Frame, HEADER_BYTES, Segment, SegmentWriter, decode_frame, decode_hook};
-#[doc(hidden)]
 pub use segment::{SegmentError, SegmentHeader, decode_frame_with};
 
 /// The segment, index and manifest format this release writes.

@@ -50,7 +50,6 @@ impl SegmentRow {
     }
 
     /// Returns the name of the segment's codec, if the row determines it. Format 0 is always [`Raw`].
-    #[doc(hidden)]
     pub fn codec_name(&self) -> Option<&str> {
         if self.format == 0 { Some(Raw.name()) } else { self.codec.as_deref() }
     }

@@ -40,7 +40,6 @@ impl SegmentWriter {
     }
 
     /// Like [`Self::with_capacity`], for the codec that `codecs` writes.
-    #[doc(hidden)]
     pub fn with_codecs(codecs: Codecs, frames: usize, payload_bytes: usize) -> Self {
         let overhead = HEADER_BYTES + frames * RAW_HEADER_BYTES + TRAILER_BYTES;
         let mut object = Vec::with_capacity(overhead + payload_bytes);
@@ -83,7 +82,6 @@ impl Frame {
 }
 
 /// The declarations in the first [`HEADER_BYTES`] of a segment.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentHeader {
     pub format: u8,
@@ -108,7 +106,6 @@ impl SegmentHeader {
 }
 
 /// The reason that a segment cannot be decoded.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
     #[error("{}: {}", .0.as_str(), .0)]
@@ -159,7 +156,6 @@ impl Segment {
     ///
     /// # Errors
     /// The first defect found, or an unknown codec.
-    #[doc(hidden)]
     pub fn decode_with(
         object: &Bytes,
         codecs: &Codecs,
@@ -234,7 +230,6 @@ pub fn decode_frame(bytes: &Bytes) -> Result<Bytes, FormatError> {
 }
 
 /// Like [`decode_frame`], for any codec.
-#[doc(hidden)]
 pub fn decode_frame_with(codec: &dyn Codec, bytes: &Bytes) -> Result<Bytes, FormatError> {
     match frame_at(codec, bytes, 0) {
         Ok((frame, end)) if end == bytes.len() => Ok(frame.payload),

@@ -22,7 +22,6 @@ pub struct BackupId(u128);
 
 impl BackupId {
     /// The time in the id, in Unix milliseconds.
-    #[doc(hidden)]
     pub fn at_ms(self) -> u64 {
         u64::try_from(self.0 >> TIME_SHIFT).unwrap_or(u64::MAX)
     }
@@ -35,7 +34,6 @@ impl BackupId {
     }
 
     /// The random bits, which all ids of one writer share.
-    #[doc(hidden)]
     pub fn writer_bits(self) -> u64 {
         u64::try_from(self.0 >> RANDOM_SHIFT & u128::from(u64::MAX)).unwrap_or_default()
     }

@@ -8,7 +8,6 @@
 //! | `LATEST` | The id of the newest complete backup, for readers that do not know the [`lineage`] |
 
 mod id;
-#[doc(hidden)]
 pub mod lineage;
 mod manifest;
 mod origin;

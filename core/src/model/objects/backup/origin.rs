@@ -30,7 +30,6 @@ pub struct RestoredFrom {
 }
 
 impl RestoredFrom {
-    #[doc(hidden)]
     pub fn at_ms(self) -> u64 {
         self.created_at_ms.unwrap_or(self.backup.at_ms())
     }

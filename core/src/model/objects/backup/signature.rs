@@ -27,12 +27,10 @@ impl SigningKeys {
         self.0.iter().map(|key| Self(vec![key.clone()]))
     }
 
-    #[doc(hidden)]
     pub fn sign(&self, text: &str) -> Option<String> {
         Some(signature(self.0.first()?, text))
     }
 
-    #[doc(hidden)]
     pub fn verifies(&self, text: &str, claimed: &str) -> bool {
         let mut signatures = self.0.iter().map(|key| signature(key, text));
         signatures.any(|own| own.as_bytes().ct_eq(claimed.as_bytes()).into())

@@ -58,7 +58,7 @@ impl PackId {
     }
 
     /// The first character that is random, which names the pack's shard.
-    pub fn shard(self) -> char {
+    pub(crate) fn shard(self) -> char {
         char::from(self.text()[TIME_CHARS])
     }
 
@@ -76,7 +76,7 @@ impl ClaimId {
         self.position
     }
 
-    pub fn text(self) -> [u8; CHARS] {
+    pub(crate) fn text(self) -> [u8; CHARS] {
         let PackId { at_ms, random } = self.pack;
         let bits = u128::from(at_ms) << TIME_SHIFT
             | u128::from(random) << RANDOM_SHIFT

@@ -29,7 +29,7 @@ const ROW_BYTES: usize = 8;
 const MANIFEST_VERSION: u32 = 1;
 
 /// The size of the index's header, which is also the offset of its first row.
-pub const HEAD_BYTES: usize = LOCAL_BYTES + INDEX.len();
+pub(crate) const HEAD_BYTES: usize = LOCAL_BYTES + INDEX.len();
 
 /// The size of the manifest's header.
 pub const MANIFEST_HEAD_BYTES: usize = LOCAL_BYTES + MANIFEST.len();

@@ -128,7 +128,7 @@ impl RefKeys {
         Self(keys.into_iter().map(Into::into).collect())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -15,7 +15,6 @@ pub struct LogIdentity {
 
 impl LogIdentity {
     /// The cluster of every log in a bucket.
-    #[doc(hidden)]
     pub const BUCKET: &str = "bucket";
 
     fn is_bucket(&self) -> bool {
@@ -27,7 +26,6 @@ impl LogIdentity {
     }
 
     /// Whether `other` is certainly another log. An id that either side lacks proves only that it is not a bucket.
-    #[doc(hidden)]
     pub fn contradicts(&self, other: &Self) -> bool {
         let differs = |a: &Option<String>, b: &Option<String>| a.is_some() && b.is_some() && a != b;
         self.is_bucket() != other.is_bucket()
@@ -36,7 +34,6 @@ impl LogIdentity {
     }
 
     /// Takes from `found`, which is the same log, the ids that were unknown.
-    #[doc(hidden)]
     pub fn complete(&mut self, found: Self) {
         self.cluster = self.cluster.take().or(found.cluster);
         self.topic = self.topic.take().or(found.topic);

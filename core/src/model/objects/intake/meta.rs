@@ -20,7 +20,6 @@ pub struct IntakeMarks {
 
 impl IntakeMarks {
     /// The first position that a recovery replays.
-    #[doc(hidden)]
     pub fn next(self) -> u64 {
         self.offset.map_or(0, |offset| offset.saturating_add(1))
     }

@@ -12,14 +12,11 @@ pub use meta::{
     BadIntakeRow, IntakeMarks, IntakeMeta, META_INTAKE_NODE, META_INTAKE_OFFSET,
     META_INTAKE_PARTITION, META_INTAKE_SEQ, NodeMismatch,
 };
-#[doc(hidden)]
 pub use object::{BadObject, LogObject, decode_floor, decode_log_id, encode_floor};
-#[doc(hidden)]
 pub use record::Content;
 pub use record::{
     BadRecord, FIRST_INCARNATION, LogRecord, Producer, QuarantinedRecord, RECORD_OVERHEAD_BYTES,
     Record,
 };
 pub use state::{LogState, META_INTAKE_LOG, META_INTAKE_WRITER, write_writer};
-#[doc(hidden)]
 pub use unlogged::Unlogged;

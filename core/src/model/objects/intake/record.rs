@@ -95,7 +95,6 @@ impl Producer {
     }
 
     /// Builds the record of a period whose hooks have no records. It has no value, and its seq is the period's count.
-    #[doc(hidden)]
     pub fn unlogged(&self, Unlogged { count, from_ms, to_ms }: Unlogged) -> LogRecord {
         let headers = [
             (VERSION, Bytes::from_static(VERSION_1)),
@@ -160,13 +159,11 @@ pub struct QuarantinedRecord {
 }
 
 impl QuarantinedRecord {
-    #[doc(hidden)]
     pub fn key(&self) -> HeldKey {
         HeldKey::of_hook(&self.envelope)
     }
 
     /// Returns the summary row for the quarantine, and the hook's size there.
-    #[doc(hidden)]
     pub fn summary(&self) -> (Vec<u8>, u64) {
         Summary::of_hook(&self.envelope, "").encode_with(&self.reason, self.value.len())
     }
@@ -174,14 +171,12 @@ impl QuarantinedRecord {
 
 /// A decoded record of any known kind.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub enum Content {
     Hook(Record),
     Quarantined(QuarantinedRecord),
 }
 
 impl Content {
-    #[doc(hidden)]
     pub const fn envelope(&self) -> &Envelope {
         match self {
             Self::Hook(Record { envelope, .. })
@@ -189,7 +184,6 @@ impl Content {
         }
     }
 
-    #[doc(hidden)]
     pub const fn value(&self) -> &Bytes {
         match self {
             Self::Hook(Record { value, .. })
@@ -235,7 +229,6 @@ impl LogRecord {
         Ok(QuarantinedRecord { envelope, value, reason })
     }
 
-    #[doc(hidden)]
     pub fn content(&self) -> Result<Content, BadRecord> {
         if self.header(KIND) == Some(KIND_QUARANTINED) {
             return self.decode_quarantined().map(Content::Quarantined);
@@ -244,18 +237,15 @@ impl LogRecord {
     }
 
     /// Returns the token of the process that published the record, and the record's seq. Earlier releases wrote no token.
-    #[doc(hidden)]
     pub fn origin(&self) -> Option<(&str, Seq)> {
         Some((std::str::from_utf8(self.header(WRITER)?).ok()?, self.seq()?))
     }
 
-    #[doc(hidden)]
     pub fn incarnation(&self) -> Option<&str> {
         std::str::from_utf8(self.header(INCARNATION)?).ok()
     }
 
     /// Returns the period, if this is a valid record of [`Producer::unlogged`].
-    #[doc(hidden)]
     pub fn unlogged(&self) -> Option<Unlogged> {
         if !self.is_version_1_of(KIND_UNLOGGED) {
             return None;

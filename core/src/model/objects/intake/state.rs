@@ -36,27 +36,21 @@ pub struct LogState {
     /// Tokens of processes, oldest first. The store has had every record of each up to the seq.
     pub writers: Vec<(String, u64)>,
     /// The log has lost the positions before this one, and is not known to have skipped them yet.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_end: Option<u64>,
     /// The last boot has left its recovery to the running node.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub is_unchecked: bool,
     /// The receive time of the oldest hook that this recovery has to publish.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub unpublished_ms: Option<u64>,
     /// Hooks were acked whose publishes have not succeeded yet.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub has_local_acks: bool,
     /// The [`count`](super::Unlogged::count) of the last period that the log has a record of.
-    #[doc(hidden)]
     #[serde(skip)]
     pub unlogged_recorded: u64,
     /// The count of the last one that a backup has too.
-    #[doc(hidden)]
     #[serde(skip)]
     pub unlogged_backed_up: u64,
 }
@@ -90,7 +84,6 @@ impl LogState {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    #[doc(hidden)]
     pub fn write(&self, batch: &mut Batch) {
         batch.put(Cf::Default, META_INTAKE_LOG, &self.encode());
         if self.unlogged_recorded > 0 {
@@ -103,7 +96,6 @@ impl LogState {
     ///
     /// # Errors
     /// The row is malformed.
-    #[doc(hidden)]
     pub fn with_back_fill(mut self, row: Option<&[u8]>) -> Result<Self, BadIntakeRow> {
         // The row is exactly two u64. Without it, both are zero.
         let (&[recorded, backed_up], []) = row.unwrap_or(&[0; 16]).as_chunks() else {
@@ -115,7 +107,6 @@ impl LogState {
     }
 
     /// Records that the store has had every record of the process `token` up to `seq`.
-    #[doc(hidden)]
     pub fn add_writer(&mut self, token: &str, seq: Seq) {
         match self.writers.iter_mut().find(|(known, _)| known == token) {
             Some((_, through)) => *through = seq.0.max(*through),
@@ -126,14 +117,12 @@ impl LogState {
     }
 
     /// Whether the record's hook was in the store. If it is not there now, it was delivered or deleted.
-    #[doc(hidden)]
     pub fn has_had(&self, record: &LogRecord) -> bool {
         let Some((token, seq)) = record.origin() else { return false };
         self.writers.iter().any(|(known, through)| known == token && seq.0 <= *through)
     }
 
     /// Begins a position in another log, or the first one.
-    #[doc(hidden)]
     pub fn move_to(&mut self, identity: LogIdentity) {
         // Positions of two logs cannot be compared.
         if self.identity.contradicts(&identity) {
@@ -144,7 +133,6 @@ impl LogState {
         self.backed_up = None;
     }
 
-    #[doc(hidden)]
     pub fn add_gap(&mut self, now_ms: u64) {
         self.gaps = self.gaps.saturating_add(1);
         self.last_gap_ms = Some(now_ms);

@@ -46,7 +46,6 @@ impl Incarnations {
         self.0.insert(0, Incarnation { from, id: id.to_owned() });
     }
 
-    #[doc(hidden)]
     pub fn contains(&self, id: &str) -> bool {
         self.0.iter().any(|entry| entry.id == id)
     }

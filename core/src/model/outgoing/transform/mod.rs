@@ -148,7 +148,6 @@ impl Transform {
     }
 
     /// Returns the reason if the body fails for every hook. Such a sink is valid, so that the node still starts and keeps the hooks.
-    #[doc(hidden)]
     pub fn warning(&self) -> Option<String> {
         self.body.warning()
     }

@@ -13,7 +13,6 @@ use super::{CLOUD_EVENT_ID, DedupeRule, JsonPath, KeyLocation};
 use crate::model::digest::sha256_hex;
 
 /// Separates the event id of a key from its digest.
-#[doc(hidden)]
 pub const ENDPOINT_SEPARATOR: u8 = b'@';
 
 /// The length of that digest, in hex.
@@ -37,7 +36,6 @@ pub(crate) fn query_content(query: &str) -> Vec<u8> {
 }
 
 /// Returns the start of the digest of each endpoint whose header has this value. Catch-up knows no other part of an endpoint.
-#[doc(hidden)]
 pub fn endpoint_prefix(header: &[u8]) -> String {
     sha256_hex(header)[..HEADER_CHARS].to_owned()
 }
@@ -83,7 +81,6 @@ impl KeyLocation {
 
 impl DedupeRule {
     /// Sets `dedupe_per_endpoint`, for a rule without a [`SourceSpec`](crate::model::source::SourceSpec).
-    #[doc(hidden)]
     #[must_use]
     pub const fn per_endpoint(mut self, is_per_endpoint: bool) -> Self {
         self.is_per_endpoint = is_per_endpoint;
@@ -91,7 +88,6 @@ impl DedupeRule {
     }
 
     /// Returns the value of the header that names a hook's endpoint.
-    #[doc(hidden)]
     pub fn endpoint_header<'a>(&self, headers: &'a [(Bytes, Bytes)]) -> Option<&'a Bytes> {
         let wanted = self.endpoint_header?.as_bytes();
         headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
@@ -100,7 +96,6 @@ impl DedupeRule {
     /// Returns the digest of a hook's endpoint, or `None` if the request shows nothing about it. The
     /// [header](Self::endpoint_header) and the query are the stored ones, so that a hook has the same endpoint when it leaves
     /// the quarantine.
-    #[doc(hidden)]
     pub fn endpoint(
         &self,
         header: Option<&Bytes>,
@@ -130,7 +125,6 @@ impl DedupeRule {
 }
 
 /// Returns a stored key without its digest.
-#[doc(hidden)]
 pub fn event_id(key: &[u8]) -> &[u8] {
     match key.split_last_chunk::<DIGEST_CHARS>() {
         Some(([id @ .., ENDPOINT_SEPARATOR], digest))

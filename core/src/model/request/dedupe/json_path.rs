@@ -17,7 +17,7 @@ const MAX_STEPS: usize = 32;
 const MAX_PATH_BYTES: usize = 256;
 
 /// Describes a valid path, for error messages.
-pub const PATH_EXPECTED: &str =
+pub(crate) const PATH_EXPECTED: &str =
     "a path such as data.id, /data/id or $.data.id, with at most 32 names and 256 bytes";
 
 /// A path through the objects and arrays of a JSON body.

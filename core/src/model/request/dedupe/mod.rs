@@ -17,11 +17,11 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) use endpoint::query_content;
-#[doc(hidden)]
 pub use endpoint::{ENDPOINT_SEPARATOR, endpoint_prefix, event_id};
 use hook_key::EVENT_TYPE_HEADERS;
 pub use hook_key::{KeyAliases, request_digest};
-pub use json_path::{JsonPath, PATH_EXPECTED};
+pub use json_path::JsonPath;
+pub(crate) use json_path::PATH_EXPECTED;
 
 use super::header_name::is_header_name;
 use super::verify::{VerifyType, mailgun_token};
@@ -38,7 +38,6 @@ pub const MAX_TTL_SECONDS: u64 = 366 * 86_400;
 pub const MAX_KEY_BYTES: usize = 200;
 
 /// The value of `json` that selects the complete body, as in `jq`.
-#[doc(hidden)]
 pub const COMPLETE_BODY: &str = ".";
 
 /// The key location of a well-known provider.
@@ -314,7 +313,6 @@ impl DedupeRule {
     }
 
     /// Whether the key is known before the body is read.
-    #[doc(hidden)]
     pub fn is_in_header(&self) -> bool {
         matches!(self.position(), KeyPosition::Header(_))
     }

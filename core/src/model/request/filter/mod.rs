@@ -33,7 +33,8 @@ use self::fitted::{SinkFilter, digest};
 use self::node::{FilterDecision, FilterNode, PathSet, Truth};
 use self::reader::FieldReader;
 pub(in crate::model) use self::reader::json_text;
-pub use self::reader::{decoded_body, form_fields, query_fields};
+pub(crate) use self::reader::query_fields;
+pub use self::reader::{decoded_body, form_fields};
 pub use self::standalone::HookFilter;
 use super::stored_headers::StoredHeaders;
 use super::verify::VerifySpecError;
@@ -102,7 +103,6 @@ enum MissedFate {
 }
 
 /// A sink's filter that is mismatched, or else undecided.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterProblem {
     pub sink: usize,
@@ -153,31 +153,26 @@ impl Selector {
     }
 
     /// Returns a digest of a sink's URL and headers. It is stored.
-    #[doc(hidden)]
     pub fn address(&self, sink: usize) -> Option<u16> {
         self.addresses.get(sink).copied()
     }
 
     /// Returns the indexes of the sinks that count as keeping a hook.
-    #[doc(hidden)]
     pub fn keepers(&self) -> &[usize] {
         &self.keepers
     }
 
     /// Identifies the event type and the filters of the [keepers](Self::keepers). It is stored.
-    #[doc(hidden)]
     pub const fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
     /// The same for the filter of one sink.
-    #[doc(hidden)]
     pub fn sink_fingerprint(&self, sink: usize) -> Option<u64> {
         self.sink_fingerprints.get(sink).copied()
     }
 
     /// Returns the id of each JSON path of each filter.
-    #[doc(hidden)]
     pub fn paths(&self) -> impl Iterator<Item = u64> {
         self.filters.iter().flatten().flat_map(|filter| filter.ids(PathSet::MAX))
     }
@@ -188,7 +183,6 @@ impl Selector {
     }
 
     /// Like [`Self::select`], given the [paths](Self::paths) that have fitted. It selects the same sinks.
-    #[doc(hidden)]
     pub fn select_with(&self, hook: &Envelope, fitted: &[u64]) -> Selection {
         // All filters share one reader, so that the body is parsed only once.
         let reader = FieldReader::new(&self.fields, hook);
@@ -221,7 +215,6 @@ impl Selector {
     }
 
     /// Whether `reply.interactive` selects the hook. In doubt it is an event, because a late delivery loses nothing.
-    #[doc(hidden)]
     pub fn is_interactive(&self, hook: &Envelope) -> bool {
         let Some(filter) = &self.interactive else { return false };
         let decision = filter.decide(&FieldReader::new(&self.fields, hook), PathSet::MAX);
@@ -229,20 +222,17 @@ impl Selector {
     }
 
     /// Whether the source has `reply.interactive`.
-    #[doc(hidden)]
     pub const fn has_interactive(&self) -> bool {
         self.interactive.is_some()
     }
 
     /// Returns the durable sinks that are left out only because their filters are mismatched.
-    #[doc(hidden)]
     pub fn misfiltered(&self, selection: &Selection) -> impl Iterator<Item = usize> {
         let sinks = selection.problems.iter().map(|problem| problem.sink);
         sinks.filter(|sink| self.keepers.contains(sink) && !selection.contains(*sink))
     }
 
     /// Whether any sink is [misfiltered](Self::misfiltered).
-    #[doc(hidden)]
     pub fn is_in_doubt(&self, selection: &Selection) -> bool {
         self.misfiltered(selection).next().is_some()
     }
@@ -253,7 +243,6 @@ impl Selector {
     }
 
     /// The same for [`Self::select_with`].
-    #[doc(hidden)]
     pub fn explain_with(&self, hook: &Envelope, sink: usize, fitted: &[u64]) -> Explanation {
         let Some(Some(filter)) = self.filters.get(sink) else {
             return Explanation { is_selected: true, reason: None };
@@ -278,7 +267,6 @@ impl Selector {
     }
 
     /// Returns the first place of the event type, and the name or the path in it.
-    #[doc(hidden)]
     pub fn event_type_place(&self) -> Option<(&'static str, &[String])> {
         let first_place = *self.fields.event_type.first()?;
         match self.fields.get(first_place)? {
@@ -452,7 +440,6 @@ impl Selection {
 
     /// Returns the selection for a node without an archive. There, a hook that is kept only because of a mismatch becomes a dead
     /// letter of no sink, so that a replay applies the corrected filters.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_archive(mut self) -> Self {
         if self.fate == Some(MissedFate::ArchivedOrDead) {
@@ -462,18 +449,15 @@ impl Selection {
         self
     }
 
-    #[doc(hidden)]
     pub const fn is_dead_letter(&self) -> bool {
         matches!(self.fate, Some(MissedFate::Dead))
     }
 
-    #[doc(hidden)]
     pub fn problems(&self) -> &[FilterProblem] {
         &self.problems
     }
 
     /// Returns the sink and the id of each path that has fitted for the first time.
-    #[doc(hidden)]
     pub fn first_fits(&self) -> &[(usize, u64)] {
         &self.first_fits
     }

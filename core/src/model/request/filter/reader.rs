@@ -117,7 +117,7 @@ fn form_payload(hook: &Envelope, body: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the stored query parameters.
-pub fn query_fields(hook: &Envelope) -> impl Iterator<Item = FormPair<'_>> {
+pub(crate) fn query_fields(hook: &Envelope) -> impl Iterator<Item = FormPair<'_>> {
     fields(hook.query.as_deref().unwrap_or_default().as_bytes())
 }
 

@@ -32,15 +32,7 @@ impl HookFilter {
         Ok(Self { fields, node })
     }
 
-    /// Returns whether the filter holds; `None` if that depends on a body that cannot be parsed, or on the event type of a
-    /// hook whose `source` is missing or defines none.
-    pub fn test(&self, hook: &Envelope, source: Option<&Selector>) -> Option<bool> {
-        let (holds, _advice) = self.decide(hook, source);
-        holds
-    }
-
     /// Returns the result of [`Self::test`], and the right spelling if the hook has another shape than the filter expects.
-    #[doc(hidden)]
     pub fn decide(
         &self,
         hook: &Envelope,
@@ -62,7 +54,6 @@ impl HookFilter {
     }
 
     /// Returns a warning for each test that is valid, but probably not what its author meant.
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         lint::check(&self.node, &self.fields, &mut warnings);

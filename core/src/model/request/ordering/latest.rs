@@ -7,13 +7,11 @@ use crate::model::subpath::Subpath;
 
 impl LaneRules {
     /// Whether the sink at this position has `latest`.
-    #[doc(hidden)]
     pub fn is_latest(&self, sink: usize) -> bool {
         self.options.get(sink).is_some_and(|options| options.latest)
     }
 
     /// Whether any sink has `latest`.
-    #[doc(hidden)]
     pub fn has_latest(&self) -> bool {
         self.options.iter().any(|options| options.latest)
     }
@@ -23,7 +21,6 @@ impl LaneRules {
     /// [divides](Self::series_of_query) the series further.
     ///
     /// This applies the current rule, and not the lane of a stored row: an earlier rule may have put several branches in one lane.
-    #[doc(hidden)]
     pub fn series(&self, sink: usize, hook: &Envelope, event_type: &str) -> Option<u128> {
         let first = self.of_sink(sink).filter(|_| self.is_latest(sink))?;
         let values = self.values(sink, first, &hook.headers, &hook.body);
@@ -40,7 +37,6 @@ impl LaneRules {
     /// Returns the part of `series` that has the hook's query, or `None` if the hook has no query that names an endpoint.
     ///
     /// The provider's id of the webhook does not count: a webhook that is created again still updates the same state.
-    #[doc(hidden)]
     pub fn series_of_query(series: u128, hook: &Envelope) -> Option<u128> {
         let query = query_content(hook.query.as_deref()?);
         (!query.is_empty()).then(|| hash(&[&series.to_be_bytes(), &query]))

@@ -9,9 +9,9 @@ use super::spec::{Invalid, first_unknown_key};
 use crate::model::network::Network;
 
 /// The maximum number of rules per route.
-pub const MAX_RULES: usize = 256;
+pub(crate) const MAX_RULES: usize = 256;
 /// The maximum number of global rules.
-pub const MAX_GLOBAL_RULES: usize = 1_000;
+pub(crate) const MAX_GLOBAL_RULES: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -72,7 +72,7 @@ impl IpRule {
     }
 
     /// Returns the network as it was written.
-    pub fn cidr(&self) -> &str {
+    pub(crate) fn cidr(&self) -> &str {
         &self.cidr
     }
 

@@ -17,10 +17,10 @@ use serde_json::{Map, Value, json};
 use self::spec::first_unknown_key;
 use crate::model::date::rfc3339_of_ms;
 
-pub use ip_rules::{Access, IpRule, IpRuleFields, IpRules, MAX_GLOBAL_RULES, MAX_RULES};
-pub use path::{MAX_PATH_BYTES, MAX_SEGMENTS, PathPattern, segments};
+pub use ip_rules::{Access, IpRule, IpRuleFields, IpRules};
+pub use path::{PathPattern, segments};
 pub use set::{Decision, MatchedRule, Reason, RouteSet, Scope};
-pub use spec::{Invalid, MAX_METADATA_BYTES, RouteFields, RoutePatch, RouteSpec, is_route_id};
+pub use spec::{Invalid, RouteFields, RoutePatch, RouteSpec, is_route_id};
 pub use stored::{StoredRouteError, decode, decode_rules, encode, encode_rules};
 
 /// A reserved route id: its URL is the dry-run endpoint.

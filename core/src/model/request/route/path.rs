@@ -9,9 +9,9 @@ use std::borrow::Cow;
 use crate::model::percent;
 
 /// The maximum number of segments in a pattern.
-pub const MAX_SEGMENTS: usize = 32;
+pub(crate) const MAX_SEGMENTS: usize = 32;
 /// The maximum length of a pattern, in bytes.
-pub const MAX_PATH_BYTES: usize = 1_024;
+pub(crate) const MAX_PATH_BYTES: usize = 1_024;
 
 /// One segment of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct PathPattern {
 impl PathPattern {
     /// # Errors
     /// The problem, phrased to follow the field's name in a sentence.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text.len() > MAX_PATH_BYTES {
             return Err(format!("must have at most {MAX_PATH_BYTES} bytes"));
         }

@@ -58,7 +58,7 @@ pub struct Decision<'a> {
 }
 
 impl Decision<'_> {
-    pub fn is_allowed(&self) -> bool {
+    pub(crate) fn is_allowed(&self) -> bool {
         self.reason == Reason::Matched
     }
 

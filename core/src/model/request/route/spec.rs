@@ -7,7 +7,7 @@ use super::ip_rules::{IpRule, IpRuleFields, MAX_RULES, read_rules};
 use super::path::PathPattern;
 
 /// The maximum size of the metadata as compact JSON, in bytes.
-pub const MAX_METADATA_BYTES: usize = 16 << 10;
+pub(crate) const MAX_METADATA_BYTES: usize = 16 << 10;
 /// The maximum number of methods per route, and the maximum length of a method in bytes.
 const MAX_METHODS: usize = 16;
 const MAX_METHOD_BYTES: usize = 16;

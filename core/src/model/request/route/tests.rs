@@ -4,6 +4,9 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 
+use super::ip_rules::MAX_RULES;
+use super::path::MAX_PATH_BYTES;
+use super::spec::MAX_METADATA_BYTES;
 use super::*;
 use crate::model::keys::{RateLimitKey, RouteKey};
 

@@ -25,7 +25,6 @@ use crate::model::ids::HookId;
 const MAX_MISPLACED: usize = 8;
 
 /// See [`BearerVerifier::evidence`].
-#[doc(hidden)]
 pub const EVIDENCE_HEADER: &str = "x-ankusa-token-evidence";
 
 /// The case-insensitive prefix of a token in the `Authorization` header.
@@ -220,7 +219,6 @@ impl BearerVerifier {
 
     /// Returns headers that show later whether a rejected request had the right token, although the token is not stored.
     /// Each is a signature of the hook's `id`, with the token as its key.
-    #[doc(hidden)]
     pub fn evidence(&self, request: &Request<'_, Bytes, Bytes>, id: HookId) -> Vec<(Bytes, Bytes)> {
         let presented = if self.is_jwt() { None } else { self.presented(request).ok() };
 
@@ -233,7 +231,6 @@ impl BearerVerifier {
     }
 
     /// Whether a hook has the [evidence](Self::evidence) of an accepted token.
-    #[doc(hidden)]
     pub fn has_evidence(&self, hook: &Envelope) -> bool {
         let request = Request::of_stored(hook);
         self.tokens.accepted.iter().any(|token| {
@@ -321,7 +318,7 @@ pub enum Peer {
 
 /// The reason that a `peers` entry is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PeerError {
+pub(crate) enum PeerError {
     #[error("must begin with subject:, cn:, dns:, email:, uri:, cert_sha256: or spki_sha256:")]
     UnknownKind,
     #[error("must have a value after the colon")]
@@ -334,7 +331,7 @@ impl Peer {
     /// # Errors
     ///
     /// The kind is unknown, or the value is invalid for its kind.
-    pub fn parse(text: &str) -> Result<Self, PeerError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, PeerError> {
         let (kind, value) = text.split_once(':').ok_or(PeerError::UnknownKind)?;
         let owned = value.to_owned();
         let peer = match kind {

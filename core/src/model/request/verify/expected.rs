@@ -33,7 +33,6 @@ impl ExpectedPart {
 
 impl Verifier {
     /// Returns the parts that each hook must have, with the signature or the credential first.
-    #[doc(hidden)]
     pub fn expected_parts(&self) -> Vec<ExpectedPart> {
         match self {
             Self::None => Vec::new(),

@@ -45,30 +45,24 @@ use std::fmt;
 use bytes::Bytes;
 
 pub(in crate::model) use build::invalid_key;
-#[doc(hidden)]
 pub use credential::EVIDENCE_HEADER;
-pub use credential::{BearerVerifier, MtlsVerifier, Peer, PeerError, Tokens};
+pub use credential::{BearerVerifier, MtlsVerifier, Peer, Tokens};
 pub use descriptor::{
     BodyForm, Descriptor, Encoding, HashFunction, Parse, SecretDecode, Separator, Timestamp,
     TimestampFormat, TimestampSource,
 };
-#[doc(hidden)]
 pub use expected::{ExpectedPart, PartPlace};
 pub use form::MAX_FORM_FIELDS;
 pub(in crate::model) use form::{fields, is_form_type};
 pub(in crate::model) use inflate::{detected, inflated, inflated_start};
 pub(in crate::model) use mailgun::token as mailgun_token;
-pub use public_key::{
-    Algorithm, MAX_PUBLIC_KEYS, MAX_SIGNATURES, PublicKeyError, PublicKeys, RsaPadding,
-};
+pub use public_key::{Algorithm, MAX_SIGNATURES, PublicKeyError, PublicKeys, RsaPadding};
 pub use remote::{Content, KeySet, KeySetError, KeyUrl, RemoteVerifier, Signed};
 pub use request::Request;
-#[doc(hidden)]
 pub use resign::{Resigner, Target};
-#[doc(hidden)]
 pub use rotation::Rotation;
-pub use secrets::{MAX_SECRETS, SecretError, Secrets};
-#[doc(hidden)]
+pub(crate) use secrets::MAX_SECRETS;
+pub use secrets::{SecretError, Secrets};
 pub use sign::Proof;
 pub use sign::SignError;
 pub use signature::MAX_CANDIDATES;
@@ -95,7 +89,7 @@ const MTLS_PROVIDER: &str = "Elixir.Ankusa.Verifier.Mtls";
 pub const CUSTOM_SCHEME: &str = "custom";
 
 /// The default replay window, in seconds in either direction.
-pub const DEFAULT_TOLERANCE_SECONDS: u64 = 300;
+pub(crate) const DEFAULT_TOLERANCE_SECONDS: u64 = 300;
 
 /// The reason that a hook failed verification. Its text is an atom in stored hooks and a label in metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -254,7 +248,6 @@ impl Verifier {
     }
 
     /// Like [`Self::check`], for a hook that arrived up to `margin_s` seconds before or after the time of `judge`.
-    #[doc(hidden)]
     pub fn check_around<N: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         request: &Request<'_, N, V>,
@@ -285,7 +278,6 @@ impl Verifier {
 
     /// Whether the head of a request has the provider's signature or credential, valid or not. Returns `None` if a hook needs
     /// none there, because nothing is verified or the proof is in the body.
-    #[doc(hidden)]
     pub fn has_credential(&self, request: &Request<'_, Bytes, Bytes>) -> Option<bool> {
         let verifier = match self {
             Self::None => return None,
@@ -324,14 +316,6 @@ impl Verifier {
         }
     }
 
-    /// Returns the `verify.type` of a preset, as in `slack`; `None` for every other type.
-    pub fn preset_name(&self) -> Option<&str> {
-        match self {
-            Self::Signature(verifier) if verifier.scheme != CUSTOM_SCHEME => Some(&verifier.scheme),
-            Self::None | Self::Signature(_) | Self::Bearer(_) | Self::Mtls(_) => None,
-        }
-    }
-
     /// Returns the `WWW-Authenticate` value of a 401 response (RFC 9110, section 15.5.2).
     pub fn challenge(&self) -> &'static str {
         match self {
@@ -342,7 +326,7 @@ impl Verifier {
     }
 
     /// Returns the verifier's name: the `provider` label of metrics.
-    pub fn provider(&self) -> Option<&'static str> {
+    pub(crate) fn provider(&self) -> Option<&'static str> {
         match self {
             Self::None => None,
             Self::Signature(verifier) => Some(verifier.keys.provider()),

@@ -68,7 +68,7 @@ pub(super) fn stand_in() -> Descriptor {
 /// are in the body.
 ///
 /// <https://docs.adyen.com/development-resources/webhooks/secure-webhooks/verify-hmac-signatures>
-pub fn adyen() -> Preset {
+pub(crate) fn adyen() -> Preset {
     Preset {
         descriptor: body_signature("HmacSignature", "", Encoding::Base64),
         signer: Signer::Hmac(HashFunction::Sha256, SecretDecode::Hex),
@@ -79,7 +79,7 @@ pub fn adyen() -> Preset {
 /// timestamp is in `X-Signature-Timestamp`.
 ///
 /// <https://docs.discord.com/developers/interactions/overview#setting-up-an-endpoint-validating-security-request-headers>
-pub fn discord() -> Preset {
+pub(crate) fn discord() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Timestamp, Piece::Body]),
@@ -103,7 +103,7 @@ pub fn github() -> Preset {
 /// before signing.
 ///
 /// <https://developers.hubspot.com/docs/apps/developer-platform/build-apps/authentication/request-validation>
-pub fn hubspot() -> Preset {
+pub(crate) fn hubspot() -> Preset {
     let source = TimestampSource::Header("X-HubSpot-Request-Timestamp".to_owned());
     Preset {
         descriptor: Descriptor {
@@ -118,7 +118,7 @@ pub fn hubspot() -> Preset {
 /// Intercom: `X-Hub-Signature: sha1=<hex>`, an HMAC-SHA1 over the body, keyed with the app's client secret. No timestamp.
 ///
 /// <https://developers.intercom.com/docs/references/webhooks/webhook-models>
-pub fn intercom() -> Preset {
+pub(crate) fn intercom() -> Preset {
     Preset {
         descriptor: body_signature("X-Hub-Signature", "sha1=", Encoding::Hex),
         signer: Signer::Hmac(HashFunction::Sha1, SecretDecode::Raw),
@@ -128,7 +128,7 @@ pub fn intercom() -> Preset {
 /// Linear: `Linear-Signature: <hex>` over the body. The timestamp is the body's `webhookTimestamp`, in milliseconds.
 ///
 /// <https://linear.app/developers/webhooks>
-pub fn linear() -> Preset {
+pub(crate) fn linear() -> Preset {
     let source = TimestampSource::Json("webhookTimestamp".to_owned());
     Preset {
         descriptor: Descriptor {
@@ -143,7 +143,7 @@ pub fn linear() -> Preset {
 /// No timestamp.
 ///
 /// <https://developers.facebook.com/docs/graph-api/webhooks/getting-started#validate-payloads>
-pub fn meta() -> Preset {
+pub(crate) fn meta() -> Preset {
     let descriptor = body_signature("X-Hub-Signature-256", "sha256=", Encoding::Hex);
     Preset { descriptor, signer: HMAC_SHA256 }
 }
@@ -152,7 +152,7 @@ pub fn meta() -> Preset {
 /// exactly as Paddle displays it.
 ///
 /// <https://developer.paddle.com/webhooks/about/signature-verification>
-pub fn paddle() -> Preset {
+pub(crate) fn paddle() -> Preset {
     let source = TimestampSource::Pair("ts".to_owned());
     Preset {
         descriptor: Descriptor {
@@ -169,7 +169,7 @@ pub fn paddle() -> Preset {
 /// checked with SendGrid's verification key. The timestamp is in `X-Twilio-Email-Event-Webhook-Timestamp`.
 ///
 /// <https://www.twilio.com/docs/sendgrid/for-developers/tracking-events/getting-started-event-webhook-security-features>
-pub fn sendgrid() -> Preset {
+pub(crate) fn sendgrid() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Timestamp, Piece::Body]),
@@ -206,7 +206,7 @@ pub fn slack() -> Preset {
 /// No timestamp.
 ///
 /// <https://developer.squareup.com/docs/webhooks/step3validate>
-pub fn square() -> Preset {
+pub(crate) fn square() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Url, Piece::Body]),
@@ -254,7 +254,7 @@ pub fn stripe() -> Preset {
 /// accepted.
 ///
 /// <https://docs.svix.com/receiving/verifying-payloads/how-manual>
-pub fn svix() -> Preset {
+pub(crate) fn svix() -> Preset {
     named_standard("svix")
 }
 
@@ -263,7 +263,7 @@ pub fn svix() -> Preset {
 /// No timestamp.
 ///
 /// <https://www.twilio.com/docs/usage/security#validating-requests>
-pub fn twilio() -> Preset {
+pub(crate) fn twilio() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Url, Piece::Form]),
@@ -276,7 +276,7 @@ pub fn twilio() -> Preset {
 /// X: `x-twitter-webhooks-signature: sha256=<base64>` over the body, keyed with the consumer secret. No timestamp.
 ///
 /// <https://docs.x.com/x-api/webhooks/quickstart>
-pub fn twitter() -> Preset {
+pub(crate) fn twitter() -> Preset {
     let descriptor = body_signature("x-twitter-webhooks-signature", "sha256=", Encoding::Base64);
     Preset { descriptor, signer: HMAC_SHA256 }
 }
@@ -285,7 +285,7 @@ pub fn twitter() -> Preset {
 /// displayed. The timestamp is in `X-Zendesk-Webhook-Signature-Timestamp`, in RFC 3339 format.
 ///
 /// <https://developer.zendesk.com/documentation/webhooks/verifying/>
-pub fn zendesk() -> Preset {
+pub(crate) fn zendesk() -> Preset {
     let source = TimestampSource::Header("X-Zendesk-Webhook-Signature-Timestamp".to_owned());
     Preset {
         descriptor: Descriptor {

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::descriptor::Encoding;
 
 /// The maximum number of public keys per source.
-pub const MAX_PUBLIC_KEYS: usize = 8;
+pub(crate) const MAX_PUBLIC_KEYS: usize = 8;
 
 /// The maximum number of a request's signatures checked against each key. A check is expensive, and no provider sends more.
 pub const MAX_SIGNATURES: usize = 4;
@@ -132,7 +132,7 @@ impl PublicKeys {
         Self { signs_digest, ..self }
     }
 
-    pub fn algorithm(&self) -> Algorithm {
+    pub(crate) fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 

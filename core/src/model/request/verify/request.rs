@@ -26,7 +26,6 @@ pub struct Request<'a, N, V> {
 
 impl<'a> Request<'a, Bytes, Bytes> {
     /// Returns the request of a hook, as far as it was stored.
-    #[doc(hidden)]
     pub fn of_stored(hook: &'a Envelope) -> Self {
         let Envelope { method, path, query, headers, body, .. } = hook;
         Self { method, path, query: query.as_deref(), headers, body, peer: None }

@@ -44,7 +44,6 @@ const PADDLE_LIFETIME_MS: u64 = 4_000;
 const RECENT_MS: u64 = 900_000;
 
 /// The request line of an attempt.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     pub method: &'a str,
@@ -55,7 +54,6 @@ pub struct Target<'a> {
 }
 
 /// The signer of one source.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Resigner {
     verify: VerifySpec,

@@ -8,7 +8,6 @@ use crate::model::digest::sha256_hex;
 /// The hex digits of a secret's hash that identify it. They are too few to confirm a guess.
 const ID_DIGITS: usize = 8;
 
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Rotation {
     /// In the order of the list. An id stays the same when its secret moves.

@@ -13,7 +13,7 @@ use super::descriptor::{Encoding, HashFunction, SecretDecode};
 use crate::model::digest::hmac_of;
 
 /// The maximum number of secrets per source. Each secret is tried for every hook that the earlier ones do not match.
-pub const MAX_SECRETS: usize = 8;
+pub(crate) const MAX_SECRETS: usize = 8;
 
 /// Ignores the bits after the last full byte, as other libraries do: in a hand-written test secret they are rarely zero.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

@@ -28,7 +28,6 @@ pub enum SignError {
 }
 
 /// The changes that authenticate a request. It has no `Debug`, because it may contain a token.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Proof<'a> {
     /// Each replaces all headers of its name.

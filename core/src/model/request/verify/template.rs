@@ -94,7 +94,7 @@ impl Template {
     }
 
     /// Whether the signature covers the timestamp in the header `name`, as either `{ts}` or `{header:NAME}`.
-    pub fn covers_timestamp(&self, name: &str) -> bool {
+    pub(crate) fn covers_timestamp(&self, name: &str) -> bool {
         self.pieces.iter().any(|piece| match piece {
             Piece::Timestamp => true,
             Piece::Header(header) => header.eq_ignore_ascii_case(name),

@@ -35,7 +35,6 @@ impl TestHook {
     }
 
     /// Puts the hook's key where `dedupe` reads it.
-    #[doc(hidden)]
     pub fn set_key(&mut self, dedupe: &DedupeRule) {
         let key = self.key.clone();
         match dedupe.position() {
@@ -45,7 +44,6 @@ impl TestHook {
     }
 
     /// Replaces the body with any text.
-    #[doc(hidden)]
     pub fn set_body(&mut self, text: String) {
         self.body = serde_json::from_str(&text).unwrap_or_default();
         if self.body.is_null() {
@@ -55,7 +53,6 @@ impl TestHook {
     }
 
     /// Writes a string at a path of the body. Returns false if a part of the path is neither an object nor missing.
-    #[doc(hidden)]
     pub fn set_json(&mut self, path: &[String], text: &str) -> bool {
         if self.body.is_null() {
             return false;
@@ -84,7 +81,6 @@ impl TestHook {
     }
 
     /// Returns the body to send.
-    #[doc(hidden)]
     pub fn text(&self) -> String {
         self.given.clone().unwrap_or_else(|| self.body.to_string())
     }
@@ -161,7 +157,6 @@ impl TestHook {
         }
     }
 
-    #[doc(hidden)]
     pub fn set_header(&mut self, name: &str, value: String) {
         self.headers.retain(|(known, _)| !known.eq_ignore_ascii_case(name));
         self.headers.push((name.to_owned(), value));

@@ -23,14 +23,12 @@ fn mark(key: &HmacKey, body: &[u8]) -> String {
 
 impl Verifier {
     /// Returns the value that marks a hook with this body as a test.
-    #[doc(hidden)]
     pub fn test_mark(&self, body: &[u8]) -> String {
         let key = self.hmac_keys().and_then(<[HmacKey]>::first);
         key.map_or_else(|| UNPROVEN.to_owned(), |key| mark(key, body))
     }
 
     /// Removes the headers that mark a hook as a test without proof.
-    #[doc(hidden)]
     pub fn remove_false_test_marks(&self, headers: &mut Vec<(Bytes, Bytes)>, body: &[u8]) {
         let Some(keys) = self.hmac_keys() else { return };
         let is_proof = |sent: &[u8]| {

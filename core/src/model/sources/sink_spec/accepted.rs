@@ -26,7 +26,6 @@ impl AcceptedResponse {
         status == self.status && String::from_utf8_lossy(body_start).contains(&self.contains)
     }
 
-    #[doc(hidden)]
     pub const fn status(&self) -> u16 {
         self.status
     }

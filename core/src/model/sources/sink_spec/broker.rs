@@ -65,11 +65,9 @@ pub struct BrokerSinkSpec {
     pub filter: Option<Value>,
     /// See [`super::HttpSinkSpec::delay_ms`].
     #[serde(default, skip_serializing_if = "is_zero")]
-    #[doc(hidden)]
     pub delay_ms: u64,
     /// The end of each delivery id. Not a key: [`crate::model::message::with_distinct_ids`] derives it.
     #[serde(skip)]
-    #[doc(hidden)]
     pub id_suffix: String,
 }
 

@@ -80,7 +80,6 @@ impl Entry {
         }
     }
 
-    #[doc(hidden)]
     pub const fn action(&self) -> &'static str {
         self.action
     }

@@ -101,7 +101,7 @@ impl PendingRow {
     }
 
     /// Returns the row's lane.
-    pub const fn lane(&self) -> Option<u128> {
+    pub(crate) const fn lane(&self) -> Option<u128> {
         self.lane
     }
 

@@ -36,7 +36,7 @@ impl DeliveryRow {
     }
 
     /// Appends the encoded row to `out`. Only `error` and `module` have a key when they are absent.
-    pub fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
+    pub(crate) fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
         let mark = |is_set: bool| is_set.then_some(Atom("true"));
         let known = [
             ("at", Some(Number(self.at_ms))),

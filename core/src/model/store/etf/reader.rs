@@ -367,7 +367,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the error for a well-formed term that the caller did not expect.
-    pub fn unexpected(&self, wanted: &'static str) -> EtfError {
+    pub(crate) fn unexpected(&self, wanted: &'static str) -> EtfError {
         EtfError::Unexpected { wanted, at: self.at() }
     }
 }

@@ -49,13 +49,13 @@ impl<'b> TermWriter<'b> {
         self.out.extend_from_slice(bytes);
     }
 
-    pub fn text(&mut self, text: &str) {
+    pub(crate) fn text(&mut self, text: &str) {
         self.binary(text.as_bytes());
     }
 
     /// Writes a binary, or the atom `nil`.
     #[inline]
-    pub fn optional_binary(&mut self, bytes: Option<&[u8]>) {
+    pub(crate) fn optional_binary(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.binary(bytes),
             None => self.nil(),
@@ -128,7 +128,7 @@ impl<'b> TermWriter<'b> {
     }
 
     /// Appends an encoded term, which must not have a version byte.
-    pub fn raw(&mut self, term: &[u8]) {
+    pub(crate) fn raw(&mut self, term: &[u8]) {
         self.out.extend_from_slice(term);
     }
 

@@ -143,7 +143,6 @@ impl Record {
         Self { id, part, value: attempt.encode() }
     }
 
-    #[doc(hidden)]
     pub fn superseded(id: HookId, sink: u16, at_ms: u64, successor: &str) -> Self {
         Self { id, part: Part::End { sink }, value: End::encode_superseded(at_ms, successor) }
     }

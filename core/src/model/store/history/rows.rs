@@ -233,7 +233,6 @@ impl End {
     }
 
     /// Returns the id of the hook that has superseded the delivery, if this encoded end has one.
-    #[doc(hidden)]
     pub fn successor_in(value: &[u8]) -> Option<&str> {
         let mut fields = FieldReader::new(value)?;
         fields.number::<u8>()?;

@@ -14,8 +14,8 @@ pub struct AuditKey {
 }
 
 impl AuditKey {
-    pub const TAG: u8 = b'a';
-    pub const SIZE: usize = 1 + 8 + 8;
+    pub(crate) const TAG: u8 = b'a';
+    pub(crate) const SIZE: usize = 1 + 8 + 8;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).u64(self.audit_seq).u64(self.at_ms).done()
@@ -39,8 +39,8 @@ pub struct AuditPendingKey {
 }
 
 impl AuditPendingKey {
-    pub const TAG: u8 = b'p';
-    pub const SIZE: usize = 1 + 8;
+    pub(crate) const TAG: u8 = b'p';
+    pub(crate) const SIZE: usize = 1 + 8;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).u64(self.audit_seq).done()
@@ -64,8 +64,8 @@ pub struct AuditEntityKey {
 }
 
 impl AuditEntityKey {
-    pub const TAG: u8 = b'o';
-    pub const SIZE: usize = 1 + 8;
+    pub(crate) const TAG: u8 = b'o';
+    pub(crate) const SIZE: usize = 1 + 8;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).u64(self.audit_seq).done()

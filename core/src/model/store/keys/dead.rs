@@ -19,7 +19,7 @@ pub struct DeadKey {
 
 impl DeadKey {
     pub const TAG: u8 = b'x';
-    pub const SIZE: usize = 1 + 8 + 8 + 2;
+    pub(crate) const SIZE: usize = 1 + 8 + 8 + 2;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).u64(self.at_ms).seq(self.seq).u16(self.sink).done()
@@ -61,8 +61,8 @@ pub struct DeadByTenantKey {
 }
 
 impl DeadByTenantKey {
-    pub const TAG: u8 = b'X';
-    pub const SIZE: usize = 1 + 4 + 8 + 8 + 2;
+    pub(crate) const TAG: u8 = b'X';
+    pub(crate) const SIZE: usize = 1 + 4 + 8 + 8 + 2;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG)

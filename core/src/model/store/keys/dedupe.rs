@@ -47,12 +47,10 @@ impl<'a> DedupeKey<'a> {
         out
     }
 
-    #[doc(hidden)]
     pub fn encoded_len(&self) -> usize {
         1 + self.len()
     }
 
-    #[doc(hidden)]
     pub fn encode_to(&self, out: &mut impl BufMut) {
         out.put_u8(Self::TAG);
         self.write(out);
@@ -99,7 +97,7 @@ pub struct DedupeValue {
 }
 
 impl DedupeValue {
-    pub const SIZE: usize = 8 + HookId::SIZE;
+    pub(crate) const SIZE: usize = 8 + HookId::SIZE;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::new().u64(self.expires_at_ms).raw(self.original.as_str().as_bytes()).done()
@@ -149,7 +147,7 @@ pub struct ExpiryKey<'a> {
 }
 
 impl<'a> ExpiryKey<'a> {
-    pub const TAG: u8 = b'e';
+    pub(crate) const TAG: u8 = b'e';
 
     /// The value for a key that [is exact](crate::model::dedupe::KeyAliases::is_exact). Release 0.7.0 ignores it here, but
     /// could not read a longer [`DedupeValue`].

@@ -47,7 +47,7 @@ pub struct DeliveryKey {
 }
 
 impl DeliveryKey {
-    pub const SIZE: usize = 8 + 2;
+    pub(crate) const SIZE: usize = 8 + 2;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::new().seq(self.seq).u16(self.sink).done()
@@ -81,7 +81,7 @@ pub struct DueKey {
 
 impl DueKey {
     pub const TAG: u8 = b'D';
-    pub const SIZE: usize = 1 + 4 + 8 + 8 + 2;
+    pub(crate) const SIZE: usize = 1 + 4 + 8 + 8 + 2;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG)
@@ -172,7 +172,7 @@ impl DueKind {
         }
     }
 
-    pub const fn code(self) -> u8 {
+    pub(crate) const fn code(self) -> u8 {
         match self {
             Self::First => 0,
             Self::Retry => 1,
@@ -195,7 +195,7 @@ pub struct DueValue {
 }
 
 impl DueValue {
-    pub const SIZE: usize = 4 + 1;
+    pub(crate) const SIZE: usize = 4 + 1;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::new().u32(self.size).u8(self.kind.code()).done()
@@ -213,7 +213,7 @@ impl DueValue {
 pub struct SizeValue(pub u32);
 
 impl SizeValue {
-    pub const SIZE: usize = 4;
+    pub(crate) const SIZE: usize = 4;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::new().u32(self.0).done()
@@ -236,7 +236,7 @@ pub struct ClaimedKey {
 
 impl ClaimedKey {
     pub const TAG: u8 = b'F';
-    pub const SIZE: usize = 1 + 4 + 8 + 2;
+    pub(crate) const SIZE: usize = 1 + 4 + 8 + 2;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).tenant(self.tenant).seq(self.seq).u16(self.sink).done()
@@ -271,7 +271,7 @@ pub struct ActiveKey {
 
 impl ActiveKey {
     pub const TAG: u8 = b'A';
-    pub const SIZE: usize = 1 + 8 + 4;
+    pub(crate) const SIZE: usize = 1 + 8 + 4;
 
     /// The marker of a row due at `at_ms`.
     pub const fn at(at_ms: u64, tenant: TenantOrd) -> Self {

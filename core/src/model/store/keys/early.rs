@@ -16,7 +16,7 @@ pub struct EarlyDueKey {
 
 impl EarlyDueKey {
     pub const TAG: u8 = b'd';
-    pub const SIZE: usize = 1 + 8 + DeliveryKey::SIZE;
+    pub(crate) const SIZE: usize = 1 + 8 + DeliveryKey::SIZE;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).u64(self.at_ms).raw(&self.row.encode()).done()

@@ -42,7 +42,7 @@ pub struct LaneMemberKey {
 
 impl LaneMemberKey {
     pub const TAG: u8 = b'O';
-    pub const SIZE: usize = 1 + 4 + 16 + 8 + 2;
+    pub(crate) const SIZE: usize = 1 + 4 + 16 + 8 + 2;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG)
@@ -98,7 +98,7 @@ pub struct LaneHeadKey {
 
 impl LaneHeadKey {
     pub const TAG: u8 = b'H';
-    pub const SIZE: usize = 1 + 4 + 16;
+    pub(crate) const SIZE: usize = 1 + 4 + 16;
 
     /// Returns the head's lane.
     pub const fn of(self) -> LaneKey {
@@ -115,10 +115,6 @@ impl LaneHeadKey {
         fields.done(key)
     }
 
-    pub fn all() -> Range<Vec<u8>> {
-        starting_with(&[Self::TAG], Self::SIZE)
-    }
-
     pub fn of_tenant(tenant: TenantOrd) -> Range<Vec<u8>> {
         starting_with(&tenant_prefix(Self::TAG, tenant), Self::SIZE)
     }
@@ -132,7 +128,7 @@ pub struct LaneHeadValue {
 }
 
 impl LaneHeadValue {
-    pub const SIZE: usize = 8 + 2;
+    pub(crate) const SIZE: usize = 8 + 2;
 
     pub const fn row(self) -> DeliveryKey {
         DeliveryKey { seq: self.seq, sink: self.sink }
@@ -157,8 +153,8 @@ pub struct LaneMarkerKey {
 }
 
 impl LaneMarkerKey {
-    pub const TAG: u8 = b'P';
-    pub const SIZE: usize = 1 + 4 + 16;
+    pub(crate) const TAG: u8 = b'P';
+    pub(crate) const SIZE: usize = 1 + 4 + 16;
 
     /// Returns the marker's lane.
     pub const fn of(self) -> LaneKey {

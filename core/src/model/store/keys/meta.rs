@@ -83,17 +83,14 @@ table! {
     /// u64: the random number by which a store recognizes its pull receipts. The first lease writes it.
     pub const META_RECEIPTS = b"m:receipts", "dispatch", Needed, Kept, Kept;
     /// A version, and two u64 for each sink that has only failed lately: its queue, and the oldest such hook.
-    #[doc(hidden)]
     pub const META_FAILING_SINKS = b"m:failing_sinks", "dispatch", Housekeeping, Kept, Kept;
     /// JSON, version 1, with history: the address of each configured sink at the last attempt, by `SOURCE/SINK`.
-    #[doc(hidden)]
     pub const META_ADDRESSES = b"m:addresses", "dispatch", Housekeeping, Kept, Kept;
     /// Followed by the source id. JSON, version 1: its sinks, with their earlier positions, names and digests.
     pub const META_SINKS = b"m:sinks:", "dispatch", Needed, Kept, Deleted;
     /// Empty. Present while a removed sink may still have deliveries that are not due.
     pub const META_SINK_REMOVED = b"m:sink_removed", "dispatch", Needed, Kept, Kept;
     /// Followed by the source id, a NUL and a series in hexadecimal. JSON, version 1: its newest hook, for a sink with `latest`.
-    #[doc(hidden)]
     pub const META_NEWEST = b"m:newest:", "dispatch", Needed, Kept, Deleted;
     /// u64: the time of the readiness probe's last write.
     pub const META_READY_PROBE = b"m:ready_probe", "store", Housekeeping, Kept, Kept;
@@ -123,25 +120,20 @@ table! {
     /// Followed by `source:`, `path:`, `sender:` or `port:`, and a name. JSON: the latest accepted and failed requests.
     pub const META_REQUESTS = b"m:requests:", "health", Housekeeping, Kept, DeletedByOwner;
     /// Followed by `v1:` and the source id. JSON: the paths of its filters that have fitted, and those that have not.
-    #[doc(hidden)]
     pub const META_FITS = b"m:fits:", "health", Housekeeping, Kept, DeletedByOwner;
     /// Followed by `bodies_v1:` or `count_v1:`, and the source id. JSON: the digests of its bodies, or its collisions.
-    #[doc(hidden)]
     pub const META_COLLISIONS = b"m:collisions:", "health", Housekeeping, Kept, DeletedByOwner;
     /// Followed by `v1:` and the source id. JSON: the digests of its handler's recent replies, and the constant ones.
     pub const META_REPLIES = b"m:replies:", "health", Housekeeping, Kept, DeletedByOwner;
     /// Followed by `v1:` or `strangers_v1:`, the source id, a NUL and a path. JSON: the refused hooks that have not come again.
-    #[doc(hidden)]
     pub const META_OWED = b"m:owed:", "health", Housekeeping, Kept, DeletedByOwner;
     /// Followed by the source id, the kind and the sink id, with a NUL between them. JSON: hooks that ended undelivered.
     pub const META_LOST = b"m:lost:", "health", Needed, Kept, Deleted;
     /// Followed by the same. JSON: the extent of a problem when an operator dismissed it.
     pub const META_DISMISSED = b"m:dismissed:", "health", Needed, Kept, Deleted;
     /// JSON: whether a check of `http.public_url` has succeeded, and the outages since.
-    #[doc(hidden)]
     pub const META_PUBLIC_URL = b"m:public_url", "health", Housekeeping, Kept, Kept;
     /// Followed by `v1:` and a number below 168. JSON: the node's requests and delivery attempts in one hour.
-    #[doc(hidden)]
     pub const META_TRAFFIC = b"m:traffic:", "gauges", Housekeeping, Kept, Kept;
 
     // Erases.
@@ -153,7 +145,6 @@ table! {
     /// Followed by the tenant. A term: the progress of an unfinished erase that already has its `m:erased:` row.
     pub const META_ERASING = b"m:erasing:", "erase", Needed, Written, Written;
     /// u64: the time since which the store may have missed erases of its peers. Present until it has them.
-    #[doc(hidden)]
     pub const META_ABSENT_SINCE = b"m:absent_since", "erase", Housekeeping, Kept, Kept;
 
     // The audit trail.
@@ -178,12 +169,10 @@ table! {
     /// `pending`, until the segments of this node's predecessor are catalogued.
     pub const META_ARCHIVE_RECONCILE = b"m:archive_reconcile", "archive", Needed, Kept, Kept;
     /// JSON, version 1: the key prefix of the local archive, until that has moved to the bucket.
-    #[doc(hidden)]
     pub const META_ARCHIVE_MOVE = b"m:archive_move", "archive", Needed, Kept, Kept;
     /// Followed by the node name. Empty. The store or an ancestor has archived under this name.
     pub const META_ARCHIVE_NODE = b"m:archive_node:", "archive", Needed, Written, Kept;
     /// Followed by the name of a peer that is gone. JSON: the progress of cataloguing its segments.
-    #[doc(hidden)]
     pub const META_ARCHIVE_PEER = b"m:archive_peer:", "archive", Needed, Kept, Kept;
     /// The key of the segment whose deletion began last.
     pub const META_ARCHIVE_DELETING = b"m:archive_deleting", "archive", Housekeeping, Kept, Kept;
@@ -199,7 +188,6 @@ table! {
     // Searches.
 
     /// Followed by the cause. JSON: the periods whose hooks history or the archive lacks.
-    #[doc(hidden)]
     pub const META_GAP = b"m:gap:", "history", Needed, Kept, Kept;
 
     // Backups and restores.
@@ -211,39 +199,31 @@ table! {
     /// JSON: the point from which another copy may have continued before a takeover.
     pub const META_FORK_TAKE_OVER = b"m:fork:take_over", "backup", Needed, Deleted, Kept;
     /// u64: the last known time, if the clock was far ahead of it at the last backup.
-    #[doc(hidden)]
     pub const META_CLOCK_KNOWN = b"m:clock_known", "backup", Needed, Kept, Kept;
     /// JSON: the point from which another copy may have continued before a start.
     pub const META_FORK_START = b"m:fork:start", "backup", Needed, Deleted, Kept;
     /// Text: the id of the newest backup before a salvage that lost hooks. The backups up to it have diverged.
-    #[doc(hidden)]
     pub const META_SALVAGED = b"m:fork:salvage", "backup", Needed, Kept, Kept;
     /// u64: the time at which every backup store last had the data; before that, the first start with backups.
     pub const META_BACKED_UP_AT = b"m:ran:backup", "backup", Housekeeping, Written, Kept;
     /// u64: the time of the last complete verification of the backups.
     pub const META_VERIFIED_AT = b"m:ran:backup_verify", "backup", Housekeeping, Kept, Kept;
     /// JSON, version 1: where a new store found no backup, and the evidence of an earlier store.
-    #[doc(hidden)]
     pub const META_NEW_STORE = b"m:new_store", "restore", Needed, Kept, Kept;
     /// JSON: the report of the last restore, and the progress of its search of the archive.
     pub const META_RESTORE = b"m:restore", "restore", Needed, Written, Kept;
     /// JSON: the intake log's part of that report.
     pub const META_RESTORE_LOG = b"m:restore_log", "intake", Needed, Deleted, Kept;
     /// JSON, version 1: the newer backup that the store was compared with, and the deliveries that it has skipped since.
-    #[doc(hidden)]
     pub const META_COMPARED = b"m:compared", "restore", Needed, Kept, Kept;
     /// Followed by the hook id, a replay id and sink ids, with a NUL between them. The attempt with which another copy of
     /// the store has made that delivery, as in history.
-    #[doc(hidden)]
     pub const META_DELIVERED = b"m:delivered:", "restore", Needed, Kept, Kept;
     /// Followed by the same. JSON, version 1: that delivery was skipped. Without an archive, the hook follows.
-    #[doc(hidden)]
     pub const META_SKIPPED = b"m:skipped:", "restore", Needed, Kept, DeletedByOwner;
     /// Followed by the source id, `skipped` or `settled`, and the sink id, with a NUL between them. JSON: a count of those rows.
-    #[doc(hidden)]
     pub const META_SKIP_COUNTS = b"m:skips:", "restore", Needed, Kept, Deleted;
     /// JSON, only in the copy of a peer's store: its backup, its own pauses and its progress.
-    #[doc(hidden)]
     pub const META_RESCUE = b"m:rescue", "rescue", Housekeeping, Deleted, Kept;
 
     // The intake log.
@@ -264,16 +244,13 @@ table! {
     /// Empty. Present while a store that has been in dual mode runs in another one, so that its hooks have no records.
     pub const META_INTAKE_OFF = b"m:intake_off", "intake", Needed, Kept, Kept;
     /// A version and three u64: the number of hooks without a record in the log, and the latest period of such hooks.
-    #[doc(hidden)]
     pub const META_INTAKE_UNLOGGED = b"m:intake_unlogged", "intake", Needed, Kept, Kept;
     /// Two u64: the numbers of those hooks whose period the log has a record of, and that a backup has too.
-    #[doc(hidden)]
     pub const META_INTAKE_BACK_FILL = b"m:intake_back_fill", "intake", Needed, Kept, Kept;
     /// Empty. Present until the first recovery of a restored or new store ends. Such a store lacks its last hooks, so a gap
     /// in the log stops its boot.
     pub const META_INTAKE_RECOVERING = b"m:intake_recovering", "intake", Needed, Kept, Kept;
     /// A u64: the end of a replay that did not fit the volume, and that the running node completes.
-    #[doc(hidden)]
     pub const META_INTAKE_REPLAY_END = b"m:intake_replay_end", "intake", Needed, Kept, Kept;
 
     // Migrations.

@@ -18,7 +18,6 @@ mod deliveries;
 mod early;
 mod format;
 mod lanes;
-#[doc(hidden)]
 pub mod meta;
 mod obligations;
 mod quarantine;

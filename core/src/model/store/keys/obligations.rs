@@ -14,7 +14,7 @@ pub struct ArchiveKey(pub Seq);
 
 impl ArchiveKey {
     pub const TAG: u8 = b'a';
-    pub const SIZE: usize = 1 + 8;
+    pub(crate) const SIZE: usize = 1 + 8;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).seq(self.0).done()
@@ -45,7 +45,7 @@ pub struct ArchiveValue {
 }
 
 impl ArchiveValue {
-    pub const SIZE: usize = 4 + 4;
+    pub(crate) const SIZE: usize = 4 + 4;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::new().u32(self.size).tenant(self.tenant).done()
@@ -67,7 +67,7 @@ pub enum ClearedKind {
 }
 
 impl ClearedKind {
-    pub const fn code(self) -> u8 {
+    pub(crate) const fn code(self) -> u8 {
         match self {
             Self::Delivery => 0,
             Self::Archive => 1,
@@ -85,7 +85,7 @@ pub struct ClearedKey {
 
 impl ClearedKey {
     pub const TAG: u8 = b'c';
-    pub const SIZE: usize = 1 + 8 + 1 + 2;
+    pub(crate) const SIZE: usize = 1 + 8 + 1 + 2;
 
     pub const fn delivery(seq: Seq, sink: u16) -> Self {
         Self { seq, kind: ClearedKind::Delivery, sink }
@@ -127,8 +127,8 @@ impl ClearedKey {
 pub struct ClaimRefKey(pub Seq);
 
 impl ClaimRefKey {
-    pub const TAG: u8 = b'k';
-    pub const SIZE: usize = 1 + 8;
+    pub(crate) const TAG: u8 = b'k';
+    pub(crate) const SIZE: usize = 1 + 8;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).seq(self.0).done()
@@ -161,7 +161,7 @@ pub struct LeaseKey<'a> {
 }
 
 impl<'a> LeaseKey<'a> {
-    pub const TAG: u8 = b'l';
+    pub(crate) const TAG: u8 = b'l';
 
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Self::pack_prefix(self.tenant, &self.pack_id);
@@ -199,8 +199,8 @@ impl<'a> LeaseKey<'a> {
 pub struct SegmentKey(pub Seq);
 
 impl SegmentKey {
-    pub const TAG: u8 = b'S';
-    pub const SIZE: usize = 1 + 8;
+    pub(crate) const TAG: u8 = b'S';
+    pub(crate) const SIZE: usize = 1 + 8;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).seq(self.0).done()

@@ -15,7 +15,7 @@ pub enum QuarantinePart {
 }
 
 impl QuarantinePart {
-    pub const fn tag(self) -> u8 {
+    pub(crate) const fn tag(self) -> u8 {
         match self {
             Self::Body => b'b',
             Self::Summary => b's',

@@ -12,8 +12,8 @@ use crate::model::ids::TenantOrd;
 pub struct TenantKey(pub TenantOrd);
 
 impl TenantKey {
-    pub const TAG: u8 = b't';
-    pub const SIZE: usize = 1 + 4;
+    pub(crate) const TAG: u8 = b't';
+    pub(crate) const SIZE: usize = 1 + 4;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::tagged(Self::TAG).tenant(self.0).done()
@@ -35,7 +35,7 @@ impl TenantKey {
 pub struct TenantNameKey<'a>(pub &'a str);
 
 impl<'a> TenantNameKey<'a> {
-    pub const TAG: u8 = b'n';
+    pub(crate) const TAG: u8 = b'n';
 
     pub fn encode(&self) -> Vec<u8> {
         [&[Self::TAG], self.0.as_bytes()].concat()
@@ -45,10 +45,6 @@ impl<'a> TenantNameKey<'a> {
         let mut fields = KeyReader::tagged(bytes, Self::TAG)?;
         let id = std::str::from_utf8(fields.remaining()).ok()?;
         if id.is_empty() { None } else { Some(Self(id)) }
-    }
-
-    pub fn all() -> Range<Vec<u8>> {
-        starting_with(&[Self::TAG], 0)
     }
 
     pub fn value(tenant: TenantOrd) -> [u8; 4] {
@@ -70,7 +66,7 @@ pub struct CounterKey {
 }
 
 impl CounterKey {
-    pub const SIZE: usize = 4 + 1;
+    pub(crate) const SIZE: usize = 4 + 1;
 
     pub fn encode(self) -> [u8; Self::SIZE] {
         KeyWriter::new().tenant(self.tenant).u8(self.field.number()).done()

@@ -32,7 +32,6 @@ mod route;
 pub use commit::{FencedHook, FencedRow, NewHook, NewRow, STORE_FORMAT, stored_size};
 pub use lanes::{LaneWas, Member};
 pub use migrate::RowPlace;
-#[doc(hidden)]
 pub use route::{UNROUTED_SINK, is_unrouted};
 
 type Deltas = [i64; Field::COUNT];

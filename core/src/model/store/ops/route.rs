@@ -8,10 +8,8 @@ use crate::model::keys::{ClearedKey, DueKey, DueKind, DueValue};
 use crate::model::value_version::ValueVersion;
 
 /// The sink index of an unrouted row. The two above it belong to the unbound rows of a migration.
-#[doc(hidden)]
 pub const UNROUTED_SINK: u16 = 0xfffd;
 
-#[doc(hidden)]
 pub fn is_unrouted<R>(rows: &[(u16, R)]) -> bool {
     matches!(rows, [(UNROUTED_SINK, _)])
 }
@@ -19,7 +17,6 @@ pub fn is_unrouted<R>(rows: &[(u16, R)]) -> bool {
 impl Ops {
     /// Replaces a due unrouted row by `rows`, which join their lanes or are due at `at_ms`. Returns a cleared marker if the
     /// hook has no row left.
-    #[doc(hidden)]
     pub fn route(
         &mut self,
         (key, value): (&DueKey, DueValue),

@@ -105,7 +105,7 @@ impl JobStatus {
         }
     }
 
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.as_str() == text)
     }
 
@@ -178,20 +178,17 @@ impl JobCursor {
     }
 
     /// The cursor of a search job: the id of the last hook that it has handled.
-    #[doc(hidden)]
     pub fn last_hook(&self) -> Option<HookId> {
         let Self::After(id) = self else { return None };
         HookId::parse(std::str::from_utf8(id).ok()?)
     }
 
     /// The cursor of a job that walks the queue: the seq of the last hook that it has handled, as a big-endian u64.
-    #[doc(hidden)]
     pub fn after_seq(seq: Seq) -> Self {
         Self::After(seq.0.to_be_bytes().to_vec())
     }
 
     /// The inverse of [`Self::after_seq`].
-    #[doc(hidden)]
     pub fn last_seq(&self) -> Option<Seq> {
         let Self::After(bytes) = self else { return None };
         Some(Seq(u64::from_be_bytes(bytes.as_slice().try_into().ok()?)))
@@ -304,13 +301,11 @@ impl JobCounts {
     }
 
     /// Counts a hook under a name that [`SkipReason`] may lack.
-    #[doc(hidden)]
     pub fn skip_as(&mut self, reason: &str) {
         self.add_skipped(reason, 1);
     }
 
     /// Counts an interactive hook that the job does not name.
-    #[doc(hidden)]
     pub fn skip_interactive(&mut self) {
         self.add_skipped(INTERACTIVE, 1);
     }

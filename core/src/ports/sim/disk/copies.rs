@@ -32,7 +32,6 @@ impl SimDisk {
     }
 
     /// Replaces the rows of a closed disk with the durable rows of `other`.
-    #[doc(hidden)]
     pub fn replace_rows(&self, other: &Self) {
         let durable = other.state().durable.clone();
         let mut state = self.state();

@@ -100,7 +100,6 @@ impl RemoteVerifier {
     }
 
     /// Like [`Self::read`], for a request that arrived up to `margin_s` seconds before or after that time.
-    #[doc(hidden)]
     pub fn read_around<N: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         request: &Request<'_, N, V>,

@@ -34,7 +34,7 @@ impl VerifySpec {
     ///
     /// # Errors
     /// The first key that is missing, unusable or without effect.
-    pub fn remote_verifier(&self) -> Result<Option<RemoteVerifier>, VerifySpecError> {
+    pub(crate) fn remote_verifier(&self) -> Result<Option<RemoteVerifier>, VerifySpecError> {
         let kind = self.kind;
         self.reject_remote_keys_of_other_types(kind)?;
 
