@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
-use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,8 +24,7 @@ pub(crate) use self::rotating::{Rebuild, Rotating};
 pub(crate) type CredentialValues = BTreeMap<String, String>;
 
 /// Replaces the references in a template. It blocks, and its error quotes no secret.
-pub(crate) type ExpandTemplate =
-    Arc<dyn Fn(&str) -> Result<String, String> + Send + Sync + RefUnwindSafe>;
+pub(crate) type ExpandTemplate = Arc<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
 
 /// The maximum size of a PEM file. A system's bundle of authorities has about 220 KB.
 const MAX_PEM_BYTES: u64 = 4 << 20;

@@ -56,10 +56,6 @@ pub(crate) const ORDER: &[&str] = &[
     "rescue",
 ];
 
-/// The one permitted upward import: the type of a released public field.
-const EXCEPTION: (&str, &str) =
-    ("actors/src/queue/batcher/args.rs", "crate::dispatch::DispatchHandle");
-
 /// A module path below the crate root.
 type Module = Vec<String>;
 
@@ -78,7 +74,7 @@ pub(crate) fn actors_import_only_lower_modules(sources: &[Source]) -> Vec<Failur
         for path in paths(source, ROOT) {
             let (other, text) = (path.segment(1), path.text());
             let is_upward = path.segment(0) == "crate" && rank(other) > Some(own);
-            if is_upward && (source.path.as_str(), text.as_str()) != EXCEPTION {
+            if is_upward {
                 let what = format!("`{text}`: `{top}` is below `{other}`, and must not import it");
                 failures.push(source.failure(path.line, RULE, what));
             }
@@ -193,8 +189,7 @@ mod tests {
     fn only_the_batcher_arguments_may_name_the_dispatch_handle() {
         let check =
             |path, text| failing_files(actors_import_only_lower_modules, &[(path, text)]).len();
-        assert_eq!(check("queue/batcher/args.rs", "use crate::dispatch::DispatchHandle;"), 0);
-        assert_eq!(check("queue/batcher/args.rs", "use crate::dispatch::Linger;"), 1);
+        assert_eq!(check("queue/batcher.rs", "use crate::dispatch::Linger;"), 1);
         assert_eq!(check("queue/syncer.rs", "use crate::dispatch::DispatchHandle;"), 1);
     }
 

@@ -29,7 +29,7 @@ pub enum SinkError {
     Admin(#[from] AdminError),
 }
 
-/// An element of `GET /v1/sinks`. A count is `None` if it is unknown, or if an older node lacks it.
+/// An element of `GET /v1/sinks`. A count is `None` if it is unknown.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SinkEntry {

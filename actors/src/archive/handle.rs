@@ -67,7 +67,7 @@ pub struct ArchiveHandle {
     pub(super) wake: Doorbell<CompactorMsg>,
     pub(crate) feed: HookFeed,
     pub(super) status: Arc<watch::Sender<CompactorStatus>>,
-    /// The error in `status`, which cannot grow, with its cause.
+    /// The error in `status`, with its cause.
     pub(crate) last_error: watch::Sender<Option<LastError>>,
     pub(super) watcher: Searcher,
     pub(crate) keeper: Slot<CatalogueKeeperMsg>,

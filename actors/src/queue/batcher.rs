@@ -8,7 +8,6 @@
 //! * **Talks to:** the Writer (`commit`) and the store (dedupe keys). Reads the state of the store and of Dispatch.
 //! * **Supervised by:** `front`, one_for_one: it keeps rejecting hooks while the core is down.
 
-mod args;
 mod encode;
 
 use std::sync::Arc;
@@ -19,7 +18,6 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-pub(crate) use self::args::BatcherArgs;
 use self::encode::HookEncoder;
 use super::admission::{Admission, Permit};
 use super::config::BatcherConfig;
@@ -32,6 +30,7 @@ use crate::model::dedupe::KeyAliases;
 use crate::model::envelope::Envelope;
 use crate::model::filter::Selection;
 use crate::model::history::Record;
+use crate::model::value_version::ValueVersion;
 use crate::sources::Source;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, Doorbell, Inbox, Slot, told_to_crash};
@@ -50,6 +49,16 @@ impl Crash for BatcherMsg {
     fn crash() -> Self {
         Self::Crash
     }
+}
+
+#[derive(Clone)]
+pub(crate) struct BatcherArgs {
+    pub(crate) config: BatcherConfig,
+    pub(crate) version: ValueVersion,
+    pub(crate) handle: BatcherHandle,
+    /// Returns the time at which a batch that starts now is submitted: later than now while deliveries lack CPU.
+    pub(crate) linger_until: Arc<dyn Fn(Instant) -> Instant + Send + Sync>,
+    pub(crate) writer: WriterHandle,
 }
 
 /// A verified hook and the modules of its sinks, in the order of its source.
@@ -265,7 +274,7 @@ impl BatcherState {
         // Unless the batch is full, wait for more hooks: first while deliveries lack CPU, and then until `max_delay_ms` is over.
         let now = Instant::now();
         let until = now + Duration::from_millis(config.max_delay_ms);
-        let linger = self.args.linger_until(now);
+        let linger = (self.args.linger_until)(now);
         if linger > now && handle.inbox.len() < config.max_batch {
             sleep_until(linger).await;
         }

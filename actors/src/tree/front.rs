@@ -155,11 +155,14 @@ impl Tree {
 
     fn batcher(&self, index: usize) -> ChildSpec {
         let handle = &self.addresses.batchers[index];
+        let dispatch = self.addresses.dispatch.clone();
         let args = BatcherArgs {
             config: self.settings.batcher.clone(),
             version: self.settings.value_version,
             handle: handle.clone(),
-            dispatch: self.addresses.dispatch.clone(),
+            linger_until: Arc::new(move |now| {
+                dispatch.snapshot().linger.map_or(now, |linger| linger.until(now))
+            }),
             writer: self.addresses.writer.clone(),
         };
         let id = format!("batcher-{}", index + 1);

@@ -1,6 +1,5 @@
 //! The handle for reading the scrub's progress and starting a round.
 
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,10 +51,6 @@ pub struct ScrubHandle {
     /// Set in the scrubber's handle.
     pub(crate) schedule: Option<Schedule>,
 }
-
-// The released type has these traits. A panic cannot leave a schedule half changed, because its state is one row.
-impl UnwindSafe for ScrubHandle {}
-impl RefUnwindSafe for ScrubHandle {}
 
 impl Default for ScrubHandle {
     fn default() -> Self {

@@ -5,7 +5,7 @@
 
 use crate::model::transform::REASON_PREFIX;
 
-/// The name of the class of failed templates. [`ReasonClass`] cannot grow, and counts them as [`ReasonClass::Sink`].
+/// The name of the class of failed templates. [`ReasonClass::of`] counts them as [`ReasonClass::Sink`].
 pub const TRANSFORM: &str = "transform";
 
 /// The same for the interactive hooks that were not delivered, and the beginning of their reasons.

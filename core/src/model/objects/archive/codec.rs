@@ -3,7 +3,6 @@
 //! A codec only frames hooks. The header and the digest of a [`Segment`](super::Segment), and its index, are the same for all.
 
 use std::fmt;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
@@ -196,7 +195,3 @@ impl PartialEq for Codecs {
 }
 
 impl Eq for Codecs {}
-
-// Released types that contain `Codecs` have these traits, which a trait object would take from them.
-impl UnwindSafe for Codecs {}
-impl RefUnwindSafe for Codecs {}

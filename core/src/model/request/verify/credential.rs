@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -38,9 +37,8 @@ const BASIC: &[u8] = b"basic ";
 pub struct Tokens {
     accepted: Vec<String>,
     kind: TokenKind,
-    /// The check of JSON Web Tokens, if its keys are in the configuration. It is immutable, and the wrapper keeps this type
-    /// unwind safe.
-    jwt: Option<Arc<AssertUnwindSafe<StaticJwt>>>,
+    /// The check of JSON Web Tokens, if its keys are in the configuration.
+    jwt: Option<Arc<StaticJwt>>,
     /// The query parameter that has the token, instead of a header.
     pub(super) parameter: Option<String>,
 }
@@ -87,7 +85,7 @@ impl Tokens {
 
     /// Accepts the JSON Web Tokens that pass this check.
     pub(super) fn accept(&mut self, jwt: StaticJwt) {
-        self.jwt = Some(Arc::new(AssertUnwindSafe(jwt)));
+        self.jwt = Some(Arc::new(jwt));
     }
 
     pub(super) fn newest(&self) -> Option<&str> {
