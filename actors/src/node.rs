@@ -17,6 +17,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio::sync::{oneshot, watch};
 
 use crate::model::backup::random_token;
+use crate::model::failure::SALVAGE_ADVICE;
 use crate::sources::SourceSetup;
 use crate::supervision::{Supervisor, SupervisorArgs, SupervisorMsg};
 use crate::tree::{Addresses, MakeFront, Tree};
@@ -109,11 +110,17 @@ impl Node {
         let handles = tree.handles();
         let root = root(&tree);
         let stop_limit = root.stop_limit();
-        let (root, task) =
-            Actor::spawn(None, Supervisor, root).await.map_err(|error| match error {
-                SpawnErr::StartupFailed(why) => why,
-                SpawnErr::ActorAlreadyStarted | SpawnErr::ActorAlreadyRegistered(_) => error.into(),
-            })?;
+        let spawned = Actor::spawn(None, Supervisor, root).await;
+        let (root, task) = spawned.map_err(|error| match error {
+            // The store has opened, and an actor has then read a corrupt block.
+            SpawnErr::StartupFailed(why) if addresses.store.corruption().is_some() => {
+                format!("{why}. {SALVAGE_ADVICE}").into()
+            }
+            SpawnErr::StartupFailed(why) => why,
+            SpawnErr::ActorAlreadyStarted | SpawnErr::ActorAlreadyRegistered(_) => {
+                ActorProcessingErr::from(error)
+            }
+        })?;
 
         let to_crash = root.clone();
         addresses.board.announce_root(move || to_crash.cast(SupervisorMsg::Crash).is_ok());

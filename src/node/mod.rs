@@ -32,7 +32,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::BlobScope;
 use tokio::signal::unix::SignalKind;
@@ -135,7 +134,7 @@ async fn run(launch: Launch<'_>, signals: io::Result<NodeSignals>) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Err(error) => {
-            error!("cannot start: {}", with_salvage_advice(error.to_string()));
+            error!("cannot start: {error}");
             let needs_person = error.is::<ReplacementUnconfirmed>();
             return if needs_person { ExitCode::from(EXIT_CONFIG) } else { ExitCode::FAILURE };
         }
@@ -350,15 +349,5 @@ impl NodeSignals {
         // With a handler, exceeding the file size limit fails the write instead of killing the process.
         let _file_size = signals::listen(SignalKind::from_raw(limits::SIGXFSZ))?;
         Ok(Self { stop: StopSignals::listen()?, hangups })
-    }
-}
-
-/// Adds the advice if a store opened, but an actor then read a corrupt block. The supervisor passes on only the text.
-fn with_salvage_advice(error: String) -> String {
-    let is_corrupt = error.contains(&format!("failed ({})", FailureClass::Corruption.as_str()));
-    if is_corrupt && !error.contains(SALVAGE_ADVICE) {
-        format!("{error}. {SALVAGE_ADVICE}")
-    } else {
-        error
     }
 }

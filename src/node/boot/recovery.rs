@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use ankusa_actors::intake::IntakeSetup;
 use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest};
+use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::node::recover;
 use ankusa_actors::ports::Blob;
 use ankusa_blob::bucket_log::{BucketLog, BucketLogSettings};
@@ -85,6 +86,9 @@ pub(super) async fn at_boot(
             Ok(RecoveryOutcome::Ready)
         }
         Err(RecoveryError::Stopped) => Ok(RecoveryOutcome::Interrupted),
+        Err(RecoveryError::Store(error)) if error.class == FailureClass::Corruption => {
+            Err(format!("intake_recovery_failed: {error}. {SALVAGE_ADVICE}"))
+        }
         Err(error) => Err(format!("intake_recovery_failed: {error}")),
     }
 }
