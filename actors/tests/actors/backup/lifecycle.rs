@@ -38,6 +38,23 @@ async fn a_backup_runs_every_interval_and_resumes_after_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_crash_of_the_actor_loses_no_status() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    rig.verify().await;
+    rig.primary.fail(down(BlobVerb::Put));
+    rig.accept("one").await;
+    secs(300).await;
+    let before = rig.backup().status();
+
+    assert!(rig.node.addresses().board.crash("backup"));
+    secs(2).await;
+    let after = rig.backup().status();
+    assert!(before.failures > 0 && after.failures >= before.failures, "{before:?} {after:?}");
+    assert_eq!(after.last_error(), before.last_error());
+    assert!(!before.verified.is_empty() && after.verified == before.verified);
+}
+
+#[tokio::test(start_paused = true)]
 async fn every_start_takes_a_backup_and_the_age_counts_from_the_last_success() {
     let Rig { bench, primary, node } = Rig::start(BackupSettings::default()).await;
     primary.fail(down(BlobVerb::Put));

@@ -158,6 +158,7 @@ async fn a_frozen_actor_is_found_by_the_work_that_it_leaves() {
         ("backup", "critical backup_stale"),
         ("syncer", "critical commits_stuck"),
         ("backlog_counter", "critical health_unknown"),
+        ("missing_hooks", "critical health_unknown"),
         ("health", "critical health_unknown:monitor"),
     ] {
         let mut world =
