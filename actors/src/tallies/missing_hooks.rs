@@ -572,6 +572,15 @@ impl MissingHooksTable {
         self.all.iter().filter(is_unsettled).map(|(key, _)| key.source_id.as_str()).collect()
     }
 
+    /// Counts the entries in which a provider's hooks are missing.
+    fn entries_of_providers(&self) -> usize {
+        let has_hooks = |missing: &MissingHooks| !missing.ids.is_empty() || !missing.has_all_ids();
+        self.all
+            .iter()
+            .filter(|(key, missing)| key.origin == Origin::Provider && has_hooks(missing))
+            .count()
+    }
+
     /// Records the refused hooks that did not fit the actor's inbox. Only their number is known.
     fn add_unrecorded(&mut self, origin: Origin, count: u64, now_ms: u64) {
         let hooks = FailureCount {

@@ -84,7 +84,7 @@ pub(crate) struct TallyTables {
     /// The connections with a PROXY protocol header that is `missing`, `unexpected` or a `stranger`'s, and the long waits at
     /// the `limit`.
     pub(crate) port: TallyTable<String, FailureBurst>,
-    pub(crate) missing_hooks: Arc<MissingHooksHandle>,
+    pub(crate) missing_hooks: MissingHooksHandle,
     /// Wakes the health monitor, so that it stores the changes immediately.
     pub(crate) save_now: Notify,
 }
@@ -100,7 +100,7 @@ impl Default for TallyTables {
             paths: TallyTable::new(META_REQUESTS, "path", MAX_PATHS),
             senders: TallyTable::new(META_REQUESTS, "sender", MAX_SENDERS),
             port: TallyTable::new(META_REQUESTS, "port", usize::MAX),
-            missing_hooks: Arc::default(),
+            missing_hooks: MissingHooksHandle::default(),
             save_now: Notify::new(),
         }
     }

@@ -70,14 +70,17 @@ impl Tree {
     }
 
     fn missing_hooks(&self) -> ChildSpec {
-        let handle = &self.addresses.sources.table().tallies().missing_hooks;
+        let tallies = self.addresses.sources.table().tallies();
         let args = MissingHooksKeeperArgs {
             clock: Arc::clone(&self.ports.clock),
-            handle: Arc::clone(handle),
+            tallies: tallies.clone(),
         };
-        ChildSpec::new("missing_hooks", STOP_MISSING_HOOKS, &handle.slot, move || {
-            (MissingHooksKeeper, args.clone())
-        })
+        ChildSpec::new(
+            "missing_hooks",
+            STOP_MISSING_HOOKS,
+            &tallies.missing_hooks.slot,
+            move || (MissingHooksKeeper, args.clone()),
+        )
     }
 
     fn monitor(&self) -> Option<ChildSpec> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::edge::{ConnectionFailure, RequestHead};
+use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::source::OnVerifyFailure::{self, Quarantine, Reject};
@@ -13,7 +14,7 @@ use ankusa_actors::ports::sim::SimOp;
 use ankusa_actors::sources::Source;
 use serde_json::{from_value, json};
 
-use crate::common::{Bench, HTTP, attention, open_source, secs, secs_with_peer};
+use crate::common::{Bench, HTTP, attention, millis, open_source, secs, secs_with_peer};
 
 type Header = (&'static str, &'static str);
 
@@ -362,4 +363,19 @@ async fn a_covered_refusal_during_a_start_needs_no_dismissal() {
             assert_eq!(site.owed("path_rejecting:/webhooks/a").await, expected);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_refusal_is_stored_before_the_next_tick_and_survives_a_crash_of_its_keeper() {
+    let site = Site::start("github", Reject).await;
+    millis(100).await;
+    site.post(URL, &[FORGED, ID]).await;
+    millis(100).await;
+    let rows = site.1.disk.rows(Cf::Default);
+    assert!(rows.iter().any(|(key, _)| key.starts_with(b"m:owed:")));
+
+    // The second refusal arrives while the actor is down.
+    assert!(site.0.addresses().board.crash("missing_hooks"));
+    site.post(URL, &[FORGED, (ID.0, "2")]).await;
+    assert_eq!(site.owed("source_rejecting:a").await, 2);
 }

@@ -1,7 +1,7 @@
 //! The actor that changes the missing hooks. It does no I/O, so nothing that it waits for can hide a refusal.
 //!
 //! * **Owns:** the [table](MissingHooksTable). It publishes the table, which therefore survives its restart.
-//! * **Talks to:** nobody. Requests, the monitor, the Replayer and operators [send it messages](super::handle).
+//! * **Talks to:** the monitor, which it wakes. Requests, the monitor, the Replayer and operators [send it messages](super::handle).
 //! * **Supervised by:** `front`, one_for_one. It starts before the monitor, which takes its last changes at a stop.
 
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use super::handle::{HookIdentity, PERMITS, TableMsg};
 use super::{FailedRequest, MissingHooksHandle, MissingHooksTable, Origin};
 use crate::ports::Clock;
 use crate::supervision::{Crash, told_to_crash};
+use crate::tallies::Tallies;
 use crate::tallies::ready_peer::ReadyPeerEvidence;
 
 pub(crate) enum KeeperMsg {
@@ -31,7 +32,7 @@ impl Crash for KeeperMsg {
 #[derive(Clone)]
 pub(crate) struct MissingHooksKeeperArgs {
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) handle: Arc<MissingHooksHandle>,
+    pub(crate) tallies: Tallies,
 }
 
 pub(crate) struct MissingHooksKeeper;
@@ -46,7 +47,7 @@ impl Actor for MissingHooksKeeper {
         myself: ActorRef<KeeperMsg>,
         args: MissingHooksKeeperArgs,
     ) -> Result<MissingHooksKeeperArgs, ActorProcessingErr> {
-        args.handle.slot.publish(myself.clone());
+        args.tallies.missing_hooks.slot.publish(myself.clone());
         myself.cast(KeeperMsg::Wake)?;
         Ok(args)
     }
@@ -58,8 +59,15 @@ impl Actor for MissingHooksKeeper {
         args: &mut MissingHooksKeeperArgs,
     ) -> Result<(), ActorProcessingErr> {
         let KeeperMsg::Wake = message else { told_to_crash() };
-        args.handle.doorbell.answered();
-        args.handle.apply_inbox(args.clock.now_ms());
+        let handle = &args.tallies.missing_hooks;
+        handle.doorbell.answered();
+
+        // An overload can end in a kill, after which the node must not look healthy.
+        let entries_before = handle.table.borrow().entries_of_providers();
+        handle.apply_inbox(args.clock.now_ms());
+        if handle.table.borrow().entries_of_providers() > entries_before {
+            args.tallies.save_now.notify_one();
+        }
         Ok(())
     }
 }
