@@ -137,6 +137,7 @@ pub struct Metrics {
     ingest: IngestSeries,
     silence: SilenceSeries,
     limits: LimitSeries,
+    settings: Family<Gauge<u64, AtomicU64>>,
     wal: WalSeries,
     intake: IntakeSeries,
     store: StoreSeries,
@@ -280,11 +281,12 @@ impl Metrics {
             gauges: Gauges::new(to),
             dlq: DlqGauges::new(to),
             traffic: Traffic::default(),
+            settings: Family::new(Gauge::default),
             registry: Registry::default(),
         };
         traces::register(to);
         logs::register(to);
-        register_settings(to, config);
+        metrics.register_settings(to, config);
 
         // The registry is complete only now, and replaces the empty one above.
         Self { registry: registrar.registry, ..metrics }
@@ -316,22 +318,24 @@ impl Metrics {
     }
 }
 
-/// Exports every numeric setting, so that a dashboard can plot a gauge against its limit.
-fn register_settings(to: &mut Registrar, config: &Config) {
-    let json = config.to_json();
-    let family = to.add(
-        "ankusa_limit",
-        "Value of each numeric setting, by its dotted key",
-        Family::new(Gauge::<u64, AtomicU64>::default),
-    );
+impl Metrics {
+    /// Exports every numeric setting, so that a dashboard can plot a gauge against its limit.
+    fn register_settings(&self, to: &mut Registrar, config: &Config) {
+        to.add(
+            "ankusa_limit",
+            "Value of each numeric setting, by its dotted key",
+            self.settings.clone(),
+        );
+        self.set_settings(config);
+    }
 
-    for (key, kind) in KEYS.iter() {
-        let value = json.pointer(&format!("/{}", key.replace('.', "/")));
-        if is_numeric(kind)
-            && let Some(limit) = value.and_then(serde_json::Value::as_u64)
-        {
-            family.of([("name", key.as_str())]).set(limit);
-        }
+    fn set_settings(&self, config: &Config) {
+        let json = config.to_json();
+        let numbers = KEYS.iter().filter(|(_, kind)| is_numeric(kind)).filter_map(|(key, _)| {
+            let value = json.pointer(&format!("/{}", key.replace('.', "/")))?.as_u64()?;
+            Some(([("name", key.as_str())], value))
+        });
+        self.settings.set_all(numbers, u64::max, |gauge, value| _ = gauge.set(value));
     }
 }
 

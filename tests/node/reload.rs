@@ -254,6 +254,9 @@ async fn retention_follows_a_reload() {
         "archive": days, "audit": days, "history": days, "quarantine": days, "queue": {"dlq": days}, "backup": {"keep": 1},
     });
     assert_eq!(reload(&mut node, change).await.value()["changed"].as_array().unwrap().len(), 6);
+    let metrics = node.admin("/metrics").await.text();
+    assert!(metrics.contains(r#"name="archive.retention_days"} 2"#), "{metrics}");
+
     for _ in 0..4 {
         assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(0));
     }

@@ -45,6 +45,7 @@ impl Metrics {
     /// Creates the series of the sources and tenants of a reloaded configuration, and drops those of removed sources.
     pub(crate) fn reconfigure(&self, config: &Config) {
         self.detail.set_owners(config);
+        self.set_settings(config);
         self.ingest.keep_configured(config.sources.keys());
         let owners = config.sources.values().map(|source| &source.tenant);
         for tenant in owners.chain(config.rate_limits.tenants.keys()) {
