@@ -46,7 +46,7 @@ pub(super) fn of_defaults(config: &Config) -> Option<String> {
              `gcloud storage buckets update gs://{} --clear-soft-delete`",
             spec.bucket
         )),
-        _ => is_of_backblaze(named).then(|| warning(named.prefix)),
+        Block::Local(_) | Block::S3(_) | Block::Azure(_) | Block::Oci(_) => is_of_backblaze(named).then(|| warning(named.prefix)),
     })
 }
 

@@ -176,7 +176,7 @@ impl Finding {
 
     /// Returns the end of a sentence that advises its dismissal. A chat shows nothing but the step, so it needs the command.
     pub(super) fn dismissal(&self) -> String {
-        format!("run `ankusa ctl attention dismiss {}`", shell_word(&self.id()))
+        format!("run `ankusa ctl attention dismiss {}`", shell_word(self.id()))
     }
 
     pub(super) fn has_same_subject(&self, other: &Self) -> bool {

@@ -190,7 +190,7 @@ impl RunningCopy<'_> {
             return Ok(());
         };
 
-        let survivors = Survivors::running(&committer, sources.table(), settings.value_version);
+        let survivors = Survivors::running(committer, sources.table(), settings.value_version);
         let clock = &**clock;
         let report = &watch::Sender::default();
         let pass = SearchPass { store, archive, compactor, clock, report, survivors, seqs: None };

@@ -89,6 +89,10 @@ enum UnreadableHook {
 }
 
 /// A delivery row as read from the store.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every row is readable, and a box would cost each an allocation"
+)]
 enum StoredRow {
     Missing,
     Read(DeliveryRow),

@@ -106,6 +106,10 @@ impl AltNames {
         self.dns.len() + self.uris.len() + self.emails.len() + self.ips.len()
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// Adds the names in the value of a subjectAltName extension.
     fn add(&mut self, value: &[u8]) -> Result<(), BadCertificate> {
         for name in der::children(value, Tag::Sequence)? {
