@@ -19,6 +19,10 @@ use tempfile::TempDir;
 const SYNCED_ROWS: u8 = 5;
 const SYNCED_VALUE: [u8; 900] = [b's'; 900];
 
+/// More than one request of the loop device holds (1,280 KiB). The first request begins in a block that the pool has, so
+/// it is a short write, which the loop driver of Linux 6.18 reports as a success. The second request fails.
+const FAILED_VALUE_BYTES: usize = 1_500_000;
+
 struct ThinVolume {
     dir: TempDir,
 }
@@ -73,7 +77,7 @@ impl ThinVolume {
 
         let mut filler = File::create(self.path("pool/filler")).unwrap();
         io::copy(&mut io::repeat(1), &mut filler).unwrap_err();
-        put(kv, SYNCED_ROWS, &[b'u'; 16_000]).await;
+        put(kv, SYNCED_ROWS, &vec![b'u'; FAILED_VALUE_BYTES]).await;
         kv.sync().await.unwrap_err();
     }
 
