@@ -68,8 +68,9 @@ async fn a_queue_counts_a_hook_in_its_delay_as_delayed() {
 
 #[tokio::test]
 async fn a_queue_counts_a_message_once_if_it_is_received_again() {
-    let mut node =
-        TestNode::new(json!({"sources": {"demo": {"sinks": [{"type": "pull", "name": "work"}]}}}));
+    // The end of the lease would correct a wrong count.
+    let pulled = json!({"type": "pull", "name": "work", "visibility_timeout_ms": "1h"});
+    let mut node = TestNode::new(json!({"sources": {"demo": {"sinks": [pulled]}}}));
     let tokens = json!([{"name": "ci", "token": TOKEN, "queues": ["demo/*"]}]);
     node.configure(json!({"pull": {"port": node.routes_port, "tokens": tokens}}));
     node.boot().await;
