@@ -36,6 +36,9 @@ pub(crate) const AGENT: &str = concat!("ankusa/", env!("CARGO_PKG_VERSION"));
 /// The error message for a success without the store's mark.
 const UNMARKED: &str = "this endpoint does not respond like an object store";
 
+/// A request for credentials that reaches the deadline gets this time to return its error, which names the cause.
+const CREDENTIALS_GRACE: Duration = Duration::from_millis(100);
+
 /// The resources that the adapters of a node share.
 #[derive(Clone)]
 pub struct World {
@@ -363,8 +366,10 @@ impl Transport {
         // Sign after the wait for a connection, so that the timestamp is current. A failure to get credentials does not
         // count against the store's health.
         let mut request = build_request(ask);
-        match timeout_at(deadline, dialect.authorize(&mut request, deadline)).await {
-            Err(_) => return Err(BlobError::Deadline),
+        let authorized = dialect.authorize(&mut request, deadline);
+        match timeout_at(deadline + CREDENTIALS_GRACE, authorized).await {
+            Ok(Ok(())) if Instant::now() < deadline => {}
+            Ok(Ok(())) | Err(_) => return Err(BlobError::Deadline),
             Ok(Err(error @ BlobError::Transport(_))) => {
                 return Ok(AttemptResult::Failed(RetryableFailure {
                     error,
@@ -373,7 +378,6 @@ impl Transport {
                 }));
             }
             Ok(Err(error)) => return Err(error),
-            Ok(Ok(())) => {}
         }
         // Added after signing, because proxies may rewrite it.
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
