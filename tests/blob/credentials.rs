@@ -203,7 +203,7 @@ async fn every_adapter_follows_its_credential_files_after_a_rejection_and_after_
     let store = |kind: &str, block: Value| json!({"type": kind, "probe": false, kind: block});
     let mut node = TestNode::new(json!({
         "storage": store("s3", json!({"bucket": "bucket", "endpoint": endpoint, "access_key_id": key, "secret_access_key": "s"})),
-        "backup": {"store": store("s3", json!({"bucket": "bucket", "endpoint": endpoint, "profile": "default"}))},
+        "backup": {"enabled": false, "store": store("s3", json!({"bucket": "bucket", "endpoint": endpoint, "profile": "default"}))},
         "claim_check": {"stores": [
             store("gcs", json!({"bucket": "gcs", "endpoint": endpoint, "auth": "token", "token": key})),
             store("azure", json!({"container": "azure", "endpoint": endpoint, "sas_token": format!("sv=2022-11-02&sig={key}")})),

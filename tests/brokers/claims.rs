@@ -27,7 +27,7 @@ async fn a_large_body_is_redeemed_at_the_gateway_until_its_tenant_is_erased() {
     node.boot().await;
     let mut sink = redis.sink();
     for (base_ms, status) in [(86_400_000, 422), (1_000, 201)] {
-        sink["retry"] = json!({"base_ms": base_ms, "max_attempts": 3});
+        sink["retry"] = json!({"base_ms": base_ms, "max_ms": base_ms, "max_attempts": 60});
         let source = json!({"name": "orders", "sinks": [sink]}).to_string();
         let answer = Client::once(node.admin_port, "POST", SOURCES, &[], &source).await;
         assert_eq!(answer.status, status, "{}", answer.text());
