@@ -40,6 +40,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::api::ApiError;
 use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
@@ -81,45 +82,6 @@ pub use sources::{Deliveries, SourceError};
 pub use tenants::TenantCursor;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// The reason that an admin request failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AdminError {
-    #[error("store_unavailable")]
-    StoreUnavailable(String),
-    /// The node does not run the required role.
-    #[error("role_not_enabled")]
-    RoleNotEnabled(&'static str),
-    /// A row that cannot be decoded: `{corrupt_value, family, key}`.
-    #[error("corrupt_value")]
-    CorruptValue { family: &'static str, key: String, reason: String },
-    /// `store.scrub_bytes_per_s` is 0.
-    #[error("scrub_disabled")]
-    ScrubDisabled,
-    /// `routes.enabled` is false.
-    #[error("routes_disabled")]
-    RoutesDisabled,
-    #[error("no_such_child")]
-    NoSuchChild(String),
-    /// No hook of this tenant was ever committed here.
-    #[error("tenant_not_found")]
-    TenantNotFound(String),
-    /// The value of this field is invalid.
-    #[error("invalid_filter")]
-    InvalidFilter(&'static str),
-    /// The requested rate limit is invalid.
-    #[error("invalid_rate_limit")]
-    InvalidRateLimit(String),
-    /// The tenant has no rate limit override.
-    #[error("rate_limit_not_found")]
-    RateLimitNotFound,
-    /// The maximum number of overrides has been reached.
-    #[error("too_many_rate_limits")]
-    TooManyRateLimits(usize),
-    /// Dispatch is restarting, or stopped during the call.
-    #[error("dispatch_unavailable")]
-    DispatchUnavailable,
-}
 
 /// The operations that an operator can run on a live node, with the actors that they reach.
 #[derive(Clone)]
@@ -176,46 +138,44 @@ impl Admin {
     ///
     /// # Errors
     /// This node has no route guard.
-    pub fn routes(&self) -> Result<&RouteStoreHandle, AdminError> {
+    pub fn routes(&self) -> Result<&RouteStoreHandle, ApiError> {
         self.must_be_edge()?;
         if self.settings.routes.is_none() {
-            return Err(AdminError::RoutesDisabled);
+            return Err(ApiError::RoutesDisabled { message: "routes.enabled is false".to_owned() });
         }
         Ok(&self.routes)
     }
 
     /// # Errors
     /// `role_not_enabled` without the role `edge`.
-    fn must_be_edge(&self) -> Result<(), AdminError> {
-        if self.settings.roles.edge { Ok(()) } else { Err(AdminError::RoleNotEnabled("edge")) }
+    fn must_be_edge(&self) -> Result<(), ApiError> {
+        if self.settings.roles.edge { Ok(()) } else { Err(ApiError::role_not_enabled("edge")) }
     }
 
     /// # Errors
     /// `role_not_enabled` without the role `dispatch`.
-    fn must_dispatch(&self) -> Result<(), AdminError> {
+    fn must_dispatch(&self) -> Result<(), ApiError> {
         if self.settings.roles.dispatch {
             Ok(())
         } else {
-            Err(AdminError::RoleNotEnabled("dispatch"))
+            Err(ApiError::role_not_enabled("dispatch"))
         }
     }
 
     /// Fsyncs the writes made since the store was in `generation`. Also needed by a call that wrote nothing: the work that
     /// it found already done may be the unsynced writes of an interrupted call.
-    async fn sync_since(&self, generation: u64) -> Result<(), AdminError> {
+    async fn sync_since(&self, generation: u64) -> Result<(), ApiError> {
         self.store.sync().await?;
         // An fsync after a reopen does not cover writes from before the reopen.
         if self.store.state().generation != generation {
-            return Err(AdminError::StoreUnavailable(
-                "the store was reopened during the request".to_owned(),
-            ));
+            return Err(ApiError::store_unavailable("the store was reopened during the request"));
         }
         Ok(())
     }
 
     /// Makes a child panic, for a drill.
-    pub fn crash(&self, child: &str) -> Result<(), AdminError> {
+    pub fn crash(&self, child: &str) -> Result<(), ApiError> {
         let crashed = self.board.crash(child);
-        if crashed { Ok(()) } else { Err(AdminError::NoSuchChild(child.to_owned())) }
+        if crashed { Ok(()) } else { Err(ApiError::NoSuchChild { child: child.to_owned() }) }
     }
 }

@@ -39,6 +39,7 @@
 //! lose power.
 
 pub mod admin;
+pub mod api;
 pub mod archive;
 pub mod audit;
 pub mod backup;

@@ -46,6 +46,7 @@ pub(crate) const ORDER: &[&str] = &[
     "monitor",
     "settings",
     "health",
+    "api",
     "admin",
     "handles",
     "drain",

@@ -11,8 +11,9 @@ const RULE: &str = "imports";
 const COMMON: [&str; 9] =
     ["canary", "model", "ports", "supervision", "sources", "tallies", "spans", "steady", "sync"];
 /// The only places that know all processes.
-const ASSEMBLY: [&str; 10] = [
-    "settings", "handles", "health", "admin", "drain", "notify", "peers", "tree", "node", "rescue",
+const ASSEMBLY: [&str; 11] = [
+    "settings", "handles", "health", "api", "admin", "drain", "notify", "peers", "tree", "node",
+    "rescue",
 ];
 /// What touches the world: each knows nothing but its port.
 const ADAPTERS: [&str; 8] =
@@ -59,6 +60,7 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
         "minijinja",
         "regex_automata",
         "percent_encoding",
+        "schemars",
         "serde",
         "serde_json",
         "subtle",

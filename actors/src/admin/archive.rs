@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::archive::Archive;
 use crate::model::counters::Field;
 use crate::model::units::millis;
@@ -12,17 +13,17 @@ impl Admin {
     ///
     /// # Errors
     /// `role_not_enabled` on a node without an object store.
-    pub fn archive(&self) -> Result<&Archive, AdminError> {
-        self.archive.archive().ok_or(AdminError::RoleNotEnabled("storage"))
+    pub fn archive(&self) -> Result<&Archive, ApiError> {
+        self.archive.archive().ok_or(ApiError::role_not_enabled("storage"))
     }
 
     /// The archive, for a job that needs the Compactor.
     ///
     /// # Errors
     /// `role_not_enabled` without the role `storage`.
-    pub fn writable_archive(&self) -> Result<&Archive, AdminError> {
+    pub fn writable_archive(&self) -> Result<&Archive, ApiError> {
         if !self.settings.roles.storage {
-            return Err(AdminError::RoleNotEnabled("storage"));
+            return Err(ApiError::role_not_enabled("storage"));
         }
         self.archive()
     }
@@ -42,7 +43,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub fn archive_status(&self) -> Result<Value, AdminError> {
+    pub fn archive_status(&self) -> Result<Value, ApiError> {
         let status = self.archive.status();
         let config = self.archive().ok().map(Archive::config);
         let last_segment = status.last_segment.map(|(row, at)| {

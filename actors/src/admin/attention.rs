@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::health::{Health, Kind, Probe, entry_dismissal};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
@@ -39,7 +40,7 @@ pub enum DismissError {
     #[error("not_dismissible")]
     NotDismissible,
     #[error(transparent)]
-    Admin(#[from] AdminError),
+    Admin(#[from] ApiError),
 }
 
 impl Admin {
@@ -80,7 +81,7 @@ impl Admin {
 
         let result = json!({"dismissed": ids[..ids.len().min(MAX_NAMED)], "total": ids.len(), "hooks": hooks});
         let entry = Entry::new("attention.dismiss", id).detail(result.clone());
-        self.audit.commit(batch, [entry]).await.map_err(AdminError::from)?;
+        self.audit.commit(batch, [entry]).await.map_err(ApiError::from)?;
 
         // The dismissal is durable. Now apply it to the state in memory.
         for finding in named {

@@ -1,9 +1,9 @@
 //! `GET /v1/audit`, and the caller in whose name changes are recorded.
 
-use serde_json::{Value, json};
-
-use super::{Admin, AdminError};
-use crate::model::audit::{AuditFilter, AuditRow, Caller};
+use super::Admin;
+use crate::api::ApiError;
+use crate::api::audit::AuditPage;
+use crate::model::audit::{AuditFilter, Caller};
 use crate::model::network::Network;
 
 impl Admin {
@@ -38,9 +38,11 @@ impl Admin {
         filter: &AuditFilter,
         cursor: Option<u64>,
         limit: usize,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<AuditPage, ApiError> {
         let page = self.audit.query(filter, cursor, limit).await?;
-        let entries: Vec<_> = page.rows.iter().map(AuditRow::to_json).collect();
-        Ok(json!({"entries": entries, "next_cursor": page.next.map(|seq| seq.to_string())}))
+        Ok(AuditPage {
+            entries: page.rows.into_iter().map(Into::into).collect(),
+            next_cursor: page.next.map(|seq| seq.to_string()),
+        })
     }
 }

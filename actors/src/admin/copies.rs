@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::rows::sink_ref::is_of_sink;
 use crate::dispatch::rows::stored::{RowCursor, read_hook};
@@ -26,7 +27,7 @@ impl Admin {
         &self,
         id: HookId,
         sink: Option<&str>,
-    ) -> Result<Option<QueuedCopy>, AdminError> {
+    ) -> Result<Option<QueuedCopy>, ApiError> {
         let sources = self.sources.table().now();
         let sink = sink.unwrap_or_default().to_owned();
         let is_retrying: RowFilter = Arc::new(move |key, row| {
@@ -53,7 +54,7 @@ impl Admin {
         &self,
         hook: &FoundHook,
         known: usize,
-    ) -> Result<bool, AdminError> {
+    ) -> Result<bool, ApiError> {
         let id = hook.envelope.id;
         Ok(match self.history_of(id).await? {
             Some(entry) => entry.deliveries.len() > known,
@@ -63,10 +64,7 @@ impl Admin {
 
     /// Returns a hook's history. Without one, returns its rows in the queue, and those of its first waiting and its first
     /// dead copy.
-    pub(super) async fn deliveries_now(
-        &self,
-        hook: &FoundHook,
-    ) -> Result<HistoryEntry, AdminError> {
+    pub(super) async fn deliveries_now(&self, hook: &FoundHook) -> Result<HistoryEntry, ApiError> {
         let id = hook.envelope.id;
         if let Some(entry) = self.history_of(id).await? {
             return Ok(entry);
@@ -94,7 +92,7 @@ impl Admin {
         &self,
         hook: &HistoryEntry,
         filter: RowFilter,
-    ) -> Result<Option<QueuedCopy>, AdminError> {
+    ) -> Result<Option<QueuedCopy>, ApiError> {
         for delivery in &hook.deliveries {
             let rows = RowCursor::of_hook(Seq(delivery.seq));
             if let Some(copy) = self.first_copy(hook.id, rows, &filter).await? {
@@ -110,7 +108,7 @@ impl Admin {
         id: HookId,
         original: Option<Seq>,
         filter: RowFilter,
-    ) -> Result<Option<QueuedCopy>, AdminError> {
+    ) -> Result<Option<QueuedCopy>, ApiError> {
         if let Some(seq) = original
             && let Some(found) = self.first_copy(id, RowCursor::of_hook(seq), &filter).await?
         {
@@ -129,7 +127,7 @@ impl Admin {
         id: HookId,
         mut rows: RowCursor,
         filter: &RowFilter,
-    ) -> Result<Option<QueuedCopy>, AdminError> {
+    ) -> Result<Option<QueuedCopy>, ApiError> {
         loop {
             let filter = Arc::clone(filter);
             let search = self.store.read_live(move |store| {

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::dispatch::inspect::deliveries::{DeliveryEntry, DeliveryListing};
 use crate::dispatch::{DeliveryFilter, Pauses, RowCursor};
 use crate::model::ids::Seq;
@@ -23,7 +24,7 @@ impl Admin {
         filter: DeliveryFilter,
         cursor: Option<RowCursor>,
         limit: usize,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         let end = self.mark.get().plus(1);
         let cursor = match cursor {
             Some(cursor) => cursor.before(end),
@@ -33,10 +34,7 @@ impl Admin {
         Ok(json!({"deliveries": entries, "next_cursor": next.map(|next| next.to_string())}))
     }
 
-    pub(super) async fn delivery_entries(
-        &self,
-        seq: Seq,
-    ) -> Result<Vec<DeliveryEntry>, AdminError> {
+    pub(super) async fn delivery_entries(&self, seq: Seq) -> Result<Vec<DeliveryEntry>, ApiError> {
         let mut all = Vec::new();
         let mut next = Some(RowCursor::of_hook(seq));
         while let Some(cursor) = next {
@@ -52,7 +50,7 @@ impl Admin {
         filter: DeliveryFilter,
         cursor: RowCursor,
         limit: usize,
-    ) -> Result<DeliveryPage, AdminError> {
+    ) -> Result<DeliveryPage, ApiError> {
         let store = &self.store;
         let listing = DeliveryListing {
             filter,

@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::dispatch::dlq::{DeadCursor, DeadEntry, DeadFilter, DeadRow, dead_with_rows};
 use crate::dispatch::{
     DispatchError, EvictRule, ReplayChunk, ReplayScope, ReplayStep, describe_sink,
@@ -42,7 +43,7 @@ impl Admin {
         filter: &DeadFilter,
         after: Option<DeadCursor>,
         limit: usize,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.must_dispatch()?;
         let store = &self.store;
         let sources = self.sources.table().now();
@@ -66,7 +67,7 @@ impl Admin {
     ///
     /// # Errors
     /// `role_not_enabled`. After `dispatch_unavailable` or a store error, repeat the call to replay the rest.
-    pub async fn replay(&self, step: ReplayStep) -> Result<Value, AdminError> {
+    pub async fn replay(&self, step: ReplayStep) -> Result<Value, ApiError> {
         self.replay_matching(step, None).await
     }
 
@@ -78,7 +79,7 @@ impl Admin {
         &self,
         step: ReplayStep,
         hook_id: Option<HookId>,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.replay_to(step, hook_id, None).await
     }
 
@@ -91,7 +92,7 @@ impl Admin {
         step: ReplayStep,
         hook_id: Option<HookId>,
         sink_id: Option<&str>,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.replay_as(step, hook_id, sink_id, None, true).await
     }
 
@@ -104,7 +105,7 @@ impl Admin {
         sink_id: Option<&str>,
         to: Option<&str>,
         is_by_hand: bool,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.must_dispatch()?;
         if let Some(to) = to {
             self.check_target_sink(&step.filter, to)?;
@@ -139,7 +140,7 @@ impl Admin {
     }
 
     /// Fails unless the filter selects an enabled source that has an enabled, durable sink named `to`.
-    fn check_target_sink(&self, filter: &DeadFilter, to: &str) -> Result<(), AdminError> {
+    fn check_target_sink(&self, filter: &DeadFilter, to: &str) -> Result<(), ApiError> {
         let set = self.sources()?;
         let (source_id, _) = filter.source_and_class();
         let source = source_id.and_then(|id| set.sources.get(id));
@@ -153,7 +154,7 @@ impl Admin {
                 }
             }
         }
-        Err(AdminError::InvalidFilter("to_sink"))
+        Err(ApiError::invalid("to_sink"))
     }
 
     /// Has Dispatch replay one chunk, with the request that fits the selection.
@@ -186,7 +187,7 @@ impl Admin {
         filter: &DeadFilter,
         cursor: Option<DeadCursor>,
         limit: u64,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.must_dispatch()?;
 
         let evictor = Evictor {

@@ -7,7 +7,8 @@ use serde_json::json;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Admin, AdminError, ReplayRequestError, SinkError};
+use super::{Admin, ReplayRequestError, SinkError};
+use crate::api::ApiError;
 use crate::dispatch::{Pauses, ReplayStep, RetryStep, SinkSelection};
 use crate::edge::recheck::{Arrival, verified_again};
 use crate::model::cf::Cf;
@@ -63,7 +64,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub fn unfinished(&self) -> Result<i64, AdminError> {
+    pub fn unfinished(&self) -> Result<i64, ApiError> {
         // `Pending` includes the rows that wait in lanes.
         let counts = self.counters_together([Field::Pending, Field::Scheduled, Field::Inflight])?;
         Ok(counts.iter().sum())
@@ -71,7 +72,7 @@ impl Admin {
 
     /// # Errors
     /// The store cannot be read.
-    pub async fn remaining(&self) -> Result<Remaining, AdminError> {
+    pub async fn remaining(&self) -> Result<Remaining, ApiError> {
         // The quarantine is read first, because a running job moves its hooks to the queue.
         let summaries = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX);
         let page = self.store.scan(scan(Cf::Quarantine, summaries, MAX_QUARANTINED)).await?;
@@ -90,7 +91,7 @@ impl Admin {
         if is_all {
             self.resume_all_sinks().await?;
         } else {
-            let pauses = Pauses::read(&self.store).await.map_err(AdminError::from)?;
+            let pauses = Pauses::read(&self.store).await.map_err(ApiError::from)?;
             if pauses.sources().next().is_some() {
                 return Err(SinkError::Paused);
             }
@@ -99,7 +100,7 @@ impl Admin {
     }
 
     pub(crate) async fn resume_all_sinks(&self) -> Result<(), SinkError> {
-        let pauses = Pauses::read(&self.store).await.map_err(AdminError::from)?;
+        let pauses = Pauses::read(&self.store).await.map_err(ApiError::from)?;
         for source_id in pauses.sources() {
             self.set_paused(all_sinks(source_id), false).await?;
         }
@@ -120,7 +121,7 @@ impl Admin {
         repair_dead_letters(&self.store, archive).await;
         let mut step = is_all.then(ReplayStep::default);
         while let Some(current) = step {
-            let next = dispatch.replay(current.clone()).await.map_err(AdminError::from)?.next;
+            let next = dispatch.replay(current.clone()).await.map_err(ApiError::from)?.next;
             step = next.map(|cursor| ReplayStep { cursor: Some(cursor), ..current });
         }
 
@@ -128,7 +129,7 @@ impl Admin {
             let mut step =
                 Some(RetryStep { sinks: all_sinks(&source.id), hook: None, cursor: None });
             while let Some(current) = step {
-                let next = dispatch.retry(current.clone()).await.map_err(AdminError::from)?.next;
+                let next = dispatch.retry(current.clone()).await.map_err(ApiError::from)?.next;
                 step = next.map(|cursor| RetryStep { cursor: Some(cursor), ..current });
             }
         }

@@ -4,7 +4,8 @@
 
 use std::fmt::Write;
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
 use crate::ports::{Direction, Scan};
@@ -35,7 +36,7 @@ pub struct Dump {
 
 impl Admin {
     /// Returns the next page of one column family, or the last line once every family has been read.
-    pub async fn dump(&self, mut cursor: DumpCursor) -> Result<Dump, AdminError> {
+    pub async fn dump(&self, mut cursor: DumpCursor) -> Result<Dump, ApiError> {
         let Some(cf) = Cf::ALL.get(cursor.family).copied() else {
             return Ok(Dump { lines: self.last_line(cursor.rows)?, next: None });
         };
@@ -65,7 +66,7 @@ impl Admin {
         Ok(Dump { lines, next: Some(cursor) })
     }
 
-    fn last_line(&self, rows: u64) -> Result<String, AdminError> {
+    fn last_line(&self, rows: u64) -> Result<String, ApiError> {
         let mark = self.mark.get();
         let next_seq = self.next_seq()?;
         Ok(format!(

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::erase::Erasing;
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
@@ -22,7 +23,7 @@ pub enum EraseError {
     #[error("tenant_has_configured_sources")]
     ConfiguredSources(Vec<String>),
     #[error(transparent)]
-    Admin(#[from] AdminError),
+    Admin(#[from] ApiError),
 }
 
 impl Admin {
@@ -33,7 +34,7 @@ impl Admin {
     pub async fn erase_tenant(&self, tenant: &str) -> Result<bool, EraseError> {
         self.check_erase(tenant)?;
         let caller = self.audit.caller().clone();
-        Ok(self.erases.begin(tenant, caller).await.map_err(AdminError::from)?)
+        Ok(self.erases.begin(tenant, caller).await.map_err(ApiError::from)?)
     }
 
     /// Fails if [`Self::erase_tenant`] would reject the tenant now.
@@ -45,7 +46,7 @@ impl Admin {
             return Err(EraseError::DefaultTenant);
         }
 
-        let erasing = self.erases.erasing(tenant).map_err(AdminError::from)?;
+        let erasing = self.erases.erasing(tenant).map_err(ApiError::from)?;
         if erasing.is_none() {
             self.check_new_erase(tenant)?;
         }
@@ -70,7 +71,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store or the tombstone cannot be read.
-    pub fn erase_status(&self, tenant: &str) -> Result<Option<Value>, AdminError> {
+    pub fn erase_status(&self, tenant: &str) -> Result<Option<Value>, ApiError> {
         if let Some(Erasing { progress, error, .. }) = self.erases.erasing(tenant)? {
             return Ok(Some(json!({
                 "tenant": tenant,
@@ -84,8 +85,8 @@ impl Admin {
 
         let key = EraseKey::Tombstone(tenant).encode();
         let Some(value) = self.store.get(Cf::Default, &key)? else { return Ok(None) };
-        let at_ms = read_u64(&value).ok_or_else(|| AdminError::CorruptValue {
-            family: Cf::Default.name(),
+        let at_ms = read_u64(&value).ok_or_else(|| ApiError::CorruptValue {
+            family: Cf::Default.name().to_owned(),
             key: hex(&key),
             reason: "not a tombstone; erase the tenant again to replace it".to_owned(),
         })?;

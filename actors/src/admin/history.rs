@@ -4,7 +4,8 @@ mod names;
 
 use serde_json::Value;
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::history::read::{HistoryView, QueuedRows};
 use crate::history::{
     Coverage, HistoryCursor, HistoryEntry, HistoryPage, HistoryQuery, SearchScope, Unreadable,
@@ -30,7 +31,7 @@ impl Admin {
         query: HistoryQuery,
         cursor: Option<HistoryCursor>,
         limit: usize,
-    ) -> Result<HistoryPage, AdminError> {
+    ) -> Result<HistoryPage, ApiError> {
         let oldest_ms = *self.history_oldest_ms.borrow();
         let owned_query = query.clone();
         let read = self.read_history(move |view, store| {
@@ -92,7 +93,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn why_missing(&self, id: HookId) -> Result<Option<String>, AdminError> {
+    pub async fn why_missing(&self, id: HookId) -> Result<Option<String>, ApiError> {
         let coverage = self.health.coverage();
         let at_ms = id.at_ms();
 
@@ -112,14 +113,14 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn history_of(&self, id: HookId) -> Result<Option<HistoryEntry>, AdminError> {
+    pub async fn history_of(&self, id: HookId) -> Result<Option<HistoryEntry>, ApiError> {
         Ok(self.history_of_all(vec![id]).await?.pop().flatten())
     }
 
     pub(crate) async fn history_of_all(
         &self,
         ids: Vec<HookId>,
-    ) -> Result<Vec<Option<HistoryEntry>>, AdminError> {
+    ) -> Result<Vec<Option<HistoryEntry>>, ApiError> {
         if !self.keeps_history() {
             return Ok(ids.iter().map(|_| None).collect());
         }
@@ -131,7 +132,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn history_values(&self) -> Result<Value, AdminError> {
+    pub async fn history_values(&self) -> Result<Value, ApiError> {
         self.read_history(|view, store| view.values(store)).await
     }
 
@@ -139,7 +140,7 @@ impl Admin {
     pub(super) async fn read_history<T: Send + 'static>(
         &self,
         read: impl FnOnce(&HistoryView, &dyn Moment) -> Result<T, KvError> + Send + 'static,
-    ) -> Result<T, AdminError> {
+    ) -> Result<T, ApiError> {
         let store = &self.store;
         let mark = self.mark.get();
         let sources = self.sources.table().now();

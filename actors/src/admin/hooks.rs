@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
 use crate::model::envelope::Envelope;
@@ -41,7 +42,7 @@ impl Admin {
     ///
     /// # Errors
     /// A value that does not decode is `corrupt_value`, never a shorter list.
-    pub async fn hooks(&self, after: Seq, limit: usize) -> Result<Value, AdminError> {
+    pub async fn hooks(&self, after: Seq, limit: usize) -> Result<Value, ApiError> {
         let synced = self.mark.get();
         let scan = Scan {
             cf: Cf::Hooks,
@@ -61,9 +62,9 @@ impl Admin {
     }
 }
 
-fn summary_of_row(sources: &SourceSet, key: &[u8], value: Vec<u8>) -> Result<Value, AdminError> {
-    let corrupt = |reason: String| AdminError::CorruptValue {
-        family: Cf::Hooks.name(),
+fn summary_of_row(sources: &SourceSet, key: &[u8], value: Vec<u8>) -> Result<Value, ApiError> {
+    let corrupt = |reason: String| ApiError::CorruptValue {
+        family: Cf::Hooks.name().to_owned(),
         key: hex(key),
         reason,
     };

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use async_trait::async_trait;
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::archive::FoundHook;
 use crate::history::queued::QueuedPage;
 use crate::history::{HistoryEntry, HistoryQuery};
@@ -47,7 +48,11 @@ impl HookSearch for Admin {
 
     async fn exceeds_deliveries(&self, hook: &FoundHook, known: usize) -> Result<bool, String> {
         self.has_more_deliveries(hook, known).await.map_err(|error| {
-            if let AdminError::StoreUnavailable(cause) = error { cause } else { error.to_string() }
+            if let ApiError::StoreUnavailable { message: cause } = error {
+                cause
+            } else {
+                error.to_string()
+            }
         })
     }
 

@@ -12,7 +12,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 pub use self::follow::FollowedPage;
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::archive::ArchiveError;
 use crate::history::read::QueuedRows;
 use crate::history::{
@@ -45,7 +46,7 @@ impl Admin {
         filter: Option<HookFilter>,
         cursor: Option<PayloadCursor>,
         limit: usize,
-    ) -> Result<PayloadPage, AdminError> {
+    ) -> Result<PayloadPage, ApiError> {
         let sources = self.loaded_sources()?;
         let now_ms = self.clock.now_ms();
 
@@ -69,7 +70,7 @@ impl Admin {
             now_ms,
         )
         .await?;
-        let mut scan = scan.ok_or(AdminError::InvalidFilter("cursor"))?;
+        let mut scan = scan.ok_or(ApiError::invalid("cursor"))?;
 
         let mut checker =
             HitChecker { query: &query, sources: &sources, history_since_ms, queued: None };
@@ -94,10 +95,10 @@ impl Admin {
     }
 
     /// A scan must wait for the sources, because only its source knows a hook's event type and its credential headers.
-    fn loaded_sources(&self) -> Result<Arc<SourceSet>, AdminError> {
+    fn loaded_sources(&self) -> Result<Arc<SourceSet>, ApiError> {
         let sources = self.sources.table().now();
         if sources.is_loading {
-            return Err(AdminError::StoreUnavailable("the sources are still loading".to_owned()));
+            return Err(ApiError::store_unavailable("the sources are still loading"));
         }
         Ok(sources)
     }
@@ -108,7 +109,7 @@ impl Admin {
         &self,
         query: &HistoryQuery,
         mut page: PayloadPage,
-    ) -> Result<PayloadPage, AdminError> {
+    ) -> Result<PayloadPage, ApiError> {
         // A search for one id is complete once it has found that hook.
         if page.hooks.iter().any(|(entry, _)| query.names(entry.id)) {
             return Ok(PayloadPage { next_cursor: None, ..page });
@@ -147,7 +148,7 @@ impl Admin {
     ) -> Vec<Option<HistoryEntry>> {
         let why = match self.history_of_all(hits.iter().map(PayloadHit::id).collect()).await {
             Ok(entries) => return entries,
-            Err(AdminError::StoreUnavailable(why)) => why,
+            Err(ApiError::StoreUnavailable { message: why }) => why,
             Err(error) => error.to_string(),
         };
 
@@ -322,8 +323,8 @@ impl PageBuilder {
     }
 
     /// Returns as many hits as would fill the page if they all matched, or fewer if the scan is over.
-    async fn next_hits(&mut self, scan: &mut PayloadScan) -> Result<Vec<PayloadHit>, AdminError> {
-        let failed = |error: ArchiveError| AdminError::StoreUnavailable(error.to_string());
+    async fn next_hits(&mut self, scan: &mut PayloadScan) -> Result<Vec<PayloadHit>, ApiError> {
+        let failed = |error: ArchiveError| ApiError::store_unavailable(error);
         let mut hits = Vec::new();
         let mut hooks = self.hooks.len();
         let mut bytes = self.bytes;

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::archive::{Fetched, HookLocation, LocalSearch};
 use crate::dispatch::{
     DispatchError, PurgeCursor, PurgeStep, Purgeable, Purged, SelectedHook, SinkSelection,
@@ -17,7 +18,7 @@ const CALL_ROWS: u64 = 10_000;
 /// Chunks after which a call responds, if most of the rows that it scans are kept.
 const CALL_CHUNKS: usize = 64;
 
-impl From<DispatchError> for AdminError {
+impl From<DispatchError> for ApiError {
     fn from(error: DispatchError) -> Self {
         match error {
             DispatchError::NotRunning => Self::DispatchUnavailable,
@@ -39,7 +40,7 @@ impl Admin {
         tenant_id: &str,
         states: &BTreeSet<Purgeable>,
         cursor: Option<PurgeCursor>,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.purge_sinks(tenant_id, states, None, cursor).await
     }
 
@@ -50,7 +51,7 @@ impl Admin {
         states: &BTreeSet<Purgeable>,
         sinks: Option<SinkSelection>,
         cursor: Option<PurgeCursor>,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.purge_selected(tenant_id, states, sinks, None, cursor).await
     }
 
@@ -62,18 +63,16 @@ impl Admin {
         sinks: Option<SinkSelection>,
         hook_id: Option<HookId>,
         mut cursor: Option<PurgeCursor>,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.must_dispatch()?;
         let tenant = self.tenant(tenant_id)?;
-        let first_state = *states.first().ok_or(AdminError::InvalidFilter("state"))?;
+        let first_state = *states.first().ok_or(ApiError::invalid("state"))?;
         if cursor.as_ref().is_some_and(|cursor| !states.contains(&cursor.state())) {
-            return Err(AdminError::InvalidFilter("cursor"));
+            return Err(ApiError::invalid("cursor"));
         }
         // A purge deletes only rows up to the synced mark, so it would delete nothing until the Writer has restored that.
         if self.mark.get() < Seq::FIRST {
-            return Err(AdminError::StoreUnavailable(
-                "the synced mark has not been restored yet".to_owned(),
-            ));
+            return Err(ApiError::store_unavailable("the synced mark has not been restored yet"));
         }
 
         let is_first_call = cursor.is_none();
@@ -119,7 +118,7 @@ impl Admin {
     }
 
     /// Finds the seqs of a hook. A lookup by id finds only the original, so those of replayed copies come from history.
-    async fn select_hook(&self, id: HookId) -> Result<SelectedHook, AdminError> {
+    async fn select_hook(&self, id: HookId) -> Result<SelectedHook, ApiError> {
         let deliveries = self.history_of(id).await?.into_iter().flat_map(|entry| entry.deliveries);
         let mut seqs: BTreeSet<Seq> = deliveries.map(|delivery| Seq(delivery.seq)).collect();
 
@@ -128,7 +127,7 @@ impl Admin {
                 seqs.extend(hook.seq);
             }
             Err(error) if seqs.is_empty() => {
-                return Err(AdminError::StoreUnavailable(error.to_string()));
+                return Err(ApiError::store_unavailable(error));
             }
             Ok(_) | Err(_) => {}
         }

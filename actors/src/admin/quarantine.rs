@@ -5,7 +5,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::history::HistoryQuery;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
@@ -66,7 +67,7 @@ impl Admin {
     ///
     /// # Errors
     /// `role_not_enabled`; or the store cannot be read.
-    pub async fn quarantine(&self, limit: usize) -> Result<Value, AdminError> {
+    pub async fn quarantine(&self, limit: usize) -> Result<Value, ApiError> {
         self.quarantine_matching(&HeldFilter::default(), limit).await
     }
 
@@ -78,7 +79,7 @@ impl Admin {
         &self,
         filter: &HeldFilter,
         limit: usize,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         Ok(json!(self.list_quarantine(filter, limit).await?))
     }
 
@@ -86,7 +87,7 @@ impl Admin {
         &self,
         filter: &HeldFilter,
         limit: usize,
-    ) -> Result<QuarantineList, AdminError> {
+    ) -> Result<QuarantineList, ApiError> {
         self.must_be_edge()?;
 
         // One entry above the limit shows that there are more.
@@ -127,7 +128,7 @@ impl Admin {
         key: Option<String>,
         limit: usize,
         may_read_headers: bool,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         let rows = if key.is_some() { MAX_SEARCHED + 1 } else { limit };
         let listed = self.list_quarantine(filter, rows).await?;
         let sources = self.sources.table().now();
@@ -151,7 +152,7 @@ impl Admin {
         &self,
         filter: &HeldFilter,
         limit: usize,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.must_be_edge()?;
         let gone = self.quarantine.purge(filter, limit).await?;
 
@@ -187,7 +188,7 @@ impl Admin {
         &self,
         filter: &HeldFilter,
         limit: usize,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.must_be_edge()?;
 
         let mut range = range_of(filter);

@@ -2,22 +2,23 @@
 
 use serde_json::{Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::model::cf::Cf;
 use crate::model::counters::Field;
 use crate::model::ids::Seq;
 use crate::model::keys::{META_NEXT_SEQ, read_u64};
 use crate::ports::{KvError, StoreStats};
 
-impl From<KvError> for AdminError {
+impl From<KvError> for ApiError {
     fn from(error: KvError) -> Self {
-        Self::StoreUnavailable(error.to_string())
+        Self::store_unavailable(error)
     }
 }
 
 impl Admin {
     /// One of the node's counters: O(1), never a scan. [`Field::Pending`] includes the lane members.
-    pub fn counter(&self, field: Field) -> Result<i64, AdminError> {
+    pub fn counter(&self, field: Field) -> Result<i64, ApiError> {
         self.counters_together([field]).map(|[count]| count)
     }
 
@@ -25,7 +26,7 @@ impl Admin {
     pub fn counters_together<const N: usize>(
         &self,
         fields: [Field; N],
-    ) -> Result<[i64; N], AdminError> {
+    ) -> Result<[i64; N], ApiError> {
         let mut counts = self.store.node_counters()?;
         counts[Field::Pending.index()] =
             counts[Field::Pending.index()].saturating_add(counts[Field::LaneMembers.index()]);
@@ -39,12 +40,12 @@ impl Admin {
         done.unwrap_or_else(|| read(self))
     }
 
-    pub fn next_seq(&self) -> Result<Seq, AdminError> {
+    pub fn next_seq(&self) -> Result<Seq, ApiError> {
         let stored = self.store.get(Cf::Default, META_NEXT_SEQ)?;
         Ok(Seq(stored.as_deref().and_then(read_u64).unwrap_or(Seq::FIRST.0)))
     }
 
-    pub async fn store_stats(&self) -> Result<StoreStats, AdminError> {
+    pub async fn store_stats(&self) -> Result<StoreStats, ApiError> {
         Ok(self.store.stats().await?)
     }
 

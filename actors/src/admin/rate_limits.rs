@@ -2,15 +2,16 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::edge::{LimitSource, MAX_OVERRIDES, SetError};
 use crate::model::rate_limit::{RateLimit, TenantLimit};
 
-impl From<SetError> for AdminError {
+impl From<SetError> for ApiError {
     fn from(error: SetError) -> Self {
         match error {
             SetError::Store(error) => error.into(),
-            SetError::TooMany => Self::TooManyRateLimits(MAX_OVERRIDES),
+            SetError::TooMany => Self::TooManyRateLimits { max: MAX_OVERRIDES },
         }
     }
 }
@@ -20,7 +21,7 @@ impl Admin {
     ///
     /// # Errors
     /// `role_not_enabled`.
-    pub fn rate_limits(&self) -> Result<Value, AdminError> {
+    pub fn rate_limits(&self) -> Result<Value, ApiError> {
         self.must_be_edge()?;
         let limits = &self.limits;
         let tenants = limits.named().into_iter().map(|tenant| self.describe_limit(&tenant));
@@ -32,7 +33,7 @@ impl Admin {
     ///
     /// # Errors
     /// `role_not_enabled`.
-    pub fn rate_limit(&self, tenant: &str) -> Result<Value, AdminError> {
+    pub fn rate_limit(&self, tenant: &str) -> Result<Value, ApiError> {
         self.must_be_edge()?;
         Ok(self.describe_limit(tenant))
     }
@@ -46,17 +47,17 @@ impl Admin {
         &self,
         tenant: &str,
         limit: TenantLimit,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         self.must_be_edge()?;
         let limits = &self.limits;
 
         if limit.is_none() {
             let message =
                 "must have rate and burst, bytes_rate and bytes_burst, or overload_share_percent";
-            return Err(AdminError::InvalidRateLimit(message.to_owned()));
+            return Err(ApiError::InvalidRateLimit { message: message.to_owned() });
         }
         let checked = limit.limits(limits.max_body_bytes());
-        checked.map_err(|error| AdminError::InvalidRateLimit(error.to_string()))?;
+        checked.map_err(|error| ApiError::InvalidRateLimit { message: error.to_string() })?;
 
         limits.set(tenant, Some(limit)).await?;
         Ok(self.describe_limit(tenant))
@@ -66,10 +67,10 @@ impl Admin {
     ///
     /// # Errors
     /// `role_not_enabled`, `rate_limit_not_found`, or a store error.
-    pub async fn delete_rate_limit(&self, tenant: &str) -> Result<(), AdminError> {
+    pub async fn delete_rate_limit(&self, tenant: &str) -> Result<(), ApiError> {
         self.must_be_edge()?;
         let had_one = self.limits.set(tenant, None).await?;
-        if had_one { Ok(()) } else { Err(AdminError::RateLimitNotFound) }
+        if had_one { Ok(()) } else { Err(ApiError::RateLimitNotFound) }
     }
 
     fn describe_limit(&self, tenant: &str) -> Value {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::edge::PenSize;
 use crate::model::cf::Cf;
 use crate::model::counters;
@@ -22,7 +23,7 @@ impl Admin {
     ///
     /// # Errors
     /// `store_unavailable`. A repair may still have been applied; count again to find out.
-    pub async fn recount(&self, repair: bool) -> Result<Value, AdminError> {
+    pub async fn recount(&self, repair: bool) -> Result<Value, ApiError> {
         let report = self.recount.recount(repair).await?;
 
         let mut names = BTreeMap::new();
@@ -39,7 +40,7 @@ impl Admin {
     }
 
     /// Recounts the quarantine and corrects its size. Returns the old and new sizes, or null without the role `edge`.
-    async fn recount_quarantine(&self) -> Result<Value, AdminError> {
+    async fn recount_quarantine(&self) -> Result<Value, ApiError> {
         if !self.settings.roles.edge {
             return Ok(Value::Null);
         }

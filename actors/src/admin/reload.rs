@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::dispatch::{SinkChoice, SinkRef};
 use crate::edge::RateLimitsConfig;
 use crate::edge::source_store::SourceStoreMsg;
@@ -24,7 +25,7 @@ impl Admin {
         &self,
         source_id: &str,
         change: &SinkChange<'_>,
-    ) -> Result<Vec<SinkEffect>, AdminError> {
+    ) -> Result<Vec<SinkEffect>, ApiError> {
         let mut effects = change.possible_effects();
         if effects.iter().any(|effect| effect.is_ambiguous) {
             // Any tenant may have rows: the source may be shared, or may have had another owner.

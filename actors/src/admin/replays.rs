@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::{SinkChoice, SinkRef};
 use crate::history::{CoveredNodes, SearchScope, Unreadable};
@@ -27,7 +28,7 @@ use crate::sources::Found;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayRequestError {
     #[error(transparent)]
-    Admin(#[from] AdminError),
+    Admin(#[from] ApiError),
     #[error(transparent)]
     Invalid(#[from] InvalidField),
     #[error(transparent)]
@@ -57,9 +58,9 @@ impl Admin {
             let times = draft.filter.from.unwrap_or(0)..=draft.filter.to.unwrap_or(u64::MAX);
             let coverage = self.health.coverage();
             let gaps = coverage.gaps(SearchScope::Archive, times.clone()).await;
-            missing = gaps.map_err(AdminError::from)?;
+            missing = gaps.map_err(ApiError::from)?;
             let nodes = coverage.of_fleet(SearchScope::Archive, times, &mut missing).await;
-            fleet = nodes.map_err(AdminError::from)?;
+            fleet = nodes.map_err(ApiError::from)?;
         }
 
         let Created { job, is_new } = self.replays.create_like(draft).await?;

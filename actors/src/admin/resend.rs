@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 use super::replays::{ReplayResult, excluded};
-use super::{Admin, AdminError, ReplayRequestError};
+use super::{Admin, ReplayRequestError};
+use crate::api::ApiError;
 use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::Pauses;
 use crate::history::SearchScope;
@@ -47,16 +48,16 @@ impl Admin {
         let draft = ReplayJob { created_at_ms, ..self.parse_job_request(request)? };
         self.replays.check_room(&draft)?;
 
-        let pauses = Pauses::read(&self.store).await.map_err(AdminError::from)?;
+        let pauses = Pauses::read(&self.store).await.map_err(ApiError::from)?;
         let sources = self.sources.table().now();
         let Self { store, archive, .. } = self;
         let node = PlanInputs { search: self, store, archive, sources: &sources };
         let plan = plan_resend(node, &draft, pauses).await;
-        let plan = plan.map_err(AdminError::StoreUnavailable)?;
+        let plan = plan.map_err(ApiError::store_unavailable)?;
 
         let times = draft.filter.from.unwrap_or(0)..=draft.filter.to.unwrap_or(u64::MAX);
         let coverage = self.health.coverage();
         let fleet = coverage.of_fleet(SearchScope::Unfinished, times, &mut Vec::new()).await;
-        Ok(ResendPlan { fleet: fleet.map_err(AdminError::from)?, ..plan })
+        Ok(ResendPlan { fleet: fleet.map_err(ApiError::from)?, ..plan })
     }
 }

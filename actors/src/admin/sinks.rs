@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::info;
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 pub use crate::dispatch::inspect::backlog::Backlog;
 use crate::dispatch::{Pauses, RecentSummary, RetryChunk, RetryStep, SinkRef, SinkSelection};
 use crate::health::{Probe, SinkFacts};
@@ -26,7 +27,7 @@ pub enum SinkError {
     #[error("sink_paused")]
     Paused,
     #[error(transparent)]
-    Admin(#[from] AdminError),
+    Admin(#[from] ApiError),
 }
 
 /// An element of `GET /v1/sinks`. A count is `None` if it is unknown.
@@ -100,7 +101,7 @@ fn selected_sinks<'a>(
         Found::Source(source) => source,
         Found::Unknown => return Err(SinkError::SourceNotFound),
         Found::Unreadable => {
-            return Err(AdminError::StoreUnavailable("the source cannot be read".to_owned()).into());
+            return Err(ApiError::store_unavailable("the source cannot be read").into());
         }
     };
     let sinks: Vec<_> = SinkRef::all(source).filter(|sink| sink.matches(&only.sink_id)).collect();
@@ -115,7 +116,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn sink_report(&self) -> Result<SinkReport, AdminError> {
+    pub async fn sink_report(&self) -> Result<SinkReport, ApiError> {
         self.report_sinks(true).await
     }
 
@@ -123,11 +124,11 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn sink_states(&self) -> Result<Vec<SinkStatus>, AdminError> {
+    pub async fn sink_states(&self) -> Result<Vec<SinkStatus>, ApiError> {
         Ok(self.report_sinks(false).await?.sinks)
     }
 
-    async fn report_sinks(&self, with_backlogs: bool) -> Result<SinkReport, AdminError> {
+    async fn report_sinks(&self, with_backlogs: bool) -> Result<SinkReport, ApiError> {
         let set = self.sources()?;
         let pauses = Pauses::read(&self.store).await?;
         let facts = SinkFacts::read(&self.health, with_backlogs).await;
@@ -149,7 +150,7 @@ impl Admin {
         }
 
         // Without the pauses, every state could be wrong.
-        Pauses::read(&self.store).await.map_err(AdminError::from)?;
+        Pauses::read(&self.store).await.map_err(ApiError::from)?;
         let health = self.check(Probe::Skip).await;
 
         let report = &health.sinks;
@@ -175,7 +176,7 @@ impl Admin {
         self.must_dispatch()?;
         let store = &self.store;
         let set = self.sources()?;
-        let before = Pauses::read(store).await.map_err(AdminError::from)?;
+        let before = Pauses::read(store).await.map_err(ApiError::from)?;
 
         // Ending all pauses of a source skips the lookup, because the source may no longer exist.
         let is_whole_source = only.sink_id.is_empty();
@@ -190,13 +191,13 @@ impl Admin {
         }
 
         let generation = store.state().generation;
-        self.dispatch.set_paused(sinks, is_paused).await.map_err(AdminError::from)?;
+        self.dispatch.set_paused(sinks, is_paused).await.map_err(ApiError::from)?;
         self.sync_since(generation).await?;
         let source = &only.source_id;
         let sink_id = if is_whole_source { None } else { Some(&only.sink_id) };
         info!(%source, sink_id, "deliveries {} by an operator", if is_paused { "paused" } else { "resumed" });
 
-        let after = Pauses::read(store).await.map_err(AdminError::from)?;
+        let after = Pauses::read(store).await.map_err(ApiError::from)?;
         let all = set.sources.get(source).into_iter().flat_map(|source| SinkRef::all(source));
         let paused = all.filter(|sink| after.paused_at(*sink).is_some()).map(|sink| sink.id());
         Ok(json!({"source_id": source, "paused": paused.collect::<Vec<_>>()}))
@@ -210,14 +211,14 @@ impl Admin {
     pub async fn retry(&self, mut step: RetryStep) -> Result<Value, SinkError> {
         self.must_dispatch()?;
         let set = self.sources()?;
-        let pauses = Pauses::read(&self.store).await.map_err(AdminError::from)?;
+        let pauses = Pauses::read(&self.store).await.map_err(ApiError::from)?;
         if selected_sinks(&set, &step.sinks)?.iter().all(|sink| pauses.paused_at(*sink).is_some()) {
             return Err(SinkError::Paused);
         }
 
         let mut sum = RetryChunk::default();
         for _ in 0..CALL_CHUNKS {
-            let chunk = self.dispatch.retry(step.clone()).await.map_err(AdminError::from)?;
+            let chunk = self.dispatch.retry(step.clone()).await.map_err(ApiError::from)?;
             sum.breakers_closed += chunk.breakers_closed;
             sum.made_due += chunk.made_due;
             sum.paused += chunk.paused;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::dispatch::{SinkRef, rows_by_sink};
 use crate::edge::SourceStoreError;
 use crate::model::ids::TenantOrd;
@@ -69,7 +70,7 @@ impl Admin {
         &self,
         tenants: Vec<TenantOrd>,
         source_id: &str,
-    ) -> Result<SourceRows, AdminError> {
+    ) -> Result<SourceRows, ApiError> {
         let mut rows = SourceRows::default();
         for tenant in tenants {
             let [pending, inflight] = rows_by_sink(&self.store, tenant, source_id).await?;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::dispatch::PullStep;
 use crate::edge::{SourceChange, SourceStoreError};
 use crate::model::ids::{DEFAULT_TENANT, TenantOrd};
@@ -34,7 +35,7 @@ pub enum SourceError {
     #[error("redirects_deliveries")]
     Ambiguous(Vec<String>),
     #[error(transparent)]
-    Admin(#[from] AdminError),
+    Admin(#[from] ApiError),
 }
 
 impl Admin {
@@ -42,11 +43,11 @@ impl Admin {
     ///
     /// # Errors
     /// The stored sources have not been loaded yet.
-    pub fn sources(&self) -> Result<Arc<SourceSet>, AdminError> {
+    pub fn sources(&self) -> Result<Arc<SourceSet>, ApiError> {
         let set = self.sources.table().now();
         if set.is_loading {
             let why = "runtime sources have not been loaded yet";
-            return Err(AdminError::StoreUnavailable(why.to_owned()));
+            return Err(ApiError::store_unavailable(why));
         }
         Ok(set)
     }
@@ -95,7 +96,7 @@ impl Admin {
         &self,
         name: &SourceName,
         spec: &SourceSpec,
-    ) -> Result<Vec<SinkEffect>, AdminError> {
+    ) -> Result<Vec<SinkEffect>, ApiError> {
         let before = self.sources()?.stored.get(name).map(|old| SinkSummary::of_source(&old.spec));
         let before = before.unwrap_or_default();
         let after = SinkSummary::of_source(spec);
@@ -147,7 +148,7 @@ impl Admin {
             Deliveries::DeadLetter => {
                 self.must_dispatch()?;
                 if !self.dispatch.slot().is_running() {
-                    return Err(AdminError::DispatchUnavailable.into());
+                    return Err(ApiError::DispatchUnavailable.into());
                 }
             }
         }
@@ -187,7 +188,7 @@ impl Admin {
     }
 
     /// Makes a tenant's waiting rows of a source due now.
-    async fn make_rows_due(&self, tenant: TenantOrd, source_id: &str) -> Result<(), AdminError> {
+    async fn make_rows_due(&self, tenant: TenantOrd, source_id: &str) -> Result<(), ApiError> {
         let mut step = PullStep { tenant, source_id: source_id.to_owned(), from: None };
         loop {
             step.from = self.dispatch.pull(step.clone()).await?;
@@ -198,13 +199,13 @@ impl Admin {
     }
 
     /// The tenants whose queues can contain rows of a source: its owner, or for a shared source, every tenant with rows.
-    pub(super) async fn tenants_of(&self, name: &SourceName) -> Result<Vec<TenantOrd>, AdminError> {
+    pub(super) async fn tenants_of(&self, name: &SourceName) -> Result<Vec<TenantOrd>, ApiError> {
         if name.tenant == DEFAULT_TENANT {
             return self.tenants_with_rows().await;
         }
         match self.tenant(&name.tenant) {
             Ok(tenant) => Ok(vec![tenant]),
-            Err(AdminError::TenantNotFound(_)) => Ok(Vec::new()),
+            Err(ApiError::TenantNotFound { .. }) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
     }

@@ -3,8 +3,9 @@
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+use super::Admin;
 use super::VERSION;
-use super::{Admin, AdminError};
+use crate::api::ApiError;
 use crate::archive::Archive;
 use crate::model::counters::Field;
 use crate::model::failure::FailureClass;
@@ -134,9 +135,11 @@ impl Admin {
     ///
     /// # Errors
     /// `scrub_disabled` if `store.scrub_bytes_per_s` is 0.
-    pub fn begin_scrub(&self) -> Result<(), AdminError> {
+    pub fn begin_scrub(&self) -> Result<(), ApiError> {
         if self.settings.store.scrub_bytes_per_s == 0 {
-            return Err(AdminError::ScrubDisabled);
+            return Err(ApiError::ScrubDisabled {
+                message: "store.scrub_bytes_per_s is 0".to_owned(),
+            });
         }
         self.scrub.begin();
         Ok(())

@@ -7,7 +7,8 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value, json};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::model::cf::Cf;
 use crate::model::counters::{self, Field};
 use crate::model::ids::TenantOrd;
@@ -49,7 +50,7 @@ impl FromStr for TenantCursor {
 
 impl Admin {
     /// `GET /v1/queue`: the node's totals.
-    pub async fn queue(&self) -> Result<Value, AdminError> {
+    pub async fn queue(&self) -> Result<Value, ApiError> {
         // The next seq and the next ordinal only grow. Read last, they cover everything that the mark and the counters show.
         let synced = self.mark.get();
         let counters = self.counters(TenantOrd::NODE).await?;
@@ -75,7 +76,7 @@ impl Admin {
         &self,
         after: Option<TenantCursor>,
         limit: usize,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Value, ApiError> {
         let from = match after {
             Some(TenantCursor(last)) => TenantOrd(last.0.saturating_add(1)),
             None => TenantOrd::FIRST,
@@ -112,7 +113,7 @@ impl Admin {
     }
 
     /// `GET /v1/tenants/{tenant}/queue`: the counters of one tenant.
-    pub async fn tenant_queue(&self, tenant_id: &str) -> Result<Value, AdminError> {
+    pub async fn tenant_queue(&self, tenant_id: &str) -> Result<Value, ApiError> {
         let tenant = self.tenant(tenant_id)?;
         let counted = self.read_counters(tenant, tenant).await?;
         let fields = counted.get(&tenant).cloned().unwrap_or_default();
@@ -120,20 +121,20 @@ impl Admin {
     }
 
     /// The ordinal of a tenant.
-    pub(super) fn tenant(&self, id: &str) -> Result<TenantOrd, AdminError> {
+    pub(super) fn tenant(&self, id: &str) -> Result<TenantOrd, ApiError> {
         let stored = self.store.get(Cf::Tenants, &TenantNameKey(id).encode())?;
         let tenant = stored.as_deref().and_then(TenantNameKey::read_value);
-        tenant.ok_or_else(|| AdminError::TenantNotFound(id.to_owned()))
+        tenant.ok_or_else(|| ApiError::TenantNotFound { tenant_id: id.to_owned() })
     }
 
     /// Tenants with rows that are not finished, by the counters.
-    pub(super) async fn tenants_with_rows(&self) -> Result<Vec<TenantOrd>, AdminError> {
+    pub(super) async fn tenants_with_rows(&self) -> Result<Vec<TenantOrd>, ApiError> {
         Ok(self.tenants_with(&UNFINISHED).await?.into_iter().map(|(tenant, _)| tenant).collect())
     }
 
     /// The tenants with the most rows waiting for their first attempt, at most `count` of them, and how many each. Reads the
     /// counters of every tenant, unless the node has no such rows.
-    pub async fn most_pending(&self, count: usize) -> Result<Vec<(TenantOrd, usize)>, AdminError> {
+    pub async fn most_pending(&self, count: usize) -> Result<Vec<(TenantOrd, usize)>, ApiError> {
         if self.off_runtime(|admin| admin.counter(Field::Pending)).await? == 0 {
             return Ok(Vec::new());
         }
@@ -145,7 +146,7 @@ impl Admin {
 
     /// Every tenant for which one of these counters is not 0, with the first such value. A tenant's counters are read in
     /// one scan, because two reads could miss a row that moves from one counter to another.
-    async fn tenants_with(&self, fields: &[Field]) -> Result<Vec<(TenantOrd, i64)>, AdminError> {
+    async fn tenants_with(&self, fields: &[Field]) -> Result<Vec<(TenantOrd, i64)>, ApiError> {
         let end = u32::try_from(self.next_ordinal()?).unwrap_or(u32::MAX);
         let mut found = Vec::new();
         let mut first = TenantOrd::FIRST.0;
@@ -163,13 +164,13 @@ impl Admin {
     }
 
     /// The ordinal of the next new tenant; 0 if none is stored.
-    fn next_ordinal(&self) -> Result<u64, AdminError> {
+    fn next_ordinal(&self) -> Result<u64, ApiError> {
         let stored = self.store.get(Cf::Default, META_NEXT_ORD)?;
         Ok(stored.as_deref().and_then(read_tolerant).unwrap_or(0))
     }
 
     /// Every counter of one tenant, or of the node.
-    pub(super) async fn counters(&self, tenant: TenantOrd) -> Result<Value, AdminError> {
+    pub(super) async fn counters(&self, tenant: TenantOrd) -> Result<Value, ApiError> {
         let counted = self.read_counters(tenant, tenant).await?;
         Ok(Value::Object(counters_by_name(&counted.get(&tenant).cloned().unwrap_or_default())))
     }
@@ -180,7 +181,7 @@ impl Admin {
         &self,
         first: TenantOrd,
         last: TenantOrd,
-    ) -> Result<BTreeMap<TenantOrd, BTreeMap<Field, i64>>, AdminError> {
+    ) -> Result<BTreeMap<TenantOrd, BTreeMap<Field, i64>>, ApiError> {
         let scan = Scan {
             cf: Cf::Counters,
             range: CounterKey::of_tenant(first).start..CounterKey::of_tenant(last).end,

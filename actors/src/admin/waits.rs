@@ -6,7 +6,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use super::{Admin, AdminError};
+use super::Admin;
+use crate::api::ApiError;
 use crate::dispatch::Pauses;
 use crate::dispatch::hold::{Hold, Wait};
 use crate::dispatch::inspect::deliveries::DeliveryEntry;
@@ -52,7 +53,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn deliveries_of(&self, seq: Seq) -> Result<Value, AdminError> {
+    pub async fn deliveries_of(&self, seq: Seq) -> Result<Value, ApiError> {
         let mut explained = Vec::new();
         for mut entry in self.delivery_entries(seq).await? {
             let facts = match entry.pending.take() {
@@ -69,7 +70,7 @@ impl Admin {
         Ok(json!(explained))
     }
 
-    async fn wait_facts(&self, pending: PendingDelivery) -> Result<Option<WaitFacts>, AdminError> {
+    async fn wait_facts(&self, pending: PendingDelivery) -> Result<Option<WaitFacts>, ApiError> {
         let store = &self.store;
         let sources = self.sources.table().now();
         let stored =

@@ -6,7 +6,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::MissingSink;
-use crate::admin::{Admin, AdminError};
+use crate::admin::Admin;
+use crate::api::ApiError;
 use crate::dispatch::dlq::{DeadFilter, DeadIndexEntry, find};
 use crate::dispatch::inspect::backlog::is_dismissed;
 use crate::dispatch::{ReplayScope, ReplayStep};
@@ -45,7 +46,7 @@ impl RenamedSink {
         &self,
         admin: &Admin,
         missing: &[MissingSink],
-    ) -> Result<u64, AdminError> {
+    ) -> Result<u64, ApiError> {
         let scope = ReplayScope {
             sink_id: Some(self.old.clone()),
             to_sink: Some(self.new.clone()),

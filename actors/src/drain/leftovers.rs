@@ -7,7 +7,8 @@
 use tokio::time::Instant;
 
 use super::pauses::SinkPauses;
-use crate::admin::{Admin, AdminError, Remaining};
+use crate::admin::{Admin, Remaining};
+use crate::api::ApiError;
 use crate::dispatch::SinkRef;
 use crate::dispatch::inspect::backlog::{Backlogs, CountScope};
 use crate::intake::{awaits_replay, replay_end};
@@ -77,12 +78,12 @@ impl Leftovers {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn of(admin: &Admin) -> Result<Self, AdminError> {
+    pub async fn of(admin: &Admin) -> Result<Self, ApiError> {
         let pauses = SinkPauses::of_node(&admin.store).await?;
         Self::count(admin, &pauses).await
     }
 
-    pub(crate) async fn count(admin: &Admin, pauses: &SinkPauses) -> Result<Self, AdminError> {
+    pub(crate) async fn count(admin: &Admin, pauses: &SinkPauses) -> Result<Self, ApiError> {
         let store = &admin.store;
 
         // The jobs are read first, because they move hooks into the queue.

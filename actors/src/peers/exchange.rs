@@ -10,7 +10,8 @@ use tokio::time::{Instant, timeout};
 use tracing::error;
 
 use super::peer_list::RoundPlan;
-use crate::admin::{Admin, AdminError, Remaining};
+use crate::admin::{Admin, Remaining};
+use crate::api::ApiError;
 use crate::archive::sibling_prefixes;
 use crate::backup::{BackupHandle, BackupSetup};
 use crate::drain::Leftovers;
@@ -46,17 +47,17 @@ pub(super) fn shortened(mut text: String) -> String {
 /// Counts the work in this node's store.
 #[async_trait]
 pub(crate) trait StoreContents: Send + Sync {
-    async fn remaining(&self) -> Result<Remaining, AdminError>;
-    async fn leftovers(&self) -> Result<Leftovers, AdminError>;
+    async fn remaining(&self) -> Result<Remaining, ApiError>;
+    async fn leftovers(&self) -> Result<Leftovers, ApiError>;
 }
 
 #[async_trait]
 impl StoreContents for Admin {
-    async fn remaining(&self) -> Result<Remaining, AdminError> {
+    async fn remaining(&self) -> Result<Remaining, ApiError> {
         Self::remaining(self).await
     }
 
-    async fn leftovers(&self) -> Result<Leftovers, AdminError> {
+    async fn leftovers(&self) -> Result<Leftovers, ApiError> {
         Leftovers::of(self).await
     }
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::common::{Bench, EPOCH_MS, millis, secs};
-use ankusa_actors::admin::{Admin, AdminError, Dump, DumpCursor};
+use ankusa_actors::admin::{Admin, Dump, DumpCursor};
+use ankusa_actors::api::ApiError;
 use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{PurgeCursor, Purgeable};
 use ankusa_actors::model::batch::Batch;
@@ -97,7 +98,7 @@ async fn a_dump_of_a_closed_store_is_an_error_and_not_an_empty_one() {
     let node = bench.start().await;
     close_store(&bench, &node).await;
     let refused = admin(&node).dump(DumpCursor::default()).await.unwrap_err();
-    assert!(matches!(refused, AdminError::StoreUnavailable(_)));
+    assert!(matches!(refused, ApiError::StoreUnavailable { .. }));
     assert_eq!(refused.to_string(), "store_unavailable");
 }
 
@@ -183,8 +184,8 @@ async fn a_hook_that_cannot_be_read_is_named_and_never_left_out() {
     damage.put(Cf::Hooks, &HookKey(Seq(2)).encode(), b"rotten");
     node.addresses().store.apply(damage, Lane::Background).await.unwrap();
     let refused = admin(&node).hooks(Seq(0), 10).await.unwrap_err();
-    let AdminError::CorruptValue { family, key, reason } = refused else { panic!("{refused:?}") };
-    assert_eq!((family, key.as_str()), ("hooks", "0000000000000002"));
+    let ApiError::CorruptValue { family, key, reason } = refused else { panic!("{refused:?}") };
+    assert_eq!((family.as_str(), key.as_str()), ("hooks", "0000000000000002"));
     assert!(!reason.is_empty());
     let first = admin(&node).hooks(Seq(0), 1).await.unwrap();
     assert_eq!(seqs(&first), [1]);
@@ -321,9 +322,9 @@ async fn while_the_store_is_closed_what_it_would_say_is_null_and_the_rest_is_the
     let queue = status["queue"].as_object().unwrap();
     assert!(queue.len() == 11 && queue.values().all(Value::is_null), "{queue:?}");
     assert_eq!(admin.wal().await, json!({"instance": "test", "wal": {}}));
-    assert!(matches!(admin.counter(Field::Dead), Err(AdminError::StoreUnavailable(_))));
+    assert!(matches!(admin.counter(Field::Dead), Err(ApiError::StoreUnavailable { .. })));
     let listed = admin.hooks(Seq(0), 1).await;
-    assert!(matches!(listed, Err(AdminError::StoreUnavailable(_))), "no shorter list");
+    assert!(matches!(listed, Err(ApiError::StoreUnavailable { .. })), "no shorter list");
 }
 
 #[tokio::test(start_paused = true)]
@@ -441,7 +442,7 @@ async fn a_child_that_is_not_there_cannot_be_crashed() {
     let bench = Bench::default();
     let node = bench.start().await;
     let refused = admin(&node).crash("nobody").unwrap_err();
-    assert_eq!(refused, AdminError::NoSuchChild("nobody".to_owned()));
+    assert_eq!(refused, ApiError::NoSuchChild { child: "nobody".to_owned() });
 }
 
 #[tokio::test(start_paused = true)]
@@ -449,7 +450,7 @@ async fn dead_letters_of_a_node_that_does_not_dispatch_are_no_empty_list() {
     let bench = Bench::default();
     let node = bench.start().await;
     let refused = admin(&node).dlq(&DeadFilter::default(), None, 10).await.unwrap_err();
-    assert_eq!(refused, AdminError::RoleNotEnabled("dispatch"));
+    assert_eq!(refused, ApiError::role_not_enabled("dispatch"));
 }
 
 fn all_states() -> BTreeSet<Purgeable> {
@@ -495,7 +496,7 @@ async fn what_cannot_be_purged_is_refused_by_name() {
         let cursor = cursor.map(|cursor| cursor.parse().unwrap());
         admin(&node).purge(tenant, &states, cursor).await.unwrap_err()
     };
-    assert_eq!(purge("acme", all_states(), None).await, AdminError::RoleNotEnabled("dispatch"));
+    assert_eq!(purge("acme", all_states(), None).await, ApiError::role_not_enabled("dispatch"));
     assert!(node.stop(Duration::from_secs(60)).await);
     bench.settings.roles.dispatch = true;
     let node = bench.start().await;
@@ -503,17 +504,17 @@ async fn what_cannot_be_purged_is_refused_by_name() {
         let cursor = cursor.map(|cursor| cursor.parse().unwrap());
         admin(&node).purge(tenant, &states, cursor).await.unwrap_err()
     };
-    let nobody = AdminError::TenantNotFound("nobody".to_owned());
+    let nobody = ApiError::TenantNotFound { tenant_id: "nobody".to_owned() };
     assert_eq!(purge("nobody", all_states(), None).await, nobody);
     let none = BTreeSet::new();
-    assert_eq!(purge("acme", none, None).await, AdminError::InvalidFilter("state"));
+    assert_eq!(purge("acme", none, None).await, ApiError::invalid("state"));
     let dead = BTreeSet::from([Purgeable::Dead]);
     let other = Some("9.9.0.0.pending.44");
-    assert_eq!(purge("acme", dead.clone(), other).await, AdminError::InvalidFilter("cursor"));
+    assert_eq!(purge("acme", dead.clone(), other).await, ApiError::invalid("cursor"));
     node.addresses().dispatch.slot().get().unwrap().kill();
     millis(0).await;
     let killed = purge("acme", dead, None).await;
-    assert_eq!(killed, AdminError::DispatchUnavailable);
+    assert_eq!(killed, ApiError::DispatchUnavailable);
 }
 
 #[tokio::test(start_paused = true)]
@@ -531,8 +532,7 @@ async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
     }
     secs(10).await;
     node.addresses().store.reopen().await.unwrap();
-    let reopened =
-        AdminError::StoreUnavailable("the store was reopened during the request".to_owned());
+    let reopened = ApiError::store_unavailable("the store was reopened during the request");
     assert_eq!(replay.await, Err(reopened));
 }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{Bench, HTTP, millis, open_source, secs};
-use ankusa_actors::admin::{Admin, AdminError};
+use ankusa_actors::admin::Admin;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::edge::{Answer, LimitsHandle, RateLimitsConfig, RequestHead, Routing, Sender};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
@@ -380,8 +381,8 @@ async fn an_operator_sees_every_limit_and_where_it_is_from() {
         admin.rate_limit("acme").unwrap(),
         json!({"tenant": "acme", "rate": 0.5, "burst": 3, "source": "config"})
     );
-    assert_eq!(admin.delete_rate_limit("acme").await, Err(AdminError::RateLimitNotFound));
-    let invalid = |message: &str| Err(AdminError::InvalidRateLimit(message.to_owned()));
+    assert_eq!(admin.delete_rate_limit("acme").await, Err(ApiError::RateLimitNotFound));
+    let invalid = |message: &str| Err(ApiError::InvalidRateLimit { message: message.to_owned() });
     let table = [
         (
             json!({}),
@@ -413,8 +414,8 @@ async fn without_limits_and_without_the_role_there_is_nothing_to_see() {
     bench.settings.roles.edge = false;
     let node = bench.start().await;
     let shown = admin(&node);
-    assert_eq!(shown.rate_limits(), Err(AdminError::RoleNotEnabled("edge")));
-    assert_eq!(shown.quarantine(1).await, Err(AdminError::RoleNotEnabled("edge")));
+    assert_eq!(shown.rate_limits(), Err(ApiError::role_not_enabled("edge")));
+    assert_eq!(shown.quarantine(1).await, Err(ApiError::role_not_enabled("edge")));
     stop(node).await;
 }
 

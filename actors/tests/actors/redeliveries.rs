@@ -69,7 +69,7 @@ impl Rig {
     async fn audit_rows(&self) -> Vec<Value> {
         let action = Some("hook.redeliver".to_owned());
         let filter = AuditFilter { action, ..AuditFilter::default() };
-        let page = self.admin.audit(&filter, None, 10).await.unwrap();
+        let page = json!(self.admin.audit(&filter, None, 10).await.unwrap());
 
         let fields = ["actor", "tenant", "resource", "result", "detail"];
         let rows = page["entries"].as_array().unwrap().iter();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::{Bench, EPOCH_MS, HTTP, open_source, secs};
-use ankusa_actors::admin::AdminError;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::edge::{Answer, RequestHead, RouteChange, RouteStoreError, RoutesSettings};
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -354,7 +354,10 @@ async fn without_a_guard_every_request_is_let_through_and_there_are_no_routes() 
     bench.settings.routes = None;
     let node = bench.start().await;
     assert_eq!(refusal(&node, "/webhooks/a"), None);
-    assert_eq!(admin(&node).routes().err(), Some(AdminError::RoutesDisabled));
+    assert_eq!(
+        admin(&node).routes().err(),
+        Some(ApiError::RoutesDisabled { message: "routes.enabled is false".to_owned() })
+    );
     let ended = RouteStoreError::Unavailable("the route store is not running".to_owned());
     assert_eq!(delete(&node, "a").await, Err(ended));
     assert!(node.stop(std::time::Duration::from_secs(60)).await);
@@ -362,6 +365,6 @@ async fn without_a_guard_every_request_is_let_through_and_there_are_no_routes() 
     bench.settings.routes = Some(settings());
     bench.settings.roles.edge = false;
     let node = bench.start().await;
-    let role = AdminError::RoleNotEnabled("edge");
+    let role = ApiError::role_not_enabled("edge");
     assert_eq!(admin(&node).routes().err(), Some(role));
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use crate::common::{Bench, HTTP, millis, open_source, secs};
-use ankusa_actors::admin::{Admin, AdminError, Deliveries, SourceError};
+use ankusa_actors::admin::{Admin, Deliveries, SourceError};
+use ankusa_actors::api::ApiError;
 use ankusa_actors::edge::{Answer, RequestHead, SourceChange, SourceStoreError};
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -556,7 +557,7 @@ async fn a_node_that_does_not_dispatch_lets_no_deliveries_die() {
     create(&node, "a", "x").await.unwrap();
     let admin = admin(&node);
     let refused = admin.delete_source(name("a"), None, Deliveries::DeadLetter).await;
-    assert_eq!(refused, Err(SourceError::Admin(AdminError::RoleNotEnabled("dispatch"))));
+    assert_eq!(refused, Err(SourceError::Admin(ApiError::role_not_enabled("dispatch"))));
     world.accept(&node, "acme.a").await;
     let kept = admin.delete_source(name("a"), None, Deliveries::Keep).await;
     assert_eq!(counts(&kept).pending, 1);

@@ -14,7 +14,6 @@ use reqwest::Body;
 use serde_json::{Map, Value, json};
 
 use super::super::{print_error, print_remark, print_result};
-use super::call::{in_path, stream, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
 use super::export::line_options;
@@ -24,6 +23,7 @@ use super::render::OutputShape;
 use super::reply::{elements, number};
 use super::search::identify;
 use super::time::TimeArg;
+use super::untyped::{in_path, stream, with_query};
 
 /// The facts that `ctl hook` prints first, in this order.
 const LEADING_FACTS: [&str; 7] =

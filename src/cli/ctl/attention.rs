@@ -10,9 +10,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::output::print_coloured;
-use super::call::{ApiCall, with_query};
 use super::client::NodeClient;
 use super::render::cell;
+use super::untyped::{UntypedCall, with_query};
 
 /// The margin of an entry, which has its severity.
 const INDENT: &str = "             ";
@@ -41,11 +41,11 @@ pub(super) async fn run(
     args: &AttentionArgs,
     json: bool,
 ) -> Result<ExitCode, String> {
-    let list = ApiCall::get("/v1/attention");
+    let list = UntypedCall::get("/v1/attention");
     match &args.verb {
         Some(AttentionVerb::Dismiss { id }) => {
             let target = with_query("/v1/attention/dismiss", [("id", Some(id.clone()))]);
-            ApiCall::post(target).show(client, json).await
+            UntypedCall::post(target).show(client, json).await
         }
         Some(AttentionVerb::List) | None if json => list.show(client, json).await,
         Some(AttentionVerb::List) | None => {

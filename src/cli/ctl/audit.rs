@@ -2,14 +2,13 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::api::Paging;
+use ankusa_actors::api::audit::{AuditPage, AuditQuery, ListAudit};
 use clap::Args;
-use hyper::Method;
-use serde_json::{Value, json};
 
-use super::super::print_result;
-use super::call::{PageArgs, with_query};
+use super::call::{ApiCall, JOB_TIMEOUT, PageArgs};
 use super::client::NodeClient;
-use super::jobs::{object, request};
+use super::error::CtlError;
 use super::named::{ListedField, SelectedNames};
 use super::render::{self, OutputShape};
 use super::time::TimeArg;
@@ -54,42 +53,26 @@ pub(super) async fn list(
     client: &NodeClient,
     args: &AuditArgs,
     json: bool,
-) -> Result<ExitCode, String> {
-    let limit = usize::try_from(args.page.limit).unwrap_or(usize::MAX);
-    let mut rows = Vec::new();
-    let mut cursor = args.page.cursor.clone();
+) -> Result<ExitCode, CtlError> {
+    let mut query = AuditQuery {
+        time: TimeArg::range(args.since, args.until),
+        actor: args.actor.clone(),
+        action: args.action.clone(),
+        tenant: args.tenant.clone(),
+        page: args.page.paging(),
+    };
+
+    let mut listed = AuditPage { entries: Vec::new(), next_cursor: None };
     loop {
-        let query = [
-            ("since", args.since.map(|time| time.to_string())),
-            ("until", args.until.map(|time| time.to_string())),
-            ("actor", args.actor.clone()),
-            ("action", args.action.clone()),
-            ("tenant", args.tenant.clone()),
-            ("limit", Some(limit.saturating_sub(rows.len()).to_string())),
-            ("cursor", cursor),
-        ];
-        let target = with_query("/v1/audit", query);
-        let Some(response) = request(client, Method::GET, &target, json).await? else {
-            return Ok(ExitCode::FAILURE);
-        };
+        let call = ApiCall::<ListAudit>::new().query(&query).timeout(JOB_TIMEOUT);
+        let AuditPage { entries, next_cursor } = call.fetch(client).await?.into_typed();
+        listed.entries.extend(entries);
+        listed.next_cursor.clone_from(&next_cursor);
 
-        let mut page = object(response).await?;
-        cursor = page.get("next_cursor").and_then(Value::as_str).map(str::to_owned);
-        if let Some(Value::Array(found)) = page.shift_remove("entries") {
-            rows.extend(found);
+        let missing = i64::from(args.page.limit) - listed.entries.len() as i64;
+        if next_cursor.is_none() || missing <= 0 {
+            return Ok(render::print(&listed, OutputShape::Columns("entries", &COLUMNS), json));
         }
-        if cursor.is_none() || rows.len() >= limit {
-            break;
-        }
+        query.page = Paging { limit: Some(missing), cursor: next_cursor };
     }
-
-    if json {
-        return Ok(print_result(&format!("{}\n", json!({"entries": rows, "next_cursor": cursor}))));
-    }
-    let shown: Vec<_> = rows.iter().map(|row| render::pick(row, &COLUMNS)).collect();
-    let mut table = json!({"entries": shown});
-    if let Some(cursor) = cursor {
-        table["next_cursor"] = json!(cursor);
-    }
-    Ok(print_result(&render::response(OutputShape::Rows("entries"), &table)))
 }

@@ -1,30 +1,36 @@
-//! One request to the node, and the printing of its response.
+//! One request to a node, with the types of its operation.
 
-use std::io::Write;
+use std::marker::PhantomData;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bytes::Bytes;
+use ankusa_actors::api::{Json, Lines, Operation, Paging, Route};
+use bytes::{Bytes, BytesMut};
 use clap::Args;
 use http_body_util::BodyExt;
-use hyper::header::CONTENT_TYPE;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Body;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
-use url::form_urlencoded::{Serializer, byte_serialize};
+use serde_json::{Value, json};
+use url::form_urlencoded::Serializer;
 
 use super::super::http::{RequestError, read_body};
-use super::super::output::{Stdout, exit_code_of, report_write_error};
-use super::super::{print_error, print_result};
 use super::client::NodeClient;
-use super::render::{self, OutputShape};
-use super::with_newline;
+use super::error::{ClientError, CtlError};
+use super::render::OutputShape;
+use super::reply::Reply;
 
 /// The default timeout for the start of a response.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for requests that make the node open its store or work through its queues before it responds.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(180);
+/// The timeout for requests that may read the whole local store or the archive.
+pub(super) const JOB_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// The characters that are encoded, so that a name is always one segment of a path.
+const IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 #[derive(Debug, Args)]
 pub(super) struct PageArgs {
@@ -36,199 +42,195 @@ pub(super) struct PageArgs {
     pub(super) cursor: Option<String>,
 }
 
-/// A request, with the way to print its response.
-pub(super) struct ApiCall {
-    method: Method,
-    target: String,
-    body: Option<Value>,
-    /// The header `Prefer`.
-    preference: Option<&'static str>,
+impl PageArgs {
+    pub(super) fn paging(&self) -> Paging {
+        Paging { limit: Some(self.limit.into()), cursor: self.cursor.clone() }
+    }
+}
+
+/// A request for the operation `O`. It can be sent to several nodes.
+pub(in crate::cli) struct ApiCall<O> {
+    request: PreparedRequest,
+    operation: PhantomData<fn() -> O>,
+}
+
+/// A request without the types of its operation, so that its code is compiled once.
+struct PreparedRequest {
+    route: Route,
+    path: Value,
+    query: Value,
+    headers: Vec<(&'static str, String)>,
+    body: Bytes,
     timeout: Duration,
-    shape: OutputShape,
-    /// An error status whose body is a result to print, as the 503 of `/ready` is.
-    negative: Option<StatusCode>,
-    /// Returns the exit code for a successful response that reports a problem.
-    verdict: fn(&Value) -> Option<ExitCode>,
-    /// Sees the body of a 200, for a request whose usual status is another.
-    on_ok: fn(&[u8]),
 }
 
-impl ApiCall {
-    pub(super) fn new(method: Method, target: impl Into<String>) -> Self {
-        Self {
-            method,
-            target: target.into(),
-            body: None,
-            preference: None,
+impl<O: Operation<Path = ()>> ApiCall<O> {
+    pub(in crate::cli) fn new() -> Self {
+        Self::at(&())
+    }
+}
+
+impl<O: Operation> ApiCall<O> {
+    pub(in crate::cli) fn at(path: &O::Path) -> Self {
+        let request = PreparedRequest {
+            route: O::ROUTE,
+            path: json!(path),
+            query: Value::Null,
+            headers: Vec::new(),
+            body: Bytes::new(),
             timeout: DEFAULT_TIMEOUT,
-            shape: OutputShape::Facts,
-            negative: None,
-            verdict: |_| None,
-            on_ok: |_| (),
-        }
-    }
-
-    pub(super) fn get(target: impl Into<String>) -> Self {
-        Self::new(Method::GET, target)
-    }
-
-    pub(super) fn post(target: impl Into<String>) -> Self {
-        Self::new(Method::POST, target)
-    }
-
-    pub(super) fn body(self, body: Value) -> Self {
-        Self { body: Some(body), ..self }
-    }
-
-    pub(super) fn prefer(self, preference: &'static str) -> Self {
-        Self { preference: Some(preference), ..self }
-    }
-
-    pub(super) fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
-    }
-
-    pub(super) fn shape(self, shape: OutputShape) -> Self {
-        Self { shape, ..self }
-    }
-
-    pub(super) fn negative(self, status: StatusCode) -> Self {
-        Self { negative: Some(status), ..self }
-    }
-
-    pub(super) fn verdict(self, verdict: fn(&Value) -> Option<ExitCode>) -> Self {
-        Self { verdict, ..self }
-    }
-
-    pub(super) fn on_ok(self, on_ok: fn(&[u8])) -> Self {
-        Self { on_ok, ..self }
-    }
-
-    async fn read(&self, response: Response<Body>) -> Result<(StatusCode, Bytes), String> {
-        let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
-        if status == StatusCode::OK {
-            (self.on_ok)(&body);
-        }
-        Ok((status, body))
-    }
-
-    /// Sends the request and returns the response head.
-    pub(super) async fn send(&self, client: &NodeClient) -> Result<Response<Body>, String> {
-        let mut request = Request::builder().method(&self.method).uri(&self.target);
-        if let Some(preference) = self.preference {
-            request = request.header("prefer", preference);
-        }
-        let request = match &self.body {
-            Some(body) => {
-                let body = Body::from(body.to_string());
-                request.header(CONTENT_TYPE, "application/json").body(body)
-            }
-            None => request.body(Body::default()),
         };
-        let request = request.map_err(|error| error.to_string())?;
-        client.send(request, self.timeout).await
+        Self { request, operation: PhantomData }
     }
 
-    /// Sends the request and returns the response object or an error message.
-    pub(super) async fn object(&self, client: &NodeClient) -> Result<Map<String, Value>, String> {
-        self.fetch(client).await
+    /// A field that is `None` or `false` is left out.
+    pub(in crate::cli) fn query(mut self, query: &O::Query) -> Self {
+        self.request.query = json!(query);
+        self
     }
 
-    /// Like [`Self::object`]. A response that lacks a required field of `T` is an error.
-    pub(super) async fn fetch<T: DeserializeOwned>(
+    pub(in crate::cli) fn header(mut self, name: &'static str, value: &str) -> Self {
+        self.request.headers.push((name, value.to_owned()));
+        self
+    }
+
+    pub(in crate::cli) fn timeout(mut self, timeout: Duration) -> Self {
+        self.request.timeout = timeout;
+        self
+    }
+
+    /// Sends the request, and returns the head of a response with one of the route's statuses.
+    pub(in crate::cli) async fn send(
         &self,
-        client: &NodeClient,
-    ) -> Result<T, String> {
-        let (status, body) = self.read(self.send(client).await?).await?;
-        if !status.is_success() {
-            return Err(render::error_response(
-                status,
-                &serde_json::from_slice(&body).unwrap_or_default(),
-            ));
-        }
-        serde_json::from_slice(&body)
-            .map_err(|error| format!("cannot read the node's response: {error}"))
+        node: &NodeClient,
+    ) -> Result<Response<Body>, ClientError> {
+        self.upload(node, self.request.body.clone().into()).await
     }
 
-    /// Sends the request and prints the response.
-    pub(super) async fn show(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
-        self.print(self.send(client).await?, json).await
-    }
-
-    /// Prints the response to this request.
-    pub(super) async fn print(
+    /// Like [`Self::send`], with a body that is a stream. The timeout includes the time to send it.
+    pub(in crate::cli) async fn upload(
         &self,
-        response: Response<Body>,
+        node: &NodeClient,
+        body: Body,
+    ) -> Result<Response<Body>, ClientError> {
+        self.request.send(node, body).await
+    }
+}
+
+impl<T: Serialize, O: Operation<Body = Json<T>>> ApiCall<O> {
+    pub(in crate::cli) fn body(mut self, body: &T) -> Self {
+        self.request.body = json!(body).to_string().into();
+        self.header("content-type", "application/json")
+    }
+}
+
+impl<T, O: Operation<Response = Json<T>>> ApiCall<O> {
+    pub(in crate::cli) async fn fetch(&self, node: &NodeClient) -> Result<Reply<T>, ClientError>
+    where
+        T: DeserializeOwned,
+    {
+        Ok(self.fetch_with_status(node).await?.1)
+    }
+
+    /// Like [`Self::fetch`], for a route with several statuses. A 204 is read as null.
+    pub(in crate::cli) async fn fetch_with_status(
+        &self,
+        node: &NodeClient,
+    ) -> Result<(StatusCode, Reply<T>), ClientError>
+    where
+        T: DeserializeOwned,
+    {
+        let (status, body) = read_body(self.send(node).await?).await?;
+        let body = if status == StatusCode::NO_CONTENT { b"null" } else { &body[..] };
+        Ok((status, serde_json::from_slice(body)?))
+    }
+
+    /// Prints the response. Nothing decides by its fields, so they can be those of any release.
+    pub(super) async fn show(
+        &self,
+        node: &NodeClient,
+        shape: OutputShape,
         json: bool,
-    ) -> Result<ExitCode, String> {
-        if response.status() == StatusCode::OK && self.shape == OutputShape::Lines {
-            return stream(response).await.map_err(|error| error.to_string());
+    ) -> Result<ExitCode, CtlError> {
+        let (status, body) = read_body(self.send(node).await?).await.map_err(ClientError::from)?;
+        let reply: Reply<serde::de::IgnoredAny> =
+            serde_json::from_slice(&body).map_err(ClientError::from)?;
+
+        let printed = reply.print(shape, json);
+        Ok(if status.is_success() { printed } else { ExitCode::FAILURE })
+    }
+}
+
+impl<T, O: Operation<Response = Lines<T>>> ApiCall<O> {
+    pub(in crate::cli) async fn lines(
+        &self,
+        node: &NodeClient,
+    ) -> Result<LineReader<T>, ClientError> {
+        let body = self.send(node).await?.into_body();
+        Ok(LineReader { body, buffer: BytesMut::new(), line: PhantomData })
+    }
+}
+
+impl PreparedRequest {
+    async fn send(&self, node: &NodeClient, body: Body) -> Result<Response<Body>, ClientError> {
+        let mut request = Request::builder().method(self.route.method.as_str()).uri(self.target());
+        for (name, value) in &self.headers {
+            request = request.header(*name, value);
+        }
+        let request =
+            request.body(body).map_err(|error| RequestError::Invalid(error.to_string()))?;
+
+        let response = node.exchange(&self.route, request, self.timeout).await?;
+        if self.route.statuses.iter().any(|(status, _)| response.status() == *status) {
+            return Ok(response);
+        }
+        let (status, body) = read_body(response).await?;
+        Err(ClientError::rejected(status, body))
+    }
+
+    /// The path and the query.
+    fn target(&self) -> String {
+        let mut path = self.route.path.to_owned();
+        for (name, value) in self.path.as_object().into_iter().flatten() {
+            let segment = utf8_percent_encode(value.as_str().unwrap_or_default(), IN_SEGMENT);
+            path = path.replace(&format!("{{{name}}}"), &segment.to_string());
         }
 
-        let (status, body) = self.read(response).await?;
-        let text = String::from_utf8_lossy(&body);
-        let value = serde_json::from_str::<Value>(&text).ok();
-        let is_result = status.is_success() || self.negative == Some(status);
-        let printed = match &value {
-            Some(value) if !json && is_result => print_result(&render::response(self.shape, value)),
-            Some(value) if !json => {
-                print_error(render::error_response(status, value));
-                ExitCode::FAILURE
+        let mut query = Serializer::new(String::new());
+        for (name, value) in self.query.as_object().into_iter().flatten() {
+            match value {
+                Value::Null | Value::Bool(false) => continue,
+                Value::String(text) => query.append_pair(name, text),
+                Value::Bool(true) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
+                    query.append_pair(name, &value.to_string())
+                }
+            };
+        }
+        format!("{path}?{}", query.finish()).trim_suffix('?').to_owned()
+    }
+}
+
+/// Reads a stream with one JSON document on each line.
+pub(in crate::cli) struct LineReader<T> {
+    body: Body,
+    buffer: BytesMut,
+    line: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> LineReader<T> {
+    /// Returns the next line that is not empty, or `None` at the end of the stream.
+    pub(in crate::cli) async fn next(&mut self) -> Result<Option<Reply<T>>, ClientError> {
+        loop {
+            while let Some(end) = memchr::memchr(b'\n', &self.buffer) {
+                let line = self.buffer.split_to(end + 1);
+                if end > 0 {
+                    return Ok(Some(serde_json::from_slice(&line)?));
+                }
             }
-            // With --json, or if it is not JSON, the body is printed unchanged.
-            Some(_) | None => print_result(&with_newline(&text)),
-        };
 
-        if !status.is_success() {
-            return Ok(ExitCode::FAILURE);
-        }
-        Ok(value.as_ref().and_then(self.verdict).unwrap_or(printed))
-    }
-}
-
-/// Streams a response body to standard output.
-pub(super) async fn stream(response: Response<Body>) -> Result<ExitCode, RequestError> {
-    let mut body = response.into_body();
-    let mut out = Stdout::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| RequestError::broken(&error))?;
-        if let Some(data) = frame.data_ref()
-            && out.write_all(data).inspect_err(report_write_error).is_err()
-        {
-            return Ok(ExitCode::FAILURE);
+            let Some(frame) = self.body.frame().await else { return Ok(None) };
+            let frame = frame.map_err(|error| RequestError::broken(&error))?;
+            self.buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         }
     }
-    Ok(exit_code_of(out.flush()))
-}
-
-/// Returns the path of a tenant. The name is encoded, so it is always a single path segment.
-pub(super) fn of_tenant(tenant: &str) -> String {
-    format!("/v1/tenants/{}", in_path(tenant))
-}
-
-/// Percent-encodes `name` as one path segment.
-pub(super) fn in_path(name: &str) -> String {
-    let encoded: String = byte_serialize(name.as_bytes()).collect();
-    encoded.replace('+', "%20")
-}
-
-/// Returns the query parameters that have a value.
-pub(super) fn given_parameters<const N: usize>(
-    fields: [(&'static str, Option<String>); N],
-) -> Vec<(&'static str, String)> {
-    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
-}
-
-/// Returns `path` with a query of the fields that have a value.
-pub(super) fn with_query<const N: usize>(
-    path: &str,
-    fields: [(&str, Option<String>); N],
-) -> String {
-    let mut query = Serializer::new(String::new());
-    for (name, value) in fields {
-        if let Some(value) = value {
-            query.append_pair(name, &value);
-        }
-    }
-    format!("{path}?{}", query.finish())
 }

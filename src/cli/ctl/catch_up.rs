@@ -8,9 +8,9 @@ use clap::Args;
 use serde_json::Value;
 
 use super::super::print_error;
-use super::call::{ApiCall, with_query};
 use super::render::OutputShape;
 use super::time::TimeArg;
+use super::untyped::{UntypedCall, with_query};
 
 /// The timeout for a listing, which reads 100 deliveries per second.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -31,9 +31,9 @@ pub(super) struct CatchUpArgs {
 }
 
 impl CatchUpArgs {
-    pub(super) fn call(&self) -> ApiCall {
+    pub(super) fn call(&self) -> UntypedCall {
         if self.source.is_none() {
-            return ApiCall::get("/v1/catch-up").shape(OutputShape::Rows("sources"));
+            return UntypedCall::get("/v1/catch-up").shape(OutputShape::Rows("sources"));
         }
 
         let query = [
@@ -42,7 +42,7 @@ impl CatchUpArgs {
             ("include_accepted", Some(self.include_accepted.to_string())),
             ("dry_run", Some(self.dry_run.to_string())),
         ];
-        let call = ApiCall::post(with_query("/v1/catch-up", query));
+        let call = UntypedCall::post(with_query("/v1/catch-up", query));
         call.shape(OutputShape::Rows("hooks")).timeout(LISTING_TIMEOUT).verdict(fail_if_incomplete)
     }
 }

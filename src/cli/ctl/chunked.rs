@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use serde_json::{Map, Value, json};
 
 use super::super::print_error;
-use super::call::ApiCall;
 use super::client::NodeClient;
 use super::confirm::counted;
 use super::jobs::show;
+use super::untyped::UntypedCall;
 use super::warn_of_no_effect;
 
 /// The names under which an operation reports its processed rows.
@@ -52,7 +52,7 @@ pub(super) async fn totals(
     let mut sums: BTreeMap<String, u64> = BTreeMap::new();
     let mut cursor: Option<String> = None;
     loop {
-        let response = ApiCall::post(target(cursor)).object(client).await;
+        let response = UntypedCall::post(target(cursor)).object(client).await;
         let mut response = response.map_err(|why| match sums.values().sum::<u64>() {
             0 => why,
             total => format!("{why}; {total} rows were {done} before"),

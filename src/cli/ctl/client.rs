@@ -4,12 +4,13 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hyper::{Method, Request, Response};
+use ankusa_actors::api::Route;
+use hyper::{Request, Response};
 use reqwest::Body;
 
 use super::super::http::{self, RequestError};
+use super::error::ClientError;
 use super::remote::RemoteNode;
-use super::socket;
 
 pub(in crate::cli) enum NodeClient {
     Socket(PathBuf),
@@ -18,38 +19,24 @@ pub(in crate::cli) enum NodeClient {
 
 impl NodeClient {
     /// Sends `request`, whose URI is a path and a query, on a new connection and returns the response head.
-    pub(in crate::cli) async fn send(
+    pub(super) async fn exchange(
         &self,
+        route: &Route,
         request: Request<Body>,
         limit: Duration,
-    ) -> Result<Response<Body>, String> {
-        match self {
-            Self::Socket(path) => {
-                let client = http::client().unix_socket(path.as_path());
-                http::send(client, "http://localhost", request, limit).await.map_err(|error| {
-                    match error {
-                        RequestError::Connect(cause) => {
-                            socket::connect_error(&path.display().to_string(), &cause)
-                        }
-                        RequestError::Timeout(_)
-                        | RequestError::Broken(_)
-                        | RequestError::Invalid(_) => error.to_string(),
-                    }
-                })
-            }
-            Self::Remote(remote) => remote.send(request, limit).await,
-        }
-    }
+    ) -> Result<Response<Body>, ClientError> {
+        let path = match self {
+            Self::Socket(path) => path,
+            Self::Remote(remote) => return remote.send(route, request, limit).await,
+        };
 
-    /// Sends a request without a body.
-    pub(in crate::cli) async fn send_empty(
-        &self,
-        method: Method,
-        target: &str,
-        limit: Duration,
-    ) -> Result<Response<Body>, String> {
-        let request = Request::builder().method(method).uri(target).body(Body::default());
-        self.send(request.map_err(|error| error.to_string())?, limit).await
+        let client = http::client().unix_socket(path.as_path());
+        match http::send(client, "http://localhost", request, limit).await {
+            Err(RequestError::Connect(cause)) => {
+                Err(ClientError::NoSocket { path: path.display().to_string(), cause })
+            }
+            sent => Ok(sent?),
+        }
     }
 }
 

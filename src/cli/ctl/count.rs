@@ -12,9 +12,9 @@ use serde_json::Value;
 
 use super::super::http::read_body;
 use super::super::print_error;
-use super::call::{ApiCall, given_parameters, with_query};
 use super::client::NodeClient;
 use super::named::{KnownSink, known_sinks};
+use super::untyped::{UntypedCall, given_parameters, with_query};
 use super::{export, render};
 
 /// Entries counted per request: the most that the node lists.
@@ -24,7 +24,7 @@ const PAGE_ROWS: usize = 1_000;
 /// Scripts rely on a dry run exiting 0 in all of these cases.
 pub(super) async fn check(client: &NodeClient, request: &Value) {
     let response = async {
-        let call = ApiCall::post("/v1/replays?dry_run=true").body(request.clone());
+        let call = UntypedCall::post("/v1/replays?dry_run=true").body(request.clone());
         read_body(call.send(client).await?).await.map_err(|error| error.to_string())
     };
 
@@ -170,7 +170,7 @@ impl ReplaySelection {
                 ("cursor", cursor),
             ];
             let page: DeadLetters =
-                ApiCall::get(with_query("/v1/dlq", query)).fetch(client).await?;
+                UntypedCall::get(with_query("/v1/dlq", query)).fetch(client).await?;
 
             // A wrong counter can be negative.
             if uses_total && let Ok(total) = u64::try_from(page.total) {
@@ -206,7 +206,7 @@ impl ReplaySelection {
                 ("until", text(until)),
                 ("limit", Some(PAGE_ROWS.to_string())),
             ];
-            let call = ApiCall::get(with_query("/v1/quarantine", query));
+            let call = UntypedCall::get(with_query("/v1/quarantine", query));
             let QuarantineList { entries, .. } = call.fetch(client).await?;
             let selected = entries.iter().filter(|entry| self.id.is_none() || self.id == entry.id);
             ids.extend(selected.filter_map(|entry| entry.id.clone()));

@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::super::{print_error, print_remark, print_result};
-use super::call::{ApiCall, with_query};
 use super::client::NodeClient;
 use super::jobs::object;
 use super::named::look_up;
 use super::render::{error_response, printable};
 use super::sources::render_value;
+use super::untyped::{UntypedCall, with_query};
 use super::{reply, socket};
 
 /// The longest wait for a crash that the node has reported as pending.
@@ -57,7 +57,7 @@ impl SupervisionTree {
 /// Exits 0 if the node has accepted the request, even if the actor has not crashed yet: a repeat would crash it twice.
 pub(super) async fn run(client: &NodeClient, name: &str, json: bool) -> Result<ExitCode, String> {
     let tree_before = SupervisionTree::fetch(client).await;
-    let call = ApiCall::post(with_query("/v1/crash", [("child", Some(name.to_owned()))]));
+    let call = UntypedCall::post(with_query("/v1/crash", [("child", Some(name.to_owned()))]));
     let response = call.send(client).await?;
     let status = response.status();
     let mut body = Value::Object(object(response).await?);

@@ -12,13 +12,13 @@ use hyper::Method;
 use serde_json::{Map, Value, json};
 
 use super::super::{print_error, print_result};
-use super::call::{ApiCall, LONG_TIMEOUT, PageArgs, with_query};
 use super::client::NodeClient;
 use super::jobs::{RequestFailed, object, request, show};
 use super::named::{KnownSink, SelectedNames, sinks_of};
 use super::render::{self, OutputShape};
 use super::reply::{self, elements, number};
 use super::search::identify;
+use super::untyped::{LONG_TIMEOUT, PageArgs, UntypedCall, with_query};
 
 /// The fields in the tables. `--json` has all of them.
 const DELIVERY_COLUMNS: [&str; 8] =
@@ -149,7 +149,7 @@ impl SinksArgs {
         matches!(self.verb, None | Some(SinksVerb::List(_)))
     }
 
-    pub(super) fn call(&self) -> Result<ApiCall, String> {
+    pub(super) fn call(&self) -> Result<UntypedCall, String> {
         if self.verb.is_some() && (self.filter.source.is_some() || self.filter.tenant.is_some()) {
             return Err("put --source and --tenant after list, pause or resume".to_owned());
         }
@@ -163,16 +163,16 @@ impl SinksArgs {
 }
 
 impl SinkFilter {
-    fn list(&self) -> ApiCall {
+    fn list(&self) -> UntypedCall {
         let query = [("source_id", self.source.clone()), ("tenant_id", self.tenant.clone())];
-        ApiCall::get(with_query("/v1/sinks", query))
+        UntypedCall::get(with_query("/v1/sinks", query))
     }
 }
 
 impl SinkSelection {
-    fn post(&self, path: &str) -> ApiCall {
+    fn post(&self, path: &str) -> UntypedCall {
         let query = [("source_id", Some(self.source.clone())), ("sink", self.sink.clone())];
-        ApiCall::post(with_query(path, query)).timeout(LONG_TIMEOUT)
+        UntypedCall::post(with_query(path, query)).timeout(LONG_TIMEOUT)
     }
 }
 
@@ -432,7 +432,7 @@ pub(super) async fn retry_totals(
     let RetryScope { sources, paused, dead } = if args.source.is_some() || args.id.is_some() {
         RetryScope { sources: BTreeSet::from([args.source.clone()]), paused: 0, dead: 0 }
     } else {
-        let sinks = sinks_of(&ApiCall::get("/v1/sinks").fetch(client).await?)?;
+        let sinks = sinks_of(&UntypedCall::get("/v1/sinks").fetch(client).await?)?;
         waiting_sources(&sinks, args.sink.as_deref())
     };
 

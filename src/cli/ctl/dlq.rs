@@ -10,7 +10,6 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::super::{print_error, print_result};
-use super::call::{ApiCall, LONG_TIMEOUT, PageArgs, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
 use super::count::ReplaySelection;
@@ -19,6 +18,7 @@ use super::render::{self, OutputShape};
 use super::replays::hook_id;
 use super::reply::number;
 use super::time::TimeArg;
+use super::untyped::{LONG_TIMEOUT, PageArgs, UntypedCall, in_path, with_query};
 use super::{chunked, warn_of_no_effect, with_newline};
 
 /// Dead letters deleted per request: the most that the node allows.
@@ -166,7 +166,7 @@ pub(super) async fn run(
     match verb {
         DlqVerb::List { filter, page } => {
             let target = filter.target("/v1/dlq", Some(page.limit), page.cursor.clone());
-            ApiCall::get(target).shape(OutputShape::Rows("entries")).show(client, json).await
+            UntypedCall::get(target).shape(OutputShape::Rows("entries")).show(client, json).await
         }
         DlqVerb::Replay(args) => {
             let plan = async || args.plan(client).await;
@@ -215,7 +215,7 @@ async fn purge(
     let mut cursor = None;
     loop {
         let target = filter.target("/v1/dlq", Some(REQUEST_ROWS), cursor);
-        let call = ApiCall::new(Method::DELETE, target).timeout(LONG_TIMEOUT);
+        let call = UntypedCall::new(Method::DELETE, target).timeout(LONG_TIMEOUT);
         let response = call.object(client).await.map_err(|why| match deleted {
             0 => why,
             rows => format!("{why}; {rows} dead letters were deleted before that"),

@@ -24,11 +24,11 @@ use self::follow::PastHooks;
 use super::super::http::read_body;
 use super::super::output::Stdout;
 use super::super::print_error;
-use super::call::{ApiCall, LONG_TIMEOUT};
 use super::client::NodeClient;
 use super::gaps::{UndecidedHooks, WithoutHistory};
 use super::reply::Reply;
 use super::search::HookSelection;
+use super::untyped::{LONG_TIMEOUT, UntypedCall};
 use super::{gaps, other_nodes, render};
 
 /// Enough for a segment of small hooks, so that the node reads it once.
@@ -275,7 +275,7 @@ impl ExportState {
     /// Exports every page of one node. Messages about the node start with `prefix`.
     async fn add_node(&mut self, node: &NodeClient, prefix: &str) -> Result<(), ExportFailure> {
         // A frozen node accepts connections, and would delay the others by the long timeout.
-        ApiCall::get("/health").send(node).await?;
+        UntypedCall::get("/health").send(node).await?;
 
         let began = Some(Instant::now());
         let mut cursor = None::<String>;

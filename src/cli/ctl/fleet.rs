@@ -16,7 +16,6 @@ use serde_json::{Map, Value, json};
 
 use super::super::{print_error, print_remark, print_result};
 use super::archive::{self, HookArgs};
-use super::call::ApiCall;
 use super::client::NodeClient;
 use super::count::{ReplayCount, ReplaySelection};
 use super::deliveries::{self, RetryArgs};
@@ -26,6 +25,7 @@ use super::render::{self, OutputShape};
 use super::replays::{self, ReplaysVerb, StartArgs};
 use super::resend::{self, ResendArgs, ResendTarget};
 use super::status::{self, StatusArgs};
+use super::untyped::UntypedCall;
 use super::verbs::CtlVerb;
 use super::{attention, chunked, count, jobs, other_nodes, peers, search, usage};
 
@@ -67,12 +67,12 @@ pub(super) async fn run(
             Ok(usage("a cursor belongs to one node: use --cursor with that node's --url only"))
         }
         CtlVerb::Dlq(DlqVerb::List { filter, page }) => {
-            let list = ApiCall::get(filter.target("/v1/dlq", Some(page.limit), None));
+            let list = UntypedCall::get(filter.target("/v1/dlq", Some(page.limit), None));
             Ok(NodeResponses::of_call(nodes, &list).await.show(json, NodeResponses::dead_letters))
         }
         CtlVerb::Dlq(DlqVerb::Replay(args)) => Ok(replay_dead_letters(nodes, args, json).await),
         CtlVerb::Replays(ReplaysVerb::List) => {
-            let list = ApiCall::get("/v1/replays");
+            let list = UntypedCall::get("/v1/replays");
             Ok(NodeResponses::of_call(nodes, &list).await.show(json, NodeResponses::replay_jobs))
         }
         CtlVerb::Replays(ReplaysVerb::Start(args)) => start_replays(nodes, args, json).await,
@@ -85,7 +85,7 @@ pub(super) async fn run(
 
 async fn statuses(nodes: &[NodeClient], args: &StatusArgs, json: bool) -> ExitCode {
     let read = async |node: &NodeClient| {
-        let status = ApiCall::get("/v1/node").object(node).await?;
+        let status = UntypedCall::get("/v1/node").object(node).await?;
         Ok::<_, String>(status::with_health(node, status, json).await)
     };
     let responses = NodeResponses::of(nodes, read).await;
@@ -192,7 +192,7 @@ fn is_not_found(error: &RequestFailed) -> bool {
 }
 
 async fn look_up<'a>(nodes: &'a [NodeClient], args: &HookArgs) -> NodeResponses<'a> {
-    let call = ApiCall::get(args.target("")).timeout(LOOKUP_TIMEOUT);
+    let call = UntypedCall::get(args.target("")).timeout(LOOKUP_TIMEOUT);
     let read = async |node: &NodeClient| {
         object_of(jobs::successful(call.send(node).await?, false).await?).await
     };
@@ -266,7 +266,7 @@ impl<'a> NodeResponses<'a> {
         let request = &request;
         let results = join_all(nodes.iter().map(|node| async move {
             // A frozen node accepts connections, and would delay the other results by a long timeout.
-            ApiCall::get("/health").send(node).await?;
+            UntypedCall::get("/health").send(node).await?;
             request(node).await.map_err(Into::into)
         }));
         let results = results.await;
@@ -284,7 +284,7 @@ impl<'a> NodeResponses<'a> {
     }
 
     /// Sends the same request to all nodes.
-    async fn of_call(nodes: &'a [NodeClient], call: &ApiCall) -> Self {
+    async fn of_call(nodes: &'a [NodeClient], call: &UntypedCall) -> Self {
         Self::of(nodes, async |node| call.object(node).await).await
     }
 

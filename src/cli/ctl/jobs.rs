@@ -1,7 +1,6 @@
 //! Requests that may take long, and jobs that stream their progress as JSON lines.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use http_body_util::BodyExt;
 use hyper::{Method, Response};
@@ -14,8 +13,7 @@ use super::client::NodeClient;
 use super::render::OutputShape;
 use super::{render, with_newline};
 
-/// Time allowed for a response to begin. A lookup may search the whole local store.
-pub(super) const JOB_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub(super) use super::call::JOB_TIMEOUT;
 
 /// A request that has failed.
 pub(super) struct RequestFailed {

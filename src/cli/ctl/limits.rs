@@ -8,13 +8,13 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Number, Value, json};
 
-use super::call::{ApiCall, of_tenant, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
 use super::named::SelectedNames;
 use super::render::OutputShape;
 use super::replays::{JobArgs, release};
 use super::time::TimeArg;
+use super::untyped::{UntypedCall, of_tenant, with_query};
 use super::warn_of_no_effect;
 use crate::config::per_second;
 
@@ -98,7 +98,7 @@ impl QuarantineList {
         SelectedNames::of_hooks(self.source.as_deref(), None, None).during(self.since, self.until)
     }
 
-    fn call(&self) -> ApiCall {
+    fn call(&self) -> UntypedCall {
         let query = [
             ("source_id", self.source.clone()),
             ("key", self.key.clone()),
@@ -106,7 +106,7 @@ impl QuarantineList {
             ("until", self.until.map(|time| time.to_string())),
             ("limit", Some(self.limit.to_string())),
         ];
-        let call = ApiCall::get(with_query("/v1/quarantine", query));
+        let call = UntypedCall::get(with_query("/v1/quarantine", query));
         call.shape(OutputShape::Rows("entries")).verdict(warn_if_incomplete)
     }
 }
@@ -150,7 +150,7 @@ impl RateLimitsVerb {
 
     pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
         let call = match self {
-            Self::List => ApiCall::get("/v1/rate-limits").shape(OutputShape::Rows("tenants")),
+            Self::List => UntypedCall::get("/v1/rate-limits").shape(OutputShape::Rows("tenants")),
             Self::Get { tenant } => limit_call(Method::GET, tenant),
             Self::Set(args) => limit_call(Method::PUT, &args.tenant).body(args.limit()),
             Self::Unset { tenant, confirm } => {
@@ -165,8 +165,8 @@ impl RateLimitsVerb {
     }
 }
 
-fn limit_call(method: Method, tenant: &str) -> ApiCall {
-    ApiCall::new(method, of_tenant(tenant) + "/rate-limit")
+fn limit_call(method: Method, tenant: &str) -> UntypedCall {
+    UntypedCall::new(method, of_tenant(tenant) + "/rate-limit")
 }
 
 async fn unset_plan(client: &NodeClient, tenant: &str) -> Result<ActionPlan, String> {
@@ -232,7 +232,7 @@ impl QuarantineFilter {
         SelectedNames::of_hooks(self.source.as_deref(), None, None).during(self.since, self.until)
     }
 
-    fn purge(&self, dry_run: bool) -> ApiCall {
+    fn purge(&self, dry_run: bool) -> UntypedCall {
         let query = [
             ("source_id", self.source.clone()),
             ("id", self.id.clone()),
@@ -241,7 +241,7 @@ impl QuarantineFilter {
             ("limit", Some(self.limit.to_string())),
             ("dry_run", dry_run.then(|| "true".to_owned())),
         ];
-        ApiCall::new(Method::DELETE, with_query("/v1/quarantine", query))
+        UntypedCall::new(Method::DELETE, with_query("/v1/quarantine", query))
     }
 
     async fn plan(&self, client: &NodeClient) -> Result<ActionPlan, String> {

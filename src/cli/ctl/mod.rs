@@ -8,7 +8,7 @@ mod attention;
 mod audit;
 mod backup;
 mod blob;
-mod call;
+pub(super) mod call;
 mod catch_up;
 mod chunked;
 pub(super) mod client;
@@ -18,6 +18,7 @@ mod count;
 mod crash;
 mod deliveries;
 mod dlq;
+pub(super) mod error;
 mod export;
 mod fleet;
 mod gaps;
@@ -44,6 +45,7 @@ pub(super) mod tail;
 mod tenants;
 mod time;
 mod trial;
+mod untyped;
 mod verbs;
 
 use std::ffi::OsString;
@@ -55,6 +57,7 @@ use serde_json::Value;
 
 use super::{ConfigFile, EXIT_USAGE, print_error, print_result, run_to_completion};
 use client::NodeClient;
+use error::{ClientError, CtlError};
 use remote::{CredentialArgs, RemoteNode};
 use render::OutputShape;
 pub(super) use render::cell;
@@ -124,7 +127,8 @@ impl NodeArgs {
 
         let mut clients = Vec::new();
         for url in &self.url {
-            let remote = RemoteNode::new(url, &self.credentials).map_err(|why| usage(&why))?;
+            let remote =
+                RemoteNode::new(url, &self.credentials).map_err(|why| usage(&why.to_string()))?;
             clients.push(NodeClient::Remote(Box::new(remote.among(self.url.len()))));
         }
         Ok(clients)
@@ -158,12 +162,9 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
 
         let result = match clients.as_slice() {
             [client] => args.verb.run(client, args.json).await,
-            several => fleet::run(several, &args.verb, args.json).await,
+            several => fleet::run(several, &args.verb, args.json).await.map_err(CtlError::from),
         };
-        let code = result.unwrap_or_else(|why| {
-            print_error(why);
-            ExitCode::FAILURE
-        });
+        let code = result.unwrap_or_else(|error| report(&error, args.json));
 
         if !named.selects_hooks {
             named.check_names(&clients).await;
@@ -175,6 +176,15 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
         print_error(error);
         ExitCode::FAILURE
     })
+}
+
+/// Prints the error. With `json`, the node's own error is also the command's result.
+fn report(error: &CtlError, json: bool) -> ExitCode {
+    if json && let CtlError::Client(ClientError::Rejected { body, .. }) = error {
+        let _ = print_result(&with_newline(&String::from_utf8_lossy(body)));
+    }
+    print_error(error);
+    ExitCode::FAILURE
 }
 
 /// Reports that a command succeeded without an effect. `label` names the node if there are several.

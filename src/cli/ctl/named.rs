@@ -14,11 +14,11 @@ use serde_json::Value;
 
 use super::super::http::read_body;
 use super::super::print_error;
-use super::call::{ApiCall, with_query};
 use super::client::NodeClient;
 use super::render::cell;
 use super::reply::{self, elements};
 use super::time::TimeArg;
+use super::untyped::{UntypedCall, with_query};
 
 /// The timeout of a lookup. A list of sinks can wait two seconds for its backlogs.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -185,7 +185,7 @@ impl<'a> SelectedNames<'a> {
         }
 
         let query = names.map(|(field, name)| (field, name.map(str::to_owned)));
-        let call = ApiCall::get(with_query("/v1/names", query)).timeout(CHECK_TIMEOUT);
+        let call = UntypedCall::get(with_query("/v1/names", query)).timeout(CHECK_TIMEOUT);
         let (_, body) = read_body(call.send(node).await.ok()?).await.ok()?;
 
         // A name that is not valid has no message, and the command's own request reports it.
@@ -236,7 +236,7 @@ pub(super) fn sinks_of(report: &Value) -> Result<Vec<KnownSink>, String> {
 }
 
 pub(super) async fn look_up(node: &NodeClient, target: String) -> Result<Value, String> {
-    ApiCall::get(target).timeout(LOOKUP_TIMEOUT).object(node).await.map(Value::Object)
+    UntypedCall::get(target).timeout(LOOKUP_TIMEOUT).object(node).await.map(Value::Object)
 }
 
 fn owned(text: &Value) -> Option<String> {

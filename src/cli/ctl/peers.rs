@@ -7,10 +7,10 @@ use ankusa_actors::health::Severity;
 use clap::{Args, Subcommand};
 
 use super::attention::{self, line};
-use super::call::{ApiCall, with_query};
 use super::client::NodeClient;
 use super::columns::fitted;
 use super::render::printable;
+use super::untyped::{UntypedCall, with_query};
 
 /// The number of nodes in `ctl status`. Those with problems come first.
 const SHOWN: usize = 10;
@@ -40,11 +40,11 @@ pub(super) async fn run(
     args: &PeersArgs,
     json: bool,
 ) -> Result<ExitCode, String> {
-    let list = ApiCall::get("/v1/peers");
+    let list = UntypedCall::get("/v1/peers");
     match &args.verb {
         Some(PeersVerb::Retire { name, force }) => {
             let query = [("node", Some(name.clone())), ("force", Some(force.to_string()))];
-            ApiCall::post(with_query("/v1/peers/retire", query)).show(client, json).await
+            UntypedCall::post(with_query("/v1/peers/retire", query)).show(client, json).await
         }
         Some(PeersVerb::List) | None if json => list.show(client, json).await,
         Some(PeersVerb::List) | None => Ok(attention::print(&listing(&list.fetch(client).await?))),

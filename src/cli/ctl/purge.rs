@@ -8,12 +8,12 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use serde_json::{Map, Value, json};
 
-use super::call::{ApiCall, in_path, of_tenant, with_query};
 use super::chunked;
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
 use super::named::{SelectedNames, known_sinks, sinks_of};
 use super::reply::{elements, number};
+use super::untyped::{UntypedCall, in_path, of_tenant, with_query};
 
 /// The default of `--state`, which only `--id` has.
 const ALL_STATES: &str = "pending,inflight,dead";
@@ -72,7 +72,7 @@ impl PurgeScope {
             return Ok(Self { tenant, source: args.source.clone(), hook: None });
         };
 
-        let hook = ApiCall::get(format!("/v1/hooks/{}?with_source_id=true", in_path(id)))
+        let hook = UntypedCall::get(format!("/v1/hooks/{}?with_source_id=true", in_path(id)))
             .object(client)
             .await?;
         let hook = Value::from(hook);
@@ -103,7 +103,7 @@ impl PurgeScope {
         args: &PurgeArgs,
     ) -> Result<Map<String, Value>, String> {
         if self.source.is_none() {
-            return ApiCall::get(of_tenant(&self.tenant) + "/queue").object(client).await;
+            return UntypedCall::get(of_tenant(&self.tenant) + "/queue").object(client).await;
         }
 
         // The counters are those of the entire tenant, so count the listed rows.
@@ -128,7 +128,7 @@ impl PurgeScope {
                 ("cursor", cursor),
             ];
             let page = Value::from(
-                ApiCall::get(with_query("/v1/deliveries", query)).object(client).await?,
+                UntypedCall::get(with_query("/v1/deliveries", query)).object(client).await?,
             );
 
             for delivery in elements(&page["deliveries"]) {
@@ -162,7 +162,7 @@ fn states_of<'a>(hook: &'a Value, sink: Option<&str>) -> Vec<&'a str> {
 
 /// Returns the tenant that owns a source.
 async fn owner(client: &NodeClient, source: Option<String>) -> Result<String, String> {
-    let sinks = ApiCall::get(with_query("/v1/sinks", [("source_id", source)]));
+    let sinks = UntypedCall::get(with_query("/v1/sinks", [("source_id", source)]));
     let unknown = |why| format!("cannot find the owner of the source ({why}); give the TENANT too");
     let sinks = sinks_of(&sinks.fetch(client).await.map_err(unknown)?)?;
     let owner = sinks.into_iter().next().map(|sink| sink.entry.tenant_id);

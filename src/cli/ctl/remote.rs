@@ -4,24 +4,23 @@
 //! ignored, so the token goes only to the host in the URL.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ankusa_actors::api::{Listener, Route};
 use ankusa_actors::model::input::{decode_text, trimmed};
 use ankusa_actors::model::sink_spec::SinkTls;
 use clap::Args;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use reqwest::Body;
 use url::{Position, Url};
 
 use super::super::http::{self, RequestError};
 use super::super::print_error;
+use super::error::{ClientError, CtlError};
 use crate::front::api::names::LENIENT;
-use crate::front::api::route_guard::routes_endpoints;
-use crate::front::api::router::admin_endpoints;
-use crate::front::api::table::Endpoint;
 use crate::sinks::ClientTls;
 
 const TOKEN_VARIABLE: &str = "ANKUSA_TOKEN";
@@ -62,9 +61,9 @@ impl CredentialArgs {
         }
     }
 
-    fn authorization(&self) -> Result<Option<HeaderValue>, String> {
+    fn authorization(&self) -> Result<Option<HeaderValue>, CtlError> {
         let (origin, token) = match (&self.token, &self.token_file) {
-            (Some(_), Some(_)) => return Err("--token cannot be used with --token-file".to_owned()),
+            (Some(_), Some(_)) => return Err("--token cannot be used with --token-file".into()),
             (Some(token), None) => ("--token", token.clone()),
             (None, Some(file)) => ("--token-file", read_token(file)?),
             (None, None) => match std::env::var_os(TOKEN_VARIABLE).filter(|set| !set.is_empty()) {
@@ -76,17 +75,17 @@ impl CredentialArgs {
         let token = trimmed(&token);
         match HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()) {
             Ok(header) if !token.is_empty() => Ok(Some(header)),
-            Ok(_) | Err(_) => Err(format!("{origin}: the token must be one non-empty line")),
+            Ok(_) | Err(_) => Err(format!("{origin}: the token must be one non-empty line").into()),
         }
     }
 }
 
-fn read_token(file: &Path) -> Result<String, String> {
+fn read_token(file: &Path) -> Result<String, CtlError> {
     let mut bytes = Vec::new();
     let read = File::open(file).and_then(|file| file.take(MAX_TOKEN_BYTES).read_to_end(&mut bytes));
     // The path is not shown: it may be the token itself, given to the wrong option.
     read.map_err(|error| format!("--token-file: cannot read the file: {error}"))?;
-    decode_text(&bytes).map_err(|error| format!("--token-file: {error}"))
+    Ok(decode_text(&bytes).map_err(|error| format!("--token-file: {error}"))?)
 }
 
 pub(in crate::cli) struct RemoteNode {
@@ -99,7 +98,7 @@ pub(in crate::cli) struct RemoteNode {
 }
 
 impl RemoteNode {
-    pub(super) fn new(url: &str, credentials: &CredentialArgs) -> Result<Self, String> {
+    pub(super) fn new(url: &str, credentials: &CredentialArgs) -> Result<Self, CtlError> {
         let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let url = url.ok_or("--url must be an http or https URL, such as http://127.0.0.1:4002")?;
         let has_user = !url.username().is_empty() || url.password().is_some();
@@ -107,7 +106,7 @@ impl RemoteNode {
             return Err(format!(
                 "--url must have no user, password, query or fragment; pass the token in {TOKEN_VARIABLE} or with \
                  --token-file"
-            ));
+            ).into());
         }
 
         let files = credentials.tls();
@@ -120,7 +119,7 @@ impl RemoteNode {
         } else if files.is_empty() {
             None
         } else {
-            return Err("--ca-file, --cert-file and --key-file need an https URL".to_owned());
+            return Err("--ca-file, --cert-file and --key-file need an https URL".into());
         };
 
         Ok(Self { url, authorization: credentials.authorization()?, tls, is_one_of_several: false })
@@ -137,37 +136,36 @@ impl RemoteNode {
 
     pub(super) async fn send(
         &self,
+        route: &Route,
         request: Request<Body>,
         limit: Duration,
-    ) -> Result<Response<Body>, String> {
-        let method = request.method().clone();
+    ) -> Result<Response<Body>, ClientError> {
         let path = request.uri().path().to_owned();
-        let is_admin = serves(&admin_endpoints(), &method, &path);
-        if !is_admin && !serves(&routes_endpoints(), &method, &path) {
-            return Err(format!(
-                "only the control socket serves this command ({method} {path}); run it on the node's host, without --url"
-            ));
+        if route.listener == Listener::ControlSocket {
+            return Err(ClientError::OnlyOnSocket { method: route.method, path });
         }
 
-        let response = self.exchange(request, limit).await;
-        let response = response.map_err(|error| format!("{}: {error}", self.url()))?;
+        let url = self.url().to_owned();
+        let response = match self.exchange(request, limit).await {
+            Ok(response) => response,
+            Err(cause) => {
+                return Err(ClientError::Unreachable { url, has_tls: self.tls.is_some(), cause });
+            }
+        };
 
         // A redirect or a web page comes from another server. Only the body of a hook can be HTML.
         let status = response.status();
         let content_type = response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
         let is_page = content_type.is_some_and(|value| value.starts_with(b"text/html"));
         if status.is_redirection() || (is_page && !path.ends_with("/body")) {
-            return Err(format!(
-                "{} responded with {status}, but not as an admin port does; check the URL and any proxy",
-                self.url()
-            ));
+            return Err(ClientError::NotANode { url, status });
         }
 
         if status == StatusCode::UNAUTHORIZED && self.authorization.is_none() {
             print_error(format_args!(
                 "note: no token was sent; set {TOKEN_VARIABLE} or use --token-file"
             ));
-        } else if status == StatusCode::NOT_FOUND && !is_admin {
+        } else if status == StatusCode::NOT_FOUND && route.listener == Listener::RoutesPort {
             print_error("note: for routes, --url must be the routes port (routes.admin.port)");
         }
         Ok(response)
@@ -178,7 +176,7 @@ impl RemoteNode {
         &self,
         mut request: Request<Body>,
         limit: Duration,
-    ) -> Result<Response<Body>, String> {
+    ) -> Result<Response<Body>, RequestError> {
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
@@ -190,29 +188,6 @@ impl RemoteNode {
             Some(tls) => http::client().tls_backend_preconfigured(tls.config().await),
             None => http::client(),
         };
-        http::send(client, self.url(), request, limit).await.map_err(|error| {
-            match (&error, &self.tls) {
-                (RequestError::Broken(_) | RequestError::Timeout(_), None) => {
-                    format!("{error}; if the port uses TLS, write https")
-                }
-                (RequestError::Connect(cause), Some(_))
-                    if cause.kind() == ErrorKind::InvalidData =>
-                {
-                    format!("the TLS handshake failed: {cause}")
-                }
-                _ => error.to_string(),
-            }
-        })
+        http::send(client, self.url(), request, limit).await
     }
-}
-
-fn serves(endpoints: &[Endpoint], method: &Method, path: &str) -> bool {
-    endpoints.iter().any(|endpoint| endpoint.method == method.as_str() && fits(endpoint.path, path))
-}
-
-/// Whether `path` has the segments of `pattern`, in which `{NAME}` stands for any one.
-fn fits(pattern: &str, path: &str) -> bool {
-    let mut pairs = pattern.split('/').zip(path.split('/'));
-    pattern.split('/').count() == path.split('/').count()
-        && pairs.all(|(part, segment)| part == segment || part.starts_with('{'))
 }

@@ -3,12 +3,15 @@
 
 use std::fmt::Write;
 use std::ops::Range;
+use std::process::ExitCode;
 
 use ankusa_actors::model::input::format_instant;
 use hyper::StatusCode;
+use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::super::output::is_control;
+use super::super::print_result;
 use super::columns::{GAP, aligned, fitted};
 use super::reply::elements;
 
@@ -24,6 +27,8 @@ pub(super) enum OutputShape {
     Facts,
     /// A list of similar objects under this key, printed as a table.
     Rows(&'static str),
+    /// Like [`Self::Rows`], with only these columns. Of the other values, only those that are not null are printed.
+    Columns(&'static str, &'static [&'static str]),
     /// The supervision tree.
     Tree,
     /// Text of any length, copied to standard output as it arrives.
@@ -35,14 +40,28 @@ pub(super) fn response(shape: OutputShape, value: &Value) -> String {
     match shape {
         OutputShape::Facts => facts(value),
         OutputShape::Rows(key) => rows(key, value),
+        OutputShape::Columns(key, names) => rows(key, &with_columns(value, key, names)),
         OutputShape::Tree => tree(value),
         OutputShape::Lines => format!("{value}\n"),
     }
 }
 
+fn with_columns(value: &Value, key: &str, names: &[&str]) -> Value {
+    let mut shown = value.as_object().cloned().unwrap_or_default();
+    shown.retain(|_, value| !value.is_null());
+    shown.insert(key.to_owned(), elements(&value[key]).map(|row| pick(row, names)).collect());
+    shown.into()
+}
+
 /// Returns these fields of `row`, in this order. A missing field is null.
 pub(super) fn pick(row: &Value, names: &[&str]) -> Value {
     names.iter().map(|name| (*name, row[name].clone())).collect()
+}
+
+/// Prints a result that the command has put together, as a response is printed.
+pub(super) fn print(result: &impl Serialize, shape: OutputShape, json: bool) -> ExitCode {
+    let value = serde_json::json!(result);
+    print_result(&if json { format!("{value}\n") } else { response(shape, &value) })
 }
 
 /// Formats an error response: the error code, followed by the other fields.

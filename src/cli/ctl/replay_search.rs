@@ -13,12 +13,12 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use super::super::{print_error, print_result};
-use super::call::{ApiCall, LONG_TIMEOUT, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
 use super::export::Page;
 use super::search::{self, FoundHook, MatchingHooks};
 use super::sources::render_value;
+use super::untyped::{LONG_TIMEOUT, UntypedCall, in_path, with_query};
 use super::{replays, warn_of_no_effect};
 
 /// The most hooks of a command without `--job`, which does not continue after an interruption.
@@ -264,7 +264,7 @@ async fn send(
     let dead = deliveries(hook, sink, Outcome::Dead);
     if dead.is_empty() {
         let path = format!("/v1/hooks/{}/redeliver", in_path(&id));
-        let call = ApiCall::post(with_query(&path, [("sink", Some(sink.to_owned()))]));
+        let call = UntypedCall::post(with_query(&path, [("sink", Some(sink.to_owned()))]));
         let call = if is_named { call } else { call.prefer(SKIP_INTERACTIVE) };
         call.timeout(LONG_TIMEOUT).object(client).await?;
     } else if !is_named && dead.iter().any(|delivery| delivery.is_dead_interaction()) {
@@ -279,7 +279,7 @@ async fn send(
 async fn read_history(client: &NodeClient, id: &str) -> Result<Option<HistoryEntry>, String> {
     let query = [("key", Some(id.to_owned())), ("limit", Some("1".to_owned()))];
     let page: Page<HistoryEntry> =
-        ApiCall::get(with_query("/v1/history", query)).fetch(client).await?;
+        UntypedCall::get(with_query("/v1/history", query)).fetch(client).await?;
     Ok(page.hooks.into_iter().next())
 }
 
@@ -301,7 +301,7 @@ async fn replay_dead_letter(
             ("until", ended_at.clone()),
             ("cursor", cursor),
         ];
-        let call = ApiCall::post(with_query("/v1/dlq/replay", query));
+        let call = UntypedCall::post(with_query("/v1/dlq/replay", query));
         let call = if is_named { call } else { call.prefer(SKIP_INTERACTIVE) };
         let step: Step = call.timeout(LONG_TIMEOUT).fetch(client).await?;
         if step.replayed.moved != 0 {

@@ -15,7 +15,6 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value, json};
 
 use super::super::{print_error, print_result};
-use super::call::{ApiCall, given_parameters, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
 use super::count::{ReplayCount, ReplaySelection};
@@ -27,6 +26,7 @@ use super::replay_search::{SearchJob, SearchReplay};
 use super::reply::{self, Reply, elements};
 use super::search::SearchCriteria;
 use super::time::TimeArg;
+use super::untyped::{UntypedCall, given_parameters, in_path, of_tenant, with_query};
 use super::{count, gaps, other_nodes, usage};
 
 /// The time between two requests of `--watch`.
@@ -205,8 +205,8 @@ pub(super) async fn run(
     verb: &ReplaysVerb,
     json: bool,
 ) -> Result<ExitCode, String> {
-    let patch = |id: &str, body: Value| ApiCall::new(Method::PATCH, job_path(id)).body(body);
-    let show_or_follow = async |call: ApiCall, watch: &WatchArg| {
+    let patch = |id: &str, body: Value| UntypedCall::new(Method::PATCH, job_path(id)).body(body);
+    let show_or_follow = async |call: UntypedCall, watch: &WatchArg| {
         if watch.watch { follow(client, call, json).await } else { call.show(client, json).await }
     };
 
@@ -219,7 +219,9 @@ pub(super) async fn run(
             start(client, args.request(), &args.job.confirm, args.watch.watch, json).await
         }
         ReplaysVerb::List => list(client, json).await,
-        ReplaysVerb::Show { id, watch } => show_or_follow(ApiCall::get(job_path(id)), watch).await,
+        ReplaysVerb::Show { id, watch } => {
+            show_or_follow(UntypedCall::get(job_path(id)), watch).await
+        }
         ReplaysVerb::Pause { id } => patch(id, json!({"state": "paused"})).show(client, json).await,
         ReplaysVerb::Cancel { id } => {
             patch(id, json!({"state": "cancelled"})).show(client, json).await
@@ -459,14 +461,14 @@ async fn warn_of_filter(client: &NodeClient, request: &Value) {
         [("filter", "filter"), ("source_id", "source_id"), ("since", "from"), ("until", "to")];
     let query = names.map(|(name, key)| (name, request.get(key).map(render::cell)));
     let page =
-        ApiCall::get(with_query("/v1/history", query)).object(client).await.unwrap_or_default();
+        UntypedCall::get(with_query("/v1/history", query)).object(client).await.unwrap_or_default();
     for warning in page.get("warnings").and_then(Value::as_array).into_iter().flatten() {
         print_error(format_args!("warning: {}", render::cell(warning)));
     }
 }
 
-pub(super) fn create(request: Value) -> ApiCall {
-    ApiCall::post("/v1/replays").body(request).on_ok(warn_of_existing).verdict(warn_of_gaps)
+pub(super) fn create(request: Value) -> UntypedCall {
+    UntypedCall::post("/v1/replays").body(request).on_ok(warn_of_existing).verdict(warn_of_gaps)
 }
 
 fn warn_of_gaps(job: &Value) -> Option<ExitCode> {
@@ -490,7 +492,7 @@ fn warn_of_existing(body: &[u8]) {
 }
 
 async fn list(client: &NodeClient, json: bool) -> Result<ExitCode, String> {
-    let call = ApiCall::get("/v1/replays");
+    let call = UntypedCall::get("/v1/replays");
     if json {
         return call.show(client, json).await;
     }
@@ -503,7 +505,7 @@ async fn list(client: &NodeClient, json: bool) -> Result<ExitCode, String> {
 /// Sends `call`, which returns a job, waits until that job no longer runs, and prints it.
 pub(super) async fn follow(
     client: &NodeClient,
-    call: ApiCall,
+    call: UntypedCall,
     json: bool,
 ) -> Result<ExitCode, String> {
     let first: Reply<JobReply> = call.fetch(client).await?;
@@ -565,7 +567,7 @@ pub(super) async fn wait_for_job(
         }
 
         tokio::time::sleep(POLL).await;
-        job = ApiCall::get(job_path(id)).fetch(client).await.map_err(|why| {
+        job = UntypedCall::get(job_path(id)).fetch(client).await.map_err(|why| {
             format!("{why}; the job is not affected: ankusa ctl replays show {id} --watch")
         })?;
     }

@@ -1,10 +1,14 @@
 //! Reads the node's responses as the types that the node writes them from.
 
 use std::ops::Deref;
+use std::process::ExitCode;
 
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
+
+use super::super::print_result;
+use super::render::{self, OutputShape};
 
 /// A part of a response. Decisions read `T`. Output uses `json`, which has exactly the fields of the node's release.
 #[derive(Serialize)]
@@ -13,6 +17,21 @@ pub(in crate::cli) struct Reply<T> {
     pub(super) json: Value,
     #[serde(skip)]
     typed: T,
+}
+
+impl<T> Reply<T> {
+    pub(in crate::cli) fn into_typed(self) -> T {
+        self.typed
+    }
+
+    /// Formats what the node has sent, for a person.
+    pub(super) fn render(&self, shape: OutputShape) -> String {
+        render::response(shape, &self.json)
+    }
+
+    pub(super) fn print(&self, shape: OutputShape, json: bool) -> ExitCode {
+        print_result(&if json { format!("{}\n", self.json) } else { self.render(shape) })
+    }
 }
 
 impl<T> Deref for Reply<T> {

@@ -8,11 +8,11 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::super::print_result;
-use super::call::{PageArgs, in_path, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
 use super::reply::elements;
 use super::sources::{get_json, read, render_value, request_json, warn_of_ignored};
+use super::untyped::{PageArgs, in_path, with_query};
 use super::{cell, table, with_newline};
 
 #[derive(Debug, Subcommand)]

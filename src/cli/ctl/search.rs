@@ -17,7 +17,6 @@ use url::form_urlencoded::Serializer;
 
 use super::super::output::shell_word;
 use super::super::{print_error, print_remark, print_result};
-use super::call::{ApiCall, given_parameters};
 use super::client::NodeClient;
 use super::export::{Page, ScanProgress, page};
 use super::jobs::RequestFailed;
@@ -25,6 +24,7 @@ use super::named::{ListedField, SelectedNames};
 use super::render::{error_response, field, printable};
 use super::reply::Reply;
 use super::time::TimeArg;
+use super::untyped::{UntypedCall, given_parameters};
 use super::{gaps, other_nodes};
 
 /// The most hooks that the node returns in one page.
@@ -304,7 +304,7 @@ impl HistorySearch {
         pages: &mut Vec<Page<FoundHook>>,
     ) -> Result<(), SearchFailure> {
         // A frozen node accepts connections, and would delay the result by the long timeout.
-        ApiCall::get("/health").send(node).await?;
+        UntypedCall::get("/health").send(node).await?;
 
         let mut found = 0;
         let mut cursor = None::<String>;

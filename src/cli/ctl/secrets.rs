@@ -7,8 +7,8 @@ use clap::Subcommand;
 use serde_json::Value;
 
 use super::super::secrets::show;
-use super::call::{ApiCall, with_query};
 use super::client::NodeClient;
+use super::untyped::{UntypedCall, with_query};
 
 /// The timeout for a rewrap, which flushes the store and may have to wait for a backup.
 const REWRAP_TIMEOUT: Duration = Duration::from_secs(900);
@@ -31,6 +31,6 @@ pub(super) async fn run(
 ) -> Result<ExitCode, String> {
     let SecretsVerb::Rewrap { dry_run } = verb;
     let target = with_query("/v1/secrets/rewrap", [("dry_run", Some(dry_run.to_string()))]);
-    let report = ApiCall::post(target).timeout(REWRAP_TIMEOUT).object(client).await?;
+    let report = UntypedCall::post(target).timeout(REWRAP_TIMEOUT).object(client).await?;
     Ok(show(&Value::Object(report), json))
 }

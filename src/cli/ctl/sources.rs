@@ -11,12 +11,12 @@ use serde_json::{Map, Value, json};
 
 use super::super::http::read_body;
 use super::super::{print_error, print_result};
-use super::call::{ApiCall, DEFAULT_TIMEOUT, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
 use super::named::SelectedNames;
 use super::render::OutputShape;
 use super::reply::elements;
+use super::untyped::{DEFAULT_TIMEOUT, UntypedCall, in_path, of_tenant, with_query};
 use super::{render, status, table, with_newline};
 use crate::config::{self, DefinitionKind, Environment, References};
 
@@ -100,7 +100,7 @@ async fn list(client: &NodeClient, tenant: &str, json: bool) -> Result<ExitCode,
     // Null if the node is older, or the token lacks the scope.
     let query = [("tenant_id", Some(tenant.to_owned())), ("limit", Some("10000".to_owned()))];
     let health =
-        json!(ApiCall::get(with_query("/v1/source-health", query)).object(client).await.ok());
+        json!(UntypedCall::get(with_query("/v1/source-health", query)).object(client).await.ok());
 
     if !json {
         return Ok(print_result(&(source_table(&listed) + &status::source_health(&health))));
@@ -131,7 +131,7 @@ pub(super) async fn rejections(
     json: bool,
 ) -> Result<ExitCode, String> {
     let call =
-        ApiCall::get(with_query("/v1/source-health", [("source_id", Some(source.to_owned()))]));
+        UntypedCall::get(with_query("/v1/source-health", [("source_id", Some(source.to_owned()))]));
     let mut listed = call.object(client).await?;
     listed.retain(|name, _| name == "rejections" || name == "owed");
     if json {

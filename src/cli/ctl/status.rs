@@ -7,11 +7,11 @@ use serde_json::{Map, Value, json};
 
 use super::super::http::read_body;
 use super::attention;
-use super::call::ApiCall;
 use super::client::NodeClient;
 use super::deliveries::sink_table;
 use super::render::{cell, field, pick};
 use super::reply::elements;
+use super::untyped::UntypedCall;
 use super::{facts, peers, table};
 
 type Object = Map<String, Value>;
@@ -76,7 +76,7 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<ExitCode, String> {
     let is_remote = matches!(client, NodeClient::Remote(_));
-    let call = ApiCall::get(if is_remote { "/v1/node" } else { "/v1/status" });
+    let call = UntypedCall::get(if is_remote { "/v1/node" } else { "/v1/status" });
     let response = call.send(client).await?;
     if !response.status().is_success() {
         return call.print(response, json).await;
@@ -98,10 +98,10 @@ pub(super) async fn run(
 /// Adds the attention list and the health of the sources and sinks. The status is still useful without them: the node may be
 /// older, or the token may lack a scope.
 pub(super) async fn with_health(client: &NodeClient, mut status: Object, json: bool) -> Object {
-    let list = ApiCall::get("/v1/attention");
-    let sources = ApiCall::get(format!("/v1/source-health?limit={SHOWN}"));
+    let list = UntypedCall::get("/v1/attention");
+    let sources = UntypedCall::get(format!("/v1/source-health?limit={SHOWN}"));
     let sinks =
-        async { if json { None } else { ApiCall::get("/v1/sinks").object(client).await.ok() } };
+        async { if json { None } else { UntypedCall::get("/v1/sinks").object(client).await.ok() } };
     let (list, sources, sinks) = tokio::join!(list.object(client), sources.object(client), sinks);
 
     let list = match list {

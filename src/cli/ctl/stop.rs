@@ -13,10 +13,10 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::super::print_result;
-use super::call::{ApiCall, LONG_TIMEOUT};
 use super::client::NodeClient;
 use super::socket;
 use super::sources::render_value;
+use super::untyped::{LONG_TIMEOUT, UntypedCall};
 use crate::cli::print_error;
 use crate::node::stop_report::{final_backup_error_file, only_local_file};
 
@@ -37,7 +37,7 @@ pub(super) async fn run(
     args: &StopArgs,
     json: bool,
 ) -> Result<ExitCode, String> {
-    let stop = ApiCall::post("/v1/stop").timeout(LONG_TIMEOUT);
+    let stop = UntypedCall::post("/v1/stop").timeout(LONG_TIMEOUT);
     let path = match client {
         NodeClient::Socket(path) if args.wait => path,
         NodeClient::Socket(_) | NodeClient::Remote(_) => return stop.show(client, json).await,

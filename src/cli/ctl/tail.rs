@@ -8,9 +8,9 @@ use hyper::Method;
 use serde_json::Value;
 
 use super::super::{print, print_error, report_write_error};
-use super::call::{DEFAULT_TIMEOUT, with_query};
 use super::client::NodeClient;
 use super::named::SelectedNames;
+use super::untyped::{DEFAULT_TIMEOUT, with_query};
 use super::{jobs, render};
 use crate::cli::http::RequestError;
 

@@ -9,13 +9,13 @@ use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
 use super::super::output::prompt;
-use super::call::{ApiCall, PageArgs, of_tenant, with_query};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
 use super::jobs;
 use super::named::SelectedNames;
 use super::render::{self, OutputShape};
 use super::reply::number;
+use super::untyped::{PageArgs, UntypedCall, of_tenant, with_query};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -59,7 +59,7 @@ pub(super) async fn run(
 ) -> Result<ExitCode, String> {
     let list = |PageArgs { limit, cursor }: &PageArgs| {
         let query = [("limit", Some(limit.to_string())), ("cursor", cursor.clone())];
-        ApiCall::get(with_query("/v1/queue/tenants", query)).shape(OutputShape::Rows("tenants"))
+        UntypedCall::get(with_query("/v1/queue/tenants", query)).shape(OutputShape::Rows("tenants"))
     };
     let call = match &args.verb {
         None => list(&args.page),
@@ -70,8 +70,8 @@ pub(super) async fn run(
     call.show(client, json).await
 }
 
-fn status(tenant: &str) -> ApiCall {
-    ApiCall::get(of_tenant(tenant) + "/erase")
+fn status(tenant: &str) -> UntypedCall {
+    UntypedCall::get(of_tenant(tenant) + "/erase")
 }
 
 async fn erase(client: &NodeClient, args: &EraseArgs, json: bool) -> Result<ExitCode, String> {
@@ -131,7 +131,7 @@ async fn wait_for_erase(
 }
 
 async fn plan(client: &NodeClient, tenant: &str) -> Result<ActionPlan, String> {
-    let counters = ApiCall::get(of_tenant(tenant) + "/queue");
+    let counters = UntypedCall::get(of_tenant(tenant) + "/queue");
     // A tenant without hooks can still have sources.
     let has_hooks = counters.send(client).await?.status() != StatusCode::NOT_FOUND;
     let counters = if has_hooks { counters.object(client).await? } else { Map::new() };

@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
 
+use ankusa_actors::api::{TimeRange, TimeText};
 use ankusa_actors::model::input::instant_ms;
 use ankusa_actors::ports::Clock;
 
@@ -22,6 +23,14 @@ pub(super) struct TimeArg(pub(super) u64);
 impl TimeArg {
     pub(super) fn now() -> Self {
         Self(*NOW_MS)
+    }
+
+    pub(super) fn text(self) -> TimeText {
+        TimeText::of_ms(self.0)
+    }
+
+    pub(super) fn range(since: Option<Self>, until: Option<Self>) -> TimeRange {
+        TimeRange { since: since.map(Self::text), until: until.map(Self::text) }
     }
 
     /// Returns `None` for `now`, as the end of a replay: the node's clock may be ahead of this one.

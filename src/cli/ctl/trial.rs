@@ -10,10 +10,10 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::{print_error, print_result};
-use super::call::{ApiCall, LONG_TIMEOUT, in_path, of_tenant, with_query};
 use super::client::NodeClient;
 use super::render::{cell, printable};
 use super::reply::Reply;
+use super::untyped::{LONG_TIMEOUT, UntypedCall, in_path, of_tenant, with_query};
 use super::{search, sources};
 use crate::config::{DefinitionKind, References};
 use crate::sources::preview::Preview;
@@ -65,7 +65,7 @@ pub(super) async fn run(
         None => source_of(client, &hook).await?,
     };
 
-    let call = ApiCall::post(hook + "/try-filters").body(source).timeout(LONG_TIMEOUT);
+    let call = UntypedCall::post(hook + "/try-filters").body(source).timeout(LONG_TIMEOUT);
     let trial: Reply<Trial> = call.fetch(client).await?;
 
     let printed = print_result(&if json { format!("{}\n", trial.json) } else { text(&trial) });
@@ -81,7 +81,7 @@ pub(super) async fn run(
 /// Returns the current settings of the source of the hook at `path`. Only the id of a runtime source contains its tenant.
 async fn source_of(client: &NodeClient, path: &str) -> Result<Value, String> {
     let get = async |target: String| {
-        ApiCall::get(target).timeout(LONG_TIMEOUT).object(client).await.map(Value::Object)
+        UntypedCall::get(target).timeout(LONG_TIMEOUT).object(client).await.map(Value::Object)
     };
     let id = cell(&get(format!("{path}?with_source_id=true")).await?["source_id"]);
 

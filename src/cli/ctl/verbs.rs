@@ -14,12 +14,12 @@ use super::attention::{self, AttentionArgs};
 use super::audit::{self, AuditArgs};
 use super::backup::{self, BackupVerb};
 use super::blob::{self, BlobVerb};
-use super::call::{ApiCall, LONG_TIMEOUT, of_tenant, with_query};
 use super::catch_up::CatchUpArgs;
 use super::client::NodeClient;
 use super::crash;
 use super::deliveries::{self, DeliveriesArgs, RetryArgs, SinksArgs};
 use super::dlq::{self, DlqVerb};
+use super::error::CtlError;
 use super::export::{self, ExportArgs};
 use super::limits::{QuarantineVerb, RateLimitsVerb};
 use super::named::SelectedNames;
@@ -37,6 +37,7 @@ use super::stop::{self, StopArgs};
 use super::tail::{self, TailArgs};
 use super::tenants::{self, TenantsArgs};
 use super::trial::{self, TryArgs};
+use super::untyped::{LONG_TIMEOUT, UntypedCall, of_tenant, with_query};
 
 /// The timeout for a recount, which reads every row and may have to wait for an earlier recount.
 const RECOUNT_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -208,67 +209,70 @@ impl CtlVerb {
     }
 
     /// Runs the subcommand. Most are one request; the others have a module of their own.
-    pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
+    pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
         let call = match self {
-            Self::Tree => ApiCall::get("/v1/tree").shape(OutputShape::Tree),
-            Self::Ready => ApiCall::get("/ready").negative(StatusCode::SERVICE_UNAVAILABLE),
-            Self::Metrics => ApiCall::get("/metrics").shape(OutputShape::Lines),
-            Self::Traffic => ApiCall::get("/v1/traffic").shape(OutputShape::Rows("intervals")),
+            Self::Tree => UntypedCall::get("/v1/tree").shape(OutputShape::Tree),
+            Self::Ready => UntypedCall::get("/ready").negative(StatusCode::SERVICE_UNAVAILABLE),
+            Self::Metrics => UntypedCall::get("/metrics").shape(OutputShape::Lines),
+            Self::Traffic => UntypedCall::get("/v1/traffic").shape(OutputShape::Rows("intervals")),
             Self::Hooks(HooksArgs { after, limit }) => {
                 let query =
                     [("after", Some(after.to_string())), ("limit", Some(limit.to_string()))];
-                ApiCall::get(with_query("/v1/hooks", query)).shape(OutputShape::Rows("hooks"))
+                UntypedCall::get(with_query("/v1/hooks", query)).shape(OutputShape::Rows("hooks"))
             }
-            Self::Stats { tenant: None } => ApiCall::get("/v1/queue"),
-            Self::Stats { tenant: Some(tenant) } => ApiCall::get(of_tenant(tenant) + "/queue"),
+            Self::Stats { tenant: None } => UntypedCall::get("/v1/queue"),
+            Self::Stats { tenant: Some(tenant) } => UntypedCall::get(of_tenant(tenant) + "/queue"),
             Self::Recount { repair } => {
-                ApiCall::post(with_query("/v1/recount", [("repair", Some(repair.to_string()))]))
+                UntypedCall::post(with_query("/v1/recount", [("repair", Some(repair.to_string()))]))
                     .shape(OutputShape::Rows("miscounts"))
                     .timeout(RECOUNT_TIMEOUT)
                     .verdict(recount_verdict)
             }
             Self::CatchUp(args) => args.call(),
-            Self::Dump => ApiCall::get("/v1/dump").shape(OutputShape::Lines),
+            Self::Dump => UntypedCall::get("/v1/dump").shape(OutputShape::Lines),
             Self::Store(StoreVerb::Reopen) => {
-                ApiCall::post("/v1/store/reopen").timeout(LONG_TIMEOUT)
+                UntypedCall::post("/v1/store/reopen").timeout(LONG_TIMEOUT)
             }
-            Self::Scrub { now: false } => ApiCall::get("/v1/scrub"),
-            Self::Scrub { now: true } => ApiCall::post("/v1/scrub"),
-            Self::Reload { force } => {
-                ApiCall::post(with_query("/v1/config/reload", [("force", Some(force.to_string()))]))
-                    .timeout(LONG_TIMEOUT)
-            }
+            Self::Scrub { now: false } => UntypedCall::get("/v1/scrub"),
+            Self::Scrub { now: true } => UntypedCall::post("/v1/scrub"),
+            Self::Reload { force } => UntypedCall::post(with_query(
+                "/v1/config/reload",
+                [("force", Some(force.to_string()))],
+            ))
+            .timeout(LONG_TIMEOUT),
 
-            Self::Status(args) => return status::run(client, args, json).await,
-            Self::Attention(args) => return attention::run(client, args, json).await,
-            Self::Peers(args) => return peers::run(client, args, json).await,
-            Self::Crash { child } => return crash::run(client, child, json).await,
-            Self::Stop(args) => return stop::run(client, args, json).await,
-            Self::RateLimits(verb) => return verb.run(client, json).await,
-            Self::Quarantine(verb) => return verb.run(client, json).await,
-            Self::Purge(args) => return purge::run(client, args, json).await,
-            Self::Tail(args) => return tail::run(client, args, json).await,
-            Self::Tenants(args) => return tenants::run(client, args, json).await,
-            Self::Search(args) => return search::run(from_ref(client), args, json).await,
-            Self::Hook(hook) => return archive::hook(client, hook, json).await,
-            Self::Resend(args) => return resend::run(from_ref(client), args, json).await,
-            Self::Try(args) => return trial::run(client, args, json).await,
-            Self::Rejections { source } => return sources::rejections(client, source, json).await,
-            Self::Archive(verb) => return archive::run(client, verb, json).await,
-            Self::Audit(args) => return audit::list(client, args, json).await,
-            Self::Export(args) => return export::run(from_ref(client), args).await,
-            Self::Backup(verb) => return backup::run(client, verb, json).await,
-            Self::Blob(verb) => return blob::run(client, verb, json).await,
-            Self::Deliveries(args) => return deliveries::list(client, args, json).await,
-            Self::Sinks(args) => return deliveries::sinks(client, args, json).await,
-            Self::Retry(args) => return deliveries::retry(client, args, json).await,
-            Self::Dlq(verb) => return dlq::run(client, verb, json).await,
-            Self::Replays(verb) => return replays::run(client, verb, json).await,
-            Self::Secrets(verb) => return secrets::run(client, verb, json).await,
-            Self::Routes(verb) => return routes::run(client, verb, json).await,
-            Self::Sources(verb) => return sources::run(client, verb, json).await,
+            Self::Status(args) => return Ok(status::run(client, args, json).await?),
+            Self::Attention(args) => return Ok(attention::run(client, args, json).await?),
+            Self::Peers(args) => return Ok(peers::run(client, args, json).await?),
+            Self::Crash { child } => return Ok(crash::run(client, child, json).await?),
+            Self::Stop(args) => return Ok(stop::run(client, args, json).await?),
+            Self::RateLimits(verb) => return Ok(verb.run(client, json).await?),
+            Self::Quarantine(verb) => return Ok(verb.run(client, json).await?),
+            Self::Purge(args) => return Ok(purge::run(client, args, json).await?),
+            Self::Tail(args) => return Ok(tail::run(client, args, json).await?),
+            Self::Tenants(args) => return Ok(tenants::run(client, args, json).await?),
+            Self::Search(args) => return Ok(search::run(from_ref(client), args, json).await?),
+            Self::Hook(hook) => return Ok(archive::hook(client, hook, json).await?),
+            Self::Resend(args) => return Ok(resend::run(from_ref(client), args, json).await?),
+            Self::Try(args) => return Ok(trial::run(client, args, json).await?),
+            Self::Rejections { source } => {
+                return Ok(sources::rejections(client, source, json).await?);
+            }
+            Self::Archive(verb) => return Ok(archive::run(client, verb, json).await?),
+            Self::Audit(args) => return Ok(audit::list(client, args, json).await?),
+            Self::Export(args) => return Ok(export::run(from_ref(client), args).await?),
+            Self::Backup(verb) => return Ok(backup::run(client, verb, json).await?),
+            Self::Blob(verb) => return Ok(blob::run(client, verb, json).await?),
+            Self::Deliveries(args) => return Ok(deliveries::list(client, args, json).await?),
+            Self::Sinks(args) => return Ok(deliveries::sinks(client, args, json).await?),
+            Self::Retry(args) => return Ok(deliveries::retry(client, args, json).await?),
+            Self::Dlq(verb) => return Ok(dlq::run(client, verb, json).await?),
+            Self::Replays(verb) => return Ok(replays::run(client, verb, json).await?),
+            Self::Secrets(verb) => return Ok(secrets::run(client, verb, json).await?),
+            Self::Routes(verb) => return Ok(routes::run(client, verb, json).await?),
+            Self::Sources(verb) => return Ok(sources::run(client, verb, json).await?),
         };
-        call.show(client, json).await
+        Ok(call.show(client, json).await?)
     }
 }
 

@@ -1,16 +1,13 @@
 //! Access control of the admin and routes ports and the claim gateway: bearer tokens, their scopes, and the allowed hosts.
 
+use ankusa_actors::api::ApiError;
 use ankusa_actors::model::digest::sha256;
-use axum::Json;
-use axum::response::{IntoResponse, Response};
-use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
-use hyper::{HeaderMap, StatusCode, Uri};
-use serde_json::{Value, json};
+use hyper::header::{AUTHORIZATION, HOST};
+use hyper::{HeaderMap, Uri};
 use tokio::sync::watch;
 
 use super::caller::Principal;
 use super::hosts::AllowedHosts;
-use super::refusal::Refusal;
 use crate::config::{
     AdminConfig, ClaimAuthConfig, ClaimAuthMode, ClaimTokenConfig, Secret, TokenConfig,
 };
@@ -39,30 +36,7 @@ struct Token {
     scopes: Vec<String>,
 }
 
-/// The reason that a request is rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// A missing or unknown token: 401.
-    Unauthorized,
-    /// A token without this scope: 403.
-    Forbidden(&'static str),
-}
-
-impl Refused {
-    pub(super) fn response(self) -> Response {
-        match self {
-            Self::Unauthorized => unauthorized(json!({"error": "unauthorized"})),
-            Self::Forbidden(scope) => {
-                let body = Json(json!({"error": "forbidden", "scope": scope}));
-                (StatusCode::FORBIDDEN, body).into_response()
-            }
-        }
-    }
-}
-
-pub(super) fn unauthorized(body: Value) -> Response {
-    (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer")], Json(body)).into_response()
-}
+const UNAUTHORIZED: ApiError = ApiError::Unauthorized { message: None };
 
 impl Authorizer {
     /// Checks only tokens.
@@ -79,7 +53,7 @@ impl Authorizer {
     ///
     /// # Errors
     /// The token is missing or unknown, or lacks the scope.
-    pub(crate) fn check(&self, headers: &HeaderMap, scope: &'static str) -> Result<(), Refused> {
+    pub(crate) fn check(&self, headers: &HeaderMap, scope: &'static str) -> Result<(), ApiError> {
         self.rules.borrow().check_token(headers, scope).map(drop)
     }
 
@@ -90,7 +64,7 @@ impl Authorizer {
         uri: &Uri,
         headers: &HeaderMap,
         scope: &'static str,
-    ) -> Result<Option<Principal>, Refusal> {
+    ) -> Result<Option<Principal>, ApiError> {
         let rules = self.rules.borrow();
         if uri.path() != "/metrics"
             && let Some(hosts) = &rules.hosts
@@ -99,11 +73,14 @@ impl Authorizer {
             let message = format!(
                 "the {header} header names another site; if that is intended, add its host to admin.allowed_hosts"
             );
-            let body = json!({"error": format!("forbidden_{header}"), "message": message});
-            return Err(Refusal::new(StatusCode::FORBIDDEN, &body));
+            return Err(if header == HOST {
+                ApiError::ForbiddenHost { message }
+            } else {
+                ApiError::ForbiddenOrigin { message }
+            });
         }
 
-        rules.check_token(headers, scope).map_err(|refused| refused.response().into())
+        rules.check_token(headers, scope)
     }
 
     /// Completes once a request that was admitted with this `token` would no longer be.
@@ -148,10 +125,10 @@ impl Authorizer {
         headers: &HeaderMap,
         has_certificate: bool,
         tenant: Option<&str>,
-    ) -> Result<Option<String>, Refused> {
+    ) -> Result<Option<String>, ApiError> {
         let rules = self.rules.borrow();
         if rules.requires_certificate && !has_certificate {
-            return Err(Refused::Unauthorized);
+            return Err(UNAUTHORIZED);
         }
         let Some(token) = rules.authenticate(headers)? else { return Ok(None) };
 
@@ -175,24 +152,24 @@ impl AccessRules {
         &self,
         headers: &HeaderMap,
         scope: &'static str,
-    ) -> Result<Option<Principal>, Refused> {
+    ) -> Result<Option<Principal>, ApiError> {
         let Some(token) = self.authenticate(headers)? else { return Ok(None) };
         if !token.has_scope(scope) {
-            return Err(Refused::Forbidden(scope));
+            return Err(ApiError::Forbidden { scope: scope.to_owned() });
         }
         Ok(Some(Principal(token.name.clone())))
     }
 
     /// Returns the request's token, or `None` if no token is configured.
-    fn authenticate(&self, headers: &HeaderMap) -> Result<Option<&Token>, Refused> {
+    fn authenticate(&self, headers: &HeaderMap) -> Result<Option<&Token>, ApiError> {
         if self.tokens.is_empty() {
             return Ok(None);
         }
 
-        let given = bearer_token(headers).ok_or(Refused::Unauthorized)?;
+        let given = bearer_token(headers).ok_or(UNAUTHORIZED)?;
         let digest = sha256(given.as_bytes());
         let known = self.tokens.iter().find(|token| token.digest == digest);
-        known.map(Some).ok_or(Refused::Unauthorized)
+        known.map(Some).ok_or(UNAUTHORIZED)
     }
 }
 
@@ -239,7 +216,7 @@ mod tests {
         ])
     }
 
-    fn check(authorization: Option<&str>, scope: &'static str) -> Result<(), Refused> {
+    fn check(authorization: Option<&str>, scope: &'static str) -> Result<(), ApiError> {
         let mut headers = HeaderMap::new();
         if let Some(value) = authorization {
             headers.insert(AUTHORIZATION, HeaderValue::from_str(value).unwrap());
@@ -252,7 +229,7 @@ mod tests {
         assert_eq!(check(Some("Bearer reader-token-0123"), "dlq:read"), Ok(()));
         assert_eq!(check(Some("Bearer reader-token-0123"), "metrics:read"), Ok(()));
         assert_eq!(check(Some("Bearer root-token-012345"), "node:write"), Ok(()));
-        let forbidden = Err(Refused::Forbidden("node:write"));
+        let forbidden = Err(ApiError::Forbidden { scope: "node:write".to_owned() });
         assert_eq!(check(Some("Bearer reader-token-0123"), "node:write"), forbidden);
     }
 
@@ -261,7 +238,7 @@ mod tests {
         for wrong in
             [None, Some("Bearer "), Some("Bearer reader-token-012"), Some("reader-token-0123")]
         {
-            assert_eq!(check(wrong, "dlq:read"), Err(Refused::Unauthorized), "{wrong:?}");
+            assert_eq!(check(wrong, "dlq:read"), Err(UNAUTHORIZED), "{wrong:?}");
         }
     }
 

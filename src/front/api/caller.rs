@@ -3,18 +3,18 @@
 use std::pin::Pin;
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::model::audit::Caller;
 use ankusa_actors::model::client_ip::client_ip;
 use ankusa_actors::model::ids::HookId;
 use axum::extract::Request;
 use axum::handler::Handler;
-use axum::http::header::RETRY_AFTER;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::Response;
 
+use super::reply::error_response;
 use super::route_guard::RoutesApi;
-use super::router::{Api, Control, refuse};
+use super::router::{Api, Control};
 use crate::front::http::listener::Origin;
 
 const REQUEST_ID: &str = "x-request-id";
@@ -123,8 +123,7 @@ impl<H: Handler<T, S>, T: 'static, S: HasAdmin> Handler<T, S> for Acting<H> {
 
 fn backlog_is_full() -> Response {
     let message = "the lifecycle sinks have not taken the earlier changes; nothing was changed";
-    let body = json!({"error": "audit_backlog", "message": message});
-    ([(RETRY_AFTER, "60")], refuse(StatusCode::SERVICE_UNAVAILABLE, &body)).into_response()
+    error_response(&ApiError::AuditBacklog { message: message.to_owned() })
 }
 
 fn caller(request: &Request, admin: &Admin) -> Caller {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ankusa_actors::admin::AdminError;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::supervision::{Board, CrashOutcome, ROOT_ID};
 use axum::Json;
@@ -40,7 +40,8 @@ async fn crash(State(control): State<Control>, Query(query): Query<CrashQuery>) 
 
     let name = query.child.unwrap_or_default();
     let admin = &control.api.admin;
-    let id = admin.board.id_of(&name).ok_or_else(|| failed(AdminError::NoSuchChild(name)))?;
+    let id =
+        admin.board.id_of(&name).ok_or_else(|| failed(ApiError::NoSuchChild { child: name }))?;
 
     // Recorded first, because the crash can take this listener or the trail with it.
     admin.audit.record(Entry::new("node.crash", &*id)).await;
@@ -48,7 +49,9 @@ async fn crash(State(control): State<Control>, Query(query): Query<CrashQuery>) 
     let status = match crash_actor(&admin.board, &id).await {
         CrashOutcome::Crashed => "crashed",
         CrashOutcome::Pending => "pending",
-        CrashOutcome::NotRunning => return Err(failed(AdminError::NoSuchChild(id.to_string()))),
+        CrashOutcome::NotRunning => {
+            return Err(failed(ApiError::NoSuchChild { child: id.to_string() }));
+        }
     };
     Ok(Json(json!({"status": status, "child": &*id})))
 }

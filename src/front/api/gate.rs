@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ankusa_actors::api::ApiError;
 use ankusa_actors::secret_ids;
 use axum::Extension;
 use axum::body::{Body, Bytes, HttpBody};
@@ -11,14 +12,12 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt};
-use serde_json::json;
 
-use super::auth::{Authorizer, unauthorized};
+use super::auth::Authorizer;
 use super::caller::Principal;
 use super::lines::CREDENTIALS_SCOPE;
 use super::local_user::TcpClient;
-use super::refusal::Refusal;
-use super::router::unavailable;
+use super::reply::error_response;
 use crate::front::http::listener::Origin;
 
 const NOT_TRUSTED: &str =
@@ -27,9 +26,18 @@ const NOT_TRUSTED: &str =
 pub(super) async fn guard(
     State(scope): State<&'static str>,
     Extension(authorizer): Extension<Authorizer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    serve(scope, authorizer, request, next).await.unwrap_or_else(|error| error_response(&error))
+}
+
+async fn serve(
+    scope: &'static str,
+    authorizer: Authorizer,
     mut request: Request,
     next: Next,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ApiError> {
     let token = authorizer.admit(request.uri(), request.headers(), scope)?;
     let principal = match &token {
         None if scope != "metrics:read" => admit_without_token(request.extensions()).await?,
@@ -65,7 +73,7 @@ pub(super) async fn guard(
 /// Admits the users of the control socket, and a client whose certificate the port has verified.
 async fn admit_without_token(
     extensions: &axum::http::Extensions,
-) -> Result<Option<Principal>, Refusal> {
+) -> Result<Option<Principal>, ApiError> {
     let is_on_control_socket = |origin: &Origin| origin.remote.is_none();
     if extensions
         .get::<Origin>()
@@ -74,14 +82,14 @@ async fn admit_without_token(
         return Ok(None);
     }
 
-    let refused = || unauthorized(json!({"error": "unauthorized", "message": NOT_TRUSTED})).into();
+    let refused = || ApiError::Unauthorized { message: Some(NOT_TRUSTED.to_owned()) };
     let client = extensions.get::<Arc<TcpClient>>().ok_or_else(refused)?;
     match client.trusted_user().await {
         Ok(Some(uid)) => Ok(Some(Principal::of_user(uid))),
         Ok(None) => Err(refused()),
         Err(error) => {
             let message = format!("cannot find the client's user, so set admin.tokens: {error}");
-            Err(unavailable(&json!({"error": "unknown_user", "message": message})).into())
+            Err(ApiError::UnknownUser { message })
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Rate limits and the quarantine over the admin API.
 
-use ankusa_actors::admin::AdminError;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::history::HookPlace;
 use ankusa_actors::model::quarantine::HeldFilter;
 use ankusa_actors::model::rate_limit::TenantLimit;
@@ -16,8 +16,8 @@ use serde_json::Value;
 use super::names;
 use super::query::{Fields, InvalidFilter, not_empty};
 use super::queue::{Answer, tenant};
+use super::request::{MAX_BODY_BYTES, read_body};
 use super::router::{Api, failed};
-use super::sources::{MAX_BODY_BYTES, read_body};
 use super::table::{DELETE, GET, PUT, Table};
 
 /// Default and maximum number of quarantined hooks in a listing.
@@ -63,7 +63,7 @@ async fn quarantine(State(api): State<Api>, parts: Parts) -> Answer {
             api.admin.search_quarantine(&filter, key, limit, headers.is_ok()).await
         }
         Err(_) if key.is_none() => api.admin.quarantine_matching(&filter, limit).await,
-        Err(refusal) => return Err(refusal.into_response()),
+        Err(error) => return Err(failed(error)),
     };
     Ok(Json(listed.map_err(failed)?))
 }
@@ -116,7 +116,7 @@ async fn set_rate_limit(
     Fields::read(query.as_deref(), &[])?;
     let tenant = tenant(name)?;
 
-    let invalid = |why: String| failed(AdminError::InvalidRateLimit(why));
+    let invalid = |why: String| failed(ApiError::InvalidRateLimit { message: why });
     let unread = |_| invalid(format!("body is incomplete or larger than {MAX_BODY_BYTES} bytes"));
     let body = read_body(body).await.map_err(unread)?;
     let limit = read(&body).map_err(invalid)?;

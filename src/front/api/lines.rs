@@ -16,7 +16,6 @@ use ankusa_actors::sources::SourceSet;
 use axum::http::HeaderMap;
 use serde_json::{Value, json};
 
-use super::auth::Refused;
 use super::query::Fields;
 use super::refusal::Refusal;
 use super::router::Api;
@@ -51,7 +50,7 @@ impl LineOptions {
         } else if fields.flag("with_source_id")? {
             Disclosure::WithSourceId
         } else if fields.flag("with_credentials")? {
-            api.authorizer.check(headers, CREDENTIALS_SCOPE).map_err(Refused::response)?;
+            api.authorizer.check(headers, CREDENTIALS_SCOPE)?;
             Disclosure::WithCredentials
         } else {
             Disclosure::Masked

@@ -58,7 +58,17 @@ pub(super) async fn check_query(
     check(api, headers, of_query(fields), place).await
 }
 
-/// `place` is the last one that the request reads.
+/// `place` is the last one that the request reads. A request that continues an earlier one must not be checked, because that may
+/// have removed the last hook with these names.
+pub(super) async fn check_names(
+    api: &Api,
+    headers: &HeaderMap,
+    names: SelectedNames<'_>,
+    place: HookPlace,
+) -> Result<(), ankusa_actors::api::ApiError> {
+    Ok(check(api, headers, names, place).await?)
+}
+
 pub(super) async fn check(
     api: &Api,
     headers: &HeaderMap,

@@ -1,6 +1,7 @@
 //! Admin routes that scan payloads: `GET /v1/export`, and `GET /v1/history` with a filter or a text.
 
-use ankusa_actors::admin::{Admin, AdminError, FollowedPage};
+use ankusa_actors::admin::{Admin, FollowedPage};
+use ankusa_actors::api::ApiError;
 use ankusa_actors::history::HookPlace;
 use ankusa_actors::history::{FollowPosition, HistoryQuery, PayloadCursor, PayloadPage};
 use ankusa_actors::model::filter::HookFilter;
@@ -194,7 +195,7 @@ async fn follow(
 
 /// Reads a page with a permit, and renders it off the runtime.
 async fn read_and_render<P: Send + 'static, T: Send + 'static>(
-    read: impl Future<Output = Result<P, AdminError>> + Send + 'static,
+    read: impl Future<Output = Result<P, ApiError>> + Send + 'static,
     render: impl FnOnce(P) -> T + Send + 'static,
 ) -> Result<T, Refusal> {
     let Ok(permit) = SCANS.try_acquire() else {
@@ -211,7 +212,7 @@ async fn read_and_render<P: Send + 'static, T: Send + 'static>(
 
     match task.await.unwrap_or_else(|error| Err(task_failed(error))) {
         Ok(rendered) => Ok(rendered),
-        Err(AdminError::InvalidFilter(field)) => {
+        Err(ApiError::InvalidFilter { field, .. }) => {
             let message = "the store was restored during the search; search again without a cursor";
             Err(InvalidFilter::of(field).because(message).into())
         }
@@ -219,6 +220,6 @@ async fn read_and_render<P: Send + 'static, T: Send + 'static>(
     }
 }
 
-fn task_failed(error: JoinError) -> AdminError {
-    AdminError::StoreUnavailable(error.to_string())
+fn task_failed(error: JoinError) -> ApiError {
+    ApiError::store_unavailable(error)
 }

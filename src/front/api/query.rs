@@ -9,7 +9,7 @@ use ankusa_actors::model::input::{format_instant, instant_ms};
 use ankusa_actors::ports::Clock;
 use ankusa_actors::secret_ids;
 use axum::body::{Body, HttpBody};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::json;
 use url::form_urlencoded;
@@ -35,6 +35,12 @@ impl InvalidFilter {
     }
 }
 
+impl From<InvalidFilter> for ankusa_actors::api::ApiError {
+    fn from(InvalidFilter { field, message }: InvalidFilter) -> Self {
+        Self::InvalidFilter { field, message }
+    }
+}
+
 impl From<InvalidFilter> for Response {
     fn from(InvalidFilter { field, message }: InvalidFilter) -> Self {
         let mut body = json!({"error": "invalid_filter", "field": field});
@@ -54,11 +60,7 @@ pub(super) fn tenant_name(text: &str) -> Option<String> {
     is_name(text).then(|| text.to_owned())
 }
 
-/// Whether the header `Prefer` lists this preference.
-pub(super) fn prefers(headers: &HeaderMap, preference: &str) -> bool {
-    let values = headers.get_all("prefer").iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).any(|listed| listed.trim() == preference)
-}
+pub(super) use super::request::prefers;
 
 /// The fields of a query string.
 #[derive(Debug)]

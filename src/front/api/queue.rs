@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ankusa_actors::admin::AdminError;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{Purgeable, ReplayStep, SinkSelection};
 use ankusa_actors::history::HookPlace;
@@ -153,7 +153,7 @@ async fn replay(
 
     let (sink_id, to_sink) = (sink_id.as_deref(), to_sink.as_deref());
     let replayed = api.admin.replay_as(step, hook_id, sink_id, to_sink, is_by_hand(&headers)).await;
-    if replayed == Err(AdminError::InvalidFilter("to_sink")) {
+    if replayed == Err(ApiError::invalid("to_sink")) {
         let why = "must be the name of a sink of the given source that is enabled, and is not a log or redis sink";
         return Err(InvalidFilter::of("to_sink").because(why).into());
     }
@@ -224,7 +224,7 @@ async fn recount(State(control): State<Control>, RawQuery(query): RawQuery) -> A
     let fields = Fields::read(query.as_deref(), &["repair"])?;
     let repair = fields.flag("repair")?;
     let admin = &control.api.admin;
-    let counted: Result<Value, AdminError> = if repair {
+    let counted: Result<Value, ApiError> = if repair {
         admin.audit.run(Entry::new("counters.repair", "store"), admin.recount(true)).await
     } else {
         admin.recount(false).await

@@ -37,3 +37,9 @@ impl From<InvalidFilter> for Refusal {
         Response::from(invalid).into()
     }
 }
+
+impl From<ankusa_actors::api::ApiError> for Refusal {
+    fn from(error: ankusa_actors::api::ApiError) -> Self {
+        super::reply::error_response(&error).into()
+    }
+}

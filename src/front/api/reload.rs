@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::admin::AdminError;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::model::audit::Caller;
 use ankusa_actors::supervision::{Crash, Slot};
 use axum::Json;
@@ -52,7 +52,7 @@ pub(crate) enum ReloadError {
     #[error("the node was not started from a regular configuration file")]
     NoFile,
     #[error("cannot check the pending deliveries of a changed source: {0}")]
-    Queue(AdminError),
+    Queue(ApiError),
     #[error("{0}")]
     Unavailable(&'static str),
 }

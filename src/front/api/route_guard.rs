@@ -3,7 +3,8 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use ankusa_actors::admin::{Admin, AdminError};
+use ankusa_actors::admin::Admin;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::edge::{RouteChange, RouteStoreError, RoutesNow};
 use ankusa_actors::model::route::{
     DRY_RUN_ID, Invalid, IpRules, Route, RouteFields, RoutePatch, RouteSpec, is_route_id, question,
@@ -21,8 +22,8 @@ use serde_json::{Map, Value, json};
 use super::auth::Authorizer;
 use super::query::{Fields, InvalidFilter};
 use super::refusal::Refusal;
+use super::request::read_body;
 use super::router::{failed, not_found, unavailable};
-use super::sources::read_body;
 use super::table::{DELETE, Endpoint, GET, PATCH, POST, PUBLIC, PUT, Table};
 use crate::config::{DefinitionKind, json_object};
 
@@ -283,7 +284,7 @@ fn refuse(error: RouteStoreError) -> Refusal {
         }
         RouteStoreError::Invalid(error) => invalid_route(error),
         RouteStoreError::Unreadable { id, reason } => {
-            failed(AdminError::CorruptValue { family: "default", key: id, reason }).into()
+            failed(ApiError::CorruptValue { family: "default".to_owned(), key: id, reason }).into()
         }
         RouteStoreError::Unavailable(message) => {
             unavailable(&json!({"error": name, "message": message})).into()

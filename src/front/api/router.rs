@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::admin::{Admin, AdminError, DumpCursor};
+use ankusa_actors::admin::{Admin, DumpCursor};
+use ankusa_actors::api::ApiError;
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::ports::BlobStores;
 use axum::body::Body;
@@ -154,6 +155,7 @@ pub fn control_endpoints() -> Vec<Endpoint> {
 /// The routes that only the control socket has.
 fn local_table() -> Table<Control> {
     Table::new()
+        .local_row(GET, "/generated.json", generated, &[200])
         .local_row(GET, "/v1/status", status, &[200])
         .local_row(GET, "/v1/dump", dump, &[200])
         .local_row(GET, "/v1/scrub", scrub, &[200])
@@ -169,8 +171,14 @@ fn local_table() -> Table<Control> {
         .merge(blob::control_routes())
 }
 
+async fn generated() -> Json<Value> {
+    let all =
+        [table(|| OPENAPI).operations, local_table().operations, route_guard::guarded().operations];
+    Json(super::openapi::document("all", "", &all.concat()))
+}
+
 pub(super) async fn not_found() -> Response {
-    refuse(StatusCode::NOT_FOUND, &json!({"error": "not_found"}))
+    failed(ApiError::NOT_FOUND)
 }
 
 /// Builds an error response.
@@ -230,7 +238,7 @@ async fn dump(State(control): State<Control>) -> Response {
     let pages = stream::try_unfold(Some(DumpCursor::default()), move |cursor| {
         let admin = admin.clone();
         async move {
-            let Some(cursor) = cursor else { return Ok::<_, AdminError>(None) };
+            let Some(cursor) = cursor else { return Ok::<_, ApiError>(None) };
             let page = admin.dump(cursor).await?;
             Ok(Some((page.lines, page.next)))
         }
@@ -242,7 +250,7 @@ async fn reopen(State(control): State<Control>) -> Response {
     let admin = &control.api.admin;
     match admin.audit.run(Entry::new("store.reopen", "store"), admin.store.reopen()).await {
         Ok(()) => Json(json!({"status": "reopened"})).into_response(),
-        Err(why) => failed(AdminError::StoreUnavailable(why)),
+        Err(why) => failed(ApiError::StoreUnavailable { message: why }),
     }
 }
 
@@ -252,46 +260,9 @@ async fn stop(State(control): State<Control>) -> Json<Value> {
     Json(json!({"status": "stopping"}))
 }
 
-/// Converts an error to its response. The error's text is its code.
-pub(super) fn failed(error: AdminError) -> Response {
-    let name = error.to_string();
-    match error {
-        AdminError::StoreUnavailable(message) => {
-            unavailable(&json!({"error": name, "message": message}))
-        }
-        AdminError::RoleNotEnabled(role) => {
-            refuse(StatusCode::CONFLICT, &json!({"error": name, "role": role}))
-        }
-        AdminError::CorruptValue { family, key, reason } => {
-            let body = json!({"error": name, "family": family, "key": key, "reason": reason});
-            refuse(StatusCode::INTERNAL_SERVER_ERROR, &body)
-        }
-        AdminError::ScrubDisabled => {
-            let message = "store.scrub_bytes_per_s is 0";
-            refuse(StatusCode::CONFLICT, &json!({"error": name, "message": message}))
-        }
-        AdminError::RoutesDisabled => {
-            let message = "routes.enabled is false";
-            refuse(StatusCode::CONFLICT, &json!({"error": name, "message": message}))
-        }
-        AdminError::TenantNotFound(tenant) => {
-            refuse(StatusCode::NOT_FOUND, &json!({"error": name, "tenant_id": tenant}))
-        }
-        AdminError::InvalidFilter(field) => {
-            refuse(StatusCode::BAD_REQUEST, &json!({"error": name, "field": field}))
-        }
-        AdminError::InvalidRateLimit(message) => {
-            refuse(StatusCode::BAD_REQUEST, &json!({"error": name, "message": message}))
-        }
-        AdminError::RateLimitNotFound => refuse(StatusCode::NOT_FOUND, &json!({"error": name})),
-        AdminError::TooManyRateLimits(max) => {
-            refuse(StatusCode::CONFLICT, &json!({"error": name, "max": max}))
-        }
-        AdminError::DispatchUnavailable => unavailable(&json!({"error": name})),
-        AdminError::NoSuchChild(child) => {
-            refuse(StatusCode::NOT_FOUND, &json!({"error": name, "child": child}))
-        }
-    }
+/// Converts an error to its response.
+pub(super) fn failed(error: ApiError) -> Response {
+    super::reply::error_response(&error)
 }
 
 /// Builds a 503 response with `Retry-After: 1`.

@@ -2,38 +2,33 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use ankusa_actors::admin::{AdminError, Deliveries, SourceError};
+use ankusa_actors::admin::{Deliveries, SourceError};
+use ankusa_actors::api::ApiError;
 use ankusa_actors::edge::{SourceChange, SourceStoreError};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_source::SourceName;
 use ankusa_actors::sources::{SourceSet, StoredSource};
 use axum::Json;
-use axum::body::{Body, HttpBody, to_bytes};
+use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::header::{ETAG, EXPECT, IF_MATCH};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
-use tokio::time::timeout;
 
 use super::query::{Fields, InvalidFilter};
 use super::queue::{self, InvalidTenant};
 use super::refusal::Refusal;
 use super::reload::LiveConfig;
+use super::request::read_body;
 use super::router::{self, Api, unavailable};
 use super::table::{DELETE, GET, POST, PUT, Table};
 use crate::config::sections::sources::default_warning;
 use crate::config::{AddedDefaults, Config, ConfigErrors, NAME, json_object, keep_secrets};
 use crate::sources::SourceRules;
 use crate::sources::source_change::SourceSummary;
-
-/// Maximum size of a request body, in bytes.
-pub(super) const MAX_BODY_BYTES: usize = 64 << 10;
-/// Timeout for reading a request body.
-pub(super) const BODY_WITHIN: Duration = Duration::from_secs(10);
 
 /// The state that the sources API needs in addition to the stored sources.
 #[derive(Clone)]
@@ -145,8 +140,8 @@ async fn show(State(api): State<Api>, path: SourceInPath, RawQuery(query): RawQu
         return Ok(source_response(StatusCode::OK, &api, Some(stored), &[]));
     }
     if let Some(reason) = set.unreadable.get(&name) {
-        let error = AdminError::CorruptValue {
-            family: "default",
+        let error = ApiError::CorruptValue {
+            family: "default".to_owned(),
             key: name.source_id(),
             reason: reason.clone(),
         };
@@ -334,35 +329,6 @@ pub(super) async fn read_object(body: Body) -> Result<Map<String, Value>, Refusa
     json_object(&read_body(body).await?).ok_or_else(|| invalid("body must be a JSON object"))
 }
 
-/// Reads the entire body, within the size limit and the timeout.
-pub(super) async fn read_body(body: Body) -> Result<axum::body::Bytes, Refusal> {
-    let too_large = || {
-        let body = json!({"error": "payload_too_large", "limit": MAX_BODY_BYTES});
-        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, &body)
-    };
-
-    // Check the declared length first: the first read sends `100 Continue` to a client that waits for it.
-    if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
-        return Err(too_large());
-    }
-
-    match timeout(BODY_WITHIN, to_bytes(body, MAX_BODY_BYTES)).await {
-        Ok(Ok(bytes)) => Ok(bytes),
-        Ok(Err(error)) if is_too_large(&error) => Err(too_large()),
-        Ok(Err(_)) => Err(body_failed("closed")),
-        Err(_elapsed) => Err(body_failed("timeout")),
-    }
-}
-
-fn is_too_large(error: &axum::Error) -> bool {
-    let source = std::error::Error::source(error);
-    source.is_some_and(|source| source.is::<http_body_util::LengthLimitError>())
-}
-
-fn body_failed(reason: &str) -> Refusal {
-    Refusal::new(StatusCode::BAD_REQUEST, &json!({"error": "body_read_failed", "reason": reason}))
-}
-
 /// Shows a stored source, with its revision as the `etag`.
 fn source_response(
     status: StatusCode,
@@ -385,7 +351,7 @@ fn source_response(
     answer
 }
 
-fn failed(error: AdminError) -> Refusal {
+fn failed(error: ApiError) -> Refusal {
     router::failed(error).into()
 }
 

@@ -1,14 +1,13 @@
 //! Rejects the routes that need a store, on a claim gateway that runs without one.
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::api::ApiError;
 use axum::Router;
 use axum::extract::Request;
-use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use serde_json::json;
 
-use super::router::refuse;
+use super::reply::error_response;
 
 /// The path segments after `/v1/` whose routes need no store.
 const SERVED: [&str; 7] = ["attention", "config", "status", "tree", "blob", "crash", "stop"];
@@ -25,5 +24,5 @@ async fn reject(request: Request, next: Next) -> Response {
     }
 
     let message = "this node has only the role claim_check, and opens no store";
-    refuse(StatusCode::CONFLICT, &json!({"error": "store_disabled", "message": message}))
+    error_response(&ApiError::StoreDisabled { message: message.to_owned() })
 }

@@ -1,14 +1,24 @@
 //! The route table of an API. One row defines an operation: its method, path, handler, required scope and statuses. The
 //! router, the authorization and the list that the OpenAPI document is tested against all derive from the rows.
 
+use std::sync::{Arc, LazyLock};
+
+use ankusa_actors::api::{Method, Operation, Route};
+use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::middleware;
+use axum::response::Response;
 use axum::routing::{MethodFilter, on};
 use axum::{Extension, Router};
+use futures_util::future::BoxFuture;
 
 use super::auth::Authorizer;
-use super::caller::{Acting, HasAdmin};
+use super::caller::{Acting, HasAdmin, acting};
 use super::gate;
+use super::openapi::Described;
+use super::query_string::QueryReader;
+use super::reply::{Handled, Reply, error_response};
+use super::request::ApiRequest;
 
 /// One operation of an API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,11 +50,62 @@ pub(super) struct Table<S> {
     router: Router<S>,
     /// Each operation, and its scope.
     rows: Vec<(Endpoint, &'static str)>,
+    pub(super) operations: Vec<Described>,
 }
+
+/// A handler without the types of its operation, so that the router's code is compiled once.
+type Serve<S> = Arc<dyn Fn(S, Request) -> BoxFuture<'static, Response> + Send + Sync>;
 
 impl<S: HasAdmin> Table<S> {
     pub(super) fn new() -> Self {
-        Self { router: Router::new(), rows: Vec::new() }
+        Self { router: Router::new(), rows: Vec::new(), operations: Vec::new() }
+    }
+
+    /// Adds the operation that `handler` serves. A GET also serves HEAD.
+    pub(super) fn add<O, F>(self, handler: fn(S, ApiRequest<O>) -> F) -> Self
+    where
+        O: Operation,
+        F: Future<Output = Handled<O>> + Send + 'static,
+    {
+        let reader: LazyLock<QueryReader> = LazyLock::new(QueryReader::of::<O::Query>);
+        let serve: Serve<S> = Arc::new(move |state, request: Request| {
+            let (head, body) = request.into_parts();
+            let handling =
+                ApiRequest::read(head, body, &reader).map(|request| handler(state, request));
+            Box::pin(async move {
+                let handled = async { handling?.await }.await;
+                handled.map_or_else(|error| error_response(&error), Reply::into_response)
+            })
+        });
+        self.add_described(Described::of::<O>(), serve)
+    }
+
+    fn add_described(mut self, described: Described, serve: Serve<S>) -> Self {
+        let route: Route = described.route;
+        let verb = match route.method {
+            Method::Get => GET,
+            Method::Post => POST,
+            Method::Put => PUT,
+            Method::Patch => PATCH,
+            Method::Delete => DELETE,
+        };
+        let handler = move |State(state): State<S>, request: Request| serve(state, request);
+
+        let errors = route.all_errors().into_iter().map(|code| code.status());
+        let mut statuses =
+            Vec::from_iter(route.statuses.iter().map(|(status, _)| *status).chain(errors));
+        statuses.retain(|status| route.scope.is_none() || ![401, 403].contains(status));
+        statuses.sort_unstable();
+        statuses.dedup();
+
+        self.operations.push(described);
+        match route.scope {
+            Some(scope) => self.row(verb, route.path, handler, scope, &statuses),
+            None if route.is_change() => {
+                self.local_row(verb, route.path, acting(handler), &statuses)
+            }
+            None => self.local_row(verb, route.path, handler, &statuses),
+        }
     }
 
     /// Adds an operation. A GET row also serves HEAD. `statuses` omits 401 and 403, which follow from `scope`.
@@ -91,6 +152,7 @@ impl<S: HasAdmin> Table<S> {
 
     pub(super) fn merge(mut self, other: Self) -> Self {
         self.rows.extend(other.rows);
+        self.operations.extend(other.operations);
         self.router = self.router.merge(other.router);
         self
     }

@@ -1,6 +1,6 @@
 //! The admin routes for the traffic of the last hour and the last week.
 
-use ankusa_actors::admin::AdminError;
+use ankusa_actors::api::ApiError;
 use axum::Json;
 use axum::extract::{RawQuery, State};
 use serde_json::json;
@@ -24,7 +24,7 @@ pub(super) fn routes() -> Table<Api> {
 async fn hours(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     Fields::read(query.as_deref(), &[])?;
     must_keep_history(&api)?;
-    let unread = || failed(AdminError::StoreUnavailable("the counts cannot be read".into()));
+    let unread = || failed(ApiError::store_unavailable("the counts cannot be read"));
     let hours = api.metrics.traffic.hours(api.admin.ingest.clock.now_ms());
     Ok(Json(json!({"hours": hours.ok_or_else(unread)?})))
 }

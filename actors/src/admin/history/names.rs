@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::admin::{Admin, AdminError};
+use crate::admin::Admin;
+use crate::api::ApiError;
 use crate::dispatch::SinkRef;
 use crate::history::read::stored_tenants;
 use crate::history::{HistoryQuery, HookPlace, SelectedNames, UnknownName};
@@ -79,7 +80,7 @@ impl Admin {
             || sources.sources.iter().map(|source| source.tenant.as_str()).chain([DEFAULT_TENANT]);
         let query = HistoryQuery { tenant_id: Some(tenant.to_owned()), ..HistoryQuery::default() };
         if configured().any(|known| known == tenant)
-            || !matches!(self.tenant(tenant), Err(AdminError::TenantNotFound(_)))
+            || !matches!(self.tenant(tenant), Err(ApiError::TenantNotFound { .. }))
             || self.may_be_in(HookPlace::Archive, &query, place).await
         {
             return Ok(());
@@ -123,18 +124,18 @@ impl Admin {
         };
         match timeout(LOOKUP_TIME, lookup).await {
             Ok(Ok(Lookup::Found)) => true,
-            Ok(Ok(Lookup::Absent) | Err(AdminError::RoleNotEnabled(_))) => false,
+            Ok(Ok(Lookup::Absent) | Err(ApiError::RoleNotEnabled { .. })) => false,
             Ok(Ok(Lookup::Incomplete) | Err(_)) | Err(_) => place <= last_read,
         }
     }
 
-    async fn look_in_quarantine(&self, query: &HistoryQuery) -> Result<Lookup, AdminError> {
+    async fn look_in_quarantine(&self, query: &HistoryQuery) -> Result<Lookup, ApiError> {
         let filter = HeldFilter { source_id: query.source_id.clone(), ..HeldFilter::default() };
         let listed = self.quarantine_matching(&filter, 1).await?;
         Ok(if listed["entries"][0].is_null() { Lookup::Absent } else { Lookup::Found })
     }
 
-    async fn look_in_queue(&self, query: &HistoryQuery) -> Result<Lookup, AdminError> {
+    async fn look_in_queue(&self, query: &HistoryQuery) -> Result<Lookup, ApiError> {
         let mut next = Some(Seq::FIRST);
         while let Some(start) = next {
             let (query, seqs) = (query.clone(), start..Seq(u64::MAX));
@@ -151,7 +152,7 @@ impl Admin {
         Ok(Lookup::Absent)
     }
 
-    async fn look_in_history(&self, query: &HistoryQuery) -> Result<Lookup, AdminError> {
+    async fn look_in_history(&self, query: &HistoryQuery) -> Result<Lookup, ApiError> {
         if !self.keeps_history() {
             return Ok(Lookup::Absent);
         }
@@ -170,7 +171,7 @@ impl Admin {
         }
     }
 
-    async fn look_in_archive(&self, query: &HistoryQuery) -> Result<Lookup, AdminError> {
+    async fn look_in_archive(&self, query: &HistoryQuery) -> Result<Lookup, ApiError> {
         let mut cursor = None;
         loop {
             let page = self.search_payloads(query.clone(), None, cursor, 1).await?;

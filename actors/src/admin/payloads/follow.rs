@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{HitChecker, PageBuilder};
-use crate::admin::{Admin, AdminError};
+use crate::admin::Admin;
+use crate::api::ApiError;
 use crate::history::{
     FollowPosition, FollowScan, HistoryQuery, PayloadHit, PayloadPage, Unreadable,
 };
@@ -43,7 +44,7 @@ impl Admin {
         filter: Option<HookFilter>,
         after: Option<FollowPosition>,
         limit: usize,
-    ) -> Result<FollowedPage, AdminError> {
+    ) -> Result<FollowedPage, ApiError> {
         let sources = self.loaded_sources()?;
         let archive = &self.archive;
         let newest = FollowPosition::newest(archive, self.clock.now_ms())?;
@@ -73,7 +74,7 @@ impl Admin {
             filter,
         );
         let read = scan.read(after.seq, newest.seq).await;
-        let read = read.map_err(|error| AdminError::StoreUnavailable(error.to_string()))?;
+        let read = read.map_err(|error| ApiError::store_unavailable(error))?;
         let scanned = PayloadPage {
             unreadable: read.defect.iter().map(|defect| unread(defect)).collect(),
             scanned_bytes: read.scanned_bytes,
@@ -101,7 +102,7 @@ impl Admin {
         &self,
         query: &HistoryQuery,
         filter: Option<&HookFilter>,
-    ) -> Result<PayloadPage, AdminError> {
+    ) -> Result<PayloadPage, ApiError> {
         let mut page = self.add_gaps(query, PayloadPage::default()).await?;
         // These gaps are in the past.
         page.missing.clear();

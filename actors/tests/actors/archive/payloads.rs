@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::{Admin, AdminError};
+use ankusa_actors::admin::Admin;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::archive::{ArchiveConfig, NodeFilter};
 use ankusa_actors::history::{HistoryQuery, Outcome, PayloadCursor, PayloadPage};
 use ankusa_actors::model::filter::HookFilter;
@@ -183,7 +184,7 @@ async fn a_cursor_of_another_store_is_rejected() {
     let rig = Rig::start(config()).await;
     let cursor = "p1.0.0.5".parse::<PayloadCursor>().ok();
     let page = admin(&rig).search_payloads(HistoryQuery::default(), None, cursor, 1).await;
-    assert_eq!(page.unwrap_err(), AdminError::InvalidFilter("cursor"));
+    assert_eq!(page.unwrap_err(), ApiError::invalid("cursor"));
     for text in ["", "newest", "p1.0.0", "p1.0.0.x", "p1.0.0.5.", "p1.0.0.a_b_c"] {
         assert!(text.parse::<PayloadCursor>().is_err(), "{text}");
     }
@@ -277,7 +278,7 @@ async fn a_follower_skips_a_corrupt_or_missing_segment_but_not_one_whose_downloa
 
     // The bucket can still be listed.
     rig.blob.fail(down(BlobVerb::Get));
-    assert!(matches!(follow(Some(position)).await, Err(AdminError::StoreUnavailable(_))));
+    assert!(matches!(follow(Some(position)).await, Err(ApiError::StoreUnavailable { .. })));
     rig.blob.heal();
     assert_eq!(follow(Some(position)).await.unwrap().page.hooks[0].1.body, "c");
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use ankusa_actors::admin::{AdminError, ReplayRequestError};
+use ankusa_actors::admin::ReplayRequestError;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::envelope::{VerificationStatus, VerificationTerm};
 use ankusa_actors::model::replay::JobStatus;
@@ -275,5 +276,5 @@ async fn creation_is_idempotent_and_jobs_are_bounded() {
     let listed = admin.replays().unwrap();
     assert_eq!(listed["replays"].as_array().unwrap().iter().map(id).collect::<Vec<_>>(), ids);
     let refused = admin.create_replay(&json!({"kind": "quarantine"})).await;
-    assert_eq!(refused, Err(ReplayRequestError::Admin(AdminError::RoleNotEnabled("edge"))));
+    assert_eq!(refused, Err(ReplayRequestError::Admin(ApiError::role_not_enabled("edge"))));
 }

@@ -7,9 +7,9 @@ use hyper::Method;
 use serde_json::Value;
 
 use super::super::super::{print, report_write_error};
-use super::super::call::with_query;
 use super::super::client::NodeClient;
 use super::super::render;
+use super::super::untyped::with_query;
 use super::{BlobFailure, LsArgs, send_checked};
 use crate::cli::http::RequestError;
 

@@ -20,9 +20,9 @@ use serde_json::{Value, json};
 
 use super::super::http::read_body;
 use super::super::{print_error, print_remark, print_result};
-use super::call::with_query;
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
+use super::untyped::with_query;
 use super::{render, sources, with_newline};
 use crate::front::api::blob::VERSION_HEADER;
 

@@ -8,13 +8,13 @@ use ankusa_actors::replay::{ResendPlan, StillWaiting};
 use serde_json::{Map, Value, json};
 
 use super::{ResendArgs, warn_of_pause};
-use crate::cli::ctl::call::{ApiCall, with_query};
 use crate::cli::ctl::client::NodeClient;
 use crate::cli::ctl::confirm::{ActionPlan, counted};
 use crate::cli::ctl::jobs::JOB_TIMEOUT;
 use crate::cli::ctl::named::look_up;
 use crate::cli::ctl::render::printable;
 use crate::cli::ctl::reply::{Reply, elements};
+use crate::cli::ctl::untyped::{UntypedCall, with_query};
 use crate::cli::ctl::{other_nodes, replays};
 use crate::cli::{print_error, print_result};
 
@@ -39,7 +39,7 @@ pub(in crate::cli::ctl) async fn plan(
     args: &ResendArgs,
     parameters: &SearchParameters,
 ) -> Result<ResendPlan, String> {
-    let call = ApiCall::post("/v1/replays?dry_run=true").body(request(args, parameters));
+    let call = UntypedCall::post("/v1/replays?dry_run=true").body(request(args, parameters));
     let plan: ResendPlan = call.timeout(JOB_TIMEOUT).fetch(node).await?;
     if args.id.is_some() && plan.matched > 1 {
         return Err(format!(
@@ -69,7 +69,7 @@ async fn report_quarantined(node: &NodeClient, parameters: &SearchParameters) {
 }
 
 /// Returns the request for the job of a plan. It sends no hook that has arrived since.
-fn planned_job(args: &ResendArgs, parameters: &SearchParameters, plan: &ResendPlan) -> ApiCall {
+fn planned_job(args: &ResendArgs, parameters: &SearchParameters, plan: &ResendPlan) -> UntypedCall {
     let mut request = request(args, parameters);
     request["until"] = json!(plan.until);
     request["searched_at"] = json!(plan.searched_at);

@@ -8,7 +8,6 @@ use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::{ResendArgs, warn_of_pause};
-use crate::cli::ctl::call::{in_path, with_query};
 use crate::cli::ctl::client::NodeClient;
 use crate::cli::ctl::confirm::ActionPlan;
 use crate::cli::ctl::jobs::{JOB_TIMEOUT, object};
@@ -16,6 +15,7 @@ use crate::cli::ctl::named::look_up;
 use crate::cli::ctl::render::{cell, error_response, printable};
 use crate::cli::ctl::reply::{self, elements};
 use crate::cli::ctl::search::identify;
+use crate::cli::ctl::untyped::{in_path, with_query};
 use crate::cli::{print_remark, print_result};
 
 /// The reasons for sending nothing to a sink that are no failure.

@@ -3,7 +3,6 @@
 use serde_json::{Map, Value, json};
 
 use super::term;
-use crate::model::date::rfc3339_of_ms;
 use crate::model::etf::{Term, TermWriter};
 
 const MAGIC: &[u8] = b"AA";
@@ -115,27 +114,6 @@ impl AuditRow {
             detail,
             publish: map.get("publish").and_then(Term::as_atom) == Some("true"),
             event: text("event"),
-        })
-    }
-
-    /// The row as an entry of `GET /v1/audit`.
-    pub fn to_json(&self) -> Value {
-        // The published Rust client cannot decode a null in these fields.
-        let text = |field: &Option<String>| field.clone().unwrap_or_default();
-        json!({
-            "seq": self.seq,
-            "at": rfc3339_of_ms(self.at_ms),
-            "actor": self.actor,
-            "remote_ip": text(&self.remote_ip),
-            "request_id": text(&self.request_id),
-            "action": self.action,
-            "tenant": self.tenant,
-            "resource": text(&self.resource),
-            "before_hash": text(&self.before_hash),
-            "after_hash": text(&self.after_hash),
-            "result": self.result,
-            "revision": self.revision,
-            "detail": self.detail,
         })
     }
 }

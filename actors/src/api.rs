@@ -1,0 +1,34 @@
+//! The contract of the admin API: each operation with its route, its request and its response, and every error.
+//!
+//! The server, `ankusa ctl`, the OpenAPI documents and the console's types all derive from these types. A doc comment becomes
+//! a description in the documents, so it is written for the API's users.
+
+mod error;
+mod operation;
+mod parameters;
+
+pub mod archive;
+pub mod attention;
+pub mod audit;
+pub mod backup;
+pub mod blob;
+pub mod catch_up;
+pub mod config;
+pub mod dead_letters;
+pub mod deliveries;
+pub mod history;
+pub mod hooks;
+pub mod limits;
+pub mod node;
+pub mod quarantine;
+pub mod queue;
+pub mod replays;
+pub mod route_guard;
+pub mod sources;
+pub mod tenants;
+
+pub use error::{ApiError, BlobFailure, ErrorCode};
+pub use operation::{Content, Header, Json, Lines, Listener, Method, Operation, Raw, Route};
+pub use parameters::{
+    CommaList, HookPath, Paging, TenantName, TenantPath, TimeRange, TimeText, parse_field,
+};

@@ -1,0 +1,1 @@
+//! The operations on what needs attention, and on the peers.

@@ -1,0 +1,1 @@
+//! The operations on the objects in the node's object stores.

@@ -1,0 +1,1 @@
+//! The operations that find the hooks which a provider could not deliver.

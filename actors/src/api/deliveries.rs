@@ -1,0 +1,1 @@
+//! The operations on deliveries and sinks.

@@ -1,0 +1,1 @@
+//! The operations that search and export hooks.

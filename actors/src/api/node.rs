@@ -1,0 +1,1 @@
+//! The operations on the node and its store.
