@@ -67,6 +67,13 @@ pub(in crate::cli) enum CtlError {
     Other(String),
 }
 
+impl CtlError {
+    /// The error with which the node has responded.
+    pub(in crate::cli) fn api(&self) -> Option<&ApiError> {
+        if let Self::Client(error) = self { error.api() } else { None }
+    }
+}
+
 impl From<String> for CtlError {
     fn from(message: String) -> Self {
         Self::Other(message)

@@ -36,7 +36,7 @@ const NOT_FOUND: &str = "hook_not_found";
 
 type Object = Map<String, Value>;
 
-/// Each node's response, in the order of the options.
+/// Transitional: convert each use to `node_results::NodeResults<T>`. Put the body of your verb in your own file, and leave one line here.
 struct NodeResponses<'a>(Vec<(&'a NodeClient, Result<Object, RequestFailed>)>);
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "most verbs take one node")]
@@ -44,7 +44,7 @@ pub(super) async fn run(
     nodes: &[NodeClient],
     verb: &CtlVerb,
     json: bool,
-) -> Result<ExitCode, String> {
+) -> Result<ExitCode, super::error::CtlError> {
     let mut seen = BTreeSet::new();
     if let Some(repeated) = nodes.iter().find(|node| !seen.insert(node.to_string())) {
         return Ok(usage(&format!("--url {repeated} is given twice")));
@@ -52,10 +52,10 @@ pub(super) async fn run(
 
     match verb {
         CtlVerb::Status(args) => Ok(statuses(nodes, args, json).await),
-        CtlVerb::Search(args) => search::run(nodes, args, json).await,
-        CtlVerb::Export(args) => super::export::run(nodes, args).await,
-        CtlVerb::Hook(args) => hook(nodes, args, json).await,
-        CtlVerb::Resend(args) => resend_on_all(nodes, args, json).await,
+        CtlVerb::Search(args) => Ok(search::run(nodes, args, json).await?),
+        CtlVerb::Export(args) => Ok(super::export::run(nodes, args).await?),
+        CtlVerb::Hook(args) => Ok(hook(nodes, args, json).await?),
+        CtlVerb::Resend(args) => Ok(resend_on_all(nodes, args, json).await?),
         CtlVerb::Retry(args) => Ok(retry(nodes, args, json).await),
         CtlVerb::Sinks(args) => {
             let responses = NodeResponses::of_call(nodes, &args.call()?).await;
@@ -75,7 +75,7 @@ pub(super) async fn run(
             let list = UntypedCall::get("/v1/replays");
             Ok(NodeResponses::of_call(nodes, &list).await.show(json, NodeResponses::replay_jobs))
         }
-        CtlVerb::Replays(ReplaysVerb::Start(args)) => start_replays(nodes, args, json).await,
+        CtlVerb::Replays(ReplaysVerb::Start(args)) => Ok(start_replays(nodes, args, json).await?),
         _ => Ok(usage(
             "this command takes one --url; only status, search, export, hook, resend, sinks, retry, dlq list, dlq replay, \
              replays start and replays list take several",

@@ -25,6 +25,7 @@ mod gaps;
 mod jobs;
 mod limits;
 mod named;
+mod node_results;
 mod other_nodes;
 mod peers;
 mod purge;
@@ -162,7 +163,7 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
 
         let result = match clients.as_slice() {
             [client] => args.verb.run(client, args.json).await,
-            several => fleet::run(several, &args.verb, args.json).await.map_err(CtlError::from),
+            several => fleet::run(several, &args.verb, args.json).await,
         };
         let code = result.unwrap_or_else(|error| report(&error, args.json));
 
