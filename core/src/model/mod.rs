@@ -30,6 +30,7 @@ pub use sources::{
     kek, retry, secret_fields, shared_source, sink_binding, sink_change, sink_lineage, sink_policy,
     sink_spec, source, stored_secrets, stored_source,
 };
+pub use store::bulk;
 pub use store::expectation;
 pub use store::history;
 #[cfg(test)]

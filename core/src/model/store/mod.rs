@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod batch;
+pub mod bulk;
 pub mod cf;
 pub mod counters;
 pub mod delivery;

@@ -1,0 +1,150 @@
+//! The vocabulary of bulk operations. An operation applies an [`Action`] to what a [`Selection`] matches in a [`Place`].
+//!
+//! [`BULK_KINDS`] lists the valid pairs of place and action. A selection has no place of its own, so the same one can be applied
+//! to several.
+
+mod selection;
+
+pub use selection::{Criterion, Purgeable, SearchTerms, Selection, UnknownState};
+
+use super::replay::InvalidField;
+
+/// Where an operation finds its hooks or deliveries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// The delivery rows, in any state.
+    Queue,
+    DeadLetters,
+    Quarantine,
+    Archive,
+    /// The matches of a search.
+    History,
+    /// The lifecycle events in the audit trail.
+    Lifecycle,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Send a hook again, in the way that each of its deliveries allows.
+    Resend,
+    /// Queue a copy.
+    Redeliver,
+    /// Make a dead letter pending again.
+    Replay,
+    /// Make a waiting delivery due now.
+    Retry,
+    /// Verify a quarantined hook again, and commit it.
+    Release,
+    Purge,
+}
+
+impl Action {
+    /// Whether the audit trail and a finished job may keep this criterion of the action's selection.
+    pub const fn may_keep(self, criterion: Criterion) -> bool {
+        match self {
+            // A job shows the search that it has run.
+            Self::Resend | Self::Redeliver => true,
+            // A search can contain personal data.
+            Self::Replay | Self::Retry | Self::Release | Self::Purge => {
+                !matches!(criterion, Criterion::Search | Criterion::Filter)
+            }
+        }
+    }
+}
+
+/// The thing that an operation counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    Hook,
+    /// One hook for one sink. A dead letter is a delivery.
+    Delivery,
+    Event,
+}
+
+impl Unit {
+    /// Formats a count with its noun: `1 delivery`, `2 deliveries`.
+    pub fn counted(self, count: u64) -> String {
+        let (one, several) = match self {
+            Self::Hook => ("hook", "hooks"),
+            Self::Delivery => ("delivery", "deliveries"),
+            Self::Event => ("event", "events"),
+        };
+        format!("{count} {}", if count == 1 { one } else { several })
+    }
+}
+
+/// A valid pair of place and action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BulkKind {
+    pub place: Place,
+    pub action: Action,
+    pub unit: Unit,
+    /// The criteria that it can select by.
+    criteria: &'static [Criterion],
+}
+
+pub const BULK_KINDS: [BulkKind; 11] = {
+    use Action::{Purge, Redeliver, Release, Replay, Resend, Retry};
+    use Criterion::{Filter, Ids, Reason, Search, Sinks, Source, States, Tenant, Time};
+    use Place::{Archive, DeadLetters, History, Lifecycle, Quarantine, Queue};
+    use Unit::{Delivery, Event, Hook};
+
+    const fn kind(place: Place, action: Action, unit: Unit, by: &'static [Criterion]) -> BulkKind {
+        BulkKind { place, action, unit, criteria: by }
+    }
+    [
+        kind(Queue, Retry, Delivery, &[Source, Sinks]),
+        kind(Queue, Purge, Delivery, &[Ids, Tenant, Source, Sinks, Time, States]),
+        kind(Queue, Resend, Hook, &[Ids, Tenant, Source, Sinks, Time, Search]),
+        kind(DeadLetters, Replay, Delivery, &[Ids, Tenant, Source, Sinks, Time, Reason]),
+        kind(DeadLetters, Purge, Delivery, &[Ids, Tenant, Source, Time, Reason]),
+        kind(Quarantine, Release, Hook, &[Ids, Source, Time]),
+        kind(Quarantine, Purge, Hook, &[Ids, Source, Time]),
+        kind(Archive, Redeliver, Hook, &[Source, Sinks, Time, Filter]),
+        kind(History, Resend, Hook, &[Ids, Tenant, Source, Sinks, Time, Search, Filter]),
+        kind(History, Redeliver, Hook, &[Ids, Tenant, Source, Sinks, Time, Search, Filter]),
+        kind(Lifecycle, Redeliver, Event, &[Tenant, Time]),
+    ]
+};
+
+impl BulkKind {
+    /// Returns `None` if the action does not apply to the place.
+    pub fn of(place: Place, action: Action) -> Option<Self> {
+        BULK_KINDS.into_iter().find(|kind| (kind.place, kind.action) == (place, action))
+    }
+
+    /// Rejects a criterion that the operation would ignore, because it would then act on more than was selected.
+    ///
+    /// # Errors
+    /// The first such criterion.
+    pub fn check(&self, selection: &Selection) -> Result<(), InvalidField> {
+        match selection.criteria().find(|criterion| !self.criteria.contains(criterion)) {
+            Some(ignored) => Err(InvalidField::new(ignored.field(), "does not apply here")),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_text() -> Selection {
+        let search = SearchTerms { text: Some("ann".to_owned()), ..SearchTerms::default() };
+        Selection { search, ..Selection::of_source("shop") }
+    }
+
+    #[test]
+    fn a_criterion_that_would_be_ignored_is_rejected() {
+        let purge = BulkKind::of(Place::Quarantine, Action::Purge).unwrap();
+        assert_eq!(purge.check(&Selection::of_source("shop")), Ok(()));
+        assert_eq!(purge.check(&with_text()).unwrap_err().field, "search");
+        assert_eq!(BulkKind::of(Place::Archive, Action::Purge), None);
+    }
+
+    #[test]
+    fn a_purge_keeps_no_search() {
+        assert_eq!(with_text().kept_by(Action::Purge), Selection::of_source("shop"));
+        assert_eq!(with_text().kept_by(Action::Resend), with_text());
+    }
+}
