@@ -290,7 +290,7 @@ pub(crate) fn misconfigured(sources: &Sources) -> impl Iterator<Item = (&str, &s
 
 impl BuildSource for SourceRules {
     fn describe(&self, source: &StoredSource) -> Option<Value> {
-        Some(self.stored(source))
+        serde_json::to_value(self.stored(source)).ok()
     }
 
     fn read_stored(

@@ -68,7 +68,6 @@ pub use backup::describe_run;
 pub use drain::Remaining;
 pub use drain::Unreleased;
 pub use dump::{Dump, DumpCursor};
-pub use erase::EraseError;
 pub use hooks::{describe_hook, hide_source_id, mask_secrets};
 pub use payloads::FollowedPage;
 pub use peers::{FleetReport, NodeReport, NodeState};
@@ -78,7 +77,6 @@ pub use replays::JobReply;
 pub use replays::ReplayRequestError;
 pub use sinks::SinkEntry;
 pub use sinks::{Backlog, SinkError, SinkReport, SinkStatus};
-pub use sources::{Deliveries, SourceError};
 pub use tenants::TenantCursor;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -6,7 +6,8 @@ use ankusa_actors::edge::source_store::{RewrapError, Rewrapped, rewrap_offline};
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::store::{OfflineError, check_current};
 use clap::Subcommand;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::json;
 
 use super::node_user::Opens;
 use super::{ConfigFile, print_error, print_result, run_to_completion, try_to_completion};
@@ -39,7 +40,7 @@ pub(super) fn run(command: &SecretsCommand) -> ExitCode {
     };
     telemetry::logs::start(&config.log);
     match rewrap(&config, *dry_run) {
-        Ok(report) => show(&report.to_json(), *json),
+        Ok(report) => show(&report, json.then_some(&report)),
         Err(why) => {
             print_error(why);
             ExitCode::FAILURE
@@ -75,29 +76,25 @@ fn rewrap(config: &Config, dry_run: bool) -> Result<Rewrapped, String> {
     }
 }
 
-/// Prints the report of a rewrap, and a warning for each place where old values remain.
-pub(super) fn show(report: &Value, json: bool) -> ExitCode {
-    if let Some(rows @ 1..) = report["unreadable"].as_u64() {
+/// Prints the report of a rewrap, and a warning for each place where old values remain. `as_json` replaces the summary.
+pub(super) fn show(report: &Rewrapped, as_json: Option<impl Serialize>) -> ExitCode {
+    let Rewrapped { dry_run, key, rewrapped, current, unreadable, preserved } = report;
+    if *unreadable > 0 {
         print_error(format_args!(
-            "warning: corrupt source rows were left as they are ({rows}); replace or delete the sources that \
+            "warning: corrupt source rows were left as they are ({unreadable}); replace or delete the sources that \
              `ankusa ctl sources list` shows as unreadable, and run this again"
         ));
     }
-    let preserved = report["preserved"].as_array().into_iter().flatten();
-    for directory in preserved.filter_map(Value::as_str) {
+    for directory in preserved {
         print_error(format_args!(
             "warning: {directory} preserves the store's files from before a power cut, with the old values; the node \
              does not use it, and you can remove it"
         ));
     }
 
-    if json {
-        return print_result(&format!("{report}\n"));
+    if let Some(report) = as_json {
+        return print_result(&format!("{}\n", json!(report)));
     }
-    let verb = if report["dry_run"] == true { "would rewrap" } else { "rewrapped" };
-    let key = report["key"].as_str().unwrap_or_default();
-    print_result(&format!(
-        "{verb}={} current={} key={key}\n",
-        report["rewrapped"], report["current"]
-    ))
+    let verb = if *dry_run { "would rewrap" } else { "rewrapped" };
+    print_result(&format!("{verb}={rewrapped} current={current} key={key}\n"))
 }

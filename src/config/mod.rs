@@ -40,7 +40,7 @@ pub use error::{ConfigError, ConfigErrors};
 pub use json_schema::{config_schema, source_schema};
 pub(crate) use load::TextOrigin;
 pub(crate) use load::body::{
-    DefinitionKind, References, filter_of, json_object, stored_source, submitted_source,
+    DefinitionKind, References, SHOWN_ONLY, filter_of, json_object, stored_source, submitted_source,
 };
 pub(crate) use load::data_dir::{ORIGIN_FILE, SERVICE_DATA_DIR, file_identity, is_of_service};
 pub use load::defaults::AddedDefaults;

@@ -1,5 +1,9 @@
 //! The signed request of `ankusa send`. The command builds it for a source in its file, and the node for any other.
 
+use ankusa_actors::api::ErrorCode::{
+    BodyReadFailed, CannotSign, PayloadTooLarge, SourceNotFound, StoreUnavailable,
+};
+use ankusa_actors::api::{Json, Listener, Method, Operation, Route};
 use ankusa_actors::edge::Routing;
 use ankusa_actors::model::conventions::HookMethod;
 use ankusa_actors::model::filter::Selector;
@@ -9,8 +13,9 @@ use ankusa_actors::model::source::{Protocol, SourceSpec};
 use ankusa_actors::model::subpath::Subpath;
 use ankusa_actors::model::verify::{TestHook, VerifyType};
 use ankusa_actors::ports::Clock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use url::Url;
 use url::form_urlencoded::{self, Serializer};
 
@@ -19,15 +24,48 @@ use crate::config::{Config, HttpConfig};
 use crate::host::HostClock;
 use crate::sinks::public_host::host_in;
 
+/// Sign a test hook for a source.
+///
+/// The node does not send the hook. The body may be empty.
+// It is declared here and not with the other operations, because its response has a section of the configuration.
+#[derive(JsonSchema)]
+pub(crate) struct SignTestHook;
+
+impl Operation for SignTestHook {
+    const ROUTE: Route = Route::new(Method::Post, "/v1/test-hook")
+        .on(Listener::ControlSocket)
+        .errors(&[BodyReadFailed, SourceNotFound, CannotSign, PayloadTooLarge, StoreUnavailable]);
+
+    type Path = ();
+    type Query = TestHookQuery;
+    type Body = Json<Sample>;
+    type Response = Json<TestRequest>;
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct TestHookQuery {
+    /// The source's id, or the name of a runtime source of `tenant`.
+    pub(crate) source: String,
+    /// The hook's dedupe key.
+    pub(crate) key: String,
+    /// The tenant in the URL.
+    pub(crate) tenant: Option<String>,
+    /// Has no effect. The body has the parts of the hook.
+    pub(crate) sample: Option<String>,
+}
+
 /// The providers' spelling of the names that a test hook has in another case.
 const SPELLED_NAMES: &str = "Content-Type,X-GitHub-Delivery,X-GitHub-Event,X-Gitlab-Token,X-Shopify-API-Version,\
     X-Shopify-Hmac-Sha256,X-Shopify-Shop-Domain,X-Shopify-Topic,X-Shopify-Webhook-Id,X-Telegram-Bot-Api-Secret-Token";
 
 /// The parts of a test hook that the user has chosen.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TestHookSample")]
 pub(crate) struct Sample {
     pub(crate) body: Option<String>,
     pub(crate) event_type: Option<String>,
+    /// Each is a name and a value.
+    #[schemars(with = "Vec<[String; 2]>")]
     pub(crate) headers: Vec<(String, String)>,
     /// Whether the dedupe key replaces the one in `body`.
     pub(crate) has_key: bool,
@@ -118,7 +156,7 @@ fn add_spelling(hook: &mut TestHook) {
 }
 
 /// The host of real hooks, for a source with a sink that passes it on. A web server may select its site by that host.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) enum PublicHost {
     Known { scheme: String, host: String },
     Unknown,
@@ -149,15 +187,20 @@ impl PublicHost {
     }
 }
 
-/// It has no `Debug`, because a header may contain a token.
-#[derive(Serialize, Deserialize)]
+/// A signed request, with the source's token if it verifies one.
+// It has no `Debug`, so that the token cannot reach a log.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SignedTestHook")]
 pub(crate) struct TestRequest {
     pub(crate) method: String,
     /// The path and the query.
     pub(crate) target: String,
+    /// Each is a name and a value.
+    #[schemars(with = "Vec<[String; 2]>")]
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: String,
-    /// The listener that the request is for.
+    /// The section `http` of the configuration: the listener that the request is for.
+    #[schemars(with = "Map<String, Value>")]
     pub(crate) http: HttpConfig,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) public_host: Option<PublicHost>,

@@ -1,9 +1,8 @@
 //! `DELETE /v1/tenants/{tenant}` and `GET /v1/tenants/{tenant}/erase`.
 
-use serde_json::{Value, json};
-
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::tenants::{EraseState, EraseStatus, RunningErase};
 use crate::erase::Erasing;
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
@@ -12,41 +11,28 @@ use crate::model::ids::{DEFAULT_TENANT, is_name};
 use crate::model::input::format_instant;
 use crate::model::keys::read_u64;
 
-/// The reason that an erase was not begun.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum EraseError {
-    #[error("invalid_tenant")]
-    InvalidTenant,
-    #[error("default_tenant")]
-    DefaultTenant,
-    /// The ids of the sources that the configuration gives the tenant, sorted.
-    #[error("tenant_has_configured_sources")]
-    ConfiguredSources(Vec<String>),
-    #[error(transparent)]
-    Admin(#[from] ApiError),
-}
-
 impl Admin {
     /// Begins to erase a tenant, known or not, and returns false if its erase was already in progress.
     ///
     /// # Errors
-    /// See [`EraseError`]. After `store_unavailable` the erase may have begun.
-    pub async fn erase_tenant(&self, tenant: &str) -> Result<bool, EraseError> {
+    /// Those of [`Self::check_erase`]. After `store_unavailable` the erase may have begun.
+    pub async fn erase_tenant(&self, tenant: &str) -> Result<bool, ApiError> {
         self.check_erase(tenant)?;
         let caller = self.audit.caller().clone();
-        Ok(self.erases.begin(tenant, caller).await.map_err(ApiError::from)?)
+        Ok(self.erases.begin(tenant, caller).await?)
     }
 
     /// Fails if [`Self::erase_tenant`] would reject the tenant now.
-    pub fn check_erase(&self, tenant: &str) -> Result<(), EraseError> {
+    pub fn check_erase(&self, tenant: &str) -> Result<(), ApiError> {
         if !is_name(tenant) {
-            return Err(EraseError::InvalidTenant);
+            return Err(ApiError::InvalidTenant);
         }
         if tenant == DEFAULT_TENANT {
-            return Err(EraseError::DefaultTenant);
+            let message = "the tenant default owns the shared sources and cannot be erased";
+            return Err(ApiError::DefaultTenant { message: message.to_owned() });
         }
 
-        let erasing = self.erases.erasing(tenant).map_err(ApiError::from)?;
+        let erasing = self.erases.erasing(tenant)?;
         if erasing.is_none() {
             self.check_new_erase(tenant)?;
         }
@@ -54,7 +40,7 @@ impl Admin {
     }
 
     /// Fails if the tenant may have routes or sources that this node cannot delete.
-    fn check_new_erase(&self, tenant: &str) -> Result<(), EraseError> {
+    fn check_new_erase(&self, tenant: &str) -> Result<(), ApiError> {
         if self.settings.routes.is_some() {
             self.must_be_edge()?;
         }
@@ -62,25 +48,33 @@ impl Admin {
         let set = self.sources.table().now();
         let own = set.sources.iter().filter(|source| source.tenant == tenant);
         // Only the id of an API-managed source contains a dot.
-        let configured: Vec<String> =
+        let sources: Vec<String> =
             own.map(|source| source.id.clone()).filter(|id| !id.contains('.')).collect();
-        if configured.is_empty() { Ok(()) } else { Err(EraseError::ConfiguredSources(configured)) }
+        if sources.is_empty() {
+            return Ok(());
+        }
+        let message = "remove these sources from the configuration, and reload it".to_owned();
+        Err(ApiError::TenantHasConfiguredSources { message, sources })
     }
 
     /// The state of the tenant's latest erase; `None` if it has had none.
     ///
     /// # Errors
     /// The store or the tombstone cannot be read.
-    pub fn erase_status(&self, tenant: &str) -> Result<Option<Value>, ApiError> {
+    pub fn erase_status(&self, tenant: &str) -> Result<Option<EraseStatus>, ApiError> {
         if let Some(Erasing { progress, error, .. }) = self.erases.erasing(tenant)? {
-            return Ok(Some(json!({
-                "tenant": tenant,
-                "state": "erasing",
-                "stage": progress.stage.as_str(),
-                "started_at": format_instant(progress.started_at_ms),
-                "counts": progress.counts,
-                "last_error": error,
-            })));
+            let running = RunningErase {
+                stage: progress.stage,
+                started_at: format_instant(progress.started_at_ms),
+                counts: progress.counts,
+                last_error: error,
+            };
+            return Ok(Some(EraseStatus {
+                tenant: tenant.to_owned(),
+                state: EraseState::Erasing,
+                running: Some(running),
+                erased_at: None,
+            }));
         }
 
         let key = EraseKey::Tombstone(tenant).encode();
@@ -90,6 +84,11 @@ impl Admin {
             key: hex(&key),
             reason: "not a tombstone; erase the tenant again to replace it".to_owned(),
         })?;
-        Ok(Some(json!({"tenant": tenant, "state": "erased", "erased_at": format_instant(at_ms)})))
+        Ok(Some(EraseStatus {
+            tenant: tenant.to_owned(),
+            state: EraseState::Erased,
+            running: None,
+            erased_at: Some(format_instant(at_ms)),
+        }))
     }
 }

@@ -1,11 +1,10 @@
 //! `/v1/rate-limits` and `/v1/tenants/{tenant}/rate-limit`: reads and overrides the rate limits of tenants.
 
-use serde_json::{Map, Value, json};
-
 use super::Admin;
 use crate::api::ApiError;
-use crate::edge::{LimitSource, MAX_OVERRIDES, SetError};
-use crate::model::rate_limit::{RateLimit, TenantLimit};
+use crate::api::limits::{RateLimitList, TenantRateLimit};
+use crate::edge::{MAX_OVERRIDES, SetError};
+use crate::model::rate_limit::TenantLimit;
 
 impl From<SetError> for ApiError {
     fn from(error: SetError) -> Self {
@@ -21,19 +20,21 @@ impl Admin {
     ///
     /// # Errors
     /// `role_not_enabled`.
-    pub fn rate_limits(&self) -> Result<Value, ApiError> {
+    pub fn rate_limits(&self) -> Result<RateLimitList, ApiError> {
         self.must_be_edge()?;
         let limits = &self.limits;
         let tenants = limits.named().into_iter().map(|tenant| self.describe_limit(&tenant));
-        let default = limits.of_others().map(|limit| Value::Object(fields(&limit)));
-        Ok(json!({"default": default, "tenants": tenants.collect::<Vec<_>>()}))
+        Ok(RateLimitList {
+            default: limits.of_others().map(Into::into),
+            tenants: tenants.collect(),
+        })
     }
 
     /// The effective limit of one tenant, and its origin.
     ///
     /// # Errors
     /// `role_not_enabled`.
-    pub fn rate_limit(&self, tenant: &str) -> Result<Value, ApiError> {
+    pub fn rate_limit(&self, tenant: &str) -> Result<TenantRateLimit, ApiError> {
         self.must_be_edge()?;
         Ok(self.describe_limit(tenant))
     }
@@ -47,7 +48,7 @@ impl Admin {
         &self,
         tenant: &str,
         limit: TenantLimit,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<TenantRateLimit, ApiError> {
         self.must_be_edge()?;
         let limits = &self.limits;
 
@@ -73,28 +74,9 @@ impl Admin {
         if had_one { Ok(()) } else { Err(ApiError::RateLimitNotFound) }
     }
 
-    fn describe_limit(&self, tenant: &str) -> Value {
+    fn describe_limit(&self, tenant: &str) -> TenantRateLimit {
         let (TenantLimit { limit, overload_share_percent }, source) = self.limits.of_tenant(tenant);
-        let mut object = Map::new();
-        object.insert("tenant".to_owned(), json!(tenant));
-        object.extend(fields(&limit));
-        if let Some(percent) = overload_share_percent {
-            object.insert("overload_share_percent".to_owned(), json!(percent));
-        }
-        object.insert("source".to_owned(), json!(LimitSource::as_str(source)));
-        Value::Object(object)
+        let tenant = tenant.to_owned();
+        TenantRateLimit { tenant, limit: limit.into(), overload_share_percent, source }
     }
-}
-
-/// Always includes `rate` and `burst` (null for no limit), and includes the byte limits if they are set.
-fn fields(limit: &RateLimit) -> Map<String, Value> {
-    let RateLimit { rate, burst, bytes_rate, bytes_burst } = limit;
-    let mut fields = Map::new();
-    fields.insert("rate".to_owned(), json!(rate));
-    fields.insert("burst".to_owned(), json!(burst));
-    if let (Some(rate), Some(burst)) = (bytes_rate, bytes_burst) {
-        fields.insert("bytes_rate".to_owned(), json!(rate));
-        fields.insert("bytes_burst".to_owned(), json!(burst));
-    }
-    fields
 }

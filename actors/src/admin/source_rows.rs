@@ -30,6 +30,15 @@ pub(super) struct SourceRows {
     inflight: Vec<(CurrentSink, u64)>,
 }
 
+/// The reason that the rows of other nodes are unknown.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UncountedPeers {
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0} of them did not report")]
+    Silent(usize),
+}
+
 impl SourceRows {
     /// The number of pending rows.
     pub(super) fn total_pending(&self) -> u64 {
@@ -87,12 +96,14 @@ impl Admin {
         &self,
         name: &SourceName,
         rows: &mut SourceRows,
-    ) -> Result<(), String> {
+    ) -> Result<(), UncountedPeers> {
         let query = format!("{QUERY}{}", name.source_id());
         let peers = match self.sources.query_peers(&query).await {
             Ok(peers) => peers,
-            Err(SourceStoreError::Unavailable(why)) => return Err(why),
-            Err(error) => return Err(error.to_string()),
+            Err(SourceStoreError::Unavailable(why)) => {
+                return Err(UncountedPeers::Unavailable(why));
+            }
+            Err(error) => return Err(UncountedPeers::Unavailable(error.to_string())),
         };
 
         let mut missing = peers.missing;
@@ -105,7 +116,7 @@ impl Admin {
                 Err(_) => missing += 1,
             }
         }
-        if missing == 0 { Ok(()) } else { Err(format!("{missing} of them did not report")) }
+        if missing == 0 { Ok(()) } else { Err(UncountedPeers::Silent(missing)) }
     }
 
     /// Returns the JSON that another node's query requests; `None` if the query is invalid or the rows cannot be read.

@@ -1,4 +1,4 @@
-//! Reads and changes the sources that are managed through the API. The HTTP front end renders them as JSON.
+//! Reads and changes the sources that are managed through the API.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use tracing::warn;
 
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::sources::UnfinishedDeliveries;
 use crate::dispatch::PullStep;
 use crate::edge::{SourceChange, SourceStoreError};
 use crate::model::ids::{DEFAULT_TENANT, TenantOrd};
@@ -13,30 +14,6 @@ use crate::model::sink_change::{SinkChange, SinkEffect, SinkSummary};
 use crate::model::source::SourceSpec;
 use crate::model::stored_source::SourceName;
 use crate::sources::{SourceSet, StoredSource};
-
-/// The handling of a source's unfinished rows when the source is deleted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deliveries {
-    /// Reject the deletion if there are any.
-    Keep,
-    /// Move them to the dead-letter queue.
-    DeadLetter,
-}
-
-/// The reason that a source was not changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SourceError {
-    #[error(transparent)]
-    Store(#[from] SourceStoreError),
-    /// The source has unfinished rows.
-    #[error("source_has_deliveries")]
-    HasDeliveries { pending: u64, inflight: u64 },
-    /// The change of the sinks is ambiguous, for these reasons.
-    #[error("redirects_deliveries")]
-    Ambiguous(Vec<String>),
-    #[error(transparent)]
-    Admin(#[from] ApiError),
-}
 
 impl Admin {
     /// The current sources.
@@ -59,7 +36,7 @@ impl Admin {
     pub async fn change_source(
         &self,
         change: SourceChange,
-    ) -> Result<Option<Arc<StoredSource>>, SourceError> {
+    ) -> Result<Option<Arc<StoredSource>>, ApiError> {
         Ok(self.sources.change(change).await?)
     }
 
@@ -74,13 +51,15 @@ impl Admin {
         spec: Box<SourceSpec>,
         expected: Option<u64>,
         force: bool,
-    ) -> Result<(Option<Arc<StoredSource>>, Vec<String>), SourceError> {
+    ) -> Result<(Option<Arc<StoredSource>>, Vec<String>), ApiError> {
         // Counted first, because the change lets Dispatch settle these rows.
         let effects = self.effects_of_replacement(&name, &spec).await?;
         let ambiguous = effects.iter().filter(|effect| effect.is_ambiguous && !force);
         let reasons: Vec<_> = ambiguous.map(|effect| effect.text.clone()).collect();
         if !reasons.is_empty() {
-            return Err(SourceError::Ambiguous(reasons));
+            let message =
+                format!("nothing was changed: {}; or force the change", reasons.join("; "));
+            return Err(ApiError::RedirectsDeliveries { message });
         }
 
         let source = name.source_id();
@@ -118,19 +97,19 @@ impl Admin {
         Ok(effects)
     }
 
-    /// Deletes a source. With [`Deliveries::DeadLetter`], its waiting rows are made due now, and are dead-lettered when
+    /// Deletes a source. With `deliveries`, its waiting rows are made due now, and are dead-lettered when
     /// claimed because the source is gone; claimed rows settle without help. If the call is interrupted, the remaining rows
     /// are dead-lettered when they become due.
     ///
     /// # Errors
-    /// `source_has_deliveries` with [`Deliveries::Keep`] if there are unfinished rows; the source is kept. If
+    /// `source_has_deliveries` without `deliveries` if there are unfinished rows; the source is kept. If
     /// `dispatch_unavailable` occurs while the rows are being made due, the source is already deleted.
     pub async fn delete_source(
         &self,
         name: SourceName,
         expected: Option<u64>,
-        deliveries: Deliveries,
-    ) -> Result<(), SourceError> {
+        deliveries: Option<UnfinishedDeliveries>,
+    ) -> Result<(), ApiError> {
         let set = self.sources()?;
         if !set.stored.contains_key(&name) && !set.unreadable.contains_key(&name) {
             let read_only = !self.sources.takes_changes();
@@ -144,17 +123,17 @@ impl Admin {
         let source_id = name.source_id();
         let tenants = self.tenants_of(&name).await?;
         match deliveries {
-            Deliveries::Keep => self.must_have_no_rows(&name, tenants.clone()).await?,
-            Deliveries::DeadLetter => {
+            None => self.must_have_no_rows(&name, tenants.clone()).await?,
+            Some(UnfinishedDeliveries::DeadLetter) => {
                 self.must_dispatch()?;
                 if !self.dispatch.slot().is_running() {
-                    return Err(ApiError::DispatchUnavailable.into());
+                    return Err(ApiError::DispatchUnavailable);
                 }
             }
         }
 
         self.sources.change(SourceChange::Delete { name, expected }).await?;
-        if deliveries == Deliveries::DeadLetter {
+        if deliveries.is_some() {
             for tenant in tenants {
                 self.make_rows_due(tenant, &source_id).await?;
             }
@@ -167,7 +146,7 @@ impl Admin {
         &self,
         name: &SourceName,
         tenants: Vec<TenantOrd>,
-    ) -> Result<(), SourceError> {
+    ) -> Result<(), ApiError> {
         let mut rows = self.rows_of(tenants, &name.source_id()).await?;
         let peers_counted = self.add_rows_of_peers(name, &mut rows).await;
 
@@ -175,14 +154,14 @@ impl Admin {
         let pending = rows.total_pending();
         let inflight = rows.total_inflight();
         if pending + inflight > 0 {
-            return Err(SourceError::HasDeliveries { pending, inflight });
+            return Err(ApiError::SourceHasDeliveries { pending, inflight });
         }
         if let Err(why) = peers_counted {
             let why = format!(
                 "cannot check the deliveries of other nodes: {why}; retry, or delete with \
                  deliveries=dead_letter"
             );
-            return Err(SourceStoreError::Unavailable(why).into());
+            return Err(ApiError::store_unavailable(why));
         }
         Ok(())
     }

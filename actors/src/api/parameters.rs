@@ -12,7 +12,7 @@ use super::ApiError;
 use crate::model::ids::{HookId, is_name};
 use crate::model::input::{format_instant, instant_ms};
 
-const NAME_PATTERN: &str = "^[A-Za-z0-9_-]{1,64}$";
+pub(super) const NAME_PATTERN: &str = "^[A-Za-z0-9_-]{1,64}$";
 
 /// Default and maximum number of entries in a listing.
 const LIMIT: usize = 100;

@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use arc_swap::ArcSwap;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -31,7 +33,8 @@ const MAX_SOURCE_CELLS: usize = 16_384;
 const MAX_CLIENT_CELLS: usize = 65_536;
 
 /// The origin of a tenant's limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 pub enum LimitSource {
     /// Set by an operator at runtime.
     Override,
@@ -41,17 +44,6 @@ pub enum LimitSource {
     Default,
     /// The tenant has no limit.
     None,
-}
-
-impl LimitSource {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Override => "override",
-            Self::Config => "config",
-            Self::Default => "default",
-            Self::None => "none",
-        }
-    }
 }
 
 /// The sender of a verified hook.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use crate::common::{Bench, HTTP, millis, open_source, secs};
 use ankusa_actors::admin::Admin;
 use ankusa_actors::api::ApiError;
-use ankusa_actors::edge::{Answer, LimitsHandle, RateLimitsConfig, RequestHead, Routing, Sender};
+use ankusa_actors::edge::{
+    Answer, LimitSource, LimitsHandle, RateLimitsConfig, RequestHead, Routing, Sender,
+};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::gcra::Rate;
@@ -294,12 +296,12 @@ async fn what_an_operator_has_set_outlives_the_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_limit_that_was_not_written_is_not_in_force_unless_the_store_turns_out_to_hold_it() {
-    let none = (TenantLimit::default(), "none");
+    let none = (TenantLimit::default(), LimitSource::None);
     let set = tenant_limit(json!({"rate": 1, "burst": 2}));
     let table = [
         (Fault::refuse(SimOp::Apply, FailureClass::NoSpace), none),
-        (Fault::apply_logged_unseen(FailureClass::IoError), (set, "override")),
-        (Fault::sync_landed(FailureClass::IoError), (set, "override")),
+        (Fault::apply_logged_unseen(FailureClass::IoError), (set, LimitSource::Override)),
+        (Fault::sync_landed(FailureClass::IoError), (set, LimitSource::Override)),
     ];
     for (fault, later) in table {
         let bench = bench(json!({}));
@@ -308,15 +310,12 @@ async fn a_limit_that_was_not_written_is_not_in_force_unless_the_store_turns_out
         bench.disk.fail(fault);
         let failed = limits.set("acme", Some(set)).await;
         assert!(failed.is_err());
-        let of = |(limit, source): (TenantLimit, ankusa_actors::edge::LimitSource)| {
-            (limit, source.as_str())
-        };
-        assert_eq!(of(limits.of_tenant("acme")), none);
+        assert_eq!(limits.of_tenant("acme"), none);
         secs(10).await;
-        assert_eq!(of(limits.of_tenant("acme")), later);
+        assert_eq!(limits.of_tenant("acme"), later);
         assert_eq!(rows(&bench).len(), usize::from(later != none));
         limits.set("acme", Some(set)).await.unwrap();
-        assert_eq!(of(limits.of_tenant("acme")), (set, "override"));
+        assert_eq!(limits.of_tenant("acme"), (set, LimitSource::Override));
         stop(node).await;
     }
 }
@@ -367,18 +366,18 @@ async fn an_operator_sees_every_limit_and_where_it_is_from() {
     let told = admin.set_rate_limit("acme", set).await.unwrap();
     let acme = json!({"tenant": "acme", "rate": 7, "burst": 8, "overload_share_percent": 9, "source": "override"});
     let blue = json!({"tenant": "blue", "rate": null, "burst": null, "bytes_rate": 5, "bytes_burst": 100, "source": "config"});
-    assert_eq!(told, acme);
+    assert_eq!(json!(told), acme);
     assert_eq!(
-        admin.rate_limits().unwrap(),
+        json!(admin.rate_limits().unwrap()),
         json!({"default": {"rate": 1, "burst": 2}, "tenants": [acme, blue]})
     );
     assert_eq!(
-        admin.rate_limit("cyan").unwrap(),
+        json!(admin.rate_limit("cyan").unwrap()),
         json!({"tenant": "cyan", "rate": 1, "burst": 2, "source": "default"})
     );
     admin.delete_rate_limit("acme").await.unwrap();
     assert_eq!(
-        admin.rate_limit("acme").unwrap(),
+        json!(admin.rate_limit("acme").unwrap()),
         json!({"tenant": "acme", "rate": 0.5, "burst": 3, "source": "config"})
     );
     assert_eq!(admin.delete_rate_limit("acme").await, Err(ApiError::RateLimitNotFound));
@@ -405,9 +404,9 @@ async fn without_limits_and_without_the_role_there_is_nothing_to_see() {
     let mut bench = bench(json!({}));
     let node = bench.start().await;
     let shown = admin(&node);
-    assert_eq!(shown.rate_limits().unwrap(), json!({"default": null, "tenants": []}));
+    assert_eq!(json!(shown.rate_limits().unwrap()), json!({"default": null, "tenants": []}));
     assert_eq!(
-        shown.rate_limit("acme").unwrap(),
+        json!(shown.rate_limit("acme").unwrap()),
         json!({"tenant": "acme", "rate": null, "burst": null, "source": "none"})
     );
     stop(node).await;

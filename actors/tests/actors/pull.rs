@@ -570,7 +570,7 @@ async fn an_erase_hides_and_deletes_the_messages_of_its_tenant() {
     assert_eq!(lines(&left), ["c #1"]);
     rig.decide(&left[0], Verdict::Delete).await.unwrap();
     secs(120).await;
-    assert_eq!(rig.admin.erase_status("acme").unwrap().unwrap()["state"], "erased");
+    assert_eq!(json!(rig.admin.erase_status("acme").unwrap())["state"], "erased");
     assert_eq!(rig.decide(&leased, Verdict::Delete).await, Ok(()));
     rig.assert_empty().await;
 }

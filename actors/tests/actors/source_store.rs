@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use crate::common::{Bench, HTTP, millis, open_source, secs};
-use ankusa_actors::admin::{Admin, Deliveries, SourceError};
+use ankusa_actors::admin::Admin;
 use ankusa_actors::api::ApiError;
+use ankusa_actors::api::sources::UnfinishedDeliveries::DeadLetter;
 use ankusa_actors::edge::{Answer, RequestHead, SourceChange, SourceStoreError};
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -514,15 +515,14 @@ async fn a_source_with_deliveries_is_kept_unless_they_are_to_die() {
         // Every row waits for a distant retry, or in a lane behind such a row.
         secs(600).await;
         let admin = admin(&node);
-        let kept = admin.delete_source(name("a"), None, Deliveries::Keep).await;
+        let kept = admin.delete_source(name("a"), None, None).await;
         let HasDeliveries { pending, inflight } = counts(&kept);
         assert_eq!((pending, inflight), (4, 0), "ordered: {ordered}");
         assert_eq!(refusal(&node, "acme.a"), None);
-        let stale = admin.delete_source(name("a"), Some(7), Deliveries::DeadLetter).await;
-        let mismatch = SourceStoreError::RevisionMismatch { revision: 1 };
-        assert_eq!(stale, Err(SourceError::Store(mismatch)));
+        let stale = admin.delete_source(name("a"), Some(7), Some(DeadLetter)).await;
+        assert_eq!(stale, Err(ApiError::RevisionMismatch { revision: 1 }));
 
-        admin.delete_source(name("a"), Some(1), Deliveries::DeadLetter).await.unwrap();
+        admin.delete_source(name("a"), Some(1), Some(DeadLetter)).await.unwrap();
         secs(2).await;
         let gone = |seq: &u64| (*seq, "source_gone".to_owned());
         let expected: Vec<_> = seqs.iter().map(gone).collect();
@@ -530,8 +530,8 @@ async fn a_source_with_deliveries_is_kept_unless_they_are_to_die() {
         assert_eq!(refusal(&node, "acme.a"), Some(Answer::unknown_source()));
         let queue = admin.queue().await.unwrap()["queue"].clone();
         assert_eq!((&queue["scheduled"], &queue["lane_members"]), (&json!(4), &json!(0)));
-        let missing = admin.delete_source(name("a"), None, Deliveries::Keep).await;
-        assert_eq!(missing, Err(SourceError::Store(SourceStoreError::NotFound)));
+        let missing = admin.delete_source(name("a"), None, None).await;
+        assert_eq!(missing, Err(ApiError::SourceNotFound { message: None }));
     }
 }
 
@@ -540,9 +540,9 @@ struct HasDeliveries {
     inflight: u64,
 }
 
-fn counts(refused: &Result<(), SourceError>) -> HasDeliveries {
+fn counts(refused: &Result<(), ApiError>) -> HasDeliveries {
     match refused {
-        Err(SourceError::HasDeliveries { pending, inflight }) => {
+        Err(ApiError::SourceHasDeliveries { pending, inflight }) => {
             HasDeliveries { pending: *pending, inflight: *inflight }
         }
         other => panic!("{other:?}"),
@@ -556,9 +556,9 @@ async fn a_node_that_does_not_dispatch_lets_no_deliveries_die() {
     let node = world.bench.start().await;
     create(&node, "a", "x").await.unwrap();
     let admin = admin(&node);
-    let refused = admin.delete_source(name("a"), None, Deliveries::DeadLetter).await;
-    assert_eq!(refused, Err(SourceError::Admin(ApiError::role_not_enabled("dispatch"))));
+    let refused = admin.delete_source(name("a"), None, Some(DeadLetter)).await;
+    assert_eq!(refused, Err(ApiError::role_not_enabled("dispatch")));
     world.accept(&node, "acme.a").await;
-    let kept = admin.delete_source(name("a"), None, Deliveries::Keep).await;
+    let kept = admin.delete_source(name("a"), None, None).await;
     assert_eq!(counts(&kept).pending, 1);
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::{Admin, EraseError};
+use ankusa_actors::admin::Admin;
+use ankusa_actors::api::{ApiError, ErrorCode};
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, Fetched, LocalSearch};
 use ankusa_actors::dispatch::SinkSelection;
 use ankusa_actors::edge::{
@@ -172,7 +173,7 @@ impl World {
     }
 
     fn status(&self) -> Value {
-        self.admin().erase_status(GONE).ok().flatten().unwrap_or_default()
+        json!(self.admin().erase_status(GONE).ok().flatten())
     }
 
     async fn until(&self, field: &str, value: &str) {
@@ -278,9 +279,13 @@ async fn an_erase_leaves_only_the_tombstone_whichever_roles_run() {
 #[tokio::test(start_paused = true)]
 async fn the_default_tenant_and_one_with_configured_sources_are_refused() {
     let world = World::start().await;
-    assert_eq!(world.admin().erase_tenant("default").await, Err(EraseError::DefaultTenant));
-    let configured = EraseError::ConfiguredSources(vec!["owned".to_owned()]);
-    assert_eq!(world.admin().erase_tenant("configured").await, Err(configured));
+    let default = world.admin().erase_tenant("default").await.unwrap_err();
+    assert_eq!(default.code(), ErrorCode::DefaultTenant);
+    let configured = world.admin().erase_tenant("configured").await.unwrap_err();
+    let ApiError::TenantHasConfiguredSources { sources, .. } = configured else {
+        panic!("{configured:?}");
+    };
+    assert_eq!(sources, ["owned"]);
     assert_eq!(world.admin().erase_status(GONE), Ok(None));
     world.erase().await;
     world.assert_no_trace();

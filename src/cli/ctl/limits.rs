@@ -3,18 +3,25 @@
 use std::process::ExitCode;
 
 use ankusa_actors::admin;
+use ankusa_actors::api::TenantPath;
+use ankusa_actors::api::limits::{DeleteRateLimit, GetRateLimit, ListRateLimits, SetRateLimit};
+use ankusa_actors::edge::LimitSource;
+use ankusa_actors::model::gcra::Rate;
 use ankusa_actors::model::input::size_bytes;
+use ankusa_actors::model::rate_limit::{MAX_HOOKS, RateLimit, TenantLimit};
 use clap::{Args, Subcommand};
 use hyper::Method;
-use serde_json::{Number, Value, json};
+use serde_json::{Value, json};
 
+use super::call::ApiCall;
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
+use super::error::CtlError;
 use super::named::SelectedNames;
 use super::render::OutputShape;
 use super::replays::{JobArgs, release};
 use super::time::TimeArg;
-use super::untyped::{UntypedCall, of_tenant, with_query};
+use super::untyped::{UntypedCall, with_query};
 use super::warn_of_no_effect;
 use crate::config::per_second;
 
@@ -43,8 +50,8 @@ pub(super) struct SetArgs {
     /// The tenant whose limit is overridden
     tenant: String,
     /// Sustained rate, in hooks per second, or such as 100/min
-    #[arg(long, value_name = "N", value_parser = hook_rate)]
-    rate: Option<f64>,
+    #[arg(long, value_name = "N", value_parser = limit_rate)]
+    rate: Option<Rate>,
     /// Burst size, in hooks
     #[arg(long, value_name = "N")]
     burst: Option<u64>,
@@ -148,33 +155,38 @@ impl RateLimitsVerb {
         }
     }
 
-    pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
-        let call = match self {
-            Self::List => UntypedCall::get("/v1/rate-limits").shape(OutputShape::Rows("tenants")),
-            Self::Get { tenant } => limit_call(Method::GET, tenant),
-            Self::Set(args) => limit_call(Method::PUT, &args.tenant).body(args.limit()),
+    pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
+        match self {
+            Self::List => {
+                let call = ApiCall::<ListRateLimits>::new();
+                call.show(client, OutputShape::Rows("tenants"), json).await
+            }
+            Self::Get { tenant } => {
+                let call = ApiCall::<GetRateLimit>::at(&TenantPath::new(tenant));
+                call.show(client, OutputShape::Facts, json).await
+            }
+            Self::Set(args) => {
+                let call = ApiCall::<SetRateLimit>::at(&TenantPath::new(&args.tenant));
+                call.body(&args.limit()).show(client, OutputShape::Facts, json).await
+            }
             Self::Unset { tenant, confirm } => {
-                let plan = async || unset_plan(client, tenant).await;
+                let plan = async || Ok(unset_plan(client, tenant).await?);
                 if let Some(code) = confirm.check(client, json, plan).await? {
                     return Ok(code);
                 }
-                limit_call(Method::DELETE, tenant)
+                ApiCall::<DeleteRateLimit>::at(&TenantPath::new(tenant)).send(client).await?;
+                Ok(ExitCode::SUCCESS)
             }
-        };
-        call.show(client, json).await
+        }
     }
 }
 
-fn limit_call(method: Method, tenant: &str) -> UntypedCall {
-    UntypedCall::new(method, of_tenant(tenant) + "/rate-limit")
-}
-
-async fn unset_plan(client: &NodeClient, tenant: &str) -> Result<ActionPlan, String> {
-    let limit = Value::Object(limit_call(Method::GET, tenant).object(client).await?);
-    if limit["source"] != "override" {
-        return Err(format!("tenant {tenant} has no override"));
+async fn unset_plan(client: &NodeClient, tenant: &str) -> Result<ActionPlan, CtlError> {
+    let limit = ApiCall::<GetRateLimit>::at(&TenantPath::new(tenant)).fetch(client).await?;
+    if limit.source != LimitSource::Override {
+        return Err(format!("tenant {tenant} has no override").into());
     }
-    Ok(ActionPlan::new(format!("remove the rate limit override of tenant {tenant}"), limit))
+    Ok(ActionPlan::new(format!("remove the rate limit override of tenant {tenant}"), json!(limit)))
 }
 
 fn byte_count(text: &str) -> Result<u64, String> {
@@ -189,16 +201,16 @@ pub(super) fn hook_rate(text: &str) -> Result<f64, String> {
     per_second(text).ok_or_else(|| "write a rate such as 100, 100/s or 600/min".to_owned())
 }
 
+fn limit_rate(text: &str) -> Result<Rate, String> {
+    let bounds = || format!("must be 0.000001 to {MAX_HOOKS} per second");
+    Rate::from_f64(hook_rate(text)?).ok_or_else(bounds)
+}
+
 impl SetArgs {
-    fn limit(&self) -> Value {
-        let fields = [
-            ("rate", self.rate.and_then(Number::from_f64)),
-            ("burst", self.burst.map(Number::from)),
-            ("bytes_rate", self.bytes_rate.map(Number::from)),
-            ("bytes_burst", self.bytes_burst.map(Number::from)),
-            ("overload_share_percent", self.share.map(Number::from)),
-        ];
-        fields.into_iter().filter_map(|(name, number)| Some((name, number?))).collect()
+    fn limit(&self) -> TenantLimit {
+        let Self { rate, burst, bytes_rate, bytes_burst, share, .. } = *self;
+        let limit = RateLimit { rate, burst, bytes_rate, bytes_burst };
+        TenantLimit { limit, overload_share_percent: share }
     }
 }
 

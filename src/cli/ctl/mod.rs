@@ -18,6 +18,7 @@ mod count;
 mod crash;
 mod deliveries;
 mod dlq;
+mod erase;
 pub(super) mod error;
 mod export;
 mod fleet;

@@ -3,17 +3,24 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ankusa_actors::api::ApiError;
+use ankusa_actors::api::route_guard::{
+    DeleteRoute, GetRoute, ListRoutes, ReplaceRoute, RoutePage, RoutePath, RouteQuery,
+    RouteReplacement, TestRoute, TestedRequest,
+};
+use ankusa_actors::model::route::{Access, RouteEntry};
 use clap::{Args, Subcommand};
-use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::super::print_result;
+use super::call::{ApiCall, PageArgs};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
-use super::reply::elements;
-use super::sources::{get_json, read, render_value, request_json, warn_of_ignored};
-use super::untyped::{PageArgs, in_path, with_query};
-use super::{cell, table, with_newline};
+use super::error::CtlError;
+use super::render::{self, OutputShape};
+use super::sources::{read_part, warn_of_ignored};
+use super::{cell, table};
+use crate::config::{DefinitionKind, References};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RoutesVerb {
@@ -60,71 +67,77 @@ pub(super) async fn run(
     client: &NodeClient,
     verb: &RoutesVerb,
     json: bool,
-) -> Result<ExitCode, String> {
-    let result = match verb {
-        RoutesVerb::List(args) => {
-            let listed = get_json(client, &page_target(args)).await?.into_json()?;
-            let text = if json { with_newline(&listed.to_string()) } else { list(&listed) };
-            return Ok(print_result(&text));
+) -> Result<ExitCode, CtlError> {
+    match verb {
+        RoutesVerb::List(page) => list(client, page, json).await,
+        RoutesVerb::Get { id } => {
+            let call = ApiCall::<GetRoute>::at(&RoutePath { id: id.clone() });
+            call.show(client, OutputShape::Facts, json).await
         }
-        RoutesVerb::Get { id } => get_json(client, &route_path(id)).await?.into_json()?,
-        RoutesVerb::Put(args) => put(client, args).await?,
+        RoutesVerb::Put(args) => put(client, args, json).await,
         RoutesVerb::Delete { id, confirm } => {
-            let plan = async || delete_plan(client, id).await;
+            let route = RoutePath { id: id.clone() };
+            let plan = async || Ok(delete_plan(client, &route).await?);
             if let Some(code) = confirm.check(client, json, plan).await? {
                 return Ok(code);
             }
-            request_json(client, Method::DELETE, &route_path(id), None, None).await?.into_json()?;
-            json!({"deleted": id})
+            ApiCall::<DeleteRoute>::at(&route).send(client).await?;
+            Ok(render::print(&json!({"deleted": id}), OutputShape::Facts, json))
         }
-        RoutesVerb::Test(args) => test(client, args).await?,
-    };
-
-    let printed = print_result(&render_value(&result, json));
-    let is_denied = result.get("decision").and_then(Value::as_str) == Some("deny");
-    Ok(if is_denied { ExitCode::FAILURE } else { printed })
+        RoutesVerb::Test(args) => test(client, args, json).await,
+    }
 }
 
-async fn put(client: &NodeClient, args: &PutArgs) -> Result<Value, String> {
-    let route = read(&args.file)?;
+async fn list(client: &NodeClient, page: &PageArgs, json: bool) -> Result<ExitCode, CtlError> {
+    let limit = Some(page.limit as usize);
+    let query = RouteQuery { enabled: None, limit, cursor: page.cursor.clone() };
+    let listed = ApiCall::<ListRoutes>::new().query(&query).fetch(client).await?;
+    if json {
+        return Ok(listed.print(OutputShape::Facts, json));
+    }
+    Ok(print_result(&route_table(&listed)))
+}
+
+async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, CtlError> {
+    let route = read_part(&args.file, DefinitionKind::Route, References::Keep)?;
     warn_of_ignored(&route, "id", &args.id);
-    let route = Value::Object(route);
-    request_json(client, Method::PUT, &route_path(&args.id), None, Some(&route)).await?.into_json()
+
+    let call = ApiCall::<ReplaceRoute>::at(&RoutePath { id: args.id.clone() });
+    call.body(&RouteReplacement(route)).show(client, OutputShape::Facts, json).await
 }
 
-async fn test(client: &NodeClient, args: &TestArgs) -> Result<Value, String> {
-    let tested = json!({"method": args.method, "path": args.path, "ip": args.ip});
-    request_json(client, Method::POST, "/admin/routes/test", None, Some(&tested)).await?.into_json()
+async fn test(client: &NodeClient, args: &TestArgs, json: bool) -> Result<ExitCode, CtlError> {
+    let TestArgs { method, path, ip } = args;
+    let request = TestedRequest { method: method.clone(), path: path.clone(), ip: ip.clone() };
+    let tested = ApiCall::<TestRoute>::new().body(&request).fetch(client).await?;
+
+    let printed = tested.print(OutputShape::Facts, json);
+    Ok(if tested.decision == Access::Deny { ExitCode::FAILURE } else { printed })
 }
 
-async fn delete_plan(client: &NodeClient, id: &str) -> Result<ActionPlan, String> {
-    let route = get_json(client, &route_path(id)).await?;
-    // A route that cannot be read can still be deleted.
-    let path = if route.is_corrupt() { Value::Null } else { route.into_json()?["path"].clone() };
-    Ok(ActionPlan::new(
-        format!("delete route {id} ({})", cell(&path)),
-        json!({"id": id, "path": path}),
-    ))
-}
-
-fn route_path(id: &str) -> String {
-    format!("/admin/routes/{}", in_path(id))
-}
-
-fn page_target(page: &PageArgs) -> String {
-    let query = [("limit", Some(page.limit.to_string())), ("cursor", page.cursor.clone())];
-    with_query("/admin/routes", query)
+async fn delete_plan(client: &NodeClient, route: &RoutePath) -> Result<ActionPlan, CtlError> {
+    let path = match ApiCall::<GetRoute>::at(route).fetch(client).await {
+        Ok(found) => Some(found.into_typed().path),
+        // A route that cannot be read can still be deleted.
+        Err(error) if matches!(error.api(), Some(ApiError::CorruptValue { .. })) => None,
+        Err(error) => return Err(error.into()),
+    };
+    let action = format!("delete route {} ({})", route.id, cell(&json!(path)));
+    Ok(ActionPlan::new(action, json!({"id": route.id, "path": path})))
 }
 
 /// Formats the routes as a table of their main fields.
-fn list(listed: &Value) -> String {
-    let row = |route: &Value| {
-        let columns = ["id", "path", "methods", "enabled", "ip_rules", "revision"];
-        let mut row = super::render::pick(route, &columns);
-        row["ip_rules"] = json!(route["ip_rules"].as_array().map_or(0, Vec::len));
-        row
+fn route_table(page: &RoutePage) -> String {
+    let row = |route: &RouteEntry| {
+        json!({
+            "id": route.id,
+            "path": route.path,
+            "methods": route.methods,
+            "enabled": route.enabled,
+            "ip_rules": route.ip_rules.len(),
+            "revision": route.revision,
+        })
     };
-    let rows: Vec<Value> = elements(&listed["routes"]).map(row).collect();
-    let next_cursor = listed.get("next_cursor").cloned().unwrap_or_default();
-    table("routes", &json!({"routes": rows, "next_cursor": next_cursor}))
+    let rows = Vec::from_iter(page.routes.iter().map(row));
+    table("routes", &json!({"routes": rows, "next_cursor": page.next_cursor}))
 }

@@ -3,12 +3,13 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::api::sources::{RewrapQuery, RewrapSecrets};
 use clap::Subcommand;
-use serde_json::Value;
 
 use super::super::secrets::show;
+use super::call::ApiCall;
 use super::client::NodeClient;
-use super::untyped::{UntypedCall, with_query};
+use super::error::CtlError;
 
 /// The timeout for a rewrap, which flushes the store and may have to wait for a backup.
 const REWRAP_TIMEOUT: Duration = Duration::from_secs(900);
@@ -28,9 +29,9 @@ pub(super) async fn run(
     client: &NodeClient,
     verb: &SecretsVerb,
     json: bool,
-) -> Result<ExitCode, String> {
-    let SecretsVerb::Rewrap { dry_run } = verb;
-    let target = with_query("/v1/secrets/rewrap", [("dry_run", Some(dry_run.to_string()))]);
-    let report = UntypedCall::post(target).timeout(REWRAP_TIMEOUT).object(client).await?;
-    Ok(show(&Value::Object(report), json))
+) -> Result<ExitCode, CtlError> {
+    let SecretsVerb::Rewrap { dry_run } = *verb;
+    let call = ApiCall::<RewrapSecrets>::new().query(&RewrapQuery { dry_run });
+    let report = call.timeout(REWRAP_TIMEOUT).fetch(client).await?;
+    Ok(show(&report, json.then_some(&report)))
 }

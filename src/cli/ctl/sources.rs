@@ -3,20 +3,24 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ankusa_actors::api::sources::{
+    CreateSource, DeleteSource, DeleteSourceQuery, ForceQuery, GetSource, IF_MATCH, ListSources,
+    ReplaceSource, Source, SourceList, SourceOrigin, SourcePath, SourceSpec, UnfinishedDeliveries,
+};
+use ankusa_actors::api::{ApiError, Operation, TenantPath};
 use clap::{Args, Subcommand};
-use hyper::header::{CONTENT_TYPE, IF_MATCH};
-use hyper::{Method, Request, StatusCode};
-use reqwest::Body;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::super::http::read_body;
 use super::super::{print_error, print_result};
+use super::call::ApiCall;
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
+use super::error::{ClientError, CtlError};
 use super::named::SelectedNames;
 use super::render::OutputShape;
-use super::reply::elements;
-use super::untyped::{DEFAULT_TIMEOUT, UntypedCall, in_path, of_tenant, with_query};
+use super::reply::Reply;
+use super::untyped::{UntypedCall, with_query};
 use super::{render, status, table, with_newline};
 use crate::config::{self, DefinitionKind, Environment, References};
 
@@ -82,46 +86,49 @@ pub(super) async fn run(
     client: &NodeClient,
     verb: &SourcesVerb,
     json: bool,
-) -> Result<ExitCode, String> {
+) -> Result<ExitCode, CtlError> {
     match verb {
         SourcesVerb::List { tenant } => list(client, tenant, json).await,
-        SourcesVerb::Get(source) => {
-            let found = get_json(client, &source.path()).await?;
-            Ok(print_result(&render_value(&source.existing(client, found).await?, json)))
-        }
+        SourcesVerb::Get(source) => Ok(source.get(client).await?.print(OutputShape::Facts, json)),
         SourcesVerb::Put(args) => put(client, args, json).await,
         SourcesVerb::Delete(args) => delete(client, args, json).await,
     }
 }
 
-async fn list(client: &NodeClient, tenant: &str, json: bool) -> Result<ExitCode, String> {
-    let mut listed = get_json(client, &sources_path(tenant)).await?.into_json()?;
-
-    // Null if the node is older, or the token lacks the scope.
-    let query = [("tenant_id", Some(tenant.to_owned())), ("limit", Some("10000".to_owned()))];
-    let health =
-        json!(UntypedCall::get(with_query("/v1/source-health", query)).object(client).await.ok());
-
-    if !json {
-        return Ok(print_result(&(source_table(&listed) + &status::source_health(&health))));
-    }
-    if let Some(listed) = listed.as_object_mut() {
-        listed.insert("source_health".to_owned(), health);
-    }
-    Ok(print_result(&with_newline(&listed.to_string())))
+/// The result of `ctl sources list --json`.
+#[derive(Serialize)]
+struct SourcesWithHealth {
+    #[serde(flatten)]
+    sources: Reply<SourceList>,
+    /// Null if the token lacks the scope.
+    source_health: Value,
 }
 
-async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<ExitCode, String> {
+async fn list(client: &NodeClient, tenant: &str, json: bool) -> Result<ExitCode, CtlError> {
+    let sources = ApiCall::<ListSources>::at(&TenantPath::new(tenant)).fetch(client).await?;
+
+    let query = [("tenant_id", Some(tenant.to_owned())), ("limit", Some("10000".to_owned()))];
+    let source_health =
+        json!(UntypedCall::get(with_query("/v1/source-health", query)).object(client).await.ok());
+
+    if json {
+        let listed = SourcesWithHealth { sources, source_health };
+        return Ok(render::print(&listed, OutputShape::Facts, json));
+    }
+    Ok(print_result(&(source_table(&sources) + &status::source_health(&source_health))))
+}
+
+async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<ExitCode, CtlError> {
     let DeleteArgs { source, dead_letter, revision, confirm } = args;
-    if let Some(code) = confirm.check(client, json, async || args.plan(client).await).await? {
+    let plan = async || Ok(args.plan(client).await?);
+    if let Some(code) = confirm.check(client, json, plan).await? {
         return Ok(code);
     }
 
-    let query = if *dead_letter { "?deliveries=dead_letter" } else { "" };
-    let target = format!("{}{query}", source.path());
-    let deleted = request_json(client, Method::DELETE, &target, *revision, None).await?;
-    source.existing(client, deleted).await?;
-    Ok(print_result(&render_value(&json!({"deleted": source.id()}), json)))
+    let deliveries = dead_letter.then_some(UnfinishedDeliveries::DeadLetter);
+    let call = source.call::<DeleteSource>(*revision).query(&DeleteSourceQuery { deliveries });
+    source.existing(client, call.send(client).await).await?;
+    Ok(render::print(&json!({"deleted": source.id()}), OutputShape::Facts, json))
 }
 
 /// Runs `ctl rejections`.
@@ -158,7 +165,7 @@ pub(super) async fn rejections(
     Ok(print_result(&sections.join("\n")))
 }
 
-async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, String> {
+async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, CtlError> {
     let PutArgs { source, file, expand, no_expand, revision, force } = args;
     let environment = Environment::of_the_process();
     let references = match (expand, no_expand) {
@@ -171,30 +178,25 @@ async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode
     warn_of_ignored(&spec, "name", &source.name);
 
     // PUT only replaces a source. If there is none, create it with POST, unless a revision was required.
-    let body = Value::Object(spec.clone());
-    let target = with_query(&source.path(), [("force", force.then(|| "true".to_owned()))]);
-    let replaced = request_json(client, Method::PUT, &target, *revision, Some(&body)).await?;
-    let is_new = replaced.status == StatusCode::NOT_FOUND && revision.is_none();
-    let mut stored = if is_new {
-        let mut spec = spec;
-        spec.insert("name".to_owned(), json!(source.name));
-        let body = Value::Object(spec);
-        request_json(client, Method::POST, &sources_path(&source.tenant), None, Some(&body))
-            .await?
-            .into_json()?
-    } else {
-        replaced.into_json()?
-    };
-
-    if !json
-        && let Some(fields) = stored.as_object_mut()
-        && let Some(Value::Array(warnings)) = fields.shift_remove("warnings")
-    {
-        for warning in warnings.iter().filter_map(Value::as_str) {
-            print_error(format_args!("warning: {warning}"));
+    let mut spec = SourceSpec(spec);
+    let replace = source.call::<ReplaceSource>(*revision).query(&ForceQuery { force: *force });
+    let stored = match replace.body(&spec).fetch(client).await {
+        Err(error) if is_unknown_source(&error) && revision.is_none() => {
+            spec.0.insert("name".to_owned(), json!(source.name));
+            let create = ApiCall::<CreateSource>::at(&TenantPath::new(&source.tenant));
+            create.body(&spec).fetch(client).await?
         }
+        replaced => replaced?,
+    };
+    if json {
+        return Ok(stored.print(OutputShape::Facts, json));
     }
-    Ok(print_result(&render_value(&stored, json)))
+
+    let mut stored = stored.into_typed();
+    for warning in stored.warnings.drain(..) {
+        print_error(format_args!("warning: {warning}"));
+    }
+    Ok(render::print(&stored, OutputShape::Facts, json))
 }
 
 /// Warns if a file's `key` contradicts the command line, which takes precedence.
@@ -210,19 +212,21 @@ pub(super) fn warn_of_ignored(file: &Map<String, Value>, key: &str, used: &str) 
 }
 
 impl DeleteArgs {
-    async fn plan(&self, client: &NodeClient) -> Result<ActionPlan, String> {
-        let found = get_json(client, &self.source.path()).await?;
+    async fn plan(&self, client: &NodeClient) -> Result<ActionPlan, CtlError> {
         let id = self.source.id();
-
-        // A source that cannot be read can still be deleted.
-        if !found.is_corrupt() {
-            let found = self.source.existing(client, found).await?;
-            if found["origin"] == "config" {
-                return Err(format!("{} is defined in the configuration file", self.source.name));
+        match self.source.get(client).await.map(Reply::into_typed) {
+            Ok(Source { origin: SourceOrigin::Config, name, .. }) => {
+                return Err(format!("{name} is defined in the configuration file").into());
             }
-            if self.revision.is_some_and(|revision| found["revision"] != revision) {
-                return Err(format!("{id} is at revision {}", found["revision"]));
+            Ok(Source { revision: Some(revision), .. })
+                if self.revision.is_some_and(|expected| expected != revision) =>
+            {
+                return Err(format!("{id} is at revision {revision}").into());
             }
+            Ok(_deletable) => {}
+            // A source that cannot be read can still be deleted.
+            Err(error) if matches!(error.api(), Some(ApiError::CorruptValue { .. })) => {}
+            Err(error) => return Err(error.into()),
         }
 
         let deliveries = if self.dead_letter {
@@ -235,89 +239,54 @@ impl DeleteArgs {
 }
 
 impl SourceArgs {
-    /// Returns the body of a response about this source. If the source is unknown, names the nearest one.
-    async fn existing(&self, client: &NodeClient, response: JsonResponse) -> Result<Value, String> {
-        if response.status == StatusCode::NOT_FOUND {
+    fn id(&self) -> String {
+        format!("{}.{}", self.tenant, self.name)
+    }
+
+    /// Returns a request about this source. `revision` makes it conditional.
+    fn call<O: Operation<Path = SourcePath>>(&self, revision: Option<u64>) -> ApiCall<O> {
+        let path = SourcePath { tenant: TenantPath::new(&self.tenant), name: self.name.clone() };
+        let call = ApiCall::at(&path);
+        match revision {
+            Some(revision) => call.header(IF_MATCH.name, &format!("\"{revision}\"")),
+            None => call,
+        }
+    }
+
+    async fn get(&self, client: &NodeClient) -> Result<Reply<Source>, ClientError> {
+        self.existing(client, self.call::<GetSource>(None).fetch(client).await).await
+    }
+
+    /// Passes on the result of a request about this source. If the source is unknown, names the nearest one.
+    async fn existing<T>(
+        &self,
+        client: &NodeClient,
+        result: Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        if result.as_ref().is_err_and(is_unknown_source) {
             let id = self.id();
             SelectedNames::of(Some(&id), None, None)
                 .check_names(std::slice::from_ref(client))
                 .await;
         }
-        response.into_json()
-    }
-
-    fn id(&self) -> String {
-        format!("{}.{}", self.tenant, self.name)
-    }
-
-    fn path(&self) -> String {
-        format!("{}/{}", sources_path(&self.tenant), in_path(&self.name))
+        result
     }
 }
 
-fn sources_path(tenant: &str) -> String {
-    format!("{}/sources", of_tenant(tenant))
+fn is_unknown_source(error: &ClientError) -> bool {
+    matches!(error.api(), Some(ApiError::SourceNotFound { .. }))
 }
 
-pub(super) struct JsonResponse {
-    status: StatusCode,
-    body: Value,
-}
-
-impl JsonResponse {
-    pub(super) fn is_corrupt(&self) -> bool {
-        self.body["error"] == "corrupt_value"
-    }
-
-    pub(super) fn into_json(self) -> Result<Value, String> {
-        let Self { status, body } = self;
-        if status.is_success() { Ok(body) } else { Err(render::error_response(status, &body)) }
-    }
-}
-
-pub(super) async fn get_json(client: &NodeClient, target: &str) -> Result<JsonResponse, String> {
-    request_json(client, Method::GET, target, None, None).await
-}
-
-/// Sends a request, and returns its response whatever the status. `revision` makes the request conditional.
-pub(super) async fn request_json(
-    client: &NodeClient,
-    method: Method,
-    target: &str,
-    revision: Option<u64>,
-    body: Option<&Value>,
-) -> Result<JsonResponse, String> {
-    let mut request = Request::builder().method(method).uri(target);
-    if let Some(revision) = revision {
-        request = request.header(IF_MATCH, format!("\"{revision}\""));
-    }
-    let request = match body {
-        Some(body) => {
-            request.header(CONTENT_TYPE, "application/json").body(Body::from(body.to_string()))
-        }
-        None => request.body(Body::default()),
-    };
-    let request = request.map_err(|error| error.to_string())?;
-
-    let response = client.send(request, DEFAULT_TIMEOUT).await?;
-    let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
-    Ok(JsonResponse { status, body: serde_json::from_slice(&body).unwrap_or_default() })
-}
-
-/// Reads a route file.
-pub(super) fn read(file: &Path) -> Result<Map<String, Value>, String> {
-    read_part(file, DefinitionKind::Route, References::Keep)
-}
-
+/// Reads the file of a source or a route.
 pub(super) fn read_part(
     file: &Path,
     part: DefinitionKind,
     references: References<'_>,
-) -> Result<Map<String, Value>, String> {
+) -> Result<Map<String, Value>, CtlError> {
     let is_stdin = file == Path::new("-");
     let text = if is_stdin { config::read_document(std::io::stdin()) } else { config::read(file) };
     text.and_then(|text| part.parse(&text, references))
-        .map_err(|why| format!("{}: {why}", file.display()))
+        .map_err(|why| format!("{}: {why}", file.display()).into())
 }
 
 pub(super) fn render_value(value: &Value, json: bool) -> String {
@@ -329,23 +298,24 @@ pub(super) fn render_value(value: &Value, json: bool) -> String {
 }
 
 /// Formats the sources as a table of their main fields.
-fn source_table(listed: &Value) -> String {
-    let row = |entry: &Value| {
-        let mut row =
-            render::pick(entry, &["name", "source_id", "ingest_path", "origin", "revision"]);
-        let sinks: Vec<&str> =
-            elements(&entry["sinks"]).filter_map(|sink| sink["type"].as_str()).collect();
-        row["verify"] = entry["verify"]["type"].clone();
-        row["sinks"] = json!(sinks);
-        row
+fn source_table(listed: &SourceList) -> String {
+    let row = |source: &Source| {
+        json!({
+            "name": source.name,
+            "source_id": source.source_id,
+            "ingest_path": source.ingest_path,
+            "origin": source.origin,
+            "revision": source.revision,
+            "verify": source.verify_type(),
+            "sinks": source.sink_types(),
+        })
     };
-    let rows: Vec<Value> = elements(&listed["entries"]).map(row).collect();
+    let rows = Vec::from_iter(listed.entries.iter().map(row));
     let mut text = table("entries", &json!({"entries": rows}));
 
-    let unreadable: Vec<&Value> = elements(&listed["unreadable"]).collect();
-    if !unreadable.is_empty() {
+    if !listed.unreadable.is_empty() {
         text.push_str("\nunreadable:\n");
-        text.push_str(&table("unreadable", &json!({"unreadable": unreadable})));
+        text.push_str(&table("unreadable", &json!({"unreadable": listed.unreadable})));
     }
     text
 }

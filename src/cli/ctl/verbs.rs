@@ -4,6 +4,8 @@ use std::process::ExitCode;
 use std::slice::from_ref;
 use std::time::Duration;
 
+use ankusa_actors::api::config::ReloadConfig;
+use ankusa_actors::api::sources::ForceQuery;
 use clap::{Args, Subcommand};
 use hyper::StatusCode;
 use serde_json::Value;
@@ -14,6 +16,7 @@ use super::attention::{self, AttentionArgs};
 use super::audit::{self, AuditArgs};
 use super::backup::{self, BackupVerb};
 use super::blob::{self, BlobVerb};
+use super::call::ApiCall;
 use super::catch_up::CatchUpArgs;
 use super::client::NodeClient;
 use super::crash;
@@ -235,18 +238,17 @@ impl CtlVerb {
             }
             Self::Scrub { now: false } => UntypedCall::get("/v1/scrub"),
             Self::Scrub { now: true } => UntypedCall::post("/v1/scrub"),
-            Self::Reload { force } => UntypedCall::post(with_query(
-                "/v1/config/reload",
-                [("force", Some(force.to_string()))],
-            ))
-            .timeout(LONG_TIMEOUT),
+            Self::Reload { force } => {
+                let call = ApiCall::<ReloadConfig>::new().query(&ForceQuery { force: *force });
+                return call.timeout(LONG_TIMEOUT).show(client, OutputShape::Facts, json).await;
+            }
 
             Self::Status(args) => return Ok(status::run(client, args, json).await?),
             Self::Attention(args) => return Ok(attention::run(client, args, json).await?),
             Self::Peers(args) => return Ok(peers::run(client, args, json).await?),
             Self::Crash { child } => return Ok(crash::run(client, child, json).await?),
             Self::Stop(args) => return Ok(stop::run(client, args, json).await?),
-            Self::RateLimits(verb) => return Ok(verb.run(client, json).await?),
+            Self::RateLimits(verb) => return verb.run(client, json).await,
             Self::Quarantine(verb) => return Ok(verb.run(client, json).await?),
             Self::Purge(args) => return Ok(purge::run(client, args, json).await?),
             Self::Tail(args) => return Ok(tail::run(client, args, json).await?),
@@ -268,9 +270,9 @@ impl CtlVerb {
             Self::Retry(args) => return Ok(deliveries::retry(client, args, json).await?),
             Self::Dlq(verb) => return Ok(dlq::run(client, verb, json).await?),
             Self::Replays(verb) => return Ok(replays::run(client, verb, json).await?),
-            Self::Secrets(verb) => return Ok(secrets::run(client, verb, json).await?),
-            Self::Routes(verb) => return Ok(routes::run(client, verb, json).await?),
-            Self::Sources(verb) => return Ok(sources::run(client, verb, json).await?),
+            Self::Secrets(verb) => return secrets::run(client, verb, json).await,
+            Self::Routes(verb) => return routes::run(client, verb, json).await,
+            Self::Sources(verb) => return sources::run(client, verb, json).await,
         };
         Ok(call.show(client, json).await?)
     }

@@ -14,7 +14,7 @@ use crate::config::schema::{FILTER, SOURCE};
 use crate::config::{ConfigError, ConfigErrors, Environment};
 
 /// Fields that the API adds when it shows a source. They are ignored, so that a shown source can be sent back.
-pub(in crate::config) const SHOWN_ONLY: [&str; 7] =
+pub(crate) const SHOWN_ONLY: [&str; 7] =
     ["name", "tenant", "source_id", "ingest_path", "origin", "revision", "warnings"];
 
 /// The treatment of `${...}` in the file of a definition.

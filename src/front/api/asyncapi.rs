@@ -1,12 +1,12 @@
 //! `GET /asyncapi.json`: the AsyncAPI 3.0 document of the enabled broker sinks. It contains no credentials.
 
+use ankusa_actors::api::config::{AsyncApiComponents, AsyncApiDocument, AsyncApiInfo, GetAsyncApi};
 use ankusa_actors::model::sink_spec::broker::{Broker, BrokerSinkSpec};
 use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec};
-use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
-use axum::response::IntoResponse;
 use serde_json::{Map, Value, json};
 
+use super::reply::{Handled, Reply};
+use super::request::ApiRequest;
 use super::router::Api;
 
 /// `SinkMessageV1` and `LifecycleEventV1`.
@@ -15,9 +15,9 @@ const SCHEMAS: &str = include_str!("asyncapi/schemas.json");
 /// The `source_id` of lifecycle events.
 const LIFECYCLE: &str = "ankusa:lifecycle";
 
-pub(super) async fn get(State(api): State<Api>) -> impl IntoResponse {
+pub(super) async fn get(api: Api, _: ApiRequest<GetAsyncApi>) -> Handled<GetAsyncApi> {
     let config = api.sources.config.now();
-    let mut document = AsyncApiDocument::default();
+    let mut document = DocumentBuilder::default();
 
     for (id, spec) in config.sources.iter().filter(|(_, spec)| spec.enabled) {
         document.add(id, &spec.sinks);
@@ -31,12 +31,12 @@ pub(super) async fn get(State(api): State<Api>) -> impl IntoResponse {
         document.add(LIFECYCLE, &lifecycle.sinks);
     }
 
-    let body = document.into_json(&config.node.instance).to_string();
-    ([(CONTENT_TYPE, "application/asyncapi+json")], body)
+    let text = serde_json::to_vec(&document.finish(&config.node.instance)).unwrap_or_default();
+    Ok(Reply::of_body(text.into()))
 }
 
 #[derive(Default)]
-struct AsyncApiDocument {
+struct DocumentBuilder {
     servers: NumberedObjects,
     channels: NumberedObjects,
     messages: Map<String, Value>,
@@ -66,7 +66,7 @@ fn reference(path: &str) -> Value {
     json!({"$ref": format!("#/{path}")})
 }
 
-impl AsyncApiDocument {
+impl DocumentBuilder {
     fn add(&mut self, source_id: &str, sinks: &[SinkSpec]) {
         for sink in sinks.iter().filter(|sink| sink.is_enabled()) {
             let SinkKind::Broker(sink) = sink.kind() else { continue };
@@ -82,21 +82,23 @@ impl AsyncApiDocument {
         }
     }
 
-    fn into_json(self, instance: &str) -> Value {
+    fn finish(self, instance: &str) -> AsyncApiDocument {
         let mut operations = Map::new();
         for (name, channel) in &self.channels.objects {
             operations.insert(format!("send-{name}"), send_operation(name, channel));
         }
 
-        json!({
-            "asyncapi": "3.0.0",
-            "info": {"title": format!("Ankusa {instance}"), "version": env!("CARGO_PKG_VERSION")},
-            "defaultContentType": "application/json",
-            "servers": self.servers.objects,
-            "channels": self.channels.objects,
-            "operations": operations,
-            "components": {"messages": self.messages, "schemas": serde_json::from_str::<Value>(SCHEMAS).unwrap_or_default()},
-        })
+        let title = format!("Ankusa {instance}");
+        let schemas = serde_json::from_str(SCHEMAS).unwrap_or_default();
+        AsyncApiDocument {
+            asyncapi: "3.0.0",
+            info: AsyncApiInfo { title, version: env!("CARGO_PKG_VERSION") },
+            default_content_type: "application/json",
+            servers: self.servers.objects,
+            channels: self.channels.objects,
+            operations,
+            components: AsyncApiComponents { messages: self.messages, schemas },
+        }
     }
 }
 

@@ -1,24 +1,25 @@
 //! Rate limits and the quarantine over the admin API.
 
 use ankusa_actors::api::ApiError;
+use ankusa_actors::api::limits::{DeleteRateLimit, GetRateLimit, ListRateLimits, SetRateLimit};
 use ankusa_actors::history::HookPlace;
 use ankusa_actors::model::quarantine::HeldFilter;
 use ankusa_actors::model::rate_limit::TenantLimit;
 use axum::Json;
 use axum::body::{Body, HttpBody};
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
-use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
 use serde_json::Value;
 
 use super::names;
 use super::query::{Fields, InvalidFilter, not_empty};
-use super::queue::{Answer, tenant};
-use super::request::{MAX_BODY_BYTES, read_body};
+use super::queue::Answer;
+use super::reply::{Handled, Reply};
+use super::request::{ApiRequest, MAX_BODY_BYTES, read_body};
 use super::router::{Api, failed};
-use super::table::{DELETE, GET, PUT, Table};
+use super::table::{DELETE, GET, Table};
+use crate::config::{DefinitionKind, json_object};
 
 /// Default and maximum number of quarantined hooks in a listing.
 const LIST_LIMIT: usize = 100;
@@ -29,14 +30,13 @@ const PURGE_LIMIT: usize = 1_000;
 const PURGE_MAX: usize = 10_000;
 
 pub(super) fn routes() -> Table<Api> {
-    let limit = "/v1/tenants/{tenant}/rate-limit";
     Table::new()
         .row(GET, "/v1/quarantine", quarantine, "quarantine:read", &[200, 400, 409, 503])
         .row(DELETE, "/v1/quarantine", purge, "quarantine:write", &[200, 400, 409, 503])
-        .row(GET, "/v1/rate-limits", rate_limits, "rate_limits:read", &[200, 400, 409])
-        .row(GET, limit, rate_limit, "rate_limits:read", &[200, 400, 409])
-        .row(PUT, limit, set_rate_limit, "rate_limits:write", &[200, 400, 409, 503])
-        .row(DELETE, limit, delete_rate_limit, "rate_limits:write", &[204, 400, 404, 409, 503])
+        .add(list)
+        .add(show)
+        .add(set)
+        .add(delete)
 }
 
 fn quarantine_filter(fields: &Fields) -> Result<HeldFilter, InvalidFilter> {
@@ -93,51 +93,34 @@ async fn purge(
     Ok(Json(purged.map_err(failed)?))
 }
 
-async fn rate_limits(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
-    Fields::read(query.as_deref(), &[])?;
-    Ok(Json(api.admin.rate_limits().map_err(failed)?))
+async fn list(api: Api, _: ApiRequest<ListRateLimits>) -> Handled<ListRateLimits> {
+    Ok(Reply::json(api.admin.rate_limits()?))
 }
 
-async fn rate_limit(
-    State(api): State<Api>,
-    Path(name): Path<String>,
-    RawQuery(query): RawQuery,
-) -> Answer {
-    Fields::read(query.as_deref(), &[])?;
-    Ok(Json(api.admin.rate_limit(&tenant(name)?).map_err(failed)?))
+async fn show(api: Api, request: ApiRequest<GetRateLimit>) -> Handled<GetRateLimit> {
+    Ok(Reply::json(api.admin.rate_limit(request.path.tenant()?)?))
 }
 
-async fn set_rate_limit(
-    State(api): State<Api>,
-    Path(name): Path<String>,
-    RawQuery(query): RawQuery,
-    body: Body,
-) -> Answer {
-    Fields::read(query.as_deref(), &[])?;
-    let tenant = tenant(name)?;
-
-    let invalid = |why: String| failed(ApiError::InvalidRateLimit { message: why });
+async fn set(api: Api, request: ApiRequest<SetRateLimit>) -> Handled<SetRateLimit> {
+    let tenant = request.path.tenant()?;
     let unread = |_| invalid(format!("body is incomplete or larger than {MAX_BODY_BYTES} bytes"));
-    let body = read_body(body).await.map_err(unread)?;
-    let limit = read(&body).map_err(invalid)?;
-
-    Ok(Json(api.admin.set_rate_limit(&tenant, limit).await.map_err(failed)?))
+    let limit = read(&read_body(request.body).await.map_err(unread)?)?;
+    Ok(Reply::json(api.admin.set_rate_limit(tenant, limit).await?))
 }
 
-fn read(body: &[u8]) -> Result<TenantLimit, String> {
-    let mut fields = crate::config::json_object(body).ok_or("body must be a JSON object")?;
-    crate::config::DefinitionKind::TenantLimit.normalize(&mut fields);
-    serde_json::from_value(Value::Object(fields)).map_err(|error| error.to_string())
+async fn delete(api: Api, request: ApiRequest<DeleteRateLimit>) -> Handled<DeleteRateLimit> {
+    api.admin.delete_rate_limit(request.path.tenant()?).await?;
+    Ok(Reply::no_content())
 }
 
-async fn delete_rate_limit(
-    State(api): State<Api>,
-    Path(name): Path<String>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, Response> {
-    Fields::read(query.as_deref(), &[])?;
-    api.admin.delete_rate_limit(&tenant(name)?).await.map_err(failed)?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+fn read(body: &[u8]) -> Result<TenantLimit, ApiError> {
+    let mut fields = json_object(body).ok_or_else(|| invalid("body must be a JSON object"))?;
+    DefinitionKind::TenantLimit.normalize(&mut fields);
+    serde_json::from_value(Value::Object(fields)).map_err(invalid)
+}
+
+fn invalid(why: impl ToString) -> ApiError {
+    ApiError::InvalidRateLimit { message: why.to_string() }
 }
 
 #[cfg(test)]
@@ -156,9 +139,10 @@ mod tests {
                 "invalid type: string \"x\", expected a number of at least 0.000001",
             ),
         ] {
-            assert_eq!(read(body), Err(message.to_owned()));
+            assert_eq!(read(body), Err(invalid(message)));
         }
         let unknown = read(br#"{"rte": 1}"#);
-        assert!(unknown.is_err_and(|message| message.starts_with("unknown field `rte`")));
+        assert!(matches!(unknown, Err(ApiError::InvalidRateLimit { message })
+            if message.starts_with("unknown field `rte`")));
     }
 }

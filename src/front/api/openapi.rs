@@ -1,6 +1,7 @@
 //! Generates the OpenAPI documents from the route tables.
 
 mod schemas;
+mod source;
 
 use std::collections::BTreeMap;
 

@@ -1,64 +1,54 @@
 //! The admin route that shows the source that `ankusa init` writes for a provider. It changes nothing.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use ankusa_actors::api::ApiError;
+use ankusa_actors::api::sources::{ListProviders, ProviderList, ProviderQuery, SuggestedSource};
 use ankusa_actors::model::ids::is_name;
-use axum::Json;
-use axum::extract::{RawQuery, State};
-use serde_json::{Value, json};
 
-use super::query::{Fields, InvalidFilter};
-use super::refusal::Refusal;
-use super::router::{Api, unavailable};
-use super::table::{GET, Table};
+use super::reply::{Handled, Reply};
+use super::request::ApiRequest;
+use super::router::Api;
+use super::table::Table;
 use crate::config::{Config, PROVIDERS, ProviderTable};
 use crate::sources::provider_block::{
     self, NameLookup, ProviderSource, file_name, missing_egress, variables, with_file,
 };
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().row(GET, "/v1/providers", providers, "config:read", &[200, 400, 503])
+    Table::new().add(list)
 }
 
-async fn providers(
-    State(api): State<Api>,
-    RawQuery(query): RawQuery,
-) -> Result<Json<Value>, Refusal> {
-    let fields = Fields::read(query.as_deref(), &["provider", "id", "worker", "egress"])?;
-    // The response has the egress rules whether or not the caller asks for them.
-    fields.flag("egress")?;
-
+async fn list(api: Api, request: ApiRequest<ListProviders>) -> Handled<ListProviders> {
     // The user runs `init --add` in another directory.
     let file = api.sources.file.as_deref().and_then(|file| std::path::absolute(file).ok());
-    let mut response = json!({
-        "providers": *PROVIDERS,
-        "file": file.as_deref().map(Path::to_string_lossy),
-    });
-    let Some(name) = fields.text("provider") else { return Ok(Json(response)) };
-
-    let table = ProviderTable::named(name)
-        .ok_or_else(|| InvalidFilter::of("provider").because("is not a known provider"))?;
-    let id = fields.text("id").or(ProviderTable::source_id(name)).unwrap_or(table.name());
-    if !is_name(id) {
-        return Err(InvalidFilter::of("id").because("must be 1 to 64 of A-Z a-z 0-9 _ -").into());
-    }
-    let worker = fields.text("worker").map(provider_block::worker_url).transpose();
-    let worker = worker.map_err(|why| InvalidFilter::of("worker").because(why))?;
-    let source = ProviderSource::new(&table, id, worker)
-        .map_err(|_| unavailable(&json!({"error": "no_randomness"})))?;
+    let secrets_dir = file.as_ref().map(|file| file.with_extension("secrets"));
 
     let config = api.sources.config.now();
-    let secrets_dir = file.map(|file| file.with_extension("secrets"));
-    response["source"] = json!({
-        "text": text_of(&source, secrets_dir),
-        "instructions": source.instructions(),
-        "exists": config.sources.contains_key(&source.id),
+    let source = chosen_source(&request.query)?.map(|source| SuggestedSource {
+        text: text_of(&source, secrets_dir),
+        instructions: source.instructions().into_iter().map(str::to_owned).collect(),
+        exists: config.sources.contains_key(&source.id),
+        egress: rules_to_add(&config, &source),
     });
 
-    if let Some(rules) = rules_to_add(&config, &source) {
-        response["source"]["egress"] = rules.into();
+    let file = file.map(|file| file.display().to_string());
+    Ok(Reply::json(ProviderList { providers: &PROVIDERS, file, source }))
+}
+
+fn chosen_source(query: &ProviderQuery) -> Result<Option<ProviderSource>, ApiError> {
+    let Some(name) = query.provider.as_deref() else { return Ok(None) };
+    let table = ProviderTable::named(name)
+        .ok_or_else(|| ApiError::invalid_because("provider", "is not a known provider"))?;
+
+    let id = query.id.as_deref().or(ProviderTable::source_id(name)).unwrap_or(table.name());
+    if !is_name(id) {
+        return Err(ApiError::invalid_because("id", "must be 1 to 64 of A-Z a-z 0-9 _ -"));
     }
-    Ok(Json(response))
+    let worker = query.worker.as_deref().map(provider_block::worker_url).transpose();
+    let worker = worker.map_err(|why| ApiError::invalid_because("worker", why))?;
+
+    ProviderSource::new(&table, id, worker).map(Some).map_err(|_| ApiError::NoRandomness)
 }
 
 /// Returns the egress rules that the worker needs, if `init --add` does not add them itself.

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 
 use ankusa_actors::api::ApiError;
+use ankusa_actors::api::config::{
+    Configuration, GetConfig, ReloadConfig, ReloadReport, ReloadStatus,
+};
 use ankusa_actors::model::audit::Caller;
 use ankusa_actors::supervision::{Crash, Slot};
-use axum::Json;
-use axum::extract::{RawQuery, State};
-use axum::http::StatusCode;
-use serde_json::{Value, json};
 use tokio::sync::{oneshot, watch};
 
-use super::query::Fields;
-use super::refusal::Refusal;
-use super::router::{Api, failed, unavailable};
-use super::table::{GET, POST, Table};
+use super::reply::{Handled, Reply};
+use super::request::ApiRequest;
+use super::router::Api;
+use super::table::Table;
 use crate::config::{Config, redacted};
 
 pub(crate) enum ReloaderMsg {
@@ -92,40 +91,34 @@ impl LiveConfig {
 }
 
 pub(super) fn routes() -> Table<Api> {
-    let table = Table::new().row(GET, "/v1/config", show, "config:read", &[200]);
-    table.row(POST, "/v1/config/reload", reload, "config:write", &[200, 400, 409, 503])
+    Table::new().add(show).add(reload)
 }
 
-async fn show(State(api): State<Api>) -> Json<Value> {
-    Json(redacted(&api.sources.config.now()))
+async fn show(api: Api, _: ApiRequest<GetConfig>) -> Handled<GetConfig> {
+    let sections = redacted(&api.sources.config.now()).as_object().cloned().unwrap_or_default();
+    Ok(Reply::json(Configuration(sections)))
 }
 
-async fn reload(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Json<Value>, Refusal> {
-    let force = Fields::read(query.as_deref(), &["force"])?.flag("force")?;
+async fn reload(api: Api, request: ApiRequest<ReloadConfig>) -> Handled<ReloadConfig> {
+    let caller = api.admin.audit.caller().clone();
+    let result = api.sources.config.reload(request.query.force, caller).await;
+    let Reloaded { changed, warnings } =
+        result.unwrap_or(Err(ReloadError::Unavailable("the reloader is restarting")))?;
 
-    let result = api.sources.config.reload(force, api.admin.audit.caller().clone()).await;
-    let result = result.unwrap_or(Err(ReloadError::Unavailable("the reloader is restarting")));
-    let Reloaded { changed, warnings } = result.map_err(refusal)?;
-
-    let status = if changed.is_empty() { "unchanged" } else { "reloaded" };
-    Ok(Json(json!({"status": status, "changed": changed, "warnings": warnings})))
+    let status = if changed.is_empty() { ReloadStatus::Unchanged } else { ReloadStatus::Reloaded };
+    Ok(Reply::json(ReloadReport { status, changed, warnings }))
 }
 
-fn refusal(error: ReloadError) -> Refusal {
-    let message = format!("nothing was changed: {error}");
-    let body = |name: &str| json!({"error": name, "message": message});
-    match error {
-        ReloadError::Invalid(_) => Refusal::new(StatusCode::BAD_REQUEST, &body("invalid_config")),
-        ReloadError::RestartRequired(keys) => {
-            let mut body = body("restart_required");
-            body["keys"] = json!(keys);
-            Refusal::new(StatusCode::CONFLICT, &body)
+impl From<ReloadError> for ApiError {
+    fn from(error: ReloadError) -> Self {
+        let message = format!("nothing was changed: {error}");
+        match error {
+            ReloadError::Invalid(_) => Self::InvalidConfig { message },
+            ReloadError::RestartRequired(keys) => Self::RestartRequired { message, keys },
+            ReloadError::AmbiguousSinks(_) => Self::RedirectsDeliveries { message },
+            ReloadError::NoFile => Self::NoConfigFile { message },
+            ReloadError::Queue(error) => error,
+            ReloadError::Unavailable(_) => Self::ReloadUnavailable { message },
         }
-        ReloadError::AmbiguousSinks(_) => {
-            Refusal::new(StatusCode::CONFLICT, &body("redirects_deliveries"))
-        }
-        ReloadError::NoFile => Refusal::new(StatusCode::CONFLICT, &body("no_config_file")),
-        ReloadError::Queue(error) => failed(error).into(),
-        ReloadError::Unavailable(_) => unavailable(&body("reload_unavailable")).into(),
     }
 }

@@ -25,7 +25,7 @@ impl<C: Content> Reply<C> {
     }
 
     /// A body that is already in the form of `C`.
-    fn of_body(body: Body) -> Self {
+    pub(super) fn of_body(body: Body) -> Self {
         Self::of((C::MEDIA_TYPE.map(|kind| [(CONTENT_TYPE, kind)]), body).into_response())
     }
 

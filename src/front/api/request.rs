@@ -74,16 +74,21 @@ fn path_parameters(pattern: &str, path: &str) -> Value {
 
 /// Reads the entire body, within the size limit and the timeout.
 pub(super) async fn read_body(body: Body) -> Result<Bytes, ApiError> {
-    let too_large = ApiError::PayloadTooLarge { limit: MAX_BODY_BYTES };
+    read_body_up_to(body, MAX_BODY_BYTES).await
+}
+
+/// Like [`read_body`], for an operation with a limit of its own.
+pub(super) async fn read_body_up_to(body: Body, limit: usize) -> Result<Bytes, ApiError> {
+    let too_large = ApiError::PayloadTooLarge { limit };
     let failed =
         |reason: &str| ApiError::BodyReadFailed { reason: Some(reason.to_owned()), message: None };
 
     // Check the declared length first: the first read sends `100 Continue` to a client that waits for it.
-    if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
+    if body.size_hint().lower() > limit as u64 {
         return Err(too_large);
     }
 
-    match timeout(BODY_WITHIN, to_bytes(body, MAX_BODY_BYTES)).await {
+    match timeout(BODY_WITHIN, to_bytes(body, limit)).await {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(error)) if is_too_large(&error) => Err(too_large),
         Ok(Err(_)) => Err(failed("closed")),

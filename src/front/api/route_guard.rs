@@ -4,35 +4,33 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::api::ApiError;
+use ankusa_actors::api::route_guard::{
+    CreateRoute, DeleteRoute, GetIpRules, GetRoute, GetRoutesHealth, ListRoutes, ReplaceIpRules,
+    ReplaceRoute, RoutePage, RoutesHealth, TestRoute, UpdateRoute,
+};
+use ankusa_actors::api::{ApiError, Json};
 use ankusa_actors::edge::{RouteChange, RouteStoreError, RoutesNow};
 use ankusa_actors::model::route::{
-    DRY_RUN_ID, Invalid, IpRules, Route, RouteFields, RoutePatch, RouteSpec, is_route_id, question,
+    DRY_RUN_ID, Invalid, IpRules, RouteEntry, RouteFields, RoutePatch, RouteSpec, question,
 };
+use axum::Router;
 use axum::body::Body;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, RawQuery, Request, State};
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::auth::Authorizer;
-use super::query::{Fields, InvalidFilter};
-use super::refusal::Refusal;
-use super::request::read_body;
-use super::router::{failed, not_found, unavailable};
-use super::table::{DELETE, Endpoint, GET, PATCH, POST, PUBLIC, PUT, Table};
+use super::reply::{Handled, Reply, error_response};
+use super::request::{ApiRequest, read_body};
+use super::router::not_found;
+use super::table::{Endpoint, GET, PUBLIC, Table};
 use crate::config::{DefinitionKind, json_object};
 
 /// The OpenAPI document of this listener.
 pub const OPENAPI: &str = include_str!("../../../openapi/routes.v1.json");
-
-/// Default and maximum number of routes per page.
-const LIMIT: usize = 100;
-const MAX_LIMIT: usize = 200;
 
 /// The state of the routes API.
 #[derive(Clone)]
@@ -40,9 +38,6 @@ pub(crate) struct RoutesApi {
     pub admin: Admin,
     pub authorizer: Authorizer,
 }
-
-type Answer = Result<Response, Refusal>;
-type IdInPath = Result<Path<String>, PathRejection>;
 
 /// The routes of the listener.
 pub(crate) fn listener_routes(api: RoutesApi) -> Router {
@@ -64,33 +59,19 @@ pub fn routes_endpoints() -> Vec<Endpoint> {
 }
 
 fn public() -> Table<RoutesApi> {
-    let health = Table::new().row(GET, "/health", health, PUBLIC, &[200]);
+    let health = Table::new().add(health);
     health.row(GET, "/openapi.json", openapi, PUBLIC, &[200])
 }
 
 pub(super) fn guarded() -> Table<RoutesApi> {
-    Table::new()
-        .row(GET, "/admin/routes", list, "routes:read", &[200, 400, 503])
-        .row(POST, "/admin/routes", create, "routes:write", &[201, 400, 409, 413, 503])
-        .row(POST, "/admin/routes/test", dry_run, "routes:read", &[200, 400, 413, 503])
-        .row(GET, "/admin/routes/{id}", show, "routes:read", &[200, 404, 500, 503])
-        .row(PUT, "/admin/routes/{id}", replace, "routes:write", &[200, 400, 409, 413, 503])
-        .row(
-            PATCH,
-            "/admin/routes/{id}",
-            patch,
-            "routes:write",
-            &[200, 400, 404, 409, 413, 500, 503],
-        )
-        .row(DELETE, "/admin/routes/{id}", delete, "routes:write", &[204, 404, 503])
-        .row(GET, "/admin/ip-rules", rules, "routes:read", &[200, 500, 503])
-        .row(PUT, "/admin/ip-rules", replace_rules, "routes:write", &[200, 400, 413, 503])
+    let routes = Table::new().add(list).add(create).add(show).add(replace).add(patch).add(delete);
+    routes.add(dry_run).add(rules).add(replace_rules)
 }
 
 async fn require_enabled(State(api): State<RoutesApi>, request: Request, next: Next) -> Response {
     match api.admin.routes() {
         Ok(_) => next.run(request).await,
-        Err(error) => failed(error),
+        Err(error) => error_response(&error),
     }
 }
 
@@ -98,198 +79,135 @@ async fn openapi() -> Response {
     ([(CONTENT_TYPE, "application/json")], OPENAPI).into_response()
 }
 
-async fn health(State(api): State<RoutesApi>) -> Json<Value> {
-    let now = api.admin.routes.table().now();
-    Json(json!({"status": "ok", "routes": now.set.routes().len()}))
+async fn health(api: RoutesApi, _: ApiRequest<GetRoutesHealth>) -> Handled<GetRoutesHealth> {
+    let routes = api.admin.routes.table().now().set.routes().len();
+    Ok(Reply::json(RoutesHealth { status: "ok", routes }))
 }
 
-struct ListQuery {
-    limit: usize,
-    enabled: Option<bool>,
-    /// The id of the last route of the previous page.
-    cursor: Option<String>,
-}
-
-impl ListQuery {
-    fn read(query: Option<&str>) -> Result<Self, InvalidFilter> {
-        let fields = Fields::read(query, &["enabled", "limit", "cursor"])?;
-        let limit = |text: &str| text.parse().ok().filter(|limit| (1..=MAX_LIMIT).contains(limit));
-        Ok(Self {
-            limit: fields.parsed("limit", limit)?.unwrap_or(LIMIT),
-            enabled: fields.read_as("enabled")?,
-            cursor: fields.parsed("cursor", |text| is_route_id(text).then(|| text.to_owned()))?,
-        })
-    }
-}
-
-async fn list(State(api): State<RoutesApi>, RawQuery(query): RawQuery) -> Answer {
-    let ListQuery { limit, enabled, cursor } =
-        ListQuery::read(query.as_deref()).map_err(invalid_query)?;
+async fn list(api: RoutesApi, request: ApiRequest<ListRoutes>) -> Handled<ListRoutes> {
+    let query = request.query;
+    let limit = query.limit()?;
+    let start = query.cursor()?.map_or(Bound::Unbounded, Bound::Excluded);
     let now = current_routes(&api)?;
 
-    let start = cursor.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let mut wanted = now
         .set
         .routes()
         .range::<str, _>((start, Bound::Unbounded))
-        .map(|(_, route)| route)
-        .filter(|route| enabled.is_none_or(|enabled| route.spec.enabled == enabled));
-    let page: Vec<&Arc<Route>> = wanted.by_ref().take(limit).collect();
+        .map(|(_, route)| route.as_ref())
+        .filter(|route| query.enabled.is_none_or(|enabled| route.spec.enabled == enabled));
+    let routes = Vec::from_iter(wanted.by_ref().take(limit).map(RouteEntry::from));
 
     let has_more = wanted.next().is_some();
-    let next = if has_more { page.last().map(|route| route.id.as_str()) } else { None };
-    let routes: Vec<Value> = page.iter().map(|route| route.to_json()).collect();
-    Ok(Json(json!({"routes": routes, "next_cursor": next})).into_response())
+    let next_cursor = routes.last().filter(|_| has_more).map(|route| route.id.clone());
+    Ok(Reply::json(RoutePage { routes, next_cursor }))
 }
 
-async fn create(State(api): State<RoutesApi>, body: Body) -> Answer {
-    let fields = RouteFields::read(read_definition(DefinitionKind::Route, body).await?)
-        .map_err(invalid_route)?;
-    let id = fields.id.clone();
-    let spec = spec(fields, id.as_deref())?;
-    apply(StatusCode::CREATED, &api, RouteChange::Create { id, spec }).await
+async fn create(api: RoutesApi, request: ApiRequest<CreateRoute>) -> Handled<CreateRoute> {
+    let fields = read_definition(DefinitionKind::Route, request.body).await?;
+    let fields = RouteFields::read(fields).map_err(invalid_route)?;
+    let change = RouteChange::Create { id: fields.id.clone(), spec: spec(fields)? };
+    Ok(apply(&api, change).await?.status(StatusCode::CREATED))
 }
 
-async fn show(State(api): State<RoutesApi>, id: IdInPath) -> Answer {
-    let id = route_id(id)?;
+async fn show(api: RoutesApi, request: ApiRequest<GetRoute>) -> Handled<GetRoute> {
+    let id = request.path.id;
     let now = current_routes(&api)?;
     if let Some(reason) = now.unreadable.get(&id).cloned() {
-        return Err(refuse(RouteStoreError::Unreadable { id, reason }));
+        return Err(RouteStoreError::Unreadable { id, reason }.into());
     }
-    let route = now.set.routes().get(&id).ok_or_else(|| refuse(RouteStoreError::NotFound))?;
-    Ok(Json(route.to_json()).into_response())
+    let route = now.set.routes().get(&id).ok_or(ApiError::NOT_FOUND)?;
+    Ok(Reply::json(RouteEntry::from(route.as_ref())))
 }
 
-async fn replace(State(api): State<RoutesApi>, id: IdInPath, body: Body) -> Answer {
-    let id = route_id(id)?;
-    let mut fields = read_definition(DefinitionKind::Route, body).await?;
+async fn replace(api: RoutesApi, request: ApiRequest<ReplaceRoute>) -> Handled<ReplaceRoute> {
+    let id = request.path.id;
+    let mut fields = read_definition(DefinitionKind::Route, request.body).await?;
     // The id in the path overrides one in the body.
     fields.insert("id".to_owned(), Value::from(id.as_str()));
-    let fields = RouteFields::read(fields).map_err(invalid_route)?;
-    let spec = spec(fields, Some(&id))?;
-    apply(StatusCode::OK, &api, RouteChange::Put { id, spec }).await
+    let spec = spec(RouteFields::read(fields).map_err(invalid_route)?)?;
+    apply(&api, RouteChange::Put { id, spec }).await
 }
 
-async fn patch(State(api): State<RoutesApi>, id: IdInPath, body: Body) -> Answer {
-    let id = route_id(id)?;
-    let patch = RoutePatch::read(read_definition(DefinitionKind::Route, body).await?)
-        .map_err(invalid_route)?;
-    apply(StatusCode::OK, &api, RouteChange::Patch { id, patch }).await
+async fn patch(api: RoutesApi, request: ApiRequest<UpdateRoute>) -> Handled<UpdateRoute> {
+    let fields = read_definition(DefinitionKind::Route, request.body).await?;
+    let patch = RoutePatch::read(fields).map_err(invalid_route)?;
+    apply(&api, RouteChange::Patch { id: request.path.id, patch }).await
 }
 
-async fn delete(State(api): State<RoutesApi>, id: IdInPath) -> Answer {
-    let id = route_id(id)?;
-    apply(StatusCode::NO_CONTENT, &api, RouteChange::Delete { id }).await
+async fn delete(api: RoutesApi, request: ApiRequest<DeleteRoute>) -> Handled<DeleteRoute> {
+    api.admin.routes.change(RouteChange::Delete { id: request.path.id }).await?;
+    Ok(Reply::no_content())
 }
 
-async fn rules(State(api): State<RoutesApi>) -> Answer {
+async fn rules(api: RoutesApi, _: ApiRequest<GetIpRules>) -> Handled<GetIpRules> {
     let now = current_routes(&api)?;
     if let Some(reason) = now.rules_unreadable.clone() {
-        return Err(refuse(RouteStoreError::Unreadable { id: "ip-rules".to_owned(), reason }));
+        return Err(RouteStoreError::Unreadable { id: "ip-rules".to_owned(), reason }.into());
     }
-    Ok(Json(now.set.rules().as_ref()).into_response())
+    Ok(Reply::json(IpRules::clone(now.set.rules())))
 }
 
-async fn replace_rules(State(api): State<RoutesApi>, body: Body) -> Answer {
-    let rules = IpRules::read(read_definition(DefinitionKind::IpRules, body).await?);
-    let rules = rules.map_err(|error| bad_request("invalid_ip_rules", error))?;
-    let shown = Json(json!(rules)).into_response();
-    let store = &api.admin.routes;
-    store.change(RouteChange::Rules(rules)).await.map_err(refuse)?;
-    Ok(shown)
+async fn replace_rules(
+    api: RoutesApi,
+    request: ApiRequest<ReplaceIpRules>,
+) -> Handled<ReplaceIpRules> {
+    let rules = IpRules::read(read_definition(DefinitionKind::IpRules, request.body).await?)
+        .map_err(|Invalid { field, message }| ApiError::InvalidIpRules { field, message })?;
+    api.admin.routes.change(RouteChange::Rules(rules.clone())).await?;
+    Ok(Reply::json(rules))
 }
 
-async fn dry_run(State(api): State<RoutesApi>, body: Body) -> Answer {
-    let (method, path, client) = question(&read_object(body).await?)
-        .map_err(|error| bad_request("invalid_request", error))?;
+async fn dry_run(api: RoutesApi, request: ApiRequest<TestRoute>) -> Handled<TestRoute> {
+    let (method, path, client) = question(&read_object(request.body).await?)
+        .map_err(|Invalid { field, message }| ApiError::InvalidRequest { field, message })?;
     let path = path.split_once('?').map_or(path.as_str(), |(path, _query)| path);
 
     let now = current_routes(&api)?;
     let decision = now.set.decide(&method, path, Some(client));
     if now.is_unsure(decision.reason) {
-        return Err(refuse(RouteStoreError::Unavailable("some routes cannot be read".to_owned())));
+        return Err(ApiError::store_unavailable("some routes cannot be read"));
     }
-    Ok(Json(decision.to_json()).into_response())
+    Ok(Reply::json(decision.report()))
 }
 
 /// Returns the current routes, or 503 while they are still loading.
-fn current_routes(api: &RoutesApi) -> Result<Arc<RoutesNow>, Refusal> {
+fn current_routes(api: &RoutesApi) -> Result<Arc<RoutesNow>, ApiError> {
     let now = api.admin.routes.table().now();
     if now.is_loading {
-        let why = "the routes have not been read yet";
-        return Err(refuse(RouteStoreError::Unavailable(why.to_owned())));
+        return Err(ApiError::store_unavailable("the routes have not been read yet"));
     }
     Ok(now)
 }
 
-/// Applies a change, and responds with `status` and the resulting route, if there is one.
-async fn apply(status: StatusCode, api: &RoutesApi, change: RouteChange) -> Answer {
-    let changed = api.admin.routes.change(change).await.map_err(refuse)?;
-    Ok(match changed {
-        Some(route) => (status, Json(route.to_json())).into_response(),
-        None => status.into_response(),
-    })
+/// Applies a change that stores a route, and responds with that route.
+async fn apply(api: &RoutesApi, change: RouteChange) -> Result<Reply<Json<RouteEntry>>, ApiError> {
+    let route = api.admin.routes.change(change).await?.ok_or(ApiError::NOT_FOUND)?;
+    Ok(Reply::json(RouteEntry::from(route.as_ref())))
 }
 
-fn route_id(id: IdInPath) -> Result<String, Refusal> {
-    id.map(|Path(id)| id).map_err(|_| refuse(RouteStoreError::NotFound))
-}
-
-fn spec(fields: RouteFields, id: Option<&str>) -> Result<Box<RouteSpec>, Refusal> {
-    if id == Some(DRY_RUN_ID) {
+fn spec(fields: RouteFields) -> Result<Box<RouteSpec>, ApiError> {
+    if fields.id.as_deref() == Some(DRY_RUN_ID) {
         return Err(invalid_route(Invalid::new("id", "this id is reserved")));
     }
     RouteSpec::new(fields).map(Box::new).map_err(invalid_route)
 }
 
 /// Reads the entire body, which must be a JSON object.
-async fn read_object(body: Body) -> Result<Map<String, Value>, Refusal> {
-    json_object(&read_body(body).await?).ok_or_else(|| {
-        let body = json!({"error": "invalid_body", "message": "body must be a JSON object"});
-        Refusal::new(StatusCode::BAD_REQUEST, &body)
-    })
+async fn read_object(body: Body) -> Result<Map<String, Value>, ApiError> {
+    json_object(&read_body(body).await?)
+        .ok_or_else(|| ApiError::InvalidBody { message: "body must be a JSON object".to_owned() })
 }
 
 /// Reads a body that may use the spellings of the configuration.
-async fn read_definition(part: DefinitionKind, body: Body) -> Result<Map<String, Value>, Refusal> {
+async fn read_definition(part: DefinitionKind, body: Body) -> Result<Map<String, Value>, ApiError> {
     let mut fields = read_object(body).await?;
     part.normalize(&mut fields);
     Ok(fields)
 }
 
-fn invalid_query(InvalidFilter { field, .. }: InvalidFilter) -> Refusal {
-    let body = json!({"error": "invalid_query", "field": field});
-    Refusal::new(StatusCode::BAD_REQUEST, &body)
-}
-
-fn invalid_route(error: Invalid) -> Refusal {
-    bad_request("invalid_route", error)
-}
-
-fn bad_request(name: &str, Invalid { field, message }: Invalid) -> Refusal {
-    let body = json!({"error": name, "field": field, "message": message});
-    Refusal::new(StatusCode::BAD_REQUEST, &body)
-}
-
-fn refuse(error: RouteStoreError) -> Refusal {
-    let name = error.to_string();
-    match error {
-        RouteStoreError::NotFound => Refusal::new(StatusCode::NOT_FOUND, &json!({"error": name})),
-        RouteStoreError::Duplicate { conflicting_id } => {
-            let body = json!({"error": name, "conflicting_id": conflicting_id});
-            Refusal::new(StatusCode::CONFLICT, &body)
-        }
-        RouteStoreError::TooMany { max_routes } => {
-            Refusal::new(StatusCode::CONFLICT, &json!({"error": name, "max_routes": max_routes}))
-        }
-        RouteStoreError::Invalid(error) => invalid_route(error),
-        RouteStoreError::Unreadable { id, reason } => {
-            failed(ApiError::CorruptValue { family: "default".to_owned(), key: id, reason }).into()
-        }
-        RouteStoreError::Unavailable(message) => {
-            unavailable(&json!({"error": name, "message": message})).into()
-        }
-    }
+fn invalid_route(error: Invalid) -> ApiError {
+    RouteStoreError::Invalid(error).into()
 }
 
 #[cfg(test)]

@@ -110,7 +110,7 @@ fn table(document: fn() -> &'static str) -> Table<Api> {
         .row(GET, "/health", health, PUBLIC, &[200])
         .row(GET, "/ready", ready, PUBLIC, &[200, 503])
         .row(GET, "/openapi.json", openapi, PUBLIC, &[200])
-        .row(GET, "/asyncapi.json", super::asyncapi::get, "config:read", &[200])
+        .add(super::asyncapi::get)
         .row(GET, "/metrics", metrics, "metrics:read", &[200])
         .row(GET, "/v1/node", node, "node:read", &[200])
         .row(GET, "/v1/wal", wal, "wal:read", &[200, 409])

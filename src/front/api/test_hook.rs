@@ -1,56 +1,47 @@
 //! The route that signs a test hook for `ankusa send`. It is served on the control socket only, because the result is a
 //! valid hook, and contains the token of a source that verifies one.
 
+use ankusa_actors::api::ApiError;
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::ids::DEFAULT_TENANT;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_source::SourceName;
 use ankusa_actors::sources::SourceSet;
-use axum::Json;
-use axum::extract::{DefaultBodyLimit, RawQuery, State};
-use axum::handler::Handler;
-use axum::http::StatusCode;
-use bytes::Bytes;
-use serde_json::json;
 
-use super::caller::acting;
-use super::query::{Fields, InvalidFilter};
-use super::refusal::Refusal;
-use super::router::{Control, failed};
-use super::table::{POST, Table};
+use super::reply::{Handled, Reply};
+use super::request::{ApiRequest, read_body_up_to};
+use super::router::Control;
+use super::table::Table;
 use crate::config::Config;
-use crate::sources::test_request::{Sample, TestRequest};
+use crate::sources::test_request::{Sample, SignTestHook, TestHookQuery, TestRequest};
 
 /// The number of sources that an error lists.
 const MAX_LISTED: usize = 20;
 
+/// JSON can need six bytes for each byte of the hook's body.
+const MAX_SAMPLE_BYTES: usize = 8 * Sample::MAX_BYTES;
+
 pub(super) fn control_routes() -> Table<Control> {
-    let sign = acting(sign).layer(DefaultBodyLimit::max(8 * Sample::MAX_BYTES));
-    Table::new().local_row(POST, "/v1/test-hook", sign, &[200, 400, 404, 409, 413, 503])
+    Table::new().add(sign)
 }
 
-async fn sign(
-    State(control): State<Control>,
-    RawQuery(query): RawQuery,
-    body: Bytes,
-) -> Result<Json<TestRequest>, Refusal> {
-    let fields = Fields::read(query.as_deref(), &["source", "key", "tenant", "sample"])?;
+async fn sign(control: Control, request: ApiRequest<SignTestHook>) -> Handled<SignTestHook> {
+    let TestHookQuery { source, key, tenant, .. } = &request.query;
+    let tenant = tenant.as_deref();
+    let body = read_body_up_to(request.body, MAX_SAMPLE_BYTES).await?;
     let sample =
         if body.is_empty() { Ok(Sample::default()) } else { serde_json::from_slice(&body) };
-    let sample = sample.map_err(|_| InvalidFilter::of("sample"))?;
-    let source = fields.text("source").ok_or_else(|| InvalidFilter::of("source"))?;
-    let key = fields.text("key").ok_or_else(|| InvalidFilter::of("key"))?;
-    let tenant = fields.text("tenant");
+    let sample = sample.map_err(|_| ApiError::invalid("sample"))?;
 
     let config = control.api.sources.config.now();
-    let set = control.api.admin.sources().map_err(|error| Refusal::from(failed(error)))?;
+    let set = control.api.admin.sources()?;
     let (id, spec) = find_source(&config, &set, source, tenant)?;
 
-    let request = TestRequest::new(&config.http, id, spec, tenant, key, &sample);
-    let request = request.map_err(|message| cannot_sign(&message))?.with_public_host(&config, spec);
+    let signed = TestRequest::new(&config.http, id, spec, tenant, key, &sample);
+    let signed = signed.map_err(|message| ApiError::CannotSign { message })?;
 
     control.api.admin.audit.record(Entry::new("source.test_hook", id)).await;
-    Ok(Json(request))
+    Ok(Reply::json(signed.with_public_host(&config, spec)))
 }
 
 /// Returns the id and the definition of `source`: a configured source, or a stored one as `tenant.name` or as a name of `tenant`.
@@ -59,7 +50,7 @@ fn find_source<'a>(
     set: &'a SourceSet,
     source: &'a str,
     tenant: Option<&str>,
-) -> Result<(&'a str, &'a SourceSpec), Refusal> {
+) -> Result<(&'a str, &'a SourceSpec), ApiError> {
     if let Some(spec) = config.sources.get(source) {
         return Ok((source, spec));
     }
@@ -71,7 +62,8 @@ fn find_source<'a>(
             return Ok((&stored.source.id, &stored.spec));
         }
         if let Some(reason) = set.unreadable.get(&name) {
-            return Err(cannot_sign(&format!("the node cannot read it: {reason}")));
+            let message = format!("the node cannot read it: {reason}");
+            return Err(ApiError::CannotSign { message });
         }
     }
 
@@ -81,10 +73,5 @@ fn find_source<'a>(
         known.push("...");
     }
     let message = format!("the node has no such source; it has: [{}]", known.join(", "));
-    let body = json!({"error": "source_not_found", "message": message});
-    Err(Refusal::new(StatusCode::NOT_FOUND, &body))
-}
-
-fn cannot_sign(message: &str) -> Refusal {
-    Refusal::new(StatusCode::CONFLICT, &json!({"error": "cannot_sign", "message": message}))
+    Err(ApiError::SourceNotFound { message: Some(message) })
 }

@@ -47,7 +47,7 @@ async fn try_filters(
     // Parsing a large body would delay the other tasks of this thread.
     let tried = spawn_blocking(move || try_on_hook(&api, source, &hook)).await;
     let tried = tried.unwrap_or_else(|error| resume_unwind(error.into_panic()));
-    tried.map(Json).map_err(|errors| not_a_source(&errors))
+    tried.map(Json).map_err(|errors| not_a_source(&errors).into())
 }
 
 /// Tries the submitted `source` on `hook`, and returns the body of the response. Blocks.

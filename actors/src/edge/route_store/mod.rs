@@ -26,7 +26,7 @@ use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::keys::{META_ROUTE_RULES, RouteKey};
-use crate::model::route::{self, IpRules, Route, RouteSet, RouteSpec};
+use crate::model::route::{self, IpRules, Route, RouteEntry, RouteSet, RouteSpec};
 use crate::ports::{Clock, Entropy, KvError, Lane};
 use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
@@ -355,10 +355,11 @@ impl RouteStoreState {
             Some(_) => "route.create",
         };
         let subject = |route: &Route| json!(route.spec.to_fields());
+        let shown = |route: &Route| json!(RouteEntry::from(route));
         Entry::new(action, id)
             .subjects(before.map(subject), after.map(subject))
             .revision(before.map_or(0, |before| before.revision).saturating_add(1))
-            .entity(after.or(before).map_or_else(|| json!({"id": id}), Route::to_json))
+            .entity(after.or(before).map_or_else(|| json!({"id": id}), shown))
     }
 
     /// Writes a change durably, with its audit row. After a failure the rows are reread.

@@ -7,7 +7,9 @@
 use std::path::PathBuf;
 
 use ractor::ActorRef;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tracing::info;
 
 use super::secrets::Encryption;
@@ -24,7 +26,7 @@ use crate::ports::{Engine, Entropy, Kv, KvError, Lane, Page};
 use crate::store::{OfflineError, StoreHandle, after, close_offline, open_offline};
 
 /// The result of a rewrap. In a dry run, `rewrapped` counts the sources that would change.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rewrapped {
     pub dry_run: bool,
     /// The id of the current key.
@@ -35,16 +37,12 @@ pub struct Rewrapped {
     /// Corrupt rows, which are left as they are.
     pub unreadable: u64,
     /// Directories that preserve earlier files of the store, with the replaced values.
-    pub preserved: Vec<PathBuf>,
+    pub preserved: Vec<String>,
 }
 
 impl Rewrapped {
-    pub fn to_json(&self) -> Value {
-        let preserved: Vec<_> = self.preserved.iter().map(|path| path.to_string_lossy()).collect();
-        json!({
-            "dry_run": self.dry_run, "key": self.key, "rewrapped": self.rewrapped,
-            "current": self.current, "unreadable": self.unreadable, "preserved": preserved,
-        })
+    fn note_preserved(&mut self, directories: &[PathBuf]) {
+        self.preserved = directories.iter().map(|path| path.display().to_string()).collect();
     }
 }
 
@@ -165,7 +163,8 @@ impl SourceStoreHandle {
         let mut report = progress.report;
         if !dry_run {
             let compacted = store.rewrite_files(Cf::Default).await;
-            report.preserved = compacted.map_err(RewrapError::NotCompacted)?;
+            let preserved = compacted.map_err(RewrapError::NotCompacted)?;
+            report.note_preserved(&preserved);
             let Rewrapped { key, rewrapped, current, unreadable, .. } = &report;
             info!(%key, rewrapped, current, unreadable, "rewrapped the stored secrets");
         }
@@ -272,8 +271,8 @@ async fn rewrap_all(
 
     let mut report = progress.report;
     if !dry_run {
-        report.preserved =
-            kv.rewrite_files(Cf::Default).await.map_err(RewrapError::NotCompacted)?;
+        let preserved = kv.rewrite_files(Cf::Default).await.map_err(RewrapError::NotCompacted)?;
+        report.note_preserved(&preserved);
     }
     Ok(report)
 }

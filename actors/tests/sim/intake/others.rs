@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ankusa_actors::api::tenants::EraseState;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::ports::sim::SimBlob;
@@ -54,7 +55,7 @@ async fn an_erase_neither_waits_for_a_carried_hook_nor_is_undone_by_it() {
     world.lose_to_a_full_disk("key+erased").await;
     assert!(world.admin().erase_tenant("acme").await.unwrap());
     secs(60).await;
-    assert_eq!(world.admin().erase_status("acme").unwrap().unwrap()["state"], "erased");
+    assert_eq!(world.admin().erase_status("acme").unwrap().unwrap().state, EraseState::Erased);
     world.heal().await;
     assert_eq!((world.delivered(), world.bench.stored()), (vec![], vec![]));
     world.accept("key+new").await;

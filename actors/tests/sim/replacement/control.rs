@@ -44,7 +44,7 @@ pub async fn ctl(
         Ctl::Attention => {
             return Ok(json!(admin.check(Probe::Skip).await.findings.items(|_| true)));
         }
-        Ctl::EraseStatus(tenant) => return Ok(admin.erase_status(tenant)?.into()),
+        Ctl::EraseStatus(tenant) => return Ok(json!(admin.erase_status(tenant)?)),
         Ctl::Replays => return Ok(admin.replays()?),
         Ctl::BackUp => drop(admin.backup.run_now().await?),
         Ctl::TakeOver => drop(admin.backup.take_over().await?),

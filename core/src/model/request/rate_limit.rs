@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -17,31 +18,38 @@ pub const MAX_BYTES_BURST: u64 = 1 << 40;
 const DAY_NS: u64 = 86_400_000_000_000;
 
 /// Limits on hooks and on body bytes. Each has a rate and a burst size, which must be set together or not at all.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RateLimit {
-    /// Hooks per second, above 0 and at most [`MAX_HOOKS`], with a resolution of one millionth.
+    /// Hooks per second, with a resolution of one millionth.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<f64>", range(max = MAX_HOOKS))]
+    #[schemars(extend("type" = ["number", "string", "null"], "exclusiveMinimum" = 0))]
     pub rate: Option<Rate>,
-    /// The burst size in hooks, 1 to [`MAX_HOOKS`].
+    /// The burst size, in hooks.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_HOOKS), extend("type" = ["integer", "string", "null"]))]
     pub burst: Option<u64>,
-    /// Body bytes per second, 1 to [`MAX_BYTES_RATE`].
+    /// Body bytes per second.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_BYTES_RATE), extend("type" = ["integer", "string", "null"]))]
     pub bytes_rate: Option<u64>,
-    /// The burst size in body bytes, from the maximum body size to [`MAX_BYTES_BURST`].
+    /// The burst size in body bytes, at least the maximum body size.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_BYTES_BURST), extend("type" = ["integer", "string", "null"]))]
     pub bytes_burst: Option<u64>,
 }
 
 /// A tenant's own rate limit and its share of batcher capacity.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
 pub struct TenantLimit {
     #[serde(flatten)]
     pub limit: RateLimit,
-    /// The percentage, 1 to 100, that this tenant may use of the batcher capacity that others leave free. `None` uses
+    /// The percentage that this tenant may use of the batcher capacity that others leave free. Default:
     /// `batcher.tenant_share_percent`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 100), extend("type" = ["integer", "string", "null"]))]
     pub overload_share_percent: Option<u32>,
 }
 

@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use super::audit::Caller;
 use super::etf::{EtfError, Term, TermWriter};
 use super::ids::is_name;
@@ -120,7 +123,11 @@ impl Erased {
 }
 
 /// The stages of an erase, in order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "EraseStage")]
 pub enum Stage {
     Sources,
     Routes,
@@ -148,7 +155,7 @@ impl Stage {
         Self::Commit,
     ];
 
-    /// The name in stored rows and responses.
+    /// The name in stored rows.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Sources => "sources",

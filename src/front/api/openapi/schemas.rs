@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::Describe;
 
-const PREFIX: &str = "#/components/schemas/";
+pub(super) const PREFIX: &str = "#/components/schemas/";
 
 /// Collects the named schemas. A type is described as the node reads it or as it writes it, which differ in the required fields.
 pub(super) struct Schemas {
@@ -52,6 +52,7 @@ impl Schemas {
             }
         }
         named.insert("ApiError".to_owned(), error);
+        super::source::add_keys(&mut named);
 
         let mut components = BTreeMap::new();
         let mut wanted = references(paths);

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -13,8 +14,9 @@ pub(crate) const MAX_RULES: usize = 256;
 /// The maximum number of global rules.
 pub(crate) const MAX_GLOBAL_RULES: usize = 1_000;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "RouteAccess")]
 pub enum Access {
     #[default]
     Allow,
@@ -22,13 +24,6 @@ pub enum Access {
 }
 
 impl Access {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Allow => "allow",
-            Self::Deny => "deny",
-        }
-    }
-
     fn read(value: Option<&Value>) -> Option<Self> {
         match value.and_then(Value::as_str) {
             Some("allow") => Some(Self::Allow),
@@ -39,11 +34,12 @@ impl Access {
 }
 
 /// An unvalidated rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "IpRule", description = "The access of the clients in one network.")]
 pub struct IpRuleFields {
     pub action: Access,
-    /// `10.1.0.0/16`, `fd12::/48` or a single address.
+    /// A network such as `10.1.0.0/16` or `fd12::/48`, or a single address. Write IPv4 addresses in IPv4 notation.
     pub cidr: String,
 }
 
@@ -120,10 +116,12 @@ fn read_rule(value: &Value, place: &str) -> Result<IpRuleFields, Invalid> {
 }
 
 /// The global rules, which apply to every route.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct IpRules {
     /// The access of clients that match no rule.
     pub default: Access,
+    /// The first rule that matches the client applies.
+    #[schemars(with = "Vec<IpRuleFields>", length(max = MAX_GLOBAL_RULES))]
     pub rules: Vec<IpRule>,
 }
 

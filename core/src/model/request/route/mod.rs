@@ -12,6 +12,8 @@ mod stored;
 
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use self::spec::first_unknown_key;
@@ -19,7 +21,7 @@ use crate::model::date::rfc3339_of_ms;
 
 pub use ip_rules::{Access, IpRule, IpRuleFields, IpRules};
 pub use path::{PathPattern, segments};
-pub use set::{Decision, MatchedRule, Reason, RouteSet, Scope};
+pub use set::{DecidingRule, Decision, MatchedRule, Reason, RouteDecision, RouteSet, Scope};
 pub use spec::{Invalid, RouteFields, RoutePatch, RouteSpec, is_route_id};
 pub use stored::{StoredRouteError, decode, decode_rules, encode, encode_rules};
 
@@ -37,21 +39,40 @@ pub struct Route {
     pub revision: u64,
 }
 
-impl Route {
-    /// Returns the route's representation in the API.
-    pub fn to_json(&self) -> Value {
-        let RouteSpec { path, methods, enabled, ip_rules, metadata } = &self.spec;
-        json!({
-            "id": self.id,
-            "path": path.as_str(),
-            "methods": methods,
-            "enabled": enabled,
-            "ip_rules": ip_rules,
-            "metadata": metadata,
-            "revision": self.revision,
-            "inserted_at": rfc3339_of_ms(self.inserted_at_ms),
-            "updated_at": rfc3339_of_ms(self.updated_at_ms),
-        })
+/// A route of the allowlist, as responses and lifecycle events show it.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RouteEntry {
+    pub id: String,
+    /// Slash-separated segments: literals, `:param` for one segment, and a final `*` for one or more.
+    pub path: String,
+    pub methods: Vec<String>,
+    pub enabled: bool,
+    /// If not empty, these rules replace the global rules, except that global denials still apply. A client that matches none is denied.
+    pub ip_rules: Vec<IpRuleFields>,
+    /// Arbitrary operator data.
+    pub metadata: Map<String, Value>,
+    /// Incremented by each change.
+    pub revision: u64,
+    #[schemars(extend("format" = "date-time"))]
+    pub inserted_at: String,
+    #[schemars(extend("format" = "date-time"))]
+    pub updated_at: String,
+}
+
+impl From<&Route> for RouteEntry {
+    fn from(route: &Route) -> Self {
+        let fields = route.spec.to_fields();
+        Self {
+            id: route.id.clone(),
+            path: fields.path,
+            methods: fields.methods,
+            enabled: fields.enabled,
+            ip_rules: fields.ip_rules,
+            metadata: fields.metadata,
+            revision: route.revision,
+            inserted_at: rfc3339_of_ms(route.inserted_at_ms),
+            updated_at: rfc3339_of_ms(route.updated_at_ms),
+        }
     }
 }
 
@@ -100,7 +121,7 @@ pub fn decide_on(input: &Value) -> Result<Value, Invalid> {
     let mut request = input.as_object().cloned().unwrap_or_default();
     request.retain(|name, _| name != "routes" && name != "ip_rules");
     let (method, path, ip) = question(&request)?;
-    Ok(set.decide(&method, &path, Some(ip)).to_json())
+    Ok(json!(set.decide(&method, &path, Some(ip)).report()))
 }
 
 /// Reads `{method, path, ip}`.

@@ -5,15 +5,19 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::ip_rules::{Access, IpRule, IpRules};
 use super::path::{PathPattern, Segment, segments};
 use super::{Route, RouteSpec};
 
 /// The reason that a request is allowed or denied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "RouteReason")]
 pub enum Reason {
+    /// A route allows the request.
     Matched,
     /// No route matches the path.
     NoRoute,
@@ -35,7 +39,9 @@ impl Reason {
 }
 
 /// The list that a rule belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "IpRuleScope")]
 pub enum Scope {
     Global,
     Route,
@@ -63,22 +69,37 @@ impl Decision<'_> {
     }
 
     /// Returns the decision as a dry run reports it.
-    pub fn to_json(&self) -> Value {
-        let access = if self.is_allowed() { Access::Allow } else { Access::Deny };
-        let rule = self.ip_rule.map(|MatchedRule { rule, scope }| {
-            let scope = match scope {
-                Scope::Global => "global",
-                Scope::Route => "route",
-            };
-            json!({"action": rule.action.as_str(), "cidr": rule.cidr(), "scope": scope})
-        });
-        json!({
-            "decision": access.as_str(),
-            "reason": self.reason.as_str(),
-            "route_id": self.route.map(|route| route.id.as_str()),
-            "ip_rule": rule,
-        })
+    pub fn report(&self) -> RouteDecision {
+        let deciding = |MatchedRule { rule, scope }| DecidingRule {
+            action: rule.action,
+            cidr: rule.cidr().to_owned(),
+            scope,
+        };
+        RouteDecision {
+            decision: if self.is_allowed() { Access::Allow } else { Access::Deny },
+            reason: self.reason,
+            route_id: self.route.map(|route| route.id.clone()),
+            ip_rule: self.ip_rule.map(deciding),
+        }
     }
+}
+
+/// The route guard's decision.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RouteDecision {
+    pub decision: Access,
+    pub reason: Reason,
+    pub route_id: Option<String>,
+    /// Null if a default applied, or no IP rule was evaluated.
+    pub ip_rule: Option<DecidingRule>,
+}
+
+/// The IP rule that matched the client.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DecidingRule {
+    pub action: Access,
+    pub cidr: String,
+    pub scope: Scope,
 }
 
 /// Every route, by its id and by its path.

@@ -1,5 +1,6 @@
 //! Route specs: their input format and validation.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -106,11 +107,20 @@ impl RouteFields {
 }
 
 /// The fields of a route that can be changed without replacing it.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, JsonSchema)]
+#[schemars(deny_unknown_fields)]
 pub struct RoutePatch {
+    /// A disabled route matches no request.
+    #[schemars(extend("type" = ["boolean", "string"]))]
     pub enabled: Option<bool>,
+    /// Each has 1 to 16 letters, and is listed once.
+    #[schemars(extend("type" = ["array", "string"], "minItems" = 1, "maxItems" = MAX_METHODS))]
     pub methods: Option<Vec<String>>,
+    /// If not empty, these rules replace the global rules, except that global denials still apply. A client that matches none is denied.
+    #[schemars(extend("type" = "array", "maxItems" = MAX_RULES))]
     pub ip_rules: Option<Vec<IpRuleFields>>,
+    /// Arbitrary operator data, at most 16 KiB.
+    #[schemars(extend("type" = "object"))]
     pub metadata: Option<Map<String, Value>>,
 }
 

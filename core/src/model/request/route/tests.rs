@@ -146,7 +146,7 @@ fn a_global_denial_wins_and_the_rules_of_a_route_stand_instead_of_the_rest() {
         ("/own", "2001:db8::1", "allow", rule("allow", "2001:db8::/32", "route")),
         ("/own", "2001:db9::1", "deny", Value::Null),
     ] {
-        let told = set.decide("POST", path, Some(ip.parse().unwrap())).to_json();
+        let told = json!(set.decide("POST", path, Some(ip.parse().unwrap())).report());
         let reason = if decision == "allow" { "matched" } else { "ip_denied" };
         let id = path.trim_start_matches('/');
         let expected = json!({
@@ -159,7 +159,7 @@ fn a_global_denial_wins_and_the_rules_of_a_route_stand_instead_of_the_rest() {
     let nowhere = set.decide("POST", "/nowhere", Some("10.1.1.1".parse().unwrap()));
     let expected =
         json!({"decision": "deny", "reason": "no_route", "route_id": null, "ip_rule": null});
-    assert_eq!(nowhere.to_json(), expected);
+    assert_eq!(json!(nowhere.report()), expected);
 }
 
 #[test]
@@ -304,8 +304,8 @@ fn a_route_is_shown_with_all_it_says_and_taken_back_as_it_was_shown() {
         "revision": 3, "inserted_at": "1970-01-01T00:00:00.001Z", "updated_at": "1970-01-01T00:00:00.002Z",
     });
     let route = route("r1", full.clone());
-    assert_eq!(route.to_json(), full);
-    let bare = super::tests::route("r2", json!({"path": "/a"})).to_json();
+    assert_eq!(json!(RouteEntry::from(&route)), full);
+    let bare = json!(RouteEntry::from(&super::tests::route("r2", json!({"path": "/a"}))));
     assert_eq!(bare["methods"], json!(["POST"]));
     assert_eq!(
         (&bare["enabled"], &bare["ip_rules"], &bare["metadata"]),

@@ -1,0 +1,117 @@
+//! `ankusa ctl tenants erase` and `erase-status`.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use ankusa_actors::api::TenantPath;
+use ankusa_actors::api::tenants::{
+    EraseQuery, EraseState, EraseStatus, EraseTenant, GetErase, RunningErase,
+};
+use clap::Args;
+use hyper::StatusCode;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::super::output::prompt;
+use super::call::{ApiCall, JOB_TIMEOUT};
+use super::client::NodeClient;
+use super::confirm::{ActionPlan, ConfirmArgs};
+use super::error::{ClientError, CtlError};
+use super::named::SelectedNames;
+use super::render::{self, OutputShape};
+use super::reply::{Reply, number};
+use super::untyped::{UntypedCall, of_tenant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Args)]
+pub(super) struct EraseArgs {
+    /// The tenant to erase
+    tenant: String,
+    /// Exit once the erase has begun, instead of waiting for its end
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+}
+
+pub(super) async fn show_status(
+    client: &NodeClient,
+    tenant: &str,
+    json: bool,
+) -> Result<ExitCode, CtlError> {
+    ApiCall::<GetErase>::at(&TenantPath::new(tenant)).show(client, OutputShape::Facts, json).await
+}
+
+pub(super) async fn run(
+    client: &NodeClient,
+    args: &EraseArgs,
+    json: bool,
+) -> Result<ExitCode, CtlError> {
+    let tenant = &args.tenant;
+    // The erase proceeds anyway: it also blocks access to hooks that other nodes archived.
+    SelectedNames::of(None, Some(tenant), None).check_names(std::slice::from_ref(client)).await;
+
+    let plan = async || Ok(plan(client, tenant).await?);
+    if let Some(code) = args.confirm.check(client, json, plan).await? {
+        return Ok(code);
+    }
+
+    let query = EraseQuery { confirm: Some(tenant.clone()), dry_run: false };
+    let begun = erase_call(tenant, &query).fetch(client).await?;
+    if args.no_wait {
+        return Ok(begun.print(OutputShape::Facts, json));
+    }
+    Ok(wait_for_end(client, tenant).await?.print(OutputShape::Facts, json))
+}
+
+fn erase_call(tenant: &str, query: &EraseQuery) -> ApiCall<EraseTenant> {
+    ApiCall::at(&TenantPath::new(tenant)).query(query).timeout(JOB_TIMEOUT)
+}
+
+/// Polls an erase until it ends, and prints each new error of a stage.
+async fn wait_for_end(client: &NodeClient, tenant: &str) -> Result<Reply<EraseStatus>, CtlError> {
+    let call = ApiCall::<GetErase>::at(&TenantPath::new(tenant));
+    let mut shown_error = None;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let status = call.fetch(client).await.map_err(|error| {
+            format!("{error}; the erase has begun and continues, see `ctl tenants erase-status`")
+        })?;
+        if status.state == EraseState::Erased {
+            return Ok(status);
+        }
+
+        if let Some(RunningErase { stage, last_error: Some(error), .. }) = &status.running
+            && shown_error.as_ref() != Some(error)
+        {
+            let line = format!("stage {}: {error}", stage.as_str());
+            prompt(&format!("{}\n", render::printable(&line)));
+            shown_error = Some(error.clone());
+        }
+    }
+}
+
+async fn plan(client: &NodeClient, tenant: &str) -> Result<ActionPlan, CtlError> {
+    // A plan must not promise an erase that the node would reject. Other errors are no verdict: a token that only reads
+    // may still see the plan.
+    let tried = erase_call(tenant, &EraseQuery { confirm: None, dry_run: true }).send(client).await;
+    if let Err(conflict @ ClientError::Rejected { status: StatusCode::CONFLICT, .. }) = tried {
+        return Err(conflict.into());
+    }
+
+    let counters = UntypedCall::get(of_tenant(tenant) + "/queue");
+    // A tenant without hooks can still have sources.
+    let has_hooks = counters.send(client).await?.status() != StatusCode::NOT_FOUND;
+    let counters = if has_hooks { counters.object(client).await? } else { Default::default() };
+    let count = |name| number(&counters, name);
+    let unfinished = count("pending") + count("scheduled") + count("inflight");
+    let dead = count("dead");
+
+    let action = format!(
+        "permanently erase tenant {tenant}: its sources, routes, rate limit, dedupe keys, quarantined hooks and \
+         deliveries ({unfinished} unfinished, {dead} dead)"
+    );
+    let matched = json!({"unfinished": unfinished, "dead": dead});
+    Ok(ActionPlan::new(action, json!({"tenant": tenant, "matched": matched})))
+}
