@@ -65,6 +65,7 @@ pub mod node;
 pub mod notify;
 mod peers;
 pub mod presence;
+pub mod purpose;
 pub mod queue;
 pub mod replay;
 pub mod rescue;

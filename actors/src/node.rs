@@ -7,7 +7,6 @@ mod other_prefixes;
 mod preparation;
 mod recovery;
 mod refusal;
-mod rehearsal;
 mod wind_down;
 
 use std::time::Duration;
@@ -23,18 +22,18 @@ use crate::supervision::{Supervisor, SupervisorArgs, SupervisorMsg};
 use crate::tree::{Addresses, MakeFront, Tree};
 
 pub use crate::handles::Handles;
+pub use crate::purpose::Purpose;
 pub use crate::restore::choice::{
     NotRestored, OpenLog, Restore, RestoreVolume, Restored, check_restored,
 };
 pub use crate::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
-pub use old_store::{ComparisonStep, OldStore};
+pub use old_store::{ComparisonError, ComparisonStep, OldStore};
 pub(crate) use other_prefixes::has_own_backup;
 pub use preparation::{PrepareError, PrepareOptions, StoreOrigin, prepare_store};
 pub use recovery::recover;
 pub use refusal::NameRefusal;
-pub use rehearsal::rehearse_start;
 
 /// A running node. Stop it with [`Node::stop`]; if dropped, it keeps running until the runtime ends.
 pub struct Node {
@@ -71,15 +70,19 @@ impl Node {
         Self::start_with(ports, settings, NodeOptions::default(), sources, front).await
     }
 
-    /// Like [`Node::start`], with options.
+    /// Like [`Node::start`], with options. Their purpose selects the actors.
     pub async fn start_with(
         ports: Ports,
         settings: NodeSettings,
-        options: NodeOptions,
+        mut options: NodeOptions,
         sources: impl Into<SourceSetup>,
         front: MakeFront,
     ) -> Result<Self, ActorProcessingErr> {
-        Self::spawn(ports, settings, options, sources.into(), front, Tree::node).await
+        // Running actors use the log only to publish. A purpose that only reads it does so in a recovery.
+        if !options.purpose.writes_log() {
+            options.intake = None;
+        }
+        Self::spawn(ports, settings, options, sources.into(), front, Tree::for_purpose).await
     }
 
     /// Starts the tree that `root` builds: the complete node, or a part of it for a step of the boot.
@@ -172,7 +175,7 @@ impl Node {
     }
 
     /// Stops the tree, and allows every child its full stop timeout.
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         let limit = self.stop_limit;
         self.stop(limit).await;
     }

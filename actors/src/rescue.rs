@@ -12,6 +12,7 @@
 mod archive;
 mod commands;
 mod deliver;
+mod error;
 mod find;
 mod position;
 mod read_only;
@@ -25,13 +26,14 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 pub use self::commands::Orders;
-pub use self::find::{Peer, find};
+pub use self::error::{ArchiveSearchError, RescueError, ScratchError};
+pub use self::find::{FindPeerError, Peer, find};
 pub use self::position::backup_bytes;
 use self::position::{CopyPosition, latest_backup};
 pub use self::read_only::read_only;
 use crate::archive::ArchiveSetup;
 use crate::backup::{BackupHandle, Target, TargetName};
-use crate::drain::{DrainScope, Leftovers, PausedSinks};
+use crate::drain::{DrainError, DrainScope, Leftovers, PausedSinks};
 use crate::intake::recovery::{RecoveryError, RecoveryRequest};
 use crate::intake::{IntakeSetup, read_meta};
 use crate::model::audit::Caller;
@@ -41,7 +43,7 @@ use crate::model::fleet::Outcome;
 use crate::model::input::format_instant;
 use crate::model::keys::meta::META_RESCUE;
 use crate::model::keys::{META_NEXT_SEQ, read_u64};
-use crate::node::{Mode, Node, NodeOptions, NodeSettings, Ports, recover};
+use crate::node::{Node, NodeOptions, NodeSettings, Ports, recover};
 use crate::ports::{Cpu, KvError, Lane};
 use crate::sources::SourceSetup;
 use crate::store::StoreHandle;
@@ -52,18 +54,16 @@ use crate::tree::{MakeFront, Tree, no_front};
 /// The most restores in one turn. A live peer can trim the records that follow a backup while that is restored.
 const MAX_RESTORES: u32 = 3;
 
-const INTERRUPTED: &str = "interrupted; run the command again to continue";
-
 /// The place of the copy.
 #[async_trait]
 pub trait Scratch: Sync {
     /// Returns the ports of the existing database, if there is one.
-    async fn kept(&self) -> Result<Option<Ports>, String>;
+    async fn kept(&self) -> Result<Option<Ports>, ScratchError>;
 
     /// Restores and prepares a store with `options`, as a boot on an empty volume does before its recovery.
-    async fn restore(&self, options: &NodeOptions) -> Result<Ports, String>;
+    async fn restore(&self, options: &NodeOptions) -> Result<Ports, ScratchError>;
 
-    async fn discard(&self) -> Result<(), String>;
+    async fn discard(&self) -> Result<(), ScratchError>;
 }
 
 /// One turn of a rescue. `settings`, `options` and `sources` are those with which the peer would start.
@@ -129,7 +129,7 @@ struct PreparedCopy {
     ports: Ports,
     record: CopyRecord,
     /// The error is the reason that the log was not read to its end.
-    position: Result<CopyPosition, String>,
+    position: Result<CopyPosition, RescueError>,
     gap: Option<String>,
 }
 
@@ -137,11 +137,7 @@ struct PreparedCopy {
 enum LogReplay {
     Complete,
     /// The error does not keep the stored hooks from their sinks.
-    Failed(String),
-}
-
-fn text(error: impl ToString) -> String {
-    error.to_string()
+    Failed(RecoveryError),
 }
 
 impl Turn<'_> {
@@ -149,17 +145,18 @@ impl Turn<'_> {
     ///
     /// # Errors
     /// Part of the peer's data cannot be read. The turn has delivered the rest, if it could restore the backup.
-    pub async fn run(mut self) -> Result<Report, String> {
+    pub async fn run(mut self) -> Result<Report, RescueError> {
         self.configure_copy();
-        let intake = self.options.intake.clone().ok_or_else(|| text(RecoveryError::NotDual))?;
-        let backups = self.options.backup.as_ref().ok_or("backup.enabled is false")?;
+        let intake =
+            self.options.intake.clone().ok_or(RescueError::WrongLog(RecoveryError::NotDual))?;
+        let backups = self.options.backup.as_ref().ok_or(RescueError::NoBackups)?;
         let targets = backups.targets(&self.cpu);
         let prefix = &backups.settings.key_prefix;
 
         // A finished rescue needs no copy while the peer has written nothing new.
         let backup = latest_backup(&targets).await?;
         if let Some(outcome) = self.unchanged_outcome(&backup, &intake).await? {
-            if self.is_worth_keeping().await != Ok(true) {
+            if !matches!(self.is_worth_keeping().await, Ok(true)) {
                 self.scratch.discard().await?;
             }
             return Ok(Report { outcome, leftovers: None });
@@ -192,13 +189,13 @@ impl Turn<'_> {
         &self,
         backup: &str,
         intake: &IntakeSetup,
-    ) -> Result<Option<Outcome>, String> {
+    ) -> Result<Option<Outcome>, RescueError> {
         let Some(finished) = &self.after else { return Ok(None) };
         if self.can_repeat_archive(finished).await? {
             return Ok(None);
         }
         let Some(position) = CopyPosition::parse(&finished.position) else { return Ok(None) };
-        let current = position.if_current(backup, intake).await.map_err(text)?;
+        let current = position.if_current(backup, intake).await?;
         Ok(current.map(|position| Outcome { position: position.to_string(), ..finished.clone() }))
     }
 
@@ -208,7 +205,7 @@ impl Turn<'_> {
         prefix: &str,
         targets: &[Target],
         mut backup: String,
-    ) -> Result<PreparedCopy, String> {
+    ) -> Result<PreparedCopy, RescueError> {
         let mut copy = Box::pin(self.prepare(prefix, &backup)).await?;
         for _ in 1..MAX_RESTORES {
             if copy.gap.is_some() || copy.position.is_err() {
@@ -228,36 +225,32 @@ impl Turn<'_> {
         }
     }
 
-    fn without_log(&self) -> NodeOptions {
-        NodeOptions { mode: Mode::Disk, intake: None, ..self.options.clone() }
-    }
-
     /// Starts only the Store.
-    async fn open(&self, ports: &Ports) -> Result<Node, String> {
+    async fn open(&self, ports: &Ports) -> Result<Node, RescueError> {
         let ports = ports.clone();
         let settings = self.settings.clone();
-        let options = self.without_log();
+        let options = NodeOptions { intake: None, ..self.options.clone() };
         let sources = SourceSetup { store: None, ..self.sources.clone() };
         let node =
             Node::spawn(ports, settings, options, sources, no_front(), Tree::store_and_sources);
-        node.await.map_err(text)
+        Ok(node.await.map_err(DrainError::Start)?)
     }
 
     /// Returns the kept copy, if it is complete and of this backup. A later backup can have hooks and changes that no log has.
-    async fn kept(&self, prefix: &str, backup: &str) -> Result<Option<Ports>, String> {
+    async fn kept(&self, prefix: &str, backup: &str) -> Result<Option<Ports>, RescueError> {
         let Some(ports) = self.scratch.kept().await? else { return Ok(None) };
         let node = self.open(&ports).await?;
         let record = CopyRecord::read(&node.addresses().store);
         node.close().await;
 
-        match record.map_err(text)? {
+        match record? {
             Some(record) if record.prefix == prefix && record.backup == backup => Ok(Some(ports)),
             Some(_) | None => Ok(None),
         }
     }
 
     /// Without the finished copy of a running peer, each new hook would repeat all deliveries since that peer's backup.
-    async fn is_worth_keeping(&self) -> Result<bool, String> {
+    async fn is_worth_keeping(&self) -> Result<bool, RescueError> {
         let Some(ports) = self.scratch.kept().await? else { return Ok(false) };
         let node = self.open(&ports).await?;
         let store = &node.addresses().store;
@@ -265,12 +258,12 @@ impl Turn<'_> {
         let missing_erases = self.orders.borrow().missing_erases(store);
         node.close().await;
 
-        let is_peer_running = record.map_err(text)?.is_some_and(|record| record.has_grown);
-        Ok(is_peer_running && missing_erases.map_err(text)?.is_empty())
+        let is_peer_running = record?.is_some_and(|record| record.has_grown);
+        Ok(is_peer_running && missing_erases?.is_empty())
     }
 
     /// Restores a copy of `backup` unless one is kept, replays the log, and stores the record and the rescuer's orders.
-    async fn prepare(&self, prefix: &str, backup: &str) -> Result<PreparedCopy, String> {
+    async fn prepare(&self, prefix: &str, backup: &str) -> Result<PreparedCopy, RescueError> {
         let kept = self.kept(prefix, backup).await;
         let kept = kept.inspect_err(|error| warn!(%error, "cannot use the kept copy; restoring"));
         let ports = if let Ok(Some(ports)) = kept {
@@ -295,13 +288,13 @@ impl Turn<'_> {
 
             let position = match replay {
                 LogReplay::Complete => Ok(CopyPosition::new(backup, &meta)),
-                LogReplay::Failed(error) => Err(error),
+                LogReplay::Failed(error) => Err(RescueError::Replay(error)),
             };
             Ok::<_, KvError>(PreparedCopy { ports, record, position, gap })
         };
         let prepared = prepared.await;
         node.close().await;
-        prepared.map_err(text)
+        Ok(prepared?)
     }
 
     /// Returns the copy's record for this turn.
@@ -330,7 +323,7 @@ impl Turn<'_> {
     }
 
     /// Replays the peer's log into the copy. An error ends the turn.
-    async fn replay(&self, ports: &Ports) -> Result<LogReplay, String> {
+    async fn replay(&self, ports: &Ports) -> Result<LogReplay, RescueError> {
         // As a restored store, the copy also reads the records of the peer's replacement.
         let request = RecoveryRequest {
             is_restored: true,
@@ -345,11 +338,11 @@ impl Turn<'_> {
                 info!("replayed the intake log: {summary}");
                 Ok(LogReplay::Complete)
             }
-            Err(RecoveryError::Stopped) => Err(INTERRUPTED.to_owned()),
-            Err(error @ RecoveryError::NodeMismatch(_)) => Err(text(error)),
+            Err(RecoveryError::Stopped) => Err(RescueError::Interrupted),
+            Err(error @ RecoveryError::NodeMismatch(_)) => Err(RescueError::WrongLog(error)),
             Err(error) => {
                 warn!(%error, "cannot replay the intake log; delivering the stored hooks");
-                Ok(LogReplay::Failed(format!("cannot replay the intake log: {error}")))
+                Ok(LogReplay::Failed(error))
             }
         }
     }

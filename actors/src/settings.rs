@@ -24,6 +24,7 @@ use crate::model::value_version::ValueVersion;
 use crate::monitor::HealthSettings;
 use crate::ports::{Clock, Cpu, Engine, Entropy, Events, KeyClient};
 use crate::presence::Presence;
+use crate::purpose::{Access, Purpose};
 use crate::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use crate::store::StoreConfig;
 use crate::upkeep::DlqConfig;
@@ -92,6 +93,8 @@ pub struct NodeSettings {
 /// Optional parts of a node. Build it with `..NodeOptions::default()`: later releases add fields.
 #[derive(Clone, Debug, Default)]
 pub struct NodeOptions {
+    /// Selects the actors that start. Set it with [`Self::for_purpose`].
+    pub purpose: Purpose,
     pub mode: Mode,
     /// The node has the role `claim_check`.
     pub serves_claims: bool,
@@ -112,8 +115,6 @@ pub struct NodeOptions {
     pub backup_keep_days: Option<u32>,
     /// The backup of a store that is passed to [`prepare_store`](crate::node::prepare_store).
     pub restored_from: Option<RestoredFrom>,
-    /// The node only delivers its backlog. It reads the targets of `backup`, and writes nothing to them.
-    pub is_draining: bool,
     /// With it, the node is in dual mode. The store must have been recovered from this log.
     pub intake: Option<IntakeSetup>,
     /// `intake.when_down: accept`. It needs `backup`.
@@ -152,6 +153,19 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
+    /// Sets the purpose, and turns off the parts that it must not use.
+    #[must_use]
+    pub fn for_purpose(mut self, purpose: Purpose) -> Self {
+        let rules = purpose.rules();
+        self.backup.take_if(|_| rules.backups == Access::Unused);
+        self.archive.take_if(|_| rules.archive == Access::Unused);
+        if let (Some(archive), Access::Read) = (&mut self.archive, rules.archive) {
+            // The Compactor runs, but writes no segment by itself.
+            archive.config.interval_ms = 0;
+        }
+        Self { purpose, ..self }
+    }
+
     /// The most requests that may wait for a reply. Each keeps its connection, so half of those are left to other requests.
     pub(crate) fn max_waiting_requests(&self) -> usize {
         self.max_connections.map_or(MAX_WAITING, |connections| MAX_WAITING.min(connections / 2))

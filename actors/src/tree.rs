@@ -16,6 +16,7 @@ use std::time::Duration;
 pub use self::addresses::Addresses;
 use crate::archive::Archive;
 use crate::handles::Handles;
+use crate::purpose::ActorSet;
 use crate::settings::{NodeOptions, NodeSettings, Ports};
 use crate::sources::SourceSetup;
 use crate::supervision::{ChildSpec, Exhausted, Intensity, Strategy, SupervisorArgs};
@@ -35,7 +36,7 @@ pub struct Front {
 pub type MakeFront = Arc<dyn Fn(&Handles) -> Front + Send + Sync>;
 
 /// For a tree without listeners.
-pub(crate) fn no_front() -> MakeFront {
+pub fn no_front() -> MakeFront {
     Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() })
 }
 
@@ -53,6 +54,15 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
+    pub(crate) fn for_purpose(&self) -> SupervisorArgs {
+        match self.options.purpose.rules().actors {
+            ActorSet::All | ActorSet::Delivery => self.node(),
+            ActorSet::BootChecks => self.rehearsal(),
+            ActorSet::StoreOnly => self.store_and_sources(),
+            ActorSet::NoActors => self.without_restarts(Vec::new()),
+        }
+    }
+
     /// The root. If it exceeds its restart limit, the process exits 70 and its manager restarts it.
     pub(crate) fn node(&self) -> SupervisorArgs {
         let mut children = Vec::new();
@@ -86,7 +96,7 @@ impl Tree {
     }
 
     /// The children that can fail a boot because of the store's contents.
-    pub(crate) fn rehearsal(&self) -> SupervisorArgs {
+    fn rehearsal(&self) -> SupervisorArgs {
         let mut children = vec![self.store(), self.syncer(), self.writer()];
         children.extend(self.source_store());
         children.extend(self.settings.roles.edge.then(|| self.rate_limiter()));
@@ -123,6 +133,16 @@ impl Tree {
             retry_delay: RETRY_DELAY,
             children,
         }
+    }
+
+    /// Whether the tree is that of a running node, and does more than deliver a backlog.
+    fn is_serving(&self) -> bool {
+        self.options.purpose.rules().actors == ActorSet::All
+    }
+
+    /// Whether backups are enabled, and this tree takes them.
+    fn takes_backups(&self) -> bool {
+        self.options.backup.is_some() && self.options.purpose.writes_backups()
     }
 
     /// Returns the archive, if this node writes to it.

@@ -1,12 +1,14 @@
 //! `ankusa backup` and `ankusa restore`: read the configured backups without a running node.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ankusa_actors::backup::{
-    Progress, Target, TargetName, TargetReply, Verification, list_backups, verification_report,
+    BackupError, Progress, Target, TargetName, TargetReply, Verification, list_backups,
+    verification_report,
 };
 use ankusa_actors::intake::recovery::RecoverySummary;
 use ankusa_actors::model::backup::lineage::Fallback;
@@ -21,16 +23,17 @@ use tokio::sync::watch;
 
 use super::ctl::reply::{self, Reply};
 use super::node_user::Opens;
-use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_error, print_result, try_to_completion};
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_error, print_result, run_offline};
 use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::signals::StopSignals;
 use crate::host::{self, HostClock, HostCpu, HostEntropy, NoEvents};
 use crate::node::boot::recovery;
 use crate::node::boot::restore::{self, RestoreError};
-use crate::node::{rocks_options, stores};
-use crate::offline::rehearsal;
-use crate::rocks::{Contents, RestoreDirectory, RocksEngine};
+use crate::node::open::{Purpose, open, store_path};
+use crate::node::stores;
+use crate::offline::{CommandError, rehearsal};
+use crate::rocks::{Contents, RestoreDirectory};
 use crate::telemetry;
 
 /// The interval between updates of a progress bar.
@@ -89,6 +92,7 @@ pub(super) fn run(args: &BackupArgs) -> ExitCode {
         BackupCommand::List => {
             with_session(common, Needs::Backups, Opens::Nothing, async |session| {
                 show_list(&list_backups(&session.targets).await, common.json)
+                    .map_err(CommandError::Report)
             })
         }
         BackupCommand::Verify => {
@@ -100,6 +104,7 @@ pub(super) fn run(args: &BackupArgs) -> ExitCode {
                 }
                 session.warn(None).await;
                 show_verification(&verification_report(&verifications), common.json)
+                    .map_err(CommandError::Report)
             })
         }
         BackupCommand::Rehearse { scratch } => {
@@ -119,11 +124,12 @@ pub(super) fn run(args: &BackupArgs) -> ExitCode {
 pub(super) fn restore(args: &RestoreArgs) -> ExitCode {
     let opens = args.to.as_deref().map_or(Opens::Own, Opens::New);
     with_session(&args.common, Needs::Backups, opens, async |session| {
-        let store = session.config.instance_dir().join("store");
+        let store = store_path(&session.config);
         let path = args.to.as_deref().unwrap_or(&store);
         let spare_bytes = 0;
         let download = session.restore(path, args.backup, spare_bytes, &stop_signal()?).await?;
-        let Download { mut report, .. } = download.ok_or_else(|| session.no_backup())?;
+        let Download { mut report, .. } =
+            download.ok_or_else(|| CommandError::NoBackup(session.no_backup()))?;
         report["path"] = json!(path.to_string_lossy());
         Ok(show(&report, args.common.json))
     })
@@ -160,7 +166,7 @@ fn with_session(
     common: &BackupOptions,
     needs: Needs,
     opens: Opens,
-    work: impl AsyncFnOnce(&BackupSession) -> Result<ExitCode, String>,
+    work: impl AsyncFnOnce(&BackupSession) -> Result<ExitCode, CommandError>,
 ) -> ExitCode {
     let mut config = match common.config.load_to_write(needs, opens) {
         Ok(config) => config,
@@ -180,7 +186,7 @@ fn with_session(
     }
     telemetry::logs::start(&config.log);
 
-    let result = try_to_completion(async {
+    let result = run_offline(async {
         let session = BackupSession { is_enabled, ..BackupSession::open(config)? };
         work(&session).await
     });
@@ -196,18 +202,18 @@ pub(super) async fn restore_into(
     path: &Path,
     id: BackupId,
     stop: &watch::Receiver<bool>,
-) -> Result<(), String> {
+) -> Result<(), CommandError> {
     let mut config = config.clone();
     config.backup.enabled = true;
     // A node may be running on the same disk.
     let spare_bytes = config.store.resume_free_bytes;
     let session = BackupSession::open(config)?;
     let download = session.restore(path, Some(id), spare_bytes, stop).await?;
-    download.map(drop).ok_or_else(|| session.no_backup())
+    download.map(drop).ok_or_else(|| CommandError::NoBackup(session.no_backup()))
 }
 
 impl BackupSession {
-    fn open(config: Config) -> Result<Self, String> {
+    fn open(config: Config) -> Result<Self, CommandError> {
         let world = host::world(Arc::new(NoEvents));
         let cpu: Arc<dyn Cpu> =
             Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
@@ -262,8 +268,9 @@ impl BackupSession {
         }
     }
 
-    fn no_backup(&self) -> String {
-        self.targets.first().map(|primary| primary.no_backup().to_string()).unwrap_or_default()
+    /// Returns the error of the primary target, which is the first.
+    fn no_backup(&self) -> BackupError {
+        self.targets[0].no_backup()
     }
 
     /// Restores the backup `wanted`, or the latest, into `path`. Leaves `spare_bytes` of the volume free. Returns `None` if
@@ -274,9 +281,11 @@ impl BackupSession {
         wanted: Option<BackupId>,
         spare_bytes: u64,
         stopped: &watch::Receiver<bool>,
-    ) -> Result<Option<Download>, String> {
-        let failed =
-            |error: RestoreError| format!("cannot restore into {}: {error}", path.display());
+    ) -> Result<Option<Download>, CommandError> {
+        let failed = |error: RestoreError| CommandError::Restore {
+            path: path.to_owned(),
+            source: Box::new(error),
+        };
 
         // Never overwrite a database, or files that are not ours.
         let (directory, contents) =
@@ -286,17 +295,14 @@ impl BackupSession {
             Contents::Empty | Contents::Interrupted(_) => {}
             Contents::Unrecognized(names) => return Err(failed(RestoreError::Unrecognized(names))),
             Contents::Database | Contents::Restored(_) => {
-                let path = path.display();
-                return Err(format!(
-                    "{path} already contains a database; move it away, or choose another directory with --to"
-                ));
+                return Err(CommandError::Occupied(path.to_owned()));
             }
         }
 
-        let engine: Arc<dyn Engine> = Arc::new(RocksEngine::new(path, rocks_options(&self.config)));
+        let engine: Arc<dyn Engine> = Arc::new(open(&self.config, path, Purpose::Download).await?);
         let open_log = || {
-            let intake = recovery::open_log(&self.config, self.intake.clone(), true)?;
-            Ok(intake.map(|intake| intake.log))
+            let intake = recovery::open_log(&self.config, self.intake.clone(), Purpose::Download);
+            Ok(intake.map_err(|error| error.to_string())?.map(|intake| intake.log))
         };
         let started = Instant::now();
         let download = restore::download(
@@ -313,7 +319,7 @@ impl BackupSession {
     }
 
     /// Checks a copy of the latest backup in the directory `path`, deletes it, and prints the report.
-    async fn rehearse(&self, path: PathBuf, json: bool) -> Result<ExitCode, String> {
+    async fn rehearse(&self, path: PathBuf, json: bool) -> Result<ExitCode, CommandError> {
         // The directory is removed also after a failure.
         let rehearsal = self.restore_and_check(&path).await;
         if let Err(error) = std::fs::remove_dir_all(&path)
@@ -334,36 +340,32 @@ impl BackupSession {
 
         // A replacement that would start fails the rehearsal too, if it would lack hooks.
         if intake.is_some_and(|summary| summary.lost_positions > 0) {
-            return Err("intake_truncated: a replacement would lose the hooks in a gap of the intake log; run `ankusa ctl backup now`".to_owned());
+            return Err(CommandError::WouldLoseHooks);
         }
         check_no_fallback(&restored)?;
         Ok(if recount.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) })
     }
 
     /// Restores the latest backup into `path`, boots it, and recounts it.
-    async fn restore_and_check(&self, path: &Path) -> Result<Rehearsal, String> {
+    async fn restore_and_check(&self, path: &Path) -> Result<Rehearsal, CommandError> {
         // A node may be running on the same disk.
         let spare_bytes = self.config.store.resume_free_bytes;
         let stop = stop_signal()?;
         let began = Instant::now();
-        let Some(mut download) = self.restore(path, None, spare_bytes, &stop).await? else {
-            return Err(format!(
-                "{}. If the running node has not been restarted since the object store was added, it has no backup yet: \
-                 restart it, and rehearse again",
-                self.no_backup()
-            ));
-        };
+        let download = self.restore(path, None, spare_bytes, &stop).await?;
+        let mut download =
+            download.ok_or_else(|| CommandError::NothingToRehearse(self.no_backup()))?;
 
         let booted = rehearsal::boot(&self.config, path, &stop).await;
-        let intake = booted.map_err(|why| format!("a replacement would not start: {why}"))?;
+        let intake = booted.map_err(|error| CommandError::WouldNotStart(Box::new(error)))?;
         if let Some(summary) = intake {
             download.report["intake"] = json!(summary);
         }
         // Replace the time of the download with one that includes the boot.
         download.report["recovery_ms"] = json!(began.elapsed().as_millis());
 
-        let engine = RocksEngine::new(path, rocks_options(&self.config));
-        let recount = recount_offline(&engine, false).await.map_err(|error| error.to_string())?;
+        let store = open(&self.config, path, Purpose::Maintain).await?;
+        let recount = recount_offline(&store, false).await?;
         Ok(Rehearsal { download, intake, recount })
     }
 }
@@ -388,7 +390,7 @@ fn describe(restored: &Restored, started: Instant) -> Value {
 }
 
 /// Fails if the restore had to fall back from the latest backup.
-fn check_no_fallback(restored: &Restored) -> Result<(), String> {
+fn check_no_fallback(restored: &Restored) -> Result<(), CommandError> {
     let Some(Fallback { restored: id, latest }) = restored.fallback else { return Ok(()) };
     let Some(error) = &restored.first_error else { return Ok(()) };
 
@@ -396,14 +398,12 @@ fn check_no_fallback(restored: &Restored) -> Result<(), String> {
     if restored.target == TargetName::Secondary && id == latest {
         return Ok(());
     }
-    Err(format!(
-        "{error}. A replacement would start from backup {id}; run `ankusa ctl backup verify`, and then `ankusa ctl backup now`"
-    ))
+    Err(CommandError::WouldFallBack { id, source: Box::new(error.clone()) })
 }
 
 /// Becomes true at SIGINT or SIGTERM.
-pub(super) fn stop_signal() -> Result<watch::Receiver<bool>, String> {
-    StopSignals::listen().map(stop_flag).map_err(|error| error.to_string())
+pub(super) fn stop_signal() -> io::Result<watch::Receiver<bool>> {
+    StopSignals::listen().map(stop_flag)
 }
 
 /// Like [`stop_signal`], for handlers that were installed before the runtime started.

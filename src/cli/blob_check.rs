@@ -60,7 +60,7 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
 /// Checks each distinct store, and then the permissions for backups and peers. Returns whether all passed.
 async fn check(config: &Config) -> Result<bool, String> {
     let world = host::world(Arc::new(NoEvents));
-    let opened = stores::open(config, &world)?;
+    let opened = stores::open(config, &world).map_err(|error| error.to_string())?;
 
     let mut all_safe = true;
     for store in opened.distinct {

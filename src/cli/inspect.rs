@@ -24,6 +24,7 @@ use super::output::{Stdout, report_write_error};
 use super::salvage::{self, InspectOutput};
 use super::{ConfigFile, ctl, print_error};
 use crate::config::Needs;
+use crate::node::open::store_path;
 use crate::rocks::StoreReader;
 
 /// The first byte of an Erlang term. An index of format 0 is one.
@@ -94,7 +95,7 @@ pub(super) fn run(args: &InspectArgs) -> ExitCode {
         return match file.locate() {
             Ok(config) => {
                 print_locations(&config, Needs::Store);
-                inspect_store(&config.instance_dir().join("store"), args)
+                inspect_store(&store_path(&config), args)
             }
             Err(code) => code,
         };

@@ -12,20 +12,22 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::intake::{IntakeMeta, LogIdentity, LogState};
 use ankusa_actors::model::phash2;
 use ankusa_actors::ports::{Blob, IntakeError, KvError, Moment};
+use ankusa_actors::store::OfflineError;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{ConfigFile, ctl, print_error, print_result, try_to_completion};
+use super::{ConfigFile, ctl, print_error, print_result, run_offline};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, probe, probe_key};
 use crate::config::sections::backup;
 use crate::config::{Config, IntakeKafka};
 use crate::host::{self, HostEntropy};
 use crate::node::boot::recovery;
+use crate::node::open::{OpenError, Purpose, open, store_path};
 use crate::node::stores;
-use crate::rocks;
+use crate::offline::CommandError;
 use crate::telemetry::metrics::Metrics;
 
 /// The suggested retention, unless the backup's age requires more. It leaves time to replace a node after a weekend.
@@ -78,7 +80,7 @@ pub(super) fn run(command: &IntakeCommand) -> ExitCode {
         Err(code) => return code,
     };
 
-    match try_to_completion(check(&config)) {
+    match run_offline(check(&config)) {
         Ok(report) => {
             let printed = print_result(&if args.json {
                 format!("{}\n", json!(report))
@@ -94,15 +96,15 @@ pub(super) fn run(command: &IntakeCommand) -> ExitCode {
     }
 }
 
-async fn check(config: &Config) -> Result<IntakeReport, String> {
+async fn check(config: &Config) -> Result<IntakeReport, CommandError> {
     // `bucket` is `None` for a log in Kafka.
     let bucket = if config.bucket_log().is_some() {
         stores::open(config, &host::world(Arc::new(Metrics::new(config))))?.intake
     } else {
         None
     };
-    let intake = recovery::open_log(config, bucket.clone(), true)?;
-    let intake = &intake.ok_or_else(|| RecoveryError::NotDual.to_string())?;
+    let intake = recovery::open_log(config, bucket.clone(), Purpose::Inspect)?;
+    let intake = &intake.ok_or(RecoveryError::NotDual)?;
     let settings = &intake.settings;
     let mut report = IntakeReport {
         ok: false,
@@ -113,7 +115,7 @@ async fn check(config: &Config) -> Result<IntakeReport, String> {
     };
 
     // Check that the store belongs to this node.
-    let stored = read_stored(config).unwrap_or_else(|why| {
+    let stored = read_stored(config).await.unwrap_or_else(|why| {
         report.warnings.push(format!("the store's node id is not checked: {why}"));
         StoredIntake::default()
     });
@@ -255,19 +257,19 @@ async fn check_partition(
 }
 
 /// Reads the rows of a stopped node's store. A missing store has none.
-fn read_stored(config: &Config) -> Result<StoredIntake, String> {
+async fn read_stored(config: &Config) -> Result<StoredIntake, CommandError> {
+    let store = match open(config, &store_path(config), Purpose::Inspect).await {
+        Err(OpenError::Missing(_)) => return Ok(StoredIntake::default()),
+        opened => opened?,
+    };
     let read = |store: &dyn Moment| {
         Ok((get_all(store, IntakeMeta::KEYS)?, get_all(store, LogState::KEYS)?))
     };
-    let opened = rocks::read_only(&config.instance_dir().join("store"), read);
-    let rows = opened.map_err(|error| error.to_string())?;
-    let (meta, state) = rows.map_err(|error: KvError| error.to_string())?;
+    let (meta, state) = store.read(read).map_err(OfflineError::Open).flatten()?;
 
-    let meta = IntakeMeta::decode(meta.each_ref().map(Option::as_deref));
-    let state = LogState::decode(state.each_ref().map(Option::as_deref));
     Ok(StoredIntake {
-        meta: meta.map_err(|error| error.to_string())?,
-        state: state.map_err(|error| error.to_string())?,
+        meta: IntakeMeta::decode(meta.each_ref().map(Option::as_deref))?,
+        state: LogState::decode(state.each_ref().map(Option::as_deref))?,
     })
 }
 

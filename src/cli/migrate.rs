@@ -1,22 +1,22 @@
 //! `ankusa migrate`: brings a stopped node's store up to date, as its next boot would.
 
-use std::path::Path;
 use std::process::ExitCode;
 
 use ankusa_actors::migrate::Step;
-use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
+use ankusa_actors::model::backup::CURRENT;
+use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::ops::STORE_FORMAT;
 use ankusa_actors::ports::{Engine, OpenError};
 use clap::Args;
 use serde_json::{Map, Value, json};
 
 use super::node_user::Opens;
-use super::{ConfigFile, print_error, print_result, run_to_completion, try_to_completion};
+use super::{ConfigFile, print_error, print_result, run_offline, run_to_completion};
 use crate::config::{Config, Needs};
-use crate::node::boot::upgrade::{Upgraded, Upgrading, not_imported};
-use crate::offline::stored_settings;
-use crate::rocks::{RESTORE_MARKER, RocksEngine};
-use crate::{node, telemetry};
+use crate::node::open::upgrade::{Upgraded, not_imported};
+use crate::node::open::{Opened, Purpose, open, store_path};
+use crate::offline::{CommandError, stored_settings};
+use crate::telemetry;
 
 #[derive(Debug, Args)]
 pub(super) struct MigrateArgs {
@@ -50,22 +50,18 @@ pub(super) fn run(args: &MigrateArgs) -> ExitCode {
 }
 
 /// Returns the result and its warnings.
-fn migrate(config: &Config, dry_run: bool) -> Result<(Upgraded, Vec<String>), String> {
-    let store = config.instance_dir().join("store");
-    let engine = Upgrading::new(RocksEngine::new(&store, node::rocks_options(config)), config);
-    let is_restoring = store.join(RESTORE_MARKER).exists() && !store.join("CURRENT").exists();
-    if !engine.has_data() || is_restoring {
-        return Err(format!("there is no store at {}", store.display()));
-    }
+fn migrate(config: &Config, dry_run: bool) -> Result<(Upgraded, Vec<String>), CommandError> {
+    let purpose = if dry_run { Purpose::Inspect } else { Purpose::Migrate };
+    let store = run_offline(open(config, &store_path(config), purpose))?;
 
-    let settings = engine.stored_settings();
-    let done = upgrade(&engine, &store, dry_run)?;
+    let settings = store.upgrade().stored_settings();
+    let done = upgrade(&store, dry_run)?;
     let mut warnings = done.imported.warnings.clone();
     warnings.extend(done.ignored.iter().copied().map(not_imported));
 
     // Check the stored sources and rate limits. A store with a torn write can be read only after the upgrade has opened it.
-    let settings = settings.or_else(|_| engine.stored_settings()).map_err(describe);
-    let checked = try_to_completion(async { stored_settings::warnings(config, &settings?).await });
+    let settings = settings.or_else(|_| store.upgrade().stored_settings()).map_err(describe);
+    let checked = settings.and_then(|rows| run_offline(stored_settings::warnings(config, &rows)));
     match checked {
         Ok(found) => warnings.extend(found),
         Err(why) => {
@@ -75,8 +71,8 @@ fn migrate(config: &Config, dry_run: bool) -> Result<(Upgraded, Vec<String>), St
     Ok((done, warnings))
 }
 
-fn upgrade(engine: &Upgrading, store: &Path, dry_run: bool) -> Result<Upgraded, String> {
-    let planned = engine.dry_run();
+fn upgrade(store: &Opened, dry_run: bool) -> Result<Upgraded, CommandError> {
+    let planned = store.upgrade().dry_run();
     let needs_open = match &planned {
         Ok(planned) => !planned.migrated.plan.steps.is_empty(),
         // Only an open can tell a torn write from corruption.
@@ -86,18 +82,17 @@ fn upgrade(engine: &Upgrading, store: &Path, dry_run: bool) -> Result<Upgraded, 
         return planned.map_err(describe);
     }
 
-    let has_store = store.join("CURRENT").exists();
+    let has_store = store.path().join(CURRENT).exists();
     let upgrade = async {
-        let (kv, upgraded) = engine.upgrade().await?;
+        let (kv, upgraded) = store.open_and_upgrade().await?;
         // `close` seals the store as cleanly closed. After a crash it must stay unsealed, so that the next boot still recounts it.
         let is_adopted = upgraded.migrated.plan.steps.contains(&Step::Adopt);
-        if engine.last_open().closed_cleanly || is_adopted {
-            engine.close(kv).await;
+        if store.last_open().closed_cleanly || is_adopted {
+            store.close(kv).await;
         }
         Ok(upgraded)
     };
-    let upgraded = run_to_completion(upgrade).map_err(|error| error.to_string())?;
-    let mut done = upgraded.map_err(describe)?;
+    let mut done = run_to_completion(upgrade)?.map_err(describe)?;
 
     // An import creates a store of format 1, but there was none before.
     if !has_store {
@@ -106,14 +101,8 @@ fn upgrade(engine: &Upgrading, store: &Path, dry_run: bool) -> Result<Upgraded, 
     Ok(done)
 }
 
-fn describe(error: OpenError) -> String {
-    if error.class == FailureClass::Busy {
-        format!("a node has the store at {} open: stop it first", error.path.display())
-    } else if error.class == FailureClass::Corruption {
-        format!("{error}. {SALVAGE_ADVICE}")
-    } else {
-        error.to_string()
-    }
+fn describe(error: OpenError) -> CommandError {
+    CommandError::of_engine(error, None)
 }
 
 fn to_json(done: &Upgraded, warnings: &[String], dry_run: bool) -> Value {

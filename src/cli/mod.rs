@@ -51,6 +51,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::config::EXIT_CONFIG;
+use crate::offline::CommandError;
 use arguments::ConfigFile;
 use output::{print, print_error, print_remark, print_result, report_write_error};
 
@@ -216,6 +217,13 @@ fn completions(shell: Shell) -> ExitCode {
 fn run_to_completion<T>(work: impl Future<Output = T>) -> Result<T, io::Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(work))
+}
+
+/// Like [`run_to_completion`], for a command on a store.
+fn run_offline<T, E: Into<CommandError>>(
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, CommandError> {
+    run_to_completion(work)?.map_err(E::into)
 }
 
 /// Like [`run_to_completion`], for work that can fail with a message. So can the start of the runtime.

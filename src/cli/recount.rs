@@ -2,20 +2,19 @@
 //!
 //! Opens the store with the same checks as a boot, and closes it afterwards. For a running node, use `ankusa ctl recount`.
 
-use std::path::Path;
 use std::process::ExitCode;
 
 use ankusa_actors::admin::recounted;
 use ankusa_actors::migrate::{Plan, Step};
-use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
-use ankusa_actors::store::{OfflineError, OfflineRecount, check_current, recount_offline};
+use ankusa_actors::store::{OfflineError, OfflineRecount, recount_offline};
 use clap::Args;
 
 use super::node_user::Opens;
-use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_error, print_result, run_to_completion};
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_error, print_result, run_offline};
 use crate::config::{Config, Needs};
-use crate::node;
-use crate::rocks::{RocksEngine, read_only};
+use crate::node::open::{Purpose, open, store_path};
+use crate::offline::CommandError;
+use crate::rocks::read_only;
 use crate::telemetry;
 
 const COUNTED_BY_ELIXIR: &str = "this store is from the Elixir implementation, which counts differently, so the \
@@ -40,7 +39,7 @@ pub(super) fn run(args: &RecountArgs) -> ExitCode {
     };
     telemetry::logs::start(&config.log);
 
-    let report = match count(&config, args.repair) {
+    let report = match run_offline(count(&config, args.repair)) {
         Ok(report) => report,
         Err(why) => {
             print_error(why);
@@ -62,33 +61,14 @@ pub(super) fn run(args: &RecountArgs) -> ExitCode {
 }
 
 fn is_from_elixir(config: &Config) -> bool {
-    let plan = read_only(&config.instance_dir().join("store"), Plan::of);
+    let plan = read_only(&store_path(config), Plan::of);
     matches!(plan, Ok(Ok(plan)) if plan.steps.contains(&Step::Adopt))
 }
 
-fn count(config: &Config, repair: bool) -> Result<OfflineRecount, String> {
-    let store = config.instance_dir().join("store");
-    // Opening a missing store would create it.
-    if !store.join("CURRENT").exists() {
-        return Err(format!("there is no store at {}", store.display()));
-    }
-
-    let engine = RocksEngine::new(&store, node::rocks_options(config))
-        .admitting(node::boot::upgrade::admit(check_current));
-    let counted =
-        run_to_completion(recount_offline(&engine, repair)).map_err(|error| error.to_string())?;
-    counted.map_err(|error| describe_error(&error, &store))
-}
-
-fn describe_error(error: &OfflineError, store: &Path) -> String {
-    match error {
-        OfflineError::Open(open) if open.class == FailureClass::Busy => format!(
-            "a node has the store at {} open: stop it first, or use `ankusa ctl recount`",
-            store.display()
-        ),
-        OfflineError::Open(open) if open.class == FailureClass::Corruption => {
-            format!("{error}. {SALVAGE_ADVICE}")
-        }
-        OfflineError::Open(_) | OfflineError::Refused(_) => error.to_string(),
-    }
+async fn count(config: &Config, repair: bool) -> Result<OfflineRecount, CommandError> {
+    let store = open(config, &store_path(config), Purpose::Maintain).await?;
+    recount_offline(&store, repair).await.map_err(|error| match error {
+        OfflineError::Open(error) => CommandError::of_engine(error, Some("ankusa ctl recount")),
+        OfflineError::Refused(_) => error.into(),
+    })
 }

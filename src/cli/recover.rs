@@ -17,10 +17,11 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::node_user::Opens;
-use super::{ConfigFile, print_error, print_result, try_to_completion};
+use super::{ConfigFile, print_error, print_result, run_offline};
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::HostEntropy;
-use crate::offline::recovery;
+use crate::node::open::store_path;
+use crate::offline::{CommandError, recovery};
 use crate::rocks::Contents;
 use crate::telemetry;
 
@@ -79,16 +80,16 @@ pub(super) fn run(args: &RecoverArgs) -> ExitCode {
     }
 }
 
-fn recover(config: &Config, args: &RecoverArgs) -> Result<RecoverySummary, String> {
+fn recover(config: &Config, args: &RecoverArgs) -> Result<RecoverySummary, CommandError> {
     if config.intake_settings().is_none() {
-        return Err(RecoveryError::NotDual.to_string());
+        return Err(RecoveryError::NotDual.into());
     }
     if std::os::unix::net::UnixStream::connect(config.control_socket()).is_ok() {
-        return Err("the node is running; stop it first. It recovered when it started".to_owned());
+        return Err(CommandError::AlreadyRecovered);
     }
 
     // A dry run without a store restores the backup into a directory that it deletes afterwards.
-    let store = config.instance_dir().join("store");
+    let store = store_path(config);
     let is_missing = matches!(Contents::of(&store), Ok(Contents::Empty | Contents::Interrupted(_)));
     let name = format!("recovery-{}", random_token(HostEntropy.bits()));
     let scratch =
@@ -103,7 +104,7 @@ fn recover(config: &Config, args: &RecoverArgs) -> Result<RecoverySummary, Strin
         allow_gap: args.allow_gap.then(|| Caller { actor, ..Caller::system() }),
         ..RecoveryRequest::default()
     };
-    let recovered = try_to_completion(with_progress(config, path, request));
+    let recovered = run_offline(with_progress(config, path, request));
 
     if let Some(scratch) = scratch
         && scratch.exists()
@@ -119,7 +120,7 @@ async fn with_progress(
     config: &Config,
     store: &Path,
     request: RecoveryRequest,
-) -> Result<RecoverySummary, String> {
+) -> Result<RecoverySummary, CommandError> {
     let stopped = super::backup::stop_signal()?;
     let bar = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
     let progress = watch::Sender::default();

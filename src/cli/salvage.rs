@@ -46,7 +46,7 @@ pub(super) fn run(args: &SalvageArgs) -> ExitCode {
             (path.clone(), RocksOptions::default())
         }
         None => match args.config.load_to_write(Needs::Store, Opens::New(&args.to)) {
-            Ok(config) => (config.instance_dir().join("store"), node::rocks_options(&config)),
+            Ok(config) => (node::open::store_path(&config), node::rocks_options(&config)),
             Err(code) => return code,
         },
     };

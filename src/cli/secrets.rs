@@ -4,17 +4,19 @@ use std::process::ExitCode;
 
 use ankusa_actors::edge::source_store::{RewrapError, Rewrapped, rewrap_offline};
 use ankusa_actors::model::failure::FailureClass;
-use ankusa_actors::store::{OfflineError, check_current};
+use ankusa_actors::store::OfflineError;
 use clap::Subcommand;
 use serde::Serialize;
 use serde_json::json;
 
 use super::node_user::Opens;
-use super::{ConfigFile, print_error, print_result, run_to_completion, try_to_completion};
+use super::{ConfigFile, print_error, print_result, run_offline};
 use crate::config::{Config, Needs, SourceStoreType};
 use crate::host::HostEntropy;
-use crate::rocks::RocksEngine;
-use crate::{node, telemetry};
+use crate::node::boot::keys;
+use crate::node::open::{Purpose, open, store_path};
+use crate::offline::CommandError;
+use crate::telemetry;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SecretsCommand {
@@ -39,7 +41,7 @@ pub(super) fn run(command: &SecretsCommand) -> ExitCode {
         Err(code) => return code,
     };
     telemetry::logs::start(&config.log);
-    match rewrap(&config, *dry_run) {
+    match run_offline(rewrap(&config, *dry_run)) {
         Ok(report) => show(&report, json.then_some(&report)),
         Err(why) => {
             print_error(why);
@@ -48,31 +50,20 @@ pub(super) fn run(command: &SecretsCommand) -> ExitCode {
     }
 }
 
-fn rewrap(config: &Config, dry_run: bool) -> Result<Rewrapped, String> {
+async fn rewrap(config: &Config, dry_run: bool) -> Result<Rewrapped, CommandError> {
     if config.source_store.kind == SourceStoreType::Redis {
-        return Err("the sources are in Redis: use `ankusa ctl secrets rewrap` on a running node"
-            .to_owned());
+        return Err(CommandError::SourcesInRedis);
     }
-    let store = config.instance_dir().join("store");
-    // Opening a missing store would create it.
-    if !store.join("CURRENT").exists() {
-        return Err(format!("there is no store at {}", store.display()));
-    }
+    let store = open(config, &store_path(config), Purpose::Maintain).await?;
+    let keys = keys::load(&config.secrets).await?.keys.ok_or(RewrapError::NoKek)?;
 
-    let setup = try_to_completion(node::boot::keys::load(&config.secrets))?;
-    let keys = setup.keys.ok_or_else(|| RewrapError::NoKek.to_string())?;
-
-    let engine = RocksEngine::new(&store, node::rocks_options(config))
-        .admitting(node::boot::upgrade::admit(check_current));
-    let done = run_to_completion(rewrap_offline(&engine, &keys, &HostEntropy, dry_run));
-    match done.map_err(|error| error.to_string())? {
-        Err(RewrapError::Offline(OfflineError::Open(open))) if open.class == FailureClass::Busy => {
-            Err(format!(
-                "a node has the store at {} open: stop it first, or use `ankusa ctl secrets rewrap`",
-                store.display()
-            ))
+    match rewrap_offline(&store, &keys, &HostEntropy, dry_run).await {
+        Err(RewrapError::Offline(OfflineError::Open(error)))
+            if error.class == FailureClass::Busy =>
+        {
+            Err(CommandError::of_engine(error, Some("ankusa ctl secrets rewrap")))
         }
-        done => done.map_err(|error| error.to_string()),
+        done => Ok(done?),
     }
 }
 

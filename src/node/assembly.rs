@@ -5,15 +5,15 @@ use std::sync::Arc;
 use ankusa_actors::edge::source_store::SecretsSetup;
 use ankusa_actors::node::{NodeOptions, Ports};
 use ankusa_actors::ports::{Clock, Events};
+use ankusa_actors::purpose::Access;
 use ankusa_actors::sources::SourceSetup;
 
-use super::boot::upgrade::Upgrading;
 use super::boot::{TreeInputs, keys};
-use super::parts;
+use super::open::{Opened, Purpose};
 use super::stores::{self, OpenedStores};
+use super::{SetupError, parts};
 use crate::config::Config;
 use crate::host::{self, HostClock, HostCpu, HostEntropy, WatchedClock};
-use crate::rocks::RocksEngine;
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
 
@@ -35,53 +35,64 @@ impl NodeAssembly {
         fitted: Config,
         secrets: SecretsSetup,
         metrics: Metrics,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SetupError> {
         let metrics = Arc::new(metrics);
         let clock: Arc<dyn Clock> = Arc::new(HostClock);
-        let rules = SourceRules::with_events(given, &clock, Arc::clone(&metrics) as _);
-        let rules = Arc::new(rules.map_err(|error| error.to_string())?);
+        let rules = Arc::new(SourceRules::with_events(given, &clock, Arc::clone(&metrics) as _)?);
 
         let sources = parts::sources(&fitted, &rules)?;
         Ok(Self { config: fitted, metrics, rules, sources, secrets })
     }
 
     /// Like [`Self::new`], for a command that runs no listener of its own.
-    pub(crate) async fn offline(given: &Config, fitted: Config) -> Result<Self, String> {
+    pub(crate) async fn offline(given: &Config, fitted: Config) -> Result<Self, SetupError> {
         let secrets = keys::load(&fitted.secrets).await?;
         let metrics = Metrics::new(&fitted);
         Self::new(given, fitted, secrets, metrics)
     }
 
-    pub(crate) fn open_object_stores(&self) -> Result<OpenedStores, String> {
+    pub(crate) fn open_object_stores(&self) -> Result<OpenedStores, SetupError> {
         stores::open(&self.config, &host::world(Arc::clone(&self.metrics) as _))
     }
 
     /// Returns the options of the tree, without the intake log, which the caller opens if it needs one.
-    pub(crate) fn options(&self, objects: &OpenedStores) -> Result<NodeOptions, String> {
-        parts::options(&self.config, objects, self.secrets.clone(), &self.rules)
+    pub(crate) fn options(
+        &self,
+        objects: &OpenedStores,
+        purpose: Purpose,
+    ) -> Result<NodeOptions, SetupError> {
+        let options = parts::options(&self.config, objects, self.secrets.clone(), &self.rules)?;
+        Ok(options.for_purpose(purpose))
     }
 
+    /// Returns the inputs of the tree for the purpose of `store`, without the intake log.
     pub(crate) fn tree_inputs(
         &self,
-        engine: RocksEngine,
+        store: Opened,
+        objects: &OpenedStores,
         cpu: HostCpu,
-        options: NodeOptions,
-    ) -> TreeInputs {
-        TreeInputs {
-            ports: self.ports(engine, cpu),
+    ) -> Result<TreeInputs, SetupError> {
+        let options = self.options(objects, store.purpose())?;
+        Ok(TreeInputs {
+            ports: self.ports(store, cpu),
             settings: parts::settings(&self.config),
             options,
-        }
+        })
     }
 
-    /// Returns the ports of a node on this host. Their engine upgrades the store at its first open.
-    pub(crate) fn ports(&self, engine: RocksEngine, cpu: HostCpu) -> Ports {
+    /// Returns the ports of a node on this host.
+    pub(crate) fn ports(&self, store: Opened, cpu: HostCpu) -> Ports {
         let events: Arc<dyn Events> = Arc::clone(&self.metrics) as _;
-        let directory = self.config.instance_dir();
+        let clock_notes = if store.purpose().rules().clock_notes == Access::Write {
+            self.config.instance_dir()
+        } else {
+            // The clock keeps no notes in a directory that does not exist.
+            store.path().join(&self.config.node.instance)
+        };
         Ports {
             cpu: Arc::new(cpu),
-            engine: Arc::new(Upgrading::new(engine.with_events(Arc::clone(&events)), &self.config)),
-            clock: WatchedClock::start(Arc::new(HostClock), Arc::clone(&events), &directory),
+            engine: Arc::new(store.with_events(Arc::clone(&events))),
+            clock: WatchedClock::start(Arc::new(HostClock), Arc::clone(&events), &clock_notes),
             entropy: Arc::new(HostEntropy),
             events,
         }

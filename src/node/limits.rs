@@ -31,8 +31,19 @@ const CLAIMS_SHARE: usize = 4;
 /// The pull port gets this fraction before that, if it shares the node with either.
 const PULL_SHARE: usize = 4;
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the open file limit is {have}, but queue.rocksdb.max_open_files = {files} needs {need}: raise the limit \
+     (ulimit -n, LimitNOFILE=) or lower the setting"
+)]
+pub(super) struct FileLimitTooLow {
+    have: usize,
+    files: usize,
+    need: usize,
+}
+
 /// Raises the file descriptor limit to the hard limit, and fails if that is less than the store needs.
-pub(super) fn raise(config: &Config) -> Result<(), String> {
+pub(super) fn raise(config: &Config) -> Result<(), FileLimitTooLow> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: maximum, maximum };
     // Raising up to the hard limit needs no privilege. If it fails anyway, the check below decides.
@@ -42,10 +53,7 @@ pub(super) fn raise(config: &Config) -> Result<(), String> {
     let files = config.queue.rocksdb.max_open_files as usize;
     let need = files.saturating_add(SPARE_DESCRIPTORS);
     if have < need {
-        return Err(format!(
-            "the open file limit is {have}, but queue.rocksdb.max_open_files = {files} needs {need}: raise the limit \
-             (ulimit -n, LimitNOFILE=) or lower the setting"
-        ));
+        return Err(FileLimitTooLow { have, files, need });
     }
     info!(before = current, now = have, "open file limit");
     Ok(())

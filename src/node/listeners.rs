@@ -15,8 +15,9 @@ use ankusa_actors::tree::Front;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use super::SetupError;
+use super::boot::VERSION;
 use super::boot::probing::Prober;
-use super::boot::{BootError, VERSION};
 use super::limits::ConnectionLimits;
 use super::notified_file::NotifiedFile;
 use super::reloader::Reloader;
@@ -118,7 +119,7 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    pub(crate) fn open(config: &Config, metrics: &Metrics) -> Result<Self, BootError> {
+    pub(crate) fn open(config: &Config, metrics: &Metrics) -> Result<Self, SetupError> {
         let listeners = &metrics.listeners;
         let ingest =
             Tls::open(&config.http.tls, config.http.http2.enabled, Arc::clone(&listeners.ingest));
@@ -131,26 +132,26 @@ impl Certificates {
                 &config.claim_check.tls,
                 metrics.claim_listener.as_ref(),
             )?,
-            ingest: ingest.map_err(|error| format!("http.{error}"))?,
+            ingest: ingest.map_err(|source| SetupError::Tls { section: "http", source })?,
             admin: admin?,
             pull: pull_tls(config, metrics)?,
         })
     }
 }
 
-pub(crate) fn pull_tls(config: &Config, metrics: &Metrics) -> Result<Option<Arc<Tls>>, String> {
+pub(crate) fn pull_tls(config: &Config, metrics: &Metrics) -> Result<Option<Arc<Tls>>, SetupError> {
     let Some(pull) = &config.pull else { return Ok(None) };
     http1_tls("pull", &pull.tls, metrics.pull_port.listener.as_ref())
 }
 
 /// Loads the `tls` block of `section`, for a listener without HTTP/2. `series` is `None` if the node lacks that listener.
 fn http1_tls(
-    section: &str,
+    section: &'static str,
     tls: &TlsConfig,
     series: Option<&Arc<ListenerSeries>>,
-) -> Result<Option<Arc<Tls>>, String> {
+) -> Result<Option<Arc<Tls>>, SetupError> {
     let Some(series) = series else { return Ok(None) };
-    Tls::open(tls, false, Arc::clone(series)).map_err(|error| format!("{section}.{error}"))
+    Tls::open(tls, false, Arc::clone(series)).map_err(|source| SetupError::Tls { section, source })
 }
 
 /// The limits of a listener without HTTP/2.

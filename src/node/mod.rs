@@ -1,17 +1,19 @@
 //! Builds the node from its configuration and runs it until a stop is requested.
 //!
-//! `boot` has the steps that start a node. The other modules are the parts of a running one: its share of the host, its
-//! sockets and object stores, its listeners, and its reloads.
+//! `boot` has the steps that start a node, and `open` opens its store. The other modules are the parts of a running one: its
+//! share of the host, its sockets and object stores, its listeners, and its reloads.
 
 pub(crate) mod allocators;
 pub(crate) mod assembly;
 pub(crate) mod boot;
 mod config_diff;
+mod error;
 mod hangups;
 pub(crate) mod limits;
 pub(crate) mod listeners;
 pub(crate) mod memory;
 mod notified_file;
+pub(crate) mod open;
 mod overview;
 pub(crate) mod parts;
 mod reloader;
@@ -43,11 +45,11 @@ use crate::front::starting::BootPhase;
 use crate::host::signals::{self, StopSignals};
 use crate::telemetry::logs;
 use boot::probing::UnsafeReason;
-use boot::refusal::ReplacementUnconfirmed;
-use boot::{BootChannels, BootError, BootOutcome, Launch, StartedNode};
+use boot::{BootChannels, BootOutcome, Launch, StartedNode};
 use runtimes::Runtimes;
 use stop_report::StopReport;
 
+pub(crate) use error::{BootError, SetupError};
 pub(crate) use hangups::Hangups;
 pub(crate) use overview::{NodeOverview, ShowOverview, describe_store};
 pub(crate) use parts::rocks_options;
@@ -135,7 +137,7 @@ async fn run(launch: Launch<'_>, signals: io::Result<NodeSignals>) -> ExitCode {
         }
         Err(error) => {
             error!("cannot start: {error}");
-            let needs_person = error.is::<ReplacementUnconfirmed>();
+            let needs_person = matches!(error, BootError::Unconfirmed(_));
             return if needs_person { ExitCode::from(EXIT_CONFIG) } else { ExitCode::FAILURE };
         }
     };

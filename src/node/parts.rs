@@ -12,7 +12,7 @@ use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{Mode, NodeOptions, NodeSettings, Roles};
 use ankusa_actors::sources::{BuildSource, Source, SourceSetup, Sources, StoreSetup};
 
-use super::{sink_history, stores};
+use super::{SetupError, sink_history, stores};
 use crate::config::{CompactionStyle, Config, LifecycleConfig, Role, SourceStoreType, WalType};
 use crate::rocks::{Compaction, RocksOptions, WriteBuffers};
 use crate::sources::SourceRules;
@@ -49,7 +49,7 @@ pub(super) fn options(
     objects: &stores::OpenedStores,
     secrets: SecretsSetup,
     rules: &Arc<SourceRules>,
-) -> Result<NodeOptions, String> {
+) -> Result<NodeOptions, SetupError> {
     let mode = match config.direct() {
         Some(direct) => Mode::Direct(direct),
         None if config.wal.kind == WalType::Dual => Mode::Dual,
@@ -84,8 +84,7 @@ pub(super) fn options(
         max_elapsed_is_default: config.retries().max_elapsed_is_default,
         max_connections: Some(config.http.max_connections),
         longest_attempt_ms: Some(config.longest_attempt_ms()),
-        shared_sources: crate::preflight::source_store::open(config)
-            .map_err(|error| error.to_string())?,
+        shared_sources: crate::preflight::source_store::open(config)?,
         secrets,
         ..NodeOptions::default()
     })
@@ -112,10 +111,12 @@ pub(super) fn lifetimes(config: &Config) -> Lifetimes {
 pub(super) fn lifecycle_sinks(
     config: &LifecycleConfig,
     rules: &SourceRules,
-) -> Result<Vec<LifecycleSink>, String> {
+) -> Result<Vec<LifecycleSink>, SetupError> {
     let files = rules.credential_files().below(LifecycleConfig::KEY);
     let source = rules.build_with(LifecycleConfig::KEY, &config.as_source(), &files);
-    let sinks = source.map_err(|error| format!("{}.{error}", LifecycleConfig::KEY))?.sinks;
+    let sinks = source
+        .map_err(|problem| SetupError::Source { key: LifecycleConfig::KEY.to_owned(), problem })?
+        .sinks;
 
     // A disabled sink still counts for the indexes of the later ones.
     let mut enabled = Vec::new();
@@ -145,30 +146,37 @@ pub(crate) fn rocks_options(config: &Config) -> RocksOptions {
     }
 }
 
+fn build(rules: &SourceRules, id: &str, spec: &SourceSpec) -> Result<Source, SetupError> {
+    let invalid = |problem| SetupError::Source { key: format!("sources.{id}"), problem };
+    rules.build(id, spec).map_err(invalid)
+}
+
 /// Builds a source without the roles of `handovers`, which then make it misconfigured.
 fn build_withholding(
     rules: &SourceRules,
     id: &str,
     mut spec: SourceSpec,
     handovers: &[Handover],
-) -> Result<Source, String> {
+) -> Result<Source, SetupError> {
     handovers.iter().for_each(|handover| handover.withhold(&mut spec));
-    let mut source = rules.build(id, &spec)?;
+    let mut source = build(rules, id, &spec)?;
     source.answers.secrets.assume_handler();
     source.answers.selector.set_conflict(handovers.first().map(ToString::to_string));
     Ok(source)
 }
 
 /// Builds the sources from the configuration, and the settings of the store for sources created through the API.
-pub(super) fn sources(config: &Config, rules: &Arc<SourceRules>) -> Result<SourceSetup, String> {
+pub(super) fn sources(
+    config: &Config,
+    rules: &Arc<SourceRules>,
+) -> Result<SourceSetup, SetupError> {
     let previous = sink_history::previous_lineages(config);
     let handovers = sink_history::handovers(config);
-    let source = |(id, spec): (&String, &SourceSpec)| -> Result<_, String> {
+    let source = |(id, spec): (&String, &SourceSpec)| -> Result<_, SetupError> {
         let source = match handovers.get(id) {
-            Some(handovers) => build_withholding(rules, id, spec.clone(), handovers),
-            None => rules.build(id, spec),
+            Some(handovers) => build_withholding(rules, id, spec.clone(), handovers)?,
+            None => build(rules, id, spec)?,
         };
-        let source = source.map_err(|error| format!("sources.{id}.{error}"))?;
         Ok(match previous.get(id) {
             Some(earlier) => source.following(earlier),
             None => source,

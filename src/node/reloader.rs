@@ -248,8 +248,8 @@ impl Reloader {
         if old.egress != config.egress {
             warnings.extend(self.denied_runtime_sources(&rules, force)?);
             if let Some(section) = &old.lifecycle {
-                lifecycle =
-                    Some(parts::lifecycle_sinks(section, &rules).map_err(ReloadError::Invalid)?);
+                let sinks = parts::lifecycle_sinks(section, &rules);
+                lifecycle = Some(sinks.map_err(|error| ReloadError::Invalid(error.to_string()))?);
             }
         }
 

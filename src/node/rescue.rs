@@ -7,6 +7,7 @@ pub(crate) mod protocol;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
+use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use ankusa_actors::fleet::{FleetSetup, Job, Rescuer};
 use ankusa_actors::model::fleet::Outcome;
-use ankusa_actors::rescue::Orders;
+use ankusa_actors::rescue::{Orders, RescueError};
 use futures_util::future::{BoxFuture, FutureExt, join, maybe_done, pending};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -24,7 +25,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
-use self::copy::{CopyDirectory, VolumeSpace, copies, directory_of, until_full};
+use self::copy::{CopyDirectory, CopyError, VolumeSpace, copies, directory_of, until_full};
 use self::protocol::{RescueRequest, RescueTask};
 use super::memory;
 use crate::config::{Config, Role};
@@ -58,8 +59,30 @@ const WATCH_EVERY: Duration = Duration::from_millis(50);
 /// The node and the child together must leave this fraction of the memory limit free.
 const FREE_MEMORY_SHARE: u64 = 8;
 
-pub(crate) fn text(error: impl ToString) -> String {
-    error.to_string()
+/// The reason that a child has returned no outcome.
+#[derive(Debug, thiserror::Error)]
+enum ChildError {
+    #[error("a program that embeds the node cannot rescue; run `ankusa drain --node`")]
+    Embedded,
+    #[error("cannot start the drain: {0}")]
+    Spawn(#[source] io::Error),
+    #[error("the drain has no pipes")]
+    NoPipes,
+    #[error(transparent)]
+    Output(#[from] io::Error),
+    #[error(transparent)]
+    Orders(#[from] RescueError),
+    #[error(transparent)]
+    DiskFull(CopyError),
+    #[error("the node and the drain need more than the {limit_mib} MiB of memory; raise the limit")]
+    OutOfMemory { limit_mib: u64 },
+    #[error("the drain has not progressed for {} s", .0.as_secs())]
+    Hung(Duration),
+    #[error("the drain ended without a result: {status}")]
+    Exited { status: String },
+    /// The child's own error, as it has written it.
+    #[error("{0}")]
+    Reported(String),
 }
 
 /// Returns `None` without `intake.peers`, and then removes the copies of an earlier run.
@@ -96,7 +119,7 @@ impl Rescuer for Children {
                 let reloaded = async { active.wait_for(|new| *new != config).await.is_ok() };
                 tokio::select! {
                     biased;
-                    ended = run_child(&config, &job) => return ended,
+                    ended = run_child(&config, &job) => return ended.map_err(|error| error.to_string()),
                     true = reloaded => {}
                 }
             }
@@ -126,10 +149,8 @@ async fn remove(copy: PathBuf) {
     }
 }
 
-fn spawn(node: &str) -> Result<Child, String> {
-    IS_ANKUSA
-        .get()
-        .ok_or("a program that embeds the node cannot rescue; run `ankusa drain --node`")?;
+fn spawn(node: &str) -> Result<Child, ChildError> {
+    IS_ANKUSA.get().ok_or(ChildError::Embedded)?;
 
     let mut command = Command::new(OWN_BINARY);
     command.arg0("ankusa").args(["drain", &format!("--node={node}"), "--as-child"]);
@@ -137,11 +158,11 @@ fn spawn(node: &str) -> Result<Child, String> {
         command.env_remove(name);
     }
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.kill_on_drop(true).spawn().map_err(|error| format!("cannot start the drain: {error}"))
+    command.kill_on_drop(true).spawn().map_err(ChildError::Spawn)
 }
 
 /// Runs one job in a child process, until it has a result or must be killed.
-async fn run_child(config: &Config, job: &Job) -> Result<Outcome, String> {
+async fn run_child(config: &Config, job: &Job) -> Result<Outcome, ChildError> {
     let Job { node, prefix, after, patience, is_archive_only, store } = job.clone();
     let directory = directory_of(&copies(config), &node);
     let space = VolumeSpace::of(&config.instance_dir());
@@ -170,7 +191,7 @@ async fn run_child(config: &Config, job: &Job) -> Result<Outcome, String> {
     let (Some(mut input), Some(output), Some(log)) =
         (child.stdin.take(), child.stdout.take(), child.stderr.take())
     else {
-        return Err("the drain has no pipes".to_owned());
+        return Err(ChildError::NoPipes);
     };
 
     // The ends of the input and the log decide nothing, because a child that has died ends its output too.
@@ -178,15 +199,11 @@ async fn run_child(config: &Config, job: &Job) -> Result<Outcome, String> {
     let pipes = join(send(&mut input, &request, commands_to_send), &mut log).then(|_| pending());
 
     // Wait for the result, unless the child endangers the node first.
-    let mut is_disk_full = false;
     let ended = tokio::select! {
         biased;
-        error = until_full(&directory, floor) => {
-            is_disk_full = true;
-            Err(error)
-        }
+        error = until_full(&directory, floor) => Err(ChildError::DiskFull(error)),
         error = until_out_of_memory(child.id()) => Err(error),
-        error = Orders::follow(&store, &commands) => Err(error),
+        error = Orders::follow(&store, &commands) => Err(error.into()),
         result = receive(output, progress_limit(config, patience)) => result,
         never = pipes => never,
     };
@@ -194,7 +211,7 @@ async fn run_child(config: &Config, job: &Job) -> Result<Outcome, String> {
     // The copy can be removed only after the child has exited, because the child has its lock.
     let _ = child.start_kill();
     let exit = timeout(EXITS_WITHIN, join(child.wait(), log)).await;
-    if is_disk_full {
+    if matches!(ended, Err(ChildError::DiskFull(_))) {
         remove(directory).await;
     }
 
@@ -206,7 +223,7 @@ async fn run_child(config: &Config, job: &Job) -> Result<Outcome, String> {
         Ok((Err(error), ())) => error.to_string(),
         Err(elapsed) => elapsed.to_string(),
     };
-    Err(format!("the drain ended without a result: {status}"))
+    Err(ChildError::Exited { status })
 }
 
 /// Returns the longest time without progress. The child applies the patience to deliveries; this ends any other phase that hangs.
@@ -234,12 +251,12 @@ async fn send(
 }
 
 /// Waits for the result. Any other line shows progress, and restarts `limit`. Returns `None` if the output ends without a result.
-async fn receive(output: ChildStdout, limit: Duration) -> Result<Option<Outcome>, String> {
+async fn receive(output: ChildStdout, limit: Duration) -> Result<Option<Outcome>, ChildError> {
     let mut lines = BufReader::new(output).lines();
-    let hangs = |_| format!("the drain has not progressed for {} s", limit.as_secs());
-    while let Some(line) = timeout(limit, lines.next_line()).await.map_err(hangs)?.map_err(text)? {
+    let hangs = |_| ChildError::Hung(limit);
+    while let Some(line) = timeout(limit, lines.next_line()).await.map_err(hangs)?? {
         if let Ok(result) = serde_json::from_str::<Result<Outcome, String>>(&line) {
-            return result.map(Some);
+            return result.map(Some).map_err(ChildError::Reported);
         }
     }
     Ok(None)
@@ -247,16 +264,13 @@ async fn receive(output: ChildStdout, limit: Duration) -> Result<Option<Outcome>
 
 /// Returns an error once the node and the child are near the memory limit. This cannot be left to the kernel:
 /// Kubernetes has the kernel kill every process of a container together, whatever their scores.
-async fn until_out_of_memory(child: Option<u32>) -> String {
+async fn until_out_of_memory(child: Option<u32>) -> ChildError {
     let limit_bytes = memory::limit_bytes().unwrap_or(u64::MAX);
     let used = || child.into_iter().chain([std::process::id()]).map(memory::used_by).sum::<u64>();
     while used() < limit_bytes - limit_bytes / FREE_MEMORY_SHARE {
         sleep(WATCH_EVERY).await;
     }
-    format!(
-        "the node and the drain need more than the {} MiB of memory; raise the limit",
-        limit_bytes >> 20
-    )
+    ChildError::OutOfMemory { limit_mib: limit_bytes >> 20 }
 }
 
 #[derive(Default, Deserialize)]

@@ -10,6 +10,7 @@ use ankusa_actors::claim_check::{ClaimStore, ClaimStores};
 use ankusa_actors::model::intake::LogObject;
 use ankusa_actors::ports::{Blob, BlobScope, BlobStores};
 
+use super::SetupError;
 use crate::blob::local_fs::{LocalFs, LocalFsSpec};
 use crate::blob::observed::Observed;
 use crate::blob::probe::{Check, Verdict};
@@ -66,7 +67,7 @@ pub(crate) fn if_unconditional<'a>(verdict: &Verdict, advice: &'a str) -> &'a st
 ///
 /// # Errors
 /// The dotted configuration key that is invalid, and the reason.
-pub(crate) fn open(config: &Config, world: &World) -> Result<OpenedStores, String> {
+pub(crate) fn open(config: &Config, world: &World) -> Result<OpenedStores, SetupError> {
     let configured = config.object_stores();
     let mut opener = StoreOpener::new(config, &configured);
     let mut opened = Vec::new();
@@ -77,9 +78,7 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<OpenedStores, Strin
 
     // Group the stores by purpose.
     let in_scope = |scope: BlobScope| opened.iter().filter(move |store| store.named.scope == scope);
-    let first = |scope: BlobScope| {
-        in_scope(scope).next().ok_or_else(|| format!("there is no store of {}", scope.as_str()))
-    };
+    let first = |scope: BlobScope| in_scope(scope).next().ok_or(SetupError::NoObjectStore(scope));
     let segments = first(BlobScope::Segments)?;
     let primary = first(BlobScope::Backup)?;
     let secondary = opened.iter().find(|store| store.named.name == SECONDARY);
@@ -158,7 +157,11 @@ impl<'a> StoreOpener<'a> {
 
     /// Opens a store for the intake log. It has connections of its own, so that no upload delays an ack, and no circuit breaker,
     /// because the gate is one and closes sooner. Every create is one request, whose condition the boot tests.
-    fn for_log(&mut self, named: &NamedStore<'_>, world: &World) -> Result<Arc<dyn Blob>, String> {
+    fn for_log(
+        &mut self,
+        named: &NamedStore<'_>,
+        world: &World,
+    ) -> Result<Arc<dyn Blob>, SetupError> {
         let mut store = named.store.clone();
         if let Some(transport) = store.block.transport_mut() {
             transport.pool_size = transport.pool_size.max(LOG_CONNECTIONS);
@@ -176,7 +179,7 @@ impl<'a> StoreOpener<'a> {
         &mut self,
         named: &NamedStore<'_>,
         world: &World,
-    ) -> Result<Option<Arc<dyn Blob>>, String> {
+    ) -> Result<Option<Arc<dyn Blob>>, SetupError> {
         let mut store = named.store.clone();
         let Some(transport) = store.block.transport_mut() else { return Ok(None) };
         transport.pool_size = transport.pool_size.saturating_mul(READ_AHEAD_POOLS);
@@ -189,7 +192,7 @@ impl<'a> StoreOpener<'a> {
         &mut self,
         named: &NamedStore<'_>,
         world: &World,
-    ) -> Result<Arc<dyn Blob>, String> {
+    ) -> Result<Arc<dyn Blob>, SetupError> {
         let mut store = named.store.clone();
         if let Some(transport) = store.block.transport_mut() {
             transport.breaker_failures = 0;
@@ -199,11 +202,12 @@ impl<'a> StoreOpener<'a> {
     }
 
     /// Opens one store. Stores in the same directory share one instance, and thus its synchronization of writes.
-    fn open(&mut self, named: &NamedStore<'_>, world: &World) -> Result<Arc<dyn Blob>, String> {
+    fn open(&mut self, named: &NamedStore<'_>, world: &World) -> Result<Arc<dyn Blob>, SetupError> {
         let default_root = self.config.local_root();
         let new_adapter = || {
             let opened = named.store.open(&default_root, named.scope, world);
-            opened.map_err(|error| format!("{}.{}.{error}", named.key, named.store.block.as_str()))
+            let key = format!("{}.{}", named.key, named.store.block.as_str());
+            opened.map_err(|source| SetupError::ObjectStore { key, source })
         };
 
         let store = match named.store.local_root(&default_root) {

@@ -2,36 +2,40 @@
 //!
 //! The backlog of the node's own store includes the hooks that a start would take from the archive and the intake log.
 
+use std::fmt::Display;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::backup::{BackupError, Target};
-use ankusa_actors::drain::{Drain, DrainScope, Leftovers, UnreadLog, stopped_by_corruption};
+use ankusa_actors::drain::{
+    Drain, DrainError, DrainScope, Leftovers, UnreadLog, stopped_by_corruption,
+};
 use ankusa_actors::health::RestoreHealth;
 use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest};
 use ankusa_actors::model::failure::FailureClass;
-use ankusa_actors::node::{Handles, Mode, Node, NodeOptions, recover};
+use ankusa_actors::node::{Handles, Node, recover};
 use ankusa_actors::ports::{Blob, Cpu};
 use ankusa_actors::tree::{Front, MakeFront};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use super::CommandError;
 use crate::config::{Config, Role, WalType};
 use crate::front::http::listener::Terms;
 use crate::front::pull::{PullActors, PullServer};
 use crate::front::starting::BootPhase;
 use crate::host::HostClock;
 use crate::node::assembly::NodeAssembly;
+use crate::node::boot::TreeInputs;
 use crate::node::boot::old_store::AgeCheck;
 use crate::node::boot::recovery::open_log;
 use crate::node::boot::restore::{self, RestoreOutcome, stopped};
-use crate::node::boot::{self, TreeInputs};
 use crate::node::limits::{ConnectionLimits, open_file_limit};
 use crate::node::listeners::{http1_limits, pull_tls};
-use crate::node::rescue::text;
-use crate::node::{memory, sockets};
+use crate::node::open::{OpenError, Purpose, open, store_path};
+use crate::node::{SetupError, memory, sockets};
 
 pub(crate) struct DrainResult {
     pub(crate) leftovers: Leftovers,
@@ -47,23 +51,25 @@ pub(crate) async fn run(
     store: &Path,
     mut scope: DrainScope,
     stop: &watch::Receiver<bool>,
-) -> Result<DrainResult, String> {
+) -> Result<DrainResult, CommandError> {
     let given = only_delivering(config);
-    let assembly = NodeAssembly::offline(&given, memory::fitted(&given)).await?;
+    let fitted = memory::fitted(&given);
+    let opened = match open(&fitted, store, Purpose::Drain).await {
+        Err(OpenError::Missing(path)) => return Err(CommandError::NothingToDrain(path)),
+        opened => opened?,
+    };
+    let assembly = NodeAssembly::offline(&given, fitted).await?;
     let config = &assembly.config;
 
     // Only the replay below uses the intake log.
     let objects = assembly.open_object_stores()?;
-    let options =
-        NodeOptions { mode: Mode::Disk, is_draining: true, ..assembly.options(&objects)? };
-    let inputs =
-        assembly.tree_inputs(boot::engine(config, store, false).await?, super::cpu(), options);
+    let inputs = assembly.tree_inputs(opened, &objects, super::cpu())?;
     if let Some(backup) = &inputs.options.backup {
         check_reachable(&backup.targets(&inputs.ports.cpu)).await?;
     }
 
     // The log after a diverged backup belongs to the current store.
-    let is_own = store == config.instance_dir().join("store");
+    let is_own = store == store_path(config);
     let mut has_replay_broken_off = false;
     if is_own {
         has_replay_broken_off =
@@ -83,17 +89,15 @@ pub(crate) async fn run(
 
     // Dispatch starts attempts immediately, and a stop would have to wait for them.
     if *stop.borrow() {
-        return Err(
-            "interrupted before the first delivery; run the command again to continue".to_owned()
-        );
+        return Err(CommandError::DrainInterrupted("before the first delivery"));
     }
 
     let socket = if scope.serves_pull { bind_pull_port(config) } else { None };
     scope.serves_pull = socket.is_some();
     let front = front(&assembly, socket)?;
     let TreeInputs { ports, settings, options } = inputs;
-    let node = Node::start_with(ports, settings.clone(), options, assembly.sources.clone(), front);
-    let node = node.await.map_err(text)?;
+    let node = Node::start_with(ports, settings, options, assembly.sources.clone(), front);
+    let node = node.await.map_err(DrainError::Start)?;
     let admin = node.handles().admin.clone();
     let mut result = deliver(node, &admin, store, &scope, stop).await?;
 
@@ -113,13 +117,13 @@ async fn deliver(
     store: &Path,
     scope: &DrainScope,
     stop: &watch::Receiver<bool>,
-) -> Result<DrainResult, String> {
+) -> Result<DrainResult, CommandError> {
     let mut drain = Drain::new(admin, scope, None);
     let mut is_corrupt = false;
     let is_interrupted = tokio::select! {
         biased;
         () = stopped(stop.clone()) => Ok(true),
-        () = node.gave_up() => Err("the supervision tree failed".to_owned()),
+        () = node.gave_up() => Err(DrainError::TreeFailed),
         error = stopped_by_corruption(admin, &mut is_corrupt) => Err(error),
         delivered = Box::pin(drain.run()) => delivered.map(|()| false),
     };
@@ -138,22 +142,19 @@ async fn deliver(
     is_corrupt |= admin.store.take_corruption().is_some()
         || last_failure.is_some_and(|failure| failure.class == FailureClass::Corruption);
 
-    let explained =
-        |error: String| if is_corrupt { with_salvage_step(&error, store) } else { error };
+    let explained = |error: DrainError| {
+        if is_corrupt {
+            CommandError::CorruptInDrain { store: store.to_owned(), source: Box::new(error) }
+        } else {
+            error.into()
+        }
+    };
     Ok(DrainResult {
         is_interrupted: is_interrupted.map_err(explained)?,
         leftovers: leftovers.map_err(explained)?,
         is_corrupt,
         skipped,
     })
-}
-
-fn with_salvage_step(error: &str, store: &Path) -> String {
-    let store = store.display();
-    format!(
-        "the store is corrupt ({error}). Run `ankusa salvage {store} --to DIR`, move {store} elsewhere, move DIR to \
-         its place, and repeat this command"
-    )
 }
 
 /// A port in use is not an error, because the store may have no deliveries for it.
@@ -186,20 +187,19 @@ async fn restore_and_replay(
     assembly: &NodeAssembly,
     bucket: Option<Arc<dyn Blob>>,
     stop: &watch::Receiver<bool>,
-) -> Result<bool, String> {
+) -> Result<bool, CommandError> {
     let NodeAssembly { config, sources, .. } = assembly;
-    let unread =
-        |error: String| warn!(%error, "cannot replay the intake log; delivering the stored hooks");
-    if let Ok(Some(log)) = open_log(config, bucket, true).map_err(unread) {
-        inputs.options.mode = Mode::Dual;
-        inputs.options.intake = Some(log);
+    let unread = |error: &dyn Display| warn!(%error, "cannot replay the intake log; delivering the stored hooks");
+    match open_log(config, bucket, Purpose::Drain) {
+        Ok(log) => inputs.options.intake = log,
+        Err(error) => unread(&error),
     }
 
     let phase = watch::Sender::new(BootPhase::Preparing);
     if restore::at_boot(store, inputs.clone(), sources, &phase, stop).await?
         == RestoreOutcome::Interrupted
     {
-        return Err("interrupted during the restore; run the command again to continue".to_owned());
+        return Err(CommandError::DrainInterrupted("during the restore"));
     }
 
     if inputs.options.intake.is_some() {
@@ -210,7 +210,7 @@ async fn restore_and_replay(
             Ok(summary) => info!("replayed the intake log: {summary}"),
             Err(_) if *stop.borrow() => return Ok(true),
             Err(error) => {
-                unread(error.to_string());
+                unread(&error);
                 // The log of a replaced volume is often gone, or trimmed by its successor.
                 return Ok(!matches!(
                     error,
@@ -240,7 +240,7 @@ fn log_restore(admin: &Admin) {
 pub(super) fn front(
     assembly: &NodeAssembly,
     socket: Option<Arc<TcpListener>>,
-) -> Result<MakeFront, String> {
+) -> Result<MakeFront, SetupError> {
     let NodeAssembly { config, metrics, .. } = assembly;
     let cpu: Arc<dyn Cpu> = Arc::new(super::cpu());
     let tls = pull_tls(config, metrics)?;
@@ -266,7 +266,7 @@ pub(super) fn front(
 }
 
 /// The targets record the erases that this store has missed. Unlike a node, a drain can wait for them.
-async fn check_reachable(targets: &[Target]) -> Result<(), String> {
+async fn check_reachable(targets: &[Target]) -> Result<(), CommandError> {
     let mut first = None;
     for target in targets {
         match target.latest().await {
@@ -274,12 +274,7 @@ async fn check_reachable(targets: &[Target]) -> Result<(), String> {
             Ok(_) | Err(_) => return Ok(()),
         }
     }
-    first.map_or(Ok(()), |error| {
-        Err(format!(
-            "{error}. Without a backup store, this store cannot learn of later erases. To drain it anyway, set \
-             ANKUSA_BACKUP_ENABLED=false and ANKUSA_WAL_TYPE=disk"
-        ))
-    })
+    first.map(CommandError::ErasesUnknown).map_or(Ok(()), Err)
 }
 
 /// Logs the number of expired messages, because the result of the drain does not distinguish them from delivered ones.

@@ -1,4 +1,5 @@
-//! The commands that open a store without running a node. They reuse steps of the [boot](crate::node::boot).
+//! The commands that open a store without running a node. Each [opens](crate::node::open) it for its purpose, and reuses steps of
+//! the [boot](crate::node::boot).
 //!
 //! | Module | Command |
 //! | --- | --- |
@@ -9,6 +10,7 @@
 //! | [`stored_settings`] | `ankusa migrate` checks the stored sources and rate limits |
 
 pub(crate) mod drain;
+mod error;
 pub(crate) mod recovery;
 pub(crate) mod rehearsal;
 pub(crate) mod rescue;
@@ -16,6 +18,7 @@ pub(crate) mod stored_settings;
 
 use tokio::runtime::Handle;
 
+pub(crate) use self::error::CommandError;
 use crate::host::HostCpu;
 
 /// An offline command has only one runtime.

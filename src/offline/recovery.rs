@@ -8,12 +8,13 @@ use ankusa_actors::intake::recovery::{
 use ankusa_actors::node::recover;
 use tokio::sync::watch;
 
+use super::CommandError;
 use crate::config::Config;
 use crate::front::starting::BootPhase;
 use crate::node::assembly::NodeAssembly;
-use crate::node::boot;
 use crate::node::boot::recovery::open_log;
 use crate::node::boot::restore::{self, RestoreOutcome, stopped};
+use crate::node::open::{Purpose, open};
 use crate::rocks::{self, Contents};
 
 /// Does what a boot does before it starts the node, on the store in the directory `store`.
@@ -23,17 +24,17 @@ pub(crate) async fn run(
     mut request: RecoveryRequest,
     progress: &watch::Sender<RecoveryProgress>,
     stop: &watch::Receiver<bool>,
-) -> Result<RecoverySummary, String> {
-    // Build the parts of a node. A dry run opens the log read-only.
+) -> Result<RecoverySummary, CommandError> {
+    let purpose = if request.dry_run { Purpose::PreviewRecovery } else { Purpose::Recover };
     let assembly = NodeAssembly::offline(config, config.clone()).await?;
     let objects = assembly.open_object_stores()?;
-    let mut options = assembly.options(&objects)?;
-    options.intake = open_log(config, objects.intake, request.dry_run)?;
+    let intake = open_log(config, objects.intake.clone(), purpose)?;
 
     rocks::create_synced(store)
-        .map_err(|error| format!("cannot create {}: {error}", store.display()))?;
-    let engine = boot::engine(config, store, false).await?;
-    let inputs = assembly.tree_inputs(engine, super::cpu(), options);
+        .map_err(|source| CommandError::Create { path: store.to_owned(), source })?;
+    let opened = open(config, store, purpose).await?;
+    let mut inputs = assembly.tree_inputs(opened, &objects, super::cpu())?;
+    inputs.options.intake = intake;
     let sources = assembly.sources;
 
     // Restore a missing store. A dry run must not complete the work of `ankusa restore`, because that changes the store.
@@ -43,11 +44,9 @@ pub(crate) async fn run(
     if !request.is_restored {
         let restored = restore::at_boot(store, inputs.clone(), &sources, &phase, stop).await?;
         if restored == RestoreOutcome::Interrupted {
-            return Err(RecoveryError::Stopped.to_string());
+            return Err(RecoveryError::Stopped.into());
         }
     }
 
-    let recovered =
-        recover(inputs.into_parts(), sources, &request, progress, stopped(stop.clone())).await;
-    recovered.map_err(|error| error.to_string())
+    Ok(recover(inputs.into_parts(), sources, &request, progress, stopped(stop.clone())).await?)
 }

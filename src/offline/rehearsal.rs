@@ -1,20 +1,23 @@
 //! Boots a restored copy of the store for `ankusa backup rehearse`, without writing to an object store or the intake log.
 //!
-//! The probe of conditional writes and the presence record are left out, because they write. So is the archive, which cannot
-//! fail a boot.
+//! The probe of conditional writes and the presence record are left out, because they write.
 
 use std::path::Path;
 
 use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest, RecoverySummary};
-use ankusa_actors::node::{NodeOptions, recover, rehearse_start};
+use ankusa_actors::node::{Node, recover};
+use ankusa_actors::tree::no_front;
 use tokio::sync::watch;
 
+use super::CommandError;
 use crate::config::Config;
 use crate::front::starting::BootPhase;
+use crate::node::BootError;
 use crate::node::assembly::NodeAssembly;
 use crate::node::boot::restore::{self, RestoreOutcome, stopped};
-use crate::node::boot::{self, presence, recovery};
+use crate::node::boot::{TreeInputs, presence, recovery};
 use crate::node::listeners::Certificates;
+use crate::node::open::{Purpose, open};
 
 /// `store` is a directory into which a backup was downloaded. Returns the result of the dry-run recovery in dual mode.
 ///
@@ -24,28 +27,26 @@ pub(crate) async fn boot(
     config: &Config,
     store: &Path,
     stop: &watch::Receiver<bool>,
-) -> Result<Option<RecoverySummary>, String> {
+) -> Result<Option<RecoverySummary>, CommandError> {
     // Load everything that can reject the configuration at a start. The certificates are only checked.
-    let mut assembly = NodeAssembly::offline(config, config.clone()).await?;
-    Certificates::open(config, &assembly.metrics).map_err(|error| error.to_string())?;
+    let assembly = NodeAssembly::offline(config, config.clone()).await?;
+    Certificates::open(config, &assembly.metrics)?;
 
     let objects = assembly.open_object_stores()?;
     presence::check_name_in_log(config, &objects.stores.backup).await?;
-    let intake = recovery::open_log(config, objects.intake.clone(), true)?;
-    let options = NodeOptions { archive: None, intake, ..assembly.options(&objects)? };
-    let intake_settings = options.intake.as_ref().map(|intake| intake.settings.clone());
+    let intake = recovery::open_log(config, objects.intake.clone(), Purpose::Rehearse)?;
+    let intake_settings = intake.as_ref().map(|intake| intake.settings.clone());
 
-    // An upgrade imports and renames the files of a 0.3 node in the data directory, which must not be the real one.
-    store.clone_into(&mut assembly.config.node.data_dir);
-    let engine = boot::engine(config, store, false).await?;
-    let inputs = assembly.tree_inputs(engine, super::cpu(), options);
+    let opened = open(config, store, Purpose::Rehearse).await?;
+    let mut inputs = assembly.tree_inputs(opened, &objects, super::cpu())?;
+    inputs.options.intake = intake;
     let sources = assembly.sources;
 
     let phase = watch::Sender::new(BootPhase::Preparing);
     if restore::at_boot(store, inputs.clone(), &sources, &phase, stop).await?
         == RestoreOutcome::Interrupted
     {
-        return Err(RecoveryError::Stopped.to_string());
+        return Err(RecoveryError::Stopped.into());
     }
 
     // In dual mode, count the records that a replacement would replay.
@@ -57,10 +58,13 @@ pub(crate) async fn boot(
         let node = inputs.clone().into_parts();
         let recovered = recover(node, sources.clone(), &request, &progress, stop).await;
         let checked = recovered.and_then(|found| check_replay(found, settings.recover_on_boot));
-        summary = Some(checked.map_err(|error| format!("intake_recovery_failed: {error}"))?);
+        summary = Some(checked.map_err(BootError::Recovery)?);
     }
 
-    rehearse_start(inputs.into_parts(), sources).await?;
+    // Only the actors whose start can fail on the contents of the store run. They accept and deliver nothing.
+    let TreeInputs { ports, settings, options } = inputs;
+    let node = Node::start_with(ports, settings, options, sources, no_front());
+    node.await.map_err(BootError::Tree)?.close().await;
     Ok(summary)
 }
 

@@ -5,6 +5,7 @@
 pub(crate) mod child;
 mod on_disk;
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +14,23 @@ use ankusa_actors::drain::DrainScope;
 use ankusa_actors::model::input::format_instant;
 use ankusa_actors::node::NodeOptions;
 use ankusa_actors::ports::Cpu;
-use ankusa_actors::rescue::{Orders, Report, Turn, find, read_only};
+use ankusa_actors::rescue::{Orders, Report, RescueError, Turn, find, read_only};
 use ankusa_actors::store::RoomLimits;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use self::on_disk::CopyOnDisk;
-use super::{cpu, drain};
+use super::{CommandError, cpu, drain};
 use crate::config::Config;
 use crate::host;
 use crate::node::assembly::NodeAssembly;
 use crate::node::boot::recovery::open_log;
 use crate::node::boot::restore::stopped;
-use crate::node::rescue::copy::{self, CopyDirectory, VolumeSpace};
+use crate::node::open::{Purpose, store_path};
+use crate::node::rescue::copy::{self, CopyDirectory, CopyError, VolumeSpace};
 use crate::node::rescue::protocol::RescueTask;
-use crate::node::rescue::text;
-use crate::node::{memory, parts, sockets, stores};
+use crate::node::{BootError, memory, parts, sockets, stores};
 use crate::rocks;
 use crate::telemetry::metrics::Metrics;
 
@@ -58,7 +59,7 @@ async fn turn(
     task: RescueTask,
     directory: &CopyDirectory,
     channels: TurnChannels,
-) -> Result<Report, String> {
+) -> Result<Report, CommandError> {
     let TurnChannels { commands, progress, stop } = channels;
 
     // Take the peer's name and prefix. The copy may share its host with a running node, so it gets small budgets.
@@ -68,20 +69,19 @@ async fn turn(
     let mut small = memory::small(&config);
     small.store.reserve_bytes = 0;
 
-    let mut assembly = NodeAssembly::offline(&config, small).await?;
+    let assembly = NodeAssembly::offline(&config, small).await?;
     let objects = assembly.open_object_stores()?;
-    let options = assembly.options(&objects)?;
-    let intake = open_log(&assembly.config, objects.intake.as_ref().map(read_only), true)?;
+    let options = assembly.options(&objects, Purpose::Rescue)?;
+    let intake =
+        open_log(&assembly.config, objects.intake.as_ref().map(read_only), Purpose::Rescue)?;
 
     let pull_port = if task.scope.serves_pull {
-        let socket = sockets::pull(&assembly.config).map_err(text)?;
+        let socket = sockets::pull(&assembly.config).map_err(BootError::Bind)?;
         Some(drain::front(&assembly, socket)?)
     } else {
         None
     };
 
-    // The object stores stay where they are. The clock's notes and an upgrade must not use the local node's directory.
-    directory.path().clone_into(&mut assembly.config.node.data_dir);
     let scratch =
         CopyOnDisk { directory, assembly: &assembly, floor_bytes: task.floor_bytes, stop: &stop };
 
@@ -107,7 +107,7 @@ async fn turn(
         progress,
         stop: stop.clone(),
     };
-    Box::pin(turn.run()).await
+    Ok(Box::pin(turn.run()).await?)
 }
 
 /// Delivers the backlog of `node` for an operator, from a copy in `directory`.
@@ -117,17 +117,17 @@ pub(crate) async fn for_operator(
     directory: &CopyDirectory,
     scope: DrainScope,
     stop: watch::Receiver<bool>,
-) -> Result<Report, String> {
+) -> Result<Report, CommandError> {
     let backups = stores::open(config, &host::world(Arc::new(Metrics::new(config))))?.backup;
     let cpu: Arc<dyn Cpu> = Arc::new(cpu());
     let peer = tokio::select! {
         biased;
-        () = stopped(stop.clone()) => return Err("interrupted".to_owned()),
+        () = stopped(stop.clone()) => return Err(CommandError::SearchInterrupted),
         peer = find(&backups, &cpu, &config.intake.fleet, node) => peer?,
     };
 
     // This host may have a node of its own. Leave it enough free space, and apply its pauses and erases.
-    let store = config.instance_dir().join("store");
+    let store = store_path(config);
     let floor_bytes = if store.exists() { local_node_floor(config, directory) } else { 0 };
     let commands = watch::Sender::new(read_commands(&store).await?);
 
@@ -146,22 +146,18 @@ pub(crate) async fn for_operator(
     };
     let mut turn = Box::pin(turn(config, task, directory, channels));
 
-    let mut is_full = false;
     let error = tokio::select! {
         biased;
         report = &mut turn => return Ok(with_local_acks(report?, peer.only_local_since_ms)),
-        () = stopped(stop) => "interrupted; run the command again to continue".to_owned(),
+        () = stopped(stop) => RescueError::Interrupted.into(),
         error = follow_commands(&store, &commands) => error,
-        error = copy::until_full(directory.path(), || floor_bytes) => {
-            is_full = true;
-            error
-        }
+        error = copy::until_full(directory.path(), || floor_bytes) => error.into(),
     };
 
     // Let the turn close its store before any file is deleted.
     end_turn.send_replace(true);
     let _ = turn.await;
-    if is_full {
+    if matches!(error, CommandError::Copy(CopyError::Full { .. })) {
         directory.clear().await?;
     }
     Err(error)
@@ -189,27 +185,21 @@ fn with_local_acks(mut report: Report, since_ms: Option<u64>) -> Report {
 
 /// Reads the pauses and erases in the store of the local node, which may be running. A flush can fail a read or hide rows
 /// from it, so two reads must agree.
-async fn read_commands(store: &Path) -> Result<Orders, String> {
-    let mut last = Err(String::new());
+async fn read_commands(store: &Path) -> Result<Orders, CommandError> {
+    let mut last = None;
     for _ in 0..READ_ATTEMPTS {
         let store = store.to_owned();
         let read = spawn_blocking(move || rocks::read_unlocked(&store, Orders::read));
-        let read = read.await.map_err(text)?.map_err(text);
-        if read.is_ok() && read == last {
-            return read;
+        match (read.await.map_err(io::Error::other)?, &last) {
+            (Ok(orders), Some(Ok(earlier))) if orders == *earlier => return Ok(orders),
+            (read, _) => last = Some(read),
         }
-        last = read;
     }
-
-    Err(format!(
-        "cannot read the pauses and erases in {}: {}. To deliver without them, set ANKUSA_DATA_DIR to another directory",
-        store.display(),
-        last.err().as_deref().unwrap_or("they keep changing")
-    ))
+    Err(CommandError::Orders { store: store.to_owned(), source: last.and_then(Result::err) })
 }
 
 /// Sends each change of the local node's pauses and erases. Returns only the error of a read.
-async fn follow_commands(store: &Path, to: &watch::Sender<Orders>) -> String {
+async fn follow_commands(store: &Path, to: &watch::Sender<Orders>) -> CommandError {
     loop {
         let began = Instant::now();
         match read_commands(store).await {

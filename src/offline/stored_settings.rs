@@ -12,15 +12,19 @@ use ankusa_actors::sources::{BuildSource, decode_stored};
 
 use crate::config::{Config, SourceStoreType};
 use crate::host::HostClock;
+use crate::node::SetupError;
 use crate::node::boot::keys;
-use crate::node::boot::upgrade::SettingRows;
+use crate::node::open::upgrade::SettingRows;
 use crate::sources::SourceRules;
 
 /// Returns one warning for each source or limit that has a problem.
 ///
 /// # Errors
 /// The configuration lacks something that the check needs.
-pub(crate) async fn warnings(config: &Config, rows: &SettingRows) -> Result<Vec<String>, String> {
+pub(crate) async fn warnings(
+    config: &Config,
+    rows: &SettingRows,
+) -> Result<Vec<String>, SetupError> {
     // Check the rate limits, and collect the sources.
     let mut sources = Vec::new();
     let mut warnings = Vec::new();
@@ -47,13 +51,13 @@ pub(crate) async fn warnings(config: &Config, rows: &SettingRows) -> Result<Vec<
     let is_encrypted = sources.iter().any(|(_, value)| decrypt(value, None).is_err());
     let keyring = if is_encrypted { keys::load(&config.secrets).await?.keys } else { None };
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
-    let rules = SourceRules::new(config, &clock).map_err(|error| error.to_string())?;
+    let rules = SourceRules::new(config, &clock)?;
 
     for (name, value) in sources {
         let id = name.source_id();
         match decrypt(value, keyring.as_ref()) {
             Ok(row) => {
-                if let Err(why) = check_source(&rules, &name, &row.json) {
+                if let Some(why) = source_problems(&rules, &name, &row.json) {
                     warnings.push(format!(
                         "source {id} is unusable, and its hooks get 503 until it is put again: {why}"
                     ));
@@ -83,13 +87,17 @@ fn limit_warning(tenant: &str, value: &[u8]) -> Option<String> {
     Some(format!("the rate limit of tenant {tenant} {effect}: {}", problems.join("; ")))
 }
 
-fn check_source(rules: &SourceRules, name: &SourceName, json: &[u8]) -> Result<(), String> {
-    let spec = decode_stored(rules, name, json)?;
-    let Err(first) = rules.build(&name.source_id(), &spec) else { return Ok(()) };
+/// Describes the reasons that a stored source cannot be built.
+fn source_problems(rules: &SourceRules, name: &SourceName, json: &[u8]) -> Option<String> {
+    let spec = match decode_stored(rules, name, json) {
+        Ok(spec) => spec,
+        Err(problem) => return Some(problem),
+    };
+    let first = rules.build(&name.source_id(), &spec).err()?;
 
     // A build stops at its first error. A check finds the others.
     let mut errors = Vec::new();
     rules.check("", &spec, &mut errors);
     let others = errors.iter().map(ToString::to_string).filter(|error| *error != first);
-    Err(others.fold(first.clone(), |all, error| format!("{all}; {error}")))
+    Some(others.fold(first.clone(), |all, error| format!("{all}; {error}")))
 }

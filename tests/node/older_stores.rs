@@ -269,6 +269,32 @@ async fn a_dry_run_checks_the_sources_and_limits_in_0_3_files() {
 }
 
 #[tokio::test]
+async fn a_dry_run_of_a_recovery_neither_imports_nor_migrates() {
+    let worker = Worker::start(Answer::status(204)).await;
+    let mut node = node(&worker);
+    fs::create_dir(node.path("bucket")).unwrap();
+    let bucket = json!({"type": "local", "local": {"root": node.path("bucket")}});
+    node.configure(json!({
+        "wal": {"type": "dual"},
+        "intake": {"type": "bucket", "node_id": "node-a"},
+        "backup": {"enabled": true, "store": bucket, "signing_key": "k".repeat(32)},
+    }));
+
+    // Without a store, the dry run uses a copy that it deletes afterwards.
+    write_files(&node, &fixtures::files(HOOKS, HostClock.now_ms()));
+    let before = snapshot(&node.path(INSTANCE));
+    let counted = ankusa(&node, &["recover", "--dry-run"]).await;
+    assert_eq!(counted.code, Some(0), "{counted:?}");
+    assert_eq!(snapshot(&node.path(INSTANCE)), before);
+
+    fs::remove_dir_all(node.path(INSTANCE)).unwrap();
+    write_store(&node, 1, None);
+    assert_refused(&node, &["recover --dry-run"], "run `ankusa migrate` first").await;
+    assert_eq!(ankusa(&node, &["migrate"]).await.code, Some(0));
+    assert_eq!(ankusa(&node, &["recover", "--dry-run"]).await.code, Some(0));
+}
+
+#[tokio::test]
 async fn a_rejected_store_keeps_every_byte() {
     let worker = Worker::start(Answer::status(204)).await;
     let commands = ["start", "migrate", "migrate --dry-run", "recount"];

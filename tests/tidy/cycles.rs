@@ -20,6 +20,7 @@ pub(crate) const ORDER: &[&str] = &[
     "steady",
     "last_error",
     "lifetimes",
+    "purpose",
     "tallies",
     "sources",
     "store",

@@ -8,8 +8,18 @@ use super::source::{Failure, Kind, Source, lex};
 const RULE: &str = "imports";
 
 /// What every room may use: data, traits and machinery, and no process.
-const COMMON: [&str; 9] =
-    ["canary", "model", "ports", "supervision", "sources", "tallies", "spans", "steady", "sync"];
+const COMMON: [&str; 10] = [
+    "canary",
+    "model",
+    "ports",
+    "supervision",
+    "sources",
+    "tallies",
+    "spans",
+    "steady",
+    "sync",
+    "purpose",
+];
 /// The only places that know all processes.
 const ASSEMBLY: [&str; 11] = [
     "settings", "handles", "health", "api", "admin", "drain", "notify", "peers", "tree", "node",

@@ -9,6 +9,7 @@
 //! 4. Count what is left.
 
 mod dead_letters;
+mod error;
 mod leftovers;
 mod pauses;
 
@@ -23,6 +24,7 @@ use tracing::{info, warn};
 
 use self::dead_letters::DismissedDeliveries;
 pub use self::dead_letters::RenamedSink;
+pub use self::error::DrainError;
 pub use self::leftovers::{Leftovers, MissingSink, UnreadLog};
 use self::leftovers::{count_backlogs, live_jobs};
 pub(crate) use self::pauses::{PausedSinks, SinkPauses};
@@ -33,6 +35,7 @@ use crate::dispatch::inspect::delayed::DelayedRows;
 use crate::model::ids::HookId;
 use crate::model::input::format_instant;
 use crate::model::replay::{JobPatch, JobStatus};
+use crate::ports::KvError;
 
 const POLL: Duration = Duration::from_millis(200);
 const LOG_EVERY: Duration = Duration::from_secs(10);
@@ -56,19 +59,19 @@ pub struct DrainScope {
 /// The part of a drain that differs between a node's own store and the copy of a peer's.
 #[async_trait]
 pub(crate) trait DrainedStore: Sync {
-    async fn pauses(&self) -> Result<SinkPauses, String>;
+    async fn pauses(&self) -> Result<SinkPauses, KvError>;
 
     /// The successful deliveries so far, if they are counted.
     fn delivered(&self) -> Option<u64> {
         None
     }
 
-    async fn record_progress(&self) -> Result<(), String> {
+    async fn record_progress(&self) -> Result<(), KvError> {
         Ok(())
     }
 
     /// Whether an erase that the drain must wait for is still deleting hooks.
-    fn is_erasing(&self) -> Result<bool, String> {
+    fn is_erasing(&self) -> Result<bool, KvError> {
         Ok(false)
     }
 }
@@ -78,8 +81,8 @@ struct OwnStore<'a>(&'a Admin);
 
 #[async_trait]
 impl DrainedStore for OwnStore<'_> {
-    async fn pauses(&self) -> Result<SinkPauses, String> {
-        SinkPauses::of_node(&self.0.store).await.map_err(text)
+    async fn pauses(&self) -> Result<SinkPauses, KvError> {
+        SinkPauses::of_node(&self.0.store).await
     }
 }
 
@@ -110,10 +113,6 @@ pub struct Drain<'a> {
     delays: Option<DelayedRows>,
 }
 
-fn text(error: impl ToString) -> String {
-    error.to_string()
-}
-
 impl<'a> Drain<'a> {
     pub fn new(admin: &'a Admin, scope: &'a DrainScope, patience: Option<Duration>) -> Self {
         Self {
@@ -132,17 +131,17 @@ impl<'a> Drain<'a> {
     ///
     /// # Errors
     /// The store or Dispatch has failed.
-    pub async fn run(&mut self) -> Result<(), String> {
+    pub async fn run(&mut self) -> Result<(), DrainError> {
         let admin = self.admin;
         while admin.sources.table().now().is_loading {
             sleep(POLL).await;
         }
 
         // The readable hooks of a corrupt store are delivered anyway.
-        let uncounted = |error: String| warn!(%error, "cannot count the store's rows");
+        let uncounted = |error: KvError| warn!(%error, "cannot count the store's rows");
         self.recount().await.unwrap_or_else(uncounted);
         if self.scope.is_all {
-            admin.resume_all_sinks().await.map_err(text)?;
+            admin.resume_all_sinks().await.map_err(DrainError::release)?;
         }
         self.make_backlog_due(|| ()).await?;
         self.deliver(&OwnStore(admin)).await?;
@@ -164,7 +163,7 @@ impl<'a> Drain<'a> {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn leftovers(&self) -> Result<Leftovers, String> {
+    pub async fn leftovers(&self) -> Result<Leftovers, DrainError> {
         let mut leftovers = self.leftovers_in(&OwnStore(self.admin)).await?;
         if !self.is_recounted {
             leftovers.count_error.get_or_insert_with(|| "the counters are unchecked".to_owned());
@@ -172,7 +171,10 @@ impl<'a> Drain<'a> {
         Ok(leftovers)
     }
 
-    pub(crate) async fn leftovers_in(&self, store: &dyn DrainedStore) -> Result<Leftovers, String> {
+    pub(crate) async fn leftovers_in(
+        &self,
+        store: &dyn DrainedStore,
+    ) -> Result<Leftovers, DrainError> {
         let mut leftovers = self.count(store).await?;
 
         // One forged request must not fail every drain, so a hook that still fails its verification is not left.
@@ -186,8 +188,8 @@ impl<'a> Drain<'a> {
         Ok(leftovers)
     }
 
-    async fn count(&self, store: &dyn DrainedStore) -> Result<Leftovers, String> {
-        Leftovers::count(self.admin, &store.pauses().await?).await.map_err(text)
+    async fn count(&self, store: &dyn DrainedStore) -> Result<Leftovers, DrainError> {
+        Ok(Leftovers::count(self.admin, &store.pauses().await?).await?)
     }
 
     fn has_delays(&self) -> bool {
@@ -218,14 +220,17 @@ impl<'a> Drain<'a> {
     }
 
     /// Corrects the counters, because a missing or undecodable counter reads as zero.
-    pub(crate) async fn recount(&mut self) -> Result<(), String> {
-        self.admin.recount.recount(true).await.map_err(text)?;
+    pub(crate) async fn recount(&mut self) -> Result<(), KvError> {
+        self.admin.recount.recount(true).await?;
         self.is_recounted = true;
         Ok(())
     }
 
     /// Makes every waiting delivery due, and with `--all` every dead letter. Calls `on_source` between two sources.
-    pub(crate) async fn make_backlog_due(&mut self, on_source: impl Fn()) -> Result<(), String> {
+    pub(crate) async fn make_backlog_due(
+        &mut self,
+        on_source: impl Fn(),
+    ) -> Result<(), DrainError> {
         let Self { admin, scope, .. } = *self;
         if scope.is_all {
             // An unreadable dismissal only lets its dead letters count as left.
@@ -239,27 +244,27 @@ impl<'a> Drain<'a> {
             on_source();
             with_rows.as_ref().is_none_or(|source_ids| source_ids.contains(source_id))
         };
-        admin.retry_backlog(scope.is_all, may_have_rows).await.map_err(text)
+        admin.retry_backlog(scope.is_all, may_have_rows).await.map_err(DrainError::release)
     }
 
     /// Returns once nothing deliverable is left, or the patience has run out.
-    pub(crate) async fn deliver(&mut self, store: &dyn DrainedStore) -> Result<(), String> {
+    pub(crate) async fn deliver(&mut self, store: &dyn DrainedStore) -> Result<(), DrainError> {
         if self.scope.is_all {
-            self.release = self.admin.release_quarantine().await.map_err(text)?;
+            self.release = self.admin.release_quarantine().await.map_err(DrainError::release)?;
         }
         self.wait(store).await?;
 
         // The waiting deliveries of a renamed sink have become dead letters only now.
         for renamed in &self.scope.renamed_sinks {
             let missing = self.count(store).await?.missing_sinks;
-            if renamed.replay(self.admin, &missing).await.map_err(text)? > 0 {
+            if renamed.replay(self.admin, &missing).await? > 0 {
                 self.wait(store).await?;
             }
         }
         Ok(())
     }
 
-    async fn wait(&mut self, store: &dyn DrainedStore) -> Result<(), String> {
+    async fn wait(&mut self, store: &dyn DrainedStore) -> Result<(), DrainError> {
         let started = Instant::now();
         let mut progressed_at = started;
         let mut count_at = started;
@@ -281,7 +286,7 @@ impl<'a> Drain<'a> {
             // Delays that end one after the other can look like progress for an hour.
             if now >= count_at && (has_delays || !has_progressed) {
                 // After an error the store is reopened, so the next count may succeed.
-                if self.is_finished(store).await == Ok(true) {
+                if matches!(self.is_finished(store).await, Ok(true)) {
                     return Ok(());
                 }
                 count_at = Instant::now() + now.elapsed() * COUNT_PAUSE;
@@ -305,7 +310,7 @@ impl<'a> Drain<'a> {
     }
 
     /// Whether nothing deliverable is left. With `--all`, this resumes the paused replay jobs once nothing else is.
-    async fn is_finished(&mut self, store: &dyn DrainedStore) -> Result<bool, String> {
+    async fn is_finished(&mut self, store: &dyn DrainedStore) -> Result<bool, DrainError> {
         let is_erasing = store.is_erasing()?;
         let Leftovers { failing, replaying, replay_paused, to_pull, .. } =
             self.count(store).await?;
@@ -326,13 +331,13 @@ impl<'a> Drain<'a> {
     }
 
     /// Returns whether it has resumed a job. A job that cannot run pauses itself again without progress, and stays paused.
-    async fn resume_jobs(&mut self) -> Result<bool, String> {
+    async fn resume_jobs(&mut self) -> Result<bool, DrainError> {
         let mut has_resumed = false;
-        for job in live_jobs(&self.admin.store).await.map_err(text)? {
+        for job in live_jobs(&self.admin.store).await? {
             let examined = job.counts.scanned;
             if self.resumed_jobs.insert(job.id, examined) != Some(examined) {
                 let patch = JobPatch { state: Some(JobStatus::Running), ..JobPatch::default() };
-                self.admin.replays.update(job.id, patch).await.map_err(text)?;
+                self.admin.replays.update(job.id, patch).await.map_err(DrainError::release)?;
                 has_resumed = true;
             }
         }
@@ -369,7 +374,7 @@ impl<'a> Drain<'a> {
 }
 
 /// Returns an error once reads keep meeting corruption, and a drain no longer progresses. Sets `is_corrupt` if a read has.
-pub async fn stopped_by_corruption(admin: &Admin, is_corrupt: &mut bool) -> String {
+pub async fn stopped_by_corruption(admin: &Admin, is_corrupt: &mut bool) -> DrainError {
     let mut last_contents = None;
     loop {
         sleep(CORRUPTION_POLL).await;
@@ -380,7 +385,7 @@ pub async fn stopped_by_corruption(admin: &Admin, is_corrupt: &mut bool) -> Stri
         if let Some(detail) = corruption
             && last_contents == Some(contents)
         {
-            return format!("the drain does not progress: {detail}");
+            return DrainError::Stalled(detail);
         }
         last_contents = Some(contents);
     }

@@ -72,7 +72,7 @@ impl StageRun {
     async fn back_up(&self, at_ms: u64) -> Result<(), StageIncomplete> {
         let backup = &self.args.backup;
         let tenant = self.progress.tenant.as_str();
-        if self.args.is_draining {
+        if !self.args.writes_backups {
             return Err("ankusa drain takes no backup".into());
         }
 

@@ -267,7 +267,7 @@ pub(super) async fn follow(
         }
         was_superseded = is_superseded;
 
-        if !has_written_all && !is_superseded && !args.is_draining {
+        if !has_written_all && !is_superseded && args.writes_backups {
             match write_missing(&args, &last).await {
                 Ok(()) => has_written_all = true,
                 Err(StageIncomplete(error)) => {

@@ -100,8 +100,8 @@ pub(crate) struct EraserArgs {
     pub(crate) fleet: FleetHandle,
     /// Has the time at which the node last ran.
     pub(crate) engine: Arc<dyn Engine>,
-    /// `ankusa drain` writes to no backup target.
-    pub(crate) is_draining: bool,
+    /// False in a drain or a rescue, which only reads the backup targets.
+    pub(crate) writes_backups: bool,
     pub(crate) sources: Option<SourceStoreHandle>,
     pub(crate) routes: Option<RouteStoreHandle>,
     pub(crate) limits: Option<LimitsHandle>,

@@ -59,6 +59,7 @@ use crate::model::value_version::ValueVersion;
 use crate::ports::{
     Clock, Direction, Entropy, IntakeClass, IntakeError, KvError, Lane, LogPage, LogRead, Scan,
 };
+use crate::purpose::Purpose;
 use crate::queue::dual::publish::within;
 use crate::queue::dual::stored::{read_incarnation, read_log_state, replay_end};
 use crate::sources::SourceTable;
@@ -86,8 +87,7 @@ pub(crate) struct Recovery<'a> {
     pub(crate) patience: Option<Duration>,
     pub(crate) audit: AuditArgs,
     pub(crate) version: ValueVersion,
-    /// A drain follows, so nothing is written to the log.
-    pub(crate) is_draining: bool,
+    pub(crate) purpose: Purpose,
 }
 
 /// The relation of the store to the log, as it changes during a recovery.
@@ -191,14 +191,15 @@ impl Recovery<'_> {
         }
 
         // Steps 4 and 5. If step 5 is left out, the running node reads the records in between.
-        let republished_end = if self.is_draining { 0 } else { self.republish(&mut state).await? };
+        let republished_end =
+            if self.purpose.only_delivers() { 0 } else { self.republish(&mut state).await? };
         if fits && !only_checks {
             fits = self
                 .replay(&mut replay, found.partition, state.next()..republished_end, &mut state)
                 .await?;
         }
         replay.warn_of_unroutable();
-        if !self.is_draining {
+        if !self.purpose.only_delivers() {
             state.marks.watermark = seq_before(state.next_seq);
         }
 
@@ -219,6 +220,10 @@ impl Recovery<'_> {
         Ok(self.progress.borrow().summary)
     }
 
+    fn may_write_log(&self) -> bool {
+        self.purpose.writes_log() && !self.request.dry_run
+    }
+
     fn initial_state(
         &self,
         meta: &IntakeMeta,
@@ -232,7 +237,8 @@ impl Recovery<'_> {
         let watermark = meta.marks.watermark.min(seq_before(next_seq));
         let writer = random_token(self.entropy.bits());
 
-        let may_be_replaced = (self.request.is_boot || self.is_draining) && !is_restored;
+        let may_be_replaced =
+            (self.request.is_boot || self.purpose.only_delivers()) && !is_restored;
         let successors = if may_be_replaced { Some(Successors::read(self.store)?) } else { None };
         Ok(RecoveryState {
             partition,
@@ -306,7 +312,7 @@ impl Recovery<'_> {
                 state.log.lost_end = state.log.lost_end.max(Some(meta.marks.next()));
                 warn!(expected = %state.log.identity, found = %found.identity, "the intake log is another one, or has lost its last records");
             }
-            self.find_gap(meta, found, is_new, state.is_restored || self.is_draining)?
+            self.find_gap(meta, found, is_new, state.is_restored || self.purpose.only_delivers())?
         };
 
         if is_new {
@@ -323,8 +329,9 @@ impl Recovery<'_> {
         }
 
         // Keep the log from reusing the positions that it has lost.
-        let may_write_log = !self.request.dry_run && !self.is_draining;
-        if may_write_log && let Some(end) = state.log.lost_end.take() {
+        if self.may_write_log()
+            && let Some(end) = state.log.lost_end.take()
+        {
             self.retry(|| self.intake.log.skip_to(&found.identity, end)).await?;
         }
         Ok(position)

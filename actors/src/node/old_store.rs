@@ -7,16 +7,17 @@
 
 use std::sync::Arc;
 
+use ractor::ActorProcessingErr;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::{Node, NodeOptions, NodeSettings, Ports, Restore, RestoreVolume};
-use crate::backup::{LatestInTarget, Progress, Target};
+use super::{Node, NodeOptions, NodeSettings, NotRestored, Ports, Restore, RestoreVolume};
+use crate::backup::{BackupError, LatestInTarget, Progress, Target};
 use crate::model::backup::lineage::{Lineage, META_LINEAGE};
 use crate::model::keys::meta::META_COMPARED;
 use crate::model::units::DAY_MS;
-use crate::ports::{Clock, KvError};
+use crate::ports::{Clock, KvError, OpenError};
 use crate::restore::choice::FetchedBackup;
 use crate::restore::comparison::{BackupComparison, delete_proofs};
 use crate::restore::skips::{delete_settled_skips, list_earlier_skips, settle_dismissed_skips};
@@ -28,6 +29,30 @@ use crate::tree::{Tree, no_front};
 
 /// The age from which a start deletes the proofs. The search of the archive after a take-over lasts a week.
 const KEEP_PROOFS_MS: u64 = 30 * DAY_MS;
+
+/// The reason that proofs may be missing after a [`ComparisonStep`].
+#[derive(Debug, thiserror::Error)]
+pub enum ComparisonError {
+    #[error(transparent)]
+    Start(ActorProcessingErr),
+    #[error(transparent)]
+    Store(#[from] KvError),
+    #[error("this store is older, but history is off, so nothing records the deliveries")]
+    NoHistory,
+    #[error(transparent)]
+    NoBackup(#[from] BackupError),
+    #[error(transparent)]
+    Download(#[from] NotRestored),
+    #[error("the download has stalled or was interrupted")]
+    Stalled,
+    #[error(transparent)]
+    OpenBackup(#[from] OpenError),
+    #[error("a stop was requested")]
+    Stopped,
+    /// The error of each backup that was tried.
+    #[error("{}", .0.iter().map(Self::to_string).collect::<Vec<_>>().join("; "))]
+    EveryBackup(Vec<Self>),
+}
 
 /// The work that a store needs before it delivers.
 pub enum ComparisonStep {
@@ -88,7 +113,7 @@ impl OldStore<'_> {
     ///
     /// # Errors
     /// The reason that proofs may be missing.
-    pub async fn run(&self, step: ComparisonStep) -> Result<(), String> {
+    pub async fn run(&self, step: ComparisonStep) -> Result<(), ComparisonError> {
         let node = Node::spawn(
             self.ports.clone(),
             self.settings.clone(),
@@ -97,16 +122,16 @@ impl OldStore<'_> {
             no_front(),
             Tree::store_and_sources,
         );
-        let node = node.await.map_err(|error| error.to_string())?;
+        let node = node.await.map_err(ComparisonError::Start)?;
 
         let store = &node.addresses().store;
         let result = match step {
             ComparisonStep::Compare(backups) => self.compare_with_any(store, &backups).await,
             ComparisonStep::DeleteExpiredProofs => {
-                forget_comparison(store).await.map_err(|error| error.to_string())
+                forget_comparison(store).await.map_err(ComparisonError::Store)
             }
             ComparisonStep::ListEarlierSkips => {
-                list_earlier_skips(store).await.map_err(|error| error.to_string())
+                list_earlier_skips(store).await.map_err(ComparisonError::Store)
             }
         };
         node.close().await;
@@ -117,17 +142,14 @@ impl OldStore<'_> {
         &self,
         store: &StoreHandle,
         backups: &[LatestInTarget],
-    ) -> Result<(), String> {
+    ) -> Result<(), ComparisonError> {
         if !store.keeps_history {
-            return Err(
-                "this store is older, but history is off, so nothing records the deliveries"
-                    .to_owned(),
-            );
+            return Err(ComparisonError::NoHistory);
         }
 
         // The comparison replaces the record of the earlier one, and asks the operator a new question.
-        list_earlier_skips(store).await.map_err(|error| error.to_string())?;
-        settle_dismissed_skips(store).await.map_err(|error| error.to_string())?;
+        list_earlier_skips(store).await?;
+        settle_dismissed_skips(store).await?;
 
         let mut errors = Vec::new();
         for LatestInTarget { target, id } in backups {
@@ -137,12 +159,12 @@ impl OldStore<'_> {
                 Err(error) => errors.push(error),
             }
         }
-        Err(errors.join("; "))
+        Err(ComparisonError::EveryBackup(errors))
     }
 
-    async fn compare(&self, store: &StoreHandle, target: &Target) -> Result<(), String> {
+    async fn compare(&self, store: &StoreHandle, target: &Target) -> Result<(), ComparisonError> {
         let FetchedBackup { manifest, engine } = self.download(target).await?;
-        let backup = engine.open().await.map_err(|error| error.to_string())?;
+        let backup = engine.open().await?;
 
         let now_ms = self.ports.clock.now_ms();
         let comparison = BackupComparison {
@@ -153,8 +175,8 @@ impl OldStore<'_> {
         };
         let result = tokio::select! {
             biased;
-            () = self.stopped() => Err("a stop was requested".to_owned()),
-            result = comparison.run(&*backup, manifest.id) => result.map_err(|error| error.to_string()),
+            () = self.stopped() => Err(ComparisonError::Stopped),
+            result = comparison.run(&*backup, manifest.id) => result.map_err(ComparisonError::Store),
         };
         engine.close(backup).await;
 
@@ -167,7 +189,7 @@ impl OldStore<'_> {
         Ok(())
     }
 
-    async fn download(&self, target: &Target) -> Result<FetchedBackup, String> {
+    async fn download(&self, target: &Target) -> Result<FetchedBackup, ComparisonError> {
         // The download must not be dropped while it opens the database, so a stall ends it as a stop does.
         let (abort, aborted) = watch::channel(false);
         let abort_when_due = async {
@@ -197,11 +219,9 @@ impl OldStore<'_> {
             fetched = restore.fetch(target, None, false) => fetched,
         };
         match fetched {
-            Ok(backup) => backup.ok_or_else(|| target.no_backup().to_string()),
-            Err(_) if *aborted.borrow() => {
-                Err("the download has stalled or was interrupted".to_owned())
-            }
-            Err(error) => Err(error.to_string()),
+            Ok(backup) => backup.ok_or_else(|| target.no_backup().into()),
+            Err(_) if *aborted.borrow() => Err(ComparisonError::Stalled),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::other_prefixes::OtherPrefixes;
-use super::{Node, NodeOptions, NodeSettings, Ports};
+use super::{Node, NodeOptions, NodeSettings, Ports, Purpose};
 use crate::archive::{Archive, ArchiveError, ArchiveHandle, NodeFilter, ReconcileReport};
 use crate::backup::{BackupHandle, RestoredFrom, compare_clock, descend_from};
 use crate::erase::adopt_erases;
@@ -110,7 +110,7 @@ pub async fn prepare_store(
     // The tree consumes the inputs, so copy the parts that the preparation needs.
     let incarnation = random_token(ports.entropy.bits());
     let clock = Arc::clone(&ports.clock);
-    let NodeOptions { restored_from: from, is_draining, has_predecessor, .. } = options;
+    let NodeOptions { restored_from: from, purpose, has_predecessor, .. } = options;
     let is_dual = options.intake.is_some();
     let backup_places = options.backup_places.clone();
     let other_prefixes = other_prefixes(&ports, &options);
@@ -130,7 +130,7 @@ pub async fn prepare_store(
         from,
         incarnation,
         is_dual,
-        is_draining,
+        purpose,
         has_predecessor,
         backup_places,
         other_prefixes,
@@ -167,7 +167,7 @@ struct Preparation<'a> {
     from: Option<RestoredFrom>,
     incarnation: String,
     is_dual: bool,
-    is_draining: bool,
+    purpose: Purpose,
     has_predecessor: bool,
     backup_places: Vec<String>,
     /// `None` without backups or without a node id.
@@ -310,7 +310,7 @@ impl Preparation<'_> {
         let seqs = Some(OfflineSeqs {
             next: self.next_seq()?,
             precedes_log: self.is_dual,
-            is_repeated: !self.is_draining,
+            is_repeated: !self.purpose.only_delivers(),
         });
         let Self { clock, report, .. } = *self;
         SearchPass { store, archive, compactor, clock, report, survivors, seqs }.run().await

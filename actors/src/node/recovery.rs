@@ -27,7 +27,7 @@ pub async fn recover(
     let (ports, settings, options) = inputs;
     let intake = options.intake.clone().ok_or(RecoveryError::NotDual)?;
     let audit_config = options.audit.clone();
-    let NodeOptions { is_draining, accepts_without_log, .. } = options;
+    let NodeOptions { purpose, accepts_without_log, .. } = options;
 
     let node = Node::spawn(
         ports.clone(),
@@ -63,12 +63,12 @@ pub async fn recover(
         patience: None,
         audit,
         version: settings.value_version,
-        is_draining,
+        purpose,
     };
     let work = async {
         // A store that has never read a log lacks none of its hooks.
         let store = &addresses.store;
-        let drains_own_store = is_draining && !request.is_restored;
+        let drains_own_store = purpose.only_delivers() && !request.is_restored;
         if drains_own_store && read_meta(store)?.node.is_none() && !awaits_replay(store)? {
             return Ok(RecoverySummary::default());
         }

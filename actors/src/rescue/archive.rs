@@ -7,12 +7,14 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::{INTERRUPTED, PreparedCopy, Report, Turn, read_only, text};
+use super::{PreparedCopy, Report, RescueError, Turn, read_only};
 use crate::admin::Admin;
 use crate::archive::ArchiveSetup;
+use crate::drain::DrainError;
 use crate::model::fleet::Outcome;
 use crate::model::ids::Seq;
 use crate::node::{Node, NodeOptions, Ports};
+use crate::ports::KvError;
 use crate::tree::no_front;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -35,7 +37,7 @@ impl Turn<'_> {
     }
 
     /// Ends a turn that delivers nothing.
-    pub(super) async fn only_archive(&self, copy: PreparedCopy) -> Result<Report, String> {
+    pub(super) async fn only_archive(&self, copy: PreparedCopy) -> Result<Report, RescueError> {
         let mut outcome = Outcome { gap: copy.gap, ..Outcome::default() };
         self.archive(copy.ports, &mut outcome).await;
         outcome.position = copy.position?.to_string();
@@ -43,42 +45,42 @@ impl Turn<'_> {
     }
 
     /// Whether the last turn has failed to archive, and its copy is still there. A new copy would repeat the deliveries.
-    pub(super) async fn can_repeat_archive(&self, last: &Outcome) -> Result<bool, String> {
+    pub(super) async fn can_repeat_archive(&self, last: &Outcome) -> Result<bool, RescueError> {
         let has_failed = self.archive_into.is_some() && last.archived_through.is_none();
         Ok(has_failed && self.scratch.kept().await?.is_some())
     }
 
     /// Returns the copy's last seq.
-    async fn run_compactor(&self, ports: Ports, target: &ArchiveSetup) -> Result<Seq, String> {
+    async fn run_compactor(&self, ports: Ports, target: &ArchiveSetup) -> Result<Seq, RescueError> {
         let mut settings = self.settings.clone();
         settings.roles.dispatch = false;
         let archive = Some(read_only::for_segments(target, &self.progress));
-        let options = NodeOptions { archive, ..self.without_log() };
+        let options = NodeOptions { archive, ..self.options.clone() };
         let node = Node::start_with(ports, settings, options, self.sources.clone(), no_front());
-        let node = node.await.map_err(text)?;
+        let node = node.await.map_err(DrainError::Start)?;
 
         let flushed = tokio::select! {
             biased;
-            () = self.stopped() => Err(INTERRUPTED.to_owned()),
+            () = self.stopped() => Err(RescueError::Interrupted),
             flushed = self.flush(&node.handles().admin) => flushed,
         };
         node.close().await;
         flushed
     }
 
-    async fn flush(&self, copy: &Admin) -> Result<Seq, String> {
+    async fn flush(&self, copy: &Admin) -> Result<Seq, RescueError> {
         // Nothing deletes an erased tenant's hooks from a segment, so they must not reach one.
         let erased = async {
-            while self.orders.borrow().is_erasing(copy).map_err(text)? {
+            while self.orders.borrow().is_erasing(copy)? {
                 // The rescuer may have begun or finished an erase since the deliveries ended.
-                self.orders.borrow().begin_erases(copy).map_err(text)?;
+                self.orders.borrow().begin_erases(copy)?;
                 sleep(POLL).await;
             }
-            Ok::<_, String>(())
+            Ok::<_, KvError>(())
         };
-        timeout(ERASE_LIMIT, erased).await.map_err(|_elapsed| "an erase is unfinished")??;
+        timeout(ERASE_LIMIT, erased).await.map_err(|_elapsed| RescueError::UnfinishedErase)??;
 
-        let archive = copy.archive.archive().ok_or("the copy has no archive")?;
-        archive.flush_copy(&copy.archive).await.map_err(text)
+        let archive = copy.archive.archive().ok_or(RescueError::NoArchive)?;
+        Ok(archive.flush_copy(&copy.archive).await?)
     }
 }

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::text;
+use super::RescueError;
 use crate::admin::Admin;
 use crate::dispatch::{Pauses, SinkRef, SinkSelection};
-use crate::drain::PausedSinks;
+use crate::drain::{DrainError, PausedSinks};
 use crate::erase::{EraserMsg, adoption_in};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -55,13 +55,12 @@ impl Orders {
 
     /// # Errors
     /// The store cannot be read.
-    pub async fn of(rescuer: &StoreHandle) -> Result<Self, String> {
-        let read = rescuer.read_live(Self::read).await;
-        read.map_err(|error| format!("cannot read this node's pauses and erases: {error}"))
+    pub async fn of(rescuer: &StoreHandle) -> Result<Self, RescueError> {
+        rescuer.read_live(Self::read).await.map_err(RescueError::Orders)
     }
 
     /// Sends each change, until the store cannot be read. Returns that error, which must end the turn.
-    pub async fn follow(rescuer: &StoreHandle, to: &watch::Sender<Self>) -> String {
+    pub async fn follow(rescuer: &StoreHandle, to: &watch::Sender<Self>) -> RescueError {
         loop {
             sleep(POLL).await;
             match Self::of(rescuer).await {
@@ -109,12 +108,16 @@ impl Orders {
     }
 
     /// Begins the erases in a running copy, and pauses exactly the sinks that the rescuer or the peer has paused.
-    pub(super) async fn apply(&self, copy: &Admin, of_peer: &PausedSinks) -> Result<(), String> {
-        self.begin_erases(copy).map_err(text)?;
+    pub(super) async fn apply(
+        &self,
+        copy: &Admin,
+        of_peer: &PausedSinks,
+    ) -> Result<(), DrainError> {
+        self.begin_erases(copy)?;
 
         let Admin { store, dispatch, .. } = copy;
-        let set = copy.sources().map_err(text)?;
-        let stored = Pauses::read(store).await.map_err(text)?;
+        let set = copy.sources()?;
+        let stored = Pauses::read(store).await?;
         let mut changes = Vec::new();
         for sink in set.sources.iter().flat_map(|source| SinkRef::all(source)) {
             let is_paused = self.paused.has(sink) || of_peer.has(sink);
@@ -125,7 +128,7 @@ impl Orders {
         }
 
         for (sinks, is_paused) in changes {
-            dispatch.set_paused(sinks, is_paused).await.map_err(text)?;
+            dispatch.set_paused(sinks, is_paused).await?;
         }
         Ok(())
     }

@@ -8,15 +8,16 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{CopyRecord, INTERRUPTED, Report, Turn, text};
+use super::{ArchiveSearchError, CopyRecord, Report, RescueError, Turn};
 use crate::admin::Admin;
 use crate::drain::{
-    Drain, DrainedStore, Leftovers, MissingSink, PausedSinks, SinkPauses, stopped_by_corruption,
+    Drain, DrainError, DrainedStore, Leftovers, MissingSink, PausedSinks, SinkPauses,
+    stopped_by_corruption,
 };
 use crate::model::batch::Batch;
 use crate::model::fleet::Outcome;
 use crate::node::{Node, Ports};
-use crate::ports::{DeliveryResult, Event, Events};
+use crate::ports::{DeliveryResult, Event, Events, KvError};
 use crate::restore::search::SearchPass;
 use crate::store::restore_record::RestoreHealth;
 use crate::survivors::Survivors;
@@ -57,25 +58,29 @@ struct RunningCopy<'a> {
 
 impl Turn<'_> {
     /// The outcome has no position, and lacks the gaps of the copy.
-    pub(super) async fn deliver(&self, ports: Ports, record: CopyRecord) -> Result<Report, String> {
+    pub(super) async fn deliver(
+        &self,
+        ports: Ports,
+        record: CopyRecord,
+    ) -> Result<Report, RescueError> {
         let (counter, delivered) = watch::channel(record.delivered);
         let events = Arc::new(CountingEvents { inner: ports.events, delivered: counter });
         let ports = Ports { events, ..ports };
         let settings = self.settings.clone();
         let sources = self.sources.clone();
         let front = self.pull_port.clone().unwrap_or_else(no_front);
-        let node = Node::start_with(ports, settings.clone(), self.without_log(), sources, front);
-        let mut node = node.await.map_err(text)?;
+        let node = Node::start_with(ports, settings, self.options.clone(), sources, front);
+        let mut node = node.await.map_err(DrainError::Start)?;
 
         let admin = node.handles().admin.clone();
         let running = RunningCopy { turn: self, admin, record, delivered };
         let mut is_corrupt = false;
         let report = tokio::select! {
             biased;
-            () = self.stopped() => Err(INTERRUPTED.to_owned()),
-            () = node.gave_up() => Err("the supervision tree failed".to_owned()),
-            Err(error) = self.apply_orders(&running.admin, &running.record.paused) => Err(error),
-            error = stopped_by_corruption(&running.admin, &mut is_corrupt) => Err(error),
+            () = self.stopped() => Err(RescueError::Interrupted),
+            () = node.gave_up() => Err(DrainError::TreeFailed.into()),
+            Err(error) = self.apply_orders(&running.admin, &running.record.paused) => Err(error.into()),
+            error = stopped_by_corruption(&running.admin, &mut is_corrupt) => Err(error.into()),
             report = running.run() => report,
         };
         node.end_long_deliveries().await;
@@ -90,7 +95,7 @@ impl Turn<'_> {
     }
 
     /// Applies the rescuer's orders to the running copy whenever they change. Returns only with an error.
-    async fn apply_orders(&self, copy: &Admin, of_peer: &PausedSinks) -> Result<(), String> {
+    async fn apply_orders(&self, copy: &Admin, of_peer: &PausedSinks) -> Result<(), DrainError> {
         let mut changes = self.orders.clone();
         loop {
             let orders = changes.borrow_and_update().clone();
@@ -105,7 +110,7 @@ impl Turn<'_> {
 #[async_trait]
 impl DrainedStore for RunningCopy<'_> {
     /// The copy's own rows mix the pauses of both nodes.
-    async fn pauses(&self) -> Result<SinkPauses, String> {
+    async fn pauses(&self) -> Result<SinkPauses, KvError> {
         Ok(SinkPauses {
             of_node: self.record.paused.clone(),
             of_rescuer: self.turn.orders.borrow().paused.clone(),
@@ -118,20 +123,20 @@ impl DrainedStore for RunningCopy<'_> {
     }
 
     /// Also stores the copy's record, with the number of deliveries so far.
-    async fn record_progress(&self) -> Result<(), String> {
+    async fn record_progress(&self) -> Result<(), KvError> {
         let delivered = *self.delivered.borrow();
         let record = CopyRecord { is_released: true, delivered, ..self.record.clone() };
         self.turn.progress.send_replace(());
-        record.save(&self.admin.store, Batch::default()).await.map_err(text)
+        record.save(&self.admin.store, Batch::default()).await
     }
 
-    fn is_erasing(&self) -> Result<bool, String> {
-        self.turn.orders.borrow().is_erasing(&self.admin).map_err(text)
+    fn is_erasing(&self) -> Result<bool, KvError> {
+        self.turn.orders.borrow().is_erasing(&self.admin)
     }
 }
 
 impl RunningCopy<'_> {
-    async fn run(&self) -> Result<Report, String> {
+    async fn run(&self) -> Result<Report, RescueError> {
         let Self { turn, admin, record, .. } = self;
         let mut drain = Drain::new(admin, &turn.scope, turn.patience);
 
@@ -147,16 +152,16 @@ impl RunningCopy<'_> {
         drain.deliver(self).await?;
 
         // A worker can be slower than the patience.
-        while admin.dispatch.stop_attempts().await.map_err(text)? > 0 {
+        while admin.dispatch.stop_attempts().await.map_err(DrainError::Dispatch)? > 0 {
             sleep(POLL).await;
         }
         self.record_progress().await?;
 
         let leftovers = drain.leftovers_in(self).await?;
         if let Some(error) = leftovers.count_error {
-            return Err(format!("cannot count the hooks that are left: {error}"));
+            return Err(RescueError::Uncounted(error));
         }
-        searched.map_err(|error| format!("cannot read the archive: {error}"))?;
+        searched?;
 
         let delayed = drain.count_delayed(self).await.map_or(0, |delays| delays.delayed);
         let outcome =
@@ -183,7 +188,7 @@ impl RunningCopy<'_> {
     }
 
     /// Queues the archived hooks that neither the restore nor the log has supplied.
-    async fn search_archive(&self) -> Result<(), String> {
+    async fn search_archive(&self) -> Result<(), ArchiveSearchError> {
         let settings = &self.turn.settings;
         let Admin { store, archive: compactor, sources, clock, committer, .. } = &self.admin;
         let Some(archive) = compactor.archive().filter(|_| settings.roles.storage) else {
@@ -194,13 +199,10 @@ impl RunningCopy<'_> {
         let clock = &**clock;
         let report = &watch::Sender::default();
         let pass = SearchPass { store, archive, compactor, clock, report, survivors, seqs: None };
-        timeout(SEARCH_LIMIT, pass.run()).await.map_err(text)?.map_err(text)?;
+        timeout(SEARCH_LIMIT, pass.run()).await??;
 
-        if RestoreHealth::read(store)
-            .map_err(text)?
-            .is_some_and(|restore| restore.is_archive_pending)
-        {
-            return Err("the log above names the segments".to_owned());
+        if RestoreHealth::read(store)?.is_some_and(|restore| restore.is_archive_pending) {
+            return Err(ArchiveSearchError::UnreadSegments);
         }
         Ok(())
     }

@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt};
 
-use super::text;
 use crate::archive::sibling_prefixes;
 use crate::backup::BackupSetup;
 use crate::fleet::{ReadError, read_status};
 use crate::model::fleet::StatusError;
 use crate::node::has_own_backup;
-use crate::ports::{BlobKey, Cpu};
+use crate::ports::{BlobError, BlobKey, Cpu};
 use crate::presence::{self, BACKUP_RECORD};
 
 const CONCURRENT_READS: usize = 16;
@@ -23,6 +22,20 @@ pub struct Peer {
     pub only_local_since_ms: Option<u64>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum FindPeerError {
+    #[error("cannot list the nodes' prefixes: {0}")]
+    List(#[source] BlobError),
+    #[error("cannot search every prefix for {node}: {source}")]
+    Unreadable { node: String, source: BlobError },
+    #[error(
+        "no prefix next to {own:?} has a node {node} with this intake.fleet and backup.signing_key; the nodes are {others:?}"
+    )]
+    Unknown { node: String, own: String, others: Vec<String> },
+    #[error("{node} has used the prefixes {prefixes:?}; select one with ANKUSA_STORAGE_KEY_PREFIX")]
+    Ambiguous { node: String, prefixes: Vec<String> },
+}
+
 /// Searches the prefix of `backups`, and then its siblings.
 ///
 /// # Errors
@@ -32,7 +45,7 @@ pub async fn find(
     cpu: &Arc<dyn Cpu>,
     fleet: &str,
     node: &str,
-) -> Result<Peer, String> {
+) -> Result<Peer, FindPeerError> {
     let own = &backups.settings.key_prefix;
     let read = |prefix| node_under(backups, cpu, fleet, prefix);
 
@@ -43,8 +56,7 @@ pub async fn find(
         return Ok(peer.clone());
     }
 
-    let siblings = sibling_prefixes(&backups.primary, own).await;
-    let siblings = siblings.map_err(|error| format!("cannot list the nodes' prefixes: {error}"))?;
+    let siblings = sibling_prefixes(&backups.primary, own).await.map_err(FindPeerError::List)?;
     let mut reads: Vec<_> =
         stream::iter(siblings).map(read).buffered(CONCURRENT_READS).collect().await;
     reads.push(under_own);
@@ -53,17 +65,18 @@ pub async fn find(
     let first_error = reads.iter().find_map(|read| read.as_ref().err());
     let peers = reads.iter().filter_map(|read| read.as_ref().ok()?.as_ref());
     let (found, others): (Vec<_>, Vec<_>) = peers.partition(|peer| peer.node == node);
+    let node = node.to_owned();
     match (found.as_slice(), first_error) {
         ([peer], _) => Ok((*peer).clone()),
-        ([], Some(error)) => Err(format!("cannot search every prefix for {node}: {error}")),
-        ([], None) => Err(format!(
-            "no prefix next to {own:?} has a node {node} with this intake.fleet and backup.signing_key; the nodes are {:?}",
-            others.iter().map(|peer| &peer.node).collect::<Vec<_>>()
-        )),
-        (several, _) => Err(format!(
-            "{node} has used the prefixes {:?}; select one with ANKUSA_STORAGE_KEY_PREFIX",
-            several.iter().map(|peer| &peer.prefix).collect::<Vec<_>>()
-        )),
+        ([], Some(error)) => Err(FindPeerError::Unreadable { node, source: error.clone() }),
+        ([], None) => {
+            let others = others.iter().map(|peer| peer.node.clone()).collect();
+            Err(FindPeerError::Unknown { node, own: own.clone(), others })
+        }
+        (several, _) => {
+            let prefixes = several.iter().map(|peer| peer.prefix.clone()).collect();
+            Err(FindPeerError::Ambiguous { node, prefixes })
+        }
     }
 }
 
@@ -73,7 +86,7 @@ async fn node_under(
     cpu: &Arc<dyn Cpu>,
     fleet: &str,
     prefix: String,
-) -> Result<Option<Peer>, String> {
+) -> Result<Option<Peer>, BlobError> {
     let store = &backups.primary;
     let keys = &backups.settings.signing_keys;
     match read_status(store, keys, fleet, &prefix, None).await {
@@ -82,13 +95,13 @@ async fn node_under(
             return Ok(Some(Peer { node: status.node, prefix, only_local_since_ms }));
         }
         Err(ReadError::Invalid(StatusError::OtherFleet)) => return Ok(None),
-        Err(ReadError::Store(error)) => return Err(text(error)),
+        Err(ReadError::Store(error)) => return Err(error),
         Err(ReadError::Missing | ReadError::Invalid(_)) => {}
     }
 
     // The record is unsigned. The restore and the replay check the signatures and the name again.
     let Ok(key) = BlobKey::new(format!("{prefix}{BACKUP_RECORD}")) else { return Ok(None) };
-    let Some(record) = presence::read(store, &key, None).await.map_err(text)? else {
+    let Some(record) = presence::read(store, &key, None).await? else {
         return Ok(None);
     };
     if has_own_backup(backups, cpu, &prefix).await == Some(false) {

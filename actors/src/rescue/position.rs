@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use super::RescueError;
 use crate::backup::Target;
 use crate::intake::IntakeSetup;
 use crate::model::intake::IntakeMeta;
@@ -16,7 +17,7 @@ use crate::survivors::BOOT_PATIENCE;
 const PAGE_RECORDS: usize = 500;
 
 /// Names the latest backup of the targets that respond.
-pub(super) async fn latest_backup(targets: &[Target]) -> Result<String, String> {
+pub(super) async fn latest_backup(targets: &[Target]) -> Result<String, RescueError> {
     let mut latest = None;
     let mut otherwise = Ok("none".to_owned());
     for read in join_all(targets.iter().map(|target| timeout(BOOT_PATIENCE, target.latest()))).await
@@ -25,8 +26,8 @@ pub(super) async fn latest_backup(targets: &[Target]) -> Result<String, String> 
             Ok(Ok(id)) => latest = latest.max(id),
             // The restore can fall back.
             Ok(Err(error)) if error.is_damage() => otherwise = Ok("corrupt".to_owned()),
-            Ok(Err(error)) => otherwise = Err(error.to_string()),
-            Err(_) => otherwise = Err("the backup store did not respond in time".to_owned()),
+            Ok(Err(error)) => otherwise = Err(error.into()),
+            Err(_) => otherwise = Err(RescueError::BackupTimeout),
         }
     }
     latest.map_or(otherwise, |id| Ok(id.to_string()))

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::archive::{ArchiveConfig, ArchiveSetup};
 use crate::model::intake::{LogIdentity, LogRecord};
-use crate::node::NodeOptions;
+use crate::node::{NodeOptions, Purpose};
 use crate::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, Event, Events,
     IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, LogRead, PeerResponder,
@@ -69,8 +69,6 @@ pub(super) fn options(peer: NodeOptions, progress: &watch::Sender<()>) -> NodeOp
     let wrap = |blob: &mut Arc<dyn Blob>| *blob = Arc::new(ReadOnly::new(blob, progress));
     if let Some(archive) = &mut archive {
         wrap(&mut archive.blob);
-        // The copy writes no segments into the peer's archive.
-        archive.config.interval_ms = 0;
     }
     if let Some(backup) = &mut backup {
         backup.secondary.iter_mut().for_each(wrap);
@@ -89,7 +87,6 @@ pub(super) fn options(peer: NodeOptions, progress: &watch::Sender<()>) -> NodeOp
         Arc::new(ReadOnly { writable_prefix: Some(String::new()), ..ReadOnly::new(blob, progress) })
     };
     NodeOptions {
-        is_draining: true,
         archive,
         backup,
         intake,
@@ -107,6 +104,7 @@ pub(super) fn options(peer: NodeOptions, progress: &watch::Sender<()>) -> NodeOp
         secrets: peer.secrets,
         ..NodeOptions::default()
     }
+    .for_purpose(Purpose::Rescue)
 }
 
 /// Returns an archive that accepts new objects below its own prefix, and writes segments only for a flush.

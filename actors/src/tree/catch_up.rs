@@ -17,7 +17,7 @@ impl Tree {
     pub(super) fn catch_up(&self) -> Option<ChildSpec> {
         let Self { ports, settings, options, addresses, .. } = self;
         // A drain accepts no hooks.
-        if !settings.roles.edge || options.is_draining {
+        if !settings.roles.edge || !self.is_serving() {
             return None;
         }
 

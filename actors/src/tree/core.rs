@@ -62,7 +62,7 @@ impl Tree {
 
     /// Records the point from which another copy of the store may have continued, before the Writer moves past it.
     fn after_fork(&self, queue: ChildSpec) -> ChildSpec {
-        if self.options.is_draining || self.options.backup.is_none() {
+        if !self.takes_backups() {
             return queue;
         }
         let store = self.addresses.store.clone();
@@ -104,7 +104,7 @@ impl Tree {
 
     /// Records whether history and the archive are on, before a new store gets its first seq. A drain accepts no hook.
     fn after_coverage(&self, queue: ChildSpec) -> ChildSpec {
-        if self.options.is_draining {
+        if !self.is_serving() {
             return queue;
         }
         let health = self.health_reader();
@@ -114,7 +114,7 @@ impl Tree {
 
     /// Records the mode before `services` starts, and so before the first backup. A drain accepts no hook.
     fn after_mode(&self, services: ChildSpec) -> ChildSpec {
-        if self.options.is_draining || self.options.backup.is_none() {
+        if !self.takes_backups() {
             return services;
         }
         let store = self.addresses.store.clone();
@@ -124,7 +124,7 @@ impl Tree {
 
     /// Encrypts the secrets of runtime sources before a backup can copy them.
     fn after_encryption(&self, services: ChildSpec) -> ChildSpec {
-        if self.options.is_draining {
+        if !self.is_serving() {
             return services;
         }
         let (sources, store) = (self.addresses.sources.clone(), self.addresses.store.clone());

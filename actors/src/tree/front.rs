@@ -84,7 +84,7 @@ impl Tree {
     }
 
     fn monitor(&self) -> Option<ChildSpec> {
-        if !self.options.health.is_monitored || self.options.is_draining {
+        if !self.options.health.is_monitored || !self.is_serving() {
             return None;
         }
         let args = MonitorArgs {
@@ -100,7 +100,7 @@ impl Tree {
 
     fn peers(&self) -> Option<ChildSpec> {
         let Self { ports, settings, options, addresses, .. } = self;
-        if options.is_draining {
+        if !self.is_serving() {
             return None;
         }
         let setup = options.fleet.clone()?;

@@ -186,7 +186,7 @@ impl Tree {
 
     fn backup_children(&self) -> Vec<ChildSpec> {
         let addresses = &self.addresses;
-        if self.options.is_draining {
+        if !self.takes_backups() {
             return Vec::new();
         }
         let Some(settings) = addresses.backup.settings() else { return Vec::new() };
@@ -349,7 +349,7 @@ impl Tree {
     fn archive_children(&self) -> Vec<ChildSpec> {
         let mut children = Vec::from_iter(self.compactor());
         // A drained store does not know which segments the current one still needs.
-        if !self.options.is_draining {
+        if self.is_serving() {
             children.extend(self.catalogue_keeper());
         }
         children
@@ -382,7 +382,7 @@ impl Tree {
 
     fn restore_watcher(&self) -> Option<ChildSpec> {
         let Self { ports, settings, options, addresses, .. } = self;
-        if options.backup.is_none() || options.is_draining {
+        if !self.takes_backups() {
             return None;
         }
 
@@ -415,7 +415,7 @@ impl Tree {
         let stores = self.addresses.check_in.as_ref()?.stores();
         let is_swept = self.settings.roles.dispatch || stores.settings().retention_days.is_some();
         // A drained store does not know the leases of the current one.
-        (is_swept && !self.options.is_draining).then_some(stores)
+        (is_swept && self.is_serving()).then_some(stores)
     }
 
     fn claim_sweeper(&self) -> Option<ChildSpec> {
@@ -447,7 +447,7 @@ impl Tree {
             peers: super::addresses::peer_reader(&self.ports, &self.options),
             fleet: addresses.fleet.clone(),
             engine: Arc::clone(&self.ports.engine),
-            is_draining: self.options.is_draining,
+            writes_backups: self.options.purpose.writes_backups(),
             sources: self.sources.store.is_some().then(|| addresses.sources.clone()),
             routes: (roles.edge && settings.routes.is_some()).then(|| addresses.routes.clone()),
             limits: roles.edge.then(|| addresses.limits.clone()),
@@ -467,7 +467,7 @@ impl Tree {
     }
 
     fn skip_listing(&self) -> SkipListing {
-        if self.options.is_draining {
+        if !self.is_serving() {
             SkipListing::Off
         } else if self.settings.roles.storage {
             SkipListing::WithoutHooks

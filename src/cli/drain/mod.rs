@@ -20,10 +20,12 @@ use super::node_user::{self, Opens};
 use super::{ConfigFile, print_error};
 use crate::config::{Config, Needs, WalType};
 use crate::host::signals::{StopSignals, defer_stop_of_process_1};
+use crate::node::BootError;
 use crate::node::boot::refusal;
+use crate::node::open::store_path;
 use crate::node::rescue::copy::{CopyDirectory, directory_of};
 use crate::offline::drain::{self, DrainResult};
-use crate::offline::rescue;
+use crate::offline::{CommandError, rescue};
 use crate::rocks::Contents;
 use crate::telemetry;
 
@@ -95,7 +97,7 @@ pub(super) fn run(args: &DrainArgs) -> ExitCode {
     }
 
     let drained = block_on(async {
-        let stop = signals.map(stop_flag).map_err(|error| error.to_string())?;
+        let stop = stop_flag(signals?);
         match &args.node {
             Some(node) => Box::pin(drain_node(&config, node, args, stop)).await,
             None => Box::pin(drain_store(config, args, &stop)).await,
@@ -105,10 +107,9 @@ pub(super) fn run(args: &DrainArgs) -> ExitCode {
 }
 
 /// Prints an error after the log.
-fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Option<T> {
+fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Option<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let result =
-        runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(work));
+    let result = runtime.map_err(CommandError::Io).and_then(|runtime| runtime.block_on(work));
     telemetry::logs::flush();
     result.map_err(print_error).ok()
 }
@@ -118,12 +119,12 @@ async fn drain_store(
     config: Config,
     args: &DrainArgs,
     stop: &watch::Receiver<bool>,
-) -> Result<ExitCode, String> {
+) -> Result<ExitCode, CommandError> {
     let store = match args.backup {
         Some(id) => config.node.data_dir.join(format!("drain-{id}")),
-        None => config.instance_dir().join("store"),
+        None => store_path(&config),
     };
-    refusal::check(&config).map_err(|error| error.to_string())?;
+    refusal::check(&config).map_err(BootError::Unconfirmed)?;
     prepare_store(&config, &store, args.backup, stop).await?;
 
     let is_dual = config.wal.kind == WalType::Dual;
@@ -158,20 +159,19 @@ async fn drain_store(
     Ok(printed)
 }
 
-/// Downloads `backup` unless an earlier run has. Without a backup, checks that the store exists and is not in use.
+/// Downloads `backup` unless an earlier run has. Without a backup, checks that the store is not in use.
 async fn prepare_store(
     config: &Config,
     store: &Path,
     backup: Option<BackupId>,
     stop: &watch::Receiver<bool>,
-) -> Result<(), String> {
-    let contents = Contents::of(store).map_err(|error| format!("{}: {error}", store.display()))?;
-    let exists = matches!(contents, Contents::Database | Contents::Restored(_));
+) -> Result<(), CommandError> {
+    let is_downloaded =
+        || matches!(Contents::of(store), Ok(Contents::Database | Contents::Restored(_)));
     let is_running = || std::os::unix::net::UnixStream::connect(config.control_socket()).is_ok();
     match backup {
-        Some(id) if !exists => restore_into(config, store, id, stop).await,
-        None if !exists => Err(format!("{} contains no store", store.display())),
-        None if is_running() => Err("the node is running; stop it first".to_owned()),
+        Some(id) if !is_downloaded() => restore_into(config, store, id, stop).await,
+        None if is_running() => Err(CommandError::NodeRunning),
         Some(_) | None => Ok(()),
     }
 }
@@ -182,20 +182,21 @@ async fn drain_node(
     node: &str,
     args: &DrainArgs,
     stop: watch::Receiver<bool>,
-) -> Result<ExitCode, String> {
-    config
-        .intake_settings()
-        .ok_or("--node requires wal.type dual, because it reads that node's intake log")?;
+) -> Result<ExitCode, CommandError> {
+    config.intake_settings().ok_or(CommandError::RescueWithoutLog)?;
     let path = directory_of(&config.node.data_dir, node);
     let copy = CopyDirectory::lock(path.clone()).await?;
     let report = rescue::for_operator(config, node, &copy, args.scope(), stop).await;
     let Report { outcome, leftovers } = match report {
         Ok(report) => report,
         Err(error) if copy.has_store() => return Err(error),
-        Err(error) => return copy.remove().await.and(Err(error)),
+        Err(error) => {
+            copy.remove().await?;
+            return Err(error);
+        }
     };
 
-    let mut leftovers = leftovers.ok_or("the hooks that are left were not counted")?;
+    let mut leftovers = leftovers.ok_or(CommandError::Uncounted)?;
     // Only that node writes to its archive. The gap describes the part of its log that the copy lacks.
     leftovers.unarchived = 0;
     leftovers.unread_log = None;
@@ -222,11 +223,7 @@ async fn drain_node(
     };
     let printed = show(&json!(shown), args.json);
     print_advice(node, &advice, contents);
-    if advice.is_empty() {
-        Ok(printed)
-    } else {
-        Err(format!("the next run continues with the copy in {}", path.display()))
-    }
+    if advice.is_empty() { Ok(printed) } else { Err(CommandError::CopyKept(path)) }
 }
 
 /// Prints the advice or, if nothing is left, a warning about the hooks that the drain gives up.

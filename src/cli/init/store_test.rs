@@ -32,7 +32,8 @@ pub(super) enum UnusableStore {
 /// Tests the store of `storage`, and leaves no object in it.
 pub(super) async fn test(config: &Config) -> Result<UsableStore, UnusableStore> {
     let world = host::world(Arc::new(NoEvents));
-    let opened = stores::open(config, &world).map_err(UnusableStore::Failed)?;
+    let opened =
+        stores::open(config, &world).map_err(|error| UnusableStore::Failed(error.to_string()))?;
     let store = &opened.stores.segments;
     let prefix = &config.storage.key_prefix;
     let key = probe_key(prefix, world.entropy.as_ref());

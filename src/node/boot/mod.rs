@@ -3,7 +3,7 @@
 //! 1. Fit the configuration to the host, load the [`keys`] and the certificates, and build the sources. Stop if the
 //!    volume has recorded a [`refusal`].
 //! 2. Create the instance directory, bind the sockets, and record the [`origin`] of the configuration.
-//! 3. Open the object stores, and check the store's [`volume`].
+//! 3. Open the object stores, and check the store's volume: [`open`].
 //! 4. Open the intake log, and begin to serve health checks.
 //! 5. Check the conditional writes of the object stores: [`probing`].
 //! 6. Make sure that no live node has the same name or backups, and wait for one that is stopping: [`presence`].
@@ -29,8 +29,6 @@ pub(super) mod probing;
 pub(crate) mod recovery;
 pub(crate) mod refusal;
 pub(crate) mod restore;
-pub(crate) mod upgrade;
-mod volume;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -39,7 +37,7 @@ use std::sync::Arc;
 use ankusa_actors::backup::TargetName;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::{Node, NodeOptions, Ports};
-use ankusa_actors::ports::{Blob, Clock, Engine};
+use ankusa_actors::ports::{Blob, Clock};
 use ankusa_actors::presence::MustNotRun;
 use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::MakeFront;
@@ -55,24 +53,19 @@ use self::restore::RestoreOutcome;
 use super::assembly::NodeAssembly;
 use super::limits::ConnectionLimits;
 use super::listeners::{Certificates, FrontParts, Reloadable};
+use super::open::{Purpose, open, store_path, upgrade};
 use super::sockets::Sockets;
 use super::stores::DistinctStore;
-use super::{NodeOverview, ShowOverview, memory, parts, sink_history};
+use super::{BootError, NodeOverview, SetupError, ShowOverview, memory, sink_history};
 use crate::config::{Config, Role};
 use crate::front::api::reload::LiveConfig;
 use crate::front::starting::{self, BootPhase};
 use crate::host::{HostClock, HostCpu};
-use crate::rocks::{self, RESTORE_MARKER, RocksEngine};
+use crate::rocks::{self, RESTORE_MARKER};
 use crate::telemetry::metrics::Metrics;
-
-/// The error of a first boot that has found a stopping node only after its restore.
-const STILL_STOPPING: &str = "node_collision: the previous node is still stopping, so the backup that this node has restored is \
-     outdated. Start this node again; it then waits for that stop";
 
 /// The version that responses and log lines report.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-pub(super) type BootError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The inputs of a boot that come from the command line and the process.
 pub(super) struct Launch<'a> {
@@ -129,7 +122,7 @@ pub(super) async fn start(
 
     // 4. The next steps can take minutes, so health checks get a response meanwhile. The boot's end aborts these tasks.
     boot.open_intake_log()?;
-    let mut early_tasks = boot.serve_early(may_restore)?;
+    let mut early_tasks = boot.serve_early(may_restore).map_err(BootError::EarlyListener)?;
 
     // 5. A first boot tests the conditional writes before a later step writes an object. Other boots leave that to an actor.
     boot.probe_object_stores().await?;
@@ -214,10 +207,6 @@ fn bind(config: &Config, file: Option<&Path>) -> Result<(Sockets, RemoveOnDrop),
     Ok((sockets, socket_files))
 }
 
-fn store_path(config: &Config) -> PathBuf {
-    config.instance_dir().join("store")
-}
-
 /// A boot from step 3 on: the inputs of the supervision tree, which the later steps complete.
 struct Boot<'a> {
     channels: &'a BootChannels,
@@ -250,13 +239,12 @@ impl<'a> Boot<'a> {
         let store = store_path(&assembly.config);
         let is_first_boot = !store.join("CURRENT").exists();
         let was_empty = upgrade::is_volume_empty(&assembly.config, &store);
-        let engine = engine(&assembly.config, &store, is_first_boot).await?;
-        let options = assembly.options(&objects)?;
+        let opened = open(&assembly.config, &store, Purpose::Serve).await?;
         let TreeInputs { ports, settings, options } =
-            assembly.tree_inputs(engine, launch.cpu.clone(), options);
+            assembly.tree_inputs(opened, &objects, launch.cpu.clone())?;
 
         let NodeAssembly { config, metrics, rules, sources, .. } = assembly;
-        let notify = rules.notify_setup(&config).map_err(|errors| errors.to_string())?;
+        let notify = rules.notify_setup(&config).map_err(SetupError::Configs)?;
         let front = FrontParts {
             config,
             // Like sources, reloads are validated against the given configuration.
@@ -309,9 +297,9 @@ impl<'a> Boot<'a> {
         (self.is_first_boot && self.config().backup.enabled) || store.join(RESTORE_MARKER).exists()
     }
 
-    fn open_intake_log(&mut self) -> Result<(), String> {
+    fn open_intake_log(&mut self) -> Result<(), BootError> {
         let bucket = self.intake_bucket.take();
-        self.options.intake = recovery::open_log(self.config(), bucket, false)?;
+        self.options.intake = recovery::open_log(self.config(), bucket, Purpose::Serve)?;
         Ok(())
     }
 
@@ -327,7 +315,7 @@ impl<'a> Boot<'a> {
         Ok(tasks)
     }
 
-    async fn probe_object_stores(&mut self) -> Result<(), String> {
+    async fn probe_object_stores(&mut self) -> Result<(), BootError> {
         let found_unsafe = &self.channels.found_unsafe;
         let prober =
             probing::at_boot(&self.object_stores, self.is_first_boot, found_unsafe).await?;
@@ -348,7 +336,7 @@ impl<'a> Boot<'a> {
         self.options.presence = match records.await {
             Ok(Some(records)) => records,
             Ok(None) => return Ok(ControlFlow::Break(())),
-            Err(collision) => return Err(self.refused(collision).await),
+            Err(collision) => return Err(self.refused(collision.message).await),
         };
 
         for record in &self.options.presence {
@@ -377,7 +365,7 @@ impl<'a> Boot<'a> {
     async fn refused_after_restore(&self, reason: MustNotRun) -> BootError {
         if reason.is_temporary && self.was_empty {
             match restore::discard(&store_path(self.config())).await {
-                Ok(()) => return STILL_STOPPING.into(),
+                Ok(()) => return BootError::StillStopping,
                 Err(error) => warn!(%error, "cannot delete the restored store, which is outdated"),
             }
         }
@@ -388,16 +376,16 @@ impl<'a> Boot<'a> {
     async fn refused(&self, collision: String) -> BootError {
         let config = self.config();
         if !config.store.confirm_replacement {
-            return collision.into();
+            return BootError::MustNotRun(collision);
         }
 
         // A replaced volume may try again, because its store yields to the current one.
         let targets = self.options.backup.iter().flat_map(|backup| backup.targets(&self.ports.cpu));
         let targets: Vec<_> = targets.collect();
         if self.is_first_boot || refusal::has_unrelated_store(config, &targets).await {
-            refusal::record(config, &collision, !self.is_first_boot)
+            refusal::record(config, &collision, !self.is_first_boot).into()
         } else {
-            collision.into()
+            BootError::MustNotRun(collision)
         }
     }
 
@@ -406,7 +394,7 @@ impl<'a> Boot<'a> {
         &self,
         store: &Path,
         stop: &watch::Receiver<bool>,
-    ) -> Result<RecoveryOutcome, String> {
+    ) -> Result<RecoveryOutcome, BootError> {
         // A store that this boot has restored or created is not old.
         if self.is_first_boot {
             return recovery::at_boot(self, stop).await;
@@ -450,7 +438,8 @@ impl<'a> Boot<'a> {
         let overview = NodeOverview { config: config.now(), ports: front.sockets.ports, events };
 
         let make_front: MakeFront = Arc::new(move |handles| front.children(handles));
-        let node = Node::start_with(ports, settings.clone(), options, sources, make_front).await?;
+        let node = Node::start_with(ports, settings.clone(), options, sources, make_front);
+        let node = node.await.map_err(BootError::Tree)?;
 
         node.handles().reports.note_unused_sockets(unused_sockets);
         if let Some(show) = show_overview {
@@ -462,9 +451,9 @@ impl<'a> Boot<'a> {
 
 /// Makes the directory durable before anything is created in it, including the control socket. If a power cut loses the
 /// directory's entry, it loses the store too.
-fn create_instance_dir(directory: &Path) -> Result<(), String> {
+fn create_instance_dir(directory: &Path) -> Result<(), BootError> {
     rocks::create_synced(directory)
-        .map_err(|error| format!("node.data_dir: cannot create {}: {error}", directory.display()))
+        .map_err(|source| BootError::InstanceDir { path: directory.to_owned(), source })
 }
 
 /// Step 11.
@@ -486,25 +475,6 @@ fn after_start(started: &StartedNode, restored: RestoreOutcome, may_restore: boo
     git_ignore::create(&config.instance_dir());
 
     left_dual::report(node, may_restore);
-}
-
-/// Builds the store's engine, after checking its volume.
-pub(crate) async fn engine(
-    config: &Config,
-    store: &Path,
-    is_new: bool,
-) -> Result<RocksEngine, String> {
-    let engine = RocksEngine::new(store, parts::rocks_options(config));
-    if !config.has_store() {
-        return Ok(engine);
-    }
-
-    let engine = engine
-        .backed_up(config.backup.enabled)
-        .sharing_volume(volume::shared_with(config, store).await);
-    let total_bytes = engine.room().await.map_or(0, |room| room.total_bytes);
-    volume::check_size(&config.store, total_bytes, is_new)?;
-    Ok(engine)
 }
 
 fn warn_of_unarchived_hooks(config: &Config, node: &Node) {

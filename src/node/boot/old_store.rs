@@ -1,5 +1,6 @@
 //! Compares the store with the latest backup before a start or a drain, with `store.skip_delivered`. See [`OldStore`].
 
+use std::error::Error;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use ankusa_actors::sources::Sources;
 use tokio::sync::watch;
 use tracing::warn;
 
+use super::TreeInputs;
 use super::restore::DirectoryVolume;
-use super::{BootError, TreeInputs};
 use crate::config::Config;
 use crate::front::starting::BootPhase;
-use crate::node::parts::rocks_options;
-use crate::rocks::{RestoreDirectory, RocksEngine, read_only};
+use crate::node::open::{Purpose, open};
+use crate::rocks::{RestoreDirectory, read_only};
 
 /// The wait for the id of the latest backup. A boot must end before the hooks that it holds get 503.
 const BOOT_PATIENCE: Duration = Duration::from_secs(2);
@@ -38,7 +39,7 @@ impl AgeCheck<'_> {
     pub(crate) async fn find_latest(&self) -> Option<Vec<LatestInTarget>> {
         let TreeInputs { ports, options, .. } = &self.inputs;
         let backup = options.backup.as_ref().filter(|_| self.config.store.skip_delivered)?;
-        let patience = if options.is_draining { DRAIN_PATIENCE } else { BOOT_PATIENCE };
+        let patience = if options.purpose.only_delivers() { DRAIN_PATIENCE } else { BOOT_PATIENCE };
         Some(LatestInTarget::find(&backup.targets(&ports.cpu), patience).await)
     }
 
@@ -56,7 +57,11 @@ impl AgeCheck<'_> {
         remove(&scratch);
     }
 
-    async fn compare(&self, latest: Vec<LatestInTarget>, scratch: &Path) -> Result<(), BootError> {
+    async fn compare(
+        &self,
+        latest: Vec<LatestInTarget>,
+        scratch: &Path,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let TreeInputs { ports, settings, options } = self.inputs.clone();
         let store = self.store.to_owned();
         let clock = Arc::clone(&ports.clock);
@@ -72,7 +77,7 @@ impl AgeCheck<'_> {
         let (directory, _) = RestoreDirectory::lock(scratch)?;
         let directory = &directory.leaving_free(self.config.store.min_free_bytes);
         let engine: Arc<dyn Engine> =
-            Arc::new(RocksEngine::new(scratch, rocks_options(self.config)));
+            Arc::new(open(self.config, scratch, Purpose::Download).await?);
         let scratch = &DirectoryVolume { directory, engine: &engine, is_chosen: false };
 
         let progress = &watch::Sender::default();

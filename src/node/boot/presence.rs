@@ -18,6 +18,7 @@ use rustix::process::{Pid, test_kill_process};
 use super::BootChannels;
 use crate::config::{Config, Role, WalType};
 use crate::front::starting::BootPhase;
+use crate::node::BootError;
 
 /// The timeout of each request during a boot. A new store waits longer, because it may restore the holder's backup.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,7 +79,10 @@ fn has_exited(other: &Record, own: &Record) -> bool {
 }
 
 /// Runs [`check_name_in_log`] for a first boot.
-pub(super) async fn check_log_at_boot(config: &Config, stores: &BlobStores) -> Result<(), String> {
+pub(super) async fn check_log_at_boot(
+    config: &Config,
+    stores: &BlobStores,
+) -> Result<(), BootError> {
     // A check that times out does not fail the boot.
     let checked =
         tokio::time::timeout(FIRST_BOOT_TIMEOUT, check_name_in_log(config, &stores.backup)).await;
@@ -95,13 +99,13 @@ pub(super) async fn at_boot(
     stores: &BlobStores,
     is_first_boot: bool,
     channels: &BootChannels,
-) -> Result<Option<Vec<Presence>>, String> {
+) -> Result<Option<Vec<Presence>>, MustNotRun> {
     let timeout = if is_first_boot { FIRST_BOOT_TIMEOUT } else { BOOT_TIMEOUT };
     let report_wait = || drop(channels.phase.send_replace(BootPhase::WaitingForPreviousNode));
 
     let acquired = acquire_all(&records(config, stores, channels), timeout, report_wait).await;
     channels.phase.send_replace(BootPhase::Preparing);
-    acquired
+    Ok(acquired?)
 }
 
 /// Tries again to acquire the records that a first boot does not hold.
@@ -120,7 +124,7 @@ pub(super) async fn acquire_missing(records: Vec<Presence>) -> Result<Vec<Presen
 pub(crate) async fn check_name_in_log(
     config: &Config,
     store: &Arc<dyn Blob>,
-) -> Result<(), String> {
+) -> Result<(), BootError> {
     let Some(node) = &config.intake.node_id else { return Ok(()) };
     let own = own_record(config, node);
     let prefix = &config.storage.key_prefix;
@@ -140,11 +144,7 @@ pub(crate) async fn check_name_in_log(
     while let Some(found) = records.next().await {
         let Some((other, key)) = found else { continue };
         if other.node == own.node && other.log == own.log {
-            return Err(format!(
-                "node_collision: the node that holds {} also writes to this topic as {node:?}; give each node its own \
-                 intake.node_id. If that node has moved to this storage.key_prefix, delete the object",
-                key.as_str()
-            ));
+            return Err(BootError::NameInLog { key: key.as_str().to_owned(), node: node.clone() });
         }
     }
     Ok(())

@@ -27,6 +27,7 @@ use tracing::{error, info, warn};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Check, Verdict, multipart_warning, probe, probe_key};
 use crate::host::HostEntropy;
+use crate::node::BootError;
 use crate::node::stores::{DistinctStore, if_unconditional};
 
 /// Timeout for one probe at boot.
@@ -53,7 +54,7 @@ pub(super) async fn at_boot(
     stores: &[DistinctStore],
     is_first_boot: bool,
     found: &Arc<watch::Sender<UnsafeReason>>,
-) -> Result<Prober, String> {
+) -> Result<Prober, BootError> {
     let entropy: Arc<dyn Entropy> = Arc::new(HostEntropy);
     let mut stores: Vec<_> = stores.iter().filter(|store| store.probes).cloned().collect();
     if is_first_boot {
@@ -66,7 +67,7 @@ pub(super) async fn at_boot(
 async fn probe_now(
     stores: &[DistinctStore],
     entropy: &Arc<dyn Entropy>,
-) -> Result<Vec<DistinctStore>, String> {
+) -> Result<Vec<DistinctStore>, BootError> {
     let verdicts =
         join_all(stores.iter().map(|store| probe_store(store, entropy, BOOT_TIMEOUT))).await;
 
@@ -74,7 +75,7 @@ async fn probe_now(
     for (store, verdict) in stores.iter().zip(&verdicts) {
         match report(store, verdict) {
             StoreSafety::Safe => {}
-            StoreSafety::Unsafe(why) => return Err(why),
+            StoreSafety::Unsafe(why) => return Err(BootError::MustNotRun(why)),
             StoreSafety::Unknown => unknown.push(store.clone()),
         }
     }

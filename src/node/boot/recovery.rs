@@ -5,9 +5,10 @@ use std::time::Instant;
 
 use ankusa_actors::intake::IntakeSetup;
 use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest};
-use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
+use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::node::recover;
 use ankusa_actors::ports::Blob;
+use ankusa_actors::purpose::{Access, Purpose};
 use ankusa_blob::bucket_log::{BucketLog, BucketLogSettings};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -19,14 +20,21 @@ use crate::config::Config;
 use crate::front::starting::BootPhase;
 use crate::host::{HostClock, HostCpu, HostEntropy};
 use crate::intake;
+use crate::node::{BootError, SetupError};
 
-/// Starts a client of the configured log. Returns `None` unless `wal.type` is `dual`. `bucket` is the store of a log in a bucket.
+/// Starts a client of the configured log. Returns `None` unless `wal.type` is `dual` and the purpose uses the log. `bucket` is the
+/// store of a log in a bucket.
 pub(crate) fn open_log(
     config: &Config,
     bucket: Option<Arc<dyn Blob>>,
-    is_read_only: bool,
-) -> Result<Option<IntakeSetup>, String> {
+    purpose: Purpose,
+) -> Result<Option<IntakeSetup>, SetupError> {
     let Some(settings) = config.intake_settings() else { return Ok(None) };
+    let is_read_only = match purpose.rules().log {
+        Access::Unused => return Ok(None),
+        Access::Read => true,
+        Access::Write => false,
+    };
 
     if let (Some(bucket), Some(log_settings)) = (bucket, config.bucket_log()) {
         let cpu = Arc::new(HostCpu { main: Handle::current(), dispatch: None });
@@ -36,8 +44,9 @@ pub(crate) fn open_log(
         return Ok(Some(IntakeSetup { log: Arc::new(log), settings }));
     }
 
-    let spec = config.intake.kafka_spec().map_err(|error| error.to_string())?;
-    let log = intake::open_rotating(spec, config.credential_files.below("intake.kafka"))?;
+    let spec = config.intake.kafka_spec()?;
+    let log = intake::open_rotating(spec, config.credential_files.below("intake.kafka"))
+        .map_err(SetupError::IntakeLog)?;
     Ok(Some(IntakeSetup { log, settings }))
 }
 
@@ -55,14 +64,14 @@ pub(super) enum RecoveryOutcome {
 pub(super) async fn at_boot(
     boot: &Boot<'_>,
     stop: &watch::Receiver<bool>,
-) -> Result<RecoveryOutcome, String> {
+) -> Result<RecoveryOutcome, BootError> {
     let config = boot.config();
     let mut inputs = boot.tree_inputs();
 
     // A log in a bucket is shared with the node. Kafka gets a client of its own, so that the consumer ends with the recovery.
     let shares_log = inputs.options.intake.is_some() && config.bucket_log().is_some();
     if !shares_log {
-        inputs.options.intake = open_log(config, None, false)?;
+        inputs.options.intake = open_log(config, None, Purpose::Serve)?;
     }
     if inputs.options.intake.is_none() {
         return Ok(RecoveryOutcome::Ready);
@@ -87,8 +96,8 @@ pub(super) async fn at_boot(
         }
         Err(RecoveryError::Stopped) => Ok(RecoveryOutcome::Interrupted),
         Err(RecoveryError::Store(error)) if error.class == FailureClass::Corruption => {
-            Err(format!("intake_recovery_failed: {error}. {SALVAGE_ADVICE}"))
+            Err(BootError::CorruptInRecovery(error))
         }
-        Err(error) => Err(format!("intake_recovery_failed: {error}")),
+        Err(error) => Err(BootError::Recovery(error)),
     }
 }

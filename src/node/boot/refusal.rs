@@ -12,8 +12,9 @@ use ankusa_actors::node::NameRefusal;
 use ankusa_actors::ports::BlobScope;
 use tracing::warn;
 
-use super::{BootError, predecessor, store_path};
+use super::predecessor;
 use crate::config::{Config, Role, SECONDARY};
+use crate::node::open::store_path;
 use crate::rocks::read_only;
 
 const FILE: &str = "name-in-use";
@@ -86,7 +87,11 @@ pub(super) async fn has_unrelated_store(config: &Config, targets: &[Target]) -> 
 }
 
 /// Records the `collision` of a volume that was empty or `has_own_store`, and returns the error of its boot.
-pub(super) fn record(config: &Config, collision: &str, has_own_store: bool) -> BootError {
+pub(super) fn record(
+    config: &Config,
+    collision: &str,
+    has_own_store: bool,
+) -> ReplacementUnconfirmed {
     warn!("{collision}");
     let mut refusal = refusal_of(config);
     refusal.has_own_store = has_own_store;
@@ -95,7 +100,7 @@ pub(super) fn record(config: &Config, collision: &str, has_own_store: bool) -> B
     if let Err(error) = write_synced(&path, &refusal.encode()) {
         warn!(%error, path = %path.display(), "cannot record the refusal; do not start this node again with these settings");
     }
-    unconfirmed(config, has_own_store).into()
+    unconfirmed(config, has_own_store)
 }
 
 fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {

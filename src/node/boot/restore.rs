@@ -24,6 +24,7 @@ use tracing::{info, warn};
 
 use super::TreeInputs;
 use crate::front::starting::BootPhase;
+use crate::node::BootError;
 use crate::rocks::{Contents, RESTORE_MARKER, RestoreDirectory, RestoreMarker, remove_checkpoint};
 
 #[derive(Debug, thiserror::Error)]
@@ -117,7 +118,7 @@ pub(crate) async fn at_boot(
     sources: &SourceSetup,
     phase: &watch::Sender<BootPhase>,
     stop: &watch::Receiver<bool>,
-) -> Result<RestoreOutcome, String> {
+) -> Result<RestoreOutcome, BootError> {
     match restore_if_needed(store, inputs, sources, phase, stop).await {
         Ok(outcome) => {
             if store.join(CURRENT).exists()
@@ -131,7 +132,7 @@ pub(crate) async fn at_boot(
             RestoreError::Prepare(PrepareError::Stopped)
             | RestoreError::Download(NotRestored::Stopped),
         ) => Ok(RestoreOutcome::Interrupted),
-        Err(error) => Err(format!("store_restore_failed: {}: {error}", store.display())),
+        Err(error) => Err(BootError::Restore { path: store.to_owned(), source: Box::new(error) }),
     }
 }
 

@@ -21,6 +21,21 @@ const RELEASED_WITHIN: Duration = Duration::from_secs(2);
 const MARGIN_BYTES: u64 = 256 << 20;
 const MARGIN_SHARE: u64 = 16;
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error("cannot create {path}: {source}")]
+    Create { path: PathBuf, source: io::Error },
+    #[error("another drain is using {0}")]
+    InUse(PathBuf),
+    #[error("cannot remove {path}: {source}")]
+    Remove { path: PathBuf, source: io::Error },
+    #[error(
+        "the copy does not fit node.data_dir: {free_mib} MiB are free, of which {floor_mib} MiB are kept for this host's \
+         node. Enlarge the volume, or run `ankusa drain --node` on another host"
+    )]
+    Full { free_mib: u64, floor_mib: u64 },
+}
+
 /// The parent of the copies that a node's children keep.
 pub(crate) fn copies(config: &Config) -> PathBuf {
     config.instance_dir().join("rescue")
@@ -39,24 +54,23 @@ pub(crate) struct CopyDirectory {
 
 impl CopyDirectory {
     /// Creates the directory if it is missing.
-    pub(crate) async fn lock(path: PathBuf) -> Result<Self, String> {
+    pub(crate) async fn lock(path: PathBuf) -> Result<Self, CopyError> {
         Self::lock_within(path, RELEASED_WITHIN).await
     }
 
     /// Like [`Self::lock`], and waits this long for another process to release the directory.
-    pub(super) async fn lock_within(path: PathBuf, limit: Duration) -> Result<Self, String> {
+    pub(super) async fn lock_within(path: PathBuf, limit: Duration) -> Result<Self, CopyError> {
         let began = Instant::now();
         loop {
             let opened = rocks::create_synced(&path).and_then(|()| File::open(&path));
-            let lock =
-                opened.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+            let lock = opened.map_err(|source| CopyError::Create { path: path.clone(), source })?;
 
             // On a file system without locks, RocksDB reports the problem.
             if !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
                 return Ok(Self { path, _lock: lock });
             }
             if began.elapsed() > limit {
-                return Err(format!("another drain is using {}", path.display()));
+                return Err(CopyError::InUse(path));
             }
             sleep(WATCH_EVERY).await;
         }
@@ -71,23 +85,23 @@ impl CopyDirectory {
     }
 
     /// Removes the store. `CURRENT` is first, so that an interruption leaves no database that lacks files.
-    pub(crate) async fn clear(&self) -> Result<(), String> {
+    pub(crate) async fn clear(&self) -> Result<(), CopyError> {
         let store = self.path.join(STORE);
         self.check_removal(fs::remove_file(store.join("CURRENT")))?;
         self.check_removal(tokio::fs::remove_dir_all(store).await)
     }
 
-    pub(crate) async fn remove(self) -> Result<(), String> {
+    pub(crate) async fn remove(self) -> Result<(), CopyError> {
         self.clear().await?;
         self.check_removal(tokio::fs::remove_dir_all(&self.path).await)
     }
 
     /// Checks the result of a removal. A missing file is no error.
-    fn check_removal(&self, result: io::Result<()>) -> Result<(), String> {
+    fn check_removal(&self, result: io::Result<()>) -> Result<(), CopyError> {
         match result {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(format!("cannot remove {}: {error}", self.path.display())),
+            Err(source) => Err(CopyError::Remove { path: self.path.clone(), source }),
         }
     }
 }
@@ -115,22 +129,16 @@ impl VolumeSpace {
     }
 
     /// Checks that `floor_bytes` stay free after `wanted_bytes` more are written.
-    pub(crate) fn check(self, wanted_bytes: u64, floor_bytes: u64) -> Result<(), String> {
+    pub(crate) fn check(self, wanted_bytes: u64, floor_bytes: u64) -> Result<(), CopyError> {
         if self.total_bytes == 0 || self.free_bytes >= wanted_bytes.saturating_add(floor_bytes) {
             return Ok(());
         }
-
-        let free = self.free_bytes >> 20;
-        let floor = floor_bytes >> 20;
-        Err(format!(
-            "the copy does not fit node.data_dir: {free} MiB are free, of which {floor} MiB are kept for this host's node. \
-             Enlarge the volume, or run `ankusa drain --node` on another host"
-        ))
+        Err(CopyError::Full { free_mib: self.free_bytes >> 20, floor_mib: floor_bytes >> 20 })
     }
 }
 
 /// Returns an error once `directory` has a store, and less space than the floor is free.
-pub(crate) async fn until_full(directory: &Path, floor_bytes: impl Fn() -> u64) -> String {
+pub(crate) async fn until_full(directory: &Path, floor_bytes: impl Fn() -> u64) -> CopyError {
     loop {
         if let Err(error) = VolumeSpace::of(&directory.join(STORE)).check(0, floor_bytes()) {
             return error;

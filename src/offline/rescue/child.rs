@@ -13,9 +13,10 @@ use tokio::time::sleep;
 
 use super::{TurnChannels, turn};
 use crate::config::{Config, Environment, LogFormat, Needs, TextOrigin};
+use crate::node::SetupError;
 use crate::node::rescue::copy::{CopyDirectory, copies, directory_of};
 use crate::node::rescue::protocol::{RescueRequest, RescueTask};
-use crate::node::rescue::text;
+use crate::offline::CommandError;
 use crate::telemetry::logs;
 
 const WORKER_THREADS: usize = 2;
@@ -28,7 +29,8 @@ pub(crate) fn run(switch_user: fn(&Config)) -> ExitCode {
     // If memory runs out, the kernel should kill this process, not the node.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 
-    let result = serde_json::to_string(&serve(switch_user)).unwrap_or_default();
+    let result = serve(switch_user).map_err(|error| error.to_string());
+    let result = serde_json::to_string(&result).unwrap_or_default();
     match writeln!(io::stdout(), "{result}") {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
@@ -41,12 +43,12 @@ fn receive<T: DeserializeOwned>() -> Option<T> {
     serde_json::from_str(&line).ok()
 }
 
-fn serve(switch_user: fn(&Config)) -> Result<Outcome, String> {
+fn serve(switch_user: fn(&Config)) -> Result<Outcome, CommandError> {
     let RescueRequest { config, data_dir, task, orders } =
-        receive().ok_or("only a node can start this command")?;
+        receive().ok_or(CommandError::NoParent)?;
     let (changes, commands) = watch::channel(orders);
     let follower = std::thread::Builder::new().name("ankusa-orders".to_owned());
-    follower.spawn(move || follow_parent(&changes)).map_err(text)?;
+    follower.spawn(move || follow_parent(&changes))?;
 
     let loaded = Config::checked(
         Needs::Queue,
@@ -54,7 +56,7 @@ fn serve(switch_user: fn(&Config)) -> Result<Outcome, String> {
         TextOrigin::Named(""),
         &Environment::of_the_process(),
     );
-    let (mut config, _warnings) = loaded.map_err(text)?;
+    let (mut config, _warnings) = loaded.map_err(SetupError::Configs)?;
     config.node.data_dir = data_dir;
 
     // Only threads that start after the switch inherit the user, so it precedes the runtime.
@@ -63,7 +65,7 @@ fn serve(switch_user: fn(&Config)) -> Result<Outcome, String> {
     logs::start(&config.log);
 
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(WORKER_THREADS).enable_all().build().map_err(text)?;
+    let runtime = runtime.worker_threads(WORKER_THREADS).enable_all().build()?;
     let result = runtime.block_on(run_turn(&config, task, commands));
 
     // The store is closed. A name lookup may still block a thread.
@@ -84,7 +86,7 @@ async fn run_turn(
     config: &Config,
     task: RescueTask,
     commands: watch::Receiver<Orders>,
-) -> Result<Outcome, String> {
+) -> Result<Outcome, CommandError> {
     let directory = CopyDirectory::lock(directory_of(&copies(config), &task.node)).await?;
 
     let (progress, progressed) = watch::channel(());

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use ankusa_actors::node::{NodeOptions, Ports};
-use ankusa_actors::rescue::Scratch;
+use ankusa_actors::rescue::{Scratch, ScratchError};
 use async_trait::async_trait;
 use tokio::sync::watch;
 
@@ -11,10 +11,11 @@ use crate::front::starting::BootPhase;
 use crate::node::assembly::NodeAssembly;
 use crate::node::boot::TreeInputs;
 use crate::node::boot::restore::{self, RestoreOutcome};
+use crate::node::open::{OpenError, Purpose, open};
 use crate::node::parts;
 use crate::node::rescue::copy::{CopyDirectory, STORE, VolumeSpace};
 use crate::offline::cpu;
-use crate::rocks::{self, Contents};
+use crate::rocks::Contents;
 
 pub(super) struct CopyOnDisk<'a> {
     pub(super) directory: &'a CopyDirectory,
@@ -29,24 +30,22 @@ impl CopyOnDisk<'_> {
         self.directory.path().join(STORE)
     }
 
-    fn ports(&self) -> Ports {
-        // No object store competes for this volume, because the copy writes to none.
-        let engine =
-            rocks::RocksEngine::new(self.store(), parts::rocks_options(&self.assembly.config));
-        self.assembly.ports(engine, cpu())
+    async fn ports(&self) -> Result<Ports, OpenError> {
+        let opened = open(&self.assembly.config, &self.store(), Purpose::Rescue).await?;
+        Ok(self.assembly.ports(opened, cpu()))
     }
 }
 
 #[async_trait]
 impl Scratch for CopyOnDisk<'_> {
-    async fn kept(&self) -> Result<Option<Ports>, String> {
+    async fn kept(&self) -> Result<Option<Ports>, ScratchError> {
         let is_complete = matches!(Contents::of(&self.store()), Ok(Contents::Database));
-        Ok(if is_complete { Some(self.ports()) } else { None })
+        Ok(if is_complete { Some(self.ports().await?) } else { None })
     }
 
-    async fn restore(&self, options: &NodeOptions) -> Result<Ports, String> {
+    async fn restore(&self, options: &NodeOptions) -> Result<Ports, ScratchError> {
         let store = self.store();
-        let ports = self.ports();
+        let ports = self.ports().await?;
 
         // The download must not take the space of the local node.
         let bytes = ankusa_actors::rescue::backup_bytes(options, &ports.cpu).await;
@@ -60,11 +59,11 @@ impl Scratch for CopyOnDisk<'_> {
         let phase = watch::Sender::new(BootPhase::Preparing);
         match restore::at_boot(&store, inputs, &self.assembly.sources, &phase, self.stop).await? {
             RestoreOutcome::Ready | RestoreOutcome::PrimaryIsCorrupt => Ok(ports),
-            RestoreOutcome::Interrupted => Err("interrupted during the restore".to_owned()),
+            RestoreOutcome::Interrupted => Err("interrupted during the restore".into()),
         }
     }
 
-    async fn discard(&self) -> Result<(), String> {
-        self.directory.clear().await
+    async fn discard(&self) -> Result<(), ScratchError> {
+        Ok(self.directory.clear().await?)
     }
 }

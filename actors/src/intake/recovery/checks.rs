@@ -149,7 +149,7 @@ impl Recovery<'_> {
         if found.has_replaced(meta, log_state) {
             // `start` skips these positions, once the store has moved to this log.
             log_state.lost_end = log_state.lost_end.max(Some(end));
-        } else if self.request.dry_run || self.is_draining {
+        } else if !self.may_write_log() {
             let cause = GapCause::Damaged("an object is missing");
             return Ok(Some(LogGap { wanted: found.extent.end, earliest: end, cause }));
         } else {
@@ -216,7 +216,7 @@ impl Recovery<'_> {
         state: &mut RecoveryState,
     ) -> Result<(), RecoveryError> {
         // No node would show this gap, and its cause may be only a missing signing key.
-        let is_unseen = self.is_draining && self.request.allow_gap.is_none();
+        let is_unseen = self.purpose.only_delivers() && self.request.allow_gap.is_none();
         if is_unseen && let GapCause::Damaged(cause) = gap.cause {
             let detail = format!(
                 "{cause} at position {}. Restore the object, or its key in backup.signing_key. Unless another store has \

@@ -69,10 +69,7 @@ impl Recovery<'_> {
 
     /// Treats a run in another mode as a period without records. The node deletes the evidence of that run at its start.
     pub(super) async fn note_other_mode(&self) -> Result<(), KvError> {
-        if self.request.dry_run
-            || self.is_draining
-            || self.store.get(Cf::Default, META_INTAKE_OFF)?.is_none()
-        {
+        if !self.may_write_log() || self.store.get(Cf::Default, META_INTAKE_OFF)?.is_none() {
             return Ok(());
         }
 

@@ -19,7 +19,7 @@ use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::node::{Mode, NodeBuilder, NodeOptions, NodeSettings, Ports, Roles};
 use ankusa_actors::ports::sim::{SimBlob, SimCpu, SimEngine, SimEntropy, SimLog, SimSink};
 use ankusa_actors::ports::{Blob, Delivery, IntakeLog, Outcome, Sink};
-use ankusa_actors::rescue::{Orders, Scratch, Turn, read_only};
+use ankusa_actors::rescue::{Orders, Scratch, ScratchError, Turn, read_only};
 use ankusa_actors::sources::{Source, SourceSetup, Sources};
 use ankusa_blob::bucket_log::{BucketLog, BucketLogSettings};
 use ankusa_drills_replacement::{Host, Log};
@@ -182,7 +182,7 @@ impl Context {
         let outcome = tokio::select! {
             biased;
             () = reply.closed() => return Ok(()),
-            report = Box::pin(turn.run()) => report.map(|it| it.outcome),
+            report = Box::pin(turn.run()) => report.map(|it| it.outcome).map_err(|error| error.to_string()),
         };
         info!(peer = job.node, ?outcome, "the child exits");
         let _ = reply.send(outcome);
@@ -267,13 +267,14 @@ impl Rescuer for SimRescuer {
     fn run(&self, job: Job) -> BoxFuture<'static, Result<fleet::Outcome, String>> {
         let (request, store) = (Arc::clone(&self.request), job.store.clone());
         Box::pin(async move {
-            let (changes, orders) = watch::channel(Orders::of(&store).await?);
+            let (changes, orders) =
+                watch::channel(Orders::of(&store).await.map_err(|error| error.to_string())?);
             let (reply, replied) = oneshot::channel();
             *request.lock().unwrap() = Some(Request { job, orders, reply });
             tokio::select! {
                 biased;
                 result = replied => result.unwrap_or_else(|_| Err("the child was killed".to_owned())),
-                error = Orders::follow(&store, &changes) => Err(error),
+                error = Orders::follow(&store, &changes) => Err(error.to_string()),
             }
         })
     }
@@ -288,18 +289,18 @@ struct CopyOf<'a>(&'a str, &'a Context);
 
 #[async_trait]
 impl Scratch for CopyOf<'_> {
-    async fn kept(&self) -> Result<Option<Ports>, String> {
+    async fn kept(&self) -> Result<Option<Ports>, ScratchError> {
         Ok(self.1.rescuer.copies.lock().unwrap().get(self.0).map(|it| self.1.ports(it)))
     }
 
-    async fn restore(&self, options: &NodeOptions) -> Result<Ports, String> {
+    async fn restore(&self, options: &NodeOptions) -> Result<Ports, ScratchError> {
         let boot = self.1.boot(Arc::default(), options.clone());
         boot.restore().await?;
         self.1.rescuer.copies.lock().unwrap().insert(self.0.to_owned(), boot.volume);
         Ok(boot.ports)
     }
 
-    async fn discard(&self) -> Result<(), String> {
+    async fn discard(&self) -> Result<(), ScratchError> {
         self.1.rescuer.copies.lock().unwrap().remove(self.0);
         Ok(())
     }

@@ -13,8 +13,8 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::node::Handles;
 use ankusa_actors::node::{
     ComparisonStep, Mode, NameRefusal, Node, NodeOptions, NodeSettings, OldStore, Ports,
-    PrepareError, PrepareOptions, Restore, RestoreVolume, Restored, StoreOrigin, prepare_store,
-    recover,
+    PrepareError, PrepareOptions, Purpose, Restore, RestoreVolume, Restored, StoreOrigin,
+    prepare_store, recover,
 };
 use ankusa_actors::ports::sim::{SimDisk, SimEngine};
 use ankusa_actors::ports::{Engine, KvError, RestoreDir, RestoreFile};
@@ -162,7 +162,7 @@ impl Boot {
         if let Some(step) = step.unwrap()
             && let Err(error) = Box::pin(store.run(step)).await
         {
-            info!(error, "cannot compare this store with the latest backup");
+            info!(%error, "cannot compare this store with the latest backup");
         }
         !*self.stop.borrow()
     }
@@ -186,8 +186,8 @@ impl Boot {
         if matches!(self.volume.contents(), Contents::Empty) {
             return Err("not_found: there is no store".to_owned());
         }
-        self.options =
-            NodeOptions { mode: Mode::Disk, intake: None, is_draining: true, ..self.options };
+        self.options = NodeOptions { mode: Mode::Disk, intake: None, ..self.options }
+            .for_purpose(Purpose::Drain);
         if !self.compare().await {
             return Err("interrupted".to_owned());
         }

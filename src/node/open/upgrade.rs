@@ -1,7 +1,7 @@
 //! Brings the store up to date when it is first opened: at boot, after a restore, and for `ankusa migrate`.
 //!
 //! 1. Everything that can reject the store runs first, and changes no file.
-//! 2. The files of a 0.3 node are imported, and then renamed.
+//! 2. The files of a 0.3 node are imported, and then renamed. A copy of a store imports none: it is deleted later.
 //! 3. The migration runs.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,6 @@ use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use ankusa_actors::migrate::import::{Artifact, Import, ImportError, Imported, LegacyFile};
 use ankusa_actors::migrate::{self, ConfiguredSinks, Migrated, Plan};
@@ -17,17 +16,14 @@ use ankusa_actors::model::batch::{Batch, Change};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::keys::{RateLimitKey, SourceKey, is_sentinel};
-use ankusa_actors::ports::{
-    Clock, DiskRoom, DiskUsage, Engine, Kv, KvError, Moment, OpenError, OpenReport, SharedVolume,
-};
+use ankusa_actors::ports::{Clock, Engine, Kv, Moment, OpenError};
 use ankusa_actors::store::{BootError, scan};
-use async_trait::async_trait;
 use tokio::sync::mpsc;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::config::{Config, Role};
 use crate::host::HostClock;
-use crate::rocks::{Admit, Contents, RocksEngine, read_only};
+use crate::rocks::{Contents, RocksEngine, read_only};
 
 /// Rows of the `default` column family, without sentinels.
 pub(crate) type SettingRows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -41,48 +37,31 @@ pub(crate) struct Upgraded {
     pub(crate) ignored: Vec<Artifact>,
 }
 
-/// An engine whose first successful open upgrades the store.
-pub(crate) struct Upgrading {
-    engine: RocksEngine,
+/// The inputs of the upgrade of one store.
+pub(crate) struct Upgrade {
     files: LegacyFiles,
     sinks: Arc<ConfiguredSinks>,
-    /// An open has upgraded the store.
-    is_done: AtomicBool,
-}
-
-/// Builds a check for [`RocksEngine::admitting`]. It admits a store that it cannot read, so that the open reports the cause.
-pub(crate) fn admit<T: 'static>(check: fn(&dyn Moment) -> Result<T, BootError>) -> Admit {
-    Arc::new(move |store: &dyn Moment| match check(store) {
-        Ok(_) | Err(BootError::Kv(_)) => Ok(()),
-        Err(refusal) => Err((refusal.class(), refusal.to_string())),
-    })
 }
 
 /// Whether the volume is known to have no database files, and no file of a 0.3 node to import.
-pub(super) fn is_volume_empty(config: &Config, store: &Path) -> bool {
-    let files = LegacyFiles::of(config, store);
+pub(crate) fn is_volume_empty(config: &Config, store: &Path) -> bool {
+    let files = LegacyFiles::of(config, store, true);
     matches!(Contents::of(store), Ok(Contents::Empty | Contents::Interrupted(_)))
         && files.present().is_ok_and(|present| present.is_empty())
 }
 
-impl Upgrading {
-    pub(crate) fn new(engine: RocksEngine, config: &Config) -> Self {
+impl Upgrade {
+    pub(super) fn new(config: &Config, store: &Path, is_own: bool) -> Self {
         let sinks = config.sources.iter().map(|(id, source)| (id.clone(), source.sinks.clone()));
-        Self {
-            files: LegacyFiles::of(config, engine.path()),
-            engine: engine.admitting(admit(Plan::of)),
-            sinks: Arc::new(sinks.collect()),
-            is_done: AtomicBool::new(false),
-        }
+        Self { files: LegacyFiles::of(config, store, is_own), sinks: Arc::new(sinks.collect()) }
     }
 
-    /// Whether there is a store, or a file to import.
-    pub(crate) fn has_data(&self) -> bool {
-        self.files.store.join("CURRENT").exists()
-            || !self.files.present().is_ok_and(|present| present.is_empty())
+    /// Whether there may be a file to import.
+    pub(super) fn has_legacy_files(&self) -> bool {
+        !self.files.present().is_ok_and(|present| present.is_empty())
     }
 
-    /// Returns what [`Self::upgrade`] would do. Changes no file, and blocks the calling thread.
+    /// Returns what [`Self::run`] would do. Changes no file, and blocks the calling thread.
     pub(crate) fn dry_run(&self) -> Result<Upgraded, OpenError> {
         let mut plan =
             read_only(&self.files.store, Plan::of)?.map_err(|error| self.refused(&error))?;
@@ -125,21 +104,24 @@ impl Upgrading {
     }
 
     /// Opens and upgrades the store.
-    pub(crate) async fn upgrade(&self) -> Result<(Box<dyn Kv>, Upgraded), OpenError> {
+    pub(super) async fn run(
+        &self,
+        engine: &RocksEngine,
+    ) -> Result<(Box<dyn Kv>, Upgraded), OpenError> {
         let LegacyCheck { import, ignored, .. } = match self.check_files().await {
             // The store could not be read. An open either repairs a write that a power cut tore, or reports the cause.
             Err(error) if error.class != FailureClass::Other => {
-                self.engine.close(self.engine.open().await?).await;
+                engine.close(engine.open().await?).await;
                 self.check_files().await?
             }
             checked => checked?,
         };
 
-        let kv = self.engine.open().await?;
+        let kv = engine.open().await?;
         match self.import_and_migrate(&*kv, import, ignored).await {
             Ok(upgraded) => Ok((kv, upgraded)),
             Err(error) => {
-                self.engine.close(kv).await;
+                engine.close(kv).await;
                 Err(error)
             }
         }
@@ -207,67 +189,6 @@ pub(crate) fn not_imported(artifact: Artifact) -> String {
     )
 }
 
-#[async_trait]
-impl Engine for Upgrading {
-    async fn open(&self) -> Result<Box<dyn Kv>, OpenError> {
-        if self.is_done.load(Ordering::Relaxed) {
-            let kv = self.engine.open().await?;
-            // A restore that falls back to its secondary target replaces the database.
-            if !migrate::is_foreign(&*kv) {
-                return Ok(kv);
-            }
-            self.engine.close(kv).await;
-        }
-
-        let (kv, Upgraded { migrated, ignored, .. }) = self.upgrade().await?;
-        self.is_done.store(true, Ordering::Relaxed);
-
-        for artifact in ignored {
-            error!("{}", not_imported(artifact));
-        }
-        if !migrated.plan.steps.is_empty() {
-            info!(from_format = migrated.plan.format, "the store is migrated");
-        }
-        Ok(kv)
-    }
-
-    async fn close(&self, kv: Box<dyn Kv>) {
-        self.engine.close(kv).await;
-    }
-
-    fn last_open(&self) -> OpenReport {
-        self.engine.last_open()
-    }
-
-    async fn probe_disk(&self) -> Result<(), KvError> {
-        self.engine.probe_disk().await
-    }
-
-    async fn room(&self) -> Result<DiskRoom, KvError> {
-        self.engine.room().await
-    }
-
-    async fn usage(&self) -> Result<DiskUsage, KvError> {
-        self.engine.usage().await
-    }
-
-    fn shared_volume(&self) -> SharedVolume {
-        self.engine.shared_volume()
-    }
-
-    async fn read_uptime(&self) -> Vec<u8> {
-        self.engine.read_uptime().await
-    }
-
-    async fn write_uptime(&self, record: Vec<u8>, needs_sync: bool) -> Result<(), KvError> {
-        self.engine.write_uptime(record, needs_sync).await
-    }
-
-    async fn set_reserve(&self, bytes: u64) -> Result<(), KvError> {
-        self.engine.set_reserve(bytes).await
-    }
-}
-
 /// The result of reading the files of a 0.3 node without writing anything.
 #[derive(Default)]
 struct LegacyCheck {
@@ -284,15 +205,18 @@ struct LegacyCheck {
 struct LegacyFiles {
     directory: PathBuf,
     store: PathBuf,
+    /// The store is the node's own. No file is present for a copy.
+    is_own: bool,
     /// The node has the role `storage`.
     archives: bool,
 }
 
 impl LegacyFiles {
-    fn of(config: &Config, store: &Path) -> Self {
+    fn of(config: &Config, store: &Path, is_own: bool) -> Self {
         Self {
             directory: config.instance_dir(),
             store: store.to_owned(),
+            is_own,
             archives: config.has_role(Role::Storage),
         }
     }
@@ -308,6 +232,10 @@ impl LegacyFiles {
     }
 
     fn present(&self) -> Result<Vec<Artifact>, OpenError> {
+        if !self.is_own {
+            return Ok(Vec::new());
+        }
+
         let mut present = Vec::new();
         for artifact in Artifact::ALL {
             match self.directory.join(artifact.path()).try_exists() {

@@ -1,4 +1,4 @@
-//! Boot checks of the store's volume: its size, and which object stores share it.
+//! Checks of the store's volume: its size, and which object stores share it.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -21,6 +21,18 @@ const MIN_FILE_SYSTEM_BYTES: u64 = MIN_VOLUME_BYTES / 4 * 3;
 /// The longest wait for the device of a directory, which may be on an unresponsive network mount.
 const STAT_TIMEOUT: Duration = Duration::from_secs(2);
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "node.data_dir: the volume is too small: its file system has {} MiB, and the minimum is a volume of {} MiB \
+     ({} MiB after formatting)",
+    .total_bytes / MIB,
+    MIN_VOLUME_BYTES / MIB,
+    MIN_FILE_SYSTEM_BYTES / MIB
+)]
+pub(crate) struct SmallVolume {
+    total_bytes: u64,
+}
+
 /// Checks the size of the store's file system; 0 means that it reports none.
 ///
 /// # Errors
@@ -30,22 +42,14 @@ pub(super) fn check_size(
     config: &StoreConfig,
     total_bytes: u64,
     is_new: bool,
-) -> Result<(), String> {
+) -> Result<(), SmallVolume> {
     if total_bytes == 0 || total_bytes >= MIN_FILE_SYSTEM_BYTES {
         return Ok(());
     }
 
-    let problem = format!(
-        "node.data_dir: the volume is too small: its file system has {} MiB, and the minimum is a volume of {} MiB \
-         ({} MiB after formatting)",
-        total_bytes / MIB,
-        MIN_VOLUME_BYTES / MIB,
-        MIN_FILE_SYSTEM_BYTES / MIB
-    );
+    let problem = SmallVolume { total_bytes };
     if is_new && config.min_free_bytes == StoreConfig::default().min_free_bytes {
-        return Err(format!(
-            "{problem}; use a larger volume, or set store.min_free_bytes to start anyway"
-        ));
+        return Err(problem);
     }
     warn!("{problem}; the node may not recover by itself when the disk is full");
     Ok(())
@@ -97,7 +101,7 @@ mod tests {
     #[test]
     fn only_a_new_store_with_the_default_floor_is_rejected_on_a_small_volume() {
         let default = StoreConfig::default();
-        let error = check_size(&default, 191 * MIB, true).unwrap_err();
+        let error = check_size(&default, 191 * MIB, true).unwrap_err().to_string();
         assert!(error.contains("has 191 MiB, and the minimum is a volume of 256 MiB"), "{error}");
         let tuned = StoreConfig { min_free_bytes: MIB, ..StoreConfig::default() };
         for (config, mib, is_new) in
