@@ -63,20 +63,17 @@ use crate::supervision::Board;
 use crate::upkeep::backlog_counter::BacklogHandle;
 use crate::upkeep::{DlqHandle, RecountHandle, ScrubHandle};
 
-pub use attention::DismissError;
 pub use backup::describe_run;
 pub use drain::Remaining;
 pub use drain::Unreleased;
 pub use dump::{Dump, DumpCursor};
 pub use hooks::{describe_hook, hide_source_id, mask_secrets};
 pub use payloads::FollowedPage;
-pub use peers::{FleetReport, NodeReport, NodeState};
 pub use quarantine::{QuarantineEntry, QuarantineList};
 pub use recount::recounted;
 pub use replays::JobReply;
 pub use replays::ReplayRequestError;
-pub use sinks::SinkEntry;
-pub use sinks::{Backlog, SinkError, SinkReport, SinkStatus};
+pub use sinks::{Backlog, SinkReport, SinkStatus};
 pub use tenants::TenantCursor;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

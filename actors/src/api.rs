@@ -24,11 +24,14 @@ pub mod quarantine;
 pub mod queue;
 pub mod replays;
 pub mod route_guard;
+pub mod source_health;
 pub mod sources;
+pub mod status;
 pub mod tenants;
+pub mod traffic;
 
 pub use error::{ApiError, BlobFailure, ErrorCode};
-pub use operation::{Content, Header, Json, Lines, Listener, Method, Operation, Raw, Route};
+pub use operation::{Content, Header, Json, Lines, Listener, Method, Operation, Raw, Route, Text};
 pub use parameters::{
     CommaList, HookPath, Paging, TenantName, TenantPath, TimeRange, TimeText, parse_field,
 };

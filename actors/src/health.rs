@@ -46,6 +46,7 @@ mod quarantine;
 mod read;
 mod reader;
 mod ready;
+mod ready_report;
 mod refusals;
 mod repairs;
 mod resent;
@@ -73,10 +74,14 @@ pub(crate) use self::notify::{DependencyState, Problem, entry_dismissal};
 pub use self::reader::{HealthReader, ReadyReader};
 pub use self::ready::Probe;
 pub(crate) use self::ready::ReadyChecks;
+pub use self::ready_report::{
+    BriefLiveness, CheckResult, LivenessStatus, ReadyReasons, ReadyReport, ReadyStatus, Startup,
+    StartupPhase, StartupProgress,
+};
 pub(crate) use self::refusals::missing_hooks_dismissal;
 pub(crate) use self::sinks::SinkFacts;
-pub use self::sinks::{SinkReport, SinkStatus};
-pub use self::sources::{SourceHealth, SourceState};
+pub use self::sinks::{SinkReport, SinkState, SinkStatus};
+pub use self::sources::{FilterCounts, SecretUse, SourceHealth, SourceState};
 pub use self::words::shell_word;
 pub(crate) use self::words::{about, count, exactly, list_nodes};
 use crate::catch_up::CatchUpStatus;
@@ -97,8 +102,10 @@ use crate::store::losses::{Dismissal, LossKey, Losses};
 pub use crate::store::restore_record::RestoreHealth;
 use crate::store::skipped::SinkSkips;
 use crate::supervision::ChildReport;
+pub use crate::tallies::missing_hooks::MissingHookRow;
 use crate::tallies::missing_hooks::{MissingHooks, SourcePath};
 use crate::tallies::requests::HookCount;
+pub use crate::tallies::requests::{ExplainedRejection, RecentRejection};
 use crate::tallies::requests::{FailureBurst, PathTally, RequestTally};
 use crate::upkeep::ScrubSnapshot;
 

@@ -218,13 +218,17 @@ impl NodeOptions {
 const CLAIM_CHECK_ROLE: &str = "claim_check";
 
 /// The names of a node's roles, in alphabetical order.
-#[derive(Clone, Debug, serde::Serialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct RoleNames(Vec<&'static str>);
 
 impl RoleNames {
     pub(crate) fn of(settings: &NodeSettings, options: &NodeOptions) -> Self {
         let gateway = options.serves_claims.then_some(CLAIM_CHECK_ROLE);
         Self(gateway.into_iter().chain(settings.roles.names()).collect())
+    }
+
+    pub(crate) fn to_vec(&self) -> Vec<&'static str> {
+        self.0.clone()
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {

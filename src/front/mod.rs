@@ -16,24 +16,27 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
-use serde_json::Value;
+use serde::Serialize;
 
 use self::inherited::close_socket;
 
-fn json(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
+fn json(status: StatusCode, body: &impl Serialize) -> Response<Full<Bytes>> {
+    // Every body has only text as its keys, and therefore serializes.
+    let body = serde_json::to_vec(body).unwrap_or_default();
+    let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-/// Handles `/ready`, which is the same on every port.
+/// Handles `/ready`, on the ports that have no table of operations.
 async fn ready(reader: &ReadyReader) -> Response<Full<Bytes>> {
-    let (ready, body) = reader.read().await;
-    let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let mut response = json(status, &body);
-    if !ready {
-        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-    }
+    let report = reader.read().await;
+    if report.is_ready() { json(StatusCode::OK, &report) } else { unavailable(&report) }
+}
+
+fn unavailable(body: &impl Serialize) -> Response<Full<Bytes>> {
+    let mut response = json(StatusCode::SERVICE_UNAVAILABLE, body);
+    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
     response
 }

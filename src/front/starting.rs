@@ -7,17 +7,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_actors::api::ApiError;
+use ankusa_actors::api::node::LivenessReport;
 use ankusa_actors::archive::ReconcileReport;
 use ankusa_actors::backup::Progress;
 use ankusa_actors::edge::ConnectionFailure;
+use ankusa_actors::health::{BriefLiveness, ReadyReport, Startup, StartupPhase, StartupProgress};
 use ankusa_actors::intake::recovery::RecoveryProgress;
 use ankusa_actors::model::network::Network;
+use ankusa_actors::model::units::millis;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, EXPECT, HeaderValue, RETRY_AFTER};
+use hyper::header::{CONNECTION, EXPECT, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Version};
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
@@ -25,7 +29,7 @@ use tracing::warn;
 use super::http::arrival::ArrivedAt;
 use super::http::listener::{Acceptor, ListenerStop, Origin, Serve, Server, Terms};
 use super::ingest::{IngestHandler, IngestResult, Unanswered};
-use crate::telemetry::logs::LastError;
+use crate::telemetry::logs::{LastError, LastErrorReport};
 
 /// The start of the boot, in which no connection is accepted.
 const GRACE: Duration = Duration::from_secs(1);
@@ -58,27 +62,54 @@ pub(crate) enum BootPhase {
 }
 
 impl BootPhase {
-    pub(crate) fn to_json(&self) -> Value {
+    pub(crate) fn progress(&self) -> StartupProgress {
+        let of = |phase| StartupProgress { phase, ..StartupProgress::default() };
         match self {
-            Self::Preparing => json!({"phase": "preparing"}),
-            Self::WaitingForPreviousNode => {
-                json!({"phase": "preparing", "waiting_for_previous_node": true})
-            }
+            Self::Preparing => of(StartupPhase::Preparing),
+            Self::WaitingForPreviousNode => StartupProgress {
+                waiting_for_previous_node: Some(true),
+                ..of(StartupPhase::Preparing)
+            },
             Self::Restoring(progress) => {
                 let Progress { bytes_done, bytes_total } = *progress.borrow();
-                json!({"phase": "restoring", "bytes_done": bytes_done, "bytes_total": bytes_total})
+                StartupProgress {
+                    bytes_done: Some(bytes_done),
+                    bytes_total: Some(bytes_total),
+                    ..of(StartupPhase::Restoring)
+                }
             }
             Self::Reconciling(report) => {
                 let ReconcileReport { catalogued, days_done, days, .. } = *report.borrow();
-                json!({"phase": "reconciling", "segments": catalogued, "days_done": days_done, "days": days})
+                StartupProgress {
+                    segments: Some(catalogued),
+                    days_done: Some(days_done),
+                    days: Some(days),
+                    ..of(StartupPhase::Reconciling)
+                }
             }
             Self::Recovering(progress) => {
                 let RecoveryProgress { is_waiting, position, end, .. } = *progress.borrow();
-                json!({"phase": "recovering", "waiting_for_log": is_waiting, "position": position, "end": end})
+                StartupProgress {
+                    waiting_for_log: Some(is_waiting),
+                    position: Some(position),
+                    end: Some(end),
+                    ..of(StartupPhase::Recovering)
+                }
             }
-            Self::Opening { wal_bytes } => json!({"phase": "opening", "wal_bytes": wal_bytes}),
+            Self::Opening { wal_bytes } => {
+                StartupProgress { wal_bytes: Some(*wal_bytes), ..of(StartupPhase::Opening) }
+            }
         }
     }
+}
+
+/// The members that `/health` has on a port.
+#[derive(Clone, Copy)]
+pub(crate) enum HealthDetail {
+    Status,
+    /// The status and the instance.
+    Instance,
+    All,
 }
 
 /// One socket, and the body of its `/health`.
@@ -87,7 +118,8 @@ pub(crate) struct EarlyListener {
     pub(crate) terms: Terms,
     /// The peers that must send a PROXY protocol header.
     pub(crate) proxies: Arc<[Network]>,
-    pub(crate) health: Value,
+    pub(crate) liveness: LivenessReport,
+    pub(crate) detail: HealthDetail,
 }
 
 /// Serves the listeners until `handover` is raised. Dropping `handover` at the end signals that the sockets are free.
@@ -101,9 +133,10 @@ pub(crate) async fn serve(
         return;
     }
 
-    let start = |EarlyListener { acceptor, terms, proxies, health }| {
+    let start = |EarlyListener { acceptor, terms, proxies, liveness, detail }| {
         let last_error = matches!(acceptor, Acceptor::Unix(_)).then(LastError::subscribe);
-        let service = Arc::new(BootResponder { health, phase: phase.clone(), since, last_error });
+        let service =
+            Arc::new(BootResponder { liveness, detail, phase: phase.clone(), since, last_error });
         Server::start_behind(proxies, acceptor, terms, service)
     };
     let servers: Vec<_> = listeners.into_iter().map(start).collect();
@@ -115,7 +148,7 @@ pub(crate) async fn serve(
 /// Like [`serve`], for the ingest port. The hooks that it holds go to `handler` once the node publishes it, and have
 /// `drain` to finish.
 pub(crate) async fn serve_ingest(
-    EarlyListener { acceptor, terms, proxies, health }: EarlyListener,
+    EarlyListener { acceptor, terms, proxies, liveness, detail }: EarlyListener,
     phase: watch::Receiver<BootPhase>,
     mut handover: watch::Receiver<bool>,
     mut handler: watch::Receiver<Option<Arc<IngestHandler>>>,
@@ -126,7 +159,7 @@ pub(crate) async fn serve_ingest(
         return;
     }
 
-    let responder = Arc::new(BootResponder { health, phase, since, last_error: None });
+    let responder = Arc::new(BootResponder { liveness, detail, phase, since, last_error: None });
     let (rejected, mut all_rejected) = mpsc::channel(MAX_REJECTED);
     let service = HookHolder { responder, handler: handler.clone(), rejected };
     let server = Server::start_behind(proxies, acceptor, terms, service);
@@ -161,53 +194,50 @@ struct RejectedHook {
 
 /// Responds to every request in the name of a node that has not started yet.
 struct BootResponder {
-    health: Value,
+    liveness: LivenessReport,
+    detail: HealthDetail,
     phase: watch::Receiver<BootPhase>,
     since: Instant,
     /// Only on the control socket: the ports authenticate no request during the boot.
     last_error: Option<LastError>,
 }
 
+/// The body of every response but those of the checks.
+#[derive(Serialize)]
+struct StartingError {
+    #[serde(flatten)]
+    error: ApiError,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    startup: Option<Startup>,
+    #[serde(flatten)]
+    last_error: Option<LastErrorReport>,
+}
+
 impl BootResponder {
     fn respond(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
-        let mut startup = self.phase.borrow().to_json();
-        startup["elapsed_ms"] = json!(self.since.elapsed().as_millis());
+        let progress = self.phase.borrow().progress();
+        let startup = Startup { progress, elapsed_ms: millis(self.since.elapsed()) };
 
-        let body = match path {
-            "/health" if method == Method::GET || method == Method::HEAD => {
-                return super::json(StatusCode::OK, &self.health);
+        match path {
+            "/health" if method == Method::GET || method == Method::HEAD => self.health(),
+            "/ready" => {
+                super::unavailable(&ReadyReport::starting(&self.liveness.instance, startup))
             }
-            "/ready" if startup["phase"] == "recovering" => json!({
-                "status": "unavailable",
-                "instance": self.health["instance"],
-                "store": "failing",
-                "disk": "ok",
-                "intake": "failing",
-                "reasons": {"store": "not_running", "intake": "recovering"},
-                "startup": startup,
+            _other => super::unavailable(&StartingError {
+                error: ApiError::store_unavailable("the node is starting"),
+                startup: self.last_error.is_some().then_some(startup),
+                last_error: self.last_error.as_ref().and_then(LastError::report),
             }),
-            "/ready" => json!({
-                "status": "unavailable",
-                "instance": self.health["instance"],
-                "store": "failing",
-                "disk": "ok",
-                "reasons": {"store": "not_running"},
-                "startup": startup,
-            }),
-            _other => {
-                let mut body =
-                    json!({"error": "store_unavailable", "message": "the node is starting"});
-                if let Some(last_error) = &self.last_error {
-                    body["startup"] = startup;
-                    last_error.add_to(&mut body);
-                }
-                body
-            }
+        }
+    }
+
+    fn health(&self) -> Response<Full<Bytes>> {
+        let brief = match self.detail {
+            HealthDetail::Status => BriefLiveness::default(),
+            HealthDetail::Instance => BriefLiveness::of_instance(&self.liveness.instance),
+            HealthDetail::All => return super::json(StatusCode::OK, &self.liveness),
         };
-
-        let mut response = super::json(StatusCode::SERVICE_UNAVAILABLE, &body);
-        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-        response
+        super::json(StatusCode::OK, &brief)
     }
 }
 

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::api::node::LivenessReport;
 use ankusa_actors::claim_check::{ClaimReaderArgs, ClaimReaderHandle, ClaimStores};
+use ankusa_actors::health::LivenessStatus;
 use ankusa_actors::node::{Handles, NodeSettings};
 use ankusa_actors::notify::{NotifierArgs, NotifySetup};
 use ankusa_actors::ports::{BlobStores, Clock, Cpu};
 use ankusa_actors::supervision::{ChildSpec, Shutdown, Slot};
 use ankusa_actors::tree::Front;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::SetupError;
@@ -39,7 +40,7 @@ use crate::front::http::listener::{Acceptor, Limits, Terms};
 use crate::front::http::tls::Tls;
 use crate::front::ingest::{IngestHandler, IngestListener, IngestListenerArgs};
 use crate::front::pull::{PullActors, PullServer};
-use crate::front::starting::{self, BootPhase, EarlyListener};
+use crate::front::starting::{self, BootPhase, EarlyListener, HealthDetail};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::{ListenerSeries, Metrics};
 
@@ -200,7 +201,8 @@ impl FrontParts {
             acceptor: socket.acceptor()?,
             terms: self.ingest_terms(),
             proxies: self.config.http.proxy_protocol_peers(),
-            health: json!({"status": "ok", "instance": self.settings.instance}),
+            liveness: self.early_liveness(),
+            detail: HealthDetail::Instance,
         };
 
         // A held hook first waits for the node, and only then is its body read.
@@ -219,35 +221,38 @@ impl FrontParts {
     /// The other sockets that serve health checks during the boot. The control socket is among them only if a restore or a
     /// recovery may follow: otherwise `ctl` waits for the node.
     pub(super) fn early_listeners(&self, with_control: bool) -> io::Result<Vec<EarlyListener>> {
-        let short_health = json!({"status": "ok"});
-        let full_health = json!({
-            "status": "ok",
-            "instance": self.settings.instance,
-            "version": VERSION,
-            "roles": self.settings.roles.names(),
-        });
-        let listener = |acceptor, terms, health: &Value| EarlyListener {
+        let listener = |acceptor, terms, detail| EarlyListener {
             acceptor,
             terms,
             proxies: Arc::default(),
-            health: health.clone(),
+            liveness: self.early_liveness(),
+            detail,
         };
 
         let mut listeners = Vec::new();
         if let Some(socket) = &self.sockets.admin {
-            listeners.push(listener(Acceptor::tcp(socket)?, self.admin_terms(), &full_health));
+            listeners.push(listener(Acceptor::tcp(socket)?, self.admin_terms(), HealthDetail::All));
         }
         if let (Some(socket), Some(terms)) = (&self.sockets.claims, self.claim_terms()) {
-            listeners.push(listener(Acceptor::tcp(socket)?, terms, &short_health));
+            listeners.push(listener(Acceptor::tcp(socket)?, terms, HealthDetail::Status));
         }
         if let (Some(socket), Some(terms)) = (&self.sockets.pull, self.pull_terms()) {
-            listeners.push(listener(Acceptor::tcp(socket)?, terms, &short_health));
+            listeners.push(listener(Acceptor::tcp(socket)?, terms, HealthDetail::Status));
         }
         if with_control {
             let acceptor = Acceptor::unix(&self.sockets.control)?;
-            listeners.push(listener(acceptor, self.control_terms(), &full_health));
+            listeners.push(listener(acceptor, self.control_terms(), HealthDetail::All));
         }
         Ok(listeners)
+    }
+
+    fn early_liveness(&self) -> LivenessReport {
+        LivenessReport {
+            status: LivenessStatus::Ok,
+            instance: self.settings.instance.clone(),
+            version: VERSION,
+            roles: self.settings.roles.names(),
+        }
     }
 
     /// Only the ingest port supports HTTP/2.

@@ -13,16 +13,18 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use ankusa_actors::health::ReadyReader;
+use ankusa_actors::health::{ReadyReader, StartupProgress};
 use ankusa_actors::node::Liveness;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use sd_notify::NotifyState;
+use serde::Serialize;
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::front::starting::BootPhase;
-use crate::telemetry::logs::LastError;
+use crate::telemetry::logs::{LastError, LastErrorReport};
 
 /// The interval of the checks until `READY=1` is sent.
 const WHILE_STARTING: Duration = Duration::from_millis(250);
@@ -48,17 +50,23 @@ enum NodeState {
     Ready,
 }
 
+#[derive(Serialize)]
+struct BootStatus {
+    #[serde(flatten)]
+    progress: StartupProgress,
+    #[serde(flatten)]
+    last_error: Option<LastErrorReport>,
+}
+
 /// Reports the phase of the boot and its last error, and never returns.
 pub(super) async fn report_boot(phase: watch::Receiver<BootPhase>) {
     let last_error = LastError::subscribe();
     report_each(async || {
-        let phase = phase.borrow();
-        let is_waiting =
-            matches!(&*phase, BootPhase::Recovering(progress) if progress.borrow().is_waiting);
+        let progress = phase.borrow().progress();
+        let is_waiting = progress.waiting_for_log == Some(true);
         let state = if is_waiting { NodeState::Blocked } else { NodeState::Starting };
-        let mut status = phase.to_json();
-        last_error.add_to(&mut status);
-        Some((state, format!("starting: {status}")))
+        let status = BootStatus { progress, last_error: last_error.report() };
+        Some((state, format!("starting: {}", json!(status))))
     })
     .await;
 }
@@ -72,8 +80,10 @@ pub(super) async fn report(tree: Liveness, reader: ReadyReader) {
         if !tree.responds().await {
             return None;
         }
-        let (is_ready, details) = reader.read().await;
-        Some(match details.get("reasons") {
+        let report = reader.read().await;
+        let is_ready = report.is_ready();
+        let reasons = (!report.reasons.is_empty()).then(|| json!(report.reasons));
+        Some(match reasons {
             Some(reasons) if is_ready => {
                 (NodeState::Ready, format!("ready, but failing: {reasons}"))
             }

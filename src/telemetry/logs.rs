@@ -23,7 +23,7 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 use super::metrics::logs::{DROPPED, PANICS};
 use crate::config::{LogConfig, LogFormat, LogLevel};
-pub(crate) use last_error::LastError;
+pub(crate) use last_error::{LastError, LastErrorReport};
 pub(crate) use output::LineBuffer;
 
 /// The size of the lines that may wait for the reader of standard error: about 20,000 lines.

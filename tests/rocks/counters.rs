@@ -12,6 +12,7 @@ use ankusa_actors::node::NodeBuilder;
 use ankusa_actors::ports::Lane;
 use ankusa_actors::sources::Sources;
 use ankusa_node::rocks::{RocksEngine, RocksOptions};
+use serde_json::json;
 
 fn change(deltas: &[(Field, i64)]) -> Batch {
     let mut ops = Ops::default();
@@ -37,7 +38,7 @@ async fn the_status_counts_a_delivery_once_while_it_moves_between_states() {
         }
     });
     while !moves.is_finished() {
-        let queue = admin.status()["queue"].take();
+        let queue = json!(admin.status())["queue"].take();
         assert_eq!(queue["scheduled"].as_i64().unwrap() + queue["inflight"].as_i64().unwrap(), 1);
     }
     moves.await.unwrap();

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::attention::DismissedItems;
 use crate::health::{Health, Kind, Probe, entry_dismissal};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
@@ -31,18 +32,6 @@ const UNDELIVERED_KINDS: [(Kind, &str); 7] = [
     (Kind::QuarantinedHooks, QUARANTINED),
 ];
 
-/// The reason that nothing was dismissed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DismissError {
-    #[error("item_not_found")]
-    NotFound,
-    /// The item ends only when its cause does.
-    #[error("not_dismissible")]
-    NotDismissible,
-    #[error(transparent)]
-    Admin(#[from] ApiError),
-}
-
 impl Admin {
     /// Reads the health of the node. It waits for no actor for longer than a few seconds.
     pub async fn check(&self, probe: Probe) -> Health {
@@ -53,7 +42,7 @@ impl Admin {
     ///
     /// # Errors
     /// After a store error, repeat the call.
-    pub async fn dismiss(&self, id: &str) -> Result<Value, DismissError> {
+    pub async fn dismiss(&self, id: &str) -> Result<DismissedItems, ApiError> {
         let health = self.check(Probe::Skip).await;
         let open = health.findings.open.iter();
         let named: Vec<_> = open
@@ -71,17 +60,21 @@ impl Admin {
             pending.hooks = pending.hooks.saturating_add(finding.hooks);
         }
         let is_already_dismissed = self.dismiss_undelivered(&health, id, &mut pending);
-        let PendingDismissal { batch, ids, hooks, undelivered } = pending;
+        let PendingDismissal { batch, mut ids, hooks, undelivered } = pending;
         if named.is_empty() && !is_already_dismissed {
-            return Err(DismissError::NotFound);
+            let message = "no item has this id or kind; `ankusa ctl attention` lists them";
+            return Err(ApiError::ItemNotFound { message: message.to_owned() });
         }
         if !named.is_empty() && ids.is_empty() {
-            return Err(DismissError::NotDismissible);
+            let message = "this item ends only when its cause does";
+            return Err(ApiError::NotDismissible { message: message.to_owned() });
         }
 
-        let result = json!({"dismissed": ids[..ids.len().min(MAX_NAMED)], "total": ids.len(), "hooks": hooks});
-        let entry = Entry::new("attention.dismiss", id).detail(result.clone());
-        self.audit.commit(batch, [entry]).await.map_err(ApiError::from)?;
+        let total = ids.len();
+        ids.truncate(MAX_NAMED);
+        let result = DismissedItems { dismissed: ids, total, hooks };
+        let entry = Entry::new("attention.dismiss", id).detail(json!(result));
+        self.audit.commit(batch, [entry]).await?;
 
         // The dismissal is durable. Now apply it to the state in memory.
         for finding in named {

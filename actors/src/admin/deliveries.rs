@@ -1,14 +1,13 @@
 //! `GET /v1/deliveries`, and the deliveries of one hook.
 
-use serde_json::{Value, json};
-
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::deliveries::DeliveryPage;
 use crate::dispatch::inspect::deliveries::{DeliveryEntry, DeliveryListing};
 use crate::dispatch::{DeliveryFilter, Pauses, RowCursor};
 use crate::model::ids::Seq;
 
-struct DeliveryPage {
+struct RowPage {
     entries: Vec<DeliveryEntry>,
     next: Option<RowCursor>,
 }
@@ -24,14 +23,14 @@ impl Admin {
         filter: DeliveryFilter,
         cursor: Option<RowCursor>,
         limit: usize,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<DeliveryPage, ApiError> {
         let end = self.mark.get().plus(1);
         let cursor = match cursor {
             Some(cursor) => cursor.before(end),
             None => RowCursor::over(Seq::FIRST..end),
         };
-        let DeliveryPage { entries, next } = self.delivery_page(filter, cursor, limit).await?;
-        Ok(json!({"deliveries": entries, "next_cursor": next.map(|next| next.to_string())}))
+        let RowPage { entries, next } = self.delivery_page(filter, cursor, limit).await?;
+        Ok(DeliveryPage { deliveries: entries, next_cursor: next.map(|next| next.to_string()) })
     }
 
     pub(super) async fn delivery_entries(&self, seq: Seq) -> Result<Vec<DeliveryEntry>, ApiError> {
@@ -50,7 +49,7 @@ impl Admin {
         filter: DeliveryFilter,
         cursor: RowCursor,
         limit: usize,
-    ) -> Result<DeliveryPage, ApiError> {
+    ) -> Result<RowPage, ApiError> {
         let store = &self.store;
         let listing = DeliveryListing {
             filter,
@@ -65,6 +64,6 @@ impl Admin {
         for at_ms in entries.iter_mut().filter_map(|entry| entry.next_attempt_at.as_mut()) {
             *at_ms = self.steady.shown_ms(*at_ms);
         }
-        Ok(DeliveryPage { entries, next })
+        Ok(RowPage { entries, next })
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Admin, ReplayRequestError, SinkError};
+use super::{Admin, ReplayRequestError};
 use crate::api::ApiError;
 use crate::dispatch::{Pauses, ReplayStep, RetryStep, SinkSelection};
 use crate::edge::recheck::{Arrival, verified_again};
@@ -86,21 +86,21 @@ impl Admin {
     /// Makes every waiting delivery due now. With `is_all`, first ends every pause and replays the dead letters.
     ///
     /// # Errors
-    /// [`SinkError::Paused`] if a sink is paused without `is_all`, because its deliveries would never finish.
-    pub async fn release_backlog(&self, is_all: bool) -> Result<(), SinkError> {
+    /// `sink_paused` if a sink is paused without `is_all`, because its deliveries would never finish.
+    pub async fn release_backlog(&self, is_all: bool) -> Result<(), ApiError> {
         if is_all {
             self.resume_all_sinks().await?;
         } else {
-            let pauses = Pauses::read(&self.store).await.map_err(ApiError::from)?;
+            let pauses = Pauses::read(&self.store).await?;
             if pauses.sources().next().is_some() {
-                return Err(SinkError::Paused);
+                return Err(ApiError::SinkPaused { message: "a sink is paused".to_owned() });
             }
         }
         self.retry_backlog(is_all, |_| true).await
     }
 
-    pub(crate) async fn resume_all_sinks(&self) -> Result<(), SinkError> {
-        let pauses = Pauses::read(&self.store).await.map_err(ApiError::from)?;
+    pub(crate) async fn resume_all_sinks(&self) -> Result<(), ApiError> {
+        let pauses = Pauses::read(&self.store).await?;
         for source_id in pauses.sources() {
             self.set_paused(all_sinks(source_id), false).await?;
         }
@@ -112,7 +112,7 @@ impl Admin {
         &self,
         is_all: bool,
         wants: impl Fn(&str) -> bool,
-    ) -> Result<(), SinkError> {
+    ) -> Result<(), ApiError> {
         let dispatch = &self.dispatch;
         let set = self.sources()?;
 

@@ -1,8 +1,7 @@
 //! The `lifecycle` part of `ctl status`.
 
-use serde_json::{Value, json};
-
 use super::Admin;
+use crate::api::status::LifecycleReport;
 
 impl Admin {
     /// The age of the oldest change that has not reached every lifecycle sink, in milliseconds; 0 without one. `None` if
@@ -13,16 +12,16 @@ impl Admin {
         self.audit.publishes().then(|| now_ms.saturating_sub(oldest_ms))
     }
 
-    pub(super) fn lifecycle(&self) -> Option<Value> {
+    pub(super) fn lifecycle(&self) -> Option<LifecycleReport> {
         let lag_ms = self.lifecycle_lag_ms()?;
         let status = self.lifecycle.status();
-        Some(json!({
-            "cursor": status.cursor,
-            "backlog": self.audit.backlog().ok(),
-            "lag_ms": lag_ms,
-            "incarnation": status.incarnation,
-            "error": status.error,
-            "sinks": status.sinks,
-        }))
+        Some(LifecycleReport {
+            cursor: status.cursor,
+            backlog: self.audit.backlog().ok(),
+            lag_ms,
+            incarnation: status.incarnation,
+            error: status.error,
+            sinks: status.sinks,
+        })
     }
 }

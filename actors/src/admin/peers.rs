@@ -7,15 +7,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Admin;
+use crate::api::ApiError;
+use crate::api::attention::{FleetReport, NodeReport, NodeState, RetiredPeer};
 use crate::fleet::{Fleet, Member, RetireError, State};
 use crate::health::HealthReader;
 use crate::health::{Health, Incident, Kind, Severity, about, list_nodes, shell_word};
 use crate::model::audit::Entry;
-use crate::model::fleet::{self, Backlog, Rescue};
+use crate::model::fleet::{self, Rescue};
 use crate::model::input::format_instant;
 
 /// The limit on the entries that only peers have.
@@ -33,54 +34,14 @@ struct ReportTime {
     target: Duration,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct FleetReport {
-    /// `intake.fleet`, with a suffix that tells fleets of one name apart.
-    pub id: String,
-    /// Those with problems first.
-    pub nodes: Vec<NodeReport>,
-    /// The current incidents of all nodes, each once.
-    pub incidents: Vec<Incident>,
-    /// The reasons that the report is partial or stale.
-    pub unchecked: BTreeSet<String>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct NodeReport {
-    pub node: String,
-    /// The node has given this report itself.
-    pub is_self: bool,
-    pub state: NodeState,
-    /// The time of its status, on its own clock.
-    pub status_at: Option<u64>,
-    pub backlog: Option<Backlog>,
-    /// The `items` of a peer's incident are kinds, without subjects.
-    pub incidents: Vec<Incident>,
-    /// Sentences about its absence and its rescue.
-    pub note: Option<String>,
-}
-
-/// The most serious is first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NodeState {
-    Silent,
-    Unready,
-    Unknown,
-    Stopped,
-    Ready,
-    Retired,
-}
-
-impl NodeState {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Silent => "silent",
-            Self::Unready => "unready",
-            Self::Unknown => "unknown",
-            Self::Stopped => "stopped",
-            Self::Ready => "ready",
-            Self::Retired => "retired",
+impl From<RetireError> for ApiError {
+    fn from(error: RetireError) -> Self {
+        let message = error.to_string();
+        match error {
+            RetireError::NotFound => Self::PeerNotFound { message },
+            RetireError::Alive => Self::PeerAlive { message },
+            RetireError::HasHooks => Self::PeerHasHooks { message },
+            RetireError::Unavailable(_) => Self::PeersUnavailable { message },
         }
     }
 }
@@ -117,7 +78,11 @@ impl Admin {
 
     /// # Errors
     /// See [`RetireError`].
-    pub async fn retire_peer(&self, node: &str, is_forced: bool) -> Result<Value, RetireError> {
+    pub async fn retire_peer(
+        &self,
+        node: &str,
+        is_forced: bool,
+    ) -> Result<RetiredPeer, RetireError> {
         let view = self.fleet.now().unwrap_or_default();
         let member =
             view.nodes.iter().find(|member| member.node == node).ok_or(RetireError::NotFound)?;
@@ -136,15 +101,16 @@ impl Admin {
         self.audit.run(entry, self.fleet.retire(node, is_forced)).await?;
 
         // Only the status of a stop shows that the node has accepted no hook while it was cut off from the bucket.
-        let mut response = json!({"retired": node, "unarchived": unarchived});
         let accepts_local = self.ledger.intake().is_some_and(|intake| intake.accepts_local());
-        if (accepts_local && !member.is_stopped) || member.only_local_since_ms.is_some() {
-            response["warning"] = json!(format!(
+        let may_have_local =
+            (accepts_local && !member.is_stopped) || member.only_local_since_ms.is_some();
+        let warning = may_have_local.then(|| {
+format!(
                 "{node} may have accepted hooks without the bucket. If its volume still exists, run `ankusa drain` on its host \
                  before you delete that volume"
-            ));
-        }
-        Ok(response)
+)
+});
+        Ok(RetiredPeer { retired: node.to_owned(), unarchived, warning })
     }
 }
 

@@ -1,9 +1,8 @@
 //! Counters and sizes of the queue: `/v1/wal`, the gauges, and the node's totals in `status`.
 
-use serde_json::{Value, json};
-
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::node::{WalReport, WalSizes};
 use crate::model::cf::Cf;
 use crate::model::counters::Field;
 use crate::model::ids::Seq;
@@ -49,17 +48,16 @@ impl Admin {
         Ok(self.store.stats().await?)
     }
 
-    /// `GET /v1/wal`; the object is empty when the store cannot be read.
-    pub async fn wal(&self) -> Value {
+    pub async fn wal(&self) -> WalReport {
         let wal = match (self.store_stats().await, self.next_seq()) {
-            (Ok(stats), Ok(next_seq)) => json!({
-                "next_seq": next_seq.0,
-                "hooks": stats.hooks,
-                "deliveries": stats.deliveries,
-                "disk_bytes": stats.disk_bytes,
-            }),
-            (Err(_), _) | (_, Err(_)) => json!({}),
+            (Ok(stats), Ok(next_seq)) => WalSizes {
+                next_seq: Some(next_seq.0),
+                hooks: Some(stats.hooks),
+                deliveries: Some(stats.deliveries),
+                disk_bytes: Some(stats.disk_bytes),
+            },
+            (Err(_), _) | (_, Err(_)) => WalSizes::default(),
         };
-        self.with_intake(json!({"instance": self.settings.instance, "wal": wal}))
+        WalReport { instance: self.settings.instance.clone(), wal, intake: self.intake_report() }
     }
 }

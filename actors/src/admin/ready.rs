@@ -1,22 +1,20 @@
 //! `/health` and `/ready`.
 
-use serde_json::{Value, json};
-
 use super::{Admin, VERSION};
+use crate::api::node::LivenessReport;
+use crate::health::{LivenessStatus, ReadyReport};
 
 impl Admin {
-    /// Liveness: `ok` while the process can respond, regardless of the store's state.
-    pub fn liveness(&self) -> Value {
-        json!({
-            "status": "ok",
-            "instance": self.settings.instance,
-            "version": VERSION,
-            "roles": self.roles,
-        })
+    pub fn liveness(&self) -> LivenessReport {
+        LivenessReport {
+            status: LivenessStatus::Ok,
+            instance: self.settings.instance.clone(),
+            version: VERSION,
+            roles: self.roles.to_vec(),
+        }
     }
 
-    /// See [`ReadyReader::read`](crate::health::ReadyReader::read).
-    pub async fn ready(&self) -> (bool, Value) {
+    pub async fn ready(&self) -> ReadyReport {
         self.health.ready.read().await
     }
 }

@@ -1,62 +1,19 @@
 //! The health of the sinks, and the requests to retry, pause and resume their deliveries.
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::info;
 
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::deliveries::{PausedSinks, PullQueueReport, SinkEntry, SinkList};
 pub use crate::dispatch::inspect::backlog::Backlog;
-use crate::dispatch::{Pauses, RecentSummary, RetryChunk, RetryStep, SinkRef, SinkSelection};
+use crate::dispatch::{Pauses, RetryChunk, RetryStep, SinkRef, SinkSelection};
 use crate::health::{Probe, SinkFacts};
 pub use crate::health::{SinkReport, SinkStatus};
 use crate::sources::{Found, SourceSet};
 
 /// Chunks after which a retry call responds, to keep each call short.
 const CALL_CHUNKS: usize = 20;
-
-/// The reason that a request for sinks failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SinkError {
-    #[error("source_not_found")]
-    SourceNotFound,
-    /// Contains the ids of the sinks that the source has.
-    #[error("sink_not_found")]
-    SinkNotFound(Vec<String>),
-    /// Every selected sink is paused, so a retry would do nothing.
-    #[error("sink_paused")]
-    Paused,
-    #[error(transparent)]
-    Admin(#[from] ApiError),
-}
-
-/// An element of `GET /v1/sinks`. A count is `None` if it is unknown.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct SinkEntry {
-    pub source_id: String,
-    pub tenant_id: String,
-    pub sink: String,
-    #[serde(rename = "type")]
-    pub kind: String,
-    destination: Option<String>,
-    pub state: String,
-    pub paused_at: Option<u64>,
-    breaker: Option<String>,
-    reduced_concurrency: Option<usize>,
-    pub backlog: Option<u64>,
-    pub oldest_age_ms: Option<u64>,
-    pub consecutive_failures: Option<u64>,
-    pub recent: Option<RecentSummary>,
-    last_success_at: Option<u64>,
-    last_error_at: Option<u64>,
-    last_error: Option<String>,
-    pub last_response: Option<String>,
-    pub pull: Value,
-    selected: Option<u64>,
-    pub dead: Option<u64>,
-    attention: Vec<String>,
-}
 
 fn sink_entry(sink: &SinkStatus, selected: Option<u64>, now_ms: u64) -> SinkEntry {
     let health = sink.health.as_ref();
@@ -68,7 +25,7 @@ fn sink_entry(sink: &SinkStatus, selected: Option<u64>, now_ms: u64) -> SinkEntr
         sink: sink.sink_id.clone(),
         kind: sink.kind.to_owned(),
         destination: sink.destination.clone(),
-        state: sink.state().to_owned(),
+        state: sink.state(),
         paused_at: sink.paused_at_ms,
         breaker: health.map(|health| health.breaker.to_owned()),
         reduced_concurrency: health.and_then(|health| health.reduced_concurrency),
@@ -80,12 +37,12 @@ fn sink_entry(sink: &SinkStatus, selected: Option<u64>, now_ms: u64) -> SinkEntr
         last_error_at: failure.map(|failure| failure.at_ms),
         last_error: failure.map(|failure| failure.error.clone()),
         last_response: failure.and_then(|failure| failure.response.clone()),
-        pull: json!(sink.queue().map(|queue| json!({
-            "leases": queue.leases,
-            "waiting_requests": queue.waiting_requests,
-            "last_poll_at": queue.last_poll_ms,
-            "expired": queue.expired,
-        }))),
+        pull: sink.queue().map(|queue| PullQueueReport {
+            leases: queue.leases,
+            waiting_requests: queue.waiting_requests,
+            last_poll_at: queue.last_poll_ms,
+            expired: queue.expired,
+        }),
         selected,
         dead: sink.backlog.map(|backlog| backlog.dead),
         attention: sink.attention.iter().map(|kind| kind.name().to_owned()).collect(),
@@ -96,17 +53,18 @@ fn sink_entry(sink: &SinkStatus, selected: Option<u64>, now_ms: u64) -> SinkEntr
 fn selected_sinks<'a>(
     set: &'a SourceSet,
     only: &SinkSelection,
-) -> Result<Vec<SinkRef<'a>>, SinkError> {
+) -> Result<Vec<SinkRef<'a>>, ApiError> {
     let source = match set.find(&only.source_id) {
         Found::Source(source) => source,
-        Found::Unknown => return Err(SinkError::SourceNotFound),
+        Found::Unknown => return Err(ApiError::SourceNotFound { message: None }),
         Found::Unreadable => {
-            return Err(ApiError::store_unavailable("the source cannot be read").into());
+            return Err(ApiError::store_unavailable("the source cannot be read"));
         }
     };
     let sinks: Vec<_> = SinkRef::all(source).filter(|sink| sink.matches(&only.sink_id)).collect();
     if sinks.is_empty() {
-        return Err(SinkError::SinkNotFound(SinkRef::all(source).map(|sink| sink.id()).collect()));
+        let sinks = SinkRef::all(source).map(|sink| sink.id()).collect();
+        return Err(ApiError::SinkNotFound { sinks });
     }
     Ok(sinks)
 }
@@ -143,14 +101,14 @@ impl Admin {
         &self,
         source_id: Option<&str>,
         tenant_id: Option<&str>,
-    ) -> Result<Value, SinkError> {
+    ) -> Result<SinkList, ApiError> {
         let set = self.sources()?;
         if source_id.is_some_and(|id| matches!(set.find(id), Found::Unknown)) {
-            return Err(SinkError::SourceNotFound);
+            return Err(ApiError::SourceNotFound { message: None });
         }
 
         // Without the pauses, every state could be wrong.
-        Pauses::read(&self.store).await.map_err(ApiError::from)?;
+        Pauses::read(&self.store).await?;
         let health = self.check(Probe::Skip).await;
 
         let report = &health.sinks;
@@ -160,7 +118,7 @@ impl Admin {
         });
         let sinks: Vec<_> =
             sinks.map(|sink| sink_entry(sink, health.selected(sink), health.now_ms)).collect();
-        Ok(json!({"sinks": sinks, "backlog_counted_at": report.counted_at_ms}))
+        Ok(SinkList { sinks, backlog_counted_at: report.counted_at_ms })
     }
 
     /// Pauses or resumes sinks, and returns the source's sinks that are paused afterwards. The response waits for an
@@ -172,11 +130,11 @@ impl Admin {
         &self,
         only: SinkSelection,
         is_paused: bool,
-    ) -> Result<Value, SinkError> {
+    ) -> Result<PausedSinks, ApiError> {
         self.must_dispatch()?;
         let store = &self.store;
         let set = self.sources()?;
-        let before = Pauses::read(store).await.map_err(ApiError::from)?;
+        let before = Pauses::read(store).await?;
 
         // Ending all pauses of a source skips the lookup, because the source may no longer exist.
         let is_whole_source = only.sink_id.is_empty();
@@ -191,16 +149,16 @@ impl Admin {
         }
 
         let generation = store.state().generation;
-        self.dispatch.set_paused(sinks, is_paused).await.map_err(ApiError::from)?;
+        self.dispatch.set_paused(sinks, is_paused).await?;
         self.sync_since(generation).await?;
         let source = &only.source_id;
         let sink_id = if is_whole_source { None } else { Some(&only.sink_id) };
         info!(%source, sink_id, "deliveries {} by an operator", if is_paused { "paused" } else { "resumed" });
 
-        let after = Pauses::read(store).await.map_err(ApiError::from)?;
+        let after = Pauses::read(store).await?;
         let all = set.sources.get(source).into_iter().flat_map(|source| SinkRef::all(source));
         let paused = all.filter(|sink| after.paused_at(*sink).is_some()).map(|sink| sink.id());
-        Ok(json!({"source_id": source, "paused": paused.collect::<Vec<_>>()}))
+        Ok(PausedSinks { source_id: source.clone(), paused: paused.collect() })
     }
 
     /// Closes circuit breakers and makes waiting rows due now, several chunks per call. Call again with `next_cursor`
@@ -208,17 +166,18 @@ impl Admin {
     ///
     /// # Errors
     /// After `dispatch_unavailable` or a store error, repeat the call.
-    pub async fn retry(&self, mut step: RetryStep) -> Result<Value, SinkError> {
+    pub async fn retry(&self, mut step: RetryStep) -> Result<Value, ApiError> {
         self.must_dispatch()?;
         let set = self.sources()?;
-        let pauses = Pauses::read(&self.store).await.map_err(ApiError::from)?;
+        let pauses = Pauses::read(&self.store).await?;
         if selected_sinks(&set, &step.sinks)?.iter().all(|sink| pauses.paused_at(*sink).is_some()) {
-            return Err(SinkError::Paused);
+            let message = "resume it with `ankusa ctl sinks resume` or POST /v1/sinks/resume";
+            return Err(ApiError::SinkPaused { message: message.to_owned() });
         }
 
         let mut sum = RetryChunk::default();
         for _ in 0..CALL_CHUNKS {
-            let chunk = self.dispatch.retry(step.clone()).await.map_err(ApiError::from)?;
+            let chunk = self.dispatch.retry(step.clone()).await?;
             sum.breakers_closed += chunk.breakers_closed;
             sum.made_due += chunk.made_due;
             sum.paused += chunk.paused;

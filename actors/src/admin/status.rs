@@ -1,91 +1,82 @@
 //! `ctl status` and `ctl tree`.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Admin;
 use super::VERSION;
 use crate::api::ApiError;
+use crate::api::node::{SupervisionTree, TreeChild};
+use crate::api::status::{
+    DirectReport, DispatchReport, LastStoreFailure, LostWritesReport, NodeStatus, StatusCounters,
+    StoreOpening, StoreReport, WalCut,
+};
 use crate::archive::Archive;
 use crate::model::counters::Field;
-use crate::model::failure::FailureClass;
 use crate::model::units::millis;
 use crate::ports::StoreCut;
 use crate::store::{RECOUNT_ROWS_MAX, Recount};
 
-/// The counters that `status` shows.
-const SHOWN: [Field; 11] = [
-    Field::Pending,
-    Field::Scheduled,
-    Field::Inflight,
-    Field::Dead,
-    Field::Bytes,
-    Field::ArchivePending,
-    Field::Dedupe,
-    Field::DeadBytes,
-    Field::Lanes,
-    Field::LanesBlocked,
-    Field::LaneMembers,
-];
-
 impl Admin {
-    /// Roles, seqs, queue counters, sync mark, uptime. Parts that need the store are null while it is closed.
-    pub fn status(&self) -> Value {
+    pub fn status(&self) -> NodeStatus {
         let opened = self.store.notes();
         // Read this before the next seq, which must not appear to be at or below it.
         let synced = self.mark.get();
-        let counters = self.shown_counters();
+        let queue = self.status_counters();
+        let moving = self.archive.archive().map(Archive::move_status);
 
-        let mut status = self.with_intake(json!({
-            "instance": self.settings.instance,
-            "version": VERSION,
-            "roles": self.roles,
-            "uptime_ms": millis(self.started.elapsed()),
-            "draining": *self.stopping.borrow(),
-            "store": self.store_status(),
-            "opened": {
-                "closed_cleanly": opened.closed_cleanly,
-                "recount": describe_recount(opened.recount),
-                "cut": opened.cut.map(|cut| describe_cut(&cut)),
+        NodeStatus {
+            instance: self.settings.instance.clone(),
+            version: VERSION,
+            roles: self.roles.to_vec(),
+            uptime_ms: millis(self.started.elapsed()),
+            draining: *self.stopping.borrow(),
+            store: self.store_status(),
+            opened: StoreOpening {
+                closed_cleanly: opened.closed_cleanly,
+                recount: describe_recount(opened.recount),
+                cut: opened.cut.map(describe_cut),
             },
-            "scrub": self.scrub(),
-            "next_seq": self.next_seq().ok().map(|seq| seq.0),
-            "synced_through": synced.0,
-            "unsynced_groups": self.ledger.open_groups(),
-            "fencing": self.ledger.is_failed(),
-            "buffered_hooks": self.batchers.iter().map(|batcher| batcher.admission().records()).sum::<usize>(),
-            "queue": counters,
-            "dispatch": self.settings.roles.dispatch.then(|| self.dispatch_status()),
-            "backup": self.backup_summary(),
-            "claims": self.claims(),
-            "lifecycle": self.lifecycle(),
-            "restore": self.restore_report(),
-            "new_store": self.new_store(),
-        }));
-        if let Some(skipped) = self.skipped_deliveries() {
-            status["skipped_deliveries"] = skipped.into();
+            scrub: json!(self.scrub()),
+            next_seq: self.next_seq().ok().map(|seq| seq.0),
+            synced_through: synced.0,
+            unsynced_groups: self.ledger.open_groups(),
+            fencing: self.ledger.is_failed(),
+            buffered_hooks: self.batchers.iter().map(|batcher| batcher.admission().records()).sum(),
+            queue,
+            dispatch: self.settings.roles.dispatch.then(|| self.dispatch_status()),
+            backup: json!(self.backup_summary()),
+            claims: self.claims(),
+            lifecycle: self.lifecycle(),
+            restore: json!(self.restore_report()),
+            new_store: json!(self.new_store()),
+            intake: self.intake_report(),
+            skipped_deliveries: self.skipped_deliveries(),
+            archive_move: moving.and_then(|moving| Some(json!(moving.ok()??.report()))),
+            archive_trimmed: self.archive_trim().map(|trimmed| json!(trimmed)),
+            direct: self.direct.as_ref().map(|direct| DirectReport {
+                inflight: direct.inflight(),
+                inflight_bytes: direct.inflight_bytes(),
+            }),
         }
-        if let Some(Ok(Some(moving))) = self.archive.archive().map(Archive::move_status) {
-            status["archive_move"] = moving.report();
-        }
-        if let Some(trimmed) = self.archive_trim() {
-            status["archive_trimmed"] = trimmed;
-        }
-        if let Some(direct) = &self.direct {
-            status["direct"] =
-                json!({"inflight": direct.inflight(), "inflight_bytes": direct.inflight_bytes()});
-        }
-        status
     }
 
-    /// The counters of [`SHOWN`] by name. Each is null if the store cannot be read.
-    fn shown_counters(&self) -> Map<String, Value> {
-        let counts = match self.counters_together(SHOWN) {
-            Ok(counts) => counts.map(Some),
-            Err(_) => [None; SHOWN.len()],
-        };
-        let fields = SHOWN.into_iter().zip(counts);
-        fields.map(|(field, count)| (field.as_str().to_owned(), json!(count))).collect()
+    fn status_counters(&self) -> StatusCounters {
+        let counts = self.counters_together(Field::ALL).ok();
+        let count = |field: Field| counts.map(|counts| counts[field.index()]);
+        StatusCounters {
+            pending: count(Field::Pending),
+            scheduled: count(Field::Scheduled),
+            inflight: count(Field::Inflight),
+            dead: count(Field::Dead),
+            bytes: count(Field::Bytes),
+            archive_pending: count(Field::ArchivePending),
+            dedupe: count(Field::Dedupe),
+            dead_bytes: count(Field::DeadBytes),
+            lanes: count(Field::Lanes),
+            lanes_blocked: count(Field::LanesBlocked),
+            lane_members: count(Field::LaneMembers),
+        }
     }
 
     /// The report of the store's last restore. `None` if it was never restored and its intake log has no gap, or while it is
@@ -94,17 +85,16 @@ impl Admin {
         crate::restore::report(&self.store).ok().flatten()
     }
 
-    /// The work in flight, the open circuit breakers, and the delay that dispatch adds to acks.
-    fn dispatch_status(&self) -> Value {
+    fn dispatch_status(&self) -> DispatchReport {
         let shown = self.dispatch.snapshot();
         let busy_delay = shown.linger.map(|linger| linger.longest(Instant::now()));
-        json!({
-            "running": shown.running,
-            "claimed": shown.claimed,
-            "breakers_open": shown.breakers_open,
-            "backlogs_resting": shown.resting,
-            "busy_delay_ms": millis(busy_delay.unwrap_or_default()),
-        })
+        DispatchReport {
+            running: shown.running,
+            claimed: shown.claimed,
+            breakers_open: shown.breakers_open,
+            backlogs_resting: shown.resting,
+            busy_delay_ms: millis(busy_delay.unwrap_or_default()),
+        }
     }
 
     /// The progress and findings of the scrub.
@@ -145,61 +135,52 @@ impl Admin {
         Ok(())
     }
 
-    /// The supervision tree, supervisors before their children.
-    pub fn tree(&self) -> Value {
-        let children = self.board.report().into_iter().map(|child| {
-            json!({
-                "id": &*child.id,
-                "parent": &*child.parent,
-                "strategy": Some(child.strategy).filter(|strategy| !strategy.is_empty()),
-                "state": child.state.as_str(),
-                "for_ms": millis(child.since.elapsed()),
-                "restarts": child.restarts,
-                "downs": child.downs,
-                "last_failure": child.last_failure,
-            })
+    pub fn tree(&self) -> SupervisionTree {
+        let children = self.board.report().into_iter().map(|child| TreeChild {
+            id: child.id.to_string(),
+            parent: child.parent.to_string(),
+            strategy: (!child.strategy.is_empty()).then(|| child.strategy.to_owned()),
+            state: child.state.as_str().to_owned(),
+            for_ms: millis(child.since.elapsed()),
+            restarts: child.restarts,
+            downs: child.downs,
+            last_failure: child.last_failure,
         });
-        json!({
-            "instance": self.settings.instance,
-            "children": children.collect::<Vec<_>>(),
-            "store": self.store_status(),
-        })
+        SupervisionTree {
+            instance: self.settings.instance.clone(),
+            children: children.collect(),
+            store: self.store_status(),
+        }
     }
 
-    /// The state of the store: its last failure, next reopen attempt and free space. Unknown values are null.
-    fn store_status(&self) -> Value {
+    fn store_status(&self) -> StoreReport {
         let state = self.store.state();
-        let room = state.room;
-        let limits = state.limits;
-        let now = Instant::now();
-        let closed_since = if state.open { None } else { state.since };
-        let mut status = json!({
-            "open": state.open,
-            "generation": state.generation,
-            "accepting": state.takes_hooks(),
-            "failing": state.failing.map(FailureClass::as_str),
-            "writer_blocked": self.writer.blocked().map(FailureClass::as_str),
-            "closed_for_ms": closed_since.map(|since| millis(now.duration_since(since))),
-            "next_attempt_in_ms": state.next_attempt.map(|at| millis(at.duration_since(now))),
-            "last_failure": state.last_failure.map(|failure| json!({
-                "class": failure.class.as_str(),
-                "op": failure.op,
-                "ago_ms": millis(now.duration_since(failure.at)),
-            })),
-            "free_bytes": room.map(|room| room.free_bytes),
-            "wal_bytes": room.map(|room| room.wal_bytes),
-            "reserve_bytes": room.map(|room| room.reserve_bytes),
-            "reserve_wanted_bytes": limits.reserve_bytes,
-            "min_free_bytes": limits.min_free_bytes,
-            "resume_free_bytes": limits.resume_free_bytes,
-        });
-
         let lost = self.store.lost_writes();
-        if let Some(at) = lost.last_at {
-            status["lost_writes"] =
-                json!({"count": lost.count, "ago_ms": millis(now.duration_since(at))});
+        let now = Instant::now();
+        let ago_ms = |at: Instant| millis(now.duration_since(at));
+        StoreReport {
+            open: state.open,
+            generation: state.generation,
+            accepting: state.takes_hooks(),
+            failing: state.failing.map(|class| class.as_str().to_owned()),
+            writer_blocked: self.writer.blocked().map(|class| class.as_str().to_owned()),
+            closed_for_ms: state.since.filter(|_| !state.open).map(ago_ms),
+            next_attempt_in_ms: state.next_attempt.map(|at| millis(at.duration_since(now))),
+            last_failure: state.last_failure.map(|failure| LastStoreFailure {
+                class: failure.class.as_str().to_owned(),
+                op: failure.op.to_owned(),
+                ago_ms: ago_ms(failure.at),
+            }),
+            free_bytes: state.room.map(|room| room.free_bytes),
+            wal_bytes: state.room.map(|room| room.wal_bytes),
+            reserve_bytes: state.room.map(|room| room.reserve_bytes),
+            reserve_wanted_bytes: state.limits.reserve_bytes,
+            min_free_bytes: state.limits.min_free_bytes,
+            resume_free_bytes: state.limits.resume_free_bytes,
+            lost_writes: lost
+                .last_at
+                .map(|at| LostWritesReport { count: lost.count, ago_ms: ago_ms(at) }),
         }
-        status
     }
 }
 
@@ -212,13 +193,6 @@ fn describe_recount(recount: Recount) -> String {
     }
 }
 
-fn describe_cut(cut: &StoreCut) -> Value {
-    json!({
-        "file": cut.file,
-        "at_byte": cut.at_byte,
-        "bytes": cut.bytes,
-        "records": cut.records,
-        "why": cut.why,
-        "kept_in": cut.kept_in,
-    })
+fn describe_cut(StoreCut { file, at_byte, bytes, records, why, kept_in }: StoreCut) -> WalCut {
+    WalCut { file, at_byte, bytes, records, why, kept_in: kept_in.display().to_string() }
 }

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
-use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::deliveries::ExplainedDelivery;
 use crate::dispatch::Pauses;
 use crate::dispatch::hold::{Hold, Wait};
-use crate::dispatch::inspect::deliveries::DeliveryEntry;
 use crate::dispatch::inspect::waits::PendingDelivery;
 use crate::health::{about, exactly};
 use crate::model::gcra::Gcra;
@@ -20,16 +18,6 @@ use crate::model::units::millis;
 
 /// Dispatch counts as unavailable if it takes longer to respond.
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(2);
-
-#[derive(Serialize)]
-struct ExplainedDelivery {
-    #[serde(flatten)]
-    entry: DeliveryEntry,
-    /// `None` for a dead letter, and while an attempt is in progress or about to start.
-    wait: Option<String>,
-    /// The end of the present wait, in Unix milliseconds. Another wait can follow.
-    wait_until: Option<u64>,
-}
 
 /// The facts of a sentence.
 struct WaitFacts {
@@ -53,7 +41,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn deliveries_of(&self, seq: Seq) -> Result<Value, ApiError> {
+    pub async fn deliveries_of(&self, seq: Seq) -> Result<Vec<ExplainedDelivery>, ApiError> {
         let mut explained = Vec::new();
         for mut entry in self.delivery_entries(seq).await? {
             let facts = match entry.pending.take() {
@@ -67,7 +55,7 @@ impl Admin {
                 wait_until: left_ms.map(|ms| self.clock.now_ms().saturating_add(ms)),
             });
         }
-        Ok(json!(explained))
+        Ok(explained)
     }
 
     async fn wait_facts(&self, pending: PendingDelivery) -> Result<Option<WaitFacts>, ApiError> {

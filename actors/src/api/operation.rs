@@ -165,7 +165,7 @@ impl Route {
     }
 }
 
-/// The kind of a body: [`Json`], [`Lines`], [`Raw`], or `()` for none.
+/// The kind of a body: [`Json`], [`Lines`], [`Raw`], [`Text`], or `()` for none.
 pub trait Content: 'static {
     /// `None` if there is no body.
     const MEDIA_TYPE: Option<&'static str>;
@@ -211,5 +211,16 @@ impl Content for Raw {
 
     fn schema(_: &mut SchemaGenerator) -> Schema {
         schemars::json_schema!({"type": "string", "format": "binary"})
+    }
+}
+
+/// Plain text.
+pub struct Text;
+
+impl Content for Text {
+    const MEDIA_TYPE: Option<&'static str> = Some("text/plain");
+
+    fn schema(_: &mut SchemaGenerator) -> Schema {
+        schemars::json_schema!({"type": "string"})
     }
 }

@@ -4,6 +4,8 @@
 //! rules whenever it is needed, so nothing stores it: `inspect::waits` reads the store, `state::waits` reads the memory of
 //! dispatch, and `admin::waits` has the sentence for each hold.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 /// The reason that a delivery is not being attempted, in the order in which a row meets the rules.
@@ -106,11 +108,11 @@ impl Hold {
         clippy::wildcard_enum_match_arm,
         reason = "the values are released, so a new hold has none"
     )]
-    pub(crate) const fn held_by(self) -> Option<&'static str> {
+    pub(crate) const fn held_by(self) -> Option<HeldBy> {
         match self {
-            Self::Paused => Some("pause"),
-            Self::Lane => Some("lane"),
-            Self::Consumer => Some("consumer"),
+            Self::Paused => Some(HeldBy::Pause),
+            Self::Lane => Some(HeldBy::Lane),
+            Self::Consumer => Some(HeldBy::Consumer),
             _ => None,
         }
     }
@@ -118,6 +120,15 @@ impl Hold {
     pub(crate) const fn until(self, end: Instant) -> Wait {
         Wait { hold: self, until: Some(end) }
     }
+}
+
+/// The reason that the next attempt of a waiting delivery has no time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HeldBy {
+    Pause,
+    Lane,
+    Consumer,
 }
 
 /// A hold, and its end if that is known.

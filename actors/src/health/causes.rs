@@ -10,7 +10,7 @@ use super::findings::{Finder, Severity, Subject};
 use super::kinds::{BUCKET, LOG};
 use super::words::{about, count, singular_or, size};
 use super::workers::shortened_error;
-use super::{Health, Kind};
+use super::{Health, Kind, ReadyStatus};
 use crate::catch_up::CatchUpActivity;
 use crate::last_error::{ErrorCause, LastError};
 use crate::model::failure::FailureClass;
@@ -77,7 +77,7 @@ fn readiness(health: &Health, finder: &mut Finder<'_>) {
         .failures()
         .map(|FailedCheck { check, reason }| format!("{check}: {}", reason.replace('_', " ")));
     let mut parts: Vec<_> = failures.collect();
-    let is_ready = ready.status() == "ready";
+    let is_ready = ready.status() == ReadyStatus::Ready;
     let is_rejecting = !is_ready || !ready.accepts_hooks();
     if !is_rejecting && ready.has_stopped_attempts {
         let detail = "it waits for its running deliveries, and accepts hooks for the next start";
@@ -90,7 +90,7 @@ fn readiness(health: &Health, finder: &mut Finder<'_>) {
 
     if is_rejecting && !(is_superseded && parts.len() == 1) {
         if !is_ready {
-            parts.insert(0, ready.status().to_owned());
+            parts.insert(0, if ready.is_stopping { "draining" } else { "unavailable" }.to_owned());
         }
         parts.extend(
             health
@@ -113,9 +113,8 @@ fn readiness(health: &Health, finder: &mut Finder<'_>) {
             finding.error(error).next(log_step(health));
         }
 
-        let is_stopping = ready.status() == "draining";
         finding
-            .title(if is_stopping {
+            .title(if ready.is_stopping {
                 "The node is stopping"
             } else if mitigation == Some(PEER_IS_READY) {
                 "The node is not accepting hooks, but a peer is ready"

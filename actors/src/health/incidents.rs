@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Kind;
@@ -20,18 +21,23 @@ const CAUSES_PER_KIND: usize = 3;
 
 const MINUTE_MS: u64 = 60_000;
 
-/// The findings of one dependency.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The problems of one failing dependency.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Incident {
     pub severity: Severity,
-    /// The name of the dependency.
+    /// The name of the dependency, such as `the disk`. For an item that is an incident of its own, the kind.
     pub thing: String,
+    /// The cause.
     pub title: String,
+    /// The effects on hooks.
     pub effects: Vec<String>,
+    /// The next step. Commands are in backticks.
     pub next: String,
+    /// The console's view that has more.
     pub view: Option<String>,
-    /// The ids of its findings, and of those that can be dismissed.
+    /// The ids of up to 10 of its items, each with its subject.
     pub items: Vec<String>,
+    /// Up to 10 ids that can be dismissed.
     pub dismiss: Vec<String>,
     /// The kinds of all its findings, which decide who may see it on a peer.
     #[serde(skip)]
@@ -205,7 +211,7 @@ fn incident(findings: &[Finding], cause: Option<String>) -> Incident {
         title,
         effects,
         next: steps(findings),
-        view: lines.iter().find_map(|line| line.item.view).map(str::to_owned),
+        view: lines.iter().find_map(|line| line.item.view.clone()),
         items: findings.iter().take(LISTED).map(Finding::id).collect(),
         dismiss: dismissible.take(LISTED).map(Finding::id).collect(),
         all_kinds: findings.iter().map(|finding| finding.kind).collect(),

@@ -1,6 +1,7 @@
 //! Turns findings into the attention list, whose length does not grow with the number of sources.
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Findings, Note, Severity};
 use super::kinds::{Grouping, Kind};
@@ -10,24 +11,27 @@ use super::words::{count, singular_or};
 const NAMED: usize = 3;
 
 /// An item of the attention list.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AttentionItem")]
 #[non_exhaustive]
 pub struct Item {
     pub severity: Severity,
-    /// A stable name for scripts. The title and the detail may change.
-    pub kind: &'static str,
+    /// A stable name, such as `source_accepting_none`, `source_unreadable` or `store_corrupt`. Later releases may add others. The
+    /// title and the detail may change.
+    pub kind: String,
     pub title: String,
     pub detail: String,
     /// The console's view that has more.
-    pub(super) view: Option<&'static str>,
+    pub(super) view: Option<String>,
     source_id: Option<String>,
     /// The argument of a dismissal. It is the kind, if the item has several subjects.
     pub id: String,
     pub dismissible: bool,
-    /// The dependency of its most serious finding.
+    /// The dependency of its most serious problem, such as `the disk`. For an incident of its own, the kind.
     pub thing: String,
+    /// The next step. Commands are in backticks.
     pub next: String,
-    /// The missing or undelivered hooks.
+    /// The number of missing or undelivered hooks that the item is about.
     pub hooks: u64,
 }
 
@@ -41,10 +45,10 @@ impl Item {
             && !first.key.source_id.is_empty();
         Self {
             severity: first.severity,
-            kind: first.kind.name(),
+            kind: first.kind.name().to_owned(),
             title,
             detail: with_notes(detail, findings),
-            view: (!first.view.is_empty()).then_some(first.view),
+            view: (!first.view.is_empty()).then(|| first.view.to_owned()),
             source_id: names_source.then(|| first.key.source_id.clone()),
             id: if has_one_subject { first.id() } else { first.kind.name().to_owned() },
             dismissible: findings.iter().all(|finding| finding.extent.is_some()),

@@ -1,9 +1,7 @@
 //! The checks of `/ready`: whether a hook that is sent now would be accepted.
 
-use serde_json::{Map, Value, json};
-
-use super::ReadyReader;
 use super::dependencies::Dependency;
+use super::{BriefLiveness, ReadyReader, ReadyReport, ReadyStatus};
 use crate::backup::{BackupHandle, NOT_CURRENT};
 use crate::model::failure::FailureClass;
 use crate::queue::dual::IntakeHandle;
@@ -38,25 +36,16 @@ pub(crate) struct ReadyChecks {
 }
 
 impl ReadyReader {
-    /// Liveness for the ingest port, which omits the version and roles.
-    pub fn ingest_health(&self) -> Value {
-        json!({"status": "ok", "instance": self.instance})
+    /// The body of `/health` on the ingest port.
+    pub fn ingest_health(&self) -> BriefLiveness<'_> {
+        BriefLiveness::of_instance(&self.instance)
     }
 
-    /// Readiness: whether a hook sent now would be accepted, and the body of the response.
-    ///
-    /// The body has a key for each check, `ok` or `failing`, and in `reasons` one of the eight failure classes for each that
-    /// fails. Some checks differ:
-    ///
-    /// * `dlq` appears only while it fails, with its own reasons and with `advice`.
-    /// * `backup` appears with `backup.max_age_ms`, and affects the status only with `backup.require_fresh`. It also fails,
-    ///   with `advice`, if the store is not current.
-    /// * `store` is `none` if no ack depends on a store.
-    /// * `sinks` appears in direct mode.
-    /// * The reason `writes_failing` of `intake` does not affect the status.
-    pub async fn read(&self) -> (bool, Value) {
-        let checks = ReadyChecks::read(self, Probe::Write).await;
-        (checks.status() == "ready", checks.to_json(&self.instance))
+    /// Runs the checks, including a synced write.
+    pub async fn read(&self) -> ReadyReport {
+        let ready = ReadyChecks::read(self, Probe::Write).await;
+        let report = ReadyReport::new(ready.status(), &self.instance, &ready.checks);
+        ReadyReport { advice: ready.advice, ..report }
     }
 }
 
@@ -124,11 +113,11 @@ impl ReadyChecks {
         self.is_unavailable |= backup.is_superseded() || (is_fresh == Some(false) && needs_fresh);
     }
 
-    pub(crate) const fn status(&self) -> &'static str {
+    pub(crate) const fn status(&self) -> ReadyStatus {
         match (self.is_stopping, self.is_unavailable) {
-            (true, _) => "draining",
-            (false, false) => "ready",
-            (false, true) => "unavailable",
+            (true, _) => ReadyStatus::Draining,
+            (false, false) => ReadyStatus::Ready,
+            (false, true) => ReadyStatus::Unavailable,
         }
     }
 
@@ -168,30 +157,6 @@ impl ReadyChecks {
             "backup" if failure.reason == "stale" => Dependency::Backups,
             _ => Dependency::Node,
         }
-    }
-
-    pub(crate) fn to_json(&self, instance: &str) -> Value {
-        let mut body = json!({});
-        if self.checks.iter().all(|(check, _)| *check != "store") {
-            body["store"] = json!("none");
-        }
-        body["status"] = json!(self.status());
-        body["instance"] = json!(instance);
-        for (check, failure) in &self.checks {
-            body[*check] = json!(if failure.is_none() { "ok" } else { "failing" });
-        }
-
-        let reasons: Map<_, _> = self
-            .failures()
-            .map(|failure| (failure.check.to_owned(), json!(failure.reason)))
-            .collect();
-        if !reasons.is_empty() {
-            body["reasons"] = Value::Object(reasons);
-        }
-        if let Some(advice) = &self.advice {
-            body["advice"] = json!(advice);
-        }
-        body
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::HealthReader;
@@ -23,6 +25,28 @@ const NO_CONSUMER_MS: u64 = 60_000;
 
 /// The same while it has a lease, whose consumer may be too busy to poll.
 const NO_BUSY_CONSUMER_MS: u64 = 15 * 60_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SinkState {
+    Ok,
+    Failing,
+    Idle,
+    Paused,
+    /// A pull sink has a backlog and no lease, and was not polled for a minute.
+    Unpolled,
+    Disabled,
+    /// A delivery has waited longer than `health.late_after_ms`.
+    Late,
+    /// No delivery has succeeded for a minute while one waited.
+    Stalled,
+    /// The sink has another item, such as dead letters.
+    Impaired,
+    // A client also reads the state of a later release as this one.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
 
 /// The state of one sink.
 #[derive(Clone, Debug, Default)]
@@ -88,20 +112,20 @@ impl SinkStatus {
     }
 
     /// Returns the first state that applies.
-    pub(crate) fn state(&self) -> &'static str {
+    pub(crate) fn state(&self) -> SinkState {
         let has = |kind| self.attention.contains(&kind);
         match &self.health {
-            _ if self.is_disabled => "disabled",
-            _ if self.paused_at_ms.is_some() => "paused",
-            _ if self.is_unpolled() => "unpolled",
-            _ if self.is_failing() => "failing",
-            _ if has(Kind::SinksLate) => "late",
-            _ if has(Kind::SinksStalled) => "stalled",
-            _ if has(Kind::SinksUnknown) => "unknown",
-            _ if !self.attention.is_empty() => "impaired",
-            Some(health) if health.succeeded > 0 => "ok",
-            Some(_) => "idle",
-            None => "unknown",
+            _ if self.is_disabled => SinkState::Disabled,
+            _ if self.paused_at_ms.is_some() => SinkState::Paused,
+            _ if self.is_unpolled() => SinkState::Unpolled,
+            _ if self.is_failing() => SinkState::Failing,
+            _ if has(Kind::SinksLate) => SinkState::Late,
+            _ if has(Kind::SinksStalled) => SinkState::Stalled,
+            _ if has(Kind::SinksUnknown) => SinkState::Unknown,
+            _ if !self.attention.is_empty() => SinkState::Impaired,
+            Some(health) if health.succeeded > 0 => SinkState::Ok,
+            Some(_) => SinkState::Idle,
+            None => SinkState::Unknown,
         }
     }
 }

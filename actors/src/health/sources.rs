@@ -1,17 +1,22 @@
 //! The health of each source, as the API returns it.
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::verification::VerificationFacts;
 use super::{Findings, Health, Kind};
 use crate::dispatch::SinkRef;
 use crate::sources::Source;
 use crate::tallies::MISSING_HOOKS_KINDS;
-use crate::tallies::missing_hooks::SourcePath;
-use crate::tallies::requests::{ExplainedRejection, FilterSelections, SinkProblems, SourceTally};
+use crate::tallies::missing_hooks::{MissingHookRow, SourcePath};
+use crate::tallies::requests::{
+    ExplainedRejection, FilterSelections, RecentRejection, SinkProblems, SourceTally,
+};
 
 /// The states of a source, most serious first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum SourceState {
@@ -19,57 +24,68 @@ pub enum SourceState {
     Rejecting,
     Silent,
     MatchingNone,
-    /// It has a finding of another kind.
+    /// The source has an item of another kind.
     Impaired,
     Ok,
     #[default]
     Idle,
     Disabled,
+    /// The state of a later release, as a client reads it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The results of one source's filters since the node started.
-#[derive(Clone, Copy, Debug, Serialize)]
-struct FilterCounts {
-    unmatched_archived: u64,
-    unmatched_discarded: u64,
-    undecided: u64,
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FilterCounts {
+    pub unmatched_archived: u64,
+    pub unmatched_discarded: u64,
+    /// Hooks selected for a sink only because their body cannot be parsed.
+    pub undecided: u64,
 }
 
 /// An entry of `verify.secret` or `verify.public_key`.
-#[derive(Clone, Copy, Debug, Serialize)]
-struct SecretUse {
-    last_used_at: Option<u64>,
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SecretUse {
+    /// The time of the last hook that it verified on this node. A hook counts for the first entry that verifies it.
+    pub last_used_at: Option<u64>,
 }
 
-/// Times are Unix milliseconds. The totals count from the start of the node.
-#[derive(Clone, Debug, Default, Serialize)]
+/// The health of one source. Times are Unix milliseconds. The totals count from the start of the node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SourceHealth {
     pub source_id: String,
     pub tenant_id: String,
     pub state: SourceState,
-    accepted: u64,
-    duplicate: u64,
-    rejected: u64,
-    quarantined: u64,
+    /// New hooks that were acknowledged, including those that no sink selected.
+    pub accepted: u64,
+    pub duplicate: u64,
+    pub rejected: u64,
+    pub quarantined: u64,
+    /// The time of the last accepted hook or duplicate. After a crash it can be an hour early, or a minute with `expect_every_ms`.
     pub last_accepted_at: Option<u64>,
-    /// `None` if the node expects no hooks of the source.
+    /// Null if the source does not set it or is disabled, or if the node lacks the role `edge`.
     pub expect_every_ms: Option<u64>,
-    /// The time at which it began to expect them.
+    /// The time at which this node began to expect the source's hooks.
     pub expected_since: Option<u64>,
-    last_rejection: Option<ExplainedRejection>,
-    /// The refused hooks that have not come again, also from before the start.
+    /// The last request that was rejected or quarantined.
+    pub last_rejection: Option<ExplainedRejection>,
+    /// The refused hooks that have not come again and are not dismissed. It survives restarts.
     #[serde(rename = "owed")]
     missing_hooks: u64,
     /// The requests that were rejected or quarantined since the last accepted one.
     failed_in_a_row: u64,
+    /// The number of latest requests that the state is based on, at most 20.
     recent: u32,
+    /// The recent requests that were rejected or quarantined.
     recent_failed: u32,
-    /// `None` if no sink has a filter.
-    filters: Option<FilterCounts>,
+    /// Null if no sink has a filter.
+    pub filters: Option<FilterCounts>,
     /// In the order of the configuration.
-    secrets: Vec<SecretUse>,
-    /// The kinds of its findings, without those of its sinks.
-    attention: Vec<&'static str>,
+    pub secrets: Vec<SecretUse>,
+    /// The kinds of its items in the attention list, without those of its sinks.
+    attention: Vec<String>,
     #[serde(skip)]
     pub(super) tally: SourceTally,
     #[serde(skip)]
@@ -179,8 +195,8 @@ impl SourceHealth {
     }
 
     /// Returns the latest rejected and quarantined requests, newest first.
-    pub fn rejections(&self) -> serde_json::Value {
-        serde_json::json!(self.tally.totals.rejections)
+    pub fn rejections(&self) -> Vec<RecentRejection> {
+        self.tally.totals.rejections.clone().into()
     }
 
     /// Returns the number of hooks that were selected for a sink, or `None` if the source has no filters.
@@ -191,7 +207,7 @@ impl SourceHealth {
 
 impl Health {
     /// Returns the refused hooks of a source that have not come again, oldest first.
-    pub fn owed(&self, source_id: &str, shows_ids: bool) -> Vec<serde_json::Value> {
+    pub fn owed(&self, source_id: &str, shows_ids: bool) -> Vec<MissingHookRow> {
         let entries = self.missing_hooks.range(SourcePath::all_of(source_id));
         let mut rows: Vec<_> = entries.flat_map(|(key, missing)| missing.list(&key.path)).collect();
         rows.sort_by_key(|row| row.first_at);
@@ -200,7 +216,7 @@ impl Health {
                 row.event_id = None;
             }
         }
-        rows.iter().map(|row| serde_json::json!(row)).collect()
+        rows
     }
 }
 
@@ -234,8 +250,8 @@ pub(super) fn set_states(sources: &mut [SourceHealth], findings: &Findings) {
         }
 
         // The findings are in the order of their kinds, so this lists each kind once.
-        if source.attention.last() != Some(&finding.kind.name()) {
-            source.attention.push(finding.kind.name());
+        if source.attention.last().is_none_or(|last| last != finding.kind.name()) {
+            source.attention.push(finding.kind.name().to_owned());
         }
     }
 

@@ -196,7 +196,7 @@ fn a_dead_letter_of_a_source_that_the_configuration_lacks_is_critical() {
         let backlog = Backlog { dead: 1, ..Backlog::default() };
         health.orphans.insert((source_id.to_owned(), "w".to_owned()), backlog);
         let items = health.evaluate().findings.items(|_| true);
-        assert_eq!((items[0].kind, items[0].severity.name()), ("dead_letters", expected));
+        assert_eq!((items[0].kind.as_str(), items[0].severity.name()), ("dead_letters", expected));
         let names_cause = items[0].detail.contains("gone → w (1; the configuration lacks");
         assert_eq!(names_cause, expected == "critical", "{source_id}");
     }

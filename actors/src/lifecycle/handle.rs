@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
@@ -28,7 +29,7 @@ pub struct LifecycleStatus {
 }
 
 /// The results of one sink since the process started.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct LifecycleSinkStatus {
     pub delivered: u64,
     pub dropped: u64,

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::handle::{KeptHook, MissingHooksHandle};
@@ -221,17 +222,25 @@ pub(crate) struct MissingHooks {
     is_unsaved: bool,
 }
 
-/// A row of the list of a source's refused hooks.
-#[derive(Debug, Serialize)]
-pub(crate) struct MissingHookRow<'a> {
-    pub(crate) event_id: Option<&'a str>,
-    hooks: u64,
-    pub(crate) first_at: u64,
-    last_at: u64,
-    tenant_id: Option<&'a str>,
-    path: Option<&'a str>,
-    reason: &'a str,
-    message: &'a str,
+/// A refused hook that has not come again, or a count of such hooks.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "OwedHooks")]
+pub struct MissingHookRow {
+    /// Unverified. Null for hooks that are only counted, and without the scope `history:read`.
+    pub event_id: Option<String>,
+    /// 1 for an event id.
+    pub hooks: u64,
+    /// Unix milliseconds.
+    pub first_at: u64,
+    /// Unix milliseconds.
+    pub last_at: u64,
+    /// Null for hooks that are only counted.
+    pub tenant_id: Option<String>,
+    /// Null if the requests reached the source.
+    pub path: Option<String>,
+    pub reason: String,
+    /// The reason in words. The text may change.
+    pub message: String,
 }
 
 /// A missing hook whose event id is known.
@@ -317,20 +326,20 @@ impl MissingHooks {
     }
 
     /// Returns a row for each id, and then one for each count of hooks without an id.
-    pub(crate) fn list<'a>(&'a self, path: &'a str) -> impl Iterator<Item = MissingHookRow<'a>> {
+    pub(crate) fn list(&self, path: &str) -> impl Iterator<Item = MissingHookRow> {
         let with_id = self.ids.iter().map(|(id_key, hook)| (id_key.split_once('/'), hook));
         let all = with_id.chain([(None, &self.unlisted), (None, &self.anonymous)]);
         all.filter(|(_, hooks)| !hooks.is_zero()).map(move |(tenant_and_id, hooks)| {
             let (tenant_id, event_id) = tenant_and_id.unzip();
             MissingHookRow {
-                event_id,
+                event_id: event_id.map(str::to_owned),
                 hooks: hooks.count,
                 first_at: hooks.first_ms,
                 last_at: hooks.last_ms,
-                tenant_id,
-                path: (!path.is_empty()).then_some(path),
-                reason: &hooks.reason,
-                message: explain(&hooks.reason),
+                tenant_id: tenant_id.map(str::to_owned),
+                path: (!path.is_empty()).then(|| path.to_owned()),
+                reason: hooks.reason.to_string(),
+                message: explain(&hooks.reason).to_owned(),
             }
         })
     }

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::reasons::explain;
@@ -42,17 +43,21 @@ pub(crate) struct LastRejection {
     pub(crate) at: u64,
 }
 
-/// A rejection as the API returns it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct ExplainedRejection {
-    #[serde(flatten)]
-    rejection: LastRejection,
-    message: String,
+/// A request that was rejected or quarantined.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ExplainedRejection {
+    pub reason: Cow<'static, str>,
+    /// Null if no response was sent.
+    pub status: Option<u16>,
+    /// Unix milliseconds.
+    pub at: u64,
+    /// The reason in words. The text may change.
+    pub message: String,
 }
 
 impl From<LastRejection> for ExplainedRejection {
-    fn from(rejection: LastRejection) -> Self {
-        Self { message: explain(&rejection.reason).to_owned(), rejection }
+    fn from(LastRejection { reason, status, at }: LastRejection) -> Self {
+        Self { message: explain(&reason).to_owned(), reason, status, at }
     }
 }
 
@@ -60,15 +65,15 @@ impl From<LastRejection> for ExplainedRejection {
 const RECENT_REJECTIONS: usize = 20;
 
 /// A rejected or quarantined request. It has no text of the request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct RecentRejection {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecentRejection {
     #[serde(flatten)]
-    pub(crate) rejection: ExplainedRejection,
+    pub rejection: ExplainedRejection,
     /// The address of the connection's peer.
-    pub(crate) peer: Option<IpAddr>,
-    /// The address behind the trusted proxies.
-    pub(crate) client: Option<IpAddr>,
-    pub(crate) quarantined: bool,
+    pub peer: Option<IpAddr>,
+    /// The address behind `http.trusted_proxies`, or else the peer's.
+    pub client: Option<IpAddr>,
+    pub quarantined: bool,
 }
 
 /// Failed connections that follow each other within [`BURST_MS`].

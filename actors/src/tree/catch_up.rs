@@ -42,6 +42,6 @@ fn is_ready(reader: ReadyReader) -> IsReady {
         let report = reader.board.report();
         let listens =
             report.iter().any(|child| &*child.id == "front" && child.state.as_str() == "running");
-        async move { listens && reader.read().await.0 }.boxed()
+        async move { listens && reader.read().await.is_ready() }.boxed()
     })
 }

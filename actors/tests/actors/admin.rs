@@ -253,7 +253,7 @@ async fn the_status_is_what_a_person_reads_first() {
         "restore": null,
         "new_store": null,
     });
-    assert_eq!(admin.status(), expected);
+    assert_eq!(json!(admin.status()), expected);
     assert_eq!(admin.counter(Field::Pending).unwrap(), 2);
 }
 
@@ -270,9 +270,9 @@ async fn the_status_shows_what_is_under_way_and_what_is_being_fenced() {
     let of = |status: &Value| {
         ["unsynced_groups", "buffered_hooks", "fencing"].map(|key| status[key].clone())
     };
-    assert_eq!(of(&admin.status()), [json!(1), json!(1), json!(false)]);
+    assert_eq!(of(&json!(admin.status())), [json!(1), json!(1), json!(false)]);
     millis(600).await;
-    let status = admin.status();
+    let status = json!(admin.status());
     assert_eq!(of(&status), [json!(0), json!(1), json!(true)]);
     let room = bench.disk.room();
     let expected = json!({
@@ -293,11 +293,11 @@ async fn the_status_shows_what_is_under_way_and_what_is_being_fenced() {
         "resume_free_bytes": 128 << 20,
     });
     assert_eq!(status["store"], expected);
-    assert_eq!(admin.tree()["store"], expected);
+    assert_eq!(json!(admin.tree())["store"], expected);
     bench.disk.heal();
     sent.await.unwrap();
     millis(500).await;
-    assert_eq!(of(&admin.status()), [json!(0), json!(0), json!(false)]);
+    assert_eq!(of(&json!(admin.status())), [json!(0), json!(0), json!(false)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -308,7 +308,7 @@ async fn while_the_store_is_closed_what_it_would_say_is_null_and_the_rest_is_the
     bench.acked(&node, "acme", "one").await;
     close_store(&bench, &node).await;
     millis(1_000).await;
-    let status = admin.status();
+    let status = json!(admin.status());
     let store = |key: &str| status["store"][key].clone();
     assert_eq!(store("open"), json!(false));
     assert_eq!(store("accepting"), json!(false));
@@ -321,7 +321,7 @@ async fn while_the_store_is_closed_what_it_would_say_is_null_and_the_rest_is_the
     assert_eq!((&status["next_seq"], &status["synced_through"]), (&json!(null), &json!(1)));
     let queue = status["queue"].as_object().unwrap();
     assert!(queue.len() == 11 && queue.values().all(Value::is_null), "{queue:?}");
-    assert_eq!(admin.wal().await, json!({"instance": "test", "wal": {}}));
+    assert_eq!(json!(admin.wal().await), json!({"instance": "test", "wal": {}}));
     assert!(matches!(admin.counter(Field::Dead), Err(ApiError::StoreUnavailable { .. })));
     let listed = admin.hooks(Seq(0), 1).await;
     assert!(matches!(listed, Err(ApiError::StoreUnavailable { .. })), "no shorter list");
@@ -338,7 +338,7 @@ async fn the_wal_is_sizes_and_the_next_seq() {
         .map(|(key, value)| key.len() + value.len())
         .sum();
     let wal = json!({"next_seq": 2, "hooks": 1, "deliveries": 1, "disk_bytes": disk_bytes});
-    assert_eq!(admin(&node).wal().await, json!({"instance": "test", "wal": wal}));
+    assert_eq!(json!(admin(&node).wal().await), json!({"instance": "test", "wal": wal}));
 }
 
 /// The `/ready` response for a store that fails with `class`. A full disk is reported as an additional failure.
@@ -359,17 +359,21 @@ async fn ready_names_the_class_of_whatever_is_wrong() {
         let node = bench.start().await;
         let admin = admin(&node);
         let fine = json!({"status": "ready", "instance": "test", "store": "ok", "disk": "ok"});
-        assert_eq!(admin.ready().await, (true, fine.clone()));
+        assert_eq!(crate::common::readiness(&admin).await, (true, fine.clone()));
         secs(1).await;
         bench.disk.fail(Fault::refuse(SimOp::Sync, class));
-        assert_eq!(admin.ready().await, (false, failing("unavailable", class)));
+        assert_eq!(crate::common::readiness(&admin).await, (false, failing("unavailable", class)));
         millis(1).await;
-        assert_eq!(admin.ready().await, (true, fine), "the store has been reopened");
+        assert_eq!(
+            crate::common::readiness(&admin).await,
+            (true, fine),
+            "the store has been reopened"
+        );
         bench.disk.fail(Fault::refuse(SimOp::Open, class));
         node.addresses().store.reopen().await.unwrap_err();
-        assert_eq!(admin.ready().await, (false, failing("unavailable", class)));
+        assert_eq!(crate::common::readiness(&admin).await, (false, failing("unavailable", class)));
         node.announce_stop();
-        assert_eq!(admin.ready().await, (false, failing("draining", class)));
+        assert_eq!(crate::common::readiness(&admin).await, (false, failing("draining", class)));
     }
 }
 
@@ -379,7 +383,7 @@ async fn a_node_that_drains_and_has_nothing_wrong_says_so() {
     let node = bench.start().await;
     node.announce_stop();
     let draining = json!({"status": "draining", "instance": "test", "store": "ok", "disk": "ok"});
-    assert_eq!(admin(&node).ready().await, (false, draining));
+    assert_eq!(crate::common::readiness(&admin(&node)).await, (false, draining));
 }
 
 #[tokio::test(start_paused = true)]
@@ -392,11 +396,11 @@ async fn ready_is_no_while_the_writer_cannot_read_its_state_though_the_store_tak
     admin.crash("writer").unwrap();
     secs(1).await;
     let expected = failing("unavailable", FailureClass::Corruption);
-    assert_eq!(admin.ready().await, (false, expected));
-    assert_eq!(admin.status()["store"]["writer_blocked"], json!("corruption"));
+    assert_eq!(crate::common::readiness(&admin).await, (false, expected));
+    assert_eq!(json!(admin.status())["store"]["writer_blocked"], json!("corruption"));
     bench.disk.heal();
     millis(100).await;
-    assert!(admin.ready().await.0);
+    assert!(admin.ready().await.is_ready());
 }
 
 #[tokio::test(start_paused = true)]
@@ -406,8 +410,11 @@ async fn health_is_green_whatever_the_store_does() {
     let admin = admin(&node);
     close_store(&bench, &node).await;
     let health = json!({"status": "ok", "instance": "test", "version": env!("CARGO_PKG_VERSION"), "roles": ["edge"]});
-    assert_eq!(admin.liveness(), health);
-    assert_eq!(admin.health.ready.ingest_health(), json!({"status": "ok", "instance": "test"}));
+    assert_eq!(json!(admin.liveness()), health);
+    assert_eq!(
+        json!(admin.health.ready.ingest_health()),
+        json!({"status": "ok", "instance": "test"})
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -418,7 +425,7 @@ async fn the_tree_is_shown_as_the_board_has_it() {
     secs(10).await;
     admin.crash("writer").unwrap();
     secs(5).await;
-    let tree = admin.tree();
+    let tree = json!(admin.tree());
     let children: BTreeMap<_, _> = tree["children"]
         .as_array()
         .unwrap()

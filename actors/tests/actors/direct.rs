@@ -152,18 +152,21 @@ async fn readiness_follows_the_sinks_and_not_the_disk() {
     let node = bench.start().await;
     let admin = admin(&node);
     let ready = json!({"status": "ready", "instance": "test", "store": "none", "sinks": "ok"});
-    let reason = async || admin.ready().await.1["reasons"]["sinks"].take();
+    let reason = async || json!(admin.ready().await)["reasons"]["sinks"].take();
 
     sink.answer([refused(), Outcome::Ok, refused()]);
     assert_eq!((status(&node, "a").await, reason().await), (503, json!("publish_failed")));
     assert_eq!((status(&node, "a").await, reason().await), (201, Value::Null));
-    assert_eq!((status(&node, "a").await, admin.ready().await.0), (503, false));
+    assert_eq!((status(&node, "a").await, admin.ready().await.is_ready()), (503, false));
     sleep(SECOND * 5).await;
-    assert_eq!(admin.ready().await, (true, ready.clone()));
+    assert_eq!(crate::common::readiness(&admin).await, (true, ready.clone()));
 
     bench.disk.fail_writes(FailureClass::NoSpace);
     assert!(node.addresses().readiness.store_failure().await.is_some());
-    assert_eq!((status(&node, "a").await, admin.ready().await), (201, (true, ready)));
+    assert_eq!(
+        (status(&node, "a").await, crate::common::readiness(&admin).await),
+        (201, (true, ready))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -175,7 +178,7 @@ async fn a_failed_template_changes_neither_readiness_nor_the_breaker() {
     let failed = || Outcome::Permanent("transform: body: line 1: undefined value".to_owned());
 
     sink.answer([failed(), refused(), refused(), failed(), refused()]);
-    assert_eq!((status(&node, "a").await, admin(&node).ready().await.0), (503, true));
+    assert_eq!((status(&node, "a").await, admin(&node).ready().await.is_ready()), (503, true));
     assert_eq!((status(&node, "a").await, status(&node, "a").await), (503, 503));
     sleep(SECOND * 60).await;
     for _ in 0..3 {

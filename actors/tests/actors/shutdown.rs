@@ -12,6 +12,7 @@ use ankusa_actors::ports::sim::{Fault, SimOp};
 use ankusa_actors::queue::CommitAnswer;
 use ankusa_actors::supervision::Shutdown;
 use ankusa_actors::tree::Front;
+use serde_json::json;
 use tokio::time::Instant;
 
 const LIMIT: Duration = Duration::from_secs(300);
@@ -61,11 +62,11 @@ async fn while_a_stop_is_announced_hooks_are_still_taken_and_ready_says_draining
     let bench = Bench::default();
     let node = bench.start().await;
     let admin = node.handles().admin.clone();
-    assert!(admin.ready().await.0);
+    assert!(admin.ready().await.is_ready());
     node.announce_stop();
-    let (ready, answer) = admin.ready().await;
+    let (ready, answer) = crate::common::readiness(&admin).await;
     assert_eq!((ready, answer["status"].as_str()), (false, Some("draining")));
-    assert_eq!(admin.status()["draining"], true);
+    assert_eq!(json!(admin.status())["draining"], true);
     bench.acked(&node, "acme", "late").await;
     assert_eq!(stop(node).await, (true, 0));
 }

@@ -587,8 +587,8 @@ async fn a_listener_that_is_down_and_a_panic_outside_the_actors_are_reported() {
     ingest.fail_starts(1);
     ingest.slot.cast(ProbeMsg::Die);
     millis(1).await;
-    let (is_ready, body) = admin.ready().await;
+    let (is_ready, body) = crate::common::readiness(&admin).await;
     assert_eq!((is_ready, body["reasons"]["ingest"].as_str()), (false, Some("not_running")));
     secs(10).await;
-    assert!(admin.ready().await.0);
+    assert!(admin.ready().await.is_ready());
 }

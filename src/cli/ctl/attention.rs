@@ -2,17 +2,18 @@
 
 use std::process::ExitCode;
 
-use ankusa_actors::admin::FleetReport;
+use ankusa_actors::api::attention::{
+    AttentionList, DismissAttention, DismissQuery, FleetReport, ListAttention,
+};
 use ankusa_actors::health::{Incident, Severity, shell_word};
 use clap::{Args, Subcommand};
 use console::{Color, Term, measure_text_width};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::super::output::print_coloured;
+use super::call::ApiCall;
 use super::client::NodeClient;
-use super::render::cell;
-use super::untyped::{UntypedCall, with_query};
+use super::error::CtlError;
+use super::render::{OutputShape, printable};
 
 /// The margin of an entry, which has its severity.
 const INDENT: &str = "             ";
@@ -40,69 +41,28 @@ pub(super) async fn run(
     client: &NodeClient,
     args: &AttentionArgs,
     json: bool,
-) -> Result<ExitCode, String> {
-    let list = UntypedCall::get("/v1/attention");
+) -> Result<ExitCode, CtlError> {
+    let list = ApiCall::<ListAttention>::new();
     match &args.verb {
         Some(AttentionVerb::Dismiss { id }) => {
-            let target = with_query("/v1/attention/dismiss", [("id", Some(id.clone()))]);
-            UntypedCall::post(target).show(client, json).await
+            let dismiss =
+                ApiCall::<DismissAttention>::new().query(&DismissQuery { id: id.clone() });
+            dismiss.show(client, OutputShape::Facts, json).await
         }
-        Some(AttentionVerb::List) | None if json => list.show(client, json).await,
+        Some(AttentionVerb::List) | None if json => {
+            list.show(client, OutputShape::Facts, json).await
+        }
         Some(AttentionVerb::List) | None => {
-            Ok(print(&text([(String::new(), &list.object(client).await?.into())])))
+            Ok(print(&text(&[(String::new(), &list.fetch(client).await?.into_typed())])))
         }
     }
 }
 
 /// Returns the list of a node that did not send one.
-pub(super) fn unread(why: &str) -> Value {
-    json!({"items": [], "unchecked": [format!("Cannot read the list: {why}")]})
-}
-
-/// The reply of `/v1/attention`.
-#[derive(Deserialize)]
-struct List {
-    items: Vec<Item>,
-    /// 0.3.0 and earlier have none.
-    incidents: Option<Vec<Incident>>,
-    unchecked: Vec<String>,
-    fleet: Option<FleetReport>,
-}
-
-#[derive(Deserialize)]
-struct Item {
-    severity: Severity,
-    title: String,
-    detail: String,
-    id: Option<String>,
-    #[serde(default)]
-    dismissible: bool,
-}
-
-impl From<Item> for Incident {
-    fn from(item: Item) -> Self {
-        Self {
-            severity: item.severity,
-            title: item.title,
-            effects: vec![item.detail],
-            dismiss: if item.dismissible { Vec::from_iter(item.id) } else { Vec::new() },
-            thing: Default::default(),
-            next: Default::default(),
-            view: Default::default(),
-            items: Default::default(),
-            all_kinds: Default::default(),
-        }
-    }
-}
-
-impl From<FleetReport> for List {
-    fn from(fleet: FleetReport) -> Self {
-        Self {
-            items: Vec::new(),
-            incidents: Some(fleet.incidents),
-            unchecked: Vec::from_iter(fleet.unchecked),
-            fleet: None,
-        }
+pub(super) fn unread(why: &str) -> AttentionList {
+    AttentionList {
+        unchecked: [format!("Cannot read the list: {why}")].into(),
+        ..AttentionList::default()
     }
 }
 
@@ -120,34 +80,26 @@ struct ListEntry {
     text: String,
 }
 
-impl List {
-    /// An invalid list becomes one that reports the error as unchecked.
-    fn read(list: &Value) -> Self {
-        Self::deserialize(list).unwrap_or_else(|why| Self::read(&unread(&why.to_string())))
-    }
+/// Formats the entries of one node's list, each with `prefix` before its title.
+fn node_entries(list: &AttentionList, prefix: &str, width: usize) -> Vec<ListEntry> {
+    let mut entries = Vec::new();
 
-    /// Formats the entries, each with `prefix` before its title.
-    fn entries(self, prefix: &str, width: usize) -> Vec<ListEntry> {
-        let Self { items, incidents, mut unchecked, fleet } = self;
-        // Do not repeat a reason that an item quotes.
-        unchecked.retain(|why| !items.iter().any(|item| item.detail.contains(why)));
-
-        let is_in_fleet = fleet.is_some_and(|fleet| fleet.nodes.iter().any(|node| node.is_self));
-        let incidents = if is_in_fleet {
-            // The list of its fleet has the node's incidents.
-            Vec::new()
-        } else {
-            incidents.unwrap_or_else(|| items.into_iter().map(Incident::from).collect())
-        };
-
-        let mut entries: Vec<_> =
-            incidents.iter().map(|incident| incident_entry(incident, prefix, width)).collect();
-        for why in unchecked {
-            let text = line("unchecked", &format!("{prefix}{why}"), width);
-            entries.push(ListEntry { rank: EntryRank::Unchecked, text });
-        }
+    // The list of a fleet has the incidents of its nodes.
+    let is_in_fleet = list.fleet.iter().flat_map(|fleet| &fleet.nodes).any(|node| node.is_self);
+    if !is_in_fleet {
         entries
+            .extend(list.incidents.iter().map(|incident| incident_entry(incident, prefix, width)));
     }
+
+    // Do not repeat a reason that an item quotes.
+    let is_quoted = |why: &str| list.items.iter().any(|item| item.detail.contains(why));
+    let unchecked = list.unchecked.iter().filter(|why| !is_quoted(why));
+    entries.extend(unchecked.map(|why| unchecked_entry(&format!("{prefix}{why}"), width)));
+    entries
+}
+
+fn unchecked_entry(why: &str, width: usize) -> ListEntry {
+    ListEntry { rank: EntryRank::Unchecked, text: line("unchecked", why, width) }
 }
 
 /// Formats an incident: its title, its effects, the next step, and the commands that dismiss it.
@@ -173,8 +125,8 @@ fn incident_entry(incident: &Incident, prefix: &str, width: usize) -> ListEntry 
 }
 
 /// Whether the list is complete, and has nothing critical. Peers count. The notifier has the same rule for its heartbeat.
-pub(super) fn passes(list: &Value) -> bool {
-    let List { items, unchecked, fleet, .. } = List::read(list);
+pub(super) fn passes(list: &AttentionList) -> bool {
+    let AttentionList { items, unchecked, fleet, .. } = list;
     let of_fleet =
         fleet.iter().flat_map(|fleet| &fleet.incidents).map(|incident| incident.severity);
     let mut severities = items.iter().map(|item| item.severity).chain(of_fleet);
@@ -191,7 +143,7 @@ pub(super) fn print(text: &str) -> ExitCode {
 }
 
 /// Formats several lists as one, critical entries first. Each list comes with the prefix of its titles.
-pub(super) fn text<'a>(lists: impl IntoIterator<Item = (String, &'a Value)>) -> String {
+pub(super) fn text(lists: &[(String, &AttentionList)]) -> String {
     text_for(lists, width())
 }
 
@@ -202,27 +154,25 @@ pub(super) fn width() -> usize {
 
 /// Formats a text with a label in its margin.
 pub(super) fn line(label: &str, text: &str, width: usize) -> String {
-    let text = wrapped(&cell(&text.into()), width.saturating_sub(INDENT.len()));
+    let text = wrapped(&printable(text), width.saturating_sub(INDENT.len()));
     format!("  {label:<9}  {text}\n")
 }
 
 /// Returns the fleets of the nodes that sent these lists, each once.
-pub(super) fn fleets<'a>(lists: impl IntoIterator<Item = &'a Value>) -> Vec<FleetReport> {
-    FleetReport::merge(lists.into_iter().filter_map(|list| List::read(list).fleet))
+pub(super) fn fleets<'a>(lists: impl IntoIterator<Item = &'a AttentionList>) -> Vec<FleetReport> {
+    FleetReport::merge(lists.into_iter().filter_map(|list| list.fleet.clone()))
 }
 
-fn text_for<'a>(lists: impl IntoIterator<Item = (String, &'a Value)>, width: usize) -> String {
-    let lists: Vec<_> =
-        lists.into_iter().map(|(prefix, list)| (prefix, List::read(list))).collect();
-    // Several nodes can report the same fleet, whose incidents must appear once.
-    let fleets = FleetReport::merge(lists.iter().filter_map(|(_, list)| list.fleet.clone()));
-
+fn text_for(lists: &[(String, &AttentionList)], width: usize) -> String {
     let mut entries = Vec::new();
     for (prefix, list) in lists {
-        entries.extend(list.entries(&prefix, width));
+        entries.extend(node_entries(list, prefix, width));
     }
-    for fleet in fleets {
-        entries.extend(List::from(fleet).entries("", width));
+
+    // Several nodes can report the same fleet, whose incidents must appear once.
+    for fleet in fleets(lists.iter().map(|(_, list)| *list)) {
+        entries.extend(fleet.incidents.iter().map(|incident| incident_entry(incident, "", width)));
+        entries.extend(fleet.unchecked.iter().map(|why| unchecked_entry(why, width)));
     }
 
     if entries.is_empty() {
@@ -258,45 +208,50 @@ fn wrapped(text: &str, width: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{from_value, json};
+
     use super::*;
+
+    /// A list with one item, and its incident.
+    fn list(severity: &str, detail: &str, unchecked: &[&str]) -> AttentionList {
+        let item = json!({"severity": severity, "kind": "a", "title": "Title", "detail": detail, "id": "a:/$b", "dismissible": false,
+            "thing": "", "next": "", "hooks": 0});
+        let incident = json!({"severity": severity, "thing": "", "title": "Title", "effects": [detail], "next": "", "items": [], "dismiss": []});
+        from_value(json!({"items": [item], "incidents": [incident], "unchecked": unchecked}))
+            .unwrap()
+    }
 
     #[test]
     fn a_critical_incident_of_a_peer_fails_the_check() {
         let with = |severity| {
-            let incident = json!({"severity": severity, "thing": "", "title": "", "effects": [], "next": "", "items": [], "dismiss": []});
-            let fleet = json!({"id": "", "nodes": [], "incidents": [incident], "unchecked": []});
-            passes(&json!({"items": [], "unchecked": [], "fleet": fleet}))
+            let incidents = list(severity, "", &[]).incidents;
+            let fleet = Some(FleetReport { incidents, ..FleetReport::default() });
+            passes(&AttentionList { fleet, ..AttentionList::default() })
         };
         assert_eq!(["warning", "critical"].map(with), [true, false]);
-    }
-
-    fn list(severity: &str, detail: &str, unchecked: &[&str]) -> Value {
-        let item = json!({"severity": severity, "title": "Title", "detail": detail, "id": "a:/$b"});
-        json!({"items": [item], "unchecked": unchecked})
     }
 
     #[test]
     fn the_lists_of_several_nodes_are_merged_and_stay_text() {
         let (mut a, b) =
             (list("warning", "", &["No scope"]), list("critical", "x\n\u{1b}[2J", &[]));
-        a["items"][0]["dismissible"] = json!(true);
+        a.incidents[0].dismiss.push("a:/$b".to_owned());
         let expected = "Needs attention\n  critical   b: Title\n             x\\n\\u{1b}[2J\n  warning    a: Title\n             \
                         To dismiss: `ankusa ctl attention dismiss 'a:/$b'`\n  unchecked  a: No scope\n";
         let lists = [("a: ".to_owned(), &a), ("b: ".to_owned(), &b)];
-        assert_eq!(text_for(lists, usize::MAX), expected);
+        assert_eq!(text_for(&lists, usize::MAX), expected);
     }
 
     #[test]
     fn a_terminal_gets_short_lines_with_intact_commands() {
         let list = list("critical", "Repair it, and run `ankusa ctl retry`.", &[]);
-        let text = text_for([(String::new(), &list)], 40);
+        let text = text_for(&[(String::new(), &list)], 40);
         assert!(text.ends_with(&format!("and run\n{INDENT}`ankusa ctl retry`.\n")), "{text}");
     }
 
     #[test]
     fn only_a_complete_list_without_critical_items_passes() {
-        let lists =
-            [list("warning", "", &[]), list("critical", "", &[]), unread("timeout"), Value::Null];
-        assert_eq!(lists.each_ref().map(passes), [true, false, false, false]);
+        let lists = [list("warning", "", &[]), list("critical", "", &[]), unread("timeout")];
+        assert_eq!(lists.each_ref().map(passes), [true, false, false]);
     }
 }

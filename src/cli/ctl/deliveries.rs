@@ -1,24 +1,29 @@
-//! `ankusa ctl deliveries`, `ctl sinks` and `ctl retry`.
+//! `ankusa ctl deliveries` and `ctl retry`.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::slice::from_ref;
 
-use ankusa_actors::admin::SinkEntry;
+use ankusa_actors::api::deliveries::{DeliveriesQuery, DeliveryPage, ListDeliveries};
+use ankusa_actors::api::{Paging, TenantName};
+use ankusa_actors::dispatch::DeliveryStatus;
+use ankusa_actors::health::SinkState;
 use ankusa_actors::model::ids::HookId;
-use clap::{Args, Subcommand};
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
-use super::super::{print_error, print_result};
+use super::super::print_error;
+use super::call::{ApiCall, JOB_TIMEOUT, PageArgs};
 use super::client::NodeClient;
+use super::error::CtlError;
 use super::jobs::{RequestFailed, object, request, show};
 use super::named::{KnownSink, SelectedNames, sinks_of};
 use super::render::{self, OutputShape};
-use super::reply::{self, elements, number};
+use super::reply::{elements, number};
 use super::search::identify;
-use super::untyped::{LONG_TIMEOUT, PageArgs, UntypedCall, with_query};
+use super::untyped::{UntypedCall, with_query};
 
 /// The fields in the tables. `--json` has all of them.
 const DELIVERY_COLUMNS: [&str; 8] =
@@ -27,31 +32,12 @@ const ATTEMPT_COLUMNS: [&str; 7] =
     ["number", "at", "took_ms", "status", "reply", "error", "response"];
 /// The fields of a delivery's row that history lacks.
 const ROW_FIELDS: [&str; 4] = ["wait", "state", "next_attempt_at", "held_by"];
-const SINK_COLUMNS: [&str; 12] = [
-    "source_id",
-    "sink",
-    "destination",
-    "state",
-    "breaker",
-    "success",
-    "p50",
-    "backlog",
-    "oldest",
-    "dead",
-    "last_success_at",
-    "last_error",
-];
-/// The states of a sink that needs attention, the worst first. The console's `views/sinks.js` has the same order.
-const TROUBLE: [&str; 7] =
-    ["failing", "late", "stalled", "unpolled", "unknown", "impaired", "paused"];
-/// The fields of a pull sink's `pull` that the table of sinks shows.
-const PULL_COLUMNS: [&str; 2] = ["leases", "last_poll_at"];
 
 #[derive(Debug, Args)]
 pub(super) struct DeliveriesArgs {
     /// List only deliveries in this state
-    #[arg(long, value_parser = ["pending", "scheduled", "inflight", "dead"])]
-    state: Option<String>,
+    #[arg(long, value_parser = state_parser())]
+    state: Option<DeliveryStatus>,
     /// List only this source's
     #[arg(long, value_name = "ID")]
     source: Option<String>,
@@ -63,44 +49,6 @@ pub(super) struct DeliveriesArgs {
     sink: Option<String>,
     #[command(flatten)]
     page: PageArgs,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct SinksArgs {
-    #[command(flatten)]
-    filter: SinkFilter,
-    #[command(subcommand)]
-    verb: Option<SinksVerb>,
-}
-
-#[derive(Debug, Args)]
-struct SinkFilter {
-    /// Show only this source's sinks
-    #[arg(long, value_name = "ID")]
-    source: Option<String>,
-    /// Show only the sinks of this tenant's sources
-    #[arg(long, value_name = "ID")]
-    tenant: Option<String>,
-}
-
-#[derive(Debug, Subcommand)]
-enum SinksVerb {
-    /// Show each sink's state, success rate, latency, backlog and last error, the worst first. The default
-    List(SinkFilter),
-    /// Hold deliveries, without using attempts, until they are resumed. Hooks are still accepted. Survives restarts
-    Pause(SinkSelection),
-    /// End a pause, and attempt the held deliveries now
-    Resume(SinkSelection),
-}
-
-#[derive(Debug, Args)]
-struct SinkSelection {
-    /// The source whose sinks are selected
-    #[arg(long, value_name = "ID")]
-    source: String,
-    /// Select only this sink: its name, or its type and position, such as http:0
-    #[arg(long, value_name = "ID")]
-    sink: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -132,61 +80,13 @@ impl RetryArgs {
     }
 }
 
-impl SinksArgs {
-    pub(super) fn named(&self) -> SelectedNames<'_> {
-        let filter = match &self.verb {
-            None => &self.filter,
-            Some(SinksVerb::List(filter)) => filter,
-            Some(SinksVerb::Pause(_) | SinksVerb::Resume(_)) => {
-                // The node's error names the known ones, and the pause of a removed source can still be ended.
-                return SelectedNames::default();
-            }
-        };
-        SelectedNames::of_hooks(filter.source.as_deref(), filter.tenant.as_deref(), None)
-    }
-
-    pub(super) const fn is_listing(&self) -> bool {
-        matches!(self.verb, None | Some(SinksVerb::List(_)))
-    }
-
-    pub(super) fn call(&self) -> Result<UntypedCall, String> {
-        if self.verb.is_some() && (self.filter.source.is_some() || self.filter.tenant.is_some()) {
-            return Err("put --source and --tenant after list, pause or resume".to_owned());
-        }
-        Ok(match &self.verb {
-            None => self.filter.list(),
-            Some(SinksVerb::List(filter)) => filter.list(),
-            Some(SinksVerb::Pause(only)) => only.post("/v1/sinks/pause"),
-            Some(SinksVerb::Resume(only)) => only.post("/v1/sinks/resume"),
-        })
-    }
-}
-
-impl SinkFilter {
-    fn list(&self) -> UntypedCall {
-        let query = [("source_id", self.source.clone()), ("tenant_id", self.tenant.clone())];
-        UntypedCall::get(with_query("/v1/sinks", query))
-    }
-}
-
-impl SinkSelection {
-    fn post(&self, path: &str) -> UntypedCall {
-        let query = [("source_id", Some(self.source.clone())), ("sink", self.sink.clone())];
-        UntypedCall::post(with_query(path, query)).timeout(LONG_TIMEOUT)
-    }
-}
-
 fn take_cursor(response: &mut Map<String, Value>) -> Option<String> {
     response.shift_remove("next_cursor")?.as_str().map(str::to_owned)
 }
 
-/// Formats the rows under `key` as a table of these columns.
-fn table(key: &'static str, rows: &[Value], columns: &[&str]) -> String {
-    let row = |row| render::pick(row, columns);
-    render::response(
-        OutputShape::Rows(key),
-        &json!({key: rows.iter().map(row).collect::<Vec<_>>()}),
-    )
+fn state_parser() -> impl TypedValueParser<Value = DeliveryStatus> {
+    let names = PossibleValuesParser::new(["pending", "scheduled", "inflight", "dead"]);
+    names.try_map(|name| serde_json::from_value::<DeliveryStatus>(name.into()))
 }
 
 /// Follows the cursors until the page is full, because the node examines a bounded number of rows per request.
@@ -194,45 +94,32 @@ pub(super) async fn list(
     client: &NodeClient,
     args: &DeliveriesArgs,
     json: bool,
-) -> Result<ExitCode, String> {
-    let limit = usize::try_from(args.page.limit).unwrap_or(usize::MAX);
-    let mut rows = Vec::new();
-    let mut cursor = args.page.cursor.clone();
+) -> Result<ExitCode, CtlError> {
+    let mut query = DeliveriesQuery {
+        state: args.state,
+        source_id: args.source.clone(),
+        tenant_id: args.tenant.clone().map(TenantName),
+        sink: args.sink.clone(),
+        page: args.page.paging(),
+    };
+
+    let mut listed = DeliveryPage { deliveries: Vec::new(), next_cursor: None };
     loop {
-        let query = [
-            ("state", args.state.clone()),
-            ("source_id", args.source.clone()),
-            ("tenant_id", args.tenant.clone()),
-            ("sink", args.sink.clone()),
-            ("limit", Some(limit.saturating_sub(rows.len()).to_string())),
-            ("cursor", cursor),
-        ];
-        let target = with_query("/v1/deliveries", query);
-        let Some(response) = request(client, Method::GET, &target, json).await? else {
-            return Ok(ExitCode::FAILURE);
-        };
+        let call = ApiCall::<ListDeliveries>::new().query(&query).timeout(JOB_TIMEOUT);
+        let DeliveryPage { deliveries, next_cursor } = call.fetch(client).await?.into_typed();
+        listed.deliveries.extend(deliveries);
+        listed.next_cursor.clone_from(&next_cursor);
 
-        let mut page = object(response).await?;
-        cursor = take_cursor(&mut page);
-        if let Some(Value::Array(found)) = page.shift_remove("deliveries") {
-            rows.extend(found);
+        let missing = i64::from(args.page.limit) - listed.deliveries.len() as i64;
+        if next_cursor.is_none() || missing <= 0 {
+            return Ok(render::print(
+                &listed,
+                OutputShape::Columns("deliveries", &DELIVERY_COLUMNS),
+                json,
+            ));
         }
-        if cursor.is_none() || rows.len() >= limit {
-            break;
-        }
+        query.page = Paging { limit: Some(missing), cursor: next_cursor };
     }
-
-    if json {
-        return Ok(print_result(&format!(
-            "{}\n",
-            json!({"deliveries": rows, "next_cursor": cursor})
-        )));
-    }
-    let mut text = table("deliveries", &rows, &DELIVERY_COLUMNS);
-    if let Some(cursor) = cursor {
-        text += &format!("next_cursor: {}\n", render::cell(&cursor.into()));
-    }
-    Ok(print_result(&text))
 }
 
 /// Formats the deliveries of `ctl hook`: those in its `history`, with their attempts, and its unfinished and dead `rows`.
@@ -256,7 +143,7 @@ pub(super) fn of_hook(rows: &Value, history: &Value) -> String {
             let has_reply = attempts.iter().any(|attempt| attempt.get("reply").is_some());
             let columns: Vec<_> =
                 ATTEMPT_COLUMNS.into_iter().filter(|name| has_reply || *name != "reply").collect();
-            text += &table("attempts", attempts, &columns);
+            text += &render::table_of("attempts", attempts, &columns);
             if has_gap(attempts) {
                 text += "Some attempts are not shown: history keeps the first and the last nine.\n";
             }
@@ -289,85 +176,6 @@ fn delivery_facts(mut fields: Map<String, Value>) -> String {
     render::response(OutputShape::Facts, &facts.into())
 }
 
-pub(super) async fn sinks(
-    client: &NodeClient,
-    args: &SinksArgs,
-    json: bool,
-) -> Result<ExitCode, String> {
-    let call = args.call()?;
-    if json || !args.is_listing() {
-        return call.show(client, json).await;
-    }
-
-    let mut report = call.object(client).await?;
-    let Some(Value::Array(sinks)) = report.shift_remove("sinks") else {
-        return Err("the node's response has no sinks".to_owned());
-    };
-    // The count of a large backlog can be older than the other columns.
-    Ok(print_result(&(sink_table(sinks) + &render::response(OutputShape::Facts, &report.into()))))
-}
-
-/// Returns the key that sorts the worst sink first.
-pub(super) fn severity(sink: &Value) -> impl Ord + use<> {
-    let sink: SinkEntry = reply::read(sink).unwrap_or_default();
-    let state = TROUBLE.iter().position(|state| sink.state == *state).unwrap_or(TROUBLE.len());
-    let failed_percent = sink.recent.map_or(0, |recent| {
-        recent.attempts.saturating_sub(recent.succeeded) * 100 / recent.attempts.max(1)
-    });
-    (state, Reverse((sink.dead.unwrap_or(0), failed_percent, sink.backlog.unwrap_or(0))))
-}
-
-/// Formats the sinks, the worst first, followed by the last response of each failing one.
-pub(super) fn sink_table(mut sinks: Vec<Value>) -> String {
-    sinks.sort_by_cached_key(severity);
-
-    let mut responses = String::new();
-    for sink in &mut sinks {
-        let entry: SinkEntry = reply::read(sink).unwrap_or_default();
-        add_derived_columns(sink, &entry);
-        if entry.state == "failing" && entry.last_response.is_some() {
-            let [source, id, response] =
-                ["source_id", "sink", "last_response"].map(|name| render::cell(&sink[name]));
-            let node = sink["node"].as_str().map(|node| format!("{node}: ")).unwrap_or_default();
-            responses += &format!("{node}last response to {source} {id}: {response}\n");
-        }
-    }
-
-    table("sinks", &sinks, &sink_columns(&sinks)) + &responses
-}
-
-/// Adds the fields of the table that the node does not send in this form.
-fn add_derived_columns(sink: &mut Value, entry: &SinkEntry) {
-    let success =
-        entry.recent.map(|recent| format!("{}%", 100 * recent.succeeded / recent.attempts.max(1)));
-    sink["success"] = success.into();
-    sink["p50"] = entry.recent.map(|recent| render::age(recent.p50_ms.into())).into();
-    sink["oldest"] = entry.oldest_age_ms.map(render::age).into();
-    for name in PULL_COLUMNS {
-        sink[name] = entry.pull[name].clone();
-    }
-}
-
-/// Returns [`SINK_COLUMNS`], and the optional columns that one of the sinks needs.
-fn sink_columns(sinks: &[Value]) -> Vec<&'static str> {
-    let is_used = |name: &str| sinks.iter().any(|sink| !sink[name].is_null());
-    let mut columns = Vec::new();
-    if is_used("node") {
-        columns.push("node");
-    }
-    columns.extend(SINK_COLUMNS);
-    if is_used("selected") {
-        columns.push("selected");
-    }
-    if sinks.iter().any(|sink| sink["type"] == "pull") {
-        columns.extend(PULL_COLUMNS);
-    }
-    if is_used("reduced_concurrency") {
-        columns.push("reduced_concurrency");
-    }
-    columns
-}
-
 pub(super) async fn retry(
     client: &NodeClient,
     args: &RetryArgs,
@@ -392,7 +200,7 @@ fn waiting_sources(all: &[KnownSink], only: Option<&str>) -> RetryScope {
     let selected = all.iter().filter(|sink| only.is_none_or(|typed| sink.matches(&json!(typed))));
     let sinks = || selected.clone().map(|sink| &sink.entry);
     let sources: BTreeSet<_> = sinks()
-        .filter(|sink| sink.state != "paused" && sink.state != "disabled")
+        .filter(|sink| sink.state != SinkState::Paused && sink.state != SinkState::Disabled)
         .filter(|sink| sink.backlog != Some(0) || sink.consecutive_failures != Some(0))
         .map(|sink| Some(sink.source_id.clone()))
         .collect();
@@ -495,7 +303,7 @@ mod tests {
         let sinks = sinks.map(|(source, state, backlog, dead)| {
             let paused_at = (state == "paused").then_some(1);
             json!({"source_id": source, "type": "http", "state": state, "paused_at": paused_at, "backlog": backlog, "dead": dead,
-                "consecutive_failures": 0})
+                "consecutive_failures": 0, "tenant_id": "t", "sink": "", "attention": []})
         });
         let expected =
             RetryScope { sources: BTreeSet::from([Some("a".to_owned())]), paused: 4, dead: 11 };

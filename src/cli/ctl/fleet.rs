@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ankusa_actors::admin::FleetReport;
 use futures_util::future::join_all;
 use hyper::{Method, Response};
 use reqwest::Body;
@@ -24,10 +23,9 @@ use super::jobs::RequestFailed;
 use super::render::{self, OutputShape};
 use super::replays::{self, ReplaysVerb, StartArgs};
 use super::resend::{self, ResendArgs, ResendTarget};
-use super::status::{self, StatusArgs};
 use super::untyped::UntypedCall;
 use super::verbs::CtlVerb;
-use super::{attention, chunked, count, jobs, other_nodes, peers, search, usage};
+use super::{attention, chunked, count, jobs, other_nodes, search, sinks, status, usage};
 
 /// The timeout of a hook lookup on one node, which may search the archive for two minutes.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -51,18 +49,13 @@ pub(super) async fn run(
     }
 
     match verb {
-        CtlVerb::Status(args) => Ok(statuses(nodes, args, json).await),
+        CtlVerb::Status(args) => Ok(status::run_on_all(nodes, args, json).await),
         CtlVerb::Search(args) => Ok(search::run(nodes, args, json).await?),
         CtlVerb::Export(args) => Ok(super::export::run(nodes, args).await?),
         CtlVerb::Hook(args) => Ok(hook(nodes, args, json).await?),
         CtlVerb::Resend(args) => Ok(resend_on_all(nodes, args, json).await?),
         CtlVerb::Retry(args) => Ok(retry(nodes, args, json).await),
-        CtlVerb::Sinks(args) => {
-            let responses = NodeResponses::of_call(nodes, &args.call()?).await;
-            let text =
-                if args.is_listing() { NodeResponses::sinks } else { NodeResponses::sections };
-            Ok(responses.show(json, text))
-        }
+        CtlVerb::Sinks(args) => sinks::run_on_all(nodes, args, json).await,
         CtlVerb::Dlq(DlqVerb::List { page, .. }) if page.cursor.is_some() => {
             Ok(usage("a cursor belongs to one node: use --cursor with that node's --url only"))
         }
@@ -81,16 +74,6 @@ pub(super) async fn run(
              replays start and replays list take several",
         )),
     }
-}
-
-async fn statuses(nodes: &[NodeClient], args: &StatusArgs, json: bool) -> ExitCode {
-    let read = async |node: &NodeClient| {
-        let status = UntypedCall::get("/v1/node").object(node).await?;
-        Ok::<_, String>(status::with_health(node, status, json).await)
-    };
-    let responses = NodeResponses::of(nodes, read).await;
-    let shown = responses.show(json, |all| all.statuses(args));
-    args.exit_code(responses.results().map(|(_, status)| status), shown)
 }
 
 async fn resend_on_all(
@@ -332,18 +315,7 @@ impl<'a> NodeResponses<'a> {
             Ok(result) => json!({"url": node.to_string(), "result": result}),
             Err(why) => json!({"url": node.to_string(), "error": why.text}),
         });
-        let mut all = json!({"nodes": nodes.collect::<Vec<_>>()});
-
-        let fleets = self.fleets();
-        if !fleets.is_empty() {
-            all["fleets"] = json!(fleets);
-        }
-        format!("{all}\n")
-    }
-
-    /// Empty unless the responses are the statuses of nodes with peers.
-    fn fleets(&self) -> Vec<FleetReport> {
-        attention::fleets(self.results().map(|(_, status)| status::list(status)))
+        format!("{}\n", json!({"nodes": nodes.collect::<Vec<_>>()}))
     }
 
     fn sections(&self) -> String {
@@ -351,24 +323,6 @@ impl<'a> NodeResponses<'a> {
             heading(node) + &render::response(OutputShape::Facts, &result.clone().into())
         };
         self.results().map(section).collect::<Vec<_>>().join("\n")
-    }
-
-    /// One attention list for all nodes, and then a section for each.
-    fn statuses(&self, args: &StatusArgs) -> String {
-        // A node that has failed appears in the list as unchecked.
-        let mut failed = Vec::new();
-        for (node, result) in &self.0 {
-            if let Err(why) = result {
-                failed.push((*node, attention::unread(&why.text)));
-            }
-        }
-        let lists = self.results().map(|(node, status)| (node, status::list(status)));
-        let lists = lists.chain(failed.iter().map(|(node, list)| (*node, list)));
-        let list = attention::text(lists.map(|(node, list)| (format!("{node}: "), list)));
-
-        let sections = self.results().map(|(node, status)| heading(node) + &args.details(status));
-        let nodes = peers::summary(&self.fleets());
-        list + "\n" + &nodes + &sections.collect::<Vec<_>>().join("\n")
     }
 
     /// Every node's rows under `key`, each with its node.
@@ -389,10 +343,6 @@ impl<'a> NodeResponses<'a> {
         let mut rows = self.rows(key);
         rows.sort_by_key(|row| Reverse(row.get(time).and_then(Value::as_u64)));
         rows
-    }
-
-    fn sinks(&self) -> String {
-        deliveries::sink_table(self.rows("sinks").into_iter().map(Value::Object).collect())
     }
 
     fn dead_letters(&self) -> String {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ankusa_actors::admin::SinkEntry;
+use ankusa_actors::api::deliveries::SinkEntry;
 use ankusa_actors::model::ids::DEFAULT_TENANT;
 use ankusa_actors::model::input::format_instant;
 use ankusa_actors::model::units::DAY_MS;

@@ -5,6 +5,7 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::api::node::GetHealth;
 use ankusa_actors::api::{Json, Operation};
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -71,7 +72,7 @@ impl<'a, T> NodeResults<'a, T> {
         let request = &request;
         let results = join_all(nodes.iter().map(|node| async move {
             // A frozen node accepts connections, and would delay the other results by a long timeout.
-            super::untyped::UntypedCall::get("/health").send(node).await?;
+            ApiCall::<GetHealth>::new().send(node).await?;
             request(node).await
         }));
         Self(nodes.iter().zip(results.await).collect())

@@ -2,15 +2,16 @@
 
 use std::process::ExitCode;
 
-use ankusa_actors::admin::{FleetReport, NodeReport};
+use ankusa_actors::api::attention::{FleetReport, ListPeers, NodeReport, RetirePeer, RetireQuery};
 use ankusa_actors::health::Severity;
 use clap::{Args, Subcommand};
 
 use super::attention::{self, line};
+use super::call::ApiCall;
 use super::client::NodeClient;
 use super::columns::fitted;
-use super::render::printable;
-use super::untyped::{UntypedCall, with_query};
+use super::error::CtlError;
+use super::render::{OutputShape, printable};
 
 /// The number of nodes in `ctl status`. Those with problems come first.
 const SHOWN: usize = 10;
@@ -39,15 +40,17 @@ pub(super) async fn run(
     client: &NodeClient,
     args: &PeersArgs,
     json: bool,
-) -> Result<ExitCode, String> {
-    let list = UntypedCall::get("/v1/peers");
+) -> Result<ExitCode, CtlError> {
+    let list = ApiCall::<ListPeers>::new();
     match &args.verb {
         Some(PeersVerb::Retire { name, force }) => {
-            let query = [("node", Some(name.clone())), ("force", Some(force.to_string()))];
-            UntypedCall::post(with_query("/v1/peers/retire", query)).show(client, json).await
+            let query = RetireQuery { node: name.clone(), force: *force };
+            ApiCall::<RetirePeer>::new().query(&query).show(client, OutputShape::Facts, json).await
         }
-        Some(PeersVerb::List) | None if json => list.show(client, json).await,
-        Some(PeersVerb::List) | None => Ok(attention::print(&listing(&list.fetch(client).await?))),
+        Some(PeersVerb::List) | None if json => list.show(client, OutputShape::Facts, json).await,
+        Some(PeersVerb::List) | None => {
+            Ok(attention::print(&listing(&list.fetch(client).await?.into_typed())))
+        }
     }
 }
 

@@ -58,6 +58,11 @@ pub(super) fn pick(row: &Value, names: &[&str]) -> Value {
     names.iter().map(|name| (*name, row[name].clone())).collect()
 }
 
+/// Formats `rows` as a table of these columns. `key` names them if there are none.
+pub(super) fn table_of(key: &str, rows: &[impl Serialize], columns: &[&str]) -> String {
+    self::rows(key, &with_columns(&serde_json::json!({key: rows}), key, columns))
+}
+
 /// Prints a result that the command has put together, as a response is printed.
 pub(super) fn print(result: &impl Serialize, shape: OutputShape, json: bool) -> ExitCode {
     let value = serde_json::json!(result);

@@ -34,6 +34,13 @@ impl<T> Reply<T> {
     }
 }
 
+impl<T: Serialize> Reply<T> {
+    /// Takes the place of a response that the node has not sent.
+    pub(super) fn substitute(typed: T) -> Self {
+        Self { json: serde_json::json!(typed), typed }
+    }
+}
+
 impl<T> Deref for Reply<T> {
     type Target = T;
 
@@ -65,7 +72,7 @@ pub(super) fn elements(value: &Value) -> impl Iterator<Item = &Value> {
 
 #[cfg(test)]
 mod tests {
-    use ankusa_actors::admin::{JobReply, SinkEntry};
+    use ankusa_actors::admin::JobReply;
     use ankusa_actors::history::{HistoryEntry, Outcome};
     use serde_json::json;
 
@@ -81,8 +88,6 @@ mod tests {
         let page = json!({"hooks": [hook], "unreadable": [{"from": 1, "to": 2, "reason": "r"}]});
         let Page::<Reply<HistoryEntry>> { hooks, .. } = read(&page).unwrap();
         assert_eq!((hooks[0].deliveries[0].outcome, json!(hooks[0])), (Outcome::Unknown, hook));
-        let sink: SinkEntry = read(&json!({"sink": "a", "state": "ok", "backlog": 2})).unwrap();
-        assert_eq!((sink.backlog, sink.dead), (Some(2), None));
     }
 
     #[test]

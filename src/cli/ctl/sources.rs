@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ankusa_actors::api::source_health::{ListSourceHealth, SourceHealthList, SourceHealthQuery};
 use ankusa_actors::api::sources::{
     CreateSource, DeleteSource, DeleteSourceQuery, ForceQuery, GetSource, IF_MATCH, ListSources,
     ReplaceSource, Source, SourceList, SourceOrigin, SourcePath, SourceSpec, UnfinishedDeliveries,
 };
-use ankusa_actors::api::{ApiError, Operation, TenantPath};
+use ankusa_actors::api::{ApiError, Operation, TenantName, TenantPath};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -20,8 +21,7 @@ use super::error::{ClientError, CtlError};
 use super::named::SelectedNames;
 use super::render::OutputShape;
 use super::reply::Reply;
-use super::untyped::{UntypedCall, with_query};
-use super::{render, status, table, with_newline};
+use super::{render, table, with_newline};
 use crate::config::{self, DefinitionKind, Environment, References};
 
 #[derive(Debug, Subcommand)]
@@ -101,21 +101,22 @@ struct SourcesWithHealth {
     #[serde(flatten)]
     sources: Reply<SourceList>,
     /// Null if the token lacks the scope.
-    source_health: Value,
+    source_health: Option<Reply<SourceHealthList>>,
 }
 
 async fn list(client: &NodeClient, tenant: &str, json: bool) -> Result<ExitCode, CtlError> {
     let sources = ApiCall::<ListSources>::at(&TenantPath::new(tenant)).fetch(client).await?;
 
-    let query = [("tenant_id", Some(tenant.to_owned())), ("limit", Some("10000".to_owned()))];
-    let source_health =
-        json!(UntypedCall::get(with_query("/v1/source-health", query)).object(client).await.ok());
+    let tenant_id = Some(TenantName(tenant.to_owned()));
+    let query = SourceHealthQuery { source_id: None, tenant_id, limit: Some(10_000) };
+    let source_health = ApiCall::<ListSourceHealth>::new().query(&query).fetch(client).await.ok();
 
     if json {
         let listed = SourcesWithHealth { sources, source_health };
         return Ok(render::print(&listed, OutputShape::Facts, json));
     }
-    Ok(print_result(&(source_table(&sources) + &status::source_health(&source_health))))
+    let health = source_health.as_deref().map_or_default(super::source_health::table);
+    Ok(print_result(&(source_table(&sources) + &health)))
 }
 
 async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<ExitCode, CtlError> {
@@ -129,40 +130,6 @@ async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<Ex
     let call = source.call::<DeleteSource>(*revision).query(&DeleteSourceQuery { deliveries });
     source.existing(client, call.send(client).await).await?;
     Ok(render::print(&json!({"deleted": source.id()}), OutputShape::Facts, json))
-}
-
-/// Runs `ctl rejections`.
-pub(super) async fn rejections(
-    client: &NodeClient,
-    source: &str,
-    json: bool,
-) -> Result<ExitCode, String> {
-    let call =
-        UntypedCall::get(with_query("/v1/source-health", [("source_id", Some(source.to_owned()))]));
-    let mut listed = call.object(client).await?;
-    listed.retain(|name, _| name == "rejections" || name == "owed");
-    if json {
-        return Ok(print_result(&format!("{}\n", json!(listed))));
-    }
-
-    let rows = |key, columns: &[&str]| -> Vec<Value> {
-        let rows = listed.get(key).and_then(Value::as_array).into_iter().flatten();
-        rows.map(|row| render::pick(row, columns)).collect()
-    };
-    let rejections = rows("rejections", &["at", "status", "client", "quarantined", "message"]);
-    let missing =
-        rows("owed", &["event_id", "hooks", "first_at", "last_at", "tenant_id", "path", "message"]);
-
-    // An empty list is mentioned only if both are empty.
-    let mut sections = Vec::new();
-    if !rejections.is_empty() || missing.is_empty() {
-        sections.push(table("rejections", &json!({"rejections": rejections})));
-    }
-    if !missing.is_empty() {
-        let title = "Refused hooks for the provider to resend\n";
-        sections.push(title.to_owned() + &table("owed", &json!({"owed": missing})));
-    }
-    Ok(print_result(&sections.join("\n")))
 }
 
 async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, CtlError> {

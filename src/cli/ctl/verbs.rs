@@ -7,7 +7,6 @@ use std::time::Duration;
 use ankusa_actors::api::config::ReloadConfig;
 use ankusa_actors::api::sources::ForceQuery;
 use clap::{Args, Subcommand};
-use hyper::StatusCode;
 use serde_json::Value;
 
 use super::super::EXIT_WRONG_COUNTERS;
@@ -20,12 +19,13 @@ use super::call::ApiCall;
 use super::catch_up::CatchUpArgs;
 use super::client::NodeClient;
 use super::crash;
-use super::deliveries::{self, DeliveriesArgs, RetryArgs, SinksArgs};
+use super::deliveries::{self, DeliveriesArgs, RetryArgs};
 use super::dlq::{self, DlqVerb};
 use super::error::CtlError;
 use super::export::{self, ExportArgs};
 use super::limits::{QuarantineVerb, RateLimitsVerb};
 use super::named::SelectedNames;
+use super::node;
 use super::peers::{self, PeersArgs};
 use super::purge::{self, PurgeArgs};
 use super::render::OutputShape;
@@ -34,6 +34,8 @@ use super::resend::{self, ResendArgs};
 use super::routes::{self, RoutesVerb};
 use super::search::{self, SearchArgs};
 use super::secrets::{self, SecretsVerb};
+use super::sinks::{self, SinksArgs};
+use super::source_health;
 use super::sources::{self, SourcesVerb};
 use super::status::{self, StatusArgs};
 use super::stop::{self, StopArgs};
@@ -214,10 +216,6 @@ impl CtlVerb {
     /// Runs the subcommand. Most are one request; the others have a module of their own.
     pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
         let call = match self {
-            Self::Tree => UntypedCall::get("/v1/tree").shape(OutputShape::Tree),
-            Self::Ready => UntypedCall::get("/ready").negative(StatusCode::SERVICE_UNAVAILABLE),
-            Self::Metrics => UntypedCall::get("/metrics").shape(OutputShape::Lines),
-            Self::Traffic => UntypedCall::get("/v1/traffic").shape(OutputShape::Rows("intervals")),
             Self::Hooks(HooksArgs { after, limit }) => {
                 let query =
                     [("after", Some(after.to_string())), ("limit", Some(limit.to_string()))];
@@ -243,9 +241,13 @@ impl CtlVerb {
                 return call.timeout(LONG_TIMEOUT).show(client, OutputShape::Facts, json).await;
             }
 
-            Self::Status(args) => return Ok(status::run(client, args, json).await?),
-            Self::Attention(args) => return Ok(attention::run(client, args, json).await?),
-            Self::Peers(args) => return Ok(peers::run(client, args, json).await?),
+            Self::Tree => return node::tree(client, json).await,
+            Self::Ready => return node::ready(client, json).await,
+            Self::Metrics => return node::metrics(client).await,
+            Self::Traffic => return node::traffic(client, json).await,
+            Self::Status(args) => return status::run(client, args, json).await,
+            Self::Attention(args) => return attention::run(client, args, json).await,
+            Self::Peers(args) => return peers::run(client, args, json).await,
             Self::Crash { child } => return Ok(crash::run(client, child, json).await?),
             Self::Stop(args) => return Ok(stop::run(client, args, json).await?),
             Self::RateLimits(verb) => return verb.run(client, json).await,
@@ -258,15 +260,15 @@ impl CtlVerb {
             Self::Resend(args) => return Ok(resend::run(from_ref(client), args, json).await?),
             Self::Try(args) => return Ok(trial::run(client, args, json).await?),
             Self::Rejections { source } => {
-                return Ok(sources::rejections(client, source, json).await?);
+                return source_health::rejections(client, source, json).await;
             }
             Self::Archive(verb) => return Ok(archive::run(client, verb, json).await?),
             Self::Audit(args) => return Ok(audit::list(client, args, json).await?),
             Self::Export(args) => return Ok(export::run(from_ref(client), args).await?),
             Self::Backup(verb) => return Ok(backup::run(client, verb, json).await?),
             Self::Blob(verb) => return Ok(blob::run(client, verb, json).await?),
-            Self::Deliveries(args) => return Ok(deliveries::list(client, args, json).await?),
-            Self::Sinks(args) => return Ok(deliveries::sinks(client, args, json).await?),
+            Self::Deliveries(args) => return deliveries::list(client, args, json).await,
+            Self::Sinks(args) => return sinks::run(client, args, json).await,
             Self::Retry(args) => return Ok(deliveries::retry(client, args, json).await?),
             Self::Dlq(verb) => return Ok(dlq::run(client, verb, json).await?),
             Self::Replays(verb) => return Ok(replays::run(client, verb, json).await?),

@@ -177,7 +177,7 @@ async fn describe(
 
     // The seq of an archived hook may be another node's.
     hook["deliveries"] = match seq.filter(|_| matches!(location, HookLocation::Local)) {
-        Some(seq) => api.admin.deliveries_of(seq).await.map_err(failed)?,
+        Some(seq) => json!(api.admin.deliveries_of(seq).await.map_err(failed)?),
         None => json!([]),
     };
 

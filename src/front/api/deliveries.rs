@@ -1,65 +1,47 @@
 //! Admin routes that list deliveries and sinks, retry deliveries, and pause and resume sinks.
 
-use ankusa_actors::admin::SinkError;
+use ankusa_actors::api::ApiError;
+use ankusa_actors::api::deliveries::{
+    DeliveriesQuery, ListDeliveries, ListSinks, PauseQuery, PauseSinks, PausedSinks, ResumeSinks,
+    SinksQuery,
+};
 use ankusa_actors::archive::{Fetched, HookLocation, LocalSearch};
-use ankusa_actors::dispatch::{DeliveryFilter, DeliveryStatus, RetryStep, SinkSelection};
+use ankusa_actors::dispatch::{DeliveryFilter, RetryStep, SinkSelection};
 use ankusa_actors::history::{HookPlace, SelectedNames, UnknownName};
 use ankusa_actors::model::ids::{HookId, Seq};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
-use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::names;
-use super::query::{Fields, InvalidFilter, not_empty, tenant_name};
+use super::query::{Fields, InvalidFilter, not_empty};
 use super::refusal::Refusal;
-use super::router::{Api, failed, unavailable};
-use super::table::{GET, POST, Table};
-
-/// Default and maximum number of rows in a listing.
-const LIMIT: usize = 100;
-const MAX_LIMIT: usize = 1_000;
+use super::reply::{Handled, Reply};
+use super::request::ApiRequest;
+use super::router::{Api, unavailable};
+use super::table::{POST, Table};
 
 type Answer = Result<Json<Value>, Refusal>;
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new()
-        .row(GET, "/v1/deliveries", list, "deliveries:read", &[200, 400, 503])
-        .row(POST, "/v1/deliveries/retry", retry, "deliveries:write", &[200, 400, 404, 409, 503])
-        .row(GET, "/v1/sinks", sinks, "sinks:read", &[200, 400, 404, 503])
-        .row(POST, "/v1/sinks/pause", pause, "sinks:write", &[200, 400, 404, 409, 503])
-        .row(POST, "/v1/sinks/resume", resume, "sinks:write", &[200, 400, 404, 409, 503])
+    Table::new().add(list).add(sinks).add(pause).add(resume).row(
+        POST,
+        "/v1/deliveries/retry",
+        retry,
+        "deliveries:write",
+        &[200, 400, 404, 409, 503],
+    )
 }
 
-impl From<SinkError> for Refusal {
-    fn from(error: SinkError) -> Self {
-        let name = error.to_string();
-        match error {
-            SinkError::SourceNotFound => Self::new(StatusCode::NOT_FOUND, &json!({"error": name})),
-            SinkError::SinkNotFound(sinks) => {
-                Self::new(StatusCode::NOT_FOUND, &json!({"error": name, "sinks": sinks}))
-            }
-            SinkError::Paused => {
-                let message = "resume it with `ankusa ctl sinks resume` or POST /v1/sinks/resume";
-                Self::new(StatusCode::CONFLICT, &json!({"error": name, "message": message}))
-            }
-            SinkError::Admin(error) => failed(error).into(),
-        }
+/// Adds the names of the known sources to the error for an unknown one.
+pub(super) fn with_known_sources(api: &Api, source_id: &str, mut error: ApiError) -> ApiError {
+    if let ApiError::SourceNotFound { message } = &mut error {
+        let unknown = UnknownName::of_source(source_id, &api.admin.sources.table().now());
+        *message = Some(names::describe(&unknown));
     }
-}
-
-/// Returns the result of a request about the sinks of a source. For an unknown source, it names the known ones.
-fn respond(api: &Api, source_id: &str, result: Result<Value, SinkError>) -> Answer {
-    match result {
-        Err(error @ SinkError::SourceNotFound) => {
-            let unknown = UnknownName::of_source(source_id, &api.admin.sources.table().now());
-            let body = json!({"error": error.to_string(), "message": names::describe(&unknown)});
-            Err(Refusal::new(StatusCode::NOT_FOUND, &body))
-        }
-        result => Ok(Json(result?)),
-    }
+    error
 }
 
 /// Selects the sink in the field `sink`, or without it every sink of the source.
@@ -71,20 +53,23 @@ fn selection(fields: &Fields, source_id: Option<String>) -> Result<SinkSelection
     })
 }
 
-async fn list(State(api): State<Api>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
-    let names = ["state", "source_id", "tenant_id", "sink", "limit", "cursor"];
-    let fields = Fields::read(query.as_deref(), &names)?;
-    let filter = DeliveryFilter {
-        state: fields.parsed("state", DeliveryStatus::parse)?,
-        source_id: fields.parsed("source_id", not_empty)?,
-        tenant_id: fields.parsed("tenant_id", tenant_name)?,
-        sink_id: fields.parsed("sink", not_empty)?,
-    };
-    let cursor = fields.read_as("cursor")?;
-    let limit = fields.limit(LIMIT, MAX_LIMIT)?;
-    names::check_query(&api, &headers, &fields, HookPlace::Queue).await?;
+async fn list(api: Api, request: ApiRequest<ListDeliveries>) -> Handled<ListDeliveries> {
+    let DeliveriesQuery { state, source_id, tenant_id, sink, page } = request.query;
+    let tenant_id = tenant_id.map(|tenant| tenant.0);
+    let cursor = page.cursor()?;
 
-    Ok(Json(api.admin.deliveries(filter, cursor, limit).await.map_err(failed)?))
+    if cursor.is_none() {
+        let selected = SelectedNames {
+            source_id: source_id.as_deref(),
+            tenant_id: tenant_id.as_deref(),
+            sink: sink.as_deref(),
+            to_sink: None,
+        };
+        names::check_names(&api, &request.head.headers, selected, HookPlace::Queue).await?;
+    }
+
+    let filter = DeliveryFilter { state, source_id, tenant_id, sink_id: sink };
+    Ok(Reply::json(api.admin.deliveries(filter, cursor, page.limit()).await?))
 }
 
 async fn retry(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
@@ -110,7 +95,9 @@ async fn retry(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) ->
 
     let step = RetryStep { sinks: selection(&fields, source_id)?, hook, cursor };
     let source_id = step.sinks.source_id.clone();
-    respond(&api, &source_id, api.admin.retry(step).await)
+    Ok(Json(
+        api.admin.retry(step).await.map_err(|error| with_known_sources(&api, &source_id, error))?,
+    ))
 }
 
 /// Finds the seq and the source of a hook in the local store.
@@ -139,25 +126,32 @@ async fn local_hook(
     Err(not_found("the hook is unknown, or has no unfinished delivery"))
 }
 
-async fn sinks(State(api): State<Api>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["source_id", "tenant_id"])?;
-    let source = fields.parsed("source_id", not_empty)?;
-    let tenant = fields.parsed("tenant_id", tenant_name)?;
-    let of_tenant = SelectedNames { tenant_id: tenant.as_deref(), ..SelectedNames::default() };
-    names::check(&api, &headers, of_tenant, HookPlace::Queue).await?;
+async fn sinks(api: Api, request: ApiRequest<ListSinks>) -> Handled<ListSinks> {
+    let SinksQuery { source_id, tenant_id } = &request.query;
+    let source_id = source_id.as_deref();
+    let tenant_id = tenant_id.as_ref().map(|tenant| tenant.0.as_str());
+    let of_tenant = SelectedNames { tenant_id, ..SelectedNames::default() };
+    names::check_names(&api, &request.head.headers, of_tenant, HookPlace::Queue).await?;
 
-    let listed = api.admin.sinks(source.as_deref(), tenant.as_deref()).await;
-    respond(&api, &source.unwrap_or_default(), listed)
+    let explained = |error| with_known_sources(&api, source_id.unwrap_or_default(), error);
+    Ok(Reply::json(api.admin.sinks(source_id, tenant_id).await.map_err(explained)?))
 }
 
-async fn pause(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
-    let fields = Fields::read_without_body(query.as_deref(), &body, &["source_id", "sink"])?;
-    let sinks = selection(&fields, fields.parsed("source_id", not_empty)?)?;
-    respond(&api, &sinks.source_id, api.admin.set_paused(sinks.clone(), true).await)
+async fn pause(api: Api, request: ApiRequest<PauseSinks>) -> Handled<PauseSinks> {
+    Ok(Reply::json(set_paused(&api, request.query, true).await?))
 }
 
-async fn resume(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
-    let fields = Fields::read_without_body(query.as_deref(), &body, &["source_id", "sink"])?;
-    let sinks = selection(&fields, fields.parsed("source_id", not_empty)?)?;
-    respond(&api, &sinks.source_id, api.admin.set_paused(sinks.clone(), false).await)
+async fn resume(api: Api, request: ApiRequest<ResumeSinks>) -> Handled<ResumeSinks> {
+    Ok(Reply::json(set_paused(&api, request.query, false).await?))
+}
+
+async fn set_paused(
+    api: &Api,
+    query: PauseQuery,
+    is_paused: bool,
+) -> Result<PausedSinks, ApiError> {
+    let PauseQuery { source_id, sink } = query;
+    let sinks = SinkSelection { source_id: source_id.clone(), sink_id: sink.unwrap_or_default() };
+    let result = api.admin.set_paused(sinks, is_paused).await;
+    result.map_err(|error| with_known_sources(api, &source_id, error))
 }

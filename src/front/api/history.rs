@@ -4,7 +4,6 @@ use ankusa_actors::history::HookPlace;
 use ankusa_actors::history::{HistoryQuery, Outcome, parse_statuses};
 use axum::Json;
 use axum::extract::{RawQuery, State};
-use axum::http::StatusCode;
 use axum::http::request::Parts;
 use serde_json::{Value, json};
 
@@ -118,7 +117,7 @@ async fn values(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     Ok(Json(api.admin.history_values().await.map_err(failed)?))
 }
 
-pub(super) fn must_keep_history(api: &Api) -> Result<(), Refusal> {
+pub(super) fn must_keep_history(api: &Api) -> Result<(), ankusa_actors::api::ApiError> {
     if api.admin.keeps_history() {
         return Ok(());
     }
@@ -127,6 +126,5 @@ pub(super) fn must_keep_history(api: &Api) -> Result<(), Refusal> {
     } else {
         "add `history: true` to the configuration and restart the node; only later hooks are recorded"
     };
-    let body = json!({"error": "history_disabled", "message": message});
-    Err(Refusal::new(StatusCode::CONFLICT, &body))
+    Err(ankusa_actors::api::ApiError::HistoryDisabled { message: message.to_owned() })
 }

@@ -22,6 +22,7 @@ mod limits;
 mod lines;
 mod local_user;
 pub(crate) mod names;
+mod node;
 pub mod openapi;
 mod payloads;
 mod providers;

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use ankusa_actors::api::{ApiError, Content, ErrorCode, Json, Lines, Operation, Raw};
+use ankusa_actors::api::{ApiError, Content, ErrorCode, Json, Lines, Operation, Raw, Text};
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
@@ -64,6 +64,12 @@ impl<T: JsonSchema + 'static> Reply<Lines<T>> {
 impl Reply<Raw> {
     pub(super) fn raw(body: Body) -> Self {
         Self::of_body(body)
+    }
+}
+
+impl Reply<Text> {
+    pub(super) fn text(text: String) -> Self {
+        Self::of_body(text.into())
     }
 }
 

@@ -107,14 +107,9 @@ pub fn admin_endpoints() -> Vec<Endpoint> {
 fn table(document: fn() -> &'static str) -> Table<Api> {
     let openapi = move || std::future::ready(([(CONTENT_TYPE, "application/json")], document()));
     Table::new()
-        .row(GET, "/health", health, PUBLIC, &[200])
-        .row(GET, "/ready", ready, PUBLIC, &[200, 503])
         .row(GET, "/openapi.json", openapi, PUBLIC, &[200])
         .add(super::asyncapi::get)
-        .row(GET, "/metrics", metrics, "metrics:read", &[200])
-        .row(GET, "/v1/node", node, "node:read", &[200])
-        .row(GET, "/v1/wal", wal, "wal:read", &[200, 409])
-        .row(GET, "/v1/tree", tree, "node:read", &[200])
+        .merge(super::node::routes())
         .merge(reload::routes())
         .merge(queue::routes())
         .merge(deliveries::routes())
@@ -156,12 +151,12 @@ pub fn control_endpoints() -> Vec<Endpoint> {
 fn local_table() -> Table<Control> {
     Table::new()
         .local_row(GET, "/generated.json", generated, &[200])
-        .local_row(GET, "/v1/status", status, &[200])
         .local_row(GET, "/v1/dump", dump, &[200])
         .local_row(GET, "/v1/scrub", scrub, &[200])
         .local_row(POST, "/v1/scrub", acting(begin_scrub), &[200, 409])
         .local_row(POST, "/v1/store/reopen", acting(reopen), &[200, 503])
         .local_row(POST, "/v1/stop", acting(stop), &[200])
+        .merge(super::node::control_routes())
         .merge(crash::control_routes())
         .merge(queue::control_routes())
         .merge(archive::control_routes())
@@ -184,37 +179,6 @@ pub(super) async fn not_found() -> Response {
 /// Builds an error response.
 pub(super) fn refuse(status: StatusCode, body: &Value) -> Response {
     (status, Json(body.clone())).into_response()
-}
-
-async fn health(State(api): State<Api>) -> Json<Value> {
-    Json(api.admin.liveness())
-}
-
-async fn ready(State(api): State<Api>) -> Response {
-    crate::front::ready(&api.admin.health.ready).await.map(Body::new)
-}
-
-async fn metrics(State(api): State<Api>) -> impl IntoResponse {
-    ([(CONTENT_TYPE, "text/plain; version=0.0.4")], api.metrics.encode())
-}
-
-async fn wal(State(api): State<Api>) -> Response {
-    if api.admin.direct.is_some() {
-        return refuse(StatusCode::CONFLICT, &json!({"error": "wal_disabled"}));
-    }
-    Json(api.admin.wal().await).into_response()
-}
-
-async fn status(State(control): State<Control>) -> Json<Value> {
-    Json(control.api.admin.off_runtime(Admin::status).await)
-}
-
-async fn node(State(api): State<Api>) -> Json<Value> {
-    Json(api.admin.off_runtime(Admin::status).await)
-}
-
-async fn tree(State(api): State<Api>) -> Json<Value> {
-    Json(api.admin.tree())
 }
 
 async fn scrub(State(control): State<Control>) -> Json<Value> {

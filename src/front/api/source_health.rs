@@ -1,60 +1,47 @@
 //! The admin route for the health of sources.
 
-use ankusa_actors::admin::SinkError;
+use ankusa_actors::api::ApiError;
+use ankusa_actors::api::source_health::{ListSourceHealth, SourceHealthList, SourceHealthQuery};
 use ankusa_actors::health::Probe;
 use ankusa_actors::sources::Found;
-use axum::Json;
-use axum::extract::{RawQuery, State};
-use axum::http::HeaderMap;
-use serde_json::{Value, json};
 
-use super::query::{Fields, not_empty, tenant_name};
-use super::refusal::Refusal;
+use super::reply::{Handled, Reply};
+use super::request::ApiRequest;
 use super::router::Api;
-use super::table::{GET, Table};
-
-/// Default and maximum number of sources in a response.
-const LIMIT: usize = 100;
-const MAX_LIMIT: usize = 10_000;
+use super::table::Table;
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().row(GET, "/v1/source-health", list, "sinks:read", &[200, 400, 404, 503])
+    Table::new().add(list)
 }
 
 /// Lists the most serious states first, so that the limit hides only healthier sources.
-async fn list(
-    State(api): State<Api>,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Result<Json<Value>, Refusal> {
-    let fields = Fields::read(query.as_deref(), &["source_id", "tenant_id", "limit"])?;
-    let id = fields.parsed("source_id", not_empty)?;
-    let tenant = fields.parsed("tenant_id", tenant_name)?;
-    let limit = fields.limit(LIMIT, MAX_LIMIT)?;
+async fn list(api: Api, request: ApiRequest<ListSourceHealth>) -> Handled<ListSourceHealth> {
+    let limit = request.query.limit();
+    let SourceHealthQuery { source_id: id, tenant_id: tenant, .. } = request.query;
 
-    let set = api.admin.sources().map_err(SinkError::from)?;
+    let set = api.admin.sources()?;
     let health = api.admin.check(Probe::Skip).await;
 
     // A request for one source also gets its missing hooks. They remain after the source is removed.
     let mut missing_hooks = Vec::new();
     if let Some(id) = &id {
         // An event id can come from the body.
-        let shows_ids = api.authorizer.check(&headers, "history:read").is_ok();
+        let shows_ids = api.authorizer.check(&request.head.headers, "history:read").is_ok();
         missing_hooks = health.owed(id, shows_ids);
         if missing_hooks.is_empty() && matches!(set.find(id), Found::Unknown) {
-            return Err(SinkError::SourceNotFound.into());
+            return Err(ApiError::SourceNotFound { message: None });
         }
     }
 
     let mut sources = health.sources;
     sources.retain(|source| {
         id.as_ref().is_none_or(|id| *id == source.source_id)
-            && tenant.as_ref().is_none_or(|tenant| *tenant == source.tenant_id)
+            && tenant.as_ref().is_none_or(|tenant| tenant.0 == source.tenant_id)
     });
     let rejections = match sources.first() {
         Some(source) if id.is_some() => Some(source.rejections()),
         // The source was removed, and only its missing hooks remain.
-        None if tenant.is_none() && !missing_hooks.is_empty() => Some(json!([])),
+        None if tenant.is_none() && !missing_hooks.is_empty() => Some(Vec::new()),
         Some(_) | None => None,
     };
 
@@ -62,10 +49,6 @@ async fn list(
     sources.sort_by_key(|health| health.state);
     sources.truncate(limit);
 
-    let mut body = json!({"sources": sources, "total": total});
-    if let Some(rejections) = rejections {
-        body["rejections"] = rejections;
-        body["owed"] = missing_hooks.into();
-    }
-    Ok(Json(body))
+    let owed = rejections.is_some().then_some(missing_hooks);
+    Ok(Reply::json(SourceHealthList { sources, total, rejections, owed }))
 }

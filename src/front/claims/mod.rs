@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use ankusa_actors::claim_check::{ClaimReaderHandle, ClaimStores, ReadError};
-use ankusa_actors::health::ReadyReader;
+use ankusa_actors::health::{BriefLiveness, ReadyReader};
 use ankusa_actors::model::claim::{ClaimRef, RefRejection, Signature};
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::ports::Clock;
@@ -24,7 +24,6 @@ use axum::routing::get;
 use axum::{Json, Router, middleware};
 use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::gauge::Gauge;
-use serde_json::json;
 use tracing::{error, warn};
 
 use super::api::auth::Authorizer;
@@ -60,7 +59,7 @@ impl Drop for ActiveRead {
 pub(crate) fn routes(gateway: Gateway) -> Router {
     let not_found = async || RedeemError::Read(ReadError::NotFound);
     Router::new()
-        .route("/health", get(async || Json(json!({"status": "ok"}))))
+        .route("/health", get(async || Json(BriefLiveness::default())))
         .route("/ready", get(ready))
         .route("/openapi.json", get(async || ([(CONTENT_TYPE, "application/json")], OPENAPI)))
         .route("/v1/claims/{tenant}/{claim_id}", get(claim))

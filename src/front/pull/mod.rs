@@ -16,6 +16,7 @@ pub(crate) use self::queues::PullActors;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_actors::health::BriefLiveness;
 use ankusa_actors::ports::Clock;
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderValue};
@@ -23,7 +24,6 @@ use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
-use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -76,7 +76,7 @@ impl PullPort {
 
         if is_read && (head.method == Method::GET || head.method == Method::HEAD) {
             match head.uri.path() {
-                "/health" => return super::json(StatusCode::OK, &json!({"status": "ok"})),
+                "/health" => return super::json(StatusCode::OK, &BriefLiveness::default()),
                 "/ready" => return super::ready(&self.queues.actors.ready).await,
                 _other => {}
             }

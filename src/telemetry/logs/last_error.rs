@@ -7,6 +7,8 @@ use std::fmt::Debug;
 use std::sync::LazyLock;
 use std::time::Instant;
 
+use ankusa_actors::model::units::millis;
+use serde::Serialize;
 use tokio::sync::watch;
 use tracing::field::Field;
 use tracing::{Event, Level, Metadata};
@@ -24,6 +26,13 @@ struct LoggedError {
     at: Instant,
 }
 
+/// The last error and its age, as members of a report.
+#[derive(Serialize)]
+pub(crate) struct LastErrorReport {
+    last_error: String,
+    last_error_ago_ms: u64,
+}
+
 /// A subscription. Errors are recorded only while one exists.
 pub(crate) struct LastError(watch::Receiver<Option<LoggedError>>);
 
@@ -32,12 +41,12 @@ impl LastError {
         Self(LAST.subscribe())
     }
 
-    /// Adds the error and its age to a JSON object, if there has been one.
-    pub(crate) fn add_to(&self, object: &mut serde_json::Value) {
-        if let Some(LoggedError { text, at }) = &*self.0.borrow() {
-            object["last_error"] = text.as_str().into();
-            object["last_error_ago_ms"] = serde_json::json!(at.elapsed().as_millis());
-        }
+    /// Returns `None` if there has been no error.
+    pub(crate) fn report(&self) -> Option<LastErrorReport> {
+        self.0.borrow().as_ref().map(|LoggedError { text, at }| LastErrorReport {
+            last_error: text.clone(),
+            last_error_ago_ms: millis(at.elapsed()),
+        })
     }
 }
 

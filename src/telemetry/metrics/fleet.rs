@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 
-use ankusa_actors::admin::{FleetReport, NodeReport, NodeState};
+use ankusa_actors::api::attention::{FleetReport, NodeReport, NodeState};
 use ankusa_actors::health::{Incident, Kind, Severity};
 use prometheus_client::metrics::gauge::Gauge;
 

@@ -7,14 +7,14 @@ use std::array;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use ankusa_actors::api::traffic::{TrafficCounts, TrafficHour, TrafficInterval};
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{DeliveryResult, IngestOutcome, RefusedReason, Rejection};
 use prometheus_client::metrics::counter::Counter;
-use serde::Serialize;
 use tokio::sync::watch;
 
 use super::BUCKETS_SECONDS;
-use super::week::{Counts, Hour, Week};
+use super::week::Week;
 
 const WINDOW: Duration = Duration::from_secs(3600);
 
@@ -45,21 +45,6 @@ struct TrafficSample {
     acks: [u64; BUCKETS],
     delivered: u64,
     failed: u64,
-    backlog: Option<u64>,
-}
-
-/// An element of the response of `GET /v1/traffic`.
-#[derive(Debug, PartialEq, Serialize)]
-pub(crate) struct Interval {
-    from: u64,
-    to: u64,
-    acks: u64,
-    p50_ms: Option<f64>,
-    p99_ms: Option<f64>,
-    /// Delivery attempts, by result.
-    delivered: u64,
-    failed: u64,
-    /// The value at the end.
     backlog: Option<u64>,
 }
 
@@ -95,8 +80,8 @@ impl Traffic {
     }
 
     /// Returns the counts since the start of the process.
-    pub(crate) fn totals(&self) -> Counts {
-        Counts {
+    pub(crate) fn totals(&self) -> TrafficCounts {
+        TrafficCounts {
             acks: self.acks.iter().map(|count| count.get()).sum(),
             quarantined: self.quarantined.get(),
             refused: self.refused.get(),
@@ -107,7 +92,7 @@ impl Traffic {
     }
 
     /// Returns the hours of the last week, including the counts since the last sample.
-    pub(crate) fn hours(&self, now_ms: u64) -> Option<Vec<Hour>> {
+    pub(crate) fn hours(&self, now_ms: u64) -> Option<Vec<TrafficHour>> {
         let mut week = self.week.borrow().clone()?;
         week.advance(self.totals(), None, now_ms);
         Some(week.hours(now_ms))
@@ -124,7 +109,7 @@ impl Traffic {
     }
 
     /// Returns the intervals of the last hour, oldest first. The last one ends now.
-    pub(crate) fn intervals(&self, backlog: Option<u64>, now_ms: u64) -> Vec<Interval> {
+    pub(crate) fn intervals(&self, backlog: Option<u64>, now_ms: u64) -> Vec<TrafficInterval> {
         self.intervals_at(Instant::now(), backlog, now_ms)
     }
 
@@ -151,7 +136,12 @@ impl Traffic {
         });
     }
 
-    fn intervals_at(&self, now: Instant, backlog: Option<u64>, now_ms: u64) -> Vec<Interval> {
+    fn intervals_at(
+        &self,
+        now: Instant,
+        backlog: Option<u64>,
+        now_ms: u64,
+    ) -> Vec<TrafficInterval> {
         let mut samples: Vec<TrafficSample> = self.samples.borrow().iter().copied().collect();
         // The rate of a very short interval would be noise, so the previous interval is extended instead.
         if let [_first, .., last] = samples.as_slice()
@@ -165,7 +155,7 @@ impl Traffic {
         let time = |sample: &TrafficSample| now_ms.saturating_sub(millis(now - sample.at));
         let intervals = samples.iter().zip(samples.iter().skip(1)).map(|(start, end)| {
             let acks = array::from_fn(|bucket| end.acks[bucket].saturating_sub(start.acks[bucket]));
-            Interval {
+            TrafficInterval {
                 from: time(start),
                 to: time(end),
                 p50_ms: quantile_ms(0.5, &acks),
@@ -221,16 +211,17 @@ mod tests {
         }
         traffic.record_at(after(15), Some(7));
         traffic.answered(IngestOutcome::Discarded, Duration::from_secs(90));
-        let interval = |from_s: u64, to_s: u64, acks, [p50, p99]: [f64; 2], backlog| Interval {
-            from: NOW_MS - from_s * 1000,
-            to: NOW_MS - to_s * 1000,
-            acks,
-            p50_ms: Some(p50),
-            p99_ms: Some(p99),
-            delivered: 0,
-            failed: 0,
-            backlog,
-        };
+        let interval =
+            |from_s: u64, to_s: u64, acks, [p50, p99]: [f64; 2], backlog| TrafficInterval {
+                from: NOW_MS - from_s * 1000,
+                to: NOW_MS - to_s * 1000,
+                acks,
+                p50_ms: Some(p50),
+                p99_ms: Some(p99),
+                delivered: 0,
+                failed: 0,
+                backlog,
+            };
         assert_eq!(
             traffic.intervals_at(after(25), None, NOW_MS),
             [interval(25, 10, 2, [3.0, 4.96], Some(7)), interval(10, 0, 1, [60_000.0; 2], None)]

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ankusa_actors::api::traffic::{TrafficCounts, TrafficHour};
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::keys::meta::META_TRAFFIC;
 use ankusa_actors::ports::Pair;
@@ -18,27 +19,18 @@ use serde::{Deserialize, Serialize};
 const HOURS: u64 = 168;
 const HOUR_MS: u64 = 3_600_000;
 
-/// Requests and delivery attempts, by result.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Counts {
-    pub(super) acks: u64,
-    pub(super) quarantined: u64,
-    pub(super) refused: u64,
-    pub(super) no_source: u64,
-    pub(super) delivered: u64,
-    pub(super) failed: u64,
-}
-
-impl Counts {
-    fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
-        Self {
-            acks: operation(self.acks, other.acks),
-            quarantined: operation(self.quarantined, other.quarantined),
-            refused: operation(self.refused, other.refused),
-            no_source: operation(self.no_source, other.no_source),
-            delivered: operation(self.delivered, other.delivered),
-            failed: operation(self.failed, other.failed),
-        }
+fn combine(
+    one: TrafficCounts,
+    other: TrafficCounts,
+    operation: fn(u64, u64) -> u64,
+) -> TrafficCounts {
+    TrafficCounts {
+        acks: operation(one.acks, other.acks),
+        quarantined: operation(one.quarantined, other.quarantined),
+        refused: operation(one.refused, other.refused),
+        no_source: operation(one.no_source, other.no_source),
+        delivered: operation(one.delivered, other.delivered),
+        failed: operation(one.failed, other.failed),
     }
 }
 
@@ -49,17 +41,7 @@ struct HourRow {
     next_seq: u64,
     /// The first of the partial hours that end with this one.
     partial_from: Option<u64>,
-    counts: Counts,
-}
-
-/// An element of the response of `GET /v1/traffic/hours`.
-#[derive(Debug, Serialize)]
-pub(crate) struct Hour {
-    from: u64,
-    to: u64,
-    #[serde(flatten)]
-    counts: Counts,
-    partial: bool,
+    counts: TrafficCounts,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -70,7 +52,7 @@ pub(crate) struct Week {
     /// Whether there is a reason to write the unsaved rows. A start alone is none.
     has_changed: bool,
     /// The totals of this process that the rows include.
-    totals: Counts,
+    totals: TrafficCounts,
     next_seq: u64,
     /// The hour of the latest change.
     last_hour: u64,
@@ -144,21 +126,21 @@ impl Week {
     }
 
     /// Adds the growth of the totals to the current hour. `next_seq` is `None` if it is not known.
-    pub(crate) fn advance(&mut self, totals: Counts, next_seq: Option<u64>, now_ms: u64) {
+    pub(crate) fn advance(&mut self, totals: TrafficCounts, next_seq: Option<u64>, now_ms: u64) {
         self.follow_clock(now_ms);
         let next_seq = next_seq.unwrap_or(self.next_seq);
         if totals == self.totals && next_seq == self.next_seq {
             return;
         }
 
-        let growth = totals.combine(self.totals, u64::saturating_sub);
+        let growth = combine(totals, self.totals, u64::saturating_sub);
         self.totals = totals;
         self.next_seq = next_seq;
         self.last_hour = now_ms / HOUR_MS;
         self.has_changed = true;
 
         let row = self.row(now_ms);
-        row.counts = row.counts.combine(growth, u64::saturating_add);
+        row.counts = combine(row.counts, growth, u64::saturating_add);
     }
 
     /// Returns the rows to write, until [`Self::mark_saved`].
@@ -180,7 +162,7 @@ impl Week {
     }
 
     /// Returns every hour of the week, oldest first. The last one is in progress.
-    pub(super) fn hours(&self, now_ms: u64) -> Vec<Hour> {
+    pub(super) fn hours(&self, now_ms: u64) -> Vec<TrafficHour> {
         let now = now_ms / HOUR_MS;
         let partial_ranges: Vec<_> =
             self.rows.values().filter_map(|row| Some(row.partial_from?..=row.hour)).collect();
@@ -189,10 +171,10 @@ impl Week {
             // The position in the ring may hold the row of another week.
             let row = self.rows.get(&(hour % HOURS)).copied().unwrap_or_default();
             let is_overwritten = row.hour > hour;
-            Hour {
+            TrafficHour {
                 from: hour * HOUR_MS,
                 to: (hour + 1) * HOUR_MS,
-                counts: if row.hour == hour { row.counts } else { Counts::default() },
+                counts: if row.hour == hour { row.counts } else { TrafficCounts::default() },
                 partial: is_overwritten || partial_ranges.iter().any(|range| range.contains(&hour)),
             }
         });
@@ -210,8 +192,8 @@ mod tests {
         (500_000 + hour) * HOUR_MS + 1
     }
 
-    fn acks(acks: u64) -> Counts {
-        Counts { acks, ..Counts::default() }
+    fn acks(acks: u64) -> TrafficCounts {
+        TrafficCounts { acks, ..TrafficCounts::default() }
     }
 
     #[test]
@@ -220,8 +202,14 @@ mod tests {
             serde_json::from_str(include_str!("../../../tests/golden/traffic.json")).unwrap();
         let rows = golden.into_iter().map(|(key, row)| (key.into(), row.to_string().into()));
         let (rows, mut week): (Vec<Pair>, _) = (rows.collect(), Week::load(&[], 7, at(0)));
-        let totals =
-            Counts { acks: 1, quarantined: 2, refused: 3, no_source: 4, delivered: 5, failed: 6 };
+        let totals = TrafficCounts {
+            acks: 1,
+            quarantined: 2,
+            refused: 3,
+            no_source: 4,
+            delivered: 5,
+            failed: 6,
+        };
         week.advance(totals, Some(8), at(1));
         assert_eq!(week.unsaved(), rows);
         assert_eq!(Week::load(&rows, 8, at(1)).hours(at(1))[167].counts, totals);

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::waits::PendingDelivery;
-use crate::dispatch::hold::Hold;
+use crate::dispatch::hold::{HeldBy, Hold};
 use crate::dispatch::rows::indexed::{IndexedAs, indexed_as};
 use crate::dispatch::rows::pauses::Pauses;
 use crate::dispatch::rows::sink_ref::describe_sink;
@@ -27,8 +28,8 @@ const PAGE_CHUNKS: usize = 32;
 /// The size of the hooks after which a page ends early, in bytes.
 const PAGE_HOOK_BYTES: u64 = 64 << 20;
 
-/// The state of a delivery. A delivered row is deleted, so it has none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The state of a delivery. One that has succeeded is deleted, so it has none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DeliveryStatus {
     /// Waiting for its first attempt.
@@ -40,16 +41,6 @@ pub enum DeliveryStatus {
 }
 
 impl DeliveryStatus {
-    pub fn parse(name: &str) -> Option<Self> {
-        match name {
-            "pending" => Some(Self::Pending),
-            "scheduled" => Some(Self::Scheduled),
-            "inflight" => Some(Self::Inflight),
-            "dead" => Some(Self::Dead),
-            _unknown => None,
-        }
-    }
-
     /// The state of a row unless it is claimed. As in the counters, a parked lane head is scheduled.
     const fn of_row(row: &DeliveryRow) -> Self {
         let is_parked_head = row.lane.is_some() && row.error.is_some();
@@ -70,24 +61,29 @@ pub struct DeliveryFilter {
     pub sink_id: Option<String>,
 }
 
-/// One delivery, as the admin API returns it. Times are Unix milliseconds. The hook's fields are `None` if it is unreadable.
-#[derive(Debug, Serialize)]
-pub(crate) struct DeliveryEntry {
-    id: Option<String>,
-    source_id: String,
-    tenant_id: Option<String>,
-    seq: u64,
-    received_at: Option<u64>,
-    sink: String,
-    destination: Option<String>,
-    state: DeliveryStatus,
-    attempts: u32,
-    pub(crate) next_attempt_at: Option<u64>,
-    /// `pause`, `lane` or `consumer`, for a waiting row whose next attempt has no time.
-    held_by: Option<&'static str>,
-    replay_id: Option<String>,
-    last_error: Option<String>,
-    response: Option<String>,
+/// An unfinished or dead delivery. Times are Unix milliseconds.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Delivery")]
+pub struct DeliveryEntry {
+    /// Null if the hook cannot be read, as are `tenant_id` and `received_at`.
+    pub id: Option<String>,
+    pub source_id: String,
+    pub tenant_id: Option<String>,
+    pub seq: u64,
+    pub received_at: Option<u64>,
+    /// The sink's name, or its type and position, such as `http:0`.
+    pub sink: String,
+    /// `host:port` of the sink's current URL.
+    pub destination: Option<String>,
+    pub state: DeliveryStatus,
+    pub attempts: u32,
+    /// Null if the delivery is in flight, dead or held.
+    pub next_attempt_at: Option<u64>,
+    pub held_by: Option<HeldBy>,
+    pub replay_id: Option<String>,
+    pub last_error: Option<String>,
+    /// The start of the worker's last error response: one line of at most 512 bytes.
+    pub response: Option<String>,
     /// Set for a pending row whose hook is readable.
     #[serde(skip)]
     pub(crate) pending: Option<PendingDelivery>,

@@ -12,7 +12,7 @@ use ankusa_actors::model::archive::{Codecs, SegmentName};
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::ports::sim::{BlobFault, SimBlob};
 use ankusa_actors::ports::{BlobError, BlobVerb};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::{DAY_MS, Rig, config, down};
@@ -70,7 +70,7 @@ impl Rig {
     }
 
     fn progress(&self) -> Value {
-        self.admin().status()["archive_move"].take()
+        json!(self.admin().status())["archive_move"].take()
     }
 
     /// The severity and the kind of each item about the archive.

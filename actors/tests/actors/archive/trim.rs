@@ -63,7 +63,7 @@ async fn the_oldest_delivered_hooks_go_first_while_hooks_are_still_accepted() {
 
     leave_free(&rig, 110).await;
     assert_eq!(rig.names(), names);
-    assert!(admin(&rig).status().get("archive_trimmed").is_none());
+    assert!(json!(admin(&rig).status()).get("archive_trimmed").is_none());
 
     rig.blob.take_journal();
     leave_free(&rig, 60).await;
@@ -77,9 +77,12 @@ async fn the_oldest_delivered_hooks_go_first_while_hooks_are_still_accepted() {
     // The status reports the trim for as long as retention would have kept its hooks.
     rig.node.addresses().store.sync().await.unwrap();
     let rig = rig.power_cycle().await;
-    assert_eq!(admin(&rig).status()["archive_trimmed"]["until"], format_instant(newer.at_ms()));
+    assert_eq!(
+        json!(admin(&rig).status())["archive_trimmed"]["until"],
+        format_instant(newer.at_ms())
+    );
     rig.bench.clock.step_ms(31 * DAY_MS);
-    assert!(admin(&rig).status().get("archive_trimmed").is_none());
+    assert!(json!(admin(&rig).status()).get("archive_trimmed").is_none());
 }
 
 #[tokio::test(start_paused = true)]

@@ -83,7 +83,7 @@ async fn an_idle_store_uploads_nothing_and_stays_fresh_until_a_row_or_its_backup
     rig.primary.take_journal();
     for _ in 0..10 {
         secs(60).await;
-        assert_eq!(admin.ready().await.1["backup"], "ok");
+        assert_eq!(json!(admin.ready().await)["backup"], "ok");
     }
     let requests = rig.primary.take_journal();
     assert!(!requests.iter().any(|line| line.starts_with("put")), "{requests:?}");
@@ -131,13 +131,13 @@ async fn a_stale_backup_is_reported_and_makes_the_node_unready_only_if_required(
         let admin = rig.node.handles().admin.clone();
         rig.primary.fail(down(BlobVerb::Put));
         secs(89).await;
-        assert_eq!(admin.ready().await.1["backup"], "ok");
+        assert_eq!(json!(admin.ready().await)["backup"], "ok");
         secs(2).await;
-        let (is_ready, body) = admin.ready().await;
+        let (is_ready, body) = crate::common::readiness(&admin).await;
         assert_eq!((is_ready, &body["reasons"]), (!require_fresh, &json!({"backup": "stale"})));
         rig.primary.heal();
         rig.run().await;
-        assert!(admin.ready().await.0 && rig.backup().is_fresh() == Some(true));
+        assert!(admin.ready().await.is_ready() && rig.backup().is_fresh() == Some(true));
     }
 }
 

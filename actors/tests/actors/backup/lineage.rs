@@ -12,6 +12,7 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::node::{Ports, StoreOrigin, prepare_store};
 use ankusa_actors::ports::sim::{BlobFault, SimBlob, SimCpu, SimEngine, SimEntropy};
 use ankusa_actors::ports::{BlobError, BlobVerb, Lane};
+use serde_json::json;
 
 use super::{LATEST, Rig, code, down, key_with, latest};
 use crate::common::{Bench, millis, secs};
@@ -66,7 +67,7 @@ pub(super) async fn boot(bench: Bench, beside: &Rig) -> Rig {
 
 async fn readiness(rig: &Rig) -> (bool, String) {
     let admin = rig.node.handles().admin.clone();
-    let (is_ready, body) = admin.ready().await;
+    let (is_ready, body) = crate::common::readiness(&admin).await;
     (is_ready, body["reasons"]["backup"].as_str().unwrap_or("ok").to_owned())
 }
 
@@ -142,7 +143,7 @@ async fn a_rolled_back_volume_publishes_only_after_a_takeover_and_purges_no_newe
     }
     secs(10).await;
     let admin = copy.node.handles().admin.clone();
-    assert!(admin.status()["restore"]["resend"].is_object(), "the window is reported");
+    assert!(json!(admin.status())["restore"]["resend"].is_object(), "the window is reported");
     // Without its records, the target looks like one of an earlier release.
     lose_records(&copy.primary);
     for _ in 0..4 {

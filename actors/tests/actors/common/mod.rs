@@ -271,11 +271,17 @@ pub fn assert_sound_except(disk: &SimDisk, is_allowed: impl Fn(&Violation) -> bo
 pub const UNAVAILABLE: CommitAnswer = CommitAnswer::Refused(Refusal::StoreUnavailable);
 pub const OVERLOAD: CommitAnswer = CommitAnswer::Refused(Refusal::Overload);
 
-/// Sleeps in virtual time.
 pub async fn attention(admin: &ankusa_actors::admin::Admin) -> Vec<ankusa_actors::health::Item> {
     admin.check(ankusa_actors::health::Probe::Skip).await.findings.items(|_| true)
 }
 
+/// Whether the node is ready, and the body of `/ready`.
+pub async fn readiness(admin: &ankusa_actors::admin::Admin) -> (bool, serde_json::Value) {
+    let report = admin.ready().await;
+    (report.is_ready(), serde_json::json!(report))
+}
+
+/// Sleeps in virtual time.
 pub async fn secs(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }

@@ -210,14 +210,14 @@ async fn without_an_archive_the_queue_stays_full_across_restarts_until_an_operat
     let node = world.start().await;
     millis(100).await;
     let admin = admin(&node);
-    let (is_ready, ready) = admin.ready().await;
+    let (is_ready, ready) = crate::common::readiness(&admin).await;
     assert_eq!((is_ready, &ready["reasons"]), (false, &json!({"dlq": "archive_disabled"})));
     for remedy in ["node.roles", "ctl resend --outcome dead", "ctl purge"] {
         assert!(ready["advice"].as_str().unwrap().contains(remedy), "{ready}");
     }
     admin.purge("acme", &[Purgeable::Dead].into(), None).await.unwrap();
     secs(2).await;
-    assert!(admin.ready().await.0);
+    assert!(admin.ready().await.is_ready());
     world.send(&node, "one").await;
     stop(node).await;
 }

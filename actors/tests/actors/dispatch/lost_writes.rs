@@ -162,7 +162,7 @@ async fn a_delivery_that_succeeds_while_the_disk_is_down_is_repeated_only_in_a_l
 async fn each_loss_costs_one_restart_and_is_reported_but_is_no_crash() {
     let world = World::new(&[1]);
     let node = world.start().await;
-    assert_eq!(admin(&node).status()["store"].get("lost_writes"), None);
+    assert_eq!(json!(admin(&node).status())["store"].get("lost_writes"), None);
 
     // Six crashes within a minute would exhaust the budget of `core`.
     for _ in 0..8 {
@@ -171,9 +171,10 @@ async fn each_loss_costs_one_restart_and_is_reported_but_is_no_crash() {
     secs(1).await;
     let counts = ["core", "store", "writer", "dispatch", "front"].map(|id| restarts(&node, id));
     assert_eq!(counts, [0, 8, 8, 8, 0]);
-    assert_eq!(admin(&node).status()["store"]["lost_writes"]["count"], json!(8));
+    assert_eq!(json!(admin(&node).status())["store"]["lost_writes"]["count"], json!(8));
 
-    let kinds = async || Vec::from_iter(attention(&admin(&node)).await.iter().map(|it| it.kind));
+    let kinds =
+        async || Vec::from_iter(attention(&admin(&node)).await.into_iter().map(|it| it.kind));
     assert_eq!(kinds().await, ["disk_lost_writes"]);
     secs(24 * 3_600).await;
     assert_eq!(kinds().await, [""; 0]);
@@ -241,11 +242,11 @@ async fn the_node_is_not_ready_while_a_restart_of_the_queue_waits_for_a_delivery
     assert!(node.addresses().board.crash("queue"));
     secs(5).await;
     assert_eq!(world.try_send_to(&node, 0, "acme", "refused").await, UNAVAILABLE);
-    let (is_ready, body) = admin(&node).ready().await;
+    let (is_ready, body) = crate::common::readiness(&admin(&node)).await;
     assert_eq!((is_ready, &body["reasons"]), (false, &json!({"store": "not_running"})));
 
     secs(20).await;
-    assert!(admin(&node).ready().await.0);
+    assert!(admin(&node).ready().await.is_ready());
     assert_eq!(world.probe().attempts(), ["slow #1"]);
     assert_drained(&world, node).await;
 }

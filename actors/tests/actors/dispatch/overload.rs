@@ -9,6 +9,7 @@ use ankusa_actors::node::Node;
 use ankusa_actors::ports::{Delivery, Outcome, Sink};
 use ankusa_actors::sources::Source;
 use async_trait::async_trait;
+use serde_json::json;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::dispatch::sinks::{admin, of_s0};
@@ -147,7 +148,7 @@ impl Rig {
     }
 
     async fn shown(&self, field: &str) -> serde_json::Value {
-        admin(&self.node).sinks(None, None).await.unwrap()["sinks"][0][field].take()
+        json!(admin(&self.node).sinks(None, None).await.unwrap())["sinks"][0][field].take()
     }
 
     async fn limit(&self) -> Option<u64> {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ankusa_actors::admin::{Admin, SinkError};
+use ankusa_actors::admin::Admin;
+use ankusa_actors::api::ErrorCode;
 use ankusa_actors::dispatch::{DeliveryFilter, DeliveryStatus, RetryStep, SinkSelection};
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -84,7 +85,7 @@ async fn a_retry_closes_the_breaker_and_the_health_shows_the_outage_and_the_reco
     world.send_many(&node, 0, "acme", 1_000).await;
     secs(500).await;
     let names = ["state", "breaker", "backlog", "last_error"];
-    let sinks = admin(&node).sinks(None, None).await.unwrap();
+    let sinks = json!(admin(&node).sinks(None, None).await.unwrap());
     assert_eq!(fields(&sinks["sinks"], &names), json!([["failing", "open", 1_000, "down"]]));
     assert_eq!(sinks["sinks"][0]["oldest_age_ms"].as_u64().unwrap() / 1_000, 500);
 
@@ -92,7 +93,7 @@ async fn a_retry_closes_the_breaker_and_the_health_shows_the_outage_and_the_reco
     let retried = admin(&node).retry(retry_step("", None)).await.unwrap();
     secs(2).await;
     assert_eq!((&retried["breakers_closed"], world.hooks()), (&json!(1), 0));
-    let sinks = admin(&node).sinks(None, None).await.unwrap();
+    let sinks = json!(admin(&node).sinks(None, None).await.unwrap());
     assert_eq!(fields(&sinks["sinks"], &names), json!([["ok", "closed", 0, "down"]]));
     stop(node).await;
     world.is_sound();
@@ -124,13 +125,16 @@ async fn the_backlog_is_counted_again_only_after_a_write() {
 async fn a_pause_holds_one_sink_across_a_power_cut_without_using_attempts() {
     let world = World::new(&[2]);
     let node = world.start().await;
-    let paused = admin(&node).set_paused(of_s0(""), true).await.unwrap();
+    let paused = json!(admin(&node).set_paused(of_s0(""), true).await.unwrap());
     assert_eq!(paused["paused"], json!(["http:0", "http:1"]));
     world.send_many(&node, 0, "acme", 600).await;
     secs(5).await;
     assert_eq!(attempts(&world), [0, 0]);
-    assert_eq!(admin(&node).retry(retry_step("", None)).await, Err(SinkError::Paused));
-    let paused = admin(&node).set_paused(of_s0("http:1"), false).await.unwrap();
+    assert_eq!(
+        admin(&node).retry(retry_step("", None)).await.unwrap_err().code(),
+        ErrorCode::SinkPaused
+    );
+    let paused = json!(admin(&node).set_paused(of_s0("http:1"), false).await.unwrap());
     assert_eq!(paused["paused"], json!(["http:0"]));
     world.cut_power();
     drop(node);
@@ -178,7 +182,7 @@ async fn a_pause_lets_running_attempts_finish_and_holds_the_queued_rows() {
     millis(100).await;
     let filter =
         DeliveryFilter { state: Some(DeliveryStatus::Inflight), ..DeliveryFilter::default() };
-    let claimed = admin(&node).deliveries(filter, None, 100).await.unwrap();
+    let claimed = json!(admin(&node).deliveries(filter, None, 100).await.unwrap());
     assert_eq!(claimed["deliveries"].as_array().unwrap().len(), 10);
     admin(&node).set_paused(of_s0("http:0"), true).await.unwrap();
     secs(60).await;
@@ -195,7 +199,7 @@ async fn lane_members_are_pending_and_keep_their_order_through_a_pause() {
     world.send_all(&node, &["a", "b", "c"]).await;
     secs(5).await;
     let admin = admin(&node);
-    let listed = admin.deliveries(DeliveryFilter::default(), None, 10).await.unwrap();
+    let listed = json!(admin.deliveries(DeliveryFilter::default(), None, 10).await.unwrap());
     assert_eq!(
         fields(&listed["deliveries"], &["state", "attempts", "held_by"]),
         json!([["scheduled", 1, null], ["pending", 0, "lane"], ["pending", 0, "lane"]])
@@ -229,7 +233,7 @@ async fn the_cursor_lists_each_row_once_while_rows_are_rescheduled_and_hooks_arr
     };
     let (mut listed, mut cursor) = (Vec::new(), None);
     loop {
-        let page = admin(&node).deliveries(filter.clone(), cursor, 333).await.unwrap();
+        let page = json!(admin(&node).deliveries(filter.clone(), cursor, 333).await.unwrap());
         let rows = page["deliveries"].as_array().unwrap().iter();
         listed.extend(rows.map(|row| (row["seq"].as_u64().unwrap(), row["sink"].to_string())));
         let Some(next) = page["next_cursor"].as_str() else { break };
@@ -257,8 +261,8 @@ async fn times_follow_the_correction_of_a_clock_that_was_ahead_at_the_start() {
     world.send(&node, "retried").await;
     secs(1).await;
     let (admin, seconds) = (admin(&node), |ms: u64| (ms + 500 - now_ms) / 1_000);
-    let retried = admin.deliveries_of(Seq(2)).await.unwrap();
-    let sinks = admin.sinks(None, None).await.unwrap();
+    let retried = json!(admin.deliveries_of(Seq(2)).await.unwrap());
+    let sinks = json!(admin.sinks(None, None).await.unwrap());
     let shown = [&retried[0]["next_attempt_at"], &sinks["sinks"][0]["last_error_at"]];
     assert_eq!(shown.map(|ms| seconds(ms.as_u64().unwrap())), [60, 0]);
     assert_eq!(seconds(world.rows()[0].at_ms), 0, "the dead letter");

@@ -22,6 +22,7 @@ use ankusa_actors::sources::Source;
 use self::Step::{Do, Erase, Pause, RemoveSource, Resume, Send, SendToOther, Sleep, Stop};
 use crate::dispatch::sinks::of_s0;
 use crate::dispatch::world::{REFUSED, World, millis, retry};
+use serde_json::json;
 
 enum Step {
     /// Sends this many hooks to the source `s0`.
@@ -428,8 +429,8 @@ impl Scene {
     }
 
     async fn sentence(&self) -> Option<String> {
-        let last = self.admin.deliveries_of(self.last()).await.unwrap();
-        let first = self.admin.deliveries_of(Seq::FIRST).await.unwrap();
+        let last = json!(self.admin.deliveries_of(self.last()).await.unwrap());
+        let first = json!(self.admin.deliveries_of(Seq::FIRST).await.unwrap());
         let sentence = last[0]["wait"].as_str()?.replace(last[0]["id"].as_str().unwrap(), "LAST");
         Some(sentence.replace(first[0]["id"].as_str().unwrap_or("FIRST"), "FIRST"))
     }

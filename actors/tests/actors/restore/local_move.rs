@@ -2,6 +2,7 @@
 
 use ankusa_actors::ports::sim::SimBlob;
 use ankusa_actors::ports::{BlobError, BlobVerb};
+use serde_json::json;
 
 use super::{Host, fault};
 use crate::common::{attention, secs};
@@ -50,6 +51,6 @@ async fn a_backup_from_the_start_of_the_move_finds_the_copies_and_reports_the_re
             !has_every_hook,
             "{writes}"
         );
-        assert!(new.admin().status().get("archive_move").is_none(), "{writes}");
+        assert!(json!(new.admin().status()).get("archive_move").is_none(), "{writes}");
     }
 }

@@ -171,7 +171,7 @@ async fn a_pause_is_refused_while_the_trail_cannot_be_written() {
     assert!(world.node().addresses().board.crash("audit"));
     assert!(world.admin("refused").set_paused(sinks.clone(), true).await.is_err());
     secs(5).await;
-    let paused = world.admin("repeated").set_paused(sinks, true).await.unwrap();
+    let paused = json!(world.admin("repeated").set_paused(sinks, true).await.unwrap());
     assert_eq!(paused["paused"].as_array().unwrap().len(), 1);
     let last = world.rows().pop().unwrap();
     assert_eq!((last.seq, last.request_id.as_deref()), (2, Some("repeated")));

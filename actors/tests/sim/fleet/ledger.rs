@@ -437,7 +437,8 @@ impl Ledger {
     pub fn check_items(&mut self, host: Host, items: &[Item]) {
         self.check_differences(host, items);
         for peer in 0..self.nodes.len() {
-            let is_about = |it: &&Item| ACCUSING.contains(&it.kind) && it.id.contains(&name(peer));
+            let is_about =
+                |it: &&Item| ACCUSING.contains(&it.kind.as_str()) && it.id.contains(&name(peer));
             let about: Vec<_> = items.iter().filter(is_about).collect();
             about.iter().for_each(|it| self.accuses(host, peer, &it.title));
             let (own, other) = (&self.nodes[host], &self.nodes[peer]);

@@ -23,7 +23,7 @@ impl State {
 
     /// Returns the state of the hooks that an item of this kind counts.
     pub fn of(item: &Item) -> Option<Self> {
-        match item.kind {
+        match item.kind.as_str() {
             "source_accepting_none" | "source_rejecting" | "path_rejecting" => Some(Self::Refused),
             "quarantined_hooks" => Some(Self::Quarantined),
             "sinks_late" | "sinks_stalled" | "sinks_failing" | "sinks_unpolled" => {

@@ -131,13 +131,12 @@ impl Ledger {
         // Only the store has the old id of a renamed source, so no item can name it while the store is unreadable.
         let is_unknown = items.iter().any(|item| item.id == "health_unknown");
         let unknown = (is_unknown && entries.renamed == Some(source)).then_some("health_unknown");
-        let naming = |kinds: &[&str], name: &str| {
+        let naming = |kinds: &[&'static str], name: &str| {
             let names = |item: &&Item| item.title.contains(name) || item.detail.contains(name);
             items
                 .iter()
                 .filter(names)
-                .map(|item| item.kind)
-                .find(|kind| kinds.contains(kind))
+                .find_map(|item| kinds.iter().copied().find(|kind| item.kind == *kind))
                 .or(unknown)
         };
         let mut missed = Vec::new();

@@ -142,7 +142,7 @@ impl Run {
             let result = self.world.admin().dismiss(&item.id).await;
             self.world.ledger.count("dismissed", &format!("dismiss {}: {result:?}", item.id));
             // A success of the sink may have ended the item meanwhile.
-            let ids = result.unwrap_or_default()["dismissed"].to_string();
+            let ids = json!(result.ok().map(|items| items.dismissed)).to_string();
             for debt in self.debts.hooks.values_mut().filter(|it| it.state == state) {
                 debt.is_dismissed |=
                     state != State::Waiting || ids.contains(&format!(":{}/", debt.source));

@@ -1,6 +1,6 @@
 //! The course of single incidents: their severity, their end, and their survival of restarts.
 
-use ankusa_actors::admin::DismissError;
+use ankusa_actors::api::ErrorCode;
 use ankusa_actors::dispatch::ReplayStep;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -9,6 +9,7 @@ use ankusa_actors::model::keys::HookKey;
 use ankusa_actors::ports::Lane;
 use ankusa_actors::ports::sim::SimDisk;
 use ankusa_actors::supervision::freeze;
+use serde_json::json;
 
 use super::ledger::Mood;
 use super::world::{Setup, World};
@@ -20,7 +21,7 @@ async fn after(world: &mut World, seconds: u64) -> Vec<String> {
 }
 
 async fn state(world: &World, source: &str) -> String {
-    let sinks = world.admin().sinks(Some(source), None).await.unwrap();
+    let sinks = json!(world.admin().sinks(Some(source), None).await.unwrap());
     sinks["sinks"][0]["state"].as_str().unwrap().to_owned()
 }
 
@@ -78,8 +79,8 @@ async fn a_dismissed_loss_returns_when_it_grows_and_ends_when_it_is_replayed() {
     assert_eq!(after(&mut world, 1).await, ["warning dead_letters:shop/http:0"]);
     assert_eq!(state(&world, "shop").await, "impaired");
     assert_eq!(
-        world.admin().dismiss("dead_letters:chat/http:0").await,
-        Err(DismissError::NotFound)
+        world.admin().dismiss("dead_letters:chat/http:0").await.unwrap_err().code(),
+        ErrorCode::ItemNotFound
     );
     world.admin().dismiss("dead_letters").await.unwrap();
     world.restart(Some(SimDisk::cut_power), 0).await;
@@ -170,8 +171,8 @@ async fn a_frozen_actor_is_found_by_the_work_that_it_leaves() {
         assert!(items.iter().any(|item| item == expected), "{child}: {items:?}");
         if child == "backup" {
             assert_eq!(
-                world.admin().dismiss("backup_stale").await,
-                Err(DismissError::NotDismissible)
+                world.admin().dismiss("backup_stale").await.unwrap_err().code(),
+                ErrorCode::NotDismissible
             );
         }
         freeze(None);

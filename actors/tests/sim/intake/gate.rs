@@ -12,12 +12,12 @@ use crate::common::{attention, millis, secs};
 async fn an_unreachable_log_opens_the_gate_and_fails_readiness_until_it_returns() {
     let world = World::new().await;
     world.accept("key+before").await;
-    assert_eq!(world.admin().ready().await.1["intake"], "ok");
+    assert_eq!(json!(world.admin().ready().await)["intake"], "ok");
     world.log.stop();
     secs(2).await;
     assert_eq!(world.send("rejected").await, UNAVAILABLE);
     assert!(matches!(world.send("key+again").await, Duplicate(_)), "both halves hold it");
-    let (is_ready, ready) = world.admin().ready().await;
+    let (is_ready, ready) = crate::common::readiness(&world.admin()).await;
     assert_eq!((is_ready, &ready["reasons"]), (false, &json!({"intake": "down"})));
     let expected = json!({
         "type": "kafka", "node": "node-a", "partition": 0, "offset": 0, "watermark": 1, "state": "down", "gate": "open",
@@ -25,12 +25,12 @@ async fn an_unreachable_log_opens_the_gate_and_fails_readiness_until_it_returns(
         "cluster_id": "sim", "topic_id": "1", "hold": null, "retention": "ok", "gaps": 0, "last_gap_at": null,
         "is_bypassed": false, "only_local_since_ms": null,
     });
-    assert_eq!(world.admin().wal().await["intake"], expected);
-    assert_eq!(world.admin().status()["intake"], expected);
+    assert_eq!(json!(world.admin().wal().await)["intake"], expected);
+    assert_eq!(json!(world.admin().status())["intake"], expected);
 
     world.log.heal();
     secs(2).await;
-    assert!(world.admin().ready().await.0);
+    assert!(world.admin().ready().await.is_ready());
     assert_eq!(world.status().error, None);
     world.accept("after").await;
     assert_eq!(world.logged(), numbered(&["key+before", "after"]));
@@ -50,7 +50,7 @@ async fn consecutive_failures_open_the_gate_and_a_retry_closes_it() {
     }
     let pending = world.status().pending;
     assert_eq!((pending.records, pending.carried, pending.stuck), (3, 3, 3));
-    let (is_ready, ready) = world.admin().ready().await;
+    let (is_ready, ready) = crate::common::readiness(&world.admin()).await;
     assert!(is_ready, "the log is reachable");
     assert_eq!(ready["reasons"], json!({"intake": "writes_failing"}));
     let is_reported =

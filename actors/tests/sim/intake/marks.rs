@@ -6,6 +6,7 @@ use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::intake::{IntakeMarks, LogRecord};
 use ankusa_actors::ports::sim::{LogFault, SimDisk, SimOp};
 use ankusa_actors::queue::CommitAnswer::Unknown;
+use serde_json::json;
 
 use super::{World, numbered};
 use crate::common::{millis, secs};
@@ -92,7 +93,7 @@ async fn hooks_accepted_in_disk_mode_are_published_when_dual_mode_returns() {
     let intake = world.bench.options.intake.take();
     world.boot().await;
     world.accept("disk").await;
-    assert_eq!(world.admin().status().get("intake"), None);
+    assert_eq!(json!(world.admin().status()).get("intake"), None);
     world.stop().await;
 
     world.bench.options.intake = intake;

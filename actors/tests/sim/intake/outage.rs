@@ -44,7 +44,7 @@ impl World {
     async fn report_after_restore(&mut self, backup: &super::Backup) -> Value {
         self.lose_host(Some(backup)).await;
         self.boot().await;
-        self.admin().status()["restore"].take()
+        json!(self.admin().status())["restore"].take()
     }
 }
 
@@ -87,7 +87,7 @@ async fn hooks_that_bypass_the_log_need_attention_until_a_backup_also_after_a_po
     set_down(&backups, true);
     world.bypass("a").await;
     assert_eq!(world.post("src", "a").await, LOCAL, "a duplicate");
-    let (is_ready, ready) = world.admin().ready().await;
+    let (is_ready, ready) = crate::common::readiness(&world.admin()).await;
     assert_eq!((is_ready, &ready["reasons"]), (true, &json!({"intake": "bypassed"})));
     assert_eq!((world.status().pending.records, world.only_local().await), (0, Some(Warning)));
 
@@ -100,7 +100,7 @@ async fn hooks_that_bypass_the_log_need_attention_until_a_backup_also_after_a_po
     set_down(&backups, false);
     secs(10).await;
     assert_eq!(
-        (world.only_local().await, &world.admin().status()["intake"]["gaps"]),
+        (world.only_local().await, &json!(world.admin().status())["intake"]["gaps"]),
         (None, &json!(0))
     );
 }
@@ -193,7 +193,7 @@ async fn a_start_without_the_log_delivers_and_later_completes_the_recovery() {
             secs(3).await;
         }
         assert_eq!(world.send("new").await == UNAVAILABLE, !accepts);
-        assert_eq!(world.admin().ready().await.0, accepts);
+        assert_eq!(world.admin().ready().await.is_ready(), accepts);
         let items = attention(&world.admin()).await;
         assert!(items.iter().any(|item| item.detail.contains("the log is down")), "{items:?}");
 
@@ -234,13 +234,13 @@ async fn unreadable_records_are_a_gap_for_a_running_node_and_for_a_recovery() {
     }
     secs(5).await;
     assert_eq!(
-        (world.delivered().len(), &world.admin().status()["intake"]["gaps"]),
+        (world.delivered().len(), &json!(world.admin().status())["intake"]["gaps"]),
         (2, &json!(1))
     );
     assert!(world.report_after_restore(&backup).await["resend"].is_object());
     millis(500).await;
     assert_eq!(
-        (world.delivered().len(), &world.admin().status()["intake"]["gaps"]),
+        (world.delivered().len(), &json!(world.admin().status())["intake"]["gaps"]),
         (4, &json!(1))
     );
 }

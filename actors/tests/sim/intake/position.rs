@@ -24,7 +24,7 @@ impl World {
     }
 
     fn intake(&self, field: &str) -> Value {
-        self.admin().status()["intake"][field].clone()
+        json!(self.admin().status())["intake"][field].clone()
     }
 
     /// A node whose scheduled backups are a day apart. Its bucket is down if `is_down`.
@@ -317,6 +317,6 @@ async fn the_log_does_not_close_the_window_of_a_backup_that_was_taken_in_disk_mo
         world.bench.options.intake = intake;
         world.lose_host(Some(&backup)).await;
         world.boot().await;
-        assert_eq!(world.admin().status()["restore"]["resend"].is_object(), leaves_dual);
+        assert_eq!(json!(world.admin().status())["restore"]["resend"].is_object(), leaves_dual);
     }
 }

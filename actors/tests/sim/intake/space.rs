@@ -1,5 +1,7 @@
 //! A recovery whose log is larger than the volume.
 
+use serde_json::json;
+
 use super::{UNAVAILABLE, World};
 use crate::common::secs;
 
@@ -18,7 +20,7 @@ async fn the_running_node_replays_what_did_not_fit_before_it_accepts_new_hooks()
         world.boot().await;
         secs(10).await;
         assert_eq!(
-            (world.bench.stored(), world.admin().status()["intake"]["hold"].as_str()),
+            (world.bench.stored(), json!(world.admin().status())["intake"]["hold"].as_str()),
             (vec![], Some("replaying"))
         );
         if restarts {

@@ -161,7 +161,7 @@ async fn a_hook_is_late_only_once_the_target_has_passed_since_the_end_of_its_del
         let kinds = async |world: &World| {
             let items = attention(&world.admin()).await;
             Vec::from_iter(
-                items.iter().map(|item| item.kind).filter(|kind| kind.starts_with("sink")),
+                items.into_iter().map(|item| item.kind).filter(|kind| kind.starts_with("sink")),
             )
         };
 
@@ -180,9 +180,9 @@ async fn a_hook_is_late_only_once_the_target_has_passed_since_the_end_of_its_del
         }
 
         secs(320).await;
-        assert!(!kinds(&world).await.contains(&"sinks_late"), "{order:?}");
+        assert!(!kinds(&world).await.iter().any(|kind| kind == "sinks_late"), "{order:?}");
         secs(40).await;
-        assert!(kinds(&world).await.contains(&"sinks_late"), "{order:?}");
+        assert!(kinds(&world).await.iter().any(|kind| kind == "sinks_late"), "{order:?}");
     }
 }
 

@@ -89,7 +89,7 @@ async fn a_failing_sink_delays_later_events_until_it_gives_up() {
     failing.answer([Outcome::Permanent("gone".to_owned())]);
     world.create(&["acme.a", "acme.b", "acme.c"]).await;
     secs(2).await;
-    let status = world.admin().status()["lifecycle"].take();
+    let status = json!(world.admin().status())["lifecycle"].take();
     assert_eq!(subjects(&healthy), ["acme.a"]);
     assert_eq!(
         json!([status["backlog"], status["sinks"]["http:1"]["last_error"]]),
@@ -100,7 +100,7 @@ async fn a_failing_sink_delays_later_events_until_it_gives_up() {
     secs(20).await;
     assert_eq!(subjects(&healthy), ["acme.a", "acme.b", "acme.c"]);
     assert_eq!(subjects(&failing), [vec!["acme.a"; 8], vec!["acme.b", "acme.c"]].concat());
-    let status = world.admin().status()["lifecycle"].take();
+    let status = json!(world.admin().status())["lifecycle"].take();
     let recovered =
         json!({"delivered": 1, "dropped": 2, "consecutive_failures": 0, "last_error": null});
     assert_eq!(

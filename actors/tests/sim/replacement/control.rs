@@ -40,7 +40,7 @@ pub async fn ctl(
     request: Ctl,
 ) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
     match request {
-        Ctl::Status => return Ok(admin.status()),
+        Ctl::Status => return Ok(json!(admin.status())),
         Ctl::Attention => {
             return Ok(json!(admin.check(Probe::Skip).await.findings.items(|_| true)));
         }

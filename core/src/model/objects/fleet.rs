@@ -5,6 +5,7 @@
 
 mod sources;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::sources::{
@@ -74,7 +75,8 @@ pub struct KnownPeer {
 }
 
 /// The contents of a store. The last status of a stop counts only the hooks that still need a delivery or the archive.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PeerBacklog")]
 pub struct Backlog {
     pub deliveries: u64,
     pub dead: u64,

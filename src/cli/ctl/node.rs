@@ -1,0 +1,29 @@
+//! `ankusa ctl tree`, `ctl ready`, `ctl metrics` and `ctl traffic`, which print one response each.
+
+use std::process::ExitCode;
+
+use ankusa_actors::api::node::{GetMetrics, GetReady, GetTree};
+use ankusa_actors::api::traffic::GetTraffic;
+
+use super::call::ApiCall;
+use super::client::NodeClient;
+use super::error::{ClientError, CtlError};
+use super::render::OutputShape;
+use super::untyped::stream;
+
+pub(super) async fn tree(client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
+    ApiCall::<GetTree>::new().show(client, OutputShape::Tree, json).await
+}
+
+pub(super) async fn ready(client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
+    ApiCall::<GetReady>::new().show(client, OutputShape::Facts, json).await
+}
+
+pub(super) async fn metrics(client: &NodeClient) -> Result<ExitCode, CtlError> {
+    let response = ApiCall::<GetMetrics>::new().send(client).await?;
+    Ok(stream(response).await.map_err(ClientError::from)?)
+}
+
+pub(super) async fn traffic(client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
+    ApiCall::<GetTraffic>::new().show(client, OutputShape::Rows("intervals"), json).await
+}
