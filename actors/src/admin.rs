@@ -71,8 +71,8 @@ pub use hooks::{describe_hook, hide_source_id, mask_secrets};
 pub use payloads::FollowedPage;
 pub use quarantine::{QuarantineEntry, QuarantineList};
 pub use recount::recounted;
-pub use replays::JobReply;
-pub use replays::ReplayRequestError;
+pub use replays::StartedReplay;
+pub use resend::RedeliveryOptions;
 pub use sinks::{Backlog, SinkReport, SinkStatus};
 pub use tenants::TenantCursor;
 

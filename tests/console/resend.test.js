@@ -208,7 +208,7 @@ test('dead letters are resent by their reason or their time, and a later one is 
     await see(/^Resend .*\?$/);
     const later = query.startsWith('tenant') && await send('selected', 'dead');
     await accept();
-    await see('1 hook resent');
+    await see(query.startsWith('tenant') ? '1 hook resent' : '1 delivery resent');
     await reaches(id, 'delivered');
     if (later) assert.deepEqual(await outcomes(later), ['dead']);
   }
@@ -253,10 +253,10 @@ test('a token without replays:write resends dead letters and waiting hooks, and 
   const { newTab } = await open(t, own, 'tree', token);
 
   const steps = [
-    [`hooks/${dead}`, `Resend: ${dead}`, '1 hook', [1, 0, 0, 0, 0]],
-    [`hooks/${waiting}`, `Resend: ${waiting}`, '1 hook', [1, 1, 0, 0, 0]],
-    ['sources?source_id=scoped', 'Resend: waiting hooks of scoped → worker', '1 hook', [1, 1, 0, 1, 0]],
-    ['dead-letters', 'Resend all: matching dead letters', '2 hooks', [1, 1, 1, 1, 1]],
+    [`hooks/${dead}`, `Resend: ${dead}`, '1 delivery', [1, 0, 0, 0, 0]],
+    [`hooks/${waiting}`, `Resend: ${waiting}`, '1 delivery', [1, 1, 0, 0, 0]],
+    ['sources?source_id=scoped', 'Resend: waiting hooks of scoped → worker', '1 delivery', [1, 1, 0, 1, 0]],
+    ['dead-letters', 'Resend all: matching dead letters', '2 deliveries', [1, 1, 1, 1, 1]],
   ];
   const runs = () => ids.map((id) => worker.deliveries(id));
   for (const [view, button, amount, expectedRuns] of steps) {

@@ -156,7 +156,7 @@ echo other-source >body
 post
 eventually counts scheduled 2
 echo 204 >status
-run 'Retrying 2 waiting hooks'
+run 'Retrying 2 waiting deliveries'
 eventually delivered retried
 eventually counts scheduled 0
 run 401

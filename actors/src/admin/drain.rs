@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Admin, ReplayRequestError};
+use super::Admin;
 use crate::api::ApiError;
 use crate::dispatch::{Pauses, ReplayStep, RetryStep, SinkSelection};
 use crate::edge::recheck::{Arrival, verified_again};
@@ -16,9 +16,9 @@ use crate::model::counters::Field;
 use crate::model::envelope::Envelope;
 use crate::model::keys::{QuarantineKey, QuarantinePart};
 use crate::model::quarantine::HeldKey;
-use crate::model::replay::{JobPatch, JobSpec, JobStatus, SkipReason};
+use crate::model::replay::{JobKind, JobPatch, JobRequest, JobStatus, SkipReason};
 use crate::ports::KvError;
-use crate::replay::repair_dead_letters;
+use crate::replay::{ReplayError, repair_dead_letters};
 use crate::store::scan;
 
 /// The limit of [`Remaining::quarantined`].
@@ -151,11 +151,12 @@ impl Admin {
     }
 
     /// Queues the quarantined hooks that the present secrets verify. Returns `None` if the job has not examined them all.
-    pub async fn release_quarantine(&self) -> Result<Option<Unreleased>, ReplayRequestError> {
+    pub async fn release_quarantine(&self) -> Result<Option<Unreleased>, ReplayError> {
         let jobs = &self.replays;
-        let request = json!({"kind": "quarantine"});
+        let request = JobRequest { kind: JobKind::Quarantine, ..JobRequest::default() };
         let archive_delay_ms = 0;
-        let spec = JobSpec::parse(&request, self.clock.now_ms(), archive_delay_ms)?;
+        let spec = request.spec(self.clock.now_ms(), archive_delay_ms);
+        let spec = spec.map_err(|invalid| ReplayError::Unavailable(invalid.to_string()))?;
         let patch_to = |state| JobPatch { state: Some(state), ..JobPatch::default() };
 
         // An earlier job has passed some hooks with the secrets of its time, so it is replaced. If it cannot be cancelled, the

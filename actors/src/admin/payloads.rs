@@ -262,7 +262,7 @@ impl HitChecker<'_> {
 
     /// Tests the outcome, the sink and the statuses. `None` if a delivery that the node does not know could match.
     fn deliveries_match(&self, candidate: &Candidate) -> Option<bool> {
-        if candidate.entry.has_deliveries(self.query) {
+        if candidate.entry.has_deliveries(self.query, self.sources) {
             Some(true)
         } else if self.knows_deliveries(candidate) {
             Some(false)

@@ -113,19 +113,16 @@ impl DeliveryEntry {
         self.is_copy() || self.attempts.len() > 1
     }
 
-    /// Applies the outcome and the statuses of a search. `pending` and `retrying` both select a waiting delivery.
+    /// Applies the outcome and the statuses of a search to this delivery alone.
     pub(crate) fn matches(&self, query: &HistoryQuery) -> bool {
-        let has_outcome = |wanted| {
-            let wants_waiting = matches!(wanted, Outcome::Pending | Outcome::Retrying);
-            self.outcome == wanted || (wants_waiting && self.is_waiting())
-        };
         let has_status = |wanted: &RangeInclusive<u16>| {
             self.attempts
                 .iter()
                 .filter_map(|attempt| attempt.status)
                 .any(|status| wanted.contains(&status))
         };
-        query.outcome.is_none_or(has_outcome) && query.statuses.as_ref().is_none_or(has_status)
+        query.outcome.is_none_or(|wanted| self.outcome == wanted)
+            && query.statuses.as_ref().is_none_or(has_status)
     }
 
     /// Whether this replay has queued the delivery.
@@ -285,11 +282,26 @@ impl HistoryEntry {
         }
     }
 
-    /// Applies the sink, the outcome and the statuses of a search.
-    pub(crate) fn has_deliveries(&self, query: &HistoryQuery) -> bool {
-        let sink = query.sink.as_deref();
+    /// Applies the sink, the outcome and the statuses of a search. Every search and every job selects by this function.
+    pub(crate) fn has_deliveries(&self, query: &HistoryQuery, sources: &SourceSet) -> bool {
+        // As in the queue, a position also selects the sink that has it now, and has a name.
+        let name_at_position = || {
+            let position = query.sink.as_deref().filter(|id| id.contains(':'))?;
+            let source = sources.sources.get(&self.source_id)?;
+            SinkRef::all(source).find(|sink| sink.matches(position))?.sink.name()
+        };
+        self.has_deliveries_to(query.sink.as_deref(), query)
+            || name_at_position().is_some_and(|name| self.has_deliveries_to(Some(name), query))
+    }
+
+    fn has_deliveries_to(&self, sink: Option<&str>, query: &HistoryQuery) -> bool {
         let has_outcome = match (sink, query.outcome) {
             (None, None) => true,
+            // A delivery in the queue still needs an attempt or an operator, whatever has become of a copy.
+            (_, Some(wanted)) if query.wants_unfinished() => self
+                .deliveries
+                .iter()
+                .any(|own| own.outcome == wanted && own.goes_to(sink, own.replayed_to.as_deref())),
             // These two describe the whole hook. For any other outcome, one sink suffices.
             (None, Some(wanted @ (Outcome::Filtered | Outcome::Delivered))) => {
                 self.outcome == wanted
@@ -542,11 +554,7 @@ impl DeliveryEntry {
             (Some(id), None) => self.rename_sink(id),
         }
 
-        self.outcome = match row.state {
-            RowState::Dead => Outcome::Dead,
-            RowState::Pending if row.attempts > 0 => Outcome::Retrying,
-            RowState::Pending => Outcome::Pending,
-        };
+        self.outcome = Outcome::of_row(&row);
         self.ended_at = (row.state == RowState::Dead).then_some(row.at_ms);
         self.last_error = row.error;
     }

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::model::delivery::{DeliveryRow, RowState};
+
 /// The state of a delivery or a hook. A hook has the last state in this order that one of its sinks has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -56,6 +58,15 @@ impl Outcome {
             Self::Evicted => "evicted",
             Self::Expired => "expired",
             Self::Dead => "dead",
+        }
+    }
+
+    /// Returns the outcome of a delivery that is in the queue.
+    pub(super) const fn of_row(row: &DeliveryRow) -> Self {
+        match row.state {
+            RowState::Dead => Self::Dead,
+            RowState::Pending if row.attempts > 0 => Self::Retrying,
+            RowState::Pending => Self::Pending,
         }
     }
 

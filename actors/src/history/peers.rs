@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::coverage::lost_gap;
@@ -15,17 +16,18 @@ use crate::fleet::{Fleet, Member};
 use crate::model::fleet::Rescue;
 use crate::ports::KvError;
 
-/// The member `fleet` of a response.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// With `intake.peers`: the nodes whose hooks a search, an export or a new archive job covers. Use that of the last page.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CoveredNodes {
     /// The node that has responded.
     pub node: String,
-    /// The peers that are gone, and whose archived hooks this node has. Its history lacks them.
+    /// The peers that are gone, and whose archived hooks this node has. A search of history finds those hooks only with
+    /// `inherited_only`.
     pub inherited: Vec<String>,
     /// The other peers, each with the running node that has its hooks.
     pub elsewhere: BTreeMap<String, String>,
-    /// The silent and the stopped peers, each with the time of its last status. One that runs without the bucket
-    /// may have accepted hooks since then.
+    /// The silent or stopped peers that are not retired, each with the time of its last status in Unix milliseconds. One that is only
+    /// cut off may have accepted hooks since then. Absent if there is none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub silent_since: BTreeMap<String, u64>,
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::CoveredNodes;
@@ -181,8 +182,9 @@ pub struct HistoryPage {
     pub fleet: Option<CoveredNodes>,
 }
 
-/// A range of receive times that a search did not cover, in Unix milliseconds.
-#[derive(Debug, Serialize, Deserialize)]
+/// A range of receive times, in Unix milliseconds, whose hooks the node cannot read, may no longer have, or never kept.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Gap")]
 #[non_exhaustive]
 pub struct Unreadable {
     pub from: u64,

@@ -6,7 +6,7 @@ use super::read::HistoryView;
 use super::{HistoryEntry, HistoryQuery, Outcome};
 use crate::dispatch::rows::sink_ref::is_of_sink;
 use crate::dispatch::rows::stored::{RowCursor, read_hook, source_of};
-use crate::model::delivery::{DeliveryRow, RowState};
+use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
 use crate::model::history::Summary;
 use crate::model::ids::Seq;
@@ -33,8 +33,8 @@ pub(crate) struct QueuedPage {
 }
 
 impl HistoryView {
-    /// Returns up to `limit` matches among the hooks with these seqs. `pending` and `retrying` both select every waiting
-    /// delivery, and without an outcome the query selects dead letters too.
+    /// Returns up to `limit` matches among the hooks with these seqs. A hook matches at the seq of each of its copies that
+    /// has a selected row.
     pub(crate) fn queued_page(
         &self,
         store: &dyn Moment,
@@ -80,8 +80,7 @@ impl HistoryView {
         let source_id = source_of(store, key.seq, row)?;
         let sink = query.sink.as_deref().unwrap_or_default();
         let is_selected = |(key, row): &(DeliveryKey, DeliveryRow)| {
-            let is_dead = row.state == RowState::Dead;
-            query.outcome.is_none_or(|wanted| (wanted == Outcome::Dead) == is_dead)
+            query.outcome.is_none_or(|wanted| wanted == Outcome::of_row(row))
                 && is_of_sink(&self.sources, &source_id, RowSink::of(key.sink, row), sink)
         };
         Ok(query.source_id.as_ref().is_none_or(|id| *id == source_id)
@@ -105,11 +104,10 @@ impl HistoryView {
             return Ok(());
         }
 
-        // Only history has the statuses of the attempts.
-        let has_status = entry.deliveries.iter().any(|delivery| delivery.matches(query));
-        if query.statuses.is_none() || has_status {
+        if entry.has_deliveries(query, &self.sources) {
             page.matches.push(QueuedMatch { seq: rows[0].0.seq, entry, hook });
-        } else if !entry.is_recorded() {
+        } else if query.statuses.is_some() && !entry.is_recorded() {
+            // Only history has the statuses of the attempts.
             page.is_incomplete = true;
         }
         Ok(())

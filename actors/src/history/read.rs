@@ -200,7 +200,7 @@ impl HistoryView {
             report_unreadable(id, &mut page.unreadable);
         }
         let entry = self.entry(store, id, rows)?;
-        page.hooks.extend(entry.filter(|entry| entry.has_deliveries(query)));
+        page.hooks.extend(entry.filter(|entry| entry.has_deliveries(query, &self.sources)));
         Ok(ENTRY_COST)
     }
 

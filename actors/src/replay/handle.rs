@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::RpcReplyPort;
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::commit::StepBlocked;
 use super::{
     CheckedCopy, CheckedRedelivery, CopyRequest, HookResend, KnownDeliveries, ReplayerMsg,
     ResendReport, SearchCriteria,
@@ -16,7 +16,7 @@ use super::{
 use crate::audit::AuditHandle;
 use crate::dispatch::DispatchError;
 use crate::model::ids::HookId;
-use crate::model::replay::{JobKind, JobPatch, JobSpec, JobStatus, MAX_LIVE_JOBS, ReplayJob};
+use crate::model::replay::{JobPatch, JobSpec, JobStatus, MAX_LIVE_JOBS, ReplayJob};
 use crate::ports::{KvError, ReplayWait};
 use crate::supervision::Slot;
 
@@ -49,6 +49,13 @@ impl From<KvError> for ReplayError {
 impl From<DispatchError> for ReplayError {
     fn from(error: DispatchError) -> Self {
         Self::Unavailable(error.to_string())
+    }
+}
+
+impl From<StepBlocked> for ReplayError {
+    fn from(blocked: StepBlocked) -> Self {
+        let is_full = || "the node cannot store a copy now; see `ankusa ctl status`".to_owned();
+        Self::Unavailable(blocked.error.unwrap_or_else(is_full))
     }
 }
 
@@ -89,20 +96,14 @@ fn restarting() -> ReplayError {
     ReplayError::Unavailable("the Replayer is starting or restarting".to_owned())
 }
 
-/// Returns a job without an id and times. `option` is the payload filter of an archive job, or the clock error of a quarantine job.
-pub(crate) fn draft_job(
-    spec: JobSpec,
-    option: Option<Value>,
-    sink_ids: Option<Vec<String>>,
-) -> ReplayJob {
-    let mut job = ReplayJob::new(HookId::v7(0, 0), spec, 0);
-    if job.kind == JobKind::Quarantine {
-        job.clock_error_ms = option.as_ref().and_then(Value::as_u64);
-    } else {
-        job.payload_filter = option;
-    }
-    job.sink_ids = sink_ids;
-    job
+/// Returns a job without an id and times.
+pub(crate) fn draft_job(spec: JobSpec) -> ReplayJob {
+    ReplayJob::new(HookId::v7(0, 0), spec, 0)
+}
+
+/// Returns the time for the id of a new job. Ids increase, because they order the list of jobs.
+pub(super) fn next_id_ms(newest: Option<&ReplayJob>, now_ms: u64) -> u64 {
+    newest.map_or(now_ms, |job| now_ms.max(job.id.at_ms() + 1))
 }
 
 /// Returns the job that makes `new` unnecessary. Fails if there is none, and no room for another.
@@ -163,7 +164,7 @@ impl ReplayHandle {
     /// # Errors
     /// See [`ReplayError`].
     pub(crate) async fn create(&self, spec: JobSpec) -> Result<Created, ReplayError> {
-        self.create_like(draft_job(spec, None, None)).await
+        self.create_like(draft_job(spec)).await
     }
 
     /// Like [`Self::create`], for a [draft](draft_job).
@@ -171,10 +172,11 @@ impl ReplayHandle {
         self.call(|reply| ReplayerMsg::Create(Box::new(draft), self.audit.clone(), reply)).await
     }
 
-    /// Fails if [`Self::create_like`] would exceed the limit on live jobs.
-    pub(crate) fn check_room(&self, draft: &ReplayJob) -> Result<(), ReplayError> {
-        find_same(self.list()?.iter().map(|view| &view.job), draft)?;
-        Ok(())
+    /// Returns the jobs, newest first. Fails if [`Self::create_like`] would exceed the limit on live jobs.
+    pub(crate) fn check_room(&self, draft: &ReplayJob) -> Result<Vec<ReplayJob>, ReplayError> {
+        let jobs = Vec::from_iter(self.list()?.into_iter().map(|view| view.job));
+        find_same(jobs.iter(), draft)?;
+        Ok(jobs)
     }
 
     /// Durably changes a live job.

@@ -40,13 +40,13 @@ pub(crate) use handle::draft_job;
 pub use handle::{JobView, ReplayError, ReplayHandle};
 pub(crate) use repair::repair_dead_letters;
 pub(crate) use resend::{
-    CheckedCopy, CopyError, CopyRequest, CopySender, KnownDeliveries, PlanInputs, RETRIED,
-    plan_resend,
+    CheckedCopy, CopyError, CopyRequest, CopySender, KnownDeliveries, ResendInputs, plan_resend,
+    take_retried,
 };
 pub(crate) use resend::{CheckedRedelivery, HookResend};
-pub use resend::{ResendOptions, ResendPlan, ResendReport, SinkResult, StillWaiting};
+pub use resend::{ResendOptions, ResendPlan, ResendReport, SinkAction, SinkResult, StillWaiting};
 pub(crate) use running::ReplayerState;
-pub(crate) use search::{HookSearch, MatchVisitor, SearchContext, SearchCriteria};
+pub(crate) use search::{HookSearch, MatchVisitor, SearchCriteria};
 
 use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;

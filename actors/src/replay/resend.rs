@@ -8,11 +8,11 @@
 //! | `copy` | Commits a copy with its audit row. `/redeliver` uses it without a decision |
 //! | `single` | The request for one hook |
 //! | `checked` | A redelivery with `known_deliveries` |
-//! | `matches` | Finds the hooks of a job |
+//! | `matches` | Selects the hooks of a job |
 //! | `skipped` | The decisions of a job for skipped deliveries |
-//! | `job` | The step of a job |
-//! | `counts` | The hooks that a job leaves out, or that still wait |
-//! | `plan` | Counts what a job would do |
+//! | `job` | The step of a job: selects, decides, sends and counts |
+//! | `counts` | Counts the decisions |
+//! | `plan` | The dry run of a job: the same without the sending |
 //!
 //! Invariants:
 //!
@@ -33,13 +33,14 @@ mod skipped;
 
 pub(crate) use checked::{CheckedCopy, KnownDeliveries};
 pub(crate) use copy::{CopyError, CopyRequest, CopySender};
-pub(crate) use job::RETRIED;
+pub(crate) use counts::take_retried;
 pub(super) use job::ResendJob;
-pub(crate) use plan::{PlanInputs, plan_resend};
+pub(crate) use matches::ResendInputs;
+pub(crate) use plan::plan_resend;
 pub(super) use single::resend_hook;
 pub(crate) use {checked::CheckedRedelivery, single::HookResend};
 pub use {
     counts::StillWaiting,
     plan::ResendPlan,
-    single::{ResendOptions, ResendReport, SinkResult},
+    single::{ResendOptions, ResendReport, SinkAction, SinkResult},
 };

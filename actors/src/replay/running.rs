@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::{Instrument, info, warn};
 
 use super::commit::{JobStep, StepBlocked};
-use super::handle::{Created, ReplayError, find_same};
+use super::handle::{Created, ReplayError, find_same, next_id_ms};
 use super::jobs::{JobTable, SaveMode, recorded_selection};
 use super::kinds::WorkInProgress;
 use super::pace::{Pace, WindowLimits};
@@ -124,10 +124,9 @@ impl ReplayerState {
         self.tick_within(IDLE);
         self.refresh().await?;
 
-        // Ids increase, because they order the list of jobs.
         let now_ms = self.args.clock.now_ms();
-        let id_ms = self.jobs.iter().next_back().map_or(0, |newest| newest.id.at_ms() + 1);
-        let id = HookId::v7(now_ms.max(id_ms), self.args.entropy.bits());
+        let id_ms = next_id_ms(self.jobs.iter().next_back(), now_ms);
+        let id = HookId::v7(id_ms, self.args.entropy.bits());
         let mut job = ReplayJob { id, created_at_ms: now_ms, updated_at_ms: now_ms, ..draft };
 
         let same = find_same(self.jobs.iter(), &job)?.cloned();

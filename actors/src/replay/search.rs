@@ -4,21 +4,14 @@ use std::ops::{ControlFlow, Range};
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use crate::archive::FoundHook;
 use crate::history::queued::QueuedPage;
 use crate::history::{HistoryEntry, HistoryQuery, Outcome, parse_statuses};
+use crate::model::bulk::{Criterion, SearchTerms, Selection};
 use crate::model::filter::HookFilter;
-use crate::model::ids::{HookId, Seq, is_name};
-use crate::model::replay::{InvalidField, JobFilter, JobKind, JobSpec, ReplayJob};
-
-/// The fields of a request that other kinds have too.
-const COMMON_FIELDS: [&str; 6] = ["kind", "source_id", "since", "until", "rate", "max_lag_ms"];
-
-/// The longest criterion, in bytes, and the most ids. Both are rewritten with every step of the job.
-const MAX_TEXT_BYTES: usize = 1_024;
-const MAX_IDS: usize = 1_000;
+use crate::model::ids::{HookId, Seq};
+use crate::model::replay::{InvalidField, JobKind, JobRequest, ReplayJob};
 
 /// Gets each match of a search, and can end the search.
 pub(crate) type MatchVisitor<'a> = dyn FnMut(HistoryEntry) -> ControlFlow<()> + Send + 'a;
@@ -52,7 +45,7 @@ pub(crate) trait HookSearch: Send + Sync {
     async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, String>;
 }
 
-/// The part of the selection that the job's filter has no fields for.
+/// The stored form of a job's search and options, for which the job's filter has no fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SearchCriteria {
@@ -101,109 +94,150 @@ enum MatchOrigin {
     Queue,
 }
 
-/// The facts outside of its fields that decide how a request is read.
-#[derive(Clone, Copy)]
-pub(crate) struct SearchContext {
-    pub(crate) now_ms: u64,
-    pub(crate) keeps_history: bool,
-    /// The request had a payload filter.
-    pub(crate) has_filter: bool,
-}
-
 /// Everything that a job selects by.
 pub(super) struct JobSearch {
     pub(super) criteria: SearchCriteria,
-    /// With the source and the times of the job's filter.
+    pub(super) selection: Selection,
+    /// The selection as a search. Only `ids` remains to be applied to its matches.
     pub(super) query: HistoryQuery,
     pub(super) filter: Option<HookFilter>,
 }
 
 impl JobSearch {
-    pub(super) fn of(job: &ReplayJob) -> Result<Self, String> {
-        let criteria = SearchCriteria::of(job).ok_or("the stored search is invalid")?;
-        let mut query = criteria.query().map_err(|error| error.to_string())?;
-        query.source_id.clone_from(&job.filter.source_id);
-        query.since_ms = query.since_ms.max(job.filter.from);
-        query.until_ms = [query.until_ms, job.filter.to, job.upto_ms].into_iter().flatten().min();
+    pub(super) fn of(job: &ReplayJob) -> Result<Self, InvalidField> {
+        let criteria = SearchCriteria::of(job);
+        let criteria =
+            criteria.ok_or_else(|| InvalidField::new("search", "is stored in an invalid form"))?;
+        let selection = criteria.selection(job)?;
+        let query = query_of(&selection)?;
 
-        let filter = job.payload_filter.as_ref().map(HookFilter::parse);
-        Ok(Self { criteria, query, filter: filter.transpose().map_err(|error| error.to_string())? })
+        let filter = selection.filter.as_ref().map(HookFilter::parse).transpose();
+        let filter = filter.map_err(|why| InvalidField::new("filter", why.to_string()))?;
+        Ok(Self { criteria, selection, query, filter })
+    }
+
+    pub(super) fn admits(&self, id: HookId) -> bool {
+        self.selection.admits_id(id.as_str())
+    }
+
+    pub(super) const fn has_ids(&self) -> bool {
+        !self.selection.ids.is_empty()
+    }
+
+    /// Whether the request has the id of this match.
+    pub(super) fn names(&self, id: HookId) -> bool {
+        (self.has_ids() && self.admits(id)) || self.query.names(id)
+    }
+
+    /// Whether the job has a list of ids, and each of them passes `test`.
+    pub(super) fn lists_only(&self, test: impl Fn(HookId) -> bool) -> bool {
+        self.has_ids() && self.selection.ids.iter().all(|id| HookId::parse(id).is_some_and(&test))
     }
 }
 
-impl SearchCriteria {
-    /// Parses a request from which the payload filter has been removed.
-    pub(crate) fn parse(
-        mut request: Map<String, Value>,
-        context: SearchContext,
-    ) -> Result<(JobSpec, Self), InvalidField> {
-        let now_ms = context.now_ms;
-        let is_resend = request.get("kind").is_some_and(|kind| kind == JobKind::Resend.as_str());
-        let kind = if is_resend { JobKind::Resend } else { JobKind::Search };
+fn query_of(selection: &Selection) -> Result<HistoryQuery, InvalidField> {
+    let SearchTerms { event_type, key, outcome, statuses, text } = selection.search.clone();
+    let outcome = outcome.map(|name| {
+        let all = Outcome::ALL.map(Outcome::as_str).join(", ");
+        Outcome::parse(&name)
+            .ok_or_else(|| InvalidField::new("outcome", format!("must be one of {all}")))
+    });
 
-        let fields = &mut request;
+    // The ids contain their times, which spare the search the rest of history.
+    let time_of = |id: &String| Some(HookId::parse(id)?.at_ms());
+    let ends = [selection.until_ms, selection.ids.last().and_then(time_of)];
+    Ok(HistoryQuery {
+        since_ms: selection.since_ms.max(selection.ids.first().and_then(time_of)),
+        until_ms: ends.into_iter().flatten().min(),
+        source_id: selection.source_id.clone(),
+        tenant_id: selection.tenant_id.clone(),
+        event_type,
+        key,
+        outcome: outcome.transpose()?,
+        sink: selection.sinks.first().cloned(),
+        statuses,
+        text,
+        ..HistoryQuery::default()
+    })
+}
+
+impl SearchCriteria {
+    /// Reads the search of a request. `draft` has its other fields.
+    pub(crate) fn of_request(
+        request: &JobRequest,
+        draft: &ReplayJob,
+        keeps_history: bool,
+    ) -> Result<Self, InvalidField> {
         let mut criteria = Self {
-            sink: take_text(fields, "sink")?,
-            to_sink: take_text(fields, "to_sink")?,
-            tenant_id: take_text(fields, "tenant_id")?,
-            event_type: take_text(fields, "event_type")?,
-            key: take_text(fields, "key")?,
-            outcome: take_text(fields, "outcome")?,
-            status: take_text(fields, "status")?,
-            text: take_text(fields, "text")?,
-            ids: take_ids(fields)?,
-            undelivered_only: take_as(fields, "undelivered_only", "a boolean", Value::as_bool)?
-                .unwrap_or(false),
-            keep_dead_letters: take_as(fields, "keep_dead_letters", "a boolean", Value::as_bool)?
-                .unwrap_or(false),
-            skipped: is_resend
-                && take_as(fields, "skipped", "a boolean", Value::as_bool)?.unwrap_or(false),
-            searched_at: take_as(fields, "searched_at", "a non-negative integer", Value::as_u64)?
-                .map(|at_ms| at_ms.min(now_ms)),
+            tenant_id: request.tenant_id.clone(),
+            event_type: request.event_type.clone(),
+            key: request.key.clone(),
+            outcome: request.outcome.clone(),
+            sink: request.sink.clone(),
+            status: request.status.clone(),
+            text: request.text.clone(),
+            ids: request.hook_ids()?,
+            undelivered_only: request.undelivered_only.unwrap_or(false),
+            skipped: request.skipped.unwrap_or(false),
+            to_sink: request.to_sink.clone(),
+            keep_dead_letters: request.keep_dead_letters.unwrap_or(false),
+            searched_at: request.searched_at.map(|at_ms| at_ms.min(draft.created_at_ms)),
             resend: None,
         };
-        criteria.query()?;
-
-        if let Some(name) = request.keys().find(|name| !COMMON_FIELDS.contains(&name.as_str())) {
-            return Err(InvalidField::new(
-                name,
-                format!("is not a field of the kind {}", kind.as_str()),
-            ));
-        }
-
-        // The rest has the form of a request for dead letters, whose range is optional too.
-        request.insert("kind".to_owned(), json!(JobKind::Dlq));
-        let mut spec = JobSpec::parse(&Value::Object(request), now_ms, 0)?;
-        spec.kind = kind;
-        spec.filter.from = spec.filter.since.take();
-        spec.filter.to = spec.filter.until.take();
+        let selection = criteria.selection(draft)?;
+        let query = query_of(&selection)?;
 
         if criteria.skipped {
-            criteria.complete_skipped(context)?;
-        } else if is_resend {
-            criteria.complete_resend(&spec, context)?;
+            criteria.complete_skipped(&selection)?;
+        } else if request.kind == JobKind::Resend {
+            criteria.complete_resend(&selection, &query, keeps_history)?;
         } else {
-            criteria.complete_search(context)?;
+            criteria.complete_search(&selection, keeps_history)?;
         }
-        Ok((spec, criteria))
+        Ok(criteria)
     }
 
-    fn complete_search(&mut self, context: SearchContext) -> Result<(), InvalidField> {
+    /// Returns the selection of `job`, whose search this is.
+    fn selection(&self, job: &ReplayJob) -> Result<Selection, InvalidField> {
+        let statuses = self.status.as_deref().map(parse_statuses).transpose();
+        let search = SearchTerms {
+            event_type: self.event_type.clone(),
+            key: self.key.clone(),
+            outcome: self.outcome.clone(),
+            statuses: statuses.map_err(|why| InvalidField::new("status", why))?,
+            text: self.text.clone(),
+        };
+        Ok(Selection {
+            ids: self.ids.clone(),
+            tenant_id: self.tenant_id.clone(),
+            source_id: job.filter.source_id.clone(),
+            sinks: Vec::from_iter(self.sink.clone()),
+            since_ms: job.filter.from,
+            until_ms: [job.filter.to, job.upto_ms].into_iter().flatten().min(),
+            search,
+            filter: job.payload_filter.clone(),
+            ..Selection::default()
+        })
+    }
+
+    fn complete_search(
+        &mut self,
+        selection: &Selection,
+        keeps_history: bool,
+    ) -> Result<(), InvalidField> {
         self.to_sink = self.to_sink.take().or_else(|| self.sink.clone());
         if self.to_sink.is_none() {
             return Err(InvalidField::new("to_sink", "is required, unless sink is given"));
         }
-        if !context.keeps_history && !context.has_filter && self.text.is_none() {
+        if !keeps_history && !reads_payloads(selection) {
             return Err(InvalidField::new("kind", "search requires history, a text or a filter"));
         }
         Ok(())
     }
 
-    fn complete_skipped(&mut self, context: SearchContext) -> Result<(), InvalidField> {
-        let of_sink = HistoryQuery { sink: self.sink.clone(), ..HistoryQuery::default() };
-        let has_other_option =
-            context.has_filter || self.undelivered_only || self.to_sink.is_some();
-        if has_other_option || self.query()? != of_sink {
+    fn complete_skipped(&mut self, selection: &Selection) -> Result<(), InvalidField> {
+        let applies = |it| matches!(it, Criterion::Source | Criterion::Sinks | Criterion::Time);
+        if self.undelivered_only || self.to_sink.is_some() || !selection.criteria().all(applies) {
             let why = "can be combined only with source_id, sink, since and until";
             return Err(InvalidField::new("skipped", why));
         }
@@ -213,36 +247,28 @@ impl SearchCriteria {
 
     fn complete_resend(
         &mut self,
-        spec: &JobSpec,
-        context: SearchContext,
+        selection: &Selection,
+        query: &HistoryQuery,
+        keeps_history: bool,
     ) -> Result<(), InvalidField> {
-        let query = self.query()?;
-        let selects_all = query == HistoryQuery::default()
-            && spec.filter == JobFilter::default()
-            && !(context.has_filter || self.undelivered_only);
-        if selects_all {
-            return Err(InvalidField::new(
-                "kind",
-                "resend needs a selection, such as since or outcome",
-            ));
+        if selection.criteria().next().is_none() && !self.undelivered_only {
+            let why = "resend needs a selection, such as since or outcome";
+            return Err(InvalidField::new("kind", why));
         }
 
         // Without history, only the queue knows which hooks are undelivered.
-        let needs_queue =
-            query.wants_unfinished() || (self.undelivered_only && !context.keeps_history);
-        if needs_queue && !context.has_filter && self.text.is_none() {
+        let needs_queue = query.wants_unfinished() || (self.undelivered_only && !keeps_history);
+        if needs_queue && !reads_payloads(selection) {
             self.resend = Some(MatchOrigin::Queue);
             return Ok(());
         }
 
         self.resend = Some(MatchOrigin::Search);
-        if !context.keeps_history && !query.wants_unfinished() {
+        if !keeps_history && !query.wants_unfinished() {
             if query.outcome.is_some() || query.statuses.is_some() {
                 let field = if query.outcome.is_some() { "outcome" } else { "status" };
-                return Err(InvalidField::new(
-                    field,
-                    "requires history, except for the outcomes dead and retrying",
-                ));
+                let why = "requires history, except for the outcomes dead, retrying and pending";
+                return Err(InvalidField::new(field, why));
             }
             // No record shows which sinks had a hook, so the sink's current filter decides.
             self.to_sink = self.to_sink.take().or(self.sink.take());
@@ -268,96 +294,11 @@ impl SearchCriteria {
         self.to_sink.as_deref().or(self.sink.as_deref().filter(|_| !self.reads_queue()))
     }
 
-    pub(super) const fn has_ids(&self) -> bool {
-        !self.ids.is_empty()
-    }
-
-    pub(super) const fn has_id_count(&self, count: u64) -> bool {
-        self.has_ids() && self.ids.len() as u64 == count
-    }
-
     pub(super) fn names_tenant(&self, tenant: &str) -> bool {
         self.tenant_id.as_deref() == Some(tenant)
     }
-
-    pub(super) fn admits(&self, id: HookId) -> bool {
-        self.ids.is_empty() || self.ids.iter().any(|wanted| wanted == id.as_str())
-    }
-
-    /// Whether the request has the id of this match.
-    pub(super) fn names(&self, id: HookId) -> bool {
-        self.ids.iter().chain(&self.key).any(|named| named == id.as_str())
-    }
-
-    /// Whether the job has a list of ids, and each of them passes `test`.
-    pub(super) fn lists_only(&self, test: impl Fn(HookId) -> bool) -> bool {
-        !self.ids.is_empty() && self.ids.iter().all(|id| HookId::parse(id).is_some_and(&test))
-    }
-
-    /// Returns the query, without the source and the times of the job's filter.
-    fn query(&self) -> Result<HistoryQuery, InvalidField> {
-        if self.tenant_id.as_deref().is_some_and(|tenant| !is_name(tenant)) {
-            return Err(InvalidField::new("tenant_id", "must be 1 to 64 of A-Z a-z 0-9 _ -"));
-        }
-        let outcome = self.outcome.as_deref().map(|name| {
-            let all = Outcome::ALL.map(Outcome::as_str).join(", ");
-            Outcome::parse(name)
-                .ok_or_else(|| InvalidField::new("outcome", format!("must be one of {all}")))
-        });
-        let statuses = self.status.as_deref().map(parse_statuses).transpose();
-
-        // The ids contain their times, which spare the search the rest of history.
-        let time_of = |id: &String| Some(HookId::parse(id)?.at_ms());
-        Ok(HistoryQuery {
-            since_ms: self.ids.first().and_then(time_of),
-            until_ms: self.ids.last().and_then(time_of),
-            tenant_id: self.tenant_id.clone(),
-            event_type: self.event_type.clone(),
-            key: self.key.clone(),
-            outcome: outcome.transpose()?,
-            sink: self.sink.clone(),
-            statuses: statuses.map_err(|why| InvalidField::new("status", why))?,
-            text: self.text.clone(),
-            ..HistoryQuery::default()
-        })
-    }
 }
 
-fn take_as<T>(
-    request: &mut Map<String, Value>,
-    name: &str,
-    expected: &str,
-    read: fn(&Value) -> Option<T>,
-) -> Result<Option<T>, InvalidField> {
-    let value = request.shift_remove(name).filter(|value| !value.is_null());
-    let invalid = || InvalidField::new(name, format!("must be {expected}"));
-    value.map(|value| read(&value).ok_or_else(invalid)).transpose()
-}
-
-fn take_text(request: &mut Map<String, Value>, name: &str) -> Result<Option<String>, InvalidField> {
-    match request.shift_remove(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) if !text.trim().is_empty() && text.len() <= MAX_TEXT_BYTES => {
-            Ok(Some(text))
-        }
-        Some(_) => {
-            Err(InvalidField::new(name, format!("must be a string of 1 to {MAX_TEXT_BYTES} bytes")))
-        }
-    }
-}
-
-/// Rejects an empty list, which would select every match.
-fn take_ids(request: &mut Map<String, Value>) -> Result<Vec<String>, InvalidField> {
-    let Some(value) = request.shift_remove("ids").filter(|value| !value.is_null()) else {
-        return Ok(Vec::new());
-    };
-    let list = value.as_array().filter(|list| (1..=MAX_IDS).contains(&list.len()));
-    let hook_id = |id: &Value| Some(HookId::parse_typed(id.as_str()?)?.to_string());
-    let ids: Option<Vec<String>> = list.and_then(|list| list.iter().map(hook_id).collect());
-    let mut ids = ids.ok_or_else(|| {
-        InvalidField::new("ids", format!("must be a list of 1 to {MAX_IDS} hook ids"))
-    })?;
-    ids.sort_unstable();
-    ids.dedup();
-    Ok(ids)
+const fn reads_payloads(selection: &Selection) -> bool {
+    selection.filter.is_some() || selection.search.text.is_some()
 }

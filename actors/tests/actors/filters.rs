@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::admin::{Admin, RedeliveryOptions};
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, Fetched, LocalSearch};
 use ankusa_actors::direct::DirectConfig;
 use ankusa_actors::dispatch::dlq::DeadFilter;
@@ -22,6 +22,7 @@ use async_trait::async_trait;
 use serde_json::{Value, from_value, json};
 use tokio::sync::watch;
 
+use crate::common::jobs::JsonJobs;
 use crate::common::{Bench, EPOCH_MS, HTTP, attention, filtering, millis, open_source, secs};
 
 const PUSH: &str = r#"{"type":"push"}"#;
@@ -74,9 +75,9 @@ impl Rig {
 
     /// Runs a replay job to its end, and returns it.
     async fn replay(&self, node: &Node, request: &Value) -> Value {
-        let (job, _) = self.admin(node).create_replay(request).await.unwrap();
+        let (job, _) = self.admin(node).start_job(request).await.unwrap();
         secs(10).await;
-        self.admin(node).replay_job(job["id"].as_str().unwrap()).unwrap()
+        self.admin(node).job(job["id"].as_str().unwrap()).unwrap()
     }
 
     /// The bodies that each sink has received.
@@ -188,7 +189,13 @@ async fn an_undecided_hook_runs_neither_after_a_release_nor_as_a_copy_unless_it_
     let id = HookId::parse(dead["entries"][0]["id"].as_str().unwrap()).unwrap();
     let fetched = node.addresses().archive.fetch(id, LocalSearch::Nearby).await.unwrap();
     let Fetched::Found(hook) = fetched else { panic!("{fetched:?}") };
-    rig.admin(&node).redeliver_to(&hook, Some("http:1")).await.unwrap();
+    rig.admin(&node)
+        .redeliver(
+            &hook,
+            RedeliveryOptions { sink: Some("http:1".to_owned()), ..RedeliveryOptions::default() },
+        )
+        .await
+        .unwrap();
     secs(1).await;
     assert_eq!(rig.received(), [vec![], vec![UNPARSED]]);
 }
@@ -374,12 +381,12 @@ async fn a_redelivery_uses_the_corrected_filter() {
     flush(&node).await;
     let fetched = node.addresses().archive.fetch(id, LocalSearch::Nearby).await.unwrap();
     let Fetched::Found(hook) = fetched else { panic!("{fetched:?}") };
-    assert!(rig.admin(&node).redeliver(&hook).await.is_err());
+    assert!(rig.admin(&node).redeliver(&hook, RedeliveryOptions::default()).await.is_err());
     assert!(node.stop(Duration::from_secs(60)).await);
 
     rig.set_source(["push", "other"], |_| {});
     let node = rig.bench.start().await;
-    rig.admin(&node).redeliver(&hook).await.unwrap();
+    rig.admin(&node).redeliver(&hook, RedeliveryOptions::default()).await.unwrap();
     secs(1).await;
     assert_eq!(rig.received(), [vec![], vec![OTHER]]);
 }

@@ -1,11 +1,12 @@
 //! History: what it records, what it finds and when it forgets. On virtual time.
 
+mod resends;
 mod search_jobs;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::admin::{Admin, RedeliveryOptions};
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, Fetched, LocalSearch};
 use ankusa_actors::dispatch::{Purgeable, ReplayStep};
 use ankusa_actors::edge::{Answer, RequestHead};
@@ -24,6 +25,7 @@ use ankusa_actors::sources::Source;
 use serde_json::{Value, from_value, json, to_value};
 use tokio::sync::watch;
 
+use crate::common::jobs::JsonJobs;
 use crate::common::{Bench, HTTP, filtering, millis, open_source, secs};
 
 const DAY_MS: i64 = 86_400_000;
@@ -172,7 +174,7 @@ async fn a_redelivery_hides_a_dead_letter_only_if_it_reaches_the_same_sink() {
     secs(1).await;
     let fetched = node.addresses().archive.fetch(id, LocalSearch::All).await;
     let Ok(Fetched::Found(hook)) = fetched else { panic!("a dead letter is stored") };
-    admin.redeliver(&hook).await.unwrap();
+    admin.redeliver(&hook, RedeliveryOptions::default()).await.unwrap();
     secs(1).await;
     assert_eq!(entry(&admin, id).await["outcome"], "dead");
     admin.purge("acme", &[Purgeable::Pending].into(), None).await.unwrap();
@@ -186,7 +188,7 @@ async fn a_redelivery_hides_a_dead_letter_only_if_it_reaches_the_same_sink() {
     for (sources, outcome) in [(rig.bench.sources.clone(), "dead"), (original, "delivered")] {
         rig.bench.sources = sources;
         let (node, admin) = rig.start().await;
-        admin.redeliver(&hook).await.unwrap();
+        admin.redeliver(&hook, RedeliveryOptions::default()).await.unwrap();
         secs(1).await;
         assert_eq!(entry(&admin, id).await["outcome"], outcome);
         assert!(node.stop(Duration::from_secs(60)).await);
@@ -204,7 +206,7 @@ async fn a_failed_redelivery_counts_until_a_later_attempt_succeeds() {
         [(Some(Outcome::Permanent("no".to_owned())), Ended::Dead), (None, Ended::Delivered)]
     {
         rig.sink.answer(answer);
-        admin.redeliver(&hook).await.unwrap();
+        admin.redeliver(&hook, RedeliveryOptions::default()).await.unwrap();
         secs(1).await;
         assert_eq!(search(&admin, |it| it.outcome = Some(outcome)).await, [id], "{outcome:?}");
     }
@@ -228,7 +230,7 @@ async fn a_failed_redelivery_is_found_behind_a_backlog_with_and_without_history(
             send(&node, "other", "push", &key.to_string()).await.unwrap();
         }
         assert!(!admin.has_more_deliveries(&hook, 1).await.unwrap());
-        admin.redeliver(&hook).await.unwrap();
+        admin.redeliver(&hook, RedeliveryOptions::default()).await.unwrap();
         secs(1).await;
 
         assert!(admin.has_more_deliveries(&hook, 1).await.unwrap());
@@ -270,7 +272,7 @@ async fn a_redelivered_hook_does_not_move_the_start_of_history() {
     let recorded = push(&node, "3").await;
     let fetched = node.addresses().archive.fetch(old, LocalSearch::All).await;
     let Ok(Fetched::Found(hook)) = fetched else { panic!("the hook is archived") };
-    admin.redeliver(&hook).await.unwrap();
+    admin.redeliver(&hook, RedeliveryOptions::default()).await.unwrap();
     secs(10).await;
     for store in ["this release", "a release that recorded no gaps"] {
         let start = admin.history(HistoryQuery::default(), None, 1).await.unwrap().oldest_at;

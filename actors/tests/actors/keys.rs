@@ -15,6 +15,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::common::jobs::JsonJobs;
 use crate::common::{Bench, HTTP};
 
 const TOPIC: &str = "arn:aws:sns:us-east-1:123456789012:orders";
@@ -222,9 +223,9 @@ async fn a_release_waits_for_its_keys_and_skips_a_certificate_that_does_not_exis
     bench.clock.step_ms(2 * 86_400_000);
     let node = bench.start().await;
     let admin = node.handles().admin.clone();
-    let (job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await.unwrap();
+    let (job, _) = admin.start_job(&json!({"kind": "quarantine"})).await.unwrap();
     let progress = || {
-        let job = admin.replay_job(job["id"].as_str().unwrap()).unwrap();
+        let job = admin.job(job["id"].as_str().unwrap()).unwrap();
         json!([job["state"], job["moved"], job["skipped"]])
     };
     seconds(60).await;
@@ -329,9 +330,9 @@ async fn a_release_fetches_a_key_that_was_published_after_its_hooks_arrived() {
     }
     provider.publish(1);
     let admin = node.handles().admin.clone();
-    let (job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await.unwrap();
+    let (job, _) = admin.start_job(&json!({"kind": "quarantine"})).await.unwrap();
     seconds(60).await;
-    let job = admin.replay_job(job["id"].as_str().unwrap()).unwrap();
+    let job = admin.job(job["id"].as_str().unwrap()).unwrap();
     assert_eq!(json!([job["state"], job["moved"]]), json!(["done", 2]));
 }
 
@@ -354,9 +355,9 @@ async fn one_fetch_decides_every_quarantined_token_with_an_unknown_key() {
     provider.publish(0);
     let node = bench.start().await;
     let admin = node.handles().admin.clone();
-    let (job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await.unwrap();
+    let (job, _) = admin.start_job(&json!({"kind": "quarantine"})).await.unwrap();
     seconds(60).await;
-    let job = admin.replay_job(job["id"].as_str().unwrap()).unwrap();
+    let job = admin.job(job["id"].as_str().unwrap()).unwrap();
     assert_eq!(
         json!([job["state"], job["skipped"], provider.requests().len()]),
         json!(["done", 3, 1])

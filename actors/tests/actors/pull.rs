@@ -28,6 +28,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json, to_value};
 use tokio::task::JoinHandle;
 
+use crate::common::jobs::JsonJobs;
 use crate::common::{Bench, millis, secs};
 
 const POLICY: PullPolicy = PullPolicy { visibility_timeout_ms: 30_000, expire_after_ms: None };
@@ -418,9 +419,9 @@ async fn a_replay_does_not_wait_for_its_expired_messages() {
         let never = report(Outcome::Permanent("no".to_owned()), 422, "");
         rig.decide(&rig.leased().await, never).await.unwrap();
     }
-    let (job, _) = rig.admin.create_replay(&json!({"kind": "dlq", "rate": 1_000})).await.unwrap();
+    let (job, _) = rig.admin.start_job(&json!({"kind": "dlq", "rate": 1_000})).await.unwrap();
     secs(20).await;
-    assert_eq!(rig.admin.replay_job(job["id"].as_str().unwrap()).unwrap()["state"], "done");
+    assert_eq!(rig.admin.job(job["id"].as_str().unwrap()).unwrap()["state"], "done");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::admin::{Admin, ReplayRequestError};
+use ankusa_actors::admin::{Admin, RedeliveryOptions};
+use ankusa_actors::api::ApiError;
 use ankusa_actors::archive::{Fetched, FoundHook, LocalSearch};
 use ankusa_actors::history::HistoryConfig;
 use ankusa_actors::model::audit::{AuditFilter, Caller};
@@ -65,6 +66,10 @@ impl Rig {
         *hook
     }
 
+    async fn redeliver(&self, hook: &FoundHook) -> Value {
+        json!(self.admin.redeliver(hook, RedeliveryOptions::default()).await.unwrap())
+    }
+
     /// Returns the audit rows of the copies, without their seqs and times.
     async fn audit_rows(&self) -> Vec<Value> {
         let action = Some("hook.redeliver".to_owned());
@@ -88,7 +93,7 @@ async fn a_redelivery_returns_its_copy_and_leaves_one_audit_row() {
     let hook = rig.fail(1, Outcome::Permanent("no".to_owned())).await;
     let id = hook.envelope.id.to_string();
 
-    let response = rig.admin.redeliver(&hook).await.unwrap();
+    let response = rig.redeliver(&hook).await;
     let replay_id = response["replay_id"].as_str().unwrap();
     assert_eq!(response, json!({"id": id, "replay_id": replay_id, "deliveries": 1}));
 
@@ -104,7 +109,7 @@ async fn every_redelivery_sends_a_copy_and_leaves_the_dead_letters_even_if_their
     rig.sink.answer_otherwise(Outcome::Ok);
 
     for attempts in [3, 4] {
-        let response = rig.admin.redeliver(&hook).await.unwrap();
+        let response = rig.redeliver(&hook).await;
         secs(1).await;
         let deliveries = rig.sink.deliveries();
         assert_eq!(deliveries.len(), attempts);
@@ -119,7 +124,7 @@ async fn a_resend_closes_the_circuit_breaker_and_a_redelivery_does_not() {
     let hook = rig.fail(20, Outcome::Retry("connection refused by worker:80".to_owned())).await;
     assert!(rig.breaker_has_become("open"));
 
-    assert_eq!(rig.admin.redeliver(&hook).await.unwrap()["deliveries"], 1);
+    assert_eq!(rig.redeliver(&hook).await["deliveries"], 1);
     secs(1).await;
     assert!(!rig.breaker_has_become("closed"));
 
@@ -134,14 +139,19 @@ async fn concurrent_checked_redeliveries_queue_one_copy_in_the_name_of_the_calle
     let hook = rig.fail(1, Outcome::Permanent("no".to_owned())).await;
     let id = hook.envelope.id.to_string();
 
-    let redeliver = || rig.admin.redeliver_once(&hook, None, true, 1);
+    let redeliver = || {
+        rig.admin.redeliver(
+            &hook,
+            RedeliveryOptions { known_deliveries: Some(1), ..RedeliveryOptions::default() },
+        )
+    };
     let (first, second) = tokio::join!(biased; redeliver(), redeliver());
     assert!(
-        matches!(second, Err(ReplayRequestError::NotRedeliverable("already_resent", _))),
+        matches!(&second, Err(ApiError::NotRedeliverable { reason, .. }) if reason == "already_resent"),
         "{second:?}"
     );
 
-    let response = first.unwrap();
+    let response = json!(first.unwrap());
     let replay_id = response["replay_id"].as_str().unwrap();
     assert_eq!(response, json!({"id": id, "replay_id": replay_id, "deliveries": 1}));
 
@@ -158,7 +168,8 @@ async fn a_resend_whose_copy_is_rejected_leaves_no_audit_row() {
     rig.send(2, Outcome::Permanent("no".to_owned())).await;
 
     let error = rig.admin.resend(delivered, ResendOptions::default()).await.unwrap_err();
-    assert!(error.to_string().starts_with("the node cannot store a copy now"), "{error}");
+    let ApiError::StoreUnavailable { message } = error else { panic!("{error}") };
+    assert!(message.starts_with("the node cannot store a copy now"), "{message}");
     secs(1).await;
     assert_eq!(rig.audit_rows().await, Vec::<Value>::new());
 }

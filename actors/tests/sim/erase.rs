@@ -33,6 +33,7 @@ use serde_json::{Value, from_value, json};
 use tokio::sync::watch;
 
 use crate::common::harsh::Harshness;
+use crate::common::jobs::JsonJobs;
 use crate::common::{Bench, EPOCH_MS, HTTP, assert_sound, millis, open_source, secs, seeds};
 
 /// The tenant that is erased, and one whose name starts with the same letters.
@@ -154,7 +155,7 @@ impl World {
             addresses.limits.set(tenant, Some(limit)).await.unwrap();
             let source_id = format!("{tenant}.own");
             let job = json!({"kind": "dlq", "source_id": source_id});
-            self.admin().create_replay(&job).await.unwrap();
+            self.admin().start_job(&job).await.unwrap();
             let sinks = SinkSelection { source_id, sink_id: String::new() };
             addresses.dispatch.set_paused(sinks, true).await.unwrap();
             assert_eq!(self.forge(tenant).await.status(), Some(202));
@@ -332,16 +333,16 @@ async fn a_closed_tenant_is_rejected_and_the_tombstone_waits_for_the_segment_in_
     assert!(matches!(world.fetch(again).await, Fetched::Found(_)));
     secs(60).await;
     let mut request = json!({"kind": "archive", "from": EPOCH_MS, "to": world.bench.clock.now_ms() - 50_000, "sinks": [0]});
-    let (job, _) = world.admin().create_replay(&request).await.unwrap();
+    let (job, _) = world.admin().start_job(&request).await.unwrap();
     secs(30).await;
-    let job = world.admin().replay_job(job["id"].as_str().unwrap()).unwrap();
+    let job = world.admin().job(job["id"].as_str().unwrap()).unwrap();
     assert_eq!((&job["moved"], &job["skipped_by"]), (&json!(6), &json!({"tenant_erased": 5})));
 
     // No source defines an event type.
     request["filter"] = json!({"event_type": "paid"});
-    let (job, _) = world.admin().create_replay(&request).await.unwrap();
+    let (job, _) = world.admin().start_job(&request).await.unwrap();
     secs(30).await;
-    let job = world.admin().replay_job(job["id"].as_str().unwrap()).unwrap();
+    let job = world.admin().job(job["id"].as_str().unwrap()).unwrap();
     assert_eq!(job["skipped_by"], json!({"tenant_erased": 5, "undecided": 6}));
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::admin::{Admin, RedeliveryOptions};
 use ankusa_actors::archive::{Fetched, FoundHook, LocalSearch};
 use ankusa_actors::dispatch::{ReplayStep, RetryConfig, SinkSelection};
 use ankusa_actors::edge::{Answer, RequestHead, Routing};
@@ -242,7 +242,13 @@ impl World {
     }
 
     async fn resend_in_bulk(&self, id: HookId) {
-        self.admin().redeliver_as(&self.stored_copy(id).await, None, false).await.unwrap();
+        self.admin()
+            .redeliver(
+                &self.stored_copy(id).await,
+                RedeliveryOptions { is_one_of_many: true, ..RedeliveryOptions::default() },
+            )
+            .await
+            .unwrap();
         secs(1).await;
     }
 
@@ -401,7 +407,11 @@ async fn only_a_resend_by_id_rolls_back() {
     let broken = world.post(push("broken")).await;
     world.replay(Some(second)).await;
     assert_eq!(world.successor_of(broken).await, Some(second));
-    world.admin().redeliver(&world.stored_copy(first).await).await.unwrap();
+    world
+        .admin()
+        .redeliver(&world.stored_copy(first).await, RedeliveryOptions::default())
+        .await
+        .unwrap();
     secs(1).await;
     assert_eq!(world.runs()[4..], ["broken", "invalid second", "invalid first"]);
 

@@ -3,7 +3,7 @@
 use ankusa_core::model::audit::AuditRow;
 use ankusa_core::model::ids::HookId;
 use ankusa_core::model::lifecycle::{BadIncarnation, EventOrigin, Incarnations, event_type};
-use ankusa_core::model::replay::{JobCursor, JobSpec, ReplayJob};
+use ankusa_core::model::replay::{JobCursor, JobRequest, ReplayJob};
 use serde_json::{Value, json};
 
 const AT_MS: u64 = 1_688_169_000_086;
@@ -76,7 +76,9 @@ fn a_lifecycle_job_has_the_golden_row_and_only_its_own_filters() {
     let job = ReplayJob::decode(&stored).unwrap();
     assert_eq!((job.encode(), job.has_valid_cursor()), (stored, true));
     assert_eq!(job.cursor, JobCursor::in_audit_trail(41, 300));
-    let parse = |request: Value| JobSpec::parse(&request, AT_MS, 0).map_err(|error| error.field);
+    let parse = |request: Value| {
+        JobRequest::read(&request).unwrap().spec(AT_MS, 0).map_err(|error| error.field)
+    };
     let spec = parse(json!({"kind": "lifecycle", "tenant": "acme", "since": "2023-06-30"}));
     assert_eq!(spec.unwrap().filter, job.filter);
     for (request, field) in [

@@ -3,7 +3,9 @@
 use ankusa_core::model::delivery::{DeliveryRow, PendingRow};
 use ankusa_core::model::etf::Term;
 use ankusa_core::model::ids::{HookId, Seq};
-use ankusa_core::model::replay::{JobCursor, JobKind, JobPatch, JobSpec, JobStatus, ReplayJob};
+use ankusa_core::model::replay::{
+    JobChange, JobCursor, JobKind, JobRequest, JobSpec, JobStatus, ReplayJob,
+};
 use ankusa_core::model::value_version::ValueVersion;
 use serde_json::{Value, json};
 
@@ -18,7 +20,9 @@ fn golden(name: &str) -> Vec<u8> {
 }
 
 fn parse(request: &Value) -> Result<JobSpec, String> {
-    JobSpec::parse(request, NOW_MS, 31_000).map_err(|invalid| invalid.field)
+    JobRequest::read(request)
+        .and_then(|request| request.spec(NOW_MS, 31_000))
+        .map_err(|invalid| invalid.field)
 }
 
 #[test]
@@ -107,7 +111,7 @@ fn a_request_is_normalized() {
 #[test]
 fn the_end_now_is_left_open() {
     let archive = json!({"kind": "archive", "from": 1, "to": "now"});
-    assert_eq!(JobSpec::parse(&archive, NOW_MS, 0).unwrap().filter.to, None);
+    assert_eq!(JobRequest::read(&archive).unwrap().spec(NOW_MS, 0).unwrap().filter.to, None);
     assert_eq!(parse(&archive), Err("to".to_owned()));
     assert_eq!(parse(&json!({"kind": "dlq", "until": "now"})).unwrap().filter.until, None);
 }
@@ -133,6 +137,9 @@ fn an_invalid_request_names_its_field() {
         (json!({"kind": "dlq", "max_lag_ms": "11m"}), "max_lag_ms"),
         (json!({"kind": "quarantine", "force": true}), "force"),
         (json!({"kind": "quarantine", "id": ID, "force": "yes"}), "force"),
+        (json!({"kind": "search", "skipped": true}), "skipped"),
+        (json!({"kind": "resend", "tenant_id": "a.b"}), "tenant_id"),
+        (json!({"kind": "resend", "text": " "}), "text"),
         (json!({"kind": "archive", "to": 1}), "from"),
         (json!({"kind": "archive", "from": 1}), "to"),
         (json!({"kind": "archive", "from": 1, "to": 1}), "to"),
@@ -146,7 +153,7 @@ fn an_invalid_request_names_its_field() {
         assert_eq!(parse(&request), Err(field.to_owned()), "{request}");
     }
     for (patch, field) in [(json!({"state": "done"}), "state"), (json!({"kind": "dlq"}), "kind")] {
-        assert_eq!(JobPatch::parse(&patch).unwrap_err().field, field);
+        assert_eq!(JobChange::read(&patch).unwrap_err().field, field);
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ankusa_actors::admin::JobReply;
+use ankusa_actors::api::replays::Replay;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::input::{duration_ms, format_instant};
 use ankusa_actors::model::replay::{JobCounts, JobKind, JobStatus, SkipReason};
@@ -472,7 +472,7 @@ pub(super) fn create(request: Value) -> UntypedCall {
 }
 
 fn warn_of_gaps(job: &Value) -> Option<ExitCode> {
-    let job: JobReply = reply::read(job).ok()?;
+    let job: Replay = reply::read(job).ok()?;
     gaps::report(job.missing.iter().map(|gap| (String::new(), gap)));
     other_nodes::report(job.fleet.as_slice());
     None
@@ -480,8 +480,8 @@ fn warn_of_gaps(job: &Value) -> Option<ExitCode> {
 
 /// The node returns a live job with the same filter instead of a new one. No job extends past its creation.
 fn warn_of_existing(body: &[u8]) {
-    let Ok(job) = serde_json::from_slice::<JobReply>(body) else { return };
-    let ends = ["to", "until"].into_iter().filter_map(|name| job.filter[name].as_u64());
+    let Ok(job) = serde_json::from_slice::<Replay>(body) else { return };
+    let ends = [job.filter.to, job.filter.until].into_iter().flatten();
     let end = format_instant(ends.fold(job.created_at, u64::min));
     let id = render::printable(&job.id);
     let state = job.state.as_str();
@@ -508,7 +508,7 @@ pub(super) async fn follow(
     call: UntypedCall,
     json: bool,
 ) -> Result<ExitCode, String> {
-    let first: Reply<JobReply> = call.fetch(client).await?;
+    let first: Reply<Replay> = call.fetch(client).await?;
     let id = render::printable(&first.id);
 
     // Only the response that creates a job has its gaps.
@@ -521,7 +521,7 @@ pub(super) async fn follow(
 
     // Only a lifecycle job has all of its outcomes when it is done.
     let dead = job.counts.dead;
-    let has_failed_deliveries = job.kind == JobKind::Lifecycle.as_str() && dead > 0;
+    let has_failed_deliveries = job.kind == JobKind::Lifecycle && dead > 0;
     if has_failed_deliveries {
         print_error(format_args!(
             "failed deliveries: {dead}; `ankusa ctl status` shows the last error"
@@ -544,9 +544,9 @@ pub(super) async fn follow(
 /// Polls a job until it no longer runs. Draws a bar if standard error is a terminal.
 pub(super) async fn wait_for_job(
     client: &NodeClient,
-    mut job: Reply<JobReply>,
+    mut job: Reply<Replay>,
     id: &str,
-) -> Result<Reply<JobReply>, String> {
+) -> Result<Reply<Replay>, String> {
     let style = ProgressStyle::with_template("[{bar:30}] {percent}% {msg} {elapsed}");
     let style = style.map_err(|error| error.to_string())?;
     let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
@@ -583,9 +583,9 @@ fn label_unfinished(counts: &JobCounts, id: &str) -> Option<String> {
     Some(format!("{delivered} so far; for the current count: ankusa ctl replays show {id}"))
 }
 
-/// Leaves out the causes that do not apply to a job with this `filter`.
-fn skip_explanation(reason: SkipReason, filter: &Value) -> &'static str {
-    if reason == SkipReason::NoSink && filter["outcome"] == "filtered" {
+/// Leaves out the causes that do not apply to a job with this `outcome`.
+fn skip_explanation(reason: SkipReason, outcome: Option<&str>) -> &'static str {
+    if reason == SkipReason::NoSink && outcome == Some("filtered") {
         "still excluded by the sink's filter, or the sink is disabled or gone; `ankusa ctl try ID` shows the test that a hook fails"
     } else {
         reason.explanation()
@@ -593,11 +593,11 @@ fn skip_explanation(reason: SkipReason, filter: &Value) -> &'static str {
 }
 
 /// Reports on standard error why a stopped job did not send everything.
-pub(super) fn explain(job: &JobReply, id: &str) {
-    let noun = if job.kind == JobKind::Lifecycle.as_str() { "event" } else { "hook" };
+pub(super) fn explain(job: &Replay, id: &str) {
+    let noun = if job.kind == JobKind::Lifecycle { "event" } else { "hook" };
     for reason in SkipReason::ALL {
         if let hooks @ 1.. = job.counts.skipped_for(reason) {
-            let explanation = skip_explanation(reason, &job.filter);
+            let explanation = skip_explanation(reason, job.filter.outcome.as_deref());
             print_error(format_args!("skipped {}: {explanation}", counted(hooks, noun)));
         }
     }
@@ -622,7 +622,7 @@ pub(super) fn explain(job: &JobReply, id: &str) {
 
     // A resend prints its own counts, and a search job has retried the hooks that were still queued.
     let has_retried =
-        job.kind == JobKind::Resend.as_str() || job.counts.skipped_by.contains_key("still_queued");
+        job.kind == JobKind::Resend || job.counts.skipped_by.contains_key("still_queued");
     if job.state == JobStatus::Done && job.counts.moved == 0 && !has_retried {
         match job.counts.skipped {
             0 => print_error(format_args!("no {noun} matched the filter")),
@@ -650,7 +650,7 @@ mod tests {
 
     #[test]
     fn a_hook_that_is_still_filtered_is_explained_by_its_filter() {
-        let of_outcome = |name| skip_explanation(SkipReason::NoSink, &json!({"outcome": name}));
+        let of_outcome = |name| skip_explanation(SkipReason::NoSink, Some(name));
         assert!(of_outcome("filtered").starts_with("still excluded by the sink's filter"));
         assert_eq!(of_outcome("dead"), SkipReason::NoSink.explanation());
     }

@@ -72,7 +72,7 @@ pub(super) fn elements(value: &Value) -> impl Iterator<Item = &Value> {
 
 #[cfg(test)]
 mod tests {
-    use ankusa_actors::admin::JobReply;
+    use ankusa_actors::api::replays::Replay;
     use ankusa_actors::history::{HistoryEntry, Outcome};
     use serde_json::json;
 
@@ -94,8 +94,8 @@ mod tests {
     fn a_missing_count_is_an_error() {
         let mut job = json!({"id": "7", "kind": "dlq", "state": "done", "filter": {}, "rate": 1, "max_lag_ms": 1,
             "created_at": 1, "updated_at": 1, "moved": 1, "scanned": 1, "total": 1, "skipped_by": {}, "delivered": 0, "dead": 0});
-        assert!(read::<JobReply>(&job).unwrap_err().contains("`skipped`"));
+        assert!(read::<Replay>(&job).unwrap_err().contains("`skipped`"));
         job["skipped"] = json!(0);
-        assert!(read::<JobReply>(&job).is_ok());
+        assert!(read::<Replay>(&job).is_ok());
     }
 }

@@ -5,7 +5,7 @@ use ankusa_actors::model::delivery::DeliveryRow;
 use ankusa_actors::model::ids::{Seq, TenantOrd};
 use ankusa_actors::model::keys::{DedupeValue, Held};
 use ankusa_actors::model::ops::{NewHook, stored_size};
-use ankusa_actors::model::replay::{JobSpec, ReplayJob};
+use ankusa_actors::model::replay::{JobRequest, ReplayJob};
 use ankusa_actors::model::value_version::ValueVersion::V0;
 use ankusa_node::rocks::StoreReader;
 use serde_json::json;
@@ -15,7 +15,7 @@ use super::fixture::{Builder, dedupe_key, envelope};
 #[test]
 fn a_lost_hook_loses_its_dedupe_key_if_it_was_released_or_precedes_a_copy() {
     let builder = Builder::new();
-    let spec = JobSpec::parse(&json!({"kind": "quarantine"}), 0, 0).unwrap();
+    let spec = JobRequest::read(&json!({"kind": "quarantine"})).unwrap().spec(0, 0).unwrap();
     let job = ReplayJob::new(envelope(1).id, spec, 0);
     let job = ReplayJob { upto_ms: Some(envelope(10).received_at_ms), ..job };
     // Hooks 10 and 30 are in the blob file. Hook 10 was released, and hook 15 is a copy.

@@ -1,39 +1,48 @@
-//! Counts the hooks that a job leaves out, and those that still wait after it. The job and its plan share these rules.
+//! Counts the decisions for the hooks of a job. The job and its plan both count through [`ResendCounter`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::decision::{
     CopyReason, HookState, LeaveReason, ResendAction, ResendRules, SinkDecision,
 };
-use crate::model::replay::JobCounts;
+use crate::model::replay::{JobCounts, ReplayJob};
 
 /// The name in `skipped_by` of a hook that its sink gets anyway, or has just got.
 const STILL_QUEUED: &str = "still_queued";
+
+/// The name under which a job's `skipped_by` stores the waiting deliveries that it has made due. They keep their own replay
+/// id, so the job never learns their outcomes, and they cannot count as moved.
+const RETRIED: &str = "retried";
 
 /// The names under which a job's `skipped_by` stores the fields of [`StillWaiting`]. They are not part of its `skipped`.
 const STORED_WAITS: [&str; 3] = ["waiting.delay", "waiting.pause", "waiting.rate_limit"];
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Returns a name in `skipped_by` for each sink that the hook should have reached and does not.
-pub(super) fn reasons_left_out(
-    decisions: &[SinkDecision],
-    rules: &ResendRules,
-) -> Vec<&'static str> {
+/// Removes the number of deliveries that a job has made due from its stored counts, and returns it.
+pub(crate) fn take_retried(counts: &mut JobCounts) -> u64 {
+    let retried = counts.skipped_by.remove(RETRIED).unwrap_or(0);
+    counts.skipped = counts.skipped.saturating_sub(retried);
+    retried
+}
+
+/// Returns the names in `skipped_by` of the reasons that the hook does not reach a sink that it should.
+fn reasons_left_out(decisions: &[SinkDecision], rules: &ResendRules) -> BTreeSet<&'static str> {
     use {LeaveReason as Why, ResendAction as Action};
 
     let is_filtered = |decision: &SinkDecision| decision.action == Action::Leave(Why::Filtered);
     if !decisions.is_empty() && decisions.iter().all(is_filtered) {
-        return vec![Why::Filtered.as_str()];
+        return [Why::Filtered.as_str()].into();
     }
 
     let reason = |decision: &SinkDecision| match decision.action {
         Action::Retry(_) | Action::Leave(Why::Paused | Why::Delayed) if rules.is_search_job => {
             Some(STILL_QUEUED)
         }
-        Action::Leave(Why::AlreadySent) => Some(STILL_QUEUED),
+        Action::Leave(Why::AlreadySent | Why::NowRetrying) => Some(STILL_QUEUED),
         // The request allows this copy, but another sink has the greater need.
         Action::Leave(why @ Why::Delivered) if rules.allows_copy(CopyReason::Repeat) => {
             Some(why.as_str())
@@ -57,24 +66,20 @@ pub(super) fn reasons_left_out(
     decisions.iter().filter_map(reason).collect()
 }
 
-/// The matches that a sink does not get immediately, by cause. A hook with several sinks can have several causes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The matches of a resend that a sink does not get immediately, by cause. A hook with several sinks can have several causes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StillWaiting {
+    /// The hooks within their sink's `delay_ms`.
     pub delay: u64,
+    /// The hooks of a paused sink.
     pub pause: u64,
     /// The hooks that are queued faster than their sink's `rate_limit` allows.
     pub rate_limit: u64,
 }
 
 impl StillWaiting {
-    pub(super) const fn add(&mut self, other: Self) {
-        self.delay += other.delay;
-        self.pause += other.pause;
-        self.rate_limit += other.rate_limit;
-    }
-
     /// Adds these counts to those of a job.
-    pub(super) fn store_in(self, counts: &mut JobCounts) {
+    fn store_in(self, counts: &mut JobCounts) {
         let waits = STORED_WAITS.into_iter().zip([self.delay, self.pause, self.rate_limit]);
         for (name, hooks) in waits.filter(|(_, hooks)| *hooks > 0) {
             *counts.skipped_by.entry(name.to_owned()).or_default() += hooks;
@@ -89,23 +94,48 @@ impl StillWaiting {
     }
 }
 
-/// Finds the causes for which the hooks of one job wait. It applies each sink's rate limit to hooks that arrive at the job's
-/// rate, instead of reading a clock, so that a plan gets the same result.
+/// Counts the hooks of one job. It applies each sink's rate limit to hooks that arrive at the job's rate, instead of reading a
+/// clock, so that a plan gets the same result.
 #[derive(Default)]
-pub(super) struct WaitCounter {
+pub(super) struct ResendCounter {
     elapsed_ns: u64,
     /// The state of each rate limit, by source id and sink id.
     limits: BTreeMap<(String, String), u64>,
 }
 
-impl WaitCounter {
-    /// Returns the counts for the job's next hook. The job sends `rate` hooks per second.
+impl ResendCounter {
+    /// Adds the next hook to the counts of `job`: as moved at most once, and once for each reason that a sink lacks it.
     pub(super) fn count(
+        &mut self,
+        job: &mut ReplayJob,
+        decisions: &[SinkDecision],
+        hook: HookState<'_>,
+        rules: &ResendRules,
+    ) {
+        let counts = &mut job.counts;
+        for reason in reasons_left_out(decisions, rules) {
+            counts.skip_as(reason);
+        }
+
+        let mut is_moved = false;
+        for SinkDecision { action, .. } in decisions {
+            is_moved |=
+                action.queues() || *action == ResendAction::Leave(LeaveReason::SentByThisJob);
+            if matches!(action, ResendAction::Retry(_)) && !rules.is_search_job {
+                counts.skip_as(RETRIED);
+            }
+        }
+        counts.moved += u64::from(is_moved);
+
+        self.waits(decisions, hook, rules).store_in(counts);
+        self.elapsed_ns += SECOND_NS / job.rate.max(1);
+    }
+
+    fn waits(
         &mut self,
         decisions: &[SinkDecision],
         hook: HookState<'_>,
         rules: &ResendRules,
-        rate: u64,
     ) -> StillWaiting {
         let mut waiting = StillWaiting::default();
         for decision in decisions {
@@ -117,8 +147,6 @@ impl WaitCounter {
                 waiting.rate_limit = 1;
             }
         }
-
-        self.elapsed_ns += SECOND_NS / rate.max(1);
         waiting
     }
 

@@ -62,6 +62,8 @@ pub(super) enum LeaveReason {
     SentByThisJob,
     /// The sink has got the hook since the search, or from a job that this one repeats.
     AlreadySent,
+    /// The request is for pending deliveries, and this one has failed its first attempt since the search.
+    NowRetrying,
     /// The sink has the hook or may have it, and the request is only for the sinks that lack it, or another sink does.
     Delivered,
     /// The sink does not select the hook, and the request does not name that sink.
@@ -87,6 +89,7 @@ impl LeaveReason {
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::SentByThisJob | Self::AlreadySent => "already_sent",
+            Self::NowRetrying => Outcome::Retrying.as_str(),
             Self::Delivered => "delivered",
             Self::Filtered => "filtered",
             Self::Purged => "purged",
@@ -103,6 +106,7 @@ impl LeaveReason {
     pub(super) const fn explanation(self) -> &'static str {
         match self {
             Self::SentByThisJob | Self::AlreadySent => "the sink has just received the hook",
+            Self::NowRetrying => "the delivery has just failed, and waits for its retry",
             Self::Delivered => {
                 "the sink has the hook, or may have it, or its delivery was cancelled; --sink without --undelivered sends it a copy"
             }
@@ -141,6 +145,11 @@ enum Need {
 impl ResendAction {
     pub(super) const fn sends(&self) -> bool {
         !matches!(self, Self::Leave(_) | Self::EndSuperseded { .. })
+    }
+
+    /// Whether it queues a delivery, instead of hastening one.
+    pub(super) const fn queues(&self) -> bool {
+        matches!(self, Self::Replay { .. } | Self::Copy(_))
     }
 
     /// Whether it sends the hook to a sink that has it, or may have it.
@@ -387,11 +396,11 @@ impl ResendRules {
 
         if deliveries.iter().any(|delivery| delivery.is_of_replay(self.replay_id)) {
             Leave(LeaveReason::SentByThisJob)
-        } else if let Some(waiting) = deliveries.iter().find(|delivery| delivery.is_waiting()) {
-            if self.is_paused(hook, sink) {
-                Leave(LeaveReason::Paused)
-            } else {
-                ResendAction::Retry(Seq(waiting.seq))
+        } else if deliveries.iter().any(|delivery| delivery.is_waiting()) {
+            match deliveries.iter().find(|delivery| self.may_retry(delivery)) {
+                None => Leave(LeaveReason::NowRetrying),
+                Some(_) if self.is_paused(hook, sink) => Leave(LeaveReason::Paused),
+                Some(waiting) => ResendAction::Retry(Seq(waiting.seq)),
             }
         } else if just_ended().any(|own| own.has_succeeded())
             || self.is_sent_by_repeated_job(&deliveries)
@@ -403,6 +412,15 @@ impl ResendRules {
         } else {
             self.action_after_end(hook, sink, &deliveries)
         }
+    }
+
+    /// Whether the request selects only the deliveries that wait for their first attempt. One that has failed keeps its backoff.
+    pub(super) fn spares_retries(&self) -> bool {
+        self.query.outcome == Some(Outcome::Pending) && self.to_sink.is_none()
+    }
+
+    fn may_retry(&self, delivery: &DeliveryEntry) -> bool {
+        delivery.outcome == Outcome::Pending || (delivery.is_waiting() && !self.spares_retries())
     }
 
     /// Returns the action for a sink whose `deliveries` had all ended before the request.

@@ -2,42 +2,52 @@
 //!
 //! History shows what an interrupted step has sent, so a restart sends no hook twice.
 
+use std::collections::VecDeque;
+
 use tokio::task::JoinSet;
 
-use super::counts::{WaitCounter, reasons_left_out};
-use super::decision::{HookState, LeaveReason, ResendAction, ResendRules, SinkDecision};
-use super::matches::{LoadedMatch, Matches};
+use super::counts::ResendCounter;
+use super::decision::{HookState, ResendRules};
+use super::matches::{Match, MatchFinder, ResendInputs, fetch};
 use super::request::{HookRequest, JobDecider};
 use super::sender::{ClosedBreakers, ResendSender};
-use super::skipped::{SkipSelection, settle_skips};
+use super::skipped::settle_skips;
 use crate::dispatch::Pauses;
 use crate::history::Outcome;
+use crate::model::envelope::Envelope;
 use crate::model::replay::{JobStatus, ReplayJob, SkipReason};
 use crate::replay::ReplayerArgs;
-use crate::replay::commit::{HookOutcome, JobStep, StepBlocked};
+use crate::replay::commit::{JobStep, MAX_STEP_BYTES, StepBlocked};
 use crate::replay::jobs::JobTable;
 use crate::replay::search::JobSearch;
 use crate::sources::Found;
 
-/// The name under which a job's `skipped_by` stores the waiting deliveries that it has made due. They keep their own replay
-/// id, so the job never learns their outcomes, and they cannot count as moved.
-pub(crate) const RETRIED: &str = "retried";
+/// The most hooks of one step. Each copy has its own fsync, and requests about jobs wait for the step.
+pub(super) const MAX_STEP_HOOKS: usize = 16;
 
 const INCOMPLETE: &str = "the search could not cover or decide some hooks, and they were not sent; `ankusa ctl search` lists the causes";
 
 /// The progress of a job that is safe to lose. Dropping it cancels the read.
 #[derive(Default)]
 pub(in crate::replay) struct ResendJob {
-    reading: JoinSet<Result<Matches, StepBlocked>>,
-    matches: Matches,
+    reading: JoinSet<Result<NextHooks, StepBlocked>>,
+    next: NextHooks,
     sending: SendProgress,
+}
+
+/// The matches after a job's cursor.
+#[derive(Default)]
+struct NextHooks {
+    /// Those of the next step, each with its request or the reason that it cannot be copied.
+    loaded: VecDeque<(Match, Result<Envelope, SkipReason>)>,
+    finder: MatchFinder,
 }
 
 /// What a job remembers of the hooks that it has sent.
 #[derive(Default)]
 struct SendProgress {
     closed: ClosedBreakers,
-    waits: WaitCounter,
+    counter: ResendCounter,
 }
 
 impl ResendJob {
@@ -49,9 +59,10 @@ impl ResendJob {
     ) -> Result<(), StepBlocked> {
         let search = JobSearch::of(&step.job).map_err(StepBlocked::by)?;
         if let Some(joined) = self.reading.try_join_next() {
-            self.matches = joined.map_err(StepBlocked::by)??;
-            step.job.counts.total = step.job.counts.scanned + self.matches.remaining();
-            if self.matches.is_incomplete {
+            self.next = joined.map_err(StepBlocked::by)??;
+            let remaining = self.next.loaded.len() as u64 + self.next.finder.remaining();
+            step.job.counts.total = step.job.counts.scanned + remaining;
+            if self.next.finder.is_incomplete {
                 step.job.error = Some(INCOMPLETE.to_owned());
             }
         }
@@ -60,38 +71,65 @@ impl ResendJob {
         }
 
         let pauses = Pauses::read(&args.store).await.map_err(StepBlocked::by)?;
-        let mut rules = ResendRules::of_job(&step.job, &search, args.clock.now_ms(), pauses);
-        let repeated = jobs.iter().filter(|earlier| repeats(&step.job, earlier));
-        rules.repeated_jobs = repeated.map(|earlier| earlier.id).collect();
-
-        let skips = SkipSelection::of(&step.job, &search);
-        let decider = JobDecider {
-            store: &args.store,
-            rules: &rules,
-            criteria: &search.criteria,
-            skips: skips.as_ref(),
+        let rules = ResendRules {
+            now_ms: args.clock.now_ms(),
+            ..ResendRules::of_job(&step.job, &search, jobs.iter(), pauses)
         };
+        let decider = JobDecider { store: &args.store, rules: &rules, search: &search };
         for _ in 0..step.limit {
-            let Some(next) = self.matches.loaded.front() else { break };
-            self.sending.send(args, &decider, next, step).await?;
+            let Some((found, hook)) = self.next.loaded.front_mut() else { break };
+            found.refresh(ResendInputs::of(args)).await?;
+            self.sending.send(args, &decider, found, HookRequest::of(hook), step).await?;
             step.job.counts.scanned += 1;
-            step.job.cursor = next.cursor.clone();
-            self.matches.loaded.pop_front();
+            step.job.cursor = found.cursor.clone();
+            self.next.loaded.pop_front();
         }
 
-        if self.matches.is_exhausted() {
+        if self.next.loaded.is_empty() && self.next.finder.is_exhausted() {
             step.job.set_state(JobStatus::Done, args.clock.now_ms());
-        } else if self.matches.loaded.is_empty() {
+        } else if self.next.loaded.is_empty() {
             // After an error the matches are lost, and the next read searches again.
-            let matches = std::mem::take(&mut self.matches);
-            self.reading.spawn(matches.read_next(args.clone(), step.job.clone(), search));
+            let next = std::mem::take(&mut self.next);
+            self.reading.spawn(next.load(args.clone(), step.job.clone(), search));
         }
         Ok(())
     }
 }
 
+impl NextHooks {
+    /// Reads the requests of the next step.
+    async fn load(
+        mut self,
+        args: ReplayerArgs,
+        job: ReplayJob,
+        search: JobSearch,
+    ) -> Result<Self, StepBlocked> {
+        self.finder.select(ResendInputs::of(&args), &job, &search).await?;
+
+        let mut bytes = 0;
+        while self.loaded.len() < MAX_STEP_HOOKS
+            && bytes < MAX_STEP_BYTES
+            && let Some(mut found) = self.finder.take()
+        {
+            let hook = match found.hook.take() {
+                Some(hook) => Ok(hook),
+                None => fetch(&args.archive, found.id).await?,
+            };
+            bytes += hook.as_ref().map_or(0, |hook| hook.body.len() as u64);
+            self.loaded.push_back((found, hook));
+        }
+        Ok(self)
+    }
+}
+
 impl ResendRules {
-    pub(super) fn of_job(job: &ReplayJob, search: &JobSearch, now_ms: u64, pauses: Pauses) -> Self {
+    /// Returns the rules at the time of the job's creation. `jobs` are all jobs of the node.
+    pub(super) fn of_job<'a>(
+        job: &ReplayJob,
+        search: &JobSearch,
+        jobs: impl Iterator<Item = &'a ReplayJob>,
+        pauses: Pauses,
+    ) -> Self {
         let JobSearch { criteria, query, .. } = search;
         let is_search_job = !criteria.is_resend();
         let mut query = query.clone();
@@ -99,18 +137,19 @@ impl ResendRules {
             // Its criteria only select the hooks, each of which goes to `to_sink`. A purged one must be asked for.
             query.outcome = query.outcome.filter(|outcome| *outcome == Outcome::Purged);
         }
+        let repeated = jobs.filter(|earlier| repeats(job, earlier));
         Self {
             query,
             to_sink: criteria.to_sink.clone(),
             keeps_dead_letters: criteria.keep_dead_letters,
             undelivered_only: criteria.undelivered_only && !is_search_job,
-            lists_hooks: criteria.has_ids(),
+            lists_hooks: search.has_ids(),
             is_job: true,
             is_search_job,
             replay_id: job.id,
-            repeated_jobs: Vec::new(),
+            repeated_jobs: repeated.map(|earlier| earlier.id).collect(),
             searched_at_ms: criteria.searched_at.unwrap_or(job.created_at_ms),
-            now_ms,
+            now_ms: job.created_at_ms,
             pauses,
         }
     }
@@ -136,14 +175,11 @@ impl SendProgress {
         &mut self,
         args: &ReplayerArgs,
         decider: &JobDecider<'_>,
-        next: &LoadedMatch,
+        found: &Match,
+        request: HookRequest<'_>,
         step: &mut JobStep,
     ) -> Result<(), StepBlocked> {
-        // The hook's deliveries may have changed since the search.
-        let id = next.entry.id;
-        let current = args.search.current_entry(id).await.map_err(StepBlocked::by)?;
-        let entry = current.as_ref().unwrap_or(&next.entry);
-
+        let Some(entry) = &found.entry else { return Ok(()) };
         let sources = args.sources.now();
         let source = match sources.find(&entry.source_id) {
             Found::Source(source) => source,
@@ -154,9 +190,8 @@ impl SendProgress {
             Found::Unreadable => return Err(StepBlocked::by_source(&entry.source_id)),
         };
 
-        let JobDecider { rules, criteria, skips, .. } = *decider;
+        let JobDecider { rules, search, .. } = *decider;
         let state = HookState { entry, source };
-        let request = HookRequest::of(&next.hook);
         let mut decisions =
             decider.decide(&sources, state, request).await.map_err(StepBlocked::by)?;
 
@@ -165,37 +200,16 @@ impl SendProgress {
             audit: None,
             replay_id: rules.replay_id,
             is_by_hand: decider.is_by_hand(state, request),
-            ends_delay: criteria.names(id),
+            ends_delay: search.names(found.id),
+            spares_retries: rules.spares_retries(),
             state,
         };
         sender.send(&mut decisions, request.envelope(), &mut self.closed).await?;
-        let settled = settle_skips(&args.store, state, &decisions, skips.is_some()).await;
+        let settled = settle_skips(&args.store, state, &decisions, search.criteria.skipped).await;
         settled.map_err(StepBlocked::by)?;
 
-        count(&decisions, rules, step);
-        self.waits.count(&decisions, state, rules, step.job.rate).store_in(&mut step.job.counts);
+        self.counter.count(&mut step.job, &decisions, state, rules);
+        step.deliveries += decisions.iter().filter(|own| own.action.queues()).count() as u64;
         Ok(())
-    }
-}
-
-/// Counts a hook as moved at most once, and also for each sink that it should have reached and did not.
-fn count(decisions: &[SinkDecision], rules: &ResendRules, step: &mut JobStep) {
-    for reason in reasons_left_out(decisions, rules) {
-        step.job.counts.skip_as(reason);
-    }
-
-    let mut moved = None;
-    for decision in decisions {
-        match decision.action {
-            ResendAction::Replay { .. } | ResendAction::Copy(_) => *moved.get_or_insert(0) += 1,
-            ResendAction::Leave(LeaveReason::SentByThisJob) => drop(moved.get_or_insert(0)),
-            ResendAction::Retry(_) if !rules.is_search_job => step.job.counts.skip_as(RETRIED),
-            ResendAction::Retry(_)
-            | ResendAction::EndSuperseded { .. }
-            | ResendAction::Leave(_) => {}
-        }
-    }
-    if let Some(deliveries) = moved {
-        step.count(HookOutcome::Moved { deliveries });
     }
 }

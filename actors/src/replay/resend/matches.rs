@@ -1,153 +1,248 @@
-//! Finds the next hooks of a job, oldest first, and reads their requests.
+//! Selects the next hooks of a job or of its dry run, oldest first.
 //!
 //! A search returns its newest matches first. So the job runs it to its end, keeps the oldest matches, and searches again from
 //! its cursor if there were more. A job for waiting deliveries or dead letters walks the queue instead, which has them
 //! whatever the retention of history. For the same reason, a job for skipped deliveries walks their list.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
+use super::job::MAX_STEP_HOOKS;
 use super::skipped::SkipSelection;
 use crate::archive::{ArchiveError, ArchiveHandle, Fetched, HookLocation, LocalSearch};
 use crate::history::queued::QueuedMatch;
-use crate::history::{HistoryEntry, Outcome};
+use crate::history::{HistoryEntry, HistoryQuery, Outcome};
 use crate::model::envelope::Envelope;
 use crate::model::history::Summary;
 use crate::model::ids::{HookId, Seq};
 use crate::model::replay::{JobCursor, ReplayJob, SkipReason};
 use crate::replay::ReplayerArgs;
-use crate::replay::commit::{MAX_STEP_BYTES, StepBlocked};
-use crate::replay::search::JobSearch;
+use crate::replay::commit::StepBlocked;
+use crate::replay::search::{HookSearch, JobSearch};
+use crate::store::StoreHandle;
 use crate::store::skipped::SkippedDelivery;
 
-/// The most matches that a job keeps in memory.
-const MAX_MATCHES: usize = 10_000;
+/// The most matches of a search that are kept with their history.
+const MAX_KEPT: usize = 10_000;
 
-/// The most hooks of one step. Each copy has its own fsync, and requests about jobs wait for the step.
-const MAX_STEP_HOOKS: usize = 16;
+/// The hooks that a dry run reads from the queue at a time.
+const COUNTED_PAGE_HOOKS: usize = 1_000;
 
-/// The matches after a job's cursor.
-#[derive(Default)]
-pub(super) struct Matches {
-    /// The next hooks to send.
-    pub(super) loaded: VecDeque<LoadedMatch>,
-    /// The later ones, whose bodies have not been read.
-    waiting: BTreeMap<HookId, HistoryEntry>,
-    /// The least number of still later ones, which need another search. `None` before the first search.
-    beyond: Option<u64>,
-    pub(super) is_incomplete: bool,
+/// The parts of the node that a selection reads.
+#[derive(Clone, Copy)]
+pub(crate) struct ResendInputs<'a> {
+    pub(crate) search: &'a dyn HookSearch,
+    pub(crate) store: &'a StoreHandle,
+    pub(crate) archive: &'a ArchiveHandle,
 }
 
-pub(super) struct LoadedMatch {
-    /// As it was at the time of the search.
-    pub(super) entry: HistoryEntry,
-    pub(super) hook: Result<Envelope, SkipReason>,
+impl<'a> ResendInputs<'a> {
+    pub(super) fn of(args: &'a ReplayerArgs) -> Self {
+        Self { search: &*args.search, store: &args.store, archive: &args.archive }
+    }
+}
+
+pub(super) struct Match {
+    pub(super) id: HookId,
+    /// As it was at the time of the search. `None` if a dry run has not kept it.
+    pub(super) entry: Option<HistoryEntry>,
+    /// Its request, if the search has read that anyway.
+    pub(super) hook: Option<Envelope>,
     /// The job's position after this hook.
     pub(super) cursor: JobCursor,
 }
 
-impl Matches {
+impl Match {
+    fn in_order_of_id(id: HookId, entry: Option<HistoryEntry>, hook: Option<Envelope>) -> Self {
+        Self { id, entry, hook, cursor: JobCursor::After(id.as_str().as_bytes().to_vec()) }
+    }
+
+    /// Reads the hook's deliveries again, because they may have changed since the search.
+    pub(super) async fn refresh(&mut self, node: ResendInputs<'_>) -> Result<(), StepBlocked> {
+        let mut current = node.search.current_entry(self.id).await.map_err(StepBlocked::by)?;
+        if let (None, Some(seq)) = (&current, self.cursor.last_seq()) {
+            let rows = node.search.queued_matches(HistoryQuery::default(), seq..seq.plus(1), 1);
+            current = rows.await.map_err(StepBlocked::by)?.matches.pop().map(|own| own.entry);
+        }
+        self.entry = current.or(self.entry.take());
+        Ok(())
+    }
+}
+
+/// The matches after a job's cursor.
+#[derive(Default)]
+pub(super) struct MatchFinder {
+    /// Set for a dry run, whose search stops at this number of matches, in any order.
+    counts_up_to: Option<usize>,
+    found: VecDeque<Match>,
+    /// The least number of still later ones, which need another read. `None` before the first.
+    beyond: Option<u64>,
+    /// The hooks that were found in the queue, and that are there again under a later seq.
+    with_later_copy: BTreeSet<HookId>,
+    /// Hooks that may match were left out.
+    pub(super) is_incomplete: bool,
+}
+
+impl MatchFinder {
+    pub(super) fn for_dry_run(counts_up_to: usize) -> Self {
+        Self { counts_up_to: Some(counts_up_to), ..Self::default() }
+    }
+
     pub(super) fn remaining(&self) -> u64 {
-        (self.loaded.len() + self.waiting.len()) as u64 + self.beyond.unwrap_or(0)
+        self.found.len() as u64 + self.beyond.unwrap_or(0)
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
         self.beyond.is_some() && self.remaining() == 0
     }
 
-    /// Loads the hooks of the next step, after a search if no match is waiting.
-    pub(super) async fn read_next(
-        mut self,
-        args: ReplayerArgs,
-        job: ReplayJob,
-        search: JobSearch,
-    ) -> Result<Self, StepBlocked> {
-        if let Some(selection) = SkipSelection::of(&job, &search) {
-            return walk_skips(&args, &job, &selection).await;
-        }
-        if search.criteria.reads_queue() {
-            return walk_queue(&args, &job, &search).await;
-        }
-        if self.waiting.is_empty() {
-            self = search_oldest(&args, &job, search).await?;
-        }
-
-        let mut bytes = 0;
-        while self.loaded.len() < MAX_STEP_HOOKS
-            && bytes < MAX_STEP_BYTES
-            && let Some((id, entry)) = self.waiting.pop_first()
-        {
-            let hook = fetch(&args.archive, id).await?;
-            bytes += hook.as_ref().map_or(0, |hook| hook.body.len() as u64);
-            self.loaded.push_back(LoadedMatch { entry, hook, cursor: cursor_after(id) });
-        }
-        Ok(self)
+    pub(super) fn take(&mut self) -> Option<Match> {
+        self.found.pop_front()
     }
-}
 
-/// Reads pages of the queue until one has a match.
-async fn walk_queue(
-    args: &ReplayerArgs,
-    job: &ReplayJob,
-    search: &JobSearch,
-) -> Result<Matches, StepBlocked> {
-    let end = job.last_seq.unwrap_or_default().plus(1);
-    let mut next = Some(job.cursor.last_seq().map_or(Seq::FIRST, |seq| seq.plus(1)));
-    let mut matches = Matches::default();
-    while let Some(start) = next.filter(|_| matches.loaded.is_empty()) {
-        let page = args.search.queued_matches(search.query.clone(), start..end, MAX_STEP_HOOKS);
-        let page = page.await.map_err(StepBlocked::by)?;
-        next = page.next;
-        matches.is_incomplete |= page.is_incomplete;
+    /// Finds the next matches after the job's cursor, unless some are still to be [taken](Self::take).
+    pub(super) async fn select(
+        &mut self,
+        node: ResendInputs<'_>,
+        job: &ReplayJob,
+        search: &JobSearch,
+    ) -> Result<(), StepBlocked> {
+        if !self.found.is_empty() {
+            return Ok(());
+        }
+        self.beyond = Some(if let Some(skips) = SkipSelection::of(search) {
+            self.walk_skips(node, job.cursor.last_hook(), skips).await?
+        } else if search.criteria.reads_queue() {
+            self.walk_queue(node, job, search).await?
+        } else {
+            self.search_oldest(node, job.cursor.last_hook(), search).await?
+        });
+        Ok(())
+    }
 
-        for QueuedMatch { seq, entry, hook } in page.matches {
-            if search.criteria.admits(entry.id) {
+    /// Reads pages of the queue until one has a match. Returns 1 if further pages follow.
+    async fn walk_queue(
+        &mut self,
+        node: ResendInputs<'_>,
+        job: &ReplayJob,
+        search: &JobSearch,
+    ) -> Result<u64, StepBlocked> {
+        let limit = if self.counts_up_to.is_some() { COUNTED_PAGE_HOOKS } else { MAX_STEP_HOOKS };
+        let end = job.last_seq.unwrap_or_default().plus(1);
+        let mut next = Some(job.cursor.last_seq().map_or(Seq::FIRST, |seq| seq.plus(1)));
+        while let Some(start) = next.filter(|_| self.found.is_empty()) {
+            let page = node.search.queued_matches(search.query.clone(), start..end, limit);
+            let page = page.await.map_err(StepBlocked::by)?;
+            next = page.next;
+            self.is_incomplete |= page.is_incomplete;
+
+            for QueuedMatch { seq, entry, hook } in page.matches {
+                // One decision covers all copies that history lists.
+                let id = entry.id;
+                if !search.admits(id) || self.with_later_copy.contains(&id) {
+                    continue;
+                }
+                if entry.deliveries.iter().any(|own| own.is_queued() && Seq(own.seq) > seq) {
+                    self.with_later_copy.insert(id);
+                }
                 let cursor = JobCursor::after_seq(seq);
-                matches.loaded.push_back(LoadedMatch { entry, hook: Ok(hook), cursor });
+                self.found.push_back(Match { id, entry: Some(entry), hook: Some(hook), cursor });
             }
         }
+        Ok(next.is_some().into())
     }
-    Ok(Matches { beyond: Some(next.is_some().into()), ..matches })
+
+    /// Reads pages of the list of skipped deliveries until one has a match. Returns 1 if further pages follow.
+    async fn walk_skips(
+        &mut self,
+        node: ResendInputs<'_>,
+        after: Option<HookId>,
+        selection: SkipSelection<'_>,
+    ) -> Result<u64, StepBlocked> {
+        let mut page = selection.page(node.store, after).await.map_err(StepBlocked::by)?;
+        while page.skips.is_empty() && page.continues_after.is_some() {
+            page =
+                selection.page(node.store, page.continues_after).await.map_err(StepBlocked::by)?;
+        }
+
+        for skips in page.skips.chunk_by(|a, b| a.hook_id == b.hook_id) {
+            let hook = skips.iter().find_map(SkippedDelivery::kept_hook);
+            let mut found =
+                Match::in_order_of_id(skips[0].hook_id, Some(entry_of(&skips[0])), hook);
+            found.refresh(node).await?;
+            self.found.push_back(found);
+        }
+        Ok(page.continues_after.is_some().into())
+    }
+
+    /// Finds the oldest matches after the hook `after`. Returns the number of later ones.
+    async fn search_oldest(
+        &mut self,
+        node: ResendInputs<'_>,
+        after: Option<HookId>,
+        search: &JobSearch,
+    ) -> Result<u64, StepBlocked> {
+        let mut query = search.query.clone();
+        query.since_ms = query.since_ms.max(after.map(|id| id.at_ms()));
+        if query.times().is_empty() {
+            return Ok(0);
+        }
+
+        // A job of the kind `search` does not count the hooks that it leaves out.
+        let criteria = &search.criteria;
+        let undelivered_to = criteria.to_sink.as_deref().filter(|_| criteria.undelivered_only);
+        let undelivered_to = undelivered_to.filter(|_| !criteria.is_resend());
+
+        let is_handled = |id: HookId| after.is_some_and(|after| id <= after);
+        let mut kept = KeptMatches { counts_up_to: self.counts_up_to, ..KeptMatches::default() };
+        let mut keep = |entry: HistoryEntry| {
+            let is_selected = !is_handled(entry.id)
+                && search.admits(entry.id)
+                && undelivered_to.is_none_or(|sink| is_undelivered(&entry, sink));
+            if is_selected { kept.add(entry) } else { ControlFlow::Continue(()) }
+        };
+        let is_complete = node.search.each_match(query, search.filter.clone(), &mut keep).await;
+        let is_complete = is_complete.map_err(StepBlocked::by)?;
+
+        // A gap hides nothing from a job that has found each of its ids.
+        let has_every_id = search.lists_only(|id| is_handled(id) || kept.entries.contains_key(&id));
+        self.is_incomplete |= !is_complete && !has_every_id;
+
+        let entries = kept.entries.into_iter();
+        self.found = entries.map(|(id, entry)| Match::in_order_of_id(id, entry, None)).collect();
+        Ok(kept.dropped)
+    }
 }
 
-/// Reads pages of the list of skipped deliveries until one has a match.
-async fn walk_skips(
-    args: &ReplayerArgs,
-    job: &ReplayJob,
-    selection: &SkipSelection,
-) -> Result<Matches, StepBlocked> {
-    let mut page =
-        selection.page(&args.store, job.cursor.last_hook()).await.map_err(StepBlocked::by)?;
-    while page.skips.is_empty() && page.continues_after.is_some() {
-        page = selection.page(&args.store, page.continues_after).await.map_err(StepBlocked::by)?;
-    }
+/// The matches of one search, in bounded memory. A job keeps the oldest. A dry run keeps only the ids of the further ones, so
+/// that it needs no second search.
+#[derive(Default)]
+struct KeptMatches {
+    counts_up_to: Option<usize>,
+    entries: BTreeMap<HookId, Option<HistoryEntry>>,
+    dropped: u64,
+}
 
-    let mut hooks = page.skips.chunk_by(|a, b| a.hook_id == b.hook_id);
-    let mut loaded = VecDeque::new();
-    let mut bytes = 0;
-    while loaded.len() < MAX_STEP_HOOKS
-        && bytes < MAX_STEP_BYTES
-        && let Some(skips) = hooks.next()
-    {
-        let id = skips[0].hook_id;
-        let hook = match skips.iter().find_map(SkippedDelivery::kept_hook) {
-            Some(hook) => Ok(hook),
-            None => fetch(&args.archive, id).await?,
+impl KeptMatches {
+    fn add(&mut self, entry: HistoryEntry) -> ControlFlow<()> {
+        let id = entry.id;
+        let Some(limit) = self.counts_up_to else {
+            self.entries.insert(id, Some(entry));
+            if self.entries.len() > MAX_KEPT {
+                self.entries.pop_last();
+                self.dropped += 1;
+            }
+            return ControlFlow::Continue(());
         };
-        bytes += hook.as_ref().map_or(0, |hook| hook.body.len() as u64);
-        loaded.push_back(LoadedMatch {
-            entry: entry_of(&skips[0]),
-            hook,
-            cursor: cursor_after(id),
-        });
-    }
 
-    let beyond = hooks.count() as u64 + u64::from(page.continues_after.is_some());
-    Ok(Matches { loaded, beyond: Some(beyond), ..Matches::default() })
+        let is_kept = self.entries.len() < MAX_KEPT || !entry.is_recorded();
+        self.entries.insert(id, is_kept.then_some(entry));
+        if self.entries.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
 }
 
 /// Returns what is known of a skipped hook if history lacks it.
-pub(super) fn entry_of(skip: &SkippedDelivery) -> HistoryEntry {
+fn entry_of(skip: &SkippedDelivery) -> HistoryEntry {
     let summary = Summary {
         source_id: skip.source_id(),
         tenant: skip.tenant(),
@@ -161,52 +256,6 @@ pub(super) fn entry_of(skip: &SkippedDelivery) -> HistoryEntry {
         subpath: None,
     };
     HistoryEntry::without_history(skip.hook_id, &summary)
-}
-
-fn cursor_after(id: HookId) -> JobCursor {
-    JobCursor::After(id.as_str().as_bytes().to_vec())
-}
-
-/// Returns the oldest matches after the job's cursor.
-async fn search_oldest(
-    args: &ReplayerArgs,
-    job: &ReplayJob,
-    search: JobSearch,
-) -> Result<Matches, StepBlocked> {
-    let JobSearch { criteria, mut query, filter } = search;
-    let after = job.cursor.last_hook();
-    query.since_ms = query.since_ms.max(after.map(|id| id.at_ms()));
-    if query.times().is_empty() {
-        return Ok(Matches { beyond: Some(0), ..Matches::default() });
-    }
-
-    // A job of the kind `search` does not count the hooks that it leaves out.
-    let undelivered_to = criteria.to_sink.as_deref().filter(|_| criteria.undelivered_only);
-    let undelivered_to = undelivered_to.filter(|_| !criteria.is_resend());
-
-    let is_handled = |id: HookId| after.is_some_and(|after| id <= after);
-    let mut waiting = BTreeMap::new();
-    let mut beyond = 0;
-    let mut keep_oldest = |entry: HistoryEntry| {
-        if !is_handled(entry.id)
-            && criteria.admits(entry.id)
-            && undelivered_to.is_none_or(|sink| is_undelivered(&entry, sink))
-        {
-            waiting.insert(entry.id, entry);
-        }
-        if waiting.len() > MAX_MATCHES {
-            waiting.pop_last();
-            beyond += 1;
-        }
-        ControlFlow::Continue(())
-    };
-    let is_complete = args.search.each_match(query, filter, &mut keep_oldest).await;
-    let is_complete = is_complete.map_err(StepBlocked::by)?;
-
-    // A gap hides nothing from a job that has found each of its ids.
-    let has_every_id = criteria.lists_only(|id| is_handled(id) || waiting.contains_key(&id));
-    let is_incomplete = !is_complete && !has_every_id;
-    Ok(Matches { loaded: VecDeque::new(), waiting, beyond: Some(beyond), is_incomplete })
 }
 
 /// Whether the hook is still meant for the sink, and is known not to have reached it. An operator has cancelled a purged

@@ -16,7 +16,7 @@ use crate::model::keys::DeliveryKey;
 use crate::model::replay::SkipReason;
 use crate::model::sink_binding::RowSink;
 use crate::ports::KvError;
-use crate::replay::search::SearchCriteria;
+use crate::replay::search::JobSearch;
 use crate::sources::{Source, SourceSet};
 use crate::store::StoreHandle;
 
@@ -61,9 +61,7 @@ struct JobHook<'a> {
 pub(super) struct JobDecider<'a> {
     pub(super) store: &'a StoreHandle,
     pub(super) rules: &'a ResendRules,
-    pub(super) criteria: &'a SearchCriteria,
-    /// Set if the job is for skipped deliveries.
-    pub(super) skips: Option<&'a SkipSelection>,
+    pub(super) search: &'a JobSearch,
 }
 
 impl JobDecider<'_> {
@@ -73,11 +71,11 @@ impl JobDecider<'_> {
         state: HookState<'_>,
         request: HookRequest<'_>,
     ) -> Result<Vec<SinkDecision>, KvError> {
-        let mut decisions = match self.skips {
+        let mut decisions = match SkipSelection::of(self.search) {
             Some(skips) => skips.decide(self.store, self.rules, state).await?,
             None => self.rules.decide(state),
         };
-        let is_named = self.criteria.names(state.entry.id);
+        let is_named = self.search.names(state.entry.id);
         self.rules.check_request(&mut decisions, state, request, is_named);
 
         let hook = JobHook { sources, state, request };
@@ -114,9 +112,11 @@ impl JobDecider<'_> {
                 })
             }
             // The sink of a skip had selected the hook, so leaving it out is a failure.
-            ResendAction::Leave(LeaveReason::Filtered | LeaveReason::Undecided) => {
-                self.skips.map(|_| leave(LeaveReason::Skipped(SkipReason::NoSink)))
-            }
+            ResendAction::Leave(LeaveReason::Filtered | LeaveReason::Undecided) => self
+                .search
+                .criteria
+                .skipped
+                .then(|| leave(LeaveReason::Skipped(SkipReason::NoSink))),
             ResendAction::Leave(_) | ResendAction::EndSuperseded { .. } => None,
         })
     }
@@ -127,7 +127,7 @@ impl JobDecider<'_> {
         let HookState { entry, .. } = hook.state;
         let deliveries = hook.state.deliveries_to(sink_id);
         let is_unattempted = deliveries.iter().any(|own| own.outcome == Outcome::Pending);
-        if !is_unattempted || self.criteria.names(entry.id) || !hook.state.can_receive(sink_id) {
+        if !is_unattempted || self.search.names(entry.id) || !hook.state.can_receive(sink_id) {
             return Ok(false);
         }
 
@@ -173,7 +173,7 @@ impl JobDecider<'_> {
 
     /// A job runs an interactive hook that it names, but it never rolls back a sink with `latest`.
     pub(super) fn is_by_hand(&self, state: HookState<'_>, request: HookRequest<'_>) -> bool {
-        self.criteria.names(state.entry.id)
+        self.search.names(state.entry.id)
             && request.envelope().is_some_and(|hook| state.source.interactive_sink(hook).is_some())
     }
 

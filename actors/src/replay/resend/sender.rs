@@ -27,6 +27,8 @@ pub(super) struct ResendSender<'a> {
     pub(super) is_by_hand: bool,
     /// An operator has named the hook, so it does not wait for its sink's delay.
     pub(super) ends_delay: bool,
+    /// See [`ResendRules::spares_retries`](super::decision::ResendRules::spares_retries).
+    pub(super) spares_retries: bool,
     pub(super) state: HookState<'a>,
 }
 
@@ -114,6 +116,11 @@ impl ResendSender<'_> {
     }
 
     async fn retry(&self, seq: Seq, sink: &str) -> Result<RetryResult, StepBlocked> {
+        // A pending delivery is due already, but its first attempt may have failed since the decision.
+        if self.spares_retries && !self.ends_delay {
+            return Ok(RetryResult::IsDue);
+        }
+
         // Only the empty id selects the row of a sink that is gone.
         let is_gone = self.state.sink(sink).is_none();
         let sinks = self.selection(if is_gone { "" } else { sink });

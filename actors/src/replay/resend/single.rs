@@ -1,5 +1,6 @@
 //! `POST /v1/hooks/{id}/resend`: sends one hook again.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -13,7 +14,6 @@ use crate::dispatch::Pauses;
 use crate::history::HistoryQuery;
 use crate::model::filter::Selection;
 use crate::model::ids::HookId;
-use crate::replay::commit::StepBlocked;
 use crate::replay::{ReplayError, ReplayerArgs};
 
 #[derive(Debug, Default)]
@@ -31,26 +31,43 @@ pub(crate) struct HookResend {
     pub(crate) options: ResendOptions,
 }
 
-/// The response: what was done, or in a dry run what would be done.
-#[derive(Debug, Serialize, Deserialize)]
+/// What a resend has done, or in a dry run what it would do.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ResendReport {
     pub id: String,
+    /// Unix milliseconds.
     pub searched_at: u64,
     pub sinks: Vec<SinkResult>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+/// The action of a resend for one sink.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ResendResult")]
 pub struct SinkResult {
     pub sink: String,
-    /// `retry`, `replay`, `copy` or `none`.
-    pub action: String,
+    pub action: SinkAction,
     /// The sink gets the hook, although it has it or may have it.
     pub repeats: bool,
     /// The sink should get the hook, and is paused.
     pub paused: bool,
-    /// The cause of `none`.
+    /// The cause of `none`: `already_sent`, `delivered`, `filtered`, `purged`, `paused`, `waits_for_other_sink`, or a reason of a
+    /// job's `skipped_by`.
     pub reason: Option<String>,
     pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(rename = "ResendAction")]
+pub enum SinkAction {
+    /// The waiting delivery is attempted now.
+    Retry,
+    /// A dead letter is queued again.
+    Replay,
+    /// The sink gets a copy of the hook.
+    Copy,
+    /// The sink gets nothing.
+    None,
 }
 
 impl SinkResult {
@@ -68,43 +85,47 @@ impl SinkResult {
         let is_undecided =
             hook.sink(&decision.sink).is_some_and(|sink| selection.is_undecided_for(sink.index));
         let repeats = decision.action.is_repeat();
-        let left_out = |why: LeaveReason| ("none", Some(why.as_str()), why.explanation());
+        let left_out = |why: LeaveReason| (SinkAction::None, Some(why.as_str()), why.explanation());
         let (action, reason, message) = match &decision.action {
             ResendAction::Retry(_) if !hook.can_receive(&decision.sink) => (
-                "retry",
+                SinkAction::Retry,
                 None,
                 "its waiting delivery becomes a dead letter now, because the sink is disabled or gone",
             ),
             ResendAction::Retry(_) if is_ordered => (
-                "retry",
+                SinkAction::Retry,
                 None,
                 "its waiting delivery is attempted now, unless an earlier hook of its lane still waits",
             ),
-            ResendAction::Retry(_) => ("retry", None, "its waiting delivery is attempted now"),
+            ResendAction::Retry(_) => {
+                (SinkAction::Retry, None, "its waiting delivery is attempted now")
+            }
             ResendAction::Replay { .. } if repeats => (
-                "replay",
+                SinkAction::Replay,
                 None,
                 "it takes over another sink's dead letter, although it has the hook",
             ),
             ResendAction::Replay { from_sink, .. } if *from_sink != decision.sink => {
-                ("replay", None, "it takes over another sink's dead letter")
+                (SinkAction::Replay, None, "it takes over another sink's dead letter")
             }
             ResendAction::Replay { .. } if is_undecided => (
-                "replay",
+                SinkAction::Replay,
                 None,
                 "its dead letter is queued again, although its filter cannot decide the hook",
             ),
-            ResendAction::Replay { .. } => ("replay", None, "its dead letter is queued again"),
-            ResendAction::Copy(_) if repeats => {
-                ("copy", None, "it gets a copy, although it has the hook or may have it")
+            ResendAction::Replay { .. } => {
+                (SinkAction::Replay, None, "its dead letter is queued again")
             }
-            ResendAction::Copy(_) => ("copy", None, "it gets a copy"),
+            ResendAction::Copy(_) if repeats => {
+                (SinkAction::Copy, None, "it gets a copy, although it has the hook or may have it")
+            }
+            ResendAction::Copy(_) => (SinkAction::Copy, None, "it gets a copy"),
             ResendAction::EndSuperseded { .. } => left_out(LeaveReason::Superseded),
             ResendAction::Leave(why) => left_out(*why),
         };
         Self {
             sink: decision.sink,
-            action: action.to_owned(),
+            action,
             repeats,
             paused,
             reason: reason.map(str::to_owned),
@@ -152,13 +173,10 @@ pub(in crate::replay) async fn resend_hook(
             replay_id: rules.replay_id,
             is_by_hand: true,
             ends_delay: true,
+            spares_retries: false,
             state,
         };
-        let sent = sender.send(&mut decisions, Some(hook), &mut ClosedBreakers::new()).await;
-        sent.map_err(|StepBlocked { error, .. }| {
-            let is_full = || "the node cannot store a copy now; see `ankusa ctl status`".to_owned();
-            ReplayError::Unavailable(error.unwrap_or_else(is_full))
-        })?;
+        sender.send(&mut decisions, Some(hook), &mut ClosedBreakers::new()).await?;
 
         // The hook is on its way, so an error would make the caller send it twice.
         if let Err(error) = settle_skips(&args.store, state, &decisions, false).await {

@@ -3,42 +3,32 @@
 //! The list outlasts history, so it decides which sinks get a copy.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
 use super::decision::{
     CopyReason, HookState, LeaveReason, ResendAction, ResendRules, SinkDecision,
 };
 use crate::history::DeliveryEntry;
 use crate::model::batch::Batch;
+use crate::model::bulk::Selection;
 use crate::model::ids::{HookId, Seq};
-use crate::model::replay::ReplayJob;
 use crate::ports::{KvError, Lane};
 use crate::replay::search::JobSearch;
 use crate::store::StoreHandle;
 use crate::store::skipped::{SkipPage, SkippedDelivery, settle};
 
 /// The skips that a job sends.
-pub(super) struct SkipSelection {
-    source_id: Option<String>,
-    /// A request that names its sink also selects dismissed skips.
-    sink_id: Option<String>,
-    /// The receive times of the hooks.
-    times: RangeInclusive<u64>,
-}
+#[derive(Clone, Copy)]
+pub(super) struct SkipSelection<'a>(&'a Selection);
 
-impl SkipSelection {
+impl<'a> SkipSelection<'a> {
     /// Returns `None` if the job is not for skipped deliveries.
-    pub(super) fn of(job: &ReplayJob, search: &JobSearch) -> Option<Self> {
-        search.criteria.skipped.then(|| Self {
-            source_id: job.filter.source_id.clone(),
-            sink_id: search.query.sink.clone(),
-            times: job.filter.from.unwrap_or(0)..=job.filter.to.unwrap_or(u64::MAX),
-        })
+    pub(super) fn of(search: &'a JobSearch) -> Option<Self> {
+        search.criteria.skipped.then_some(Self(&search.selection))
     }
 
     /// Returns the selected skips of the next page of the list, which can be none.
     pub(super) async fn page(
-        &self,
+        self,
         store: &StoreHandle,
         after: Option<HookId>,
     ) -> Result<SkipPage, KvError> {
@@ -47,19 +37,20 @@ impl SkipSelection {
     }
 
     fn among(
-        &self,
+        self,
         store: &StoreHandle,
         skips: Vec<SkippedDelivery>,
     ) -> Result<Vec<SkippedDelivery>, KvError> {
         let mut selected = Vec::new();
         for skip in skips.into_iter().filter(SkippedDelivery::is_open) {
-            let is_of_sink = match &self.sink_id {
+            // A request that names its sink also selects dismissed skips.
+            let is_of_sink = match self.0.sinks.first() {
                 Some(sink_id) => *sink_id == skip.sink_id,
                 None => !skip.is_dismissed(store)?,
             };
             if is_of_sink
-                && self.source_id.as_deref().is_none_or(|id| id == skip.source_id())
-                && self.times.contains(&skip.hook_id.at_ms())
+                && self.0.admits_source(skip.source_id())
+                && self.0.times().contains(&skip.hook_id.at_ms())
             {
                 selected.push(skip);
             }
@@ -69,7 +60,7 @@ impl SkipSelection {
 
     /// Returns a decision for each sink at which the hook has a selected skip now.
     pub(super) async fn decide(
-        &self,
+        self,
         store: &StoreHandle,
         rules: &ResendRules,
         state: HookState<'_>,

@@ -4,6 +4,7 @@ pub mod codec;
 pub mod counting;
 #[allow(dead_code)] // Each test program uses a part.
 pub mod harsh;
+pub mod jobs;
 pub mod probe;
 pub mod seeds;
 

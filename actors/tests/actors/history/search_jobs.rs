@@ -8,9 +8,9 @@ use super::*;
 async fn run(admin: &Admin, mut request: Value) -> Value {
     request["kind"] = json!("search");
     request["to_sink"] = json!("http:0");
-    let (created, _) = admin.create_replay(&request).await.unwrap();
+    let (created, _) = admin.start_job(&request).await.unwrap();
     secs(30).await;
-    let job = admin.replay_job(created["id"].as_str().unwrap()).unwrap();
+    let job = admin.job(created["id"].as_str().unwrap()).unwrap();
     assert_eq!(job["state"], "done", "{job}");
     job
 }

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 use super::{Host, SOURCE, fault, source};
 use crate::common::codec::REVERSED;
+use crate::common::jobs::JsonJobs;
 use crate::common::{attention, millis, secs};
 
 /// More than the longest interval between two passes.
@@ -450,6 +451,6 @@ async fn a_replay_sends_the_hooks_of_another_node_with_the_same_seqs() {
     b.archive("b2 b3").await;
     b.blob.fail(fault(BlobVerb::GetRange, BlobError::Forbidden).below(&cold));
     secs(60).await;
-    b.admin().create_replay(&json!({"kind": "archive", "from": from, "to": "40s"})).await.unwrap();
+    b.admin().start_job(&json!({"kind": "archive", "from": from, "to": "40s"})).await.unwrap();
     assert_eq!(b.delivered().await, "b1 b2 b3 b1 b2 b3 a1 a3");
 }

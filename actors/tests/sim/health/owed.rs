@@ -14,6 +14,7 @@ use super::debts::{Debt, Debts, State};
 use super::ledger::Mood;
 use super::world::{SECRETS, SOURCES, Setup, World, hook, respond};
 use super::{SEEDS, for_each_seed, restart};
+use crate::common::jobs::JsonJobs;
 use crate::common::{secs, seeds};
 use crate::simulation::Chance;
 
@@ -104,7 +105,7 @@ impl Run {
             State::Quarantined => {
                 self.world.set_secrets(&SECRETS);
                 let job = json!({"kind": "quarantine", "source_id": source});
-                self.world.admin().create_replay(&job).await.unwrap();
+                self.world.admin().start_job(&job).await.unwrap();
                 self.settle("released", source, state, true);
                 secs(5).await;
                 self.world.set_secrets(&SECRETS[..1]);

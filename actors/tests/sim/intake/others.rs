@@ -11,13 +11,14 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::{World, numbered};
+use crate::common::jobs::JsonJobs;
 use crate::common::{EPOCH_MS, secs};
 
 impl World {
     pub(super) async fn replay(&self, request: Value) -> Value {
-        let (job, _) = self.admin().create_replay(&request).await.unwrap();
+        let (job, _) = self.admin().start_job(&request).await.unwrap();
         secs(10).await;
-        self.admin().replay_job(job["id"].as_str().unwrap()).unwrap()
+        self.admin().job(job["id"].as_str().unwrap()).unwrap()
     }
 }
 

@@ -14,6 +14,7 @@ use ankusa_actors::ports::{Clock, Lane, Outcome, Sink};
 use serde_json::{Value, json};
 
 use super::{Verb, World, change, event_of};
+use crate::common::jobs::JsonJobs;
 use crate::common::{Bench, HTTP, millis, secs};
 
 async fn start<const N: usize>() -> (World, [Arc<SimSink>; N]) {
@@ -60,12 +61,12 @@ impl World {
     /// Starts a lifecycle job, and returns its id.
     async fn replay(&self, mut request: Value) -> String {
         request["kind"] = json!("lifecycle");
-        let (job, _) = self.admin().create_replay(&request).await.unwrap();
+        let (job, _) = self.admin().start_job(&request).await.unwrap();
         job["id"].as_str().unwrap().to_owned()
     }
 
     fn job<const N: usize>(&self, id: &str, fields: [&str; N]) -> Value {
-        let job = self.admin().replay_job(id).unwrap();
+        let job = self.admin().job(id).unwrap();
         fields.iter().map(|name| job[*name].clone()).collect()
     }
 }
@@ -193,7 +194,7 @@ async fn an_erase_is_announced_last_and_deletes_the_jobs_that_name_the_tenant() 
     secs(1).await;
     assert!(world.admin().erase_tenant("acme").await.unwrap());
     secs(30).await;
-    assert!(world.admin().replay_job(&id).is_err());
+    assert!(world.admin().job(&id).is_err());
     world.replay(json!({})).await;
     secs(1).await;
     let types: Vec<_> =

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::sources::RECEIVER;
+use crate::common::jobs::JsonJobs;
 
 pub async fn send(handles: Handles, request: Request, ledger: SharedLedger) {
     let head = RequestHead {
@@ -45,13 +46,13 @@ pub async fn ctl(
             return Ok(json!(admin.check(Probe::Skip).await.findings.items(|_| true)));
         }
         Ctl::EraseStatus(tenant) => return Ok(json!(admin.erase_status(tenant)?)),
-        Ctl::Replays => return Ok(admin.replays()?),
+        Ctl::Replays => return Ok(json!(admin.replays()?)),
         Ctl::BackUp => drop(admin.backup.run_now().await?),
         Ctl::TakeOver => drop(admin.backup.take_over().await?),
         Ctl::Erase(tenant) => drop(admin.erase_tenant(tenant).await?),
-        Ctl::StartReplay(job) => drop(admin.create_replay(&job).await?),
+        Ctl::StartReplay(job) => drop(admin.start_job(&job).await?),
         Ctl::ResumeReplay(id) => {
-            admin.update_replay(&id, &json!({"state": "running"})).await?;
+            admin.change_job(&id, &json!({"state": "running"})).await?;
         }
         Ctl::Flush => admin.archive.flush(&watch::Sender::default()).await?,
         Ctl::Reconcile => {

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use ankusa_actors::admin::ReplayRequestError;
 use ankusa_actors::api::ApiError;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::envelope::{VerificationStatus, VerificationTerm};
+use ankusa_actors::model::replay::JobRequest;
 use ankusa_actors::model::replay::JobStatus;
 use ankusa_actors::ports::Outcome;
 use ankusa_actors::replay::ReplayError;
 use serde_json::{Value, json};
 
 use super::{NEW, OLD, ORDERED, PLAIN, World, and, bodies, counts};
+use crate::common::jobs::JsonJobs;
 use crate::common::{millis, secs};
 
 fn id(job: &Value) -> &str {
@@ -55,9 +56,9 @@ async fn a_job_selects_a_sink_by_its_id_and_an_archive_job_can_end_now() {
 
     let unknown = [json!({"source_id": "c"}), json!({"source_id": "b", "sinks": ["http:2"]})];
     for change in unknown.into_iter().chain([json!({})]) {
-        let error = world.admin().create_replay(&and(&recent, change)).await.unwrap_err();
+        let error = world.admin().start_job(&and(&recent, change)).await.unwrap_err();
         assert!(
-            matches!(&error, ReplayRequestError::Invalid(it) if it.field == "sinks"),
+            matches!(&error, ApiError::InvalidFilter { field, .. } if field == "sinks"),
             "{error}"
         );
     }
@@ -168,7 +169,7 @@ async fn a_job_keeps_its_rate_and_its_position_through_a_pause_and_a_restart() {
     secs(10).await;
     assert_eq!((&world.job(&id)["state"], counts(&world.job(&id))[0]), (&json!("paused"), paused));
 
-    world.admin().update_replay(&id, &json!({"state": "running", "rate": 20})).await.unwrap();
+    world.admin().change_job(&id, &json!({"state": "running", "rate": 20})).await.unwrap();
     secs(2).await;
     let moved = counts(&world.job(&id))[0] - paused;
     assert!((36..=42).contains(&moved), "{moved}");
@@ -255,14 +256,15 @@ async fn creation_is_idempotent_and_jobs_are_bounded() {
         ids.push(world.start(&of(n)).await);
         world.set_state(ids.last().unwrap(), "paused").await;
     }
-    let (again, is_new) = admin.create_replay(&and(&of(3), json!({"rate": 5}))).await.unwrap();
+    let (again, is_new) = admin.start_job(&and(&of(3), json!({"rate": 5}))).await.unwrap();
     assert_eq!((id(&again), is_new, &again["rate"]), (ids[3].as_str(), false, &json!(1_000)));
-    assert_eq!(admin.create_replay(&of(16)).await, Err(ReplayError::TooMany.into()));
-    assert_eq!(admin.check_replay(&of(16)), Err(ReplayError::TooMany.into()));
-    assert_eq!(admin.check_replay(&of(3)), Ok(()));
+    assert_eq!(admin.start_job(&of(16)).await, Err(ReplayError::TooMany.into()));
+    let check = |n| admin.check_replay(&JobRequest::read(&of(n)).unwrap());
+    assert_eq!(check(16), Err(ReplayError::TooMany.into()));
+    assert_eq!(check(3), Ok(()));
 
     assert!(world.set_state(&ids[3], "cancelled").await["finished_at"].is_u64());
-    let resumed = admin.update_replay(&ids[3], &json!({"state": "running"})).await;
+    let resumed = admin.change_job(&ids[3], &json!({"state": "running"})).await;
     assert_eq!(resumed, Err(ReplayError::Finished(JobStatus::Cancelled).into()));
     for _ in 0..100 {
         ids.push(world.start(&of(3)).await);
@@ -273,8 +275,8 @@ async fn creation_is_idempotent_and_jobs_are_bounded() {
     let admin = world.admin();
     ids.remove(3);
     ids.reverse();
-    let listed = admin.replays().unwrap();
+    let listed = json!(admin.replays().unwrap());
     assert_eq!(listed["replays"].as_array().unwrap().iter().map(id).collect::<Vec<_>>(), ids);
-    let refused = admin.create_replay(&json!({"kind": "quarantine"})).await;
-    assert_eq!(refused, Err(ReplayRequestError::Admin(ApiError::role_not_enabled("edge"))));
+    let refused = admin.start_job(&json!({"kind": "quarantine"})).await;
+    assert_eq!(refused, Err(ApiError::role_not_enabled("edge")));
 }

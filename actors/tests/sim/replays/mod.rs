@@ -33,6 +33,7 @@ use sha2::Sha256;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::common::jobs::JsonJobs;
 use crate::common::{Bench, HTTP, millis, open_source, secs};
 use crate::process::Process;
 
@@ -197,16 +198,16 @@ impl World {
 
     /// Creates a job and returns its id.
     async fn start(&self, request: &Value) -> String {
-        let (job, _) = self.admin().create_replay(request).await.unwrap();
+        let (job, _) = self.admin().start_job(request).await.unwrap();
         job["id"].as_str().unwrap().to_owned()
     }
 
     fn job(&self, id: &str) -> Value {
-        self.admin().replay_job(id).unwrap()
+        self.admin().job(id).unwrap()
     }
 
     async fn set_state(&self, id: &str, state: &str) -> Value {
-        self.admin().update_replay(id, &json!({"state": state})).await.unwrap()
+        self.admin().change_job(id, &json!({"state": state})).await.unwrap()
     }
 
     /// Waits until the job no longer runs and its deliveries are counted.

@@ -1,12 +1,14 @@
 //! Payload filters: of an archive job, and of a search that meets the copies of a replay.
 
-use ankusa_actors::admin::ReplayRequestError;
+use ankusa_actors::admin::RedeliveryOptions;
+use ankusa_actors::api::ApiError;
 use ankusa_actors::archive::{Fetched, LocalSearch};
 use ankusa_actors::history::HistoryQuery;
 use ankusa_actors::ports::Outcome;
 use serde_json::json;
 
 use super::{PLAIN, World, and, bodies, body, counts};
+use crate::common::jobs::JsonJobs;
 use crate::common::secs;
 
 /// Returns the bodies of all hooks, sorted. Each is read by a request of its own.
@@ -49,8 +51,8 @@ async fn an_archive_job_keeps_its_filter_through_a_restart() {
         and(&range, json!({"filter": {"jsn.n": 1}})),
         json!({"kind": "dlq", "filter": {"json.n": 1}}),
     ] {
-        let error = world.admin().create_replay(&invalid).await.unwrap_err();
-        assert!(matches!(error, ReplayRequestError::Invalid(it) if it.field == "filter"));
+        let error = world.admin().start_job(&invalid).await.unwrap_err();
+        assert!(matches!(error, ApiError::InvalidFilter { field, .. } if field == "filter"));
     }
 }
 
@@ -76,7 +78,7 @@ async fn a_search_reports_a_redelivered_hook_once_without_an_archive() {
         let fetched =
             world.node().addresses().archive.fetch(delivery.envelope.id, LocalSearch::All);
         let Ok(Fetched::Found(hook)) = fetched.await else { panic!("a dead letter is stored") };
-        world.admin().redeliver(&hook).await.unwrap();
+        world.admin().redeliver(&hook, RedeliveryOptions::default()).await.unwrap();
     }
     secs(1).await;
     assert_eq!(search(&world).await, bodies("dead", 3));

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::{NEW, OLD, ORDERED, PLAIN, World, and, bodies, body, lane, status};
 use crate::common::harsh::{Harshness, delay_commits};
+use crate::common::jobs::JsonJobs;
 use crate::common::{assert_sound, millis, secs, seeds};
 use crate::simulation::Chance;
 
@@ -48,8 +49,8 @@ impl World {
         let admin = self.admin();
         tokio::spawn(async move {
             match id {
-                Some(id) => drop(admin.update_replay(&id, &request).await),
-                None => drop(admin.create_replay(&request).await),
+                Some(id) => drop(admin.change_job(&id, &request).await),
+                None => drop(admin.start_job(&request).await),
             }
         });
     }
@@ -139,7 +140,7 @@ async fn simulate(seed: u64) -> usize {
     harshness.heal(&world.bench.disk);
     world.heal().await;
     for id in &jobs {
-        let _ = world.admin().update_replay(id, &json!({"state": "running"})).await;
+        let _ = world.admin().change_job(id, &json!({"state": "running"})).await;
         assert_eq!(world.ended(id).await["state"], "done");
     }
     secs(400).await;

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use serde_json::json;
 
 use super::{OLD, World, bodies, counts};
+use crate::common::jobs::JsonJobs;
 use crate::common::{HTTP, millis, secs};
 
 struct Named(&'static str, Arc<SimSink>);
@@ -53,7 +54,7 @@ async fn a_job_pauses_without_its_sink_and_follows_it_to_another_position() {
         set_sinks(&mut world, [("billing", 0), ("renamed", 1)]).await;
         world.set_state(&id, "running").await;
         secs(5).await;
-        let job = world.admin().replay_job(&id).unwrap();
+        let job = world.admin().job(&id).unwrap();
         assert_eq!((&job["state"], &job["skipped"]), (&json!("paused"), &json!(0)));
         set_sinks(&mut world, [("search", 1), ("billing", 0)]).await;
         world.set_state(&id, "running").await;

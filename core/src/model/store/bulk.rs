@@ -5,6 +5,9 @@
 
 mod selection;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 pub use selection::{Criterion, Purgeable, SearchTerms, Selection, UnknownState};
 
 use super::replay::InvalidField;
@@ -53,8 +56,11 @@ impl Action {
 }
 
 /// The thing that an operation counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(rename = "CountUnit")]
 pub enum Unit {
+    #[default]
     Hook,
     /// One hook for one sink. A dead letter is a delivery.
     Delivery,

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use ankusa_actors::admin::JobReply;
+use ankusa_actors::api::replays::Replay;
 use ankusa_actors::model::replay::{JobKind, JobStatus, SkipReason};
 use ankusa_actors::replay::{ResendPlan, StillWaiting};
 use serde_json::{Map, Value, json};
@@ -77,12 +77,13 @@ fn planned_job(args: &ResendArgs, parameters: &SearchParameters, plan: &ResendPl
 }
 
 fn question(plan: &ResendPlan) -> ActionPlan {
-    let ResendPlan { retry, replay, copy, repeats, .. } = *plan;
+    let ResendPlan { retried, replay, copy, repeats, .. } = *plan;
     let at_least = if plan.more { "at least " } else { "" };
     let mut action = format!(
-        "retry {} now, replay {}, and send {copy} as copies, out of {at_least}{}",
-        counted(retry, "waiting hook"),
-        counted(replay, "dead letter"),
+        "retry {} now, replay the dead letters of {}, and send copies of {}, out of {at_least}{}",
+        waiting_deliveries(retried),
+        counted(replay, "hook"),
+        counted(copy, "hook"),
         counted(plan.matched, "matching hook")
     );
     if repeats > 0 {
@@ -93,7 +94,7 @@ fn question(plan: &ResendPlan) -> ActionPlan {
     let skipped: Vec<_> =
         plan.skipped_by.iter().map(|(reason, hooks)| format!("{hooks} {reason}")).collect();
     if !skipped.is_empty() {
-        action += &format!(" (left out: {})", printable(&skipped.join(", ")));
+        action += &format!(" (hooks left out: {})", printable(&skipped.join(", ")));
     }
     if let Some(causes) = waiting_text(plan.still_waiting) {
         action += &format!(" (still waiting afterwards: {causes})");
@@ -164,7 +165,7 @@ pub(super) async fn run(
         return Ok(if plan.incomplete || args.id.is_some() { ExitCode::FAILURE } else { printed });
     }
 
-    let started: Reply<JobReply> = planned_job(args, parameters, &plan).fetch(node).await?;
+    let started: Reply<Replay> = planned_job(args, parameters, &plan).fetch(node).await?;
     let id = printable(&started.id);
     print_error(format_args!("the job {id} runs on the node, and continues after Ctrl-C"));
     let job = replays::wait_for_job(node, started, &id).await?;
@@ -179,16 +180,20 @@ pub(super) async fn run(
     Ok(if is_done && !has_skipped && !is_held { printed } else { ExitCode::FAILURE })
 }
 
-fn result_text(job: &JobReply) -> String {
+fn result_text(job: &Replay) -> String {
     let waiting = job.still_waiting.and_then(waiting_text);
     let error = job.error.as_deref().map(printable);
     format!(
         "Retrying {} now, and queued {} again. For the results, run: ankusa ctl status\n{}{}",
-        counted(job.retried.unwrap_or(0), "waiting hook"),
+        waiting_deliveries(job.retried.unwrap_or(0)),
         counted(job.counts.moved, "hook"),
         waiting.map(|causes| format!("Still waiting: {causes}.\n")).unwrap_or_default(),
         error.map(|error| format!("The job reports: {error}\n")).unwrap_or_default()
     )
+}
+
+fn waiting_deliveries(count: u64) -> String {
+    format!("{count} waiting {}", if count == 1 { "delivery" } else { "deliveries" })
 }
 
 /// Returns `None` if no hook waits.

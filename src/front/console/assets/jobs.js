@@ -64,10 +64,10 @@ const skips = (job) => [...leftOut(job.skipped_by), ...queuedWaits(job)];
  * not follow those.
  * @param {Job} job @returns {['good' | 'plain' | 'warn', string]}
  */
-function verdict({ kind, state, moved, retried = 0, delivered, skipped_by, dead, error }) {
+function verdict({ kind, unit, state, moved, retried = 0, delivered, skipped_by, dead, error }) {
   const [verb, doing] = kind === 'quarantine' ? ['released', 'Releasing'] : ['resent', 'Resending'];
   if (state === 'running') return ['plain', `${doing}…`];
-  const sent = [moved > 0 && count(moved, kind === 'lifecycle' ? 'event' : 'hook'), retried > 0 && count(retried, 'waiting delivery', 'waiting deliveries')].filter(Boolean);
+  const sent = [moved > 0 && count(moved, unit, unit === 'delivery' ? 'deliveries' : undefined), retried > 0 && count(retried, 'waiting delivery', 'waiting deliveries')].filter(Boolean);
   const done = `${sent.join(' and ') || 'Nothing was'} ${verb}`;
   if (state !== 'done') return ['warn', `${words(state).replace(/^./, (first) => first.toUpperCase())}: ${done.toLowerCase()}`];
   const hasLeftSome = Object.entries(skipped_by).some(([reason, n]) => n && !['still_queued', 'delayed'].includes(reason));

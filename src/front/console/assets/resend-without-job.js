@@ -31,7 +31,7 @@ export const resendWithoutJob = (selections) => keepingTabOpen(async () => {
     for (const query of queries) queued += await queueAll(ROUTES[outcome], /** @type {Query} */ (query));
   }
 
-  if (queued > 0) toast('plain', `${count(queued, 'hook')} resent`);
+  if (queued > 0) toast('plain', `${count(queued, 'delivery', 'deliveries')} resent`);
   else toast('warn', 'Nothing was resent');
   return null;
 });
@@ -44,9 +44,11 @@ const hasRoute = (selection) => Object.hasOwn(ROUTES, selection.outcome ?? '') &
 
 /**
  * Serves a token that has `dlq:write` or `deliveries:write`, but may not ask for a plan. In any other case, it throws `planError`.
- * @param {Page} page @param {unknown} planError @param {Selection[]} selections @returns {Promise<null>}
+ * @param {Page} page @param {unknown} planError @param {Selection[]} requested @returns {Promise<null>}
  */
-export async function resendWithoutPlan({ signal }, planError, selections) {
+export async function resendWithoutPlan({ signal }, planError, requested) {
+  // The route for retrying deliveries also closes the circuit breaker, for which the pending ones may wait.
+  const selections = requested.filter(({ outcome }) => outcome !== 'pending');
   if (!isForbidden(planError) || selections.length === 0 || !selections.every(hasRoute)) throw planError;
 
   const effect = 'Each goes only to the sink that failed. Keep this tab open until the result appears.';

@@ -95,7 +95,7 @@ interface Quarantined extends Stuck {
 }
 interface Job {
   id: string; kind: string; state: string; filter: Record<string, unknown>; created_at: number; finished_at: number | null; moved: number;
-  retried?: number; still_waiting?: { delay: number; pause: number; rate_limit: number };
+  unit: 'hook' | 'delivery' | 'event'; retried?: number; still_waiting?: { delay: number; pause: number; rate_limit: number };
   scanned: number; total: number; skipped_by: Record<string, number>; delivered: number; dead: number;
   waiting: string | null; error: string | null;
 }

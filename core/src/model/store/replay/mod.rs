@@ -2,24 +2,29 @@
 
 mod request;
 mod row;
+mod spec;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::bulk::{Action, BulkKind, Place, Unit};
 use super::ids::{HookId, Seq};
 use super::keys::{DeadKey, QuarantineKey};
 use crate::model::reason::INTERACTIVE;
 
-pub use request::{InvalidField, JobPatch, JobSpec};
+pub use request::{InvalidField, JobChange, JobRequest, NumberOrText, RequestedState};
+pub use spec::{JobPatch, JobSpec};
 
 /// The most jobs that are running or paused.
 pub const MAX_LIVE_JOBS: usize = 16;
 
 /// The origin of the hooks that a job sends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "ReplayKind")]
 pub enum JobKind {
     /// Dead letters become pending again.
     Dlq,
@@ -27,11 +32,13 @@ pub enum JobKind {
     Archive,
     /// Quarantined hooks are verified again, and committed if they pass.
     Quarantine,
-    /// Lifecycle events are sent again, under their ids.
+    /// Lifecycle events are sent again, under their ids. Requires `lifecycle.sinks` in the node's configuration.
     Lifecycle,
-    /// The matches of a [search](ReplayJob::search) are copied to one sink.
+    /// The matches of `GET /v1/history` are sent to one sink. Requires `history:read`.
     Search,
-    /// The matches of a search are sent again, each in the way that its deliveries allow.
+    /// Each match of a search is treated as by `POST /v1/hooks/{id}/resend`. It has the scopes of `search`, and needs no sink.
+    // The default, because only this kind rejects a request without a selection.
+    #[default]
     Resend,
 }
 
@@ -50,13 +57,21 @@ impl JobKind {
         }
     }
 
-    /// Returns the kind of a request.
-    pub fn of_request(request: &Value) -> Option<Self> {
-        Self::deserialize(&request["kind"]).ok()
-    }
-
     fn parse_stored(text: &str) -> Option<Self> {
         Self::STORED.into_iter().find(|kind| kind.as_str() == text)
+    }
+
+    /// Returns what the job's counts count.
+    pub fn unit(self) -> Unit {
+        let (place, action) = match self {
+            Self::Dlq => (Place::DeadLetters, Action::Replay),
+            Self::Archive => (Place::Archive, Action::Redeliver),
+            Self::Quarantine => (Place::Quarantine, Action::Release),
+            Self::Lifecycle => (Place::Lifecycle, Action::Redeliver),
+            Self::Search => (Place::History, Action::Redeliver),
+            Self::Resend => (Place::History, Action::Resend),
+        };
+        BulkKind::of(place, action).map_or_default(|kind| kind.unit)
     }
 
     pub const fn has_search(self) -> bool {
@@ -69,7 +84,7 @@ impl JobKind {
         if self.has_search() { Self::Archive } else { self }
     }
 
-    /// The fields of [`JobFilter`] that apply to this kind.
+    /// The fields of [`JobFilter`] that a stored job of this kind can have.
     const fn filter_fields(self) -> &'static [&'static str] {
         match self {
             Self::Dlq => &["source_id", "id", "since", "until", "sinks"],
@@ -80,14 +95,16 @@ impl JobKind {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "ReplayState")]
 pub enum JobStatus {
     Running,
     Paused,
     /// Every selected hook was queued or skipped. Deliveries may still be pending.
     Done,
     Cancelled,
+    /// The job's stored position is invalid.
     Failed,
 }
 
@@ -272,19 +289,28 @@ impl SkipReason {
 }
 
 /// The progress of a job.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobCounts {
-    /// Dead letters made pending, or hooks committed.
+    /// Dead letters made pending, or hooks queued.
     pub moved: u64,
     /// Entries examined, selected or not.
     pub scanned: u64,
-    /// An estimate of the final `scanned`, for a progress bar.
+    /// An estimate of the final `scanned`.
     pub total: u64,
+    /// Selected entries that were not queued. A hook with several sinks counts once for each reason.
     pub skipped: u64,
-    /// `skipped`, by the name of its [`SkipReason`].
+    /// `skipped`, by reason: `unknown_source` (deleted, or now another tenant's), `source_disabled`, `no_sink`, `tenant_erased`,
+    /// `unreadable`, `corrupt_segment`, `verification_failed`, `handshake` (a provider's endpoint check), `tenant_limit`,
+    /// `dedupe_quota`, `still_queued` (the sink gets the hook anyway), `purged`, `delayed` (the delivery is within its sink's delay),
+    /// `filter` (the sink's filter cannot decide the hook, or does not select its dead letter), `paused` (the delivery waits for its
+    /// sink), `waits_for_other_sink` (the delivery that `to_sink` is to take over is not a dead letter yet), `filtered` (no sink has
+    /// selected the hook), `delivered` (another sink lacks the hook), `interactive` (the job does not name the hook), `superseded`
+    /// (its sink has a newer hook), `undecided` (the job's `filter` cannot decide the hook) or `duplicate`. A skipped hook stays
+    /// where it was, except that a duplicate is deleted from the quarantine pen, and a superseded dead letter ends.
     pub skipped_by: BTreeMap<String, u64>,
-    /// Deliveries that succeeded, and that were dead-lettered. A restart can lose the latest of both.
+    /// Deliveries that succeeded.
     pub delivered: u64,
+    /// Deliveries that were dead-lettered.
     pub dead: u64,
 }
 

@@ -1,23 +1,18 @@
-//! The JSON requests that create and change a job. An unknown field is an error, and `null` is the same as no field.
+//! The bodies of the requests that create and change a job. An unknown field is an error, and `null` is the same as no field.
 
-use std::ops::RangeInclusive;
-
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{JobFilter, JobKind, JobStatus};
-use crate::model::ids::{HookId, is_name};
-use crate::model::input::{duration_ms, format_instant, instant_ms};
+use super::JobKind;
 
-const RATE: RangeInclusive<u64> = 1..=100_000;
-const DEFAULT_RATE: u64 = 1_000;
+pub(super) const MAX_RATE: u64 = 100_000;
 
-const MAX_LAG_MS: RangeInclusive<u64> = 100..=600_000;
-const DEFAULT_MAX_LAG_MS: u64 = 2_000;
-
-const MAX_SINKS: usize = 64;
-
-/// The longest `source_id` or `id`, in bytes. The filter is rewritten with every step of the job.
-const MAX_TEXT_BYTES: usize = 1_024;
+// The selection is rewritten with every step of the job.
+pub(super) const MAX_TEXT_BYTES: usize = 1_024;
+pub(super) const MAX_SINKS: usize = 64;
+pub(super) const MAX_IDS: usize = 1_000;
 
 /// A field of a request that is unknown, missing or invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,230 +28,182 @@ impl InvalidField {
     }
 }
 
-/// A request for a new job.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JobSpec {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "must be a non-negative integer or a string")]
+#[schemars(inline)]
+pub enum NumberOrText {
+    Number(u64),
+    Text(String),
+}
+
+/// The request for a job. Each field names the kinds that have it, and `resend` has all those of `search`. A time is Unix
+/// milliseconds, or a string such as `2026-12-25T10:00:00Z` or `2h`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "ReplaySpec")]
+pub struct JobRequest {
     pub kind: JobKind,
-    pub filter: JobFilter,
-    pub rate: u64,
-    pub max_lag_ms: u64,
-}
-
-/// A change to a live job.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct JobPatch {
-    /// `Running`, `Paused` or `Cancelled`.
-    pub state: Option<JobStatus>,
+    /// `dlq`, `archive`, `quarantine`, `search`: only this source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub source_id: Option<String>,
+    /// `dlq`, `quarantine`: only this hook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub id: Option<String>,
+    /// `dlq`: dead-lettered at or after this time. `quarantine`, `search`: received at or after it. `lifecycle`: committed at or
+    /// after it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<NumberOrText>,
+    /// `dlq`, `quarantine`, `lifecycle`, `search`: the inclusive end of that range.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<NumberOrText>,
+    /// `archive`, required: received at or after this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<NumberOrText>,
+    /// `archive`, required: received up to this time, which is after `from`. With `now` or a time in the future, the job ends at the
+    /// newest hook that existed when it was created. Without the role `storage` it must be at least `storage.roll_ms` +
+    /// `storage.interval_ms` ago.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<NumberOrText>,
+    /// `quarantine`: release without verification, as flagged. Requires `source_id` or `id`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub force: Option<bool>,
+    /// `quarantine`: the most by which the host's clock was wrong when the hooks arrived, in either direction. Signatures are still
+    /// checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock_error_ms: Option<u64>,
+    /// Hooks per second. A new job's default is 1000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_RATE))]
     pub rate: Option<u64>,
-    pub max_lag_ms: Option<u64>,
+    /// The delivery lag above which the job waits: from 100 to 600000 milliseconds, or a duration such as `5s`. A new job's default
+    /// is 2000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_lag_ms: Option<NumberOrText>,
+    /// `dlq`, `archive`: sink ids, which require `source_id`, or indexes into the current sinks. A list with an id is stored as ids,
+    /// so the job follows named sinks to other positions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_SINKS))]
+    pub sinks: Option<Vec<NumberOrText>>,
+    /// `archive`, `search`: only the hooks that this sink's filter selects, as an object or as YAML text. At most 8 KiB. It also
+    /// requires `payloads:read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("type" = ["object", "string", "null"]))]
+    pub filter: Option<Value>,
+    /// `lifecycle`: only the events of this tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern("^[A-Za-z0-9_-]{1,64}$"))]
+    pub tenant: Option<String>,
+    /// `search`: like the parameter of `GET /v1/history`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub tenant_id: Option<String>,
+    /// `search`: like the parameter of `GET /v1/history`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub event_type: Option<String>,
+    /// `search`: like the parameter of `GET /v1/history`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub key: Option<String>,
+    /// `search`: like the parameter of `GET /v1/history`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub outcome: Option<String>,
+    /// `search`: like the parameter of `GET /v1/history`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub sink: Option<String>,
+    /// `search`: like the parameter of `GET /v1/history`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub status: Option<String>,
+    /// `search`: like the parameter of `GET /v1/history`. It also requires `payloads:read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub text: Option<String>,
+    /// `search`: only the matches with these hook ids.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_IDS))]
+    pub ids: Option<Vec<String>>,
+    /// `search`: the id of the sink, in each hook's own source, that gets the hooks. Default: `sink`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = MAX_TEXT_BYTES))]
+    pub to_sink: Option<String>,
+    /// `search`: the `searched_at` of the first page of the search that the caller has confirmed. A hook whose delivery to the sink
+    /// has succeeded or was purged since then is skipped. Default: the job's creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub searched_at: Option<u64>,
+    /// `search`: only the matches that were meant for `to_sink`, and that it has never received. Deliveries whose outcome is
+    /// `purged` or `unknown` are left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undelivered_only: Option<bool>,
+    /// `resend`: `sink` only selects the hooks. `to_sink` gets copies, and takes over the dead letters of `sink` only if that sink
+    /// has been removed or is `*`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_dead_letters: Option<bool>,
+    /// `resend`: send the deliveries that the node has skipped because a newer backup shows them as done, each to its own sink.
+    /// Only `source_id`, `sink`, `since` and `until` can narrow them. Dismissed ones are sent only with `sink`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<bool>,
 }
 
-impl JobSpec {
-    /// Parses a request. An archive job must end at least `archive_delay_ms` before `now_ms`. The end `now` is left
-    /// open: every job ends at the newest hook, and a repeated request then has the same filter.
-    ///
+/// A change to a running or paused job.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "ReplayPatch")]
+pub struct JobChange {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<RequestedState>,
+    /// Hooks per second. A new job's default is 1000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_RATE))]
+    pub rate: Option<u64>,
+    /// The delivery lag above which the job waits: from 100 to 600000 milliseconds, or a duration such as `5s`. A new job's default
+    /// is 2000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_lag_ms: Option<NumberOrText>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(rename = "RequestedReplayState")]
+pub enum RequestedState {
+    Running,
+    Paused,
+    Cancelled,
+}
+
+impl JobRequest {
     /// # Errors
-    /// The first invalid field.
-    pub fn parse(body: &Value, now_ms: u64, archive_delay_ms: u64) -> Result<Self, InvalidField> {
-        // The kind determines which other fields are allowed.
-        let fields = RequestFields::of(body)?;
-        let kind = fields.kind()?;
-        fields.allow(&[&["kind", "rate", "max_lag_ms"][..], kind.filter_fields()].concat())?;
-
-        let mut filter = fields.filter(now_ms)?;
-        if fields.is_now("until") {
-            filter.until = None;
-        }
-        check_filter(&filter)?;
-
-        let rate = fields.rate()?;
-        let max_lag_ms = fields.max_lag_ms()?;
-
-        // An archive job requires `to`, so it is checked before it is left open.
-        if kind == JobKind::Archive {
-            check_archive_range(&filter, now_ms, now_ms.saturating_sub(archive_delay_ms))?;
-            if fields.is_now("to") {
-                filter.to = None;
-            }
-        }
-
-        Ok(Self {
-            kind,
-            filter,
-            rate: rate.unwrap_or(DEFAULT_RATE),
-            max_lag_ms: max_lag_ms.unwrap_or(DEFAULT_MAX_LAG_MS),
-        })
+    /// The first field that is unknown or has the wrong type.
+    pub fn read(body: &Value) -> Result<Self, InvalidField> {
+        read_fields(body, Some("kind"))
     }
 }
 
-impl JobPatch {
+impl JobChange {
     /// # Errors
-    /// The first invalid field.
-    pub fn parse(body: &Value) -> Result<Self, InvalidField> {
-        let fields = RequestFields::of(body)?;
-        fields.allow(&["state", "rate", "max_lag_ms"])?;
-        Ok(Self {
-            state: fields.read("state", requested_state)?,
-            rate: fields.rate()?,
-            max_lag_ms: fields.max_lag_ms()?,
-        })
+    /// The first field that is unknown or has the wrong type.
+    pub fn read(body: &Value) -> Result<Self, InvalidField> {
+        read_fields(body, None)
     }
 }
 
-/// Checks the rules that involve several fields.
-fn check_filter(filter: &JobFilter) -> Result<(), InvalidField> {
-    if let Some(since) = filter.since
-        && let Some(until) = filter.until
-        && until < since
-    {
-        return Err(InvalidField::new("until", "must not be before since"));
+/// Serde's error does not name its field, so this reads each field alone, with only the `required` one.
+fn read_fields<T: DeserializeOwned>(
+    body: &Value,
+    required: Option<&str>,
+) -> Result<T, InvalidField> {
+    let fields =
+        body.as_object().ok_or_else(|| InvalidField::new("body", "must be a JSON object"))?;
+
+    for name in required.into_iter().chain(fields.keys().map(String::as_str)) {
+        let given =
+            required.into_iter().chain([name]).filter_map(|name| fields.get_key_value(name));
+        let alone: Map<_, _> = given.map(|(name, value)| (name.clone(), value.clone())).collect();
+        T::deserialize(alone).map_err(|error| InvalidField::new(name, error.to_string()))?;
     }
-    if filter.force && filter.source_id.is_none() && filter.id.is_none() {
-        return Err(InvalidField::new("force", "requires source_id or id"));
-    }
-    Ok(())
-}
-
-fn check_archive_range(
-    filter: &JobFilter,
-    now_ms: u64,
-    latest_ms: u64,
-) -> Result<(), InvalidField> {
-    let missing = |field| InvalidField::new(field, "is required for an archive replay");
-    let from = filter.from.ok_or_else(|| missing("from"))?;
-    let to = filter.to.ok_or_else(|| missing("to"))?.min(now_ms);
-    if to <= from {
-        return Err(InvalidField::new("to", "must be after from, and from must be in the past"));
-    }
-    if to > latest_ms {
-        let latest = format_instant(latest_ms);
-        let message = format!(
-            "must be {latest} or earlier: hooks newer than storage.roll_ms + storage.interval_ms may not be archived yet"
-        );
-        return Err(InvalidField::new("to", message));
-    }
-    Ok(())
-}
-
-struct RequestFields<'a>(&'a Map<String, Value>);
-
-impl<'a> RequestFields<'a> {
-    fn of(body: &'a Value) -> Result<Self, InvalidField> {
-        body.as_object().map(Self).ok_or_else(|| InvalidField::new("body", "must be a JSON object"))
-    }
-
-    /// Rejects a field that is not among `names`.
-    fn allow(&self, names: &[&str]) -> Result<(), InvalidField> {
-        let Some(name) = self.0.keys().find(|name| !names.contains(&name.as_str())) else {
-            return Ok(());
-        };
-        Err(InvalidField::new(name, format!("unknown field; the fields are {}", names.join(", "))))
-    }
-
-    /// Reads an optional field. An error of `read` becomes the message for that field.
-    fn read<T>(
-        &self,
-        name: &str,
-        read: impl FnOnce(&Value) -> Result<T, String>,
-    ) -> Result<Option<T>, InvalidField> {
-        let value = self.0.get(name).filter(|value| !value.is_null());
-        value.map(read).transpose().map_err(|message| InvalidField::new(name, message))
-    }
-
-    fn kind(&self) -> Result<JobKind, InvalidField> {
-        let kind = self.0.get("kind").and_then(Value::as_str).and_then(JobKind::parse_stored);
-        kind.ok_or_else(|| {
-            let kinds = JobKind::STORED.map(JobKind::as_str).join(", ");
-            InvalidField::new("kind", format!("must be one of {kinds}"))
-        })
-    }
-
-    fn filter(&self, now_ms: u64) -> Result<JobFilter, InvalidField> {
-        let read_time = |name| self.read(name, |value| time(value, now_ms));
-        Ok(JobFilter {
-            id: self.read("id", hook_id)?,
-            source_id: self.read("source_id", text)?,
-            tenant: self.read("tenant", tenant)?,
-            since: read_time("since")?,
-            until: read_time("until")?,
-            from: read_time("from")?,
-            to: read_time("to")?,
-            sinks: self.read("sinks", sinks)?,
-            force: self.read("force", flag)?.unwrap_or(false),
-        })
-    }
-
-    /// Whether the field is the word `now`.
-    fn is_now(&self, name: &str) -> bool {
-        let text = self.0.get(name).and_then(Value::as_str);
-        text.is_some_and(|text| text.trim().eq_ignore_ascii_case("now"))
-    }
-
-    fn rate(&self) -> Result<Option<u64>, InvalidField> {
-        self.read("rate", |rate| within(rate.as_u64(), RATE))
-    }
-
-    fn max_lag_ms(&self) -> Result<Option<u64>, InvalidField> {
-        self.read("max_lag_ms", |lag| match lag.as_str() {
-            Some(text) => within(Some(duration_ms(text)?), MAX_LAG_MS),
-            None => within(lag.as_u64(), MAX_LAG_MS),
-        })
-    }
-}
-
-fn requested_state(value: &Value) -> Result<JobStatus, String> {
-    match value.as_str().and_then(JobStatus::parse) {
-        Some(state @ (JobStatus::Running | JobStatus::Paused | JobStatus::Cancelled)) => Ok(state),
-        Some(JobStatus::Done | JobStatus::Failed) | None => {
-            Err("must be running, paused or cancelled".to_owned())
-        }
-    }
-}
-
-fn within(number: Option<u64>, range: RangeInclusive<u64>) -> Result<u64, String> {
-    let number = number.filter(|number| range.contains(number));
-    number.ok_or_else(|| format!("must be an integer from {} to {}", range.start(), range.end()))
-}
-
-fn text(value: &Value) -> Result<String, String> {
-    let text = value.as_str().filter(|text| (1..=MAX_TEXT_BYTES).contains(&text.len()));
-    let text = text.ok_or_else(|| format!("must be a string of 1 to {MAX_TEXT_BYTES} bytes"))?;
-    Ok(text.to_owned())
-}
-
-/// Converts a typed hook id to its stored spelling. Any other text is kept as it is.
-fn hook_id(value: &Value) -> Result<String, String> {
-    let typed = text(value)?;
-    match HookId::parse_typed(&typed) {
-        Some(id) => Ok(id.to_string()),
-        None => Ok(typed),
-    }
-}
-
-fn tenant(value: &Value) -> Result<String, String> {
-    let name = value.as_str().filter(|name| is_name(name));
-    Ok(name.ok_or("must be 1 to 64 of A-Z a-z 0-9 _ -")?.to_owned())
-}
-
-fn flag(value: &Value) -> Result<bool, String> {
-    value.as_bool().ok_or_else(|| "must be true or false".to_owned())
-}
-
-fn time(value: &Value, now_ms: u64) -> Result<u64, String> {
-    if let Some(ms) = value.as_u64() {
-        return instant_ms(&ms.to_string(), now_ms);
-    }
-    let text = value.as_str().ok_or("must be Unix milliseconds, or a time as a string")?;
-    instant_ms(text, now_ms)
-}
-
-/// Sorts the indexes, so that the same selection is always the same filter.
-fn sinks(value: &Value) -> Result<Vec<u64>, String> {
-    let list = value.as_array().filter(|list| (1..=MAX_SINKS).contains(&list.len()));
-    let sinks: Option<Vec<u64>> = list.and_then(|list| list.iter().map(Value::as_u64).collect());
-    let mut sinks =
-        sinks.ok_or_else(|| format!("must be a list of 1 to {MAX_SINKS} sink names or indexes"))?;
-    sinks.sort_unstable();
-    sinks.dedup();
-    Ok(sinks)
+    T::deserialize(fields).map_err(|error| InvalidField::new("body", error.to_string()))
 }

@@ -34,7 +34,7 @@ export const sinkLink = ({ source_id, sink }, isDirect) =>
 export function controls(page, { source_id, sink, state, backlog }, after) {
   const [query, target] = [{ source_id, sink }, `${source_id} → ${sink}`];
   return state !== 'disabled' && h('div.actions', {},
-    state !== 'paused' && backlog !== 0 && action({ label: 'Resend', target: `waiting hooks of ${target}`, after, run: () => resendAll(page, [{ outcome: 'retrying', ...query }]) }),
+    state !== 'paused' && backlog !== 0 && action({ label: 'Resend', target: `waiting hooks of ${target}`, after, run: () => resendAll(page, ['retrying', 'pending'].map((outcome) => ({ outcome, ...query }))) }),
     state === 'paused'
       ? action({ label: 'Resume', target, after, style: 'primary', run: () => change('POST', 'v1/sinks/resume', query).then(() => `Resumed ${target}`) })
       : action({ label: 'Pause', target, after, run: () => change('POST', 'v1/sinks/pause', query).then(() => ['plain', `Paused ${target}`]),
