@@ -67,7 +67,7 @@ pub use backup::describe_run;
 pub use drain::Remaining;
 pub use drain::Unreleased;
 pub use dump::{Dump, DumpCursor};
-pub use hooks::{describe_hook, hide_source_id, mask_secrets};
+pub use hooks::{DescribedHook, HookView, Masking, describe_hook};
 pub use payloads::FollowedPage;
 pub use quarantine::{QuarantineEntry, QuarantineList};
 pub use recount::recounted;

@@ -27,8 +27,10 @@ pub mod route_guard;
 pub mod source_health;
 pub mod sources;
 pub mod status;
+pub mod tail;
 pub mod tenants;
 pub mod traffic;
+pub mod trial;
 
 pub use error::{ApiError, BlobFailure, ErrorCode};
 pub use operation::{Content, Header, Json, Lines, Listener, Method, Operation, Raw, Route, Text};

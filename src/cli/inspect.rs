@@ -279,7 +279,7 @@ impl<W: Write> Inspection<'_, W> {
             if self.args.body {
                 self.out.write_all(&hook.body)?;
             } else {
-                let mut line = describe_hook(&hook, seq_at.get(&frame.offset).copied());
+                let mut line = json!(describe_hook(&hook, seq_at.get(&frame.offset).copied()));
                 line["segment"] = json!(path.to_string_lossy());
                 writeln!(self.out, "{line}")?;
             }

@@ -133,7 +133,7 @@ fn list(store: &Path, output: InspectOutput, out: &mut impl Write) -> io::Result
         }
         InspectOutput::Json | InspectOutput::Hook(_) => {
             found = true;
-            let mut line = describe_hook(hook, seq);
+            let mut line = json!(describe_hook(hook, seq));
             line["state"] = json!(state.as_str());
             writeln!(out, "{line}")
         }

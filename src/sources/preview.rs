@@ -1,5 +1,8 @@
 //! Renders the templates of a submitted source for one hook, for the admin API. Nothing is stored or sent.
 
+use std::error::Error;
+
+use ankusa_actors::api::trial::{TemplatePreview, TriedSink};
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::filter::EVENT_TYPE_HEADER;
 use ankusa_actors::model::forward::{self, ForwardPolicy};
@@ -7,8 +10,7 @@ use ankusa_actors::model::secret_fields::REDACTED;
 use ankusa_actors::model::subpath::Subpath;
 use ankusa_actors::model::transform::{Transform, TransformSpec};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::trial::Trial;
 
@@ -18,32 +20,19 @@ const MAX_PREVIEWS: usize = 20;
 /// The most bytes of a rendered body that are returned.
 const MAX_PREVIEW_BYTES: usize = 64 << 10;
 
-/// The result of one sink's `transform`.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Preview {
-    pub(crate) content_type: Option<String>,
-    /// Only the names, because the values can be secrets.
-    pub(crate) headers: Vec<String>,
-    /// With an error, the result that is not valid JSON.
-    pub(crate) body: Option<String>,
-    pub(crate) truncated: bool,
-    /// The reason that the template is invalid, or that the dead letter would have.
-    pub(crate) error: Option<String>,
-}
-
-/// Returns the sinks of `trial`. Each that has a `transform` in `source` gains the member `preview`. The template of a sink
+/// Returns the sinks of `trial`. Each that has a `transform` in `source` has a preview. The template of a sink
 /// that is not selected is only checked.
 pub(crate) fn with_previews(
     trial: &Trial,
     source: &Map<String, Value>,
     hook: &Envelope,
     warnings: &mut Vec<String>,
-) -> Vec<Value> {
+) -> Vec<TriedSink> {
     let forwarded = forwarded_headers(trial, source, hook);
     let mut sinks = Vec::new();
     let mut templates = 0;
     for sink in &trial.sinks {
-        let mut shown = json!(sink);
+        let mut shown = TriedSink { trial: sink.clone(), preview: None };
         let transform =
             source.get("sinks").map_or(&Value::Null, |all| &all[sink.index]["transform"]);
         if sink.kind != "http" || transform.is_null() {
@@ -63,12 +52,12 @@ pub(crate) fn with_previews(
                 "{key}: was not tried; a trial has at most {MAX_PREVIEWS} templates"
             ));
         } else {
-            let preview = match compile(transform) {
-                Ok(transform) if sink.selected => Preview::rendered(&transform, hook, &forwarded),
-                Ok(transform) => Preview { error: transform.warning(), ..Preview::default() },
-                Err(error) => Preview { error: Some(error), ..Preview::default() },
-            };
-            shown["preview"] = json!(preview);
+            let checked = |error| TemplatePreview { error, ..TemplatePreview::default() };
+            shown.preview = Some(match compile(transform) {
+                Ok(transform) if sink.selected => render(&transform, hook, &forwarded),
+                Ok(transform) => checked(transform.warning()),
+                Err(error) => checked(Some(error.to_string())),
+            });
         }
         sinks.push(shown);
     }
@@ -94,35 +83,33 @@ fn forwarded_headers(
     forwarded
 }
 
-fn compile(transform: &Value) -> Result<Transform, String> {
+fn compile(transform: &Value) -> Result<Transform, Box<dyn Error>> {
     let mut transform = transform.clone();
     if let Some(keys) = transform.as_object_mut() {
         keys.retain(|_, value| !value.is_null());
     }
     let spec: TransformSpec =
         serde_json::from_value(transform).map_err(|error| format!("transform: {error}"))?;
-    Transform::new(&spec).map_err(|error| error.to_string())
+    Ok(Transform::new(&spec)?)
 }
 
-impl Preview {
-    fn rendered(transform: &Transform, hook: &Envelope, forwarded: &[(Bytes, Bytes)]) -> Self {
-        let mut preview = Self::default();
-        match transform.render(hook, forwarded) {
-            Ok(rendered) => {
-                preview.body = Some(String::from_utf8_lossy(&rendered.body).into_owned());
-                preview.headers = rendered.headers.into_iter().map(|(name, _)| name).collect();
-                preview.content_type = Some(rendered.content_type);
-            }
-            Err(error) => {
-                preview.body = error.invalid_body().map(str::to_owned);
-                preview.error = Some(error.to_string());
-            }
+fn render(transform: &Transform, hook: &Envelope, forwarded: &[(Bytes, Bytes)]) -> TemplatePreview {
+    let mut preview = TemplatePreview::default();
+    match transform.render(hook, forwarded) {
+        Ok(rendered) => {
+            preview.body = Some(String::from_utf8_lossy(&rendered.body).into_owned());
+            preview.headers = rendered.headers.into_iter().map(|(name, _)| name).collect();
+            preview.content_type = Some(rendered.content_type);
         }
-
-        if let Some(body) = &mut preview.body {
-            preview.truncated = body.len() > MAX_PREVIEW_BYTES;
-            body.truncate(body.floor_char_boundary(MAX_PREVIEW_BYTES));
+        Err(error) => {
+            preview.body = error.invalid_body().map(str::to_owned);
+            preview.error = Some(error.to_string());
         }
-        preview
     }
+
+    if let Some(body) = &mut preview.body {
+        preview.truncated = body.len() > MAX_PREVIEW_BYTES;
+        body.truncate(body.floor_char_boundary(MAX_PREVIEW_BYTES));
+    }
+    preview
 }

@@ -1,10 +1,10 @@
 //! Tries a source's filters on one hook, for `check-config --hook` and the admin API. Nothing is stored or sent.
 
+use ankusa_actors::api::trial::{SinkTrial, UnmatchedFate};
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::filter::Selector;
 use ankusa_actors::model::stored_headers::StoredHeaders;
 use ankusa_actors::model::verify::Verifier;
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::SourceRules;
@@ -19,39 +19,11 @@ const SINK_KEYS: [&str; 4] = ["enabled", "filter", "name", "ordered"];
 const MAX_SINKS: usize = 100;
 
 /// The result of a source's filters for one hook.
-#[derive(Serialize)]
 pub(crate) struct Trial {
     pub(crate) event_type: Option<String>,
     pub(crate) sinks: Vec<SinkTrial>,
-    /// `archived`, `discarded`, or `kept` because a path does not fit, if no durable sink is selected.
-    pub(crate) unmatched: Option<&'static str>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SinkTrial {
-    pub(crate) index: usize,
-    pub(crate) name: Option<String>,
-    #[serde(rename = "type")]
-    pub(crate) kind: String,
-    pub(crate) selected: bool,
-    /// The filter cannot decide the hook, so the delivery becomes a dead letter.
-    #[serde(default)]
-    pub(crate) undecided: bool,
-    /// The first test that failed or could not be decided.
-    pub(crate) reason: Option<String>,
-}
-
-impl SinkTrial {
-    /// Returns the result, for a person.
-    pub(crate) const fn result(&self) -> &'static str {
-        if self.undecided {
-            "undecided, so it gets a dead letter"
-        } else if self.selected {
-            "selected"
-        } else {
-            "not selected"
-        }
-    }
+    /// `None` if a durable sink is selected.
+    pub(crate) unmatched: Option<UnmatchedFate>,
 }
 
 /// The facts about a sink that a trial needs besides its filter.
@@ -87,11 +59,11 @@ impl Trial {
         let unmatched = if !selection.is_missed() && !sinks.is_empty() {
             None
         } else if selection.is_discarded() {
-            Some("discarded")
+            Some(UnmatchedFate::Discarded)
         } else if selector.discards() {
-            Some("kept")
+            Some(UnmatchedFate::Kept)
         } else {
-            Some("archived")
+            Some(UnmatchedFate::Archived)
         };
         Self { event_type: selector.event_type(hook), sinks, unmatched }
     }

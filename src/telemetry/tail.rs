@@ -5,12 +5,10 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::model::ids::HookId;
+use ankusa_actors::api::tail::{TailEvent, TailEventKind};
 use ankusa_actors::ports::{HookDetails, HookEvent};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use serde::Serialize;
-use serde_json::{Value, json};
 use tokio::sync::broadcast::{self, error::RecvError};
 
 /// The maximum number of concurrent readers.
@@ -25,38 +23,9 @@ const MAX_TEXT_CHARS: usize = 300;
 /// The sending side of the stream.
 #[derive(Debug)]
 pub struct Tail {
-    sender: broadcast::Sender<Arc<TailEntry>>,
+    sender: broadcast::Sender<Arc<TailEvent>>,
     readers: Gauge,
     dropped: Counter,
-}
-
-#[derive(Debug, Serialize)]
-struct TailEntry {
-    at: u64,
-    event: &'static str,
-    source_id: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sink: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attempt: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
-    #[serde(flatten)]
-    details: Option<EntryDetails>,
-}
-
-#[derive(Debug, Serialize)]
-struct EntryDetails {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    event_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    event_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    status: Option<u16>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    duration_ms: Option<u64>,
 }
 
 fn shortened(text: &str) -> String {
@@ -83,20 +52,19 @@ impl Tail {
             return;
         }
         // Sending fails only if the last reader has just left.
-        let _ = self.sender.send(Arc::new(TailEntry {
-            at: now_ms(),
-            event: event.step.as_str(),
-            source_id: event.source_id.to_owned(),
-            id: event.id.as_ref().map(HookId::to_string),
+        let _ = self.sender.send(Arc::new(TailEvent {
+            at: Some(now_ms()),
+            event: event.step.into(),
+            source_id: Some(event.source_id.to_owned()),
+            id: event.id,
             sink: event.attempt.map(|(sink, _)| sink.to_owned()),
             attempt: event.attempt.map(|(_, number)| number),
             reason: event.reason.map(shortened),
-            details: details.map(|details| EntryDetails {
-                event_type: details.event_type.as_deref().map(shortened),
-                event_id: details.event_id.as_deref().map(shortened),
-                status: details.status,
-                duration_ms: details.duration_ms,
-            }),
+            event_type: details.and_then(|details| details.event_type.as_deref()).map(shortened),
+            event_id: details.and_then(|details| details.event_id.as_deref()).map(shortened),
+            status: details.and_then(|details| details.status),
+            duration_ms: details.and_then(|details| details.duration_ms),
+            events: None,
         }));
     }
 
@@ -118,7 +86,7 @@ impl Tail {
 /// One reader of the stream.
 #[derive(Debug)]
 pub(crate) struct TailReader {
-    receiver: broadcast::Receiver<Arc<TailEntry>>,
+    receiver: broadcast::Receiver<Arc<TailEvent>>,
     source_id: Option<String>,
     readers: Gauge,
     dropped: Counter,
@@ -126,18 +94,18 @@ pub(crate) struct TailReader {
 
 impl TailReader {
     /// Waits for the next event. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<Value> {
+    pub(crate) async fn next(&mut self) -> Option<Arc<TailEvent>> {
         loop {
             match self.receiver.recv().await {
-                Ok(entry) => {
-                    let is_wanted = self.source_id.as_ref().is_none_or(|id| *id == entry.source_id);
-                    if is_wanted {
-                        return Some(json!(*entry));
+                Ok(event) => {
+                    if self.source_id.is_none() || self.source_id == event.source_id {
+                        return Some(event);
                     }
                 }
                 Err(RecvError::Lagged(events)) => {
                     self.dropped.inc_by(events);
-                    return Some(json!({"event": "dropped", "events": events}));
+                    let (event, events) = (TailEventKind::Dropped, Some(events));
+                    return Some(Arc::new(TailEvent { event, events, ..TailEvent::default() }));
                 }
                 Err(RecvError::Closed) => return None,
             }
@@ -156,6 +124,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::panic)]
 
     use ankusa_actors::ports::HookStep;
+    use serde_json::json;
 
     use super::*;
 
@@ -179,8 +148,8 @@ mod tests {
         let tail = tail();
         let mut reader = tail.read(None).unwrap();
         (0..BUFFER_EVENTS as u64 + 3).for_each(|at| tail.send(&rejected("a"), None, || at));
-        assert_eq!(reader.next().await.unwrap(), json!({"event": "dropped", "events": 3}));
-        assert_eq!(reader.next().await.unwrap()["at"], 3);
+        assert_eq!(json!(*reader.next().await.unwrap()), json!({"event": "dropped", "events": 3}));
+        assert_eq!(reader.next().await.unwrap().at, Some(3));
         assert_eq!(tail.dropped.get(), 3);
     }
 
@@ -196,7 +165,7 @@ mod tests {
         let event_type = "x".repeat(MAX_TEXT_CHARS);
         let event =
             json!({"at": 7, "event": "rejected", "source_id": "a", "event_type": event_type});
-        assert_eq!(reader.next().await.unwrap(), event);
+        assert_eq!(json!(*reader.next().await.unwrap()), event);
     }
 
     #[test]

@@ -2,13 +2,12 @@
 
 mod names;
 
-use serde_json::Value;
-
 use super::Admin;
 use crate::api::ApiError;
 use crate::history::read::{HistoryView, QueuedRows};
 use crate::history::{
-    Coverage, HistoryCursor, HistoryEntry, HistoryPage, HistoryQuery, SearchScope, Unreadable,
+    Coverage, EntryPage, HistoryCursor, HistoryEntry, HistoryQuery, HistoryValues, SearchScope,
+    Unreadable,
 };
 use crate::model::history::{FAMILY, HistoryKey};
 use crate::model::ids::HookId;
@@ -31,7 +30,7 @@ impl Admin {
         query: HistoryQuery,
         cursor: Option<HistoryCursor>,
         limit: usize,
-    ) -> Result<HistoryPage, ApiError> {
+    ) -> Result<EntryPage, ApiError> {
         let oldest_ms = *self.history_oldest_ms.borrow();
         let owned_query = query.clone();
         let read = self.read_history(move |view, store| {
@@ -132,7 +131,7 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn history_values(&self) -> Result<Value, ApiError> {
+    pub async fn history_values(&self) -> Result<HistoryValues, ApiError> {
         self.read_history(|view, store| view.values(store)).await
     }
 

@@ -1,18 +1,24 @@
-//! The JSON of a stored hook, and the list of `ctl hooks`.
+//! The description of one hook, and the list of the stored hooks.
 
-use std::collections::BTreeSet;
+mod texts;
+mod view;
 
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde::Serialize;
+use tracing::warn;
 
+use self::texts::Texts;
+pub use self::view::{HookView, Masking};
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::hooks::{Hook, HookList, HookMetadata, HookStorage, ListedHook};
+use crate::archive::{FoundHook, HookLocation};
+use crate::history::HookVerification;
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
-use crate::model::envelope::Envelope;
-use crate::model::forward::NAMES_HEADER;
-use crate::model::hook_secrets::{HookSecrets, MaskedHook, PLACEHOLDER};
-use crate::model::ids::Seq;
+use crate::model::envelope::{Envelope, VerificationTerm};
+use crate::model::hook_secrets::HookSecrets;
+use crate::model::ids::{HookId, Seq};
 use crate::model::keys::{HookKey, is_sentinel};
 use crate::ports::{Direction, Scan};
 use crate::sources::SourceSet;
@@ -23,18 +29,79 @@ const MAX_HOOKS: usize = 1_000;
 /// Bytes of hook values read for one response.
 const MAX_BYTES: usize = 64 << 20;
 
-/// A shorter secret could be in a worker's response by chance. In bytes.
-const UNIQUE_BYTES: usize = 8;
-
-/// The most secrets of one hook that are looked up in responses. The hook's sender has chosen their number.
-const MAX_QUOTED: usize = 16;
-
 impl Admin {
-    /// Returns a hook's metadata and its stored headers, without its body. Call [`mask_secrets`] on it, unless the reader may
-    /// see credentials.
-    pub fn describe_hook(&self, envelope: &Envelope, seq: Option<Seq>) -> Value {
+    /// Describes a hook that was found, with its history and its deliveries.
+    ///
+    /// # Errors
+    /// Its deliveries cannot be read.
+    pub async fn describe_hook(
+        &self,
+        found: &FoundHook,
+        masking: Masking,
+    ) -> Result<Hook, ApiError> {
+        let FoundHook { envelope, seq, location } = found;
         let sources = self.sources.table().now();
-        describe(&sources.secrets_of(&envelope.source_id).as_stored(envelope), seq)
+
+        // Corrupt history must not hide a hook that can be read.
+        let history = self.history_of(envelope.id).await.unwrap_or_else(|error| {
+            warn!(%error, hook = %envelope.id, "cannot read the history of a hook");
+            None
+        });
+
+        // History has the type that the hook had when it arrived.
+        let event_type = match &history {
+            Some(entry) => entry.event_type.clone(),
+            None => {
+                let source = sources.sources.get(&envelope.source_id);
+                source.and_then(|source| source.selector().event_type(envelope))
+            }
+        };
+
+        // The seq of an archived hook may be another node's.
+        let deliveries = match seq.filter(|_| *location == HookLocation::Local) {
+            Some(seq) => self.deliveries_of(seq).await?,
+            None => Vec::new(),
+        };
+
+        let (location, segment) = match location {
+            HookLocation::Local => (HookStorage::Local, None),
+            HookLocation::Quarantine => (HookStorage::Quarantine, None),
+            HookLocation::Archive(key) => (HookStorage::Archive, Some(key.clone())),
+        };
+        let view = HookView::new(envelope, sources.secrets_of(&envelope.source_id), masking);
+        Ok(view.mask(Hook {
+            metadata: view.metadata(*seq),
+            event_type,
+            verification: verification_of(envelope),
+            deliveries,
+            location,
+            segment,
+            history,
+            masked: None,
+            as_provider: None,
+        }))
+    }
+
+    /// Describes a hook that is no longer stored. Returns `None` if history lacks it too.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn describe_past_hook(
+        &self,
+        id: HookId,
+        masking: Masking,
+    ) -> Result<Option<Hook>, ApiError> {
+        let Some(entry) = self.history_of(id).await? else { return Ok(None) };
+        let source_id = entry.source_id.clone();
+        let mut hook = Hook::from(entry);
+
+        let sources = self.sources.table().now();
+        if masking == Masking::CredentialsAndSourceId
+            && let Some(hidden) = sources.secrets_of(&source_id).hidden_id(&source_id)
+        {
+            hook.replace_all(&source_id, &hidden);
+        }
+        Ok(Some(hook))
     }
 
     /// Hooks with a seq above `after`, ascending, at most `limit` (clamped to [`MAX_HOOKS`]), and none past the synced
@@ -42,7 +109,7 @@ impl Admin {
     ///
     /// # Errors
     /// A value that does not decode is `corrupt_value`, never a shorter list.
-    pub async fn hooks(&self, after: Seq, limit: usize) -> Result<Value, ApiError> {
+    pub async fn hooks(&self, after: Seq, limit: usize) -> Result<HookList, ApiError> {
         let synced = self.mark.get();
         let scan = Scan {
             cf: Cf::Hooks,
@@ -58,11 +125,11 @@ impl Admin {
         let sources = self.sources.table().now();
         let hooks: Result<Vec<_>, _> =
             rows.map(|(key, value)| summary_of_row(&sources, &key, value)).collect();
-        Ok(json!({"hooks": hooks?, "more": page.more}))
+        Ok(HookList { hooks: hooks?, more: page.more })
     }
 }
 
-fn summary_of_row(sources: &SourceSet, key: &[u8], value: Vec<u8>) -> Result<Value, ApiError> {
+fn summary_of_row(sources: &SourceSet, key: &[u8], value: Vec<u8>) -> Result<ListedHook, ApiError> {
     let corrupt = |reason: String| ApiError::CorruptValue {
         family: Cf::Hooks.name().to_owned(),
         key: hex(key),
@@ -73,90 +140,25 @@ fn summary_of_row(sources: &SourceSet, key: &[u8], value: Vec<u8>) -> Result<Val
         .map_err(|error| corrupt(error.as_str().to_owned()))?;
 
     let secrets = sources.secrets_of(&envelope.source_id);
-    let mut hook = summary(&secrets.masked(&envelope).hook, Some(seq));
-    hide_source_id(&mut hook, &envelope.source_id, secrets);
-    Ok(hook)
+    Ok(HookView::new(&envelope, secrets, Masking::CredentialsAndSourceId).listed(seq))
 }
 
-fn text(bytes: &Bytes) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
+fn verification_of(hook: &Envelope) -> Option<HookVerification> {
+    let term = VerificationTerm::decode(hook.verification.as_deref()?).ok()?;
+    Some(HookVerification { status: term.status, reason: term.reason_text })
 }
 
-/// Returns a hook's metadata and headers without any secret, for a command that does not know the hook's source.
-pub fn describe_hook(envelope: &Envelope, seq: Option<Seq>) -> Value {
-    let secrets = HookSecrets::of_unknown_source();
-    let mut hook = describe(envelope, seq);
-    mask_secrets(&mut hook, envelope, secrets);
-    hide_source_id(&mut hook, &envelope.source_id, secrets);
-    hook
+/// A hook's metadata and headers, with the places of its masked secrets.
+#[derive(Debug, Serialize)]
+pub struct DescribedHook {
+    #[serde(flatten)]
+    metadata: HookMetadata,
+    masked: Option<Vec<String>>,
 }
 
-fn describe(envelope: &Envelope, seq: Option<Seq>) -> Value {
-    let mut hook = summary(envelope, seq);
-    hook["query"] = json!(envelope.query);
-    hook["dedupe_key"] = json!(envelope.dedupe_key.as_ref().map(text));
-    hook["headers"] = headers(envelope);
-    hook
-}
-
-/// Bytes that are not UTF-8 appear as U+FFFD.
-fn headers(envelope: &Envelope) -> Value {
-    let received = envelope.headers.iter().filter(|(name, _)| name != NAMES_HEADER);
-    received.map(|(name, value)| json!({"name": text(name), "value": text(value)})).collect()
-}
-
-/// Masks the secrets of `envelope` in `view`, which describes it, and lists their places in the member `masked`.
-pub fn mask_secrets(view: &mut Value, envelope: &Envelope, secrets: HookSecrets<'_>) {
-    let MaskedHook { hook, parts } = secrets.masked(envelope);
-
-    // A worker's response can quote any part of its request.
-    for part in parts.iter().filter(|part| part.value.len() >= UNIQUE_BYTES).take(MAX_QUOTED) {
-        for member in ["deliveries", "history"] {
-            if let Some(deliveries) = view.get_mut(member) {
-                replace_in_strings(deliveries, &part.value, PLACEHOLDER);
-            }
-        }
-    }
-
-    view["path"] = json!(hook.path);
-    view["query"] = json!(hook.query);
-    view["headers"] = headers(&hook);
-    view["masked"] = json!(parts.into_iter().map(|part| part.field).collect::<BTreeSet<_>>());
-}
-
-/// Hides a secret id in every member of a hook's `view` but its body.
-pub fn hide_source_id(view: &mut Value, source_id: &str, secrets: HookSecrets<'_>) {
-    let Some(hidden) = secrets.hidden_id(source_id) else { return };
-    for (_, member) in
-        view.as_object_mut().into_iter().flatten().filter(|(name, _)| *name != "body")
-    {
-        replace_in_strings(member, source_id, &hidden);
-    }
-    if let Some(Value::Array(masked)) = view.get_mut("masked") {
-        masked.push("source".into());
-    }
-}
-
-fn replace_in_strings(value: &mut Value, secret: &str, shown: &str) {
-    let replace = |inner| replace_in_strings(inner, secret, shown);
-    match value {
-        Value::String(text) if text.contains(secret) => *text = text.replace(secret, shown),
-        Value::Array(elements) => elements.iter_mut().for_each(replace),
-        Value::Object(members) => members.values_mut().for_each(replace),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
-    }
-}
-
-fn summary(envelope: &Envelope, seq: Option<Seq>) -> Value {
-    json!({
-        "seq": seq.map(|seq| seq.0),
-        "id": envelope.id.as_str(),
-        "source_id": envelope.source_id,
-        "tenant_id": envelope.tenant(),
-        "received_at": envelope.received_at_ms,
-        "method": envelope.method,
-        "path": envelope.path,
-        "content_type": envelope.content_type.as_ref().map(text),
-        "size": envelope.body.len(),
-    })
+/// Describes a hook without any secret, for a command that does not know the hook's source.
+pub fn describe_hook(hook: &Envelope, seq: Option<Seq>) -> DescribedHook {
+    let view =
+        HookView::new(hook, HookSecrets::of_unknown_source(), Masking::CredentialsAndSourceId);
+    DescribedHook { metadata: view.metadata(seq), masked: view.masked() }
 }

@@ -7,10 +7,6 @@ mod follow;
 
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
-
 pub use self::follow::FollowedPage;
 use super::Admin;
 use crate::api::ApiError;
@@ -70,7 +66,8 @@ impl Admin {
             now_ms,
         )
         .await?;
-        let mut scan = scan.ok_or(ApiError::invalid("cursor"))?;
+        let restored = "the store was restored during the search; search again without a cursor";
+        let mut scan = scan.ok_or_else(|| ApiError::invalid_because("cursor", restored))?;
 
         let mut checker =
             HitChecker { query: &query, sources: &sources, history_since_ms, queued: None };
@@ -161,20 +158,6 @@ impl Admin {
             gap.to = gap.to.max(at_ms);
         }
         hits.iter().map(|_| None).collect()
-    }
-
-    /// Returns a hook's entry with its request, as [`Self::describe_hook`] shows it, and its body. CPU-bound.
-    pub fn export_hook(&self, entry: &HistoryEntry, hook: &Envelope) -> Value {
-        let mut line = json!(entry);
-        let mut request = self.describe_hook(hook, None);
-        for name in ["method", "path", "query", "content_type", "headers"] {
-            line[name] = request[name].take();
-        }
-        match std::str::from_utf8(&hook.body) {
-            Ok(text) => line["body"] = json!(text),
-            Err(_) => line["body_base64"] = json!(STANDARD.encode(&hook.body)),
-        }
-        line
     }
 }
 

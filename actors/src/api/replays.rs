@@ -313,7 +313,7 @@ pub struct RedeliverQuery {
 }
 
 /// A copy of a hook that is queued.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Redelivery {
     pub id: HookId,
     /// The copy's deliveries carry it in `x-ankusa-replay-id`.

@@ -131,6 +131,12 @@ pub enum HeldBy {
     Consumer,
 }
 
+impl std::fmt::Display for HeldBy {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
 /// A hold, and its end if that is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {

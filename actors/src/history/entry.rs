@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::{HistoryQuery, Outcome};
 use crate::dispatch::rows::sink_ref::{SinkRef, stored_sink_id};
 use crate::dispatch::rows::stored::{RowCursor, decode_row};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
+use crate::model::envelope::VerificationStatus;
 use crate::model::history::{Attempt, End, Ending, Summary};
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::DeliveryKey;
@@ -21,57 +22,62 @@ use crate::ports::{KvError, Moment};
 use crate::sources::{Source, SourceSet};
 use crate::store::skipped::SkippedDelivery;
 
-/// A hook, as the admin API returns it. Times are Unix milliseconds.
-#[derive(Debug, Serialize, Deserialize)]
+/// A hook and its deliveries, as history has them. Times are Unix milliseconds.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct HistoryEntry {
-    #[serde(serialize_with = "as_text", deserialize_with = "from_text")]
     pub id: HookId,
-    seq: Option<u64>,
-    pub(crate) source_id: String,
+    pub seq: Option<u64>,
+    pub source_id: String,
     pub tenant_id: String,
-    received_at: u64,
-    pub(crate) event_type: Option<String>,
+    pub received_at: u64,
+    pub event_type: Option<String>,
+    /// The path below the source's URL, if the hook has one. A segment that may be a token is `*`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    subpath: Option<String>,
-    dedupe_key: Option<String>,
-    idempotency_key: String,
-    size: u64,
-    verification: Option<Value>,
+    pub subpath: Option<String>,
+    /// The provider's event id.
+    pub dedupe_key: Option<String>,
+    pub idempotency_key: String,
+    /// The bytes of the body.
+    pub size: u64,
+    pub verification: Option<HookVerification>,
     pub outcome: Outcome,
     pub deliveries: Vec<DeliveryEntry>,
 }
 
-fn from_text<'de, D: Deserializer<'de>>(from: D) -> Result<HookId, D::Error> {
-    HookId::parse(&String::deserialize(from)?).ok_or_else(|| de::Error::custom("invalid hook id"))
+/// The result of a hook's verification.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Verification")]
+pub struct HookVerification {
+    pub status: VerificationStatus,
+    pub reason: Option<String>,
 }
 
-fn as_text<S: Serializer>(id: &HookId, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(id.as_str())
-}
-
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "HistoryDelivery")]
 pub struct DeliveryEntry {
-    /// The id that the sink has now. A removed sink has the id that it had at the commit.
+    /// The id that the sink has now. A removed sink has the id that it had when the hook was stored.
     pub sink: String,
-    /// The other sink that a replay has sent it to.
+    /// The other sink that a replay has sent the delivery to. The outcome is that sink's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed_to: Option<String>,
     /// For a removed sink without a name, the ids of all sinks at the commit. Among other sinks its position can be another's.
     #[serde(skip)]
-    among: String,
-    pub(crate) seq: u64,
-    replay_id: Option<String>,
+    pub(crate) among: String,
+    pub seq: u64,
+    /// The replay job or redelivery, if it is not the original.
+    pub replay_id: Option<String>,
     pub outcome: Outcome,
-    /// The id of the newer hook.
+    /// The id of the newer hook that has replaced this one, at a sink with `ordered.latest`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub superseded_by: Option<String>,
-    /// It is skipped, and no resend has followed.
+    /// The outcome is `skipped`, because a newer backup showed the delivery as done, and no resend has followed. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    skipped: bool,
+    pub skipped: bool,
     pub ended_at: Option<u64>,
-    last_error: Option<String>,
-    attempts: Vec<AttemptEntry>,
+    pub last_error: Option<String>,
+    /// Oldest first: the first and the last nine of each run. Replaying a dead letter starts a new run.
+    pub attempts: Vec<AttemptEntry>,
 }
 
 impl DeliveryEntry {
@@ -132,21 +138,26 @@ impl DeliveryEntry {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct AttemptEntry {
-    number: u32,
-    at: u64,
-    took_ms: u64,
-    is_delivered: bool,
-    status: Option<u16>,
-    error: Option<String>,
-    response: Option<String>,
-    replay_id: Option<String>,
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "HistoryAttempt")]
+pub struct AttemptEntry {
+    pub number: u32,
+    pub at: u64,
+    pub took_ms: u64,
+    pub is_delivered: bool,
+    pub status: Option<u16>,
+    pub error: Option<String>,
+    /// The start of the worker's response, redacted.
+    pub response: Option<String>,
+    /// The replay job or redelivery, if it is not the original.
+    pub replay_id: Option<String>,
+    /// Only after a success of the sink that the source names in `reply`: `passed_on` if the provider got the worker's response, and
+    /// otherwise `late`, `too_large` or `unreadable`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    reply: Option<String>,
+    pub reply: Option<String>,
     /// [`DeliveryEntry::replayed_to`] at the time of this attempt.
     #[serde(skip)]
-    replayed_to: Option<String>,
+    pub(crate) replayed_to: Option<String>,
 }
 
 /// The decoded rows of one hook, in key order.
@@ -181,9 +192,10 @@ impl HistoryEntry {
             dedupe_key,
             idempotency_key: scoped.unwrap_or_else(|| id.to_string()),
             size: hook.size,
-            verification: hook
-                .verification
-                .map(|status| json!({"status": status.as_str(), "reason": hook.failure})),
+            verification: hook.verification.map(|status| HookVerification {
+                status,
+                reason: hook.failure.as_deref().map(str::to_owned),
+            }),
             outcome: Outcome::Unknown,
             deliveries: Vec::new(),
         }

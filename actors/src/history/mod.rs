@@ -17,8 +17,7 @@ pub(crate) mod sweeper;
 
 pub use config::HistoryConfig;
 pub(crate) use coverage::{Coverage, SearchScope};
-pub use entry::DeliveryEntry;
-pub use entry::HistoryEntry;
+pub use entry::{AttemptEntry, DeliveryEntry, HistoryEntry, HookVerification};
 pub use names::{HookPlace, SelectedNames, UnknownName};
 pub use outcome::Outcome;
 pub use payloads::FollowPosition;
@@ -26,4 +25,4 @@ pub(crate) use payloads::{FollowScan, PayloadHit, PayloadScan};
 pub use payloads::{PayloadCursor, PayloadPage};
 pub use peers::CoveredNodes;
 pub use query::parse_statuses;
-pub use query::{HistoryCursor, HistoryPage, HistoryQuery, Unreadable};
+pub use query::{EntryPage, HistoryCursor, HistoryQuery, HistoryValues, Unreadable};

@@ -1,16 +1,18 @@
 //! The outcome of a delivery or a hook.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::model::delivery::{DeliveryRow, RowState};
 
 /// The state of a delivery or a hook. A hook has the last state in this order that one of its sinks has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Outcome {
     /// The sink's filter skipped the hook.
     Filtered,
+    /// The sink has accepted the hook.
     Delivered,
     /// A newer hook has replaced it, at a sink with `latest`.
     Superseded,
@@ -18,6 +20,7 @@ pub enum Outcome {
     Skipped,
     /// Waiting for its first attempt.
     Pending,
+    /// Waiting for another attempt.
     Retrying,
     /// History did not record its end.
     Unknown,
@@ -27,6 +30,7 @@ pub enum Outcome {
     Evicted,
     /// A pull queue deleted it undelivered.
     Expired,
+    /// A dead letter.
     Dead,
 }
 

@@ -1,11 +1,12 @@
 //! A search of history, and its result.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::CoveredNodes;
 use super::{HistoryEntry, Outcome};
@@ -158,16 +159,10 @@ impl FromStr for HistoryCursor {
     }
 }
 
-impl Serialize for HistoryCursor {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
 /// One page of a search. It can be short or empty and still have a next cursor.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct HistoryPage {
+pub struct EntryPage {
     /// Newest first.
     pub hooks: Vec<HistoryEntry>,
     pub next_cursor: Option<HistoryCursor>,
@@ -178,8 +173,16 @@ pub struct HistoryPage {
     /// The start of history, in Unix milliseconds: it has every later hook, except in the gaps. `None` if it is empty.
     pub oldest_at: Option<u64>,
     /// `None` without `intake.peers`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub fleet: Option<CoveredNodes>,
+}
+
+/// The distinct values in the newest hooks.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+pub struct HistoryValues {
+    pub sources: BTreeSet<String>,
+    pub tenants: BTreeSet<String>,
+    pub event_types: BTreeSet<String>,
+    pub sinks: BTreeSet<String>,
 }
 
 /// A range of receive times, in Unix milliseconds, whose hooks the node cannot read, may no longer have, or never kept.
@@ -190,13 +193,13 @@ pub struct Unreadable {
     pub from: u64,
     pub to: u64,
     pub reason: String,
-    /// The start of the configured retention, if this is a gap that ends before it.
+    /// Only if the gap ends before the configured retention begins: the start of that retention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retained_since: Option<u64>,
-    /// Only for such a gap of history: whether the node may still have the hooks themselves.
+    /// Only with `retained_since`, in a search of history: whether the archive or the queue may still have the hooks themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hooks_remain: Option<bool>,
-    /// Whether a fault caused this gap, and not a setting. It then counts even before the beginning of history.
+    /// Only if a fault caused the gap, such as corruption or a lost volume. Such a gap counts even before the beginning of history.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
 }

@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use serde_json::{Value, json};
-
 use super::entry::{HistoryEntry, HookRows};
-use super::query::{HistoryCursor, HistoryPage, HistoryQuery, Unreadable};
+use super::query::{EntryPage, HistoryCursor, HistoryQuery, HistoryValues, Unreadable};
 use crate::dispatch::rows::stored::decode_row;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
@@ -113,8 +111,8 @@ impl HistoryView {
         query: &HistoryQuery,
         cursor: Option<HistoryCursor>,
         limit: usize,
-    ) -> Result<HistoryPage, KvError> {
-        let mut page = HistoryPage::default();
+    ) -> Result<EntryPage, KvError> {
+        let mut page = EntryPage::default();
         let looked_up = self.look_up(store, query, limit)?;
         if cursor.is_none() {
             for id in looked_up.iter().rev() {
@@ -159,26 +157,20 @@ impl HistoryView {
     }
 
     /// Returns the sources, tenants, event types and sinks of the newest hooks.
-    pub(crate) fn values(&self, store: &dyn Moment) -> Result<Value, KvError> {
-        let mut sources = BTreeSet::new();
-        let mut tenants = BTreeSet::new();
-        let mut event_types = BTreeSet::new();
-        let mut sinks = BTreeSet::new();
-
+    pub(crate) fn values(&self, store: &dyn Moment) -> Result<HistoryValues, KvError> {
+        let mut values = HistoryValues::default();
         let mut hooks = 0;
         each_hook(store, HistoryKey::all(), |id, rows| {
             if let Some((_, hook)) = self.decode(id, rows).summaries.first() {
-                sources.insert(hook.source_id.to_owned());
-                tenants.insert(hook.tenant.to_owned());
-                event_types.extend(hook.event_type.map(str::to_owned));
-                sinks.extend(hook.sinks.iter().map(|sink| sink.id.to_string()));
+                values.sources.insert(hook.source_id.to_owned());
+                values.tenants.insert(hook.tenant.to_owned());
+                values.event_types.extend(hook.event_type.map(str::to_owned));
+                values.sinks.extend(hook.sinks.iter().map(|sink| sink.id.to_string()));
             }
             hooks += 1;
             Ok(stop_if(hooks >= VALUES_HOOKS))
         })?;
-        Ok(
-            json!({"sources": sources, "tenants": tenants, "event_types": event_types, "sinks": sinks}),
-        )
+        Ok(values)
     }
 
     /// Adds the hook to the page if it matches. Returns the cost.
@@ -188,7 +180,7 @@ impl HistoryView {
         query: &HistoryQuery,
         id: HookId,
         rows: &[Pair],
-        page: &mut HistoryPage,
+        page: &mut EntryPage,
     ) -> Result<usize, KvError> {
         let rows = self.decode(id, rows);
         let summary = rows.summaries.first().map(|(_, summary)| summary);

@@ -119,7 +119,7 @@ async fn hooks_are_listed_behind_the_last_one_seen_and_never_past_the_synced_mar
     millis(1).await;
     assert_eq!(bench.stored().len(), 4);
     let list = async |after, limit| {
-        let answer = admin.hooks(Seq(after), limit).await.unwrap();
+        let answer = json!(admin.hooks(Seq(after), limit).await.unwrap());
         (seqs(&answer), answer["more"].as_bool().unwrap())
     };
     assert_eq!(list(0, 10).await, (vec![1, 2, 3], false));
@@ -140,7 +140,7 @@ async fn a_list_of_hooks_is_bounded_whatever_is_asked_for() {
     for sent in sent {
         sent.await.unwrap();
     }
-    let answer = admin(&node).hooks(Seq(0), usize::MAX).await.unwrap();
+    let answer = json!(admin(&node).hooks(Seq(0), usize::MAX).await.unwrap());
     assert_eq!((seqs(&answer).len(), &answer["more"]), (1_000, &json!(true)));
 }
 
@@ -155,7 +155,7 @@ async fn a_listed_hook_is_everything_but_its_body() {
     let mut nobodys = bench.hook("acme", "");
     nobodys.envelope.tenant_id = None;
     bench.send(&node, nobodys).await;
-    let answer = admin(&node).hooks(Seq(0), 10).await.unwrap();
+    let answer = json!(admin(&node).hooks(Seq(0), 10).await.unwrap());
     let expected = json!({
         "seq": 1,
         "id": id.as_str(),
@@ -187,7 +187,7 @@ async fn a_hook_that_cannot_be_read_is_named_and_never_left_out() {
     let ApiError::CorruptValue { family, key, reason } = refused else { panic!("{refused:?}") };
     assert_eq!((family.as_str(), key.as_str()), ("hooks", "0000000000000002"));
     assert!(!reason.is_empty());
-    let first = admin(&node).hooks(Seq(0), 1).await.unwrap();
+    let first = json!(admin(&node).hooks(Seq(0), 1).await.unwrap());
     assert_eq!(seqs(&first), [1]);
 }
 

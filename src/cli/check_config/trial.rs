@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use ankusa_actors::api::trial::{SinkTrial, UnmatchedFate};
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::hook_secrets::hidden_id;
 use ankusa_actors::model::sink_spec::SinkKind;
@@ -22,7 +23,7 @@ use crate::cli::{EXIT_USAGE, print, print_error, report_write_error};
 use crate::config::{Config, CredentialFiles};
 use crate::host::HostClock;
 use crate::sources::SourceRules;
-use crate::sources::trial::{SinkSummary, SinkTrial, Trial};
+use crate::sources::trial::{SinkSummary, Trial};
 
 /// The result for one hook. Its fields are those of `--json`.
 #[derive(Serialize)]
@@ -31,8 +32,8 @@ struct HookReport {
     source_id: String,
     event_type: Option<String>,
     sinks: Vec<SinkReport>,
-    /// `archived`, `discarded` or `kept`, if no durable sink is selected.
-    unmatched: Option<&'static str>,
+    /// `None` if a durable sink is selected.
+    unmatched: Option<UnmatchedFate>,
 }
 
 #[derive(Serialize)]

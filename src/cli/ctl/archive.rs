@@ -1,57 +1,22 @@
-//! `ankusa ctl hook` and `ankusa ctl archive`.
+//! `ankusa ctl archive`.
 
-use std::fmt::Write;
 use std::process::ExitCode;
 
 use ankusa_actors::model::archive::Day;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use clap::{Args, Subcommand};
-use http_body_util::BodyExt;
+use clap::Subcommand;
 use hyper::{Method, Response, StatusCode};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use reqwest::Body;
 use serde_json::{Map, Value, json};
 
-use super::super::{print_error, print_remark, print_result};
+use super::super::{print_error, print_remark};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
-use super::export::line_options;
-use super::jobs::{JOB_TIMEOUT, last_line, object, request, show, successful};
+use super::jobs::{last_line, object, request, show};
 use super::render;
-use super::render::OutputShape;
-use super::reply::{elements, number};
-use super::search::identify;
+use super::reply::number;
 use super::time::TimeArg;
-use super::untyped::{in_path, stream, with_query};
-
-/// The facts that `ctl hook` prints first, in this order.
-const LEADING_FACTS: [&str; 7] =
-    ["outcome", "event_type", "event_id", "source_id", "received_at", "verification", "id"];
-
-#[derive(Clone, Debug, Args)]
-pub(super) struct HookArgs {
-    /// The id returned when the hook was accepted. With history, also a short id, an event id or an idempotency key
-    id: String,
-    /// Print the exact bytes of the body and nothing else
-    #[arg(long)]
-    pub(super) body: bool,
-    /// Print the hook as JSON with its body, for `ankusa send` and `ankusa check-config --hook`
-    #[arg(long, conflicts_with_all = ["body", "redeliver"])]
-    pub(super) with_body: bool,
-    /// Do not mask signatures, tokens and a secret source id. Whoever reads the output can then send hooks
-    #[arg(long, conflicts_with_all = ["body", "redeliver"])]
-    with_credentials: bool,
-    /// Send the hook again, to the current sinks of its source
-    #[arg(long, conflicts_with = "body")]
-    pub(super) redeliver: bool,
-    /// With --redeliver, send it only to this sink: its name, or its type and position, such as http:0
-    #[arg(long, value_name = "ID", requires = "redeliver")]
-    sink: Option<String>,
-    /// Search every local hook and every segment of the id's day. Needed only after the clock stepped back
-    #[arg(long)]
-    all_local: bool,
-}
+use super::untyped::with_query;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ArchiveVerb {
@@ -83,141 +48,6 @@ pub(super) enum ArchiveVerb {
         #[arg(long, value_name = "YYYY-MM-DD")]
         day: Option<Day>,
     },
-}
-
-impl HookArgs {
-    /// Returns the request target of the hook, or of a `part` such as `/body`.
-    pub(super) fn target(&self, part: &str) -> String {
-        let path = format!("/v1/hooks/{}{part}", in_path(&self.id));
-        let all_local = self.all_local.then(|| "true".to_owned());
-        let sink = if part == "/redeliver" { self.sink.clone() } else { None };
-        let with_credentials =
-            (self.with_credentials && part.is_empty()).then(|| "true".to_owned());
-        with_query(
-            &path,
-            [("all_local", all_local), ("sink", sink), ("with_credentials", with_credentials)],
-        )
-    }
-
-    /// Returns these arguments with a hook id, if the given id is of another kind and names one hook.
-    pub(super) async fn identified(
-        &self,
-        nodes: &[NodeClient],
-        json: bool,
-    ) -> Result<Option<Self>, String> {
-        let id = identify(nodes, &self.id, self.redeliver).await;
-        let id = id.map_err(|why| why.report(json && !self.body))?;
-        Ok(id.map(|id| Self { id, ..self.clone() }))
-    }
-
-    async fn send(&self, client: &NodeClient) -> Result<Response<Body>, String> {
-        let (method, target) = if self.redeliver {
-            (Method::POST, self.target("/redeliver"))
-        } else if self.body {
-            (Method::GET, self.target("/body"))
-        } else if self.with_body {
-            (Method::GET, line_options::of_one_hook(&self.target("")))
-        } else {
-            (Method::GET, self.target(""))
-        };
-        client.send_empty(method, &target, JOB_TIMEOUT).await
-    }
-}
-
-pub(super) async fn hook(
-    client: &NodeClient,
-    args: &HookArgs,
-    json: bool,
-) -> Result<ExitCode, String> {
-    // Try the id as a hook id first, and then as any other kind of id.
-    let mut args = args.clone();
-    let mut response = args.send(client).await?;
-    if [StatusCode::BAD_REQUEST, StatusCode::NOT_FOUND].contains(&response.status())
-        && let Some(identified) = args.identified(std::slice::from_ref(client), json).await?
-    {
-        args = identified;
-        response = args.send(client).await?;
-    }
-
-    // With --body, standard output carries only the body, also after an error.
-    let Some(response) = successful(response, json && !args.body).await? else {
-        return Ok(ExitCode::FAILURE);
-    };
-    if args.body {
-        return stream(response).await.map_err(|error| error.to_string());
-    }
-
-    let hook = object(response).await?;
-    if args.with_body {
-        show_with_body(client, &args, hook, json).await
-    } else if json || args.redeliver {
-        Ok(show(hook, json))
-    } else {
-        Ok(print_result(&hook_text(hook)))
-    }
-}
-
-/// Fetches the body of `hook`, and prints both as JSON. `json` affects only an error.
-async fn show_with_body(
-    client: &NodeClient,
-    args: &HookArgs,
-    mut hook: Map<String, Value>,
-    json: bool,
-) -> Result<ExitCode, String> {
-    let Some(response) = request(client, Method::GET, &args.target("/body"), json).await? else {
-        return Ok(ExitCode::FAILURE);
-    };
-    let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
-
-    let (key, body) = match String::from_utf8(body.to_bytes().into()) {
-        Ok(text) => ("body", text),
-        Err(binary) => ("body_base64", STANDARD.encode(binary.as_bytes())),
-    };
-    hook.insert(key.to_owned(), body.into());
-    Ok(show(hook, true))
-}
-
-/// Formats what happened to a hook and its deliveries, followed by its other facts and its headers.
-pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
-    let headers = hook.shift_remove("headers").unwrap_or_default();
-    let deliveries = hook.shift_remove("deliveries").unwrap_or_default();
-    let mut history = hook.shift_remove("history").unwrap_or_default();
-    let masked = hook.shift_remove("masked").unwrap_or_default();
-    explain_skips(&mut history);
-    if let Some(key) = hook.get("dedupe_key").filter(|key| !key.is_null()) {
-        hook.insert("event_id".to_owned(), super::search::provider_event_id(key));
-    }
-    for name in ["idempotency_key", "outcome"] {
-        if let Some(value) = history.get(name) {
-            hook.insert(name.to_owned(), value.clone());
-        }
-    }
-
-    let leading: Map<String, Value> =
-        LEADING_FACTS.into_iter().filter_map(|name| hook.shift_remove_entry(name)).collect();
-    let mut text = render::response(OutputShape::Facts, &leading.into()) + "\n";
-    text += &super::deliveries::of_hook(&deliveries, &history);
-    text += &(render::response(OutputShape::Facts, &hook.into()) + "\n");
-    for header in elements(&headers) {
-        let _ =
-            writeln!(text, "{}: {}", render::cell(&header["name"]), render::cell(&header["value"]));
-    }
-
-    let masked: Vec<_> = elements(&masked).map(render::cell).collect();
-    if !masked.is_empty() {
-        let _ = writeln!(text, "\nMasked without --with-credentials: {}", masked.join(", "));
-    }
-    text
-}
-
-/// Replaces the mark of each skipped delivery that no resend has followed by its meaning.
-fn explain_skips(history: &mut Value) {
-    let Some(Value::Array(deliveries)) = history.get_mut("deliveries") else { return };
-    for delivery in deliveries.iter_mut().filter(|delivery| delivery["skipped"] == true) {
-        delivery["skipped"] = json!(
-            "another copy of the store has made these attempts; if the worker lacks the hook, resend it"
-        );
-    }
 }
 
 pub(super) async fn run(

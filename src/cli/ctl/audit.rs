@@ -42,9 +42,9 @@ impl AuditArgs {
     pub(super) fn named(&self) -> SelectedNames<'_> {
         SelectedNames::default()
             .during(self.since, self.until)
-            .with(ListedField::ACTOR, self.actor.as_deref())
-            .with(ListedField::ACTION, self.action.as_deref())
-            .with(ListedField::TENANT, self.tenant.as_deref())
+            .with(ListedField::AuditActor, self.actor.as_deref())
+            .with(ListedField::AuditAction, self.action.as_deref())
+            .with(ListedField::AuditTenant, self.tenant.as_deref())
     }
 }
 

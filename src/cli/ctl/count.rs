@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use ankusa_actors::admin::QuarantineList;
+use ankusa_actors::api::history::ExportQuery;
 use ankusa_actors::history::CoveredNodes;
 use ankusa_actors::model::reason::INTERACTIVE;
 use ankusa_actors::model::replay::JobKind;
@@ -115,9 +116,10 @@ impl ReplaySelection {
                     ("since", text(self.since)),
                     ("until", text(self.until.as_u64())),
                     ("filter", self.filter.clone()),
-                    ("archived_only", Some("true".to_owned())),
                 ];
-                let (hooks, fleet) = export::count(client, given_parameters(query)).await?;
+                let criteria = super::reply::read(&given_parameters(query).into_iter().collect())?;
+                let query = ExportQuery { criteria, archived_only: true, ..ExportQuery::default() };
+                let (hooks, fleet) = export::count(client, query).await?;
                 Ok(ReplayCount { matched: Some(hooks), fleet })
             }
             Some(JobKind::Lifecycle | JobKind::Search | JobKind::Resend) | None => {

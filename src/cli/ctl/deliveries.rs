@@ -21,17 +21,13 @@ use super::error::CtlError;
 use super::jobs::{RequestFailed, object, request, show};
 use super::named::{KnownSink, SelectedNames, sinks_of};
 use super::render::{self, OutputShape};
-use super::reply::{elements, number};
-use super::search::identify;
+use super::reply::number;
+use super::search::{Unidentified, identify};
 use super::untyped::{UntypedCall, with_query};
 
 /// The fields in the tables. `--json` has all of them.
 const DELIVERY_COLUMNS: [&str; 8] =
     ["id", "source_id", "sink", "state", "attempts", "next_attempt_at", "held_by", "last_error"];
-const ATTEMPT_COLUMNS: [&str; 7] =
-    ["number", "at", "took_ms", "status", "reply", "error", "response"];
-/// The fields of a delivery's row that history lacks.
-const ROW_FIELDS: [&str; 4] = ["wait", "state", "next_attempt_at", "held_by"];
 
 #[derive(Debug, Args)]
 pub(super) struct DeliveriesArgs {
@@ -122,60 +118,6 @@ pub(super) async fn list(
     }
 }
 
-/// Formats the deliveries of `ctl hook`: those in its `history`, with their attempts, and its unfinished and dead `rows`.
-pub(super) fn of_hook(rows: &Value, history: &Value) -> String {
-    let mut rows: Vec<&Value> = elements(rows).collect();
-    let mut text = String::new();
-    for delivery in elements(&history["deliveries"]) {
-        let mut fields = delivery.as_object().cloned().unwrap_or_default();
-        let attempts = fields.shift_remove("attempts").unwrap_or_default();
-
-        // A delivery that still has a row is shown once, with the fields of both.
-        let is_same =
-            |row: &&Value| row["sink"] == delivery["sink"] && row["seq"] == delivery["seq"];
-        if let Some(at) = rows.iter().position(is_same) {
-            let row = rows.remove(at);
-            fields.extend(ROW_FIELDS.map(|name| (name.to_owned(), row[name].clone())));
-        }
-
-        text += &delivery_facts(fields);
-        if let Some(attempts) = attempts.as_array().filter(|attempts| !attempts.is_empty()) {
-            let has_reply = attempts.iter().any(|attempt| attempt.get("reply").is_some());
-            let columns: Vec<_> =
-                ATTEMPT_COLUMNS.into_iter().filter(|name| has_reply || *name != "reply").collect();
-            text += &render::table_of("attempts", attempts, &columns);
-            if has_gap(attempts) {
-                text += "Some attempts are not shown: history keeps the first and the last nine.\n";
-            }
-        }
-        text.push('\n');
-    }
-
-    // The remaining rows are not in history.
-    for row in rows {
-        text += &delivery_facts(row.as_object().cloned().unwrap_or_default());
-        text.push('\n');
-    }
-    if text.is_empty() { "no unfinished or dead deliveries\n\n".to_owned() } else { text }
-}
-
-/// Whether the numbers of a delivery's attempts skip one.
-fn has_gap(attempts: &[Value]) -> bool {
-    let numbers = || attempts.iter().filter_map(|attempt| attempt["number"].as_u64());
-    numbers().zip(numbers().skip(1)).any(|(earlier, later)| later.saturating_sub(earlier) > 1)
-}
-
-/// Begins with the sink and its wait. Omits the fields that repeat the hook's, and the end of the wait, which its sentence has.
-fn delivery_facts(mut fields: Map<String, Value>) -> String {
-    let omitted = ["id", "source_id", "tenant_id", "seq", "received_at", "wait_until"];
-    fields.retain(|name, value| !value.is_null() && !omitted.contains(&name.as_str()));
-
-    let mut facts: Map<String, Value> =
-        ["sink", "wait"].into_iter().filter_map(|name| fields.shift_remove_entry(name)).collect();
-    facts.extend(fields);
-    render::response(OutputShape::Facts, &facts.into())
-}
-
 pub(super) async fn retry(
     client: &NodeClient,
     args: &RetryArgs,
@@ -223,7 +165,12 @@ async fn retried_hook_id(
         return Ok(args.id.clone());
     };
     let id = identify(from_ref(client), typed, true).await;
-    Ok(id.map_err(|why| why.report(json))?.or_else(|| args.id.clone()))
+    let failed = |why: Unidentified| {
+        let code =
+            matches!(why, Unidentified::HookNotFound { .. }).then(|| "hook_not_found".to_owned());
+        RequestFailed { code, text: why.report(json).to_string() }
+    };
+    Ok(id.map_err(failed)?.or_else(|| args.id.clone()))
 }
 
 /// Repeats the request until every row has been examined. With `json`, an error response is printed and becomes `None`.
@@ -240,7 +187,7 @@ pub(super) async fn retry_totals(
     let RetryScope { sources, paused, dead } = if args.source.is_some() || args.id.is_some() {
         RetryScope { sources: BTreeSet::from([args.source.clone()]), paused: 0, dead: 0 }
     } else {
-        let sinks = sinks_of(&UntypedCall::get("/v1/sinks").fetch(client).await?)?;
+        let sinks = sinks_of(UntypedCall::get("/v1/sinks").fetch(client).await?);
         waiting_sources(&sinks, args.sink.as_deref())
     };
 
@@ -307,18 +254,9 @@ mod tests {
         });
         let expected =
             RetryScope { sources: BTreeSet::from([Some("a".to_owned())]), paused: 4, dead: 11 };
-        let report = sinks_of(&json!({"sinks": sinks})).unwrap();
+        let report = sinks_of(serde_json::from_value(json!({"sinks": sinks})).unwrap());
         assert_eq!(waiting_sources(&report, None), expected);
         let expected = RetryScope { sources: BTreeSet::new(), paused: 3, dead: 0 };
         assert_eq!(waiting_sources(&report, Some("http:1")), expected);
-    }
-
-    #[test]
-    fn a_hook_reports_the_attempts_that_history_has_dropped() {
-        for (second, has_note) in [(2, false), (3, true)] {
-            let history =
-                json!({"deliveries": [{"attempts": [{"number": 1}, {"number": second}]}]});
-            assert_eq!(of_hook(&Value::Null, &history).contains("are not shown"), has_note);
-        }
     }
 }

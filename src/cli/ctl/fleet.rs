@@ -6,15 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use futures_util::future::join_all;
-use hyper::{Method, Response};
-use reqwest::Body;
 use serde_json::{Map, Value, json};
 
-use super::super::{print_error, print_remark, print_result};
-use super::archive::{self, HookArgs};
+use super::super::{print_error, print_result};
 use super::client::NodeClient;
 use super::count::{ReplayCount, ReplaySelection};
 use super::deliveries::{self, RetryArgs};
@@ -25,10 +21,7 @@ use super::replays::{self, ReplaysVerb, StartArgs};
 use super::resend::{self, ResendArgs, ResendTarget};
 use super::untyped::UntypedCall;
 use super::verbs::CtlVerb;
-use super::{attention, chunked, count, jobs, other_nodes, search, sinks, status, usage};
-
-/// The timeout of a hook lookup on one node, which may search the archive for two minutes.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(600);
+use super::{attention, chunked, count, other_nodes, search, sinks, status, usage};
 
 const NOT_FOUND: &str = "hook_not_found";
 
@@ -50,9 +43,9 @@ pub(super) async fn run(
 
     match verb {
         CtlVerb::Status(args) => Ok(status::run_on_all(nodes, args, json).await),
-        CtlVerb::Search(args) => Ok(search::run(nodes, args, json).await?),
-        CtlVerb::Export(args) => Ok(super::export::run(nodes, args).await?),
-        CtlVerb::Hook(args) => Ok(hook(nodes, args, json).await?),
+        CtlVerb::Search(args) => search::run(nodes, args, json).await,
+        CtlVerb::Export(args) => super::export::run(nodes, args).await,
+        CtlVerb::Hook(args) => super::hooks::run_on_any(nodes, args, json).await,
         CtlVerb::Resend(args) => Ok(resend_on_all(nodes, args, json).await?),
         CtlVerb::Retry(args) => Ok(retry(nodes, args, json).await),
         CtlVerb::Sinks(args) => sinks::run_on_all(nodes, args, json).await,
@@ -172,68 +165,6 @@ async fn retry(nodes: &[NodeClient], args: &RetryArgs, json: bool) -> ExitCode {
 
 fn is_not_found(error: &RequestFailed) -> bool {
     error.code.as_deref() == Some(NOT_FOUND)
-}
-
-async fn look_up<'a>(nodes: &'a [NodeClient], args: &HookArgs) -> NodeResponses<'a> {
-    let call = UntypedCall::get(args.target("")).timeout(LOOKUP_TIMEOUT);
-    let read = async |node: &NodeClient| {
-        object_of(jobs::successful(call.send(node).await?, false).await?).await
-    };
-    NodeResponses::of(nodes, read).await
-}
-
-/// Returns the key that sorts the best copy of a hook first. One in history alone has no body, and one in the archive comes
-/// after a local one. Among equals, one with its history is better.
-fn copy_rank(hook: &Object) -> impl Ord + use<> {
-    let is_in = |place: &str| hook.get("location").is_some_and(|location| location == place);
-    let lacks_history = hook.get("history").is_none_or(Value::is_null);
-    (is_in("history"), is_in("archive"), lacks_history)
-}
-
-/// Finds a hook on any node. A node that has its body and its deliveries is preferred.
-async fn hook(nodes: &[NodeClient], args: &HookArgs, json: bool) -> Result<ExitCode, String> {
-    // Try the id as a hook id first, and then as any other kind of id.
-    let mut args = args.clone();
-    let mut responses = look_up(nodes, &args).await;
-    if responses.results().next().is_none()
-        && let Some(identified) = args.identified(nodes, json).await?
-    {
-        args = identified;
-        responses = look_up(nodes, &args).await;
-    }
-
-    let is_incomplete = responses.report(|error| !is_not_found(error));
-    let best = responses.results().min_by_key(|(_, hook)| copy_rank(hook));
-    let Some((node, found)) = best.map(|(node, hook)| (node, hook.clone())) else {
-        if json && !args.body {
-            print_remark(&responses.to_json());
-        }
-        let which = if is_incomplete { "of the nodes that responded" } else { "of the nodes" };
-        return Err(format!("{NOT_FOUND}: none {which} has this hook"));
-    };
-
-    if args.body || args.with_body {
-        return archive::hook(node, &args, json).await;
-    }
-    if args.redeliver {
-        // Only once, although every node can read an archived hook.
-        let sent = NodeResponses(vec![(node, redeliver(node, &args).await)]);
-        return Ok(sent.show(json, NodeResponses::sections));
-    }
-    Ok(print_result(&if json {
-        responses.to_json()
-    } else {
-        heading(node) + &archive::hook_text(found)
-    }))
-}
-
-async fn redeliver(node: &NodeClient, args: &HookArgs) -> Result<Object, RequestFailed> {
-    object_of(jobs::request(node, Method::POST, &args.target("/redeliver"), false).await?).await
-}
-
-async fn object_of(response: Option<Response<Body>>) -> Result<Object, RequestFailed> {
-    let response = response.ok_or_else(|| "the node rejected the request".to_owned())?;
-    Ok(jobs::object(response).await?)
 }
 
 fn heading(node: &NodeClient) -> String {

@@ -1,13 +1,12 @@
 //! Reports the gaps of a search, an export or a replay: the ranges whose hooks the node no longer has, or never kept.
 
+use ankusa_actors::api::history::{ScanReport, WithoutHistory};
 use ankusa_actors::history::Unreadable;
 use ankusa_actors::model::input::format_instant;
-use serde::Deserialize;
-use serde_json::Value;
 
 use super::super::print_error;
 use super::confirm::counted;
-use super::render::{cell, field, printable};
+use super::render::{field, printable};
 
 /// Whether an element of `missing` ends before the configured retention begins.
 pub(super) const fn is_expired(gap: &Unreadable) -> bool {
@@ -39,14 +38,6 @@ fn describe(gap: &Unreadable) -> String {
     format!("incomplete: hooks received {from}until {to} may be missing: {reason}")
 }
 
-/// The undecided hooks of a page that have no history: it is missing, or past its retention.
-#[derive(Clone, Copy, Deserialize)]
-pub(super) struct WithoutHistory {
-    missing: u64,
-    expired: u64,
-    retained_since: Option<u64>,
-}
-
 /// The hooks that a scan left out because it could not test them.
 #[derive(Default)]
 pub(super) struct UndecidedHooks {
@@ -59,14 +50,9 @@ pub(super) struct UndecidedHooks {
 }
 
 impl UndecidedHooks {
-    /// Adds two members of a page. On a page without `without_history`, any undecided hook may lack history.
-    pub(super) fn add(&mut self, undecided: u64, without_history: Option<WithoutHistory>) {
-        self.all += undecided;
-        let Some(WithoutHistory { missing, expired, retained_since }) = without_history else {
-            self.missing += undecided;
-            return;
-        };
-
+    pub(super) fn add(&mut self, page: &ScanReport) {
+        let WithoutHistory { missing, expired, retained_since } = page.without_history;
+        self.all += page.undecided;
         self.missing += missing;
         if expired > 0 {
             self.expired += expired;
@@ -96,11 +82,11 @@ pub(super) fn report_undecided(hooks: u64) {
 }
 
 /// Prints a response's `discarding_sources`.
-pub(super) fn report_discarding(prefix: &str, sources: &Value) {
-    if sources.as_array().is_some_and(|sources| !sources.is_empty()) {
+pub(super) fn report_discarding(prefix: &str, sources: &[String]) {
+    if !sources.is_empty() {
         print_error(format_args!(
             "{prefix}warning: the hooks that these sources discard are not included (unmatched: discard): {}",
-            cell(sources)
+            printable(&sources.join(","))
         ));
     }
 }
@@ -115,13 +101,5 @@ mod tests {
     fn the_note_for_an_expired_gap_has_its_reason() {
         let gap = json!({"from": 0, "to": 6, "retained_since": 7, "reason": "why"});
         assert!(describe(&serde_json::from_value(gap).unwrap()).ends_with(": why"));
-    }
-
-    #[test]
-    fn every_undecided_hook_of_an_older_node_may_lack_history() {
-        let mut hooks = UndecidedHooks::default();
-        hooks.add(3, Some(WithoutHistory { missing: 0, expired: 2, retained_since: Some(7) }));
-        hooks.add(4, None);
-        assert_eq!((hooks.all, hooks.missing, hooks.expired, hooks.since_ms), (7, 4, 2, Some(7)));
     }
 }

@@ -23,6 +23,7 @@ pub(super) mod error;
 mod export;
 mod fleet;
 mod gaps;
+mod hooks;
 mod jobs;
 mod limits;
 mod named;
@@ -38,6 +39,7 @@ mod replays;
 pub(super) mod reply;
 mod resend;
 mod routes;
+mod scan;
 mod search;
 mod secrets;
 mod sinks;
@@ -159,9 +161,9 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
             && let Some(rejection) = named.rejection(&clients).await
         {
             if args.json {
-                let _ = print_result(&format!("{rejection}\n"));
+                let _ = print_result(&format!("{}\n", serde_json::json!(rejection.error)));
             }
-            print_error(render::cell(&rejection["message"]));
+            print_error(rejection.text);
             return ExitCode::FAILURE;
         }
 

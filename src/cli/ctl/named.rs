@@ -5,20 +5,25 @@
 
 use std::time::Duration;
 
-use ankusa_actors::api::deliveries::SinkEntry;
-use ankusa_actors::model::ids::DEFAULT_TENANT;
+use ankusa_actors::api::audit::{AuditEntry, AuditQuery, ListAudit};
+use ankusa_actors::api::deliveries::{ListSinks, SinkEntry, SinkList, SinksQuery};
+use ankusa_actors::api::history::{
+    CheckNames, HookCriteria, NamesQuery, SearchHistory, SearchQuery,
+};
+use ankusa_actors::api::{ApiError, Paging, TenantName, TimeRange};
+use ankusa_actors::model::ids::{DEFAULT_TENANT, is_name};
 use ankusa_actors::model::input::format_instant;
 use ankusa_actors::model::units::DAY_MS;
 use futures_util::future::join_all;
 use serde_json::Value;
 
-use super::super::http::read_body;
 use super::super::print_error;
+use super::call::ApiCall;
 use super::client::NodeClient;
-use super::render::cell;
-use super::reply::{self, elements};
+use super::error::ClientError;
+use super::render::printable;
 use super::time::TimeArg;
-use super::untyped::{UntypedCall, with_query};
+use super::untyped::UntypedCall;
 
 /// The timeout of a lookup. A list of sinks can wait two seconds for its backlogs.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,50 +55,50 @@ pub(super) struct SelectedNames<'a> {
 
 /// A field of a list that the node keeps. Its values are known only from the rows that have them.
 #[derive(Clone, Copy)]
-pub(super) struct ListedField {
-    noun: &'static str,
-    path: &'static str,
-    rows: &'static str,
-    /// The field of a row, which is also the parameter that selects by it.
-    field: &'static str,
-    /// The values that are correct even if no row has them, separated by spaces.
-    known: &'static str,
+pub(super) enum ListedField {
+    AuditActor,
+    AuditAction,
+    AuditTenant,
+    EventType,
 }
 
 impl ListedField {
-    pub(super) const ACTOR: Self =
-        Self::of_audit("audit row of the actor", "actor", "anonymous sighup system");
-    pub(super) const ACTION: Self = Self::of_audit("audit action", "action", ACTIONS);
-    pub(super) const TENANT: Self =
-        Self::of_audit("audit row of the tenant", "tenant", DEFAULT_TENANT);
-    pub(super) const EVENT_TYPE: Self = Self {
-        noun: "recent hook of the event type",
-        path: "/v1/history",
-        rows: "hooks",
-        field: "event_type",
-        known: "",
-    };
+    const fn noun(self) -> &'static str {
+        match self {
+            Self::AuditActor => "audit row of the actor",
+            Self::AuditAction => "audit action",
+            Self::AuditTenant => "audit row of the tenant",
+            Self::EventType => "recent hook of the event type",
+        }
+    }
 
-    const fn of_audit(noun: &'static str, field: &'static str, known: &'static str) -> Self {
-        Self { noun, path: "/v1/audit", rows: "entries", field, known }
+    /// The values that are correct even if no row has them, separated by spaces.
+    const fn always_known(self) -> &'static str {
+        match self {
+            Self::AuditActor => "anonymous sighup system",
+            Self::AuditAction => ACTIONS,
+            Self::AuditTenant => DEFAULT_TENANT,
+            Self::EventType => "",
+        }
     }
 
     /// Describes `typed`, if no row has it.
     async fn unknown(self, node: &NodeClient, typed: &str) -> Option<String> {
-        let mut known: Vec<String> = self.known.split_whitespace().map(str::to_owned).collect();
+        let mut known: Vec<String> =
+            self.always_known().split_whitespace().map(str::to_owned).collect();
         if known.iter().any(|value| value == typed) {
             return None;
         }
 
         // One row with the value is enough.
-        known.extend(self.values(node, Some(typed), "1").await?);
+        known.extend(self.values(node, Some(typed), 1).await?);
         if known.iter().any(|value| value == typed) {
             return None;
         }
 
         // Collect other values, to suggest the nearest one.
-        known.extend(self.values(node, None, "1000").await?);
-        Some(described(self.noun, typed, &known))
+        known.extend(self.values(node, None, 1_000).await?);
+        Some(described(self.noun(), typed, &known))
     }
 
     /// Returns this field of up to `limit` rows, which have the value `selected` if there is one.
@@ -101,12 +106,47 @@ impl ListedField {
         self,
         node: &NodeClient,
         selected: Option<&str>,
-        limit: &str,
+        limit: i64,
     ) -> Option<Vec<String>> {
-        let query = [("limit", Some(limit.to_owned())), (self.field, selected.map(str::to_owned))];
-        let page = look_up(node, with_query(self.path, query)).await.ok()?;
-        Some(column(&page[self.rows], self.field))
+        let selected = selected.map(str::to_owned);
+        let page = Paging { limit: Some(limit), cursor: None };
+        let audit = AuditQuery {
+            time: TimeRange::default(),
+            actor: None,
+            action: None,
+            tenant: None,
+            page: page.clone(),
+        };
+
+        let (query, field): (_, fn(AuditEntry) -> Option<String>) = match self {
+            Self::AuditActor => (AuditQuery { actor: selected, ..audit }, |row| Some(row.actor)),
+            Self::AuditAction => (AuditQuery { action: selected, ..audit }, |row| Some(row.action)),
+            Self::AuditTenant => (AuditQuery { tenant: selected, ..audit }, |row| row.tenant),
+            Self::EventType => return event_types(node, selected, page).await,
+        };
+        let call = ApiCall::<ListAudit>::new().query(&query).timeout(LOOKUP_TIMEOUT);
+        let rows = call.fetch(node).await.ok()?.into_typed().entries;
+        Some(rows.into_iter().filter_map(field).collect())
     }
+}
+
+async fn event_types(
+    node: &NodeClient,
+    event_type: Option<String>,
+    page: Paging,
+) -> Option<Vec<String>> {
+    let criteria = HookCriteria { event_type, ..HookCriteria::default() };
+    let query = SearchQuery { criteria, page, ..SearchQuery::default() };
+    let call = ApiCall::<SearchHistory>::new().query(&query).timeout(LOOKUP_TIMEOUT);
+    let hooks = call.fetch(node).await.ok()?.into_typed().hooks;
+    Some(hooks.into_iter().filter_map(|hook| hook.event_type).collect())
+}
+
+/// A node's response to a name that it does not know.
+pub(super) struct NameRejection {
+    pub(super) error: ApiError,
+    /// Its message, for a person.
+    pub(super) text: String,
 }
 
 /// One of a node's sinks.
@@ -168,35 +208,31 @@ impl<'a> SelectedNames<'a> {
     }
 
     /// Returns the response that rejects one of the names, if every node rejects one. Hooks may be on only some of the nodes.
-    pub(super) async fn rejection(&self, nodes: &[NodeClient]) -> Option<Value> {
+    pub(super) async fn rejection(&self, nodes: &[NodeClient]) -> Option<NameRejection> {
         let rejections = join_all(nodes.iter().map(|node| self.rejection_by(node))).await;
         rejections.into_iter().collect::<Option<Vec<_>>>()?.into_iter().next()
     }
 
-    async fn rejection_by(&self, node: &NodeClient) -> Option<Value> {
-        let names = [
-            ("source_id", self.source),
-            ("tenant_id", self.tenant),
-            ("sink", self.sink),
-            ("to_sink", self.to_sink),
-        ];
-        if names.iter().all(|(_, name)| name.is_none()) {
+    /// A name that is not valid is left to the command's own request, whose error names the field.
+    async fn rejection_by(&self, node: &NodeClient) -> Option<NameRejection> {
+        let names = [self.source, self.tenant, self.sink, self.to_sink];
+        if names.iter().all(Option::is_none) || self.tenant.is_some_and(|name| !is_name(name)) {
             return None;
         }
 
-        let query = names.map(|(field, name)| (field, name.map(str::to_owned)));
-        let call = UntypedCall::get(with_query("/v1/names", query)).timeout(CHECK_TIMEOUT);
-        let (_, body) = read_body(call.send(node).await.ok()?).await.ok()?;
+        let [source_id, tenant, sink, to_sink] = names.map(|name| name.map(str::to_owned));
+        let query = NamesQuery { source_id, tenant_id: tenant.map(TenantName), sink, to_sink };
+        let call = ApiCall::<CheckNames>::new().query(&query).timeout(CHECK_TIMEOUT);
+        let error = call.send(node).await.err()?.api()?.clone();
 
-        // A name that is not valid has no message, and the command's own request reports it.
-        let body: Value = serde_json::from_slice(&body).ok()?;
-        (body["error"] == "invalid_filter" && body["message"].is_string()).then_some(body)
+        let ApiError::InvalidFilter { message: Some(message), .. } = &error else { return None };
+        Some(NameRejection { text: printable(message), error })
     }
 
     /// Warns of an unknown source, tenant or sink, for a command that is also valid with one.
     pub(super) async fn check_names(&self, nodes: &[NodeClient]) {
         if let Some(rejection) = self.rejection(nodes).await {
-            print_error(format_args!("warning: {}", cell(&rejection["message"])));
+            print_error(format_args!("warning: {}", rejection.text));
         }
     }
 
@@ -217,34 +253,27 @@ impl<'a> SelectedNames<'a> {
 pub(super) async fn known_sinks(
     node: &NodeClient,
     source: Option<&str>,
-) -> Result<Vec<KnownSink>, String> {
-    let query = [("source_id", source.map(str::to_owned))];
-    sinks_of(&look_up(node, with_query("/v1/sinks", query)).await?)
+) -> Result<Vec<KnownSink>, ClientError> {
+    let query = SinksQuery { source_id: source.map(str::to_owned), ..SinksQuery::default() };
+    let call = ApiCall::<ListSinks>::new().query(&query).timeout(LOOKUP_TIMEOUT);
+    Ok(sinks_of(call.fetch(node).await?.into_typed()))
 }
 
-/// Returns the sinks of a response to `GET /v1/sinks`, in its order.
-pub(super) fn sinks_of(report: &Value) -> Result<Vec<KnownSink>, String> {
+/// Adds their positions to the sinks of a response to `GET /v1/sinks`.
+pub(super) fn sinks_of(list: SinkList) -> Vec<KnownSink> {
     let mut known = Vec::<KnownSink>::new();
-    for entry in reply::read::<Vec<SinkEntry>>(&report["sinks"])? {
+    for entry in list.sinks {
         let index = match known.last() {
             Some(last) if last.entry.source_id == entry.source_id => last.index + 1,
             Some(_) | None => 0,
         };
         known.push(KnownSink { entry, index });
     }
-    Ok(known)
+    known
 }
 
 pub(super) async fn look_up(node: &NodeClient, target: String) -> Result<Value, String> {
     UntypedCall::get(target).timeout(LOOKUP_TIMEOUT).object(node).await.map(Value::Object)
-}
-
-fn owned(text: &Value) -> Option<String> {
-    text.as_str().map(str::to_owned)
-}
-
-fn column(rows: &Value, name: &str) -> Vec<String> {
-    elements(rows).filter_map(|row| owned(&row[name])).collect()
 }
 
 fn described(noun: &str, typed: &str, known: &[String]) -> String {

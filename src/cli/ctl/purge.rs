@@ -164,7 +164,7 @@ fn states_of<'a>(hook: &'a Value, sink: Option<&str>) -> Vec<&'a str> {
 async fn owner(client: &NodeClient, source: Option<String>) -> Result<String, String> {
     let sinks = UntypedCall::get(with_query("/v1/sinks", [("source_id", source)]));
     let unknown = |why| format!("cannot find the owner of the source ({why}); give the TENANT too");
-    let sinks = sinks_of(&sinks.fetch(client).await.map_err(unknown)?)?;
+    let sinks = sinks_of(sinks.fetch(client).await.map_err(unknown)?);
     let owner = sinks.into_iter().next().map(|sink| sink.entry.tenant_id);
     owner.ok_or_else(|| unknown("it has no sink".to_owned()))
 }

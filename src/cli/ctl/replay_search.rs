@@ -5,6 +5,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::api::history::HistoryPage;
 use ankusa_actors::history::{DeliveryEntry, HistoryEntry, Outcome};
 use ankusa_actors::model::replay::JobKind;
 use ankusa_actors::model::reply::{ONLY_BY_ID, SKIP_INTERACTIVE};
@@ -15,7 +16,6 @@ use tokio::time::{Instant, sleep_until};
 use super::super::{print_error, print_result};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
-use super::export::Page;
 use super::search::{self, FoundHook, MatchingHooks};
 use super::sources::render_value;
 use super::untyped::{LONG_TIMEOUT, UntypedCall, in_path, with_query};
@@ -91,8 +91,12 @@ impl SearchReplay<'_> {
     /// Exits 1 if a hook could not be sent, or the search left some out.
     pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
         // One hook more than the limit shows that there are too many.
-        let MatchingHooks { mut hooks, is_partial, searched_at } =
-            search::matching(client, self.parameters.clone(), MAX_RESENT + 1).await?;
+        let MatchingHooks { mut hooks, is_partial, searched_at } = search::matching(
+            client,
+            super::reply::read(&self.parameters.iter().cloned().collect())?,
+            MAX_RESENT + 1,
+        )
+        .await?;
         if hooks.len() > MAX_RESENT && self.job.is_none() {
             return Err(format!(
                 "more than {MAX_RESENT} hooks match, so nothing was sent; narrow the search, or add --job"
@@ -278,7 +282,7 @@ async fn send(
 
 async fn read_history(client: &NodeClient, id: &str) -> Result<Option<HistoryEntry>, String> {
     let query = [("key", Some(id.to_owned())), ("limit", Some("1".to_owned()))];
-    let page: Page<HistoryEntry> =
+    let page: HistoryPage =
         UntypedCall::get(with_query("/v1/history", query)).fetch(client).await?;
     Ok(page.hooks.into_iter().next())
 }

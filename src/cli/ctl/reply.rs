@@ -77,7 +77,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cli::ctl::export::Page;
 
     #[test]
     fn the_responses_of_other_releases_are_read_and_printed_unchanged() {
@@ -85,8 +84,7 @@ mod tests {
         let delivery = json!({"sink": "a", "seq": 1, "outcome": "later", "attempts": []});
         let hook = json!({"id": "01900000-0000-7000-8000-000000000000", "source_id": "s", "tenant_id": "t", "received_at": 1,
             "idempotency_key": "k", "size": 1, "outcome": "dead", "deliveries": [delivery], "later": 1});
-        let page = json!({"hooks": [hook], "unreadable": [{"from": 1, "to": 2, "reason": "r"}]});
-        let Page::<Reply<HistoryEntry>> { hooks, .. } = read(&page).unwrap();
+        let hooks: Vec<Reply<HistoryEntry>> = read(&json!([hook])).unwrap();
         assert_eq!((hooks[0].deliveries[0].outcome, json!(hooks[0])), (Outcome::Unknown, hook));
     }
 

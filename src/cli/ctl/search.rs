@@ -4,46 +4,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use ankusa_actors::history::{CoveredNodes, HistoryEntry, Outcome, Unreadable};
+use ankusa_actors::api::history::{HistoryReport, HookCriteria, SearchHistory, SearchQuery};
+use ankusa_actors::api::{Paging, TenantName};
+use ankusa_actors::history::{CoveredNodes, DeliveryEntry, HistoryEntry, Outcome, Unreadable};
 use ankusa_actors::model::dedupe::event_id;
 use ankusa_actors::model::ids::{DEFAULT_TENANT, HookId};
 use ankusa_actors::model::input::format_instant;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use futures_util::future::join_all;
-use serde::Serialize;
-use serde_json::{Value, json};
-use url::form_urlencoded::Serializer;
+use serde::{Serialize, Serializer};
+use serde_json::json;
 
 use super::super::output::shell_word;
 use super::super::{print_error, print_remark, print_result};
 use super::client::NodeClient;
-use super::export::{Page, ScanProgress, page};
-use super::jobs::RequestFailed;
+use super::error::{ClientError, CtlError};
 use super::named::{ListedField, SelectedNames};
-use super::render::{error_response, field, printable};
+use super::render::{field, printable};
 use super::reply::Reply;
+use super::scan::{ReceivedPage, ScanProgress, must_respond, request_page};
 use super::time::TimeArg;
-use super::untyped::{UntypedCall, given_parameters};
+use super::untyped::given_parameters;
 use super::{gaps, other_nodes};
 
 /// The most hooks that the node returns in one page.
 const PAGE_HOOKS: usize = 1_000;
 /// The most hooks that are listed for an ambiguous id.
 const CANDIDATES: usize = 10;
-
-/// The titles of the table's columns, and their fields.
-const COLUMNS: [(&str, &str); 9] = [
-    ("id", "id"),
-    ("received_at", "received_at"),
-    ("node", "node"),
-    ("tenant", "tenant_id"),
-    ("source", "source_id"),
-    ("subpath", "subpath"),
-    ("type", "event_type"),
-    ("event_id", "dedupe_key"),
-    ("outcome", "outcome"),
-];
 
 const NOT_IN_HISTORY: &str = "Rejected, quarantined and discarded requests are not in history: see `ankusa ctl status` and \
                               `ankusa ctl quarantine list`.";
@@ -76,7 +64,7 @@ pub(super) struct HookSelection {
 }
 
 /// The options of a search that no replay job has.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct SearchCriteria {
     /// Select hooks of this event type. The source needs the key event_type
     #[arg(long = "type", value_name = "TYPE")]
@@ -109,15 +97,11 @@ impl SearchCriteria {
     }
 
     pub(super) fn add_to<'a>(&'a self, named: SelectedNames<'a>) -> SelectedNames<'a> {
-        named.with(ListedField::EVENT_TYPE, self.event_type.as_deref())
+        named.with(ListedField::EventType, self.event_type.as_deref())
     }
 }
 
 impl HookSelection {
-    const fn reads_payloads(&self) -> bool {
-        self.filter.is_some() || self.criteria.text.is_some()
-    }
-
     pub(super) fn named(&self) -> SelectedNames<'_> {
         let named = SelectedNames::of_hooks(
             self.source.as_deref(),
@@ -127,14 +111,32 @@ impl HookSelection {
         self.criteria.add_to(named.during(self.since, self.until))
     }
 
-    /// Returns the query parameters.
-    pub(super) fn parameters(&self) -> Result<Vec<(&'static str, String)>, String> {
+    pub(super) fn criteria(&self) -> Result<HookCriteria, CtlError> {
         if let Some(since) = self.since
             && let Some(until) = self.until
             && until.0 < since.0
         {
-            return Err("--until is earlier than --since".to_owned());
+            return Err("--until is earlier than --since".into());
         }
+
+        let SearchCriteria { event_type, key, outcome, status, text } = self.criteria.clone();
+        Ok(HookCriteria {
+            time: TimeArg::range(self.since, self.until),
+            source_id: self.source.clone(),
+            tenant_id: self.tenant.clone().map(TenantName),
+            event_type,
+            key,
+            outcome: outcome.as_deref().and_then(Outcome::parse),
+            sink: self.sink.clone(),
+            status,
+            text,
+            filter: self.filter.clone(),
+        })
+    }
+
+    /// Returns the query parameters.
+    pub(super) fn parameters(&self) -> Result<Vec<(&'static str, String)>, CtlError> {
+        self.criteria()?;
 
         let mut parameters = given_parameters([
             ("since", self.since.map(|time| time.to_string())),
@@ -174,31 +176,21 @@ enum SearchExtent {
 }
 
 struct HistorySearch {
-    parameters: Vec<(&'static str, String)>,
+    /// Without its paging.
+    query: SearchQuery,
     limit: usize,
     extent: SearchExtent,
 }
 
 pub(super) type FoundHook = Reply<HistoryEntry>;
 
-/// The reason that the search of a node ended early.
-enum SearchFailure {
-    /// The node's error response, which was printed as JSON.
-    Printed,
-    Message(String),
-}
-
-impl From<String> for SearchFailure {
-    fn from(why: String) -> Self {
-        Self::Message(why)
-    }
-}
+type FoundPage = ReceivedPage<FoundHook, HistoryReport>;
 
 /// The responses of one node.
 #[derive(Default)]
 struct NodePages {
-    own: Vec<Page<FoundHook>>,
-    inherited: Vec<Page<FoundHook>>,
+    own: Vec<FoundPage>,
+    inherited: Vec<FoundPage>,
 }
 
 /// The facts that a node reports about all of its hooks.
@@ -207,28 +199,39 @@ struct NodeFacts {
     prefix: String,
     /// The beginning of its history.
     oldest_at: Option<u64>,
-    discarding_sources: Value,
+    discarding_sources: Vec<String>,
 }
 
-/// An element of `errors` in `--json`.
+/// A part of one node's result.
 #[derive(Serialize)]
-struct NodeError {
-    /// `None` if it was printed.
-    error: Option<String>,
+struct FromNode<T> {
+    #[serde(flatten)]
+    part: T,
+    /// `None` if there is only one node.
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
+}
+
+#[derive(Serialize)]
+struct SearchFailure {
+    #[serde(serialize_with = "as_text")]
+    error: ClientError,
+}
+
+fn as_text<S: Serializer>(error: &ClientError, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(error)
 }
 
 /// The merged result of all nodes.
 #[derive(Default)]
 struct SearchResult {
     /// By id, which sorts by time.
-    hooks: BTreeMap<String, FoundHook>,
+    hooks: BTreeMap<HookId, FromNode<FoundHook>>,
     /// Whether the search stopped before the oldest hook.
     more: bool,
-    unreadable: Vec<Reply<Unreadable>>,
+    unreadable: Vec<FromNode<Unreadable>>,
     /// The gaps in the part of the range that the search has reached.
-    missing: Vec<Reply<Unreadable>>,
+    missing: Vec<FromNode<Unreadable>>,
     undecided: gaps::UndecidedHooks,
     /// The warnings about the filter.
     warnings: BTreeSet<String>,
@@ -236,24 +239,26 @@ struct SearchResult {
     nodes: Vec<NodeFacts>,
     /// One for each of those that has peers.
     covered: Vec<CoveredNodes>,
-    errors: Vec<NodeError>,
+    errors: Vec<FromNode<SearchFailure>>,
     /// The node's time of the first page.
     searched_at: Option<u64>,
 }
 
 impl HistorySearch {
-    /// Searches the nodes concurrently, and merges their results. `json` prints the error response of a single node, and
-    /// hides the progress.
+    fn new(criteria: HookCriteria, limit: usize, extent: SearchExtent) -> Self {
+        Self { query: SearchQuery { criteria, ..SearchQuery::default() }, limit, extent }
+    }
+
+    /// Searches the nodes concurrently, and merges their results. `json` hides the progress.
     async fn run(&self, nodes: &[NodeClient], json: bool) -> SearchResult {
-        let is_fleet = nodes.len() > 1;
         let began = if json { None } else { Some(Instant::now()) };
         let search = async |node: &NodeClient| {
             let mut pages = NodePages::default();
-            let mut result = self.follow(node, json && !is_fleet, began, &mut pages.own).await;
+            let mut result = self.follow(node, began, &mut pages.own).await;
             if result.is_ok()
                 && let Some(search) = self.of_inherited(&pages.own)
             {
-                result = search.follow(node, json && !is_fleet, began, &mut pages.inherited).await;
+                result = search.follow(node, began, &mut pages.inherited).await;
             }
             (pages, result)
         };
@@ -262,19 +267,12 @@ impl HistorySearch {
         // The pages before an error count too.
         let mut matches = SearchResult::default();
         for (node, (mut pages, result)) in nodes.iter().zip(results) {
-            let name = is_fleet.then(|| node.to_string());
-            matches.add_facts(name.as_deref(), &mut pages.own);
-            matches.add_hooks(name.as_deref(), pages.own);
-            matches.add_hooks(name.as_deref(), pages.inherited);
-            match result {
-                Ok(()) => {}
-                Err(SearchFailure::Printed) => {
-                    matches.errors.push(NodeError { error: None, node: name });
-                }
-                Err(SearchFailure::Message(why)) => {
-                    matches.errors.push(NodeError { error: Some(why), node: name });
-                }
-            }
+            let name = (nodes.len() > 1).then(|| node.to_string());
+            let name = name.as_deref();
+            matches.add_facts(name, &mut pages.own);
+            matches.add_hooks(name, pages.own);
+            matches.add_hooks(name, pages.inherited);
+            matches.errors.extend(result.err().map(|error| tagged(SearchFailure { error }, name)));
         }
 
         matches.keep_newest(self.limit);
@@ -282,49 +280,36 @@ impl HistorySearch {
     }
 
     /// History lacks the hooks of a peer that is gone. Returns the search for them, if the node of `pages` has any.
-    fn of_inherited(&self, pages: &[Page<FoundHook>]) -> Option<Self> {
-        let has_inherited = !pages.last()?.fleet.as_ref()?.inherited.is_empty();
+    fn of_inherited(&self, pages: &[FoundPage]) -> Option<Self> {
+        let has_inherited = !pages.last()?.report.coverage.fleet.as_ref()?.inherited.is_empty();
         let has_match = pages.iter().any(|page| !page.hooks.is_empty());
         let is_enough = has_match && self.extent != SearchExtent::End;
-        if !has_inherited || is_enough || is_scan(&self.parameters) {
+        if !has_inherited || is_enough || self.query.criteria.reads_payloads() {
             return None;
         }
-
-        let mut parameters = self.parameters.clone();
-        parameters.push(("inherited_only", "true".to_owned()));
-        Some(Self { parameters, ..*self })
+        Some(Self { query: SearchQuery { inherited_only: true, ..self.query.clone() }, ..*self })
     }
 
     /// Follows the cursors, because the node examines a bounded number of rows per request.
     async fn follow(
         &self,
         node: &NodeClient,
-        json: bool,
         began: Option<Instant>,
-        pages: &mut Vec<Page<FoundHook>>,
-    ) -> Result<(), SearchFailure> {
-        // A frozen node accepts connections, and would delay the result by the long timeout.
-        UntypedCall::get("/health").send(node).await?;
+        pages: &mut Vec<FoundPage>,
+    ) -> Result<(), ClientError> {
+        must_respond(node).await?;
 
         let mut found = 0;
-        let mut cursor = None::<String>;
+        let mut cursor = None;
         loop {
-            let progress = ScanProgress { began, found, cursor: cursor.as_deref() };
-            let target = self.target((self.limit - found).min(PAGE_HOOKS), progress.cursor);
-            let (status, body) = page(node, &target, progress).await?;
-            if !status.is_success() {
-                let error: Value = serde_json::from_slice(&body).unwrap_or_default();
-                if json {
-                    print_remark(&format!("{error}\n"));
-                    return Err(SearchFailure::Printed);
-                }
-                return Err(error_response(status, &error).into());
-            }
+            let limit = i64::try_from((self.limit - found).min(PAGE_HOOKS)).ok();
+            let query = SearchQuery { page: Paging { limit, cursor }, ..self.query.clone() };
+            let progress = ScanProgress { began, found, cursor: query.page.cursor.as_deref() };
+            let body = request_page::<SearchHistory>(node, &query, progress).await?;
 
-            let page: Page<FoundHook> = serde_json::from_slice(&body)
-                .map_err(|error| format!("cannot read the node's response: {error}"))?;
+            let page: FoundPage = serde_json::from_slice(&body)?;
             found += page.hooks.len();
-            cursor = page.next_cursor.clone();
+            cursor = page.report.coverage.next_cursor.clone();
             pages.push(page);
 
             let is_enough = match self.extent {
@@ -337,26 +322,10 @@ impl HistorySearch {
             }
         }
     }
-
-    fn target(&self, limit: usize, cursor: Option<&str>) -> String {
-        let mut query = Serializer::new(String::new());
-        query.extend_pairs(&self.parameters).append_pair("limit", &limit.to_string());
-        query.extend_pairs(cursor.map(|cursor| ("cursor", cursor)));
-        format!("/v1/history?{}", query.finish())
-    }
 }
 
-/// Whether a search reads the payloads instead of history.
-fn is_scan(parameters: &[(&'static str, String)]) -> bool {
-    parameters.iter().any(|(name, _)| matches!(*name, "filter" | "text"))
-}
-
-/// Adds the name of its node to the JSON of `item`, if there are several nodes.
-fn tagged<T>(mut item: Reply<T>, node: Option<&str>) -> Reply<T> {
-    if let (Some(node), Some(fields)) = (node, item.json.as_object_mut()) {
-        fields.insert("node".to_owned(), json!(node));
-    }
-    item
+fn tagged<T>(part: T, node: Option<&str>) -> FromNode<T> {
+    FromNode { part, node: node.map(str::to_owned) }
 }
 
 /// Returns the start of a line about a node. It is empty if there is only one node.
@@ -366,29 +335,39 @@ fn prefix(node: Option<&str>) -> String {
 
 impl SearchResult {
     /// Takes the members that describe the entire search of a node. Only those of the last page count.
-    fn add_facts(&mut self, node: Option<&str>, pages: &mut [Page<FoundHook>]) {
+    fn add_facts(&mut self, node: Option<&str>, pages: &mut [FoundPage]) {
         let Some(last) = pages.last_mut() else { return };
+        let HistoryReport { coverage, scan, .. } = &mut last.report;
         self.nodes.push(NodeFacts {
             prefix: prefix(node),
-            oldest_at: last.oldest_at,
-            discarding_sources: last.discarding_sources.take(),
+            oldest_at: coverage.oldest_at,
+            discarding_sources: scan
+                .as_ref()
+                .map_or_default(|scan| scan.discarding_sources.clone()),
         });
-        self.missing.extend(last.missing.drain(..).map(|gap| tagged(gap, node)));
-        self.covered.extend(last.fleet.take());
+        self.missing.extend(coverage.missing.drain(..).map(|gap| tagged(gap, node)));
+        self.covered.extend(coverage.fleet.take());
     }
 
-    fn add_hooks(&mut self, node: Option<&str>, pages: Vec<Page<FoundHook>>) {
-        self.more |= pages.last().is_some_and(|last| last.next_cursor.is_some());
-        for page in pages {
-            self.searched_at = self.searched_at.or(page.searched_at);
-            self.warnings.extend(page.warnings.iter().map(|text| printable(text)));
-            self.undecided.add(page.undecided, page.without_history);
-            self.unreadable.extend(page.unreadable.into_iter().map(|range| tagged(range, node)));
-            for hook in page.hooks {
+    fn add_hooks(&mut self, node: Option<&str>, pages: Vec<FoundPage>) {
+        self.more |= pages.last().is_some_and(|last| last.report.coverage.next_cursor.is_some());
+        for FoundPage { hooks, report } in pages {
+            self.searched_at.get_or_insert(report.searched_at);
+            if let Some(scan) = &report.scan {
+                self.warnings.extend(scan.warnings.iter().map(|text| printable(text)));
+                self.undecided.add(scan);
+            }
+            self.unreadable
+                .extend(report.coverage.unreadable.into_iter().map(|range| tagged(range, node)));
+
+            for hook in hooks {
                 // Nodes can share an archive, but only the one that accepted a hook has its outcome.
-                let id = hook.id.to_string();
-                if self.hooks.get(&id).is_none_or(|known| known.outcome == Outcome::Unknown) {
-                    self.hooks.insert(id, tagged(hook, node));
+                if self
+                    .hooks
+                    .get(&hook.id)
+                    .is_none_or(|known| known.part.outcome == Outcome::Unknown)
+                {
+                    self.hooks.insert(hook.id, tagged(hook, node));
                 }
             }
         }
@@ -401,9 +380,9 @@ impl SearchResult {
             self.more = true;
         }
         if self.more
-            && let Some(oldest) = self.hooks.values().next()
+            && let Some(oldest) = self.hooks.keys().next()
         {
-            self.missing.retain(|gap| gap.to >= oldest.id.at_ms());
+            self.missing.retain(|gap| gap.part.to >= oldest.at_ms());
         }
     }
 
@@ -412,7 +391,7 @@ impl SearchResult {
     }
 
     fn has_gap(&self, is_scan: bool, needs_all: bool) -> bool {
-        self.missing.iter().any(|gap| gap.may_hide_match(is_scan, needs_all))
+        self.missing.iter().any(|gap| gap.part.may_hide_match(is_scan, needs_all))
     }
 
     /// Prints the ranges and the nodes that could not be searched.
@@ -422,26 +401,24 @@ impl SearchResult {
         }
         self.undecided.report();
 
-        for range in &self.unreadable {
-            let [from, to, why] =
-                ["from", "to", "reason"].map(|name| field(name, &range.json[name]));
+        for FromNode { part: range, node } in &self.unreadable {
+            let [from, to] = [range.from, range.to].map(|ms| field("at", &ms.into()));
             print_error(format_args!(
-                "{}the result is incomplete: cannot read the hooks from {from} to {to}: {why}",
-                prefix(range.json["node"].as_str())
+                "{}the result is incomplete: cannot read the hooks from {from} to {to}: {}",
+                prefix(node.as_deref()),
+                printable(&range.reason)
             ));
         }
 
-        for failure in &self.errors {
-            if let Some(why) = &failure.error {
-                // Connection errors start with the URL.
-                let prefix = prefix(failure.node.as_deref());
-                print_error(format_args!("{prefix}{}", why.trim_prefix(&prefix)));
-            }
+        for FromNode { part: failure, node } in &self.errors {
+            // Connection errors start with the URL.
+            let prefix = prefix(node.as_deref());
+            print_error(format_args!("{prefix}{}", failure.error.to_string().trim_prefix(&prefix)));
         }
     }
 
     fn report_gaps(&self) {
-        gaps::report(self.missing.iter().map(|gap| (prefix(gap.json["node"].as_str()), &**gap)));
+        gaps::report(self.missing.iter().map(|gap| (prefix(gap.node.as_deref()), &gap.part)));
         for node in &self.nodes {
             gaps::report_discarding(&node.prefix, &node.discarding_sources);
         }
@@ -449,11 +426,21 @@ impl SearchResult {
     }
 
     fn table(&self) -> String {
-        let has_tenants = self.hooks.values().any(|hook| hook.tenant_id != DEFAULT_TENANT);
-        let has_subpaths = self.hooks.values().any(|hook| hook.json.get("subpath").is_some());
-        let hooks = self.hooks.values().rev();
-        let rows: Vec<_> = hooks.map(|hook| row(hook, has_tenants, has_subpaths)).collect();
-        super::table("hooks", &json!({"hooks": rows}))
+        let has_tenants = self.hooks.values().any(|hook| hook.part.tenant_id != DEFAULT_TENANT);
+        let has_subpaths = self.hooks.values().any(|hook| hook.part.subpath.is_some());
+        let rows = self.hooks.values().rev().map(|FromNode { part: hook, node }| HookRow {
+            id: hook.id,
+            received_at: hook.received_at,
+            node: node.as_deref(),
+            tenant: has_tenants.then_some(&hook.tenant_id),
+            source: &hook.source_id,
+            subpath: has_subpaths.then_some(&hook.subpath),
+            r#type: &hook.event_type,
+            event_id: hook.dedupe_key.as_deref().map(provider_event_id),
+            outcome: hook.outcome,
+            deliveries: hook.deliveries.iter().map(delivery_cell).collect(),
+        });
+        super::table("hooks", &json!({"hooks": Vec::from_iter(rows)}))
     }
 
     /// Explains what an empty result of a search of history does not rule out.
@@ -470,11 +457,8 @@ impl SearchResult {
 
     /// Returns the standard output of `ctl search`.
     fn output(&self, is_scan: bool, json: bool) -> String {
-        let has_printed_error = self.errors.iter().any(|failure| failure.error.is_none());
-        if has_printed_error {
-            String::new()
-        } else if json {
-            format!("{}\n", self.to_json())
+        if json {
+            format!("{}\n", json!(self.for_json()))
         } else if !self.hooks.is_empty() {
             self.table()
         } else if !self.is_complete() {
@@ -487,45 +471,57 @@ impl SearchResult {
         }
     }
 
-    fn to_json(&self) -> Value {
-        json!({
-            "hooks": self.hooks.values().rev().collect::<Vec<_>>(),
-            "more": self.more,
-            "oldest_at": self.nodes.iter().filter_map(|node| node.oldest_at).max(),
-            "unreadable": self.unreadable,
-            "missing": self.missing,
-            "undecided": self.undecided.all,
-            "errors": self.errors,
-        })
+    fn for_json(&self) -> SearchOutput<'_> {
+        SearchOutput {
+            hooks: self.hooks.values().rev().collect(),
+            more: self.more,
+            oldest_at: self.nodes.iter().filter_map(|node| node.oldest_at).max(),
+            unreadable: &self.unreadable,
+            missing: &self.missing,
+            undecided: self.undecided.all,
+            errors: &self.errors,
+        }
     }
 }
 
-/// Returns the cells of a hook by title. The tenant is shown only if `has_tenants`, and the subpath if `has_subpaths`.
-fn row(hook: &FoundHook, has_tenants: bool, has_subpaths: bool) -> Value {
-    let mut row = json!({});
-    for (title, name) in COLUMNS {
-        if let Some(value) = hook.json.get(name)
-            && (has_tenants || title != "tenant")
-        {
-            row[title] = value.clone();
-        } else if title == "subpath" && has_subpaths {
-            row[title] = Value::Null;
-        }
-    }
+/// The output of `ctl search --json`.
+#[derive(Serialize)]
+struct SearchOutput<'a> {
+    hooks: Vec<&'a FromNode<FoundHook>>,
+    more: bool,
+    oldest_at: Option<u64>,
+    unreadable: &'a [FromNode<Unreadable>],
+    missing: &'a [FromNode<Unreadable>],
+    undecided: u64,
+    errors: &'a [FromNode<SearchFailure>],
+}
 
-    row["event_id"] = provider_event_id(&hook.json["dedupe_key"]);
+/// A row of the table. A column that says nothing about any hook is left out.
+#[derive(Serialize)]
+struct HookRow<'a> {
+    id: HookId,
+    received_at: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<&'a String>,
+    source: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subpath: Option<&'a Option<String>>,
+    r#type: &'a Option<String>,
+    event_id: Option<String>,
+    outcome: Outcome,
+    deliveries: Vec<String>,
+}
 
-    let deliveries = hook.deliveries.iter().map(|delivery| {
-        let to = delivery.replayed_to.as_ref().map(|to| format!("→{to}")).unwrap_or_default();
-        format!("{}{to}={}", delivery.sink, delivery.outcome.as_str())
-    });
-    row["deliveries"] = deliveries.collect();
-    row
+fn delivery_cell(delivery: &DeliveryEntry) -> String {
+    let to = delivery.replayed_to.as_ref().map(|to| format!("→{to}")).unwrap_or_default();
+    format!("{}{to}={}", delivery.sink, delivery.outcome.as_str())
 }
 
 /// Returns the provider's part of a dedupe key, which can end with the digest of its endpoint.
-pub(super) fn provider_event_id(dedupe_key: &Value) -> Value {
-    json!(dedupe_key.as_str().map(|key| String::from_utf8_lossy(event_id(key.as_bytes()))))
+pub(super) fn provider_event_id(dedupe_key: &str) -> String {
+    String::from_utf8_lossy(event_id(dedupe_key.as_bytes())).into_owned()
 }
 
 /// Exits 1 if the search is incomplete, or if it finds nothing and a gap may hide a match.
@@ -533,17 +529,29 @@ pub(super) async fn run(
     nodes: &[NodeClient],
     args: &SearchArgs,
     json: bool,
-) -> Result<ExitCode, String> {
-    let mut parameters = args.selection.parameters()?;
-    parameters.extend(args.id.clone().map(|id| ("key", id)));
-    let is_lookup = !args.all && parameters.iter().any(|(name, _)| *name == "key");
+) -> Result<ExitCode, CtlError> {
+    let mut criteria = args.selection.criteria()?;
+    criteria.key = criteria.key.or_else(|| args.id.clone());
+    let is_scan = criteria.reads_payloads();
+    // The queue can have such hooks after their history has expired.
+    let is_unfinished =
+        matches!(criteria.outcome, Some(Outcome::Dead | Outcome::Retrying | Outcome::Pending));
+
+    let is_lookup = !args.all && criteria.key.is_some();
     let extent = if is_lookup { SearchExtent::FirstMatch } else { SearchExtent::End };
     let limit =
         if args.all { usize::MAX } else { usize::try_from(args.limit).unwrap_or(usize::MAX) };
-    let matches = HistorySearch { parameters, limit, extent }.run(nodes, json).await;
+    let mut matches = HistorySearch::new(criteria, limit, extent).run(nodes, json).await;
+
+    // With `--json`, the error response of the only node is the result.
+    let is_result = |failure: &mut FromNode<SearchFailure>| {
+        json && failure.node.is_none() && matches!(failure.part.error, ClientError::Rejected { .. })
+    };
+    if let Some(failure) = matches.errors.pop_if(is_result) {
+        return Err(failure.part.error.into());
+    }
 
     let is_complete = matches.is_complete();
-    let is_scan = args.selection.reads_payloads();
     let printed = print_result(&matches.output(is_scan, json));
     if matches.more && !json && is_complete {
         print_error(if is_lookup {
@@ -565,9 +573,6 @@ pub(super) async fn run(
     matches.report();
     matches.report_gaps();
 
-    // The queue can have such hooks after their history has expired.
-    let is_unfinished =
-        matches!(args.selection.criteria.outcome.as_deref(), Some("dead" | "retrying" | "pending"));
     let is_inconclusive = matches.hooks.is_empty() && matches.has_gap(is_scan, is_unfinished);
     Ok(if is_complete && !is_inconclusive { printed } else { ExitCode::FAILURE })
 }
@@ -584,14 +589,14 @@ pub(super) struct MatchingHooks {
 /// Returns up to `limit` matches, and reports the hooks that were left out although they may match.
 pub(super) async fn matching(
     node: &NodeClient,
-    parameters: Vec<(&'static str, String)>,
+    criteria: HookCriteria,
     limit: usize,
-) -> Result<MatchingHooks, String> {
-    let is_scan = is_scan(&parameters);
-    let search = HistorySearch { parameters, limit, extent: SearchExtent::End };
-    let matches = search.run(std::slice::from_ref(node), false).await;
-    if let Some(failure) = matches.errors.first() {
-        return Err(printable(failure.error.as_deref().unwrap_or_default()));
+) -> Result<MatchingHooks, CtlError> {
+    let is_scan = criteria.reads_payloads();
+    let search = HistorySearch::new(criteria, limit, SearchExtent::End);
+    let mut matches = search.run(std::slice::from_ref(node), false).await;
+    if let Some(failure) = matches.errors.pop() {
+        return Err(failure.part.error.into());
     }
 
     matches.report();
@@ -599,7 +604,7 @@ pub(super) async fn matching(
     // The node has each undecided hook, even if its history is expired.
     let is_partial =
         matches.has_gap(is_scan, true) || !matches.is_complete() || matches.undecided.all > 0;
-    let hooks = matches.hooks.into_values().collect();
+    let hooks = matches.hooks.into_values().map(|hook| hook.part).collect();
     Ok(MatchingHooks { hooks, is_partial, searched_at: matches.searched_at })
 }
 
@@ -619,12 +624,12 @@ pub(super) async fn identify(
     } else {
         SearchExtent::FirstMatch
     };
-    let parameters = vec![("key", typed.to_owned())];
-    let matches = HistorySearch { parameters, limit: CANDIDATES, extent }.run(nodes, false).await;
+    let criteria = HookCriteria { key: Some(typed.to_owned()), ..HookCriteria::default() };
+    let matches = HistorySearch::new(criteria, CANDIDATES, extent).run(nodes, false).await;
 
     // It is a hook id after all, unless history has it only as another kind of id.
     if let Some(id) = as_id
-        && (matches.hooks.is_empty() || matches.hooks.contains_key(id.as_str()))
+        && (matches.hooks.is_empty() || matches.hooks.contains_key(&id))
     {
         return Ok(None);
     }
@@ -635,17 +640,16 @@ pub(super) async fn identify(
     }
     let typed = printable(typed);
     let is_complete = matches.is_complete();
-    let ambiguous = |message| Unidentified { error: "ambiguous_id", message };
+    let ambiguous = |message| Unidentified::AmbiguousId { message };
     match matches.hooks.len() {
         0 if !is_complete => Ok(None),
-        0 => Err(Unidentified {
-            error: "hook_not_found",
+        0 => Err(Unidentified::HookNotFound {
             message: format!("no hook has the id {typed}.\n{}", matches.history_limits()),
         }),
         1 if must_be_unique && !is_complete => {
             Err(ambiguous(format!("{typed} may name another hook too; use the full id")))
         }
-        1 => Ok(matches.hooks.into_keys().next()),
+        1 => Ok(matches.hooks.keys().next().map(HookId::to_string)),
         _ => Err(ambiguous(format!(
             "{typed} names several hooks; use the id of one:\n{}",
             matches.table().trim_end()
@@ -654,20 +658,22 @@ pub(super) async fn identify(
 }
 
 /// An error of [`identify`], with the fields of a node's error.
-#[derive(serde::Serialize)]
-pub(super) struct Unidentified {
-    error: &'static str,
-    message: String,
+#[derive(Debug, Serialize, thiserror::Error)]
+#[serde(tag = "error", rename_all = "snake_case")]
+pub(super) enum Unidentified {
+    #[error("hook_not_found: {message}")]
+    HookNotFound { message: String },
+    #[error("ambiguous_id: {message}")]
+    AmbiguousId { message: String },
 }
 
 impl Unidentified {
     /// With `json`, also prints the error as a node would send it.
-    pub(super) fn report(self, json: bool) -> RequestFailed {
+    pub(super) fn report(self, json: bool) -> CtlError {
         if json {
             print_remark(&format!("{}\n", json!(self)));
         }
-        let Self { error, message } = self;
-        RequestFailed { code: Some(error.to_owned()), text: format!("{error}: {message}") }
+        self.to_string().into()
     }
 }
 
@@ -679,7 +685,7 @@ mod tests {
     fn the_time_before_history_is_a_gap_only_after_a_loss() {
         for lost in [false, true] {
             let gap = json!({"from": 0, "to": 6, "reason": "", "lost": lost});
-            let missing = vec![serde_json::from_value(gap).unwrap()];
+            let missing = vec![tagged(serde_json::from_value(gap).unwrap(), None)];
             assert_eq!(
                 SearchResult { missing, ..SearchResult::default() }.has_gap(false, false),
                 lost
@@ -691,7 +697,7 @@ mod tests {
     fn expired_history_is_a_gap_only_if_its_hooks_remain_and_are_needed() {
         for remain in [false, true] {
             let gap = json!({"from": 1, "to": 6, "reason": "", "retained_since": 7, "hooks_remain": remain});
-            let missing = vec![serde_json::from_value(gap).unwrap()];
+            let missing = vec![tagged(serde_json::from_value(gap).unwrap(), None)];
             let matches = SearchResult { missing, ..SearchResult::default() };
             assert_eq!([false, true].map(|it| matches.has_gap(false, it)), [false, remain]);
         }

@@ -4,20 +4,23 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ankusa_actors::api::hooks::{GetHook, HookQuery};
+use ankusa_actors::api::source_health::{ListSourceHealth, SourceHealthQuery};
+use ankusa_actors::api::sources::{GetSource, SourcePath};
+use ankusa_actors::api::trial::{
+    FilterTrial, SinkTrial, TemplatePreview, TrialSource, TriedSink, TryFilters,
+};
+use ankusa_actors::api::{HookPath, TenantPath};
 use ankusa_actors::model::ids::{DEFAULT_TENANT, HookId};
 use clap::Args;
-use serde::Deserialize;
-use serde_json::Value;
 
 use super::super::{print_error, print_result};
+use super::call::{ApiCall, LONG_TIMEOUT};
 use super::client::NodeClient;
-use super::render::{cell, printable};
-use super::reply::Reply;
-use super::untyped::{LONG_TIMEOUT, UntypedCall, in_path, of_tenant, with_query};
+use super::error::{ClientError, CtlError};
+use super::render::printable;
 use super::{search, sources};
 use crate::config::{DefinitionKind, References};
-use crate::sources::preview::Preview;
-use crate::sources::trial::SinkTrial;
 
 #[derive(Debug, Args)]
 pub(super) struct TryArgs {
@@ -27,29 +30,12 @@ pub(super) struct TryArgs {
     file: Option<PathBuf>,
 }
 
-/// The response to `POST /v1/hooks/ID/try-filters`.
-#[derive(Deserialize)]
-struct Trial {
-    sinks: Vec<TriedSink>,
-    unmatched: Option<String>,
-    #[serde(default)]
-    warnings: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct TriedSink {
-    #[serde(flatten)]
-    sink: SinkTrial,
-    #[serde(default)]
-    preview: Preview,
-}
-
 /// Exits 1 if a template is invalid or fails.
 pub(super) async fn run(
     client: &NodeClient,
     args: &TryArgs,
     json: bool,
-) -> Result<ExitCode, String> {
+) -> Result<ExitCode, CtlError> {
     // An id of another kind is looked up in history.
     let id = match HookId::parse_typed(&args.id) {
         Some(_) => None,
@@ -57,16 +43,16 @@ pub(super) async fn run(
             .await
             .map_err(|why| why.report(false))?,
     };
-    let hook = format!("/v1/hooks/{}", in_path(id.as_ref().unwrap_or(&args.id)));
+    let hook = HookPath::new(id.as_ref().unwrap_or(&args.id));
     let source = match &args.file {
         Some(file) => {
-            Value::Object(sources::read_part(file, DefinitionKind::Source, References::Keep)?)
+            TrialSource(sources::read_part(file, DefinitionKind::Source, References::Keep)?)
         }
         None => source_of(client, &hook).await?,
     };
 
-    let call = UntypedCall::post(hook + "/try-filters").body(source).timeout(LONG_TIMEOUT);
-    let trial: Reply<Trial> = call.fetch(client).await?;
+    let call = ApiCall::<TryFilters>::at(&hook).body(&source).timeout(LONG_TIMEOUT);
+    let trial = call.fetch(client).await?;
 
     let printed = print_result(&if json { format!("{}\n", trial.json) } else { text(&trial) });
     if !json {
@@ -74,49 +60,60 @@ pub(super) async fn run(
             print_error(format_args!("warning: {}", printable(warning)));
         }
     }
-    let has_failed = trial.sinks.iter().any(|sink| sink.preview.error.is_some());
+    let has_failed =
+        trial.sinks.iter().flat_map(|sink| &sink.preview).any(|preview| preview.error.is_some());
     Ok(if has_failed { ExitCode::FAILURE } else { printed })
 }
 
-/// Returns the current settings of the source of the hook at `path`. Only the id of a runtime source contains its tenant.
-async fn source_of(client: &NodeClient, path: &str) -> Result<Value, String> {
-    let get = async |target: String| {
-        UntypedCall::get(target).timeout(LONG_TIMEOUT).object(client).await.map(Value::Object)
-    };
-    let id = cell(&get(format!("{path}?with_source_id=true")).await?["source_id"]);
+/// Returns the current settings of the hook's source. Only the id of a runtime source contains its tenant.
+async fn source_of(client: &NodeClient, hook: &HookPath) -> Result<TrialSource, ClientError> {
+    let query = HookQuery { with_source_id: true, ..HookQuery::default() };
+    let call = ApiCall::<GetHook>::at(hook).query(&query).timeout(LONG_TIMEOUT);
+    let id = call.fetch(client).await?.into_typed().metadata.source_id;
 
-    let (tenant, name) = match id.split_once('.') {
-        Some((tenant, name)) => (tenant.to_owned(), name),
+    let path = match id.split_once('.') {
+        Some((tenant, name)) => {
+            SourcePath { tenant: TenantPath::new(tenant), name: name.to_owned() }
+        }
         None => {
-            let target = with_query("/v1/source-health", [("source_id", Some(id.clone()))]);
-            let health = get(target).await.unwrap_or_default();
-            let tenant = health["sources"][0]["tenant_id"].as_str().unwrap_or(DEFAULT_TENANT);
-            (tenant.to_owned(), id.as_str())
+            let tenant = tenant_of(client, &id).await;
+            SourcePath {
+                tenant: TenantPath::new(tenant.as_deref().unwrap_or(DEFAULT_TENANT)),
+                name: id,
+            }
         }
     };
-    get(format!("{}/sources/{}", of_tenant(&tenant), in_path(name))).await
+    let source = ApiCall::<GetSource>::at(&path).timeout(LONG_TIMEOUT).fetch(client).await?;
+    Ok(serde_json::from_value(source.json)?)
 }
 
-fn text(trial: &Reply<Trial>) -> String {
-    let [id, source, event_type] =
-        ["id", "source_id", "event_type"].map(|name| cell(&trial.json[name]));
-    let mut text = format!("{id}: source {source}, event type {event_type}\n");
+async fn tenant_of(client: &NodeClient, source_id: &str) -> Option<String> {
+    let query =
+        SourceHealthQuery { source_id: Some(source_id.to_owned()), tenant_id: None, limit: None };
+    let call = ApiCall::<ListSourceHealth>::new().query(&query).timeout(LONG_TIMEOUT);
+    Some(call.fetch(client).await.ok()?.sources.first()?.tenant_id.clone())
+}
+
+fn text(trial: &FilterTrial) -> String {
+    let source = printable(&trial.source_id);
+    let event_type = printable(trial.event_type.as_deref().unwrap_or("-"));
+    let mut text = format!("{}: source {source}, event type {event_type}\n", trial.id);
     text.extend(trial.sinks.iter().map(sink_text));
-    if let Some(fate) = &trial.unmatched {
-        let _ =
-            writeln!(text, "  no durable sink is selected: the hook would be {}", printable(fate));
+    if let Some(fate) = trial.unmatched {
+        let _ = writeln!(text, "  no durable sink is selected: the hook would be {fate}");
     }
     text
 }
 
 /// Formats whether a sink is selected, and what its templates render.
 fn sink_text(tried: &TriedSink) -> String {
-    let SinkTrial { index, name, kind, reason, .. } = &tried.sink;
+    let SinkTrial { index, name, kind, reason, .. } = &tried.trial;
     let name = printable(name.as_ref().unwrap_or(kind));
-    let result = tried.sink.result();
+    let result = tried.trial.result();
     let mut text = format!("  sinks[{index}] ({name}): {result}\n");
 
-    let preview = &tried.preview;
+    let empty = TemplatePreview::default();
+    let preview = tried.preview.as_ref().unwrap_or(&empty);
     let headers = Some(preview.headers.join(",")).filter(|names| !names.is_empty());
     let facts = [
         ("", reason),

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use ankusa_actors::api::config::ReloadConfig;
 use ankusa_actors::api::sources::ForceQuery;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use serde_json::Value;
 
 use super::super::EXIT_WRONG_COUNTERS;
-use super::archive::{self, ArchiveVerb, HookArgs};
+use super::archive::{self, ArchiveVerb};
 use super::attention::{self, AttentionArgs};
 use super::audit::{self, AuditArgs};
 use super::backup::{self, BackupVerb};
@@ -23,6 +23,7 @@ use super::deliveries::{self, DeliveriesArgs, RetryArgs};
 use super::dlq::{self, DlqVerb};
 use super::error::CtlError;
 use super::export::{self, ExportArgs};
+use super::hooks::{self, HookArgs, HooksArgs};
 use super::limits::{QuarantineVerb, RateLimitsVerb};
 use super::named::SelectedNames;
 use super::node;
@@ -168,16 +169,6 @@ pub(super) enum CtlVerb {
     Stop(StopArgs),
 }
 
-#[derive(Debug, Args)]
-pub(super) struct HooksArgs {
-    /// List only hooks with a higher seq
-    #[arg(long, default_value_t = 0, value_name = "SEQ")]
-    after: u64,
-    /// Maximum number of hooks to list
-    #[arg(long, default_value_t = 100, value_name = "N")]
-    limit: u32,
-}
-
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreVerb {
     /// Close and reopen the store
@@ -216,11 +207,6 @@ impl CtlVerb {
     /// Runs the subcommand. Most are one request; the others have a module of their own.
     pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
         let call = match self {
-            Self::Hooks(HooksArgs { after, limit }) => {
-                let query =
-                    [("after", Some(after.to_string())), ("limit", Some(limit.to_string()))];
-                UntypedCall::get(with_query("/v1/hooks", query)).shape(OutputShape::Rows("hooks"))
-            }
             Self::Stats { tenant: None } => UntypedCall::get("/v1/queue"),
             Self::Stats { tenant: Some(tenant) } => UntypedCall::get(of_tenant(tenant) + "/queue"),
             Self::Recount { repair } => {
@@ -253,18 +239,19 @@ impl CtlVerb {
             Self::RateLimits(verb) => return verb.run(client, json).await,
             Self::Quarantine(verb) => return Ok(verb.run(client, json).await?),
             Self::Purge(args) => return Ok(purge::run(client, args, json).await?),
-            Self::Tail(args) => return Ok(tail::run(client, args, json).await?),
+            Self::Tail(args) => return tail::run(client, args, json).await,
             Self::Tenants(args) => return Ok(tenants::run(client, args, json).await?),
-            Self::Search(args) => return Ok(search::run(from_ref(client), args, json).await?),
-            Self::Hook(hook) => return Ok(archive::hook(client, hook, json).await?),
+            Self::Search(args) => return search::run(from_ref(client), args, json).await,
+            Self::Hooks(args) => return hooks::list(client, args, json).await,
+            Self::Hook(args) => return hooks::run(client, args, json).await,
             Self::Resend(args) => return Ok(resend::run(from_ref(client), args, json).await?),
-            Self::Try(args) => return Ok(trial::run(client, args, json).await?),
+            Self::Try(args) => return trial::run(client, args, json).await,
             Self::Rejections { source } => {
                 return source_health::rejections(client, source, json).await;
             }
             Self::Archive(verb) => return Ok(archive::run(client, verb, json).await?),
             Self::Audit(args) => return Ok(audit::list(client, args, json).await?),
-            Self::Export(args) => return Ok(export::run(from_ref(client), args).await?),
+            Self::Export(args) => return export::run(from_ref(client), args).await,
             Self::Backup(verb) => return Ok(backup::run(client, verb, json).await?),
             Self::Blob(verb) => return Ok(blob::run(client, verb, json).await?),
             Self::Deliveries(args) => return deliveries::list(client, args, json).await,

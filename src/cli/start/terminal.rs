@@ -5,10 +5,10 @@
 
 use std::fmt::Write;
 use std::io::{self, IsTerminal};
+use std::sync::Arc;
 use std::thread;
 
 use ankusa_actors::secret_ids;
-use serde_json::Value;
 use tracing::warn;
 
 use crate::cli::ctl::tail::event_line;
@@ -69,8 +69,8 @@ fn is_in_background() -> bool {
 
 async fn print_events(events: Option<TailReader>) {
     let Some(mut events) = events else { return };
-    while let Some(mut event) = events.next().await {
-        if let Some(Value::String(id)) = event.get_mut("source_id") {
+    while let Some(mut event) = events.next().await.map(Arc::unwrap_or_clone) {
+        if let Some(id) = &mut event.source_id {
             *id = secret_ids::hide(id).into_owned();
         }
         print_remark(&format!("{}\n", event_line(&event)));

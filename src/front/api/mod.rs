@@ -16,6 +16,7 @@ mod deliveries;
 mod erase;
 mod gate;
 mod history;
+mod hooks;
 pub(crate) mod hosts;
 mod jobs;
 mod limits;

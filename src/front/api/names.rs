@@ -1,13 +1,15 @@
 //! Rejects a selection with an unknown source, tenant or sink. `GET /v1/names` makes only this check.
 
+use ankusa_actors::api::history::{CheckNames, NamesQuery};
+use ankusa_actors::api::{ApiError, TenantName};
 use ankusa_actors::history::{HookPlace, SelectedNames, UnknownName};
-use axum::extract::{RawQuery, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::HeaderMap;
 
-use super::query::{Fields, InvalidFilter, not_empty, prefers, tenant_name};
-use super::refusal::Refusal;
+use super::query::{Fields, InvalidFilter};
+use super::reply::{Handled, Reply};
+use super::request::{ApiRequest, prefers};
 use super::router::Api;
-use super::table::{GET, Table};
+use super::table::Table;
 
 /// The preference of RFC 7240 with which an unknown name only selects nothing. A client of several nodes needs it, because only
 /// one of them may know a name.
@@ -17,23 +19,21 @@ pub(crate) const LENIENT: &str = "handling=lenient";
 const MAX_NAMED: usize = 20;
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().row(GET, "/v1/names", check_only, "history:read", &[204, 400])
+    Table::new().add(check_only)
 }
 
-async fn check_only(
-    State(api): State<Api>,
-    RawQuery(query): RawQuery,
-) -> Result<StatusCode, Refusal> {
-    let fields = Fields::read(query.as_deref(), &["source_id", "tenant_id", "sink", "to_sink"])?;
-    fields.parsed("tenant_id", tenant_name)?;
-    for name in ["source_id", "sink", "to_sink"] {
-        fields.parsed(name, not_empty)?;
-    }
+async fn check_only(api: Api, request: ApiRequest<CheckNames>) -> Handled<CheckNames> {
+    let NamesQuery { source_id, tenant_id, sink, to_sink } = request.query;
+    let names = SelectedNames {
+        source_id: source_id.as_deref(),
+        tenant_id: tenant_id.as_ref().map(|TenantName(name)| name.as_str()),
+        sink: sink.as_deref(),
+        to_sink: to_sink.as_deref(),
+    };
 
     // The caller may go on to read any place.
-    let checked = api.admin.check_names(of_query(&fields), HookPlace::Archive).await;
-    checked.map_err(InvalidFilter::from)?;
-    Ok(StatusCode::NO_CONTENT)
+    api.admin.check_names(names, HookPlace::Archive).await.map_err(rejection)?;
+    Ok(Reply::no_content())
 }
 
 pub(super) fn of_query(fields: &Fields) -> SelectedNames<'_> {
@@ -65,8 +65,15 @@ pub(super) async fn check_names(
     headers: &HeaderMap,
     names: SelectedNames<'_>,
     place: HookPlace,
-) -> Result<(), ankusa_actors::api::ApiError> {
-    Ok(check(api, headers, names, place).await?)
+) -> Result<(), ApiError> {
+    if prefers(headers, LENIENT) {
+        return Ok(());
+    }
+    api.admin.check_names(names, place).await.map_err(rejection)
+}
+
+fn rejection(unknown: UnknownName) -> ApiError {
+    ApiError::invalid_because(unknown.field, describe(&unknown))
 }
 
 pub(super) async fn check(

@@ -7,7 +7,7 @@ use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{Purgeable, ReplayStep, SinkSelection};
 use ankusa_actors::history::HookPlace;
 use ankusa_actors::model::audit::Entry;
-use ankusa_actors::model::ids::{HookId, Seq, is_name};
+use ankusa_actors::model::ids::{HookId, is_name};
 use ankusa_actors::model::reason::ReasonClass;
 use axum::Json;
 use axum::body::{Body, HttpBody};
@@ -40,7 +40,6 @@ pub(super) fn routes() -> Table<Api> {
         .row(GET, "/v1/dlq", dlq, "dlq:read", &[200, 400, 409, 503])
         .row(DELETE, "/v1/dlq", purge_dlq, "dlq:write", &[200, 400, 409, 503])
         .row(POST, "/v1/dlq/replay", replay, "dlq:write", &[200, 400, 409, 503])
-        .row(GET, "/v1/hooks", hooks, "hooks:read", &[200, 400, 500, 503])
         .row(GET, "/v1/queue", queue, "queue:read", &[200, 400, 503])
         .row(GET, "/v1/queue/tenants", tenants, "queue:read", &[200, 400, 503])
         .row(GET, "/v1/tenants/{tenant}/queue", tenant_queue, "queue:read", &[200, 400, 404, 503])
@@ -158,13 +157,6 @@ async fn replay(
         return Err(InvalidFilter::of("to_sink").because(why).into());
     }
     Ok(Json(replayed.map_err(failed)?))
-}
-
-async fn hooks(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["after", "limit"])?;
-    let after = Seq(fields.read_as("after")?.unwrap_or(0));
-    let limit = fields.limit(LIMIT, MAX_LIMIT)?;
-    Ok(Json(api.admin.hooks(after, limit).await.map_err(failed)?))
 }
 
 async fn queue(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {

@@ -2,12 +2,11 @@
 
 use ankusa_actors::admin::{RedeliveryOptions, StartedReplay};
 use ankusa_actors::api::ApiError;
-use ankusa_actors::api::HookPath;
+use ankusa_actors::api::hooks::HookLookup;
 use ankusa_actors::api::replays::{
     CreateReplay, GetReplay, ListReplays, RedeliverHook, RedeliverQuery, ReplayOrPlan, ResendHook,
     ResendQuery, UpdateReplay,
 };
-use ankusa_actors::archive::FoundHook;
 use ankusa_actors::history::{HookPlace, SelectedNames};
 use ankusa_actors::model::replay::{JobChange, JobKind, JobRequest};
 use ankusa_actors::model::reply::SKIP_INTERACTIVE;
@@ -18,6 +17,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use serde_json::Value;
 
+use super::hooks::find;
 use super::reply::{Handled, Reply};
 use super::request::{ApiRequest, MAX_BODY_BYTES, prefers, read_body};
 use super::router::Api;
@@ -97,7 +97,7 @@ async fn update(api: Api, request: ApiRequest<UpdateReplay>) -> Handled<UpdateRe
 
 async fn resend(api: Api, request: ApiRequest<ResendHook>) -> Handled<ResendHook> {
     let ResendQuery { sink, to_sink, undelivered_only, searched_at, dry_run } = request.query;
-    let hook = find(&api, &request.path, false).await?;
+    let hook = find(&api, &request.path, HookLookup::default()).await?;
 
     // The resend itself checks the sink that gets the hook.
     let giver = sink.as_deref().filter(|_| to_sink.is_some());
@@ -115,23 +115,11 @@ async fn resend(api: Api, request: ApiRequest<ResendHook>) -> Handled<ResendHook
 
 async fn redeliver(api: Api, request: ApiRequest<RedeliverHook>) -> Handled<RedeliverHook> {
     let RedeliverQuery { all_local, sink, known_deliveries } = request.query;
-    let hook = find(&api, &request.path, all_local).await?;
+    let hook = find(&api, &request.path, HookLookup { all_local }).await?;
 
     let is_one_of_many = !is_by_hand(&request.head.headers);
     let options = RedeliveryOptions { sink, known_deliveries, is_one_of_many };
     Ok(Reply::json(api.admin.redeliver(&hook, options).await?).status(StatusCode::ACCEPTED))
-}
-
-/// Transitional: the lookup does not return an `ApiError` yet.
-async fn find(api: &Api, path: &HookPath, all_local: bool) -> Result<FoundHook, ApiError> {
-    let id = Ok(axum::extract::Path(path.id()?.to_string()));
-    let refusal = match super::archive::find(api, id, Some(format!("all_local={all_local}"))).await
-    {
-        Ok(hook) => return Ok(hook),
-        Err(refusal) => axum::response::IntoResponse::into_response(refusal),
-    };
-    let body = read_body(refusal.into_body()).await?;
-    Err(serde_json::from_slice(&body).unwrap_or_else(ApiError::store_unavailable))
 }
 
 async fn read_json(body: Body) -> Result<Value, ApiError> {

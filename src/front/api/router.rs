@@ -114,6 +114,7 @@ fn table(document: fn() -> &'static str) -> Table<Api> {
         .merge(queue::routes())
         .merge(deliveries::routes())
         .merge(super::history::routes())
+        .merge(super::hooks::routes())
         .merge(super::names::routes())
         .merge(archive::routes())
         .merge(replays::routes())

@@ -2,34 +2,31 @@
 
 use std::time::Duration;
 
+use ankusa_actors::api::ApiError;
+use ankusa_actors::api::tail::TailEvents;
 use axum::body::Body;
-use axum::extract::{RawQuery, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::response::{IntoResponse, Response};
+use axum::http::HeaderValue;
+use axum::http::header::CACHE_CONTROL;
 use futures_util::stream;
-use serde_json::json;
 
-use super::query::Fields;
-use super::router::{Api, unavailable};
-use super::table::{GET, Table};
+use super::reply::{Handled, Reply};
+use super::request::ApiRequest;
+use super::router::Api;
+use super::table::Table;
 use crate::telemetry::tail::MAX_READERS;
 
 /// An idle stream sends an empty line this often, so that proxies keep it open and a vanished reader is detected.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().row(GET, "/v1/tail", tail, "hooks:read", &[200, 400, 503])
+    Table::new().add(tail)
 }
 
 /// The stream ends when the node begins to stop, so that it does not delay the drain.
-async fn tail(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Response, Response> {
-    let fields = Fields::read(query.as_deref(), &["source_id", "details"])?;
-    let source_id = fields.text("source_id").map(str::to_owned);
-    // The lines have their details whether or not the caller asks for them.
-    fields.flag("details")?;
-    let reader = api.metrics.tail.read(source_id).ok_or_else(|| {
+async fn tail(api: Api, request: ApiRequest<TailEvents>) -> Handled<TailEvents> {
+    let reader = api.metrics.tail.read(request.query.source_id).ok_or_else(|| {
         let message = format!("the node already streams to {MAX_READERS} readers");
-        unavailable(&json!({"error": "too_many_readers", "message": message}))
+        ApiError::TooManyReaders { message }
     })?;
 
     let stopping = api.admin.stopping.clone();
@@ -37,12 +34,11 @@ async fn tail(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Respo
         let line = tokio::select! {
             biased;
             _ = stopping.wait_for(|stopping| *stopping) => None,
-            event = reader.next() => event.map(|event| format!("{event}\n")),
-            () = tokio::time::sleep(HEARTBEAT) => Some("\n".to_owned()),
+            event = reader.next() => event.map(|event| serde_json::to_string(&*event)),
+            () = tokio::time::sleep(HEARTBEAT) => Some(Ok(String::new())),
         };
-        Some((Ok::<_, !>(line?), (reader, stopping)))
+        Some((line?.map(|line| line + "\n"), (reader, stopping)))
     });
-
-    let headers = [(CONTENT_TYPE, "application/x-ndjson"), (CACHE_CONTROL, "no-store")];
-    Ok((headers, Body::from_stream(lines)).into_response())
+    Ok(Reply::lines(Body::from_stream(lines))
+        .header(CACHE_CONTROL, HeaderValue::from_static("no-store")))
 }

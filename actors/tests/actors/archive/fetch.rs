@@ -16,7 +16,7 @@ fn a_credential_header_stored_by_an_earlier_release_is_not_shown() {
     hook.headers =
         vec![("Authorization".into(), "Bearer s".into()), ("x-event".into(), "push".into())];
     let shown = json!([{"name": "Authorization", "value": "[REDACTED]"}, {"name": "x-event", "value": "push"}]);
-    assert_eq!(describe_hook(&hook, None)["headers"], shown);
+    assert_eq!(json!(describe_hook(&hook, None))["headers"], shown);
 }
 
 fn unknown() -> HookId {

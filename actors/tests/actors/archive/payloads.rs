@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::Admin;
+use ankusa_actors::admin::{Admin, HookView, Masking};
 use ankusa_actors::api::ApiError;
 use ankusa_actors::archive::{ArchiveConfig, NodeFilter};
 use ankusa_actors::history::{HistoryQuery, Outcome, PayloadCursor, PayloadPage};
@@ -331,7 +331,9 @@ async fn a_filter_reads_the_sources_event_type_and_counts_undecided_hooks() {
     let mut untyped = rig.hook(r#"{"type":"paid"}"#);
     untyped.envelope.source_id = "untyped".to_owned();
     untyped.envelope.query = Some("access_token=s&a=1".to_owned());
-    assert_eq!(admin(&rig).describe_hook(&untyped.envelope, None)["query"], "a=1");
+    let sources = admin(&rig).sources.table().now();
+    let view = HookView::new(&untyped.envelope, sources.secrets_of("untyped"), Masking::Nothing);
+    assert_eq!(view.metadata(None).query.as_deref(), Some("a=1"));
     rig.commit(untyped).await;
     let mut by_type = Search::default();
     by_type.query.event_type = Some("paid".to_owned());

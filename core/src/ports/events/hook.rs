@@ -60,17 +60,3 @@ pub enum HookStep {
     /// An attempt failed and the delivery is now a dead letter.
     Dead,
 }
-
-impl HookStep {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Accepted => "accepted",
-            Self::Duplicate => "duplicate",
-            Self::Quarantined => "quarantined",
-            Self::Rejected => "rejected",
-            Self::Delivered => "delivered",
-            Self::Failed => "failed",
-            Self::Dead => "dead",
-        }
-    }
-}

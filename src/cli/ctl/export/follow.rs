@@ -9,23 +9,24 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::api::history::{ExportHooks, ExportQuery, FollowReport};
+use ankusa_actors::api::tail::TailEvents;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
-use hyper::{Method, StatusCode};
 use reqwest::Body;
-use serde_json::Value;
+use serde::de::Error;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{
-    ExportArgs, ExportFailure, ExportOutput, ExportState, Page, ScanProgress, id_bits, node_prefix,
-    page,
+    ExportArgs, ExportFailure, ExportOutput, ExportState, LinePage, id_bits, node_prefix, prefixed,
 };
-use crate::cli::ctl::call::DEFAULT_TIMEOUT;
+use crate::cli::ctl::call::ApiCall;
 use crate::cli::ctl::client::NodeClient;
-use crate::cli::ctl::{gaps, other_nodes, render};
-use crate::cli::http::read_body;
+use crate::cli::ctl::error::{ClientError, CtlError};
+use crate::cli::ctl::scan::{ScanProgress, request_page};
+use crate::cli::ctl::{gaps, other_nodes};
 use crate::cli::output::{Stdout, output_closed};
 use crate::cli::print_error;
 
@@ -44,23 +45,20 @@ const TAIL_SILENCE: Duration = Duration::from_secs(35);
 /// The most memory for the hooks of `--since`. The command often runs on the node's host.
 const MAX_PAST_MIB: usize = 256;
 
-/// The reason that a request has failed.
-enum RequestFailure {
-    /// The node is down or busy, so a later request can succeed.
-    Temporary(String),
-    Rejected(String),
-}
-
-impl RequestFailure {
-    fn of_response(status: StatusCode, body: &[u8]) -> Self {
-        let error: Value = serde_json::from_slice(body).unwrap_or_default();
-        let why = render::error_response(status, &error);
-        if status.is_server_error() { Self::Temporary(why) } else { Self::Rejected(why) }
+/// Whether the node is down or busy, so that a later request can succeed.
+fn is_temporary(error: &ClientError) -> bool {
+    match error {
+        ClientError::Rejected { status, .. } => status.is_server_error(),
+        ClientError::Unreadable(_) | ClientError::OnlyOnSocket { .. } => false,
+        ClientError::NoSocket { .. }
+        | ClientError::Unreachable { .. }
+        | ClientError::NotANode { .. }
+        | ClientError::Request(_) => true,
     }
 }
 
 /// Runs until standard output closes, or a node rejects a request.
-pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitCode, String> {
+pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitCode, CtlError> {
     tokio::select! {
         () = output_closed() => Ok(ExitCode::FAILURE),
         result = follow(nodes, args) => result.map_or_else(ExportFailure::into_exit, |()| Ok(ExitCode::SUCCESS)),
@@ -68,12 +66,13 @@ pub(super) async fn run(nodes: &[NodeClient], args: &ExportArgs) -> Result<ExitC
 }
 
 async fn follow(nodes: &[NodeClient], args: &ExportArgs) -> Result<(), ExportFailure> {
-    let parameters = args.parameters()?;
+    let query = args.query()?;
 
     // Take the positions before the export of the past, so that the two overlap instead of leaving a gap.
     let mut followers = Vec::new();
     for node in nodes {
-        let export = ExportState::new(parameters.clone());
+        let export =
+            ExportState::new(ExportQuery { after: Some("now".to_owned()), ..query.clone() });
         followers.push(Follower::start(node, node_prefix(nodes, node), export).await?);
     }
     let covered = followers.iter_mut().flat_map(|follower| follower.export.covered.pop());
@@ -81,8 +80,8 @@ async fn follow(nodes: &[NodeClient], args: &ExportArgs) -> Result<(), ExportFai
     // Other commands check their values at the end, which this one may never reach.
     args.selection.named().warn_of_values(nodes).await;
 
-    let has_past = parameters.iter().any(|(name, _)| *name == "since");
-    let printed = if has_past { print_past(nodes, parameters).await? } else { HashSet::new() };
+    let has_past = query.criteria.time.since.is_some();
+    let printed = if has_past { print_past(nodes, query).await? } else { HashSet::new() };
 
     print_error("waiting for new hooks");
     try_join_all(followers.into_iter().map(|follower| follower.run(&printed))).await?;
@@ -92,9 +91,9 @@ async fn follow(nodes: &[NodeClient], args: &ExportArgs) -> Result<(), ExportFai
 /// Prints an ordinary export, but oldest first. Returns the ids of its hooks.
 async fn print_past(
     nodes: &[NodeClient],
-    parameters: Vec<(&'static str, String)>,
+    query: ExportQuery,
 ) -> Result<HashSet<u128>, ExportFailure> {
-    let mut export = ExportState::new(parameters);
+    let mut export = ExportState::new(query);
     export.output = ExportOutput::Past(PastHooks::default());
     for node in nodes {
         export.add_node(node, &node_prefix(nodes, node)).await?;
@@ -118,12 +117,12 @@ pub(super) struct PastHooks {
 }
 
 impl PastHooks {
-    pub(super) fn add(&mut self, hook: &RawValue) -> Result<(), String> {
+    pub(super) fn add(&mut self, hook: &RawValue) -> Result<(), CtlError> {
         self.bytes += hook.get().len();
         if self.bytes > MAX_PAST_MIB << 20 {
             return Err(format!(
                 "--follow sorts the hooks of --since in memory, and they exceed {MAX_PAST_MIB} MiB; choose a later time or fewer hooks"
-            ));
+            ).into());
         }
         self.lines.entry(id_bits(hook)).or_default().push_str(&marked_line(hook));
         Ok(())
@@ -161,8 +160,8 @@ struct Follower<'a> {
     node: &'a NodeClient,
     /// The start of a message about the node.
     prefix: String,
+    /// `after` in its query is the position.
     export: ExportState,
-    position: String,
     tail: Option<Body>,
     /// The reason that the last request failed, which is printed already.
     outage: Option<String>,
@@ -174,19 +173,14 @@ impl<'a> Follower<'a> {
         node: &'a NodeClient,
         prefix: String,
         export: ExportState,
-    ) -> Result<Self, String> {
-        let mut follower =
-            Self { node, prefix, export, position: "now".to_owned(), tail: None, outage: None };
-        let body = match follower.request_page().await {
-            Ok(body) => body,
-            Err(RequestFailure::Temporary(why) | RequestFailure::Rejected(why)) => {
-                return Err(follower.prefixed(&why));
-            }
-        };
+    ) -> Result<Self, CtlError> {
+        let failed = |why: ClientError| prefixed(&prefix, &why);
+        let mut follower = Self { node, prefix: prefix.clone(), export, tail: None, outage: None };
+        let body = follower.request_page().await.map_err(failed)?;
 
-        let page = follower.pass_page(&body)?;
-        gaps::report_discarding(&follower.prefix, &page.discarding_sources);
-        follower.export.covered.extend(page.fleet);
+        let report = follower.pass_page(&body).map_err(failed)?.report;
+        gaps::report_discarding(&prefix, &report.scan.discarding_sources);
+        follower.export.covered.extend(report.coverage.fleet);
         Ok(follower)
     }
 
@@ -201,10 +195,13 @@ impl<'a> Follower<'a> {
                         self.wait_for_hook(began + REQUEST_INTERVAL).await;
                     }
                 }
-                Err(RequestFailure::Rejected(why)) => return Err(self.prefixed(&why).into()),
-                Err(RequestFailure::Temporary(why)) => {
+                Err(error) => {
+                    let why = prefixed(&self.prefix, &error);
+                    if !is_temporary(&error) {
+                        return Err(why.into());
+                    }
                     if self.outage.as_ref() != Some(&why) {
-                        print_error(format_args!("waiting for the node: {}", self.prefixed(&why)));
+                        print_error(format_args!("waiting for the node: {why}"));
                     }
                     self.outage = Some(why);
                     sleep(RETRY_WAIT).await;
@@ -213,7 +210,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    async fn next_lines(&mut self, printed: &HashSet<u128>) -> Result<NewLines, RequestFailure> {
+    async fn next_lines(&mut self, printed: &HashSet<u128>) -> Result<NewLines, ClientError> {
         // The tail is opened first, so that it has an event for each hook that is too new for the page.
         if self.tail.is_none() {
             self.tail = Some(self.open_tail().await?);
@@ -223,8 +220,8 @@ impl<'a> Follower<'a> {
             print_error(format_args!("{}the node responds again", self.prefix));
         }
 
-        let Page { hooks, has_more, .. } =
-            self.pass_page(&body).map_err(RequestFailure::Rejected)?;
+        let LinePage { hooks, report } = self.pass_page(&body)?;
+        let has_more = report.follow.is_some_and(|follow| follow.has_more);
         let is_new = |hook: &&RawValue| id_bits(hook).is_none_or(|id| !printed.contains(&id));
         Ok(NewLines { text: hooks.into_iter().filter(is_new).map(marked_line).collect(), has_more })
     }
@@ -255,40 +252,26 @@ impl<'a> Follower<'a> {
 
     /// Opens the tail of all sources. With that of one quiet source, the position would fall behind the others' hooks, and
     /// the next page would have to read them from the archive.
-    async fn open_tail(&self) -> Result<Body, RequestFailure> {
-        let response = self.node.send_empty(Method::GET, "/v1/tail", DEFAULT_TIMEOUT).await;
-        let response = response.map_err(RequestFailure::Temporary)?;
-        if response.status().is_success() {
-            return Ok(response.into_body());
-        }
-        Err(match read_body(response).await {
-            Ok((status, body)) => RequestFailure::of_response(status, &body),
-            Err(error) => RequestFailure::Temporary(error.to_string()),
-        })
+    async fn open_tail(&self) -> Result<Body, ClientError> {
+        Ok(ApiCall::<TailEvents>::new().send(self.node).await?.into_body())
     }
 
-    async fn request_page(&self) -> Result<Bytes, RequestFailure> {
-        let target = self.export.target(Some(("after", &self.position)));
-        let progress = ScanProgress { began: None, found: 0, cursor: None };
-        let (status, body) =
-            page(self.node, &target, progress).await.map_err(RequestFailure::Temporary)?;
-        if status.is_success() { Ok(body) } else { Err(RequestFailure::of_response(status, &body)) }
+    async fn request_page(&self) -> Result<Bytes, ClientError> {
+        request_page::<ExportHooks>(self.node, &self.export.query, ScanProgress::default()).await
     }
 
     /// Parses a page, moves the position past it, and reports the hooks that it has left out.
-    fn pass_page<'b>(&mut self, body: &'b [u8]) -> Result<Page<&'b RawValue>, String> {
-        let mut page = Page::parse(body)?;
-        self.position = page.position.take().ok_or("the node's response has no position")?;
+    fn pass_page<'b>(&mut self, body: &'b [u8]) -> Result<LinePage<'b>, ClientError> {
+        let page: LinePage<'b> = serde_json::from_slice(body)?;
+        let Some(FollowReport { position, .. }) = &page.report.follow else {
+            return Err(serde_json::Error::missing_field("position").into());
+        };
+        self.export.query.after = Some(position.clone());
 
-        self.export.report_problems(&page, &self.prefix);
+        self.export.report_problems(&page.report, &self.prefix);
         std::mem::take(&mut self.export.undecided).report();
-        gaps::report(page.missing.iter().map(|gap| (self.prefix.clone(), &**gap)));
+        gaps::report(page.report.coverage.missing.iter().map(|gap| (self.prefix.clone(), gap)));
         Ok(page)
-    }
-
-    /// Connection errors start with the URL already.
-    fn prefixed(&self, why: &str) -> String {
-        format!("{}{}", self.prefix, why.trim_prefix(&self.prefix))
     }
 }
 

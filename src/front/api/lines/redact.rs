@@ -2,11 +2,11 @@
 
 mod body;
 
+use ankusa_actors::api::history::ExportedHook;
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::hook_secrets::{HookSecrets, PLACEHOLDER, UrlSecret};
 use ankusa_actors::model::subpath::Subpath;
 use ankusa_actors::model::verify::VerifyType;
-use serde_json::{Value, json};
 
 use self::body::BodyCredentials;
 use super::LineSource;
@@ -16,7 +16,7 @@ const MAX_URL_SECRETS: usize = 16;
 
 /// `source` is `None` if it no longer exists.
 pub(super) fn remove_credentials(
-    line: &mut Value,
+    line: &mut ExportedHook,
     hook: &Envelope,
     source: Option<&LineSource>,
     secrets: HookSecrets<'_>,
@@ -24,15 +24,15 @@ pub(super) fn remove_credentials(
     // A published id needs no random part to be a risk.
     let has_secret_id = source.is_none_or(|source| source.spec.accepts_unverified());
     if has_secret_id {
-        line["source_id"] = json!(PLACEHOLDER);
-        for (member, separator) in [("path", '/'), ("idempotency_key", ':')] {
-            let parts = line[member].as_str().unwrap_or_default().split(separator);
+        line.entry.source_id = PLACEHOLDER.to_owned();
+        for (text, separator) in [(&mut line.path, "/"), (&mut line.entry.idempotency_key, ":")] {
+            let parts = text.split(separator);
             let parts = parts.map(|part| if part == hook.source_id { PLACEHOLDER } else { part });
-            line[member] = json!(parts.collect::<Vec<_>>().join(&separator.to_string()));
+            *text = Vec::from_iter(parts).join(separator);
         }
     }
 
-    if let Some(Value::String(text)) = line.get_mut("body") {
+    if let Some(text) = &mut line.body.text {
         let subpath = Subpath::of_hook(hook).map_or("", Subpath::as_str);
         let before =
             hook.path.trim_suffix(subpath).strip_suffix(&hook.source_id).unwrap_or_default();
@@ -45,7 +45,7 @@ pub(super) fn remove_credentials(
     }
 
     // A worker's response can quote any part of its request.
-    line["deliveries"] = json!([]);
+    line.entry.deliveries.clear();
 }
 
 /// Describes the signature that the redacted `line` keeps, because no other could replace it.
@@ -53,9 +53,9 @@ pub(super) fn warning(
     source: &LineSource,
     secrets: HookSecrets<'_>,
     hook: &Envelope,
-    line: &Value,
+    line: &ExportedHook,
 ) -> Option<String> {
-    let is_edited = line["body"].as_str().is_some_and(|body| body.as_bytes() != hook.body);
+    let is_edited = line.body.text.as_ref().is_some_and(|body| body.as_bytes() != hook.body);
     if is_edited && secrets.has_public_signature() {
         return Some(format!(
             "some hooks of {} keep a signature that may no longer match, because a token was removed from their body",

@@ -1,5 +1,8 @@
 //! The result of signature verification, as stored in the envelope.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use crate::model::etf::{EtfError, MAX_ATOM_CHARS, Reader, Term, TermWriter};
 
 const STRUCT: &str = "Elixir.Ankusa.Verification";
@@ -11,7 +14,8 @@ const COVERS_KEY: &[u8] = b"m\0\0\0\x06covers";
 const MAX_REASON_BYTES: usize = 1024;
 
 /// The outcome of verification.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
 pub enum VerificationStatus {
     Ok,
     /// Occurs only on a hook that was flagged and accepted despite the failure.
