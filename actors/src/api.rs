@@ -12,6 +12,7 @@ pub mod attention;
 pub mod audit;
 pub mod backup;
 pub mod blob;
+pub mod bulk;
 pub mod catch_up;
 pub mod config;
 pub mod dead_letters;

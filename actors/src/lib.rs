@@ -43,6 +43,7 @@ pub mod api;
 pub mod archive;
 pub mod audit;
 pub mod backup;
+pub mod bulk;
 mod canary;
 pub mod catch_up;
 pub mod claim_check;

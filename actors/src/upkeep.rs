@@ -11,8 +11,8 @@ pub mod recounter;
 mod scrub_handle;
 pub mod scrubber;
 
-pub(crate) use dlq_eviction::EvictionWalk;
 pub(crate) use dlq_eviction::Evictor;
+pub use dlq_eviction::{DlqPurgeOptions, DlqPurgeStep};
 pub use dlq_limits::{DlqConfig, DlqHandle, Unevictable};
 pub use recount_handle::{RecountHandle, RecountReport};
 pub use scrub_handle::{Finding, LastScrub, ScrubHandle, ScrubSnapshot};

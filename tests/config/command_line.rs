@@ -201,13 +201,21 @@ fn a_purge_goes_on_until_nothing_is_left_and_says_how_far_it_has_come() {
     let first = "POST /v1/tenants/acme/purge?state=pending%2Cdead HTTP/1.1";
     let second = "POST /v1/tenants/acme/purge?state=pending%2Cdead&cursor=7.7.0 HTTP/1.1";
     assert_eq!(asked, [first, second]);
-    assert_eq!((code, err.as_str()), (Some(0), "removed so far: 1 dead, 500 pending\n"));
-    let table = "tenant_id       acme\npurged.dead     2\npurged.pending  520\nleft.dead       0\n";
+    assert_eq!(
+        (code, err.as_str()),
+        (Some(0), "so far: 501 deliveries deleted (500 pending, 1 dead)\n")
+    );
+    let table = "tenant_id       acme\npurged.pending  520\npurged.dead     2\nleft.dead       0\n";
     assert_eq!(out, table);
     let stopped = json("503 Service Unavailable", r#"{"error":"dispatch_unavailable"}"#);
     let (_, (code, out, err)) = purge([page(500, r#""7.7.0""#), stopped]);
     assert_eq!((code, out.as_str()), (Some(1), ""));
-    assert!(err.ends_with("dispatch_unavailable; 501 rows were removed before\n"), "{err}");
+    assert!(
+        err.ends_with(
+            "dispatch_unavailable; before that: 501 deliveries deleted (500 pending, 1 dead)\n"
+        ),
+        "{err}"
+    );
 }
 
 #[test]

@@ -21,6 +21,7 @@ pub(crate) const ORDER: &[&str] = &[
     "last_error",
     "lifetimes",
     "purpose",
+    "bulk",
     "tallies",
     "sources",
     "store",

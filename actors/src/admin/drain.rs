@@ -9,8 +9,10 @@ use tracing::warn;
 
 use super::Admin;
 use crate::api::ApiError;
+use crate::bulk::{StepBudget, repeat};
 use crate::dispatch::{Pauses, ReplayStep, RetryStep, SinkSelection};
 use crate::edge::recheck::{Arrival, verified_again};
+use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
 use crate::model::counters::Field;
 use crate::model::envelope::Envelope;
@@ -119,19 +121,16 @@ impl Admin {
         // The archive can repair corrupt dead letters. That matters only if they are replayed.
         let archive = if is_all { self.archive.archive() } else { None };
         repair_dead_letters(&self.store, archive).await;
-        let mut step = is_all.then(ReplayStep::default);
-        while let Some(current) = step {
-            let next = dispatch.replay(current.clone()).await.map_err(ApiError::from)?.next;
-            step = next.map(|cursor| ReplayStep { cursor: Some(cursor), ..current });
+        if is_all {
+            let all = ReplayStep::default();
+            let replayed = repeat(all, StepBudget::UNLIMITED, |step| dispatch.replay(step)).await;
+            replayed.map_err(ApiError::from)?;
         }
 
         for source in set.sources.iter().filter(|source| wants(&source.id)) {
-            let mut step =
-                Some(RetryStep { sinks: all_sinks(&source.id), hook: None, cursor: None });
-            while let Some(current) = step {
-                let next = dispatch.retry(current.clone()).await.map_err(ApiError::from)?.next;
-                step = next.map(|cursor| RetryStep { cursor: Some(cursor), ..current });
-            }
+            let step = RetryStep::of(Selection::of_source(&source.id));
+            let retried = repeat(step, StepBudget::UNLIMITED, |step| dispatch.retry(step)).await;
+            retried.map_err(ApiError::from)?;
         }
         Ok(())
     }

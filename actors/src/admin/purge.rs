@@ -1,124 +1,90 @@
-//! `POST /v1/tenants/{tenant}/purge`: permanently deletes rows of a tenant.
+//! Permanently deletes deliveries of a tenant.
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
-
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::bulk::{DeliveriesByState, PurgedDeliveries};
 use crate::archive::{Fetched, HookLocation, LocalSearch};
-use crate::dispatch::{
-    DispatchError, PurgeCursor, PurgeStep, Purgeable, Purged, SelectedHook, SinkSelection,
-};
+use crate::bulk::{BulkChunk, StepBudget};
+use crate::dispatch::{PurgeCursor, PurgeOptions, PurgeStep};
+use crate::model::bulk::Selection;
 use crate::model::ids::{HookId, Seq};
 
 /// Rows after which a call responds, to keep each call short. The client continues with the cursor.
-const CALL_ROWS: u64 = 10_000;
+const CALL_ROWS: usize = 10_000;
 
-/// Chunks after which a call responds, if most of the rows that it scans are kept.
-const CALL_CHUNKS: usize = 64;
-
-impl From<DispatchError> for ApiError {
-    fn from(error: DispatchError) -> Self {
-        match error {
-            DispatchError::NotRunning => Self::DispatchUnavailable,
-            DispatchError::Store(error) => error.into(),
-        }
-    }
-}
+/// It ends a call in which most of the scanned rows are kept.
+const BUDGET: StepBudget = StepBudget::of_steps(64);
 
 impl Admin {
-    /// Deletes a tenant's rows in `states`, several chunks per call. Call again with `next_cursor`, which is null once no
-    /// such row from before the purge began is left. Restarting without a cursor is always safe. The response waits for an
-    /// fsync, so the deletions that it reports are durable.
+    /// Deletes the selected rows of a tenant. Call again with `next_cursor`, which is null once no such row from before the purge
+    /// began is left. Restarting without a cursor is always safe.
     ///
     /// # Errors
     /// `tenant_not_found`, `role_not_enabled`, or `invalid_filter` for a cursor from a purge of other states. After
     /// `dispatch_unavailable` or a store error, the rows deleted so far are gone, or will be.
     pub async fn purge(
         &self,
-        tenant_id: &str,
-        states: &BTreeSet<Purgeable>,
+        selection: Selection,
         cursor: Option<PurgeCursor>,
-    ) -> Result<Value, ApiError> {
-        self.purge_sinks(tenant_id, states, None, cursor).await
-    }
-
-    /// Like [`Self::purge`], and only for the rows of `sinks`, if they are given.
-    pub async fn purge_sinks(
-        &self,
-        tenant_id: &str,
-        states: &BTreeSet<Purgeable>,
-        sinks: Option<SinkSelection>,
-        cursor: Option<PurgeCursor>,
-    ) -> Result<Value, ApiError> {
-        self.purge_selected(tenant_id, states, sinks, None, cursor).await
-    }
-
-    /// Like [`Self::purge_sinks`], and only for the rows of one hook, if `hook_id` is given.
-    pub async fn purge_selected(
-        &self,
-        tenant_id: &str,
-        states: &BTreeSet<Purgeable>,
-        sinks: Option<SinkSelection>,
-        hook_id: Option<HookId>,
-        mut cursor: Option<PurgeCursor>,
-    ) -> Result<Value, ApiError> {
+        is_dry_run: bool,
+    ) -> Result<PurgedDeliveries, ApiError> {
         self.must_dispatch()?;
-        let tenant = self.tenant(tenant_id)?;
-        let first_state = *states.first().ok_or(ApiError::invalid("state"))?;
-        if cursor.as_ref().is_some_and(|cursor| !states.contains(&cursor.state())) {
+        let tenant_id = selection.tenant_id.clone().ok_or(ApiError::InvalidTenant)?;
+        let tenant = self.tenant(&tenant_id)?;
+        self.check_purge(&selection, cursor.as_ref())?;
+
+        let mut seqs = BTreeSet::new();
+        for id in &selection.ids {
+            seqs.extend(self.seqs_of(HookId::parse(id).ok_or(ApiError::invalid("id"))?).await?);
+        }
+        let options = PurgeOptions { tenant, seqs };
+        let step = PurgeStep { selection, options, cursor, limit: CALL_ROWS, is_dry_run };
+        let BulkChunk { counts, next, .. } =
+            self.run_steps(step.clone(), BUDGET, |step| self.dispatch.purge(step)).await?;
+
+        // A step that deletes rows commits its own audit row. This records a purge that found none.
+        if step.cursor.is_none() && !is_dry_run && counts.changed() == 0 {
+            self.audit.record(step.entry(&tenant_id, &counts)).await;
+        }
+
+        let states = &step.selection.states;
+        Ok(PurgedDeliveries {
+            tenant_id,
+            purged: DeliveriesByState::from_fn(|state| {
+                states.contains(&state).then(|| counts.deleted(state))
+            }),
+            left: self.counters(tenant).await?,
+            next_cursor: next.map(|cursor| cursor.to_string()),
+            dry_run: is_dry_run,
+        })
+    }
+
+    fn check_purge(
+        &self,
+        selection: &Selection,
+        cursor: Option<&PurgeCursor>,
+    ) -> Result<(), ApiError> {
+        if selection.states.is_empty() {
+            return Err(ApiError::invalid("state"));
+        }
+        if cursor.is_some_and(|cursor| !selection.states.contains(&cursor.state())) {
             return Err(ApiError::invalid("cursor"));
         }
         // A purge deletes only rows up to the synced mark, so it would delete nothing until the Writer has restored that.
         if self.mark.get() < Seq::FIRST {
             return Err(ApiError::store_unavailable("the synced mark has not been restored yet"));
         }
-
-        let is_first_call = cursor.is_none();
-        if sinks.is_some() || hook_id.is_some() {
-            // Fail until the sources are loaded: before that, the sinks of a source may look as if they were gone.
+        // Until the sources are loaded, the sinks of a source may look as if they were gone.
+        if selection.source_id.is_some() || !selection.ids.is_empty() {
             self.sources()?;
-            let selective =
-                cursor.get_or_insert_with(|| PurgeCursor::selective(tenant, first_state));
-            selective.sinks.clone_from(&sinks);
-            if let Some(id) = hook_id {
-                selective.hook = Some(self.select_hook(id).await?);
-            }
         }
-
-        let mut step = PurgeStep { tenant, states: states.clone(), cursor };
-        let mut purged = Purged::default();
-        let generation = self.store.state().generation;
-        for _ in 0..CALL_CHUNKS {
-            let chunk = self.dispatch.purge(step.clone()).await?;
-            purged.add(&chunk.purged);
-            step.cursor = chunk.next;
-            if step.cursor.is_none() || purged.total() >= CALL_ROWS {
-                break;
-            }
-        }
-        self.sync_since(generation).await?;
-
-        // A chunk that deletes rows commits its own audit row. This records a purge that found none.
-        if is_first_call && purged.total() == 0 {
-            self.audit.record(purged.entry(tenant_id, states, sinks.as_ref(), hook_id)).await;
-        }
-
-        let by_state: Map<String, Value> = states
-            .iter()
-            .map(|state| (state.as_str().to_owned(), json!(purged.of(*state))))
-            .collect();
-        Ok(json!({
-            "tenant_id": tenant_id,
-            "purged": by_state,
-            "left": self.counters(tenant).await?,
-            "next_cursor": step.cursor.map(|cursor| cursor.to_string()),
-        }))
+        Ok(())
     }
 
     /// Finds the seqs of a hook. A lookup by id finds only the original, so those of replayed copies come from history.
-    async fn select_hook(&self, id: HookId) -> Result<SelectedHook, ApiError> {
+    async fn seqs_of(&self, id: HookId) -> Result<BTreeSet<Seq>, ApiError> {
         let deliveries = self.history_of(id).await?.into_iter().flat_map(|entry| entry.deliveries);
         let mut seqs: BTreeSet<Seq> = deliveries.map(|delivery| Seq(delivery.seq)).collect();
 
@@ -131,6 +97,6 @@ impl Admin {
             }
             Ok(_) | Err(_) => {}
         }
-        Ok(SelectedHook { id, seqs })
+        Ok(seqs)
     }
 }

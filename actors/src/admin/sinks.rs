@@ -1,19 +1,15 @@
-//! The health of the sinks, and the requests to retry, pause and resume their deliveries.
+//! The health of the sinks, and the requests to pause and resume their deliveries.
 
-use serde_json::{Value, json};
 use tracing::info;
 
 use super::Admin;
 use crate::api::ApiError;
 use crate::api::deliveries::{PausedSinks, PullQueueReport, SinkEntry, SinkList};
 pub use crate::dispatch::inspect::backlog::Backlog;
-use crate::dispatch::{Pauses, RetryChunk, RetryStep, SinkRef, SinkSelection};
+use crate::dispatch::{Pauses, SinkRef, SinkSelection};
 use crate::health::{Probe, SinkFacts};
 pub use crate::health::{SinkReport, SinkStatus};
 use crate::sources::{Found, SourceSet};
-
-/// Chunks after which a retry call responds, to keep each call short.
-const CALL_CHUNKS: usize = 20;
 
 fn sink_entry(sink: &SinkStatus, selected: Option<u64>, now_ms: u64) -> SinkEntry {
     let health = sink.health.as_ref();
@@ -50,7 +46,7 @@ fn sink_entry(sink: &SinkStatus, selected: Option<u64>, now_ms: u64) -> SinkEntr
 }
 
 /// The selected sinks; at least one.
-fn selected_sinks<'a>(
+pub(super) fn selected_sinks<'a>(
     set: &'a SourceSet,
     only: &SinkSelection,
 ) -> Result<Vec<SinkRef<'a>>, ApiError> {
@@ -159,40 +155,5 @@ impl Admin {
         let all = set.sources.get(source).into_iter().flat_map(|source| SinkRef::all(source));
         let paused = all.filter(|sink| after.paused_at(*sink).is_some()).map(|sink| sink.id());
         Ok(PausedSinks { source_id: source.clone(), paused: paused.collect() })
-    }
-
-    /// Closes circuit breakers and makes waiting rows due now, several chunks per call. Call again with `next_cursor`
-    /// until it is null.
-    ///
-    /// # Errors
-    /// After `dispatch_unavailable` or a store error, repeat the call.
-    pub async fn retry(&self, mut step: RetryStep) -> Result<Value, ApiError> {
-        self.must_dispatch()?;
-        let set = self.sources()?;
-        let pauses = Pauses::read(&self.store).await?;
-        if selected_sinks(&set, &step.sinks)?.iter().all(|sink| pauses.paused_at(*sink).is_some()) {
-            let message = "resume it with `ankusa ctl sinks resume` or POST /v1/sinks/resume";
-            return Err(ApiError::SinkPaused { message: message.to_owned() });
-        }
-
-        let mut sum = RetryChunk::default();
-        for _ in 0..CALL_CHUNKS {
-            let chunk = self.dispatch.retry(step.clone()).await?;
-            sum.breakers_closed += chunk.breakers_closed;
-            sum.made_due += chunk.made_due;
-            sum.paused += chunk.paused;
-            sum.dead += chunk.dead;
-            step.cursor = chunk.next;
-            if step.cursor.is_none() {
-                break;
-            }
-        }
-        Ok(json!({
-            "breakers_closed": sum.breakers_closed,
-            "made_due": sum.made_due,
-            "paused": sum.paused,
-            "dead": sum.dead,
-            "next_cursor": step.cursor.map(|cursor| cursor.to_string()),
-        }))
     }
 }

@@ -67,6 +67,8 @@ pub struct Route {
     pub listener: Listener,
     /// The scope that a token needs. `None` if the operation needs no token.
     pub scope: Option<&'static str>,
+    /// A scope that suffices with `dry_run=true`. Such a request changes nothing, so it needs no capacity in the audit backlog.
+    pub dry_run_scope: Option<&'static str>,
     /// Each status with which the operation returns its response, and what it means. The first is the usual one. 204 has no body.
     pub statuses: &'static [(u16, &'static str)],
     /// The operation's own errors. See [`Self::all_errors`].
@@ -83,6 +85,7 @@ impl Route {
             path,
             listener: Listener::AdminPort,
             scope: None,
+            dry_run_scope: None,
             statuses: &[(200, "The result.")],
             errors: &[],
             request_headers: &[],
@@ -98,6 +101,11 @@ impl Route {
     #[must_use]
     pub const fn scope(self, scope: &'static str) -> Self {
         Self { scope: Some(scope), ..self }
+    }
+
+    #[must_use]
+    pub const fn dry_run_scope(self, scope: &'static str) -> Self {
+        Self { dry_run_scope: Some(scope), ..self }
     }
 
     #[must_use]

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ractor::RpcReplyPort;
 use tokio::sync::{broadcast, watch};
 
-use super::ReplayScope;
 use super::hold::Wait;
 use super::inspect::waits::PendingDelivery;
 use super::replies::{MAX_WAITING, ReplyRequest};
@@ -158,7 +157,7 @@ impl DispatchHandle {
     /// # Errors
     /// The chunk may have been removed. Repeating the step removes whatever remains of it.
     pub async fn purge(&self, step: PurgeStep) -> Result<PurgeChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::Purge(step, reply)).await
+        self.call(|reply| DispatchMsg::Purge(Box::new(step), reply)).await
     }
 
     /// Makes a chunk of a source's rows due now, and returns the start of the next chunk.
@@ -174,16 +173,7 @@ impl DispatchHandle {
     /// # Errors
     /// The rows may have been made pending.
     pub async fn replay(&self, step: ReplayStep) -> Result<ReplayChunk, DispatchError> {
-        self.replay_within(step, ReplayScope::default()).await
-    }
-
-    /// Like [`Self::replay`], for the dead letters in `scope`.
-    pub(crate) async fn replay_within(
-        &self,
-        step: ReplayStep,
-        scope: ReplayScope,
-    ) -> Result<ReplayChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::Replay(step, scope, reply)).await
+        self.call(|reply| DispatchMsg::Replay(Box::new(step), reply)).await
     }
 
     /// Makes up to `limit` of a job's dead letters pending again, and returns the job as it was stored with them.
@@ -214,7 +204,7 @@ impl DispatchHandle {
     /// # Errors
     /// The rows may have been made due.
     pub async fn retry(&self, step: RetryStep) -> Result<RetryChunk, DispatchError> {
-        self.call(|reply| DispatchMsg::Retry(step, reply)).await
+        self.call(|reply| DispatchMsg::Retry(Box::new(step), reply)).await
     }
 
     /// Pauses or resumes sinks, without an fsync.

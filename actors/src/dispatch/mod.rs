@@ -73,20 +73,21 @@ pub use health::{SinkFailure, SinkHealth};
 pub use hold::HeldBy;
 pub use inspect::deliveries::{DeliveryEntry, DeliveryFilter, DeliveryStatus};
 pub use operator::dlq;
+pub(crate) use operator::evict::dead_sizes;
 pub use operator::evict::{DlqSize, EvictRule, EvictStep};
 pub use operator::expedite::PullStep;
 pub(crate) use operator::expedite::rows_by_sink;
 pub(crate) use operator::purge::purge_without_dispatch;
-pub use operator::purge::{PurgeChunk, PurgeStep, Purged};
-pub(crate) use operator::purge_cursor::SelectedHook;
-pub use operator::purge_cursor::{NoCursor, PurgeCursor, Purgeable};
-pub use operator::replay::{ReplayChunk, ReplayCursor, ReplayRequest, ReplayScope, ReplayStep};
-pub use operator::retry::{RetryChunk, RetryStep, SinkSelection};
+pub use operator::purge::{PurgeChunk, PurgeOptions, PurgeStep};
+pub use operator::purge_cursor::{NoCursor, PurgeCursor};
+pub use operator::replay::{ReplayChunk, ReplayCursor, ReplayOptions, ReplayRequest, ReplayStep};
+pub use operator::retry::{RetryChunk, RetryOptions, RetryStep};
 pub use operator::tally::{ReplayOutcomes, ReplayReport};
 pub use pull::requests::{
     Budget, LeaseError, PullError, PullRequest, Pulled, QueueStatus, Received, Report, Verdict,
 };
 pub(crate) use rows::pauses::Pauses;
+pub use rows::sink_ref::SinkSelection;
 pub(crate) use rows::sink_ref::{SinkChoice, SinkRef, describe_sink};
 pub use rows::stored::RowCursor;
 pub use shares::RESERVED_PART;
@@ -118,17 +119,17 @@ pub enum DispatchMsg {
     /// Attempts or check-ins have ended. Their results are buffered outside the mailbox.
     Finished,
     /// Remove a chunk of a tenant's rows.
-    Purge(PurgeStep, RpcReplyPort<Result<PurgeChunk, KvError>>),
+    Purge(Box<PurgeStep>, RpcReplyPort<Result<PurgeChunk, KvError>>),
     /// Make a source's scheduled retries due now.
     Pull(PullStep, RpcReplyPort<Result<Option<Vec<u8>>, KvError>>),
     /// Make a chunk of dead letters pending again.
-    Replay(ReplayStep, ReplayScope, RpcReplyPort<Result<ReplayChunk, KvError>>),
+    Replay(Box<ReplayStep>, RpcReplyPort<Result<ReplayChunk, KvError>>),
     /// Serve the Replayer.
     ForReplay(ReplayRequest),
     /// Delete dead letters whose hooks are archived.
     Evict(EvictStep, RpcReplyPort<Result<DlqSize, KvError>>),
     /// Make a chunk of waiting rows due now.
-    Retry(RetryStep, RpcReplyPort<Result<RetryChunk, KvError>>),
+    Retry(Box<RetryStep>, RpcReplyPort<Result<RetryChunk, KvError>>),
     /// Pause sinks, or with `false` resume them.
     SetPaused(SinkSelection, bool, RpcReplyPort<Result<(), KvError>>),
     /// Serve the consumer of a pull queue.
@@ -249,8 +250,9 @@ impl Actor for Dispatch {
                 let _ = reply.send(state.expedite(&step).await);
                 state.turn().await;
             }
-            DispatchMsg::Replay(step, scope, reply) => {
-                state.serve_chunk(&step, &scope, reply).await
+            DispatchMsg::Replay(step, reply) => {
+                let _ = reply.send(state.replay(&step).await);
+                state.turn().await;
             }
             DispatchMsg::ForReplay(request) => state.serve_replay(request).await,
             DispatchMsg::Evict(step, reply) => {
@@ -258,7 +260,7 @@ impl Actor for Dispatch {
                 state.turn().await;
             }
             DispatchMsg::Retry(step, reply) => {
-                let _ = reply.send(state.retry(step).await);
+                let _ = reply.send(state.retry(&step).await);
                 state.turn().await;
             }
             DispatchMsg::SetPaused(sinks, is_paused, reply) => {

@@ -8,9 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::MissingSink;
 use crate::admin::Admin;
 use crate::api::ApiError;
-use crate::dispatch::dlq::{DeadFilter, DeadIndexEntry, find};
+use crate::bulk::{StepBudget, repeat};
+use crate::dispatch::dlq::{DeadIndexEntry, find};
 use crate::dispatch::inspect::backlog::is_dismissed;
-use crate::dispatch::{ReplayScope, ReplayStep};
+use crate::dispatch::{ReplayOptions, ReplayStep};
+use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::ids::Seq;
@@ -47,22 +49,13 @@ impl RenamedSink {
         admin: &Admin,
         missing: &[MissingSink],
     ) -> Result<u64, ApiError> {
-        let scope = ReplayScope {
-            sink_id: Some(self.old.clone()),
-            to_sink: Some(self.new.clone()),
-            ..ReplayScope::default()
-        };
-
+        let options = ReplayOptions { to_sink: Some(self.new.clone()), ..ReplayOptions::default() };
         let mut moved = 0;
         for sink in missing.iter().filter(|sink| sink.sink_id == self.old) {
-            let filter =
-                DeadFilter { source_id: Some(sink.source_id.clone()), ..DeadFilter::default() };
-            let mut step = Some(ReplayStep { filter, cursor: None });
-            while let Some(current) = step {
-                let chunk = admin.dispatch.replay_within(current.clone(), scope.clone()).await?;
-                moved += chunk.moved;
-                step = chunk.next.map(|cursor| ReplayStep { cursor: Some(cursor), ..current });
-            }
+            let step =
+                ReplayStep::new(Selection::of_sink(&sink.source_id, &self.old), options.clone());
+            let replayed = repeat(step, StepBudget::UNLIMITED, |step| admin.dispatch.replay(step));
+            moved += replayed.await?.counts.revived();
         }
         Ok(moved)
     }
@@ -116,14 +109,14 @@ async fn for_each_dead_letter(
     store: &StoreHandle,
     mut visit: impl FnMut(&DeadIndexEntry) -> Result<(), KvError>,
 ) -> Result<(), KvError> {
-    let all = DeadFilter::default();
+    let all = Selection::default();
     let mut after = None;
     loop {
-        let (page, next) = find(store, &all, Direction::Forward, after, PAGE_ROWS).await?;
-        page.iter().try_for_each(&mut visit)?;
-        if next.is_none() {
+        let page = find(store, &all, Direction::Forward, after, PAGE_ROWS).await?;
+        page.found.iter().try_for_each(&mut visit)?;
+        if page.next.is_none() {
             return Ok(());
         }
-        after = next;
+        after = page.next;
     }
 }

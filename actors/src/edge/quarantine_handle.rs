@@ -17,32 +17,23 @@ use super::quarantine::QuarantineMsg;
 use super::quarantine_usage::{PenSize, QuarantineShare, QuarantineUsage};
 use crate::audit::AuditHandle;
 use crate::model::audit::Entry;
-use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::failure::FailureClass;
 use crate::model::gcra::{Bucket, Gcra, retry_after_s};
 use crate::model::intake::QuarantinedRecord;
-use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
-use crate::model::quarantine::{HeldFilter, HeldKey, RequestFacts, StoredSummary, Summary};
-use crate::model::replay::JobKind;
+use crate::model::quarantine::{HeldKey, RequestFacts, Summary};
 use crate::model::value_version::ValueVersion;
 use crate::ports::KvError;
 use crate::ports::lock;
 use crate::queue::{CommitAnswer, Refusal, Reply, Waiting, closed_through, reply};
-use crate::store::{StoreHandle, after, scan};
+use crate::store::StoreHandle;
 use crate::supervision::{Doorbell, Inbox, Slot};
-
-/// The audited action of a deletion by age.
-pub(super) const RETENTION: &str = "quarantine.retention";
 
 /// The number of buckets from which refilled ones are evicted.
 const SWEEP_FROM: usize = 1_024;
 
 /// The most hooks that may wait to be written to the quarantine, across all sources.
 const MAX_WAITING: usize = 1_000;
-
-/// Summaries read, and hooks deleted, at a time.
-const CHUNK_ROWS: usize = 500;
 
 /// The reason that a hook is not put into the quarantine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +51,7 @@ pub struct QuarantineHandle {
     wakeup: Doorbell<QuarantineMsg>,
     pub(super) inbox: Inbox<PendingHook>,
     shared: Arc<SharedQuarantine>,
-    store: StoreHandle,
+    pub(super) store: StoreHandle,
     version: ValueVersion,
     start_deadline: Duration,
     audit: Option<AuditHandle>,
@@ -210,82 +201,6 @@ impl QuarantineHandle {
         Ok(SpaceReservation { shared: Arc::clone(&self.shared), usage })
     }
 
-    /// Deletes up to `limit` quarantined hooks that match `filter`, oldest first, and returns their number and size. The
-    /// reported deletes are durable.
-    ///
-    /// # Errors
-    /// The store failed. The deletes before the failure still take effect.
-    pub async fn purge(&self, filter: &HeldFilter, limit: usize) -> Result<PenSize, KvError> {
-        let is_purged = |_: &[u8], summary: &[u8]| matches(filter, summary);
-        let (gone, _) = self.delete(filter, limit, is_purged, filter.purge_entry(limit)).await?;
-        Ok(gone)
-    }
-
-    /// Like [`Self::purge`], but keeps the hooks that a live replay job has yet to examine, and with `keeps_acknowledged` those
-    /// whose senders may have got a success. Also returns the receive time at which to continue, if it has reached `limit`.
-    pub(crate) async fn expire(
-        &self,
-        filter: &HeldFilter,
-        limit: usize,
-        keeps_acknowledged: bool,
-    ) -> Result<(PenSize, Option<u64>), KvError> {
-        let jobs = self.store.live_replay_jobs(JobKind::Quarantine).await?;
-        let is_expired = |key: &[u8], summary: &[u8]| match StoredSummary::decode_judged(summary) {
-            Ok((_, facts)) if facts.is_acknowledged && keeps_acknowledged => false,
-            Ok((StoredSummary { id, source_id, received_at_ms, .. }, _)) => {
-                !jobs.iter().any(|job| job.needs(key, received_at_ms, &source_id, &id))
-            }
-            Err(_corrupt) => !keeps_acknowledged,
-        };
-        self.delete(filter, limit, is_expired, Entry::new(RETENTION, "quarantine")).await
-    }
-
-    /// Deletes up to `limit` hooks of the filter's period, which `is_selected` chooses by the key and the value of their summary.
-    async fn delete(
-        &self,
-        filter: &HeldFilter,
-        limit: usize,
-        is_selected: impl Fn(&[u8], &[u8]) -> bool,
-        entry: Entry,
-    ) -> Result<(PenSize, Option<u64>), KvError> {
-        let since = filter.since_ms.unwrap_or(0);
-        let until = filter.until_ms.unwrap_or(u64::MAX);
-        let mut range = QuarantineKey::between(QuarantinePart::Summary, since, until);
-        let mut gone = PenSize::default();
-        let mut left = limit;
-        let mut last_ms = None;
-
-        // The scan runs on the caller's task. The actor deletes one chunk per message, so new hooks get a turn in between.
-        while left > 0 {
-            let page = self.store.scan(scan(Cf::Quarantine, range.clone(), CHUNK_ROWS)).await?;
-            if let Some((last, _)) = page.pairs.last() {
-                range.start = after(last);
-            }
-
-            let keys: Vec<HeldKey> = page
-                .pairs
-                .iter()
-                .filter(|(key, value)| !is_sentinel(Cf::Quarantine, key, value))
-                .filter(|(key, value)| is_selected(key, value))
-                .filter_map(|(key, _)| QuarantineKey::decode(key))
-                .map(|key| HeldKey { received_at_ms: key.received_at_ms, id: key.id.to_vec() })
-                .take(left)
-                .collect();
-            if let Some(last) = keys.last() {
-                last_ms = Some(last.received_at_ms);
-                left -= keys.len();
-                let removed = self.remove_recorded(keys, Some(&entry)).await?;
-                gone.entries += removed.entries;
-                gone.bytes += removed.bytes;
-            }
-
-            if !page.more {
-                break;
-            }
-        }
-        Ok((gone, last_ms.filter(|_| left == 0)))
-    }
-
     /// Recounts the quarantine and adopts the result. Returns the previous size and the counted one.
     ///
     /// # Errors
@@ -310,7 +225,7 @@ impl QuarantineHandle {
         self.remove_recorded(keys, None).await
     }
 
-    async fn remove_recorded(
+    pub(super) async fn remove_recorded(
         &self,
         keys: Vec<HeldKey>,
         entry: Option<&Entry>,
@@ -395,14 +310,6 @@ fn restarting() -> KvError {
         class: FailureClass::NotRunning,
         op: "quarantine",
         detail: "the Quarantine actor is restarting".to_owned(),
-    }
-}
-
-fn matches(filter: &HeldFilter, summary: &[u8]) -> bool {
-    match StoredSummary::decode(summary) {
-        Ok(summary) => filter.takes(&summary),
-        // Of a corrupt summary only the receive time is known, from its key.
-        Err(_corrupt) => filter.is_by_time(),
     }
 }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::stage::{PagedScan, StageIncomplete, StageRun, wait_until};
 use crate::archive::compactor::discard;
-use crate::dispatch::{PurgeCursor, PurgeStep, Purgeable, purge_without_dispatch};
+use crate::dispatch::{PurgeStep, purge_without_dispatch};
 use crate::edge::PenSize;
 use crate::model::batch::Batch;
+use crate::model::bulk::Purgeable;
 use crate::model::cf::Cf;
 use crate::model::counters::{self, Field};
 use crate::model::envelope::Envelope;
@@ -81,8 +82,8 @@ impl StageRun {
         tenant: TenantOrd,
         at_ms: Option<u64>,
     ) -> Result<u64, StageIncomplete> {
-        let cursor = at_ms.map(|at_ms| PurgeCursor::received_through(tenant, at_ms));
-        let mut step = PurgeStep { tenant, states: Purgeable::ALL.into(), cursor };
+        let mut step = PurgeStep::of_tenant(tenant, Purgeable::ALL.into());
+        step.selection.until_ms = at_ms;
         let mut purged = 0;
         loop {
             let chunk = match &self.args.dispatch {
@@ -90,9 +91,9 @@ impl StageRun {
                 None => purge_without_dispatch(&mut self.writer, &step, self.through).await?,
             };
             for state in Purgeable::ALL {
-                self.progress.count(state.as_str(), chunk.purged.of(state));
+                self.progress.count(state.as_str(), chunk.counts.deleted(state));
             }
-            purged += chunk.purged.total();
+            purged += chunk.counts.changed();
             step.cursor = chunk.next;
             if step.cursor.is_none() {
                 return Ok(purged);

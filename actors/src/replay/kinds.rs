@@ -9,7 +9,7 @@ use super::republish::{self, Republisher};
 use super::resend::ResendJob;
 use super::search::SearchCriteria;
 use super::{ReplayerArgs, release, repair_dead_letters};
-use crate::dispatch::dlq::{DeadFilter, find};
+use crate::dispatch::dlq::newest_ms;
 use crate::dispatch::{DlqSize, SinkRef};
 use crate::model::history::{FAMILY, HistoryKey};
 use crate::model::replay::{JobKind, JobStatus, ReplayJob};
@@ -31,9 +31,7 @@ pub(super) async fn prepare(args: &ReplayerArgs, job: &mut ReplayJob) -> Result<
     match job.kind {
         JobKind::Dlq => {
             repair_dead_letters(&args.store, args.archive.archive()).await;
-            let all = DeadFilter::default();
-            let (newest, _) = find(&args.store, &all, Direction::Reverse, None, 1).await?;
-            job.upto_ms = Some(newest.first().map_or(0, |dead| dead.key.at_ms));
+            job.upto_ms = Some(newest_ms(&args.store).await?);
             job.counts.total = DlqSize::read(&args.store)?.rows;
         }
         JobKind::Quarantine => {

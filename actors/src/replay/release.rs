@@ -11,17 +11,18 @@ use super::commit::{
 use crate::edge::keys::{NoKey, RemoteVerdict};
 use crate::edge::plausible::event_id;
 use crate::edge::recheck::{Arrival, flagged, verified_again};
+use crate::edge::{ExaminedSummary, examine_summaries};
+use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
-use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
-use crate::model::quarantine::{HeldKey, StoredSummary};
+use crate::model::keys::{QuarantineKey, QuarantinePart};
+use crate::model::quarantine::HeldKey;
 use crate::model::replay::{JobCursor, JobStatus, SkipReason};
 use crate::model::verify::{Reason, Request};
-use crate::ports::{Direction, KvError, Scan};
+use crate::ports::{Direction, KvError};
 use crate::queue::{KeyClaim, ReplayEncoder};
 use crate::sources::SourceSet;
 use crate::store::damage::or_empty;
-use crate::store::{after, scan};
 use crate::tallies::Tallies;
 use crate::tallies::missing_hooks::KeptHook;
 
@@ -33,12 +34,6 @@ struct ExaminedSummaries {
     entries: Vec<ExaminedSummary>,
     /// The job's range has no further summary.
     is_last: bool,
-}
-
-struct ExaminedSummary {
-    key: Vec<u8>,
-    /// Its hook, if the job selects it.
-    selected: Option<HeldKey>,
 }
 
 /// A selected hook, as it is stored.
@@ -74,21 +69,16 @@ struct Releaser {
 
 /// Returns the receive time of the newest hook in quarantine; 0 if it is empty.
 pub(super) async fn newest_ms(args: &ReplayerArgs) -> Result<u64, KvError> {
-    let range = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX);
-    // Two rows, because one may be a sentinel.
-    let newest = Scan { direction: Direction::Reverse, ..scan(Cf::Quarantine, range, 2) };
-    let page = args.store.scan(newest).await?;
-    let mut real =
-        page.pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Quarantine, key, value));
-    let newest = real.next().and_then(|(key, _)| QuarantineKey::decode(key));
-    Ok(newest.map_or(0, |key| key.received_at_ms))
+    let all = Selection::default();
+    let page = examine_summaries(&args.store, &all, Direction::Reverse, None, 2).await?;
+    Ok(page.summaries.first().map_or(0, |newest| newest.key.received_at_ms))
 }
 
 pub(super) async fn step(args: &ReplayerArgs, step: &mut JobStep) -> Result<(), StepBlocked> {
     let ExaminedSummaries { entries, is_last } =
         examine(args, step).await.map_err(StepBlocked::by)?;
-    let selected = entries.iter().filter_map(|entry| entry.selected.clone()).collect();
-    let hooks = read(args, selected).await?;
+    let selected = entries.iter().filter(|entry| entry.is_selected);
+    let hooks = read(args, selected.map(|entry| entry.key.clone()).collect()).await?;
 
     // The outcomes are in the order of `hooks`. If one is blocked, the later hooks have none.
     let prechecked = precheck(args, step, &hooks).await?;
@@ -119,14 +109,12 @@ pub(super) async fn step(args: &ReplayerArgs, step: &mut JobStep) -> Result<(), 
 
     // Advance the cursor up to the first blocked hook. A selected hook that was deleted meanwhile has no outcome.
     let mut outcomes = hooks.iter().zip(outcomes).peekable();
-    for ExaminedSummary { key, selected } in entries {
-        if let Some((_, outcome)) =
-            outcomes.next_if(|(hook, _)| Some(&hook.key) == selected.as_ref())
-        {
+    for ExaminedSummary { key, .. } in entries {
+        if let Some((_, outcome)) = outcomes.next_if(|(hook, _)| hook.key == key) {
             step.count(outcome?);
         }
         step.job.counts.scanned += 1;
-        step.job.cursor = JobCursor::After(key);
+        step.job.cursor = JobCursor::After(key.of(QuarantinePart::Summary));
     }
     if is_last {
         step.job.set_state(JobStatus::Done, args.clock.now_ms());
@@ -267,50 +255,39 @@ async fn verify_remotely(
 
 /// Reads the summaries after the cursor, until the step is full.
 async fn examine(args: &ReplayerArgs, step: &JobStep) -> Result<ExaminedSummaries, KvError> {
-    let job = &step.job;
-    let filter = &job.filter;
-    let mut range =
-        QuarantineKey::between(QuarantinePart::Summary, filter.since.unwrap_or(0), job.until_ms());
-    if let JobCursor::After(key) = &job.cursor {
-        range.start = after(key);
-    }
-    if range.start >= range.end {
-        return Ok(ExaminedSummaries { entries: Vec::new(), is_last: true });
-    }
+    let selection = Selection::of_job(&step.job);
+    let cursor = match &step.job.cursor {
+        JobCursor::After(key) => QuarantineKey::decode(key),
+        JobCursor::Start | JobCursor::Segment { .. } => None,
+    };
+    let cursor =
+        cursor.map(|key| HeldKey { received_at_ms: key.received_at_ms, id: key.id.to_vec() });
 
-    let is_selective = filter.source_id.is_some() || filter.id.is_some();
+    let is_selective = selection.source_id.is_some() || !selection.ids.is_empty();
     let rows = if is_selective { SEARCH_ROWS } else { step.limit + 1 };
-    let page = args.store.scan(scan(Cf::Quarantine, range, rows)).await?;
+    let page =
+        examine_summaries(&args.store, &selection, Direction::Forward, cursor.as_ref(), rows)
+            .await?;
 
     let mut entries = Vec::new();
     let mut hooks = 0;
     let mut bytes = 0_u64;
-    for (key, value) in page.pairs {
-        if is_sentinel(Cf::Quarantine, &key, &value) {
-            continue;
+    for summary in page.summaries {
+        if summary.is_selected {
+            if hooks >= step.limit || bytes >= MAX_STEP_BYTES {
+                return Ok(ExaminedSummaries { entries, is_last: false });
+            }
+            // A corrupt summary does not show the size of its hook.
+            hooks += 1;
+            bytes = bytes.saturating_add(if summary.decoded.is_ok() {
+                summary.bytes
+            } else {
+                MAX_STEP_BYTES
+            });
         }
-        let Some(QuarantineKey { received_at_ms, id, part: _ }) = QuarantineKey::decode(&key)
-        else {
-            continue;
-        };
-
-        // Without a readable summary, only a job for every source selects the hook. Its envelope may still be intact.
-        let summary = StoredSummary::decode(&value).ok();
-        let source_id = summary.as_ref().map_or("", |summary| &summary.source_id);
-        if !filter.matches(source_id, &String::from_utf8_lossy(id)) {
-            entries.push(ExaminedSummary { key, selected: None });
-            continue;
-        }
-
-        if hooks >= step.limit || bytes >= MAX_STEP_BYTES {
-            return Ok(ExaminedSummaries { entries, is_last: false });
-        }
-        hooks += 1;
-        bytes = bytes.saturating_add(summary.map_or(MAX_STEP_BYTES, |summary| summary.size));
-        let selected = Some(HeldKey { received_at_ms, id: id.to_vec() });
-        entries.push(ExaminedSummary { key, selected });
+        entries.push(summary);
     }
-    Ok(ExaminedSummaries { entries, is_last: !page.more })
+    Ok(ExaminedSummaries { entries, is_last: page.next.is_none() })
 }
 
 /// Reads the envelopes of the hooks that are still in quarantine.

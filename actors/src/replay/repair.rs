@@ -6,8 +6,9 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::archive::{Archive, ArchiveError};
-use crate::dispatch::dlq::{DeadFilter, DeadIndexEntry, find};
+use crate::dispatch::dlq::{DeadIndexEntry, find};
 use crate::model::batch::Batch;
+use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
@@ -40,14 +41,14 @@ async fn repair_all(store: &StoreHandle, archive: &Archive) -> Result<(), Archiv
         return Ok(());
     }
 
-    let all = DeadFilter::default();
+    let all = Selection::default();
     let mut after = None;
     loop {
-        let (page, next) = find(store, &all, Direction::Forward, after, PAGE_ROWS).await?;
-        for dead in page.iter().filter(|dead| dead.hook_id.is_empty()) {
+        let page = find(store, &all, Direction::Forward, after, PAGE_ROWS).await?;
+        for dead in page.found.iter().filter(|dead| dead.hook_id.is_empty()) {
             repair(store, archive, dead).await?;
         }
-        let Some(next) = next else { return Ok(()) };
+        let Some(next) = page.next else { return Ok(()) };
         after = Some(next);
     }
 }

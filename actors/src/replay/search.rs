@@ -236,7 +236,9 @@ impl SearchCriteria {
     }
 
     fn complete_skipped(&mut self, selection: &Selection) -> Result<(), InvalidField> {
-        let applies = |it| matches!(it, Criterion::Source | Criterion::Sinks | Criterion::Time);
+        let applies = |it| {
+            matches!(it, Criterion::Source | Criterion::Sinks | Criterion::Since | Criterion::Until)
+        };
         if self.undelivered_only || self.to_sink.is_some() || !selection.criteria().all(applies) {
             let why = "can be combined only with source_id, sink, since and until";
             return Err(InvalidField::new("skipped", why));

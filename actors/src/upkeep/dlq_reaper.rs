@@ -16,11 +16,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::dlq_eviction::{EvictionWalk, Evictor};
+use super::dlq_eviction::{DlqPurgeOptions, DlqPurgeStep, Evictor};
 use super::dlq_limits::{DlqConfig, DlqHandle, Unevictable};
-use crate::dispatch::dlq::DeadFilter;
+use crate::bulk::{BulkCounts, KeepReason};
+use crate::dispatch::dlq::DeadCursor;
 use crate::dispatch::{DispatchError, DlqSize, EvictRule};
 use crate::lifetimes::Lifetimes;
+use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
 use crate::model::keys::{SegmentKey, is_sentinel};
 use crate::model::units::DAY_MS;
@@ -84,6 +86,14 @@ pub(crate) struct DlqReaperState {
     next_warning: Instant,
     /// The last tick failed, and that was logged.
     failing: bool,
+}
+
+/// The position and the totals of a pass.
+#[derive(Default)]
+struct EvictionWalk {
+    /// `None` before the first step and after the last.
+    cursor: Option<DeadCursor>,
+    counts: BulkCounts,
 }
 
 /// Evicts archived dead letters that have expired or exceed a cap.
@@ -180,10 +190,10 @@ impl DlqReaperState {
         }
 
         self.was_over |= is_over;
-        let evicted_before = self.walk.evicted;
+        let evicted_before = self.walk.counts.changed();
         self.evict_chunk(size).await?;
 
-        if self.walk.evicted == evicted_before {
+        if self.walk.counts.changed() == evicted_before {
             self.skipping += began.elapsed();
             if self.walk.cursor.is_some() && !self.has_segments().await? {
                 self.walk.cursor = None;
@@ -215,12 +225,21 @@ impl DlqReaperState {
         let expired_ms = self.expired_ms().unwrap_or(0);
         let rule = EvictRule::Limits { expired_ms, cap };
 
+        // Check no more rows than are wanted, unless some have had to be kept.
+        let rows = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+        let options = DlqPurgeOptions { rule, spare_rows: rows(self.walk.counts.unarchived()) };
+        let mut step = DlqPurgeStep::new(Selection::default(), options);
+        step.cursor = self.walk.cursor;
         if size.exceeds(cap) {
-            evictor.step(&mut self.walk, &DeadFilter::default(), rule, rows_above(size, cap)).await
+            step.limit = rows(rows_above(size, cap));
         } else {
-            let expired = DeadFilter { until_ms: Some(expired_ms), ..DeadFilter::default() };
-            evictor.step(&mut self.walk, &expired, rule, u64::MAX).await
+            step.selection.until_ms = Some(expired_ms);
         }
+
+        let chunk = evictor.step(step).await?;
+        self.walk.counts.add(&chunk.counts);
+        self.walk.cursor = chunk.next;
+        Ok(())
     }
 
     /// Reads the size of the queue, and accepts hooks again if it is within the caps.
@@ -245,9 +264,11 @@ impl DlqReaperState {
     /// `is_complete`: the pass went to the end of the queue, and not only through the expired rows.
     fn end_pass(&mut self, is_complete: bool) -> Result<(), KvError> {
         let now = Instant::now();
-        let EvictionWalk { evicted, unarchived, awaiting, cursor: _ } = self.walk;
-        if evicted.rows > 0 {
-            info!(rows = evicted.rows, bytes = evicted.bytes, "evicted archived dead letters");
+        let counts = &self.walk.counts;
+        let unarchived = counts.unarchived();
+        let awaiting = counts.kept(KeepReason::AwaitingArchive);
+        if counts.changed() > 0 {
+            info!(rows = counts.changed(), bytes = counts.bytes, "evicted archived dead letters");
         }
 
         let size = self.check_size()?;

@@ -17,7 +17,8 @@ use tracing::{info, warn};
 
 use crate::edge::{PenSize, QuarantineHandle};
 use crate::lifetimes::Lifetimes;
-use crate::model::quarantine::{HeldFilter, UNACKNOWLEDGED_DAYS};
+use crate::model::bulk::Selection;
+use crate::model::quarantine::UNACKNOWLEDGED_DAYS;
 use crate::model::units::DAY_MS;
 use crate::ports::{Clock, Event, Events, QuarantineDeletion};
 use crate::store::SOON;
@@ -105,8 +106,8 @@ impl QuarantineReaperState {
         };
 
         let since_ms = self.since_ms.take().filter(|since_ms| *since_ms <= until_ms);
-        let filter = HeldFilter { since_ms, until_ms: Some(until_ms), ..HeldFilter::default() };
-        match self.args.quarantine.expire(&filter, CHUNK_HOOKS, keeps_acknowledged).await {
+        let expired = Selection { since_ms, until_ms: Some(until_ms), ..Selection::default() };
+        match self.args.quarantine.expire(expired, CHUNK_HOOKS, keeps_acknowledged).await {
             Ok((PenSize { entries, bytes }, next_ms)) => {
                 if entries > 0 {
                     info!(entries, bytes, days, "deleted expired quarantined hooks");

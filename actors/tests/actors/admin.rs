@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::common::{Bench, EPOCH_MS, millis, secs};
+use crate::common::{Bench, EPOCH_MS, millis, of_tenant, secs};
 use ankusa_actors::admin::{Admin, Dump, DumpCursor};
 use ankusa_actors::api::ApiError;
-use ankusa_actors::dispatch::dlq::DeadFilter;
-use ankusa_actors::dispatch::{PurgeCursor, Purgeable};
+use ankusa_actors::dispatch::PurgeCursor;
 use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::bulk::{Purgeable, Selection};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::failure::FailureClass;
@@ -456,7 +456,7 @@ async fn a_child_that_is_not_there_cannot_be_crashed() {
 async fn dead_letters_of_a_node_that_does_not_dispatch_are_no_empty_list() {
     let bench = Bench::default();
     let node = bench.start().await;
-    let refused = admin(&node).dlq(&DeadFilter::default(), None, 10).await.unwrap_err();
+    let refused = admin(&node).dlq(&Selection::default(), None, 10).await.unwrap_err();
     assert_eq!(refused, ApiError::role_not_enabled("dispatch"));
 }
 
@@ -480,14 +480,15 @@ async fn a_purge_of_many_rows_answers_now_and_then_and_goes_on_with_its_cursor()
     bench.settings.roles.dispatch = true;
     let node = bench.start().await;
     let admin = admin(&node);
-    let first = admin.purge("acme", &all_states(), None).await.unwrap();
+    let first = json!(admin.purge(of_tenant("acme", all_states()), None, false).await.unwrap());
     let count = |told: &Value| -> u64 {
         let purged = told["purged"].as_object().unwrap();
         purged.values().map(|rows| rows.as_u64().unwrap()).sum()
     };
     assert!(count(&first) >= 10_000 && count(&first) < 10_500, "{first}");
     let cursor: PurgeCursor = first["next_cursor"].as_str().unwrap().parse().unwrap();
-    let second = admin.purge("acme", &all_states(), Some(cursor)).await.unwrap();
+    let second =
+        json!(admin.purge(of_tenant("acme", all_states()), Some(cursor), false).await.unwrap());
     assert_eq!((count(&first) + count(&second), &second["next_cursor"]), (10_600, &Value::Null));
     assert_eq!(bench.rows(Cf::Hooks), 0);
     bench.disk.cut_power();
@@ -501,7 +502,7 @@ async fn what_cannot_be_purged_is_refused_by_name() {
     bench.acked(&node, "acme", "one").await;
     let purge = async |tenant: &str, states: BTreeSet<Purgeable>, cursor: Option<&str>| {
         let cursor = cursor.map(|cursor| cursor.parse().unwrap());
-        admin(&node).purge(tenant, &states, cursor).await.unwrap_err()
+        admin(&node).purge(of_tenant(tenant, states), cursor, false).await.unwrap_err()
     };
     assert_eq!(purge("acme", all_states(), None).await, ApiError::role_not_enabled("dispatch"));
     assert!(node.stop(Duration::from_secs(60)).await);
@@ -509,7 +510,7 @@ async fn what_cannot_be_purged_is_refused_by_name() {
     let node = bench.start().await;
     let purge = async |tenant: &str, states: BTreeSet<Purgeable>, cursor: Option<&str>| {
         let cursor = cursor.map(|cursor| cursor.parse().unwrap());
-        admin(&node).purge(tenant, &states, cursor).await.unwrap_err()
+        admin(&node).purge(of_tenant(tenant, states), cursor, false).await.unwrap_err()
     };
     let nobody = ApiError::TenantNotFound { tenant_id: "nobody".to_owned() };
     assert_eq!(purge("nobody", all_states(), None).await, nobody);

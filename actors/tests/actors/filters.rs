@@ -6,8 +6,8 @@ use std::time::Duration;
 use ankusa_actors::admin::{Admin, RedeliveryOptions};
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, Fetched, LocalSearch};
 use ankusa_actors::direct::DirectConfig;
-use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::edge::{Answer, Outgoing, RequestHead};
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::ids::HookId;
@@ -149,7 +149,7 @@ async fn only_selected_and_undecided_sinks_get_a_row() {
 /// Returns the class of each dead letter's reason.
 async fn dead_classes(rig: &Rig, node: &Node) -> Vec<Value> {
     secs(10).await;
-    let dead = rig.admin(node).dlq(&DeadFilter::default(), None, 10).await.unwrap();
+    let dead = json!(rig.admin(node).dlq(&Selection::default(), None, 10).await.unwrap());
     dead["entries"].as_array().unwrap().iter().map(|it| it["reason_class"].clone()).collect()
 }
 
@@ -185,8 +185,8 @@ async fn an_undecided_hook_runs_neither_after_a_release_nor_as_a_copy_unless_it_
     rig.replay(&node, &json!({"kind": "archive", "from": EPOCH_MS, "to": EPOCH_MS + 1_000})).await;
     assert_eq!(dead_classes(&rig, &node).await, ["filter"; 4]);
 
-    let dead = rig.admin(&node).dlq(&DeadFilter::default(), None, 1).await.unwrap();
-    let id = HookId::parse(dead["entries"][0]["id"].as_str().unwrap()).unwrap();
+    let dead = rig.admin(&node).dlq(&Selection::default(), None, 1).await.unwrap();
+    let id = HookId::parse(&dead.entries[0].id).unwrap();
     let fetched = node.addresses().archive.fetch(id, LocalSearch::Nearby).await.unwrap();
     let Fetched::Found(hook) = fetched else { panic!("{fetched:?}") };
     rig.admin(&node)

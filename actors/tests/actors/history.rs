@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use ankusa_actors::admin::{Admin, RedeliveryOptions};
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup, Fetched, LocalSearch};
-use ankusa_actors::dispatch::{Purgeable, ReplayStep};
+use ankusa_actors::dispatch::ReplayStep;
 use ankusa_actors::edge::{Answer, RequestHead};
 use ankusa_actors::history::{HistoryConfig, HistoryQuery, Outcome as Ended};
 use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::bulk::Purgeable;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::failure::FailureClass;
@@ -26,7 +27,7 @@ use serde_json::{Value, from_value, json, to_value};
 use tokio::sync::watch;
 
 use crate::common::jobs::JsonJobs;
-use crate::common::{Bench, HTTP, filtering, millis, open_source, secs};
+use crate::common::{Bench, HTTP, filtering, millis, of_tenant, open_source, secs};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -132,7 +133,7 @@ async fn each_way_in_which_a_delivery_ends_has_its_outcome() {
     rig.sink.answer_otherwise(Outcome::RetryAfter { ms: 60_000, reason: "later".to_owned() });
     let purged = push(&node, "5").await;
     assert_eq!(entry(&admin, purged).await["outcome"], "retrying");
-    admin.purge("acme", &[Purgeable::Pending].into(), None).await.unwrap();
+    admin.purge(of_tenant("acme", [Purgeable::Pending]), None, false).await.unwrap();
     for (id, outcome) in [
         (delivered, Ended::Delivered),
         (filtered, Ended::Filtered),
@@ -177,7 +178,7 @@ async fn a_redelivery_hides_a_dead_letter_only_if_it_reaches_the_same_sink() {
     admin.redeliver(&hook, RedeliveryOptions::default()).await.unwrap();
     secs(1).await;
     assert_eq!(entry(&admin, id).await["outcome"], "dead");
-    admin.purge("acme", &[Purgeable::Pending].into(), None).await.unwrap();
+    admin.purge(of_tenant("acme", [Purgeable::Pending]), None, false).await.unwrap();
     assert!(node.stop(Duration::from_secs(60)).await);
 
     // Among other sinks, `http:0` can be another worker.

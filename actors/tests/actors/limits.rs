@@ -11,6 +11,7 @@ use ankusa_actors::api::ApiError;
 use ankusa_actors::edge::{
     Answer, LimitSource, LimitsHandle, RateLimitsConfig, RequestHead, Routing, Sender,
 };
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::gcra::Rate;
@@ -414,7 +415,10 @@ async fn without_limits_and_without_the_role_there_is_nothing_to_see() {
     let node = bench.start().await;
     let shown = admin(&node);
     assert_eq!(shown.rate_limits(), Err(ApiError::role_not_enabled("edge")));
-    assert_eq!(shown.quarantine(1).await, Err(ApiError::role_not_enabled("edge")));
+    assert_eq!(
+        shown.quarantine(&Selection::default(), 1).await.unwrap_err(),
+        ApiError::role_not_enabled("edge")
+    );
     stop(node).await;
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
-use ankusa_actors::dispatch::Purgeable;
+use ankusa_actors::model::bulk::Purgeable;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::node::Node;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use crate::common::counting::{Counting, Rows};
-use crate::common::{Bench, HTTP, UNAVAILABLE, millis, secs};
+use crate::common::{Bench, HTTP, UNAVAILABLE, millis, of_tenant, secs};
 
 /// A node whose source has one sink. Its reads are counted from the end of its boot.
 struct Rig {
@@ -109,7 +109,7 @@ async fn a_hook_that_is_purged_before_its_claim_is_not_delivered() {
     let rig = Rig::busy().await;
     rig.accept("acme", "purged").await;
     rig.accept("blue", "kept").await;
-    rig.admin().purge("acme", &BTreeSet::from([Purgeable::Pending]), None).await.unwrap();
+    rig.admin().purge(of_tenant("acme", [Purgeable::Pending]), None, false).await.unwrap();
     assert_eq!(rig.attempted().await, ["first", "kept"]);
     assert_eq!(rig.bench.stored(), []);
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{
-    LeaseError, PullError, Pulled, Purgeable, QueueStatus, Received, ReplayStep, Report,
-    RetryConfig, SinkSelection, Verdict,
+    LeaseError, PullError, Pulled, QueueStatus, Received, ReplayStep, Report, RetryConfig,
+    SinkSelection, Verdict,
 };
 use ankusa_actors::edge::{Answer, RequestHead, Routing};
 use ankusa_actors::history::HistoryConfig;
+use ankusa_actors::model::bulk::{Purgeable, Selection};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::ids::HookId;
@@ -29,7 +29,7 @@ use serde_json::{Value, json, to_value};
 use tokio::task::JoinHandle;
 
 use crate::common::jobs::JsonJobs;
-use crate::common::{Bench, millis, secs};
+use crate::common::{Bench, millis, of_tenant, secs};
 
 const POLICY: PullPolicy = PullPolicy { visibility_timeout_ms: 30_000, expire_after_ms: None };
 const RELEASE: Verdict = Verdict::Extend { ms: 0 };
@@ -176,7 +176,7 @@ impl Rig {
 
     async fn dead(&self) -> Vec<Value> {
         millis(100).await;
-        let page = self.admin.dlq(&DeadFilter::default(), None, 100).await.unwrap();
+        let page = json!(self.admin.dlq(&Selection::default(), None, 100).await.unwrap());
         page["entries"].as_array().unwrap().clone()
     }
 
@@ -549,8 +549,8 @@ async fn a_purge_deletes_the_waiting_and_the_leased_messages_of_its_tenant() {
     rig.send("acme", &["b", "c"]).await;
     rig.send("beta", &["d"]).await;
     secs(1).await;
-    let purged = rig.admin.purge("acme", &Purgeable::ALL.into(), None).await.unwrap();
-    assert_eq!(purged["purged"], json!({"pending": 2, "inflight": 1, "dead": 0}));
+    let purged = rig.admin.purge(of_tenant("acme", Purgeable::ALL), None, false).await.unwrap();
+    assert_eq!(json!(purged.purged), json!({"pending": 2, "inflight": 1, "dead": 0}));
     assert_eq!(rig.decide(&leased, RELEASE).await, Err(LeaseError::NotLeased));
     assert_eq!(rig.decide(&leased, Verdict::Delete).await, Ok(()));
     secs(60).await;
@@ -591,7 +591,7 @@ async fn a_report_reaches_the_dead_letter_and_history_and_a_replay_makes_it_visi
     assert_eq!((&dead[0]["reason"], &dead[0]["response"]), (&json!("no"), &json!("bad order")));
     let replay = rig.admin.replay(ReplayStep::default()).await.unwrap();
     let again = rig.one().await;
-    assert_eq!(again.delivery.replay_id.as_deref(), replay["replay_id"].as_str());
+    assert_eq!(again.delivery.replay_id.as_deref(), Some(replay.replay_id.as_str()));
     assert_eq!(rig.decide(&first, RELEASE).await, Err(LeaseError::NotLeased));
     rig.decide(&again, report(Outcome::Ok, 200, "thanks")).await.unwrap();
     let hook = rig.history(first.delivery.envelope.id).await;

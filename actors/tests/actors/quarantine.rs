@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{Bench, HTTP, millis, open_source, secs};
-use ankusa_actors::edge::{Answer, PenSize, RequestHead};
+use ankusa_actors::edge::{Answer, PenSize, QuarantinePurgeStep, RequestHead};
 use ankusa_actors::health::{Kind, Probe};
 use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::gcra::Rate;
 use ankusa_actors::model::keys::{QuarantineKey, QuarantinePart};
-use ankusa_actors::model::quarantine::{HeldFilter, StoredSummary};
+use ankusa_actors::model::quarantine::StoredSummary;
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::verify::VerifySpec;
 use ankusa_actors::node::Node;
@@ -106,6 +107,10 @@ fn size(node: &Node) -> PenSize {
 
 async fn stop(node: Node) {
     assert!(node.stop(Duration::from_secs(60)).await);
+}
+
+fn oldest(limit: usize) -> QuarantinePurgeStep {
+    QuarantinePurgeStep { limit, ..QuarantinePurgeStep::default() }
 }
 
 #[tokio::test(start_paused = true)]
@@ -210,8 +215,8 @@ async fn a_full_pen_refuses_and_evicts_nothing_and_takes_again_after_a_purge() {
     assert_eq!(size(&node), size_on_disk(&bench));
     let node = restarted(&bench, node).await;
     assert_eq!(send(&node, "pen", &body).await, full, "a restart makes no room");
-    let gone = node.addresses().quarantine.purge(&HeldFilter::default(), 1).await.unwrap();
-    assert_eq!(gone.entries, 1);
+    let gone = node.addresses().quarantine.purge(oldest(1)).await.unwrap();
+    assert_eq!(gone.counts.changed(), 1);
     assert_eq!(send(&node, "pen", &body).await, held());
     assert_eq!(size(&node), size_on_disk(&bench));
     stop(node).await;
@@ -369,11 +374,11 @@ async fn a_pen_that_cannot_be_read_refuses_the_boot_and_a_row_that_cannot_be_rea
     let node = restarted(&bench, node).await;
     assert_eq!(size(&node).entries, 2);
     let admin = node.handles().admin.clone();
-    let listed = admin.quarantine(10).await.unwrap();
+    let listed = json!(admin.quarantine(&Selection::default(), 10).await.unwrap());
     assert_eq!(listed["entries"][1]["id"], "rot");
     assert_eq!(listed["entries"][1]["size"], 7);
-    let gone = node.addresses().quarantine.purge(&HeldFilter::default(), 10).await.unwrap();
-    assert_eq!((gone.entries, size(&node)), (2, PenSize::default()));
+    let gone = node.addresses().quarantine.purge(oldest(10)).await.unwrap();
+    assert_eq!((gone.counts.changed(), size(&node)), (2, PenSize::default()));
     stop(node).await;
 }
 
@@ -386,7 +391,7 @@ async fn held_hooks_are_listed_newest_first_and_purged_oldest_first() {
         secs(1).await;
     }
     let admin = node.handles().admin.clone();
-    let listed = admin.quarantine(2).await.unwrap();
+    let listed = json!(admin.quarantine(&Selection::default(), 2).await.unwrap());
     let at = |entry: &serde_json::Value| {
         entry["received_at"].as_u64().unwrap() - crate::common::EPOCH_MS
     };
@@ -399,24 +404,32 @@ async fn held_hooks_are_listed_newest_first_and_purged_oldest_first() {
     assert_eq!((&newest["source_id"], &newest["tenant_id"]), (&json!("pen"), &json!("default")));
     assert_eq!((&other["source_id"], &other["tenant_id"]), (&json!("other"), &json!("acme")));
     assert_eq!(newest["reason"], ":no_match");
-    assert_eq!(admin.quarantine(0).await.unwrap(), json!({"entries": [], "more": true}));
+    assert_eq!(
+        json!(admin.quarantine(&Selection::default(), 0).await.unwrap()),
+        json!({"entries": [], "more": true})
+    );
 
     let left = || in_the_pen(&bench);
-    let all = HeldFilter::default;
+    let all = Selection::default;
     let since = |ms| Some(crate::common::EPOCH_MS + ms);
-    let purge = async |filter: HeldFilter, limit| {
+    let purge = async |filter: Selection, limit| {
         let before = size(&node).bytes;
-        let told = admin.purge_quarantine(&filter, limit).await.unwrap();
+        let told = json!(
+            admin
+                .purge_quarantine(QuarantinePurgeStep { selection: filter, ..oldest(limit) })
+                .await
+                .unwrap()
+        );
         assert_eq!(told["bytes"], before - size(&node).bytes);
         assert_eq!(told["more"] == true, limit == 1);
         told["deleted"].as_u64().unwrap()
     };
-    assert_eq!(purge(HeldFilter { source_id: Some("other".to_owned()), ..all() }, 1).await, 1);
+    assert_eq!(purge(Selection { source_id: Some("other".to_owned()), ..all() }, 1).await, 1);
     assert_eq!(left(), ["0", "2", "3", "4"]);
     let id = newest["id"].as_str().map(str::to_owned);
-    assert_eq!(purge(HeldFilter { id, ..all() }, 10).await, 1);
+    assert_eq!(purge(Selection { ids: Vec::from_iter(id), ..all() }, 10).await, 1);
     assert_eq!(left(), ["0", "2", "3"]);
-    let window = HeldFilter { since_ms: since(2_000), until_ms: since(2_000), ..all() };
+    let window = Selection { since_ms: since(2_000), until_ms: since(2_000), ..all() };
     assert_eq!(purge(window, 10).await, 1);
     assert_eq!(left(), ["0", "3"]);
     assert_eq!(purge(all(), 1).await, 1);
@@ -443,14 +456,14 @@ async fn a_purge_that_failed_is_counted_again() {
         }
         let quarantine = node.addresses().quarantine.clone();
         bench.disk.fail(fault);
-        assert!(quarantine.purge(&HeldFilter::default(), 1).await.is_err());
+        assert!(quarantine.purge(oldest(1)).await.is_err());
         assert_eq!(quarantine.size(), None);
         secs(10).await;
         assert_eq!(size(&node), size_on_disk(&bench));
         assert_eq!(send(&node, "pen", "three").await, held());
         let left = size_on_disk(&bench).entries;
-        let gone = quarantine.purge(&HeldFilter::default(), 10).await.unwrap();
-        assert_eq!((gone.entries, size(&node)), (left, PenSize::default()));
+        let gone = quarantine.purge(oldest(10)).await.unwrap();
+        assert_eq!((gone.counts.changed(), size(&node)), (left, PenSize::default()));
         stop(node).await;
     }
 }
@@ -477,9 +490,9 @@ async fn a_pen_of_many_pages_is_counted_beside_the_boot() {
     assert_eq!(size(&node), size_on_disk(&bench));
     assert_eq!(size(&node).entries, 25_000);
     let until_ms = Some(9_999);
-    let filter = HeldFilter { until_ms, ..HeldFilter::default() };
-    let gone = node.addresses().quarantine.purge(&filter, 20_000).await.unwrap();
-    assert_eq!(gone.entries, 10_000);
+    let filter = Selection { until_ms, ..Selection::default() };
+    let gone = node.addresses().quarantine.purge(QuarantinePurgeStep::of(filter)).await.unwrap();
+    assert_eq!(gone.counts.changed(), 10_000);
     assert_eq!(size(&node), size_on_disk(&bench));
     stop(node).await;
 }

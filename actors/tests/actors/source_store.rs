@@ -145,7 +145,7 @@ fn admin(node: &Node) -> Admin {
 
 async fn dead(node: &Node) -> Vec<(u64, String)> {
     let filter = Default::default();
-    let page = admin(node).dlq(&filter, None, 100).await.unwrap();
+    let page = json!(admin(node).dlq(&filter, None, 100).await.unwrap());
     let entry = |entry: &Value| {
         (entry["seq"].as_u64().unwrap(), entry["reason_class"].as_str().unwrap().to_owned())
     };

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use ankusa_actors::admin::{Admin, RedeliveryOptions};
 use ankusa_actors::archive::{Fetched, FoundHook, LocalSearch};
-use ankusa_actors::dispatch::{ReplayStep, RetryConfig, SinkSelection};
+use ankusa_actors::dispatch::{ReplayOptions, ReplayStep, RetryConfig, SinkSelection};
 use ankusa_actors::edge::{Answer, RequestHead, Routing};
 use ankusa_actors::health::Severity;
 use ankusa_actors::history::HistoryConfig;
 use ankusa_actors::intake::recovery::{RecoveryRequest, ReplayFrom};
 use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
 use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::pull::{PullPolicy, QueueName};
@@ -231,7 +232,11 @@ impl World {
     }
 
     async fn replay(&self, id: Option<HookId>) {
-        self.admin().replay_matching(ReplayStep::default(), id).await.unwrap();
+        let ids = Vec::from_iter(id.map(|id| id.to_string()));
+        self.admin()
+            .replay(ReplayStep::of(Selection { ids, ..Selection::default() }))
+            .await
+            .unwrap();
         secs(1).await;
     }
 
@@ -395,11 +400,9 @@ async fn only_a_resend_by_id_rolls_back() {
     world.restart(SimDisk::kill).await;
 
     world.resend_in_bulk(first).await;
-    world
-        .admin()
-        .replay_as(ReplayStep::default(), Some(selected), None, None, false)
-        .await
-        .unwrap();
+    let selection = Selection { ids: vec![selected.to_string()], ..Selection::default() };
+    let options = ReplayOptions { is_one_of_many: true, ..ReplayOptions::default() };
+    world.admin().replay(ReplayStep::new(selection, options)).await.unwrap();
     secs(1).await;
     assert_eq!(world.runs().len(), 4);
 

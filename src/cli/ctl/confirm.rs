@@ -34,6 +34,21 @@ impl ActionPlan {
     pub(super) fn new(action: impl Into<String>, facts: Value) -> Self {
         Self { action: action.into(), facts }
     }
+
+    fn sentence(&self, client: &NodeClient) -> String {
+        render::printable(&format!("{}, on the node at {client}", self.action))
+    }
+
+    /// Prints the result of a dry run.
+    pub(super) fn print(mut self, client: &NodeClient, json: bool) -> ExitCode {
+        self.facts["dry_run"] = json!(true);
+        let text = if json {
+            self.facts.to_string()
+        } else {
+            format!("This would {}.", self.sentence(client))
+        };
+        print_result(&format!("{text}\n"))
+    }
 }
 
 impl ConfirmArgs {
@@ -83,15 +98,11 @@ impl ConfirmArgs {
         json: bool,
         plan: ActionPlan,
     ) -> Option<ExitCode> {
-        let ActionPlan { action, mut facts } = plan;
-        let sentence = render::printable(&format!("{action}, on the node at {client}"));
         if self.dry_run {
-            facts["dry_run"] = json!(true);
-            let text = if json { facts.to_string() } else { format!("This would {sentence}.") };
-            return Some(print_result(&format!("{text}\n")));
+            return Some(plan.print(client, json));
         }
 
-        prompt(&format!("This will {sentence}.\nContinue? [y/N] "));
+        prompt(&format!("This will {}.\nContinue? [y/N] ", plan.sentence(client)));
         let mut reply = String::new();
         let is_read = io::stdin().read_line(&mut reply).is_ok();
         if is_read && matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes") {

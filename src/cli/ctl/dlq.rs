@@ -1,28 +1,32 @@
 //! `ankusa ctl dlq`.
 
+use std::cmp::Reverse;
 use std::process::ExitCode;
 
+use ankusa_actors::api::TenantName;
+use ankusa_actors::api::bulk::MAX_DELETE_LIMIT;
+use ankusa_actors::api::dead_letters::{
+    DeadLetterFilter, DeadLetterPage, DeadLettersQuery, DlqPurgeQuery, DlqReplayQuery,
+    ListDeadLetters, PurgeDeadLetters, PurgedDeadLetters, ReplayDeadLetters, ReplayedDeadLetters,
+};
 use ankusa_actors::model::ids::HookId;
-use ankusa_actors::model::replay::JobKind;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::super::{print_error, print_result};
+use super::super::print_error;
+use super::call::{ApiCall, PageArgs};
+use super::chunked::{Chunked, ChunkedRun, Totals};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
-use super::count::ReplaySelection;
+use super::error::CtlError;
 use super::named::SelectedNames;
+use super::node_results::NodeResults;
 use super::render::{self, OutputShape};
 use super::replays::hook_id;
-use super::reply::number;
+use super::reply::Reply;
 use super::time::TimeArg;
-use super::untyped::{LONG_TIMEOUT, PageArgs, UntypedCall, in_path, with_query};
-use super::{chunked, warn_of_no_effect, with_newline};
-
-/// Dead letters deleted per request: the most that the node allows.
-const REQUEST_ROWS: u32 = 10_000;
+use super::{usage, warn_of_no_effect};
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct DlqFilterArgs {
@@ -78,7 +82,7 @@ pub(super) struct ReplayArgs {
     to_sink: Option<String>,
     /// Count the dead letters that match, and change nothing
     #[arg(long)]
-    pub(super) dry_run: bool,
+    dry_run: bool,
 }
 
 impl DlqVerb {
@@ -93,68 +97,32 @@ impl DlqVerb {
     }
 }
 
-impl ReplayArgs {
-    fn filter(&self) -> DlqFilterArgs {
-        let until = self.filter.until.and_then(TimeArg::unless_now);
-        DlqFilterArgs { until, ..self.filter.clone() }
-    }
-
-    pub(super) fn target(&self, cursor: Option<String>) -> String {
-        let mut target = self.filter().target("/v1/dlq/replay", None, cursor);
-        if let Some(id) = self.id {
-            target += &format!("&id={id}");
-        }
-        if let Some(sink) = &self.sink {
-            target += &format!("&sink={}", in_path(sink));
-        }
-        if let Some(to) = &self.to_sink {
-            target += &format!("&to_sink={}", in_path(to));
-        }
-        target
-    }
-
-    pub(super) fn selection(&self) -> ReplaySelection {
-        ReplaySelection {
-            id: self.id.map(|id| id.to_string()),
-            sinks: self.sink.iter().map(|sink| json!(sink)).collect(),
-            gone_sink: if self.to_sink.is_some() { self.sink.clone() } else { None },
-            ..self.filter().selection()
+impl DlqFilterArgs {
+    fn filter(&self, until: Option<TimeArg>) -> DeadLetterFilter {
+        DeadLetterFilter {
+            source_id: self.source.clone(),
+            tenant_id: self.tenant.clone().map(TenantName),
+            since: self.since.map(TimeArg::text),
+            until: until.map(TimeArg::text),
+            reason: self.reason.clone(),
         }
     }
 
-    async fn plan(&self, client: &NodeClient) -> Result<ActionPlan, String> {
-        let matched = self.selection().replayed_dead_letters(client).await?;
-        let action = format!("replay {}", counted(matched, "dead letter"));
-        Ok(ActionPlan::new(action, json!({"matched": matched})))
+    fn list(&self, page: &PageArgs) -> ApiCall<ListDeadLetters> {
+        ApiCall::new()
+            .query(&DeadLettersQuery { filter: self.filter(self.until), page: page.paging() })
     }
 }
 
-impl DlqFilterArgs {
-    fn selection(&self) -> ReplaySelection {
-        ReplaySelection {
-            kind: Some(JobKind::Dlq),
-            source_id: self.source.clone(),
-            tenant_id: self.tenant.clone(),
-            since: self.since.map(|time| time.0),
-            until: json!(self.until.map(|time| time.0)),
-            reason: self.reason.clone(),
-            ..ReplaySelection::default()
+impl ReplayArgs {
+    fn query(&self) -> DlqReplayQuery {
+        DlqReplayQuery {
+            filter: self.filter.filter(self.filter.until.and_then(TimeArg::unless_now)),
+            sink: self.sink.clone(),
+            to_sink: self.to_sink.clone(),
+            id: self.id,
+            ..DlqReplayQuery::default()
         }
-    }
-
-    pub(super) fn target(&self, path: &str, limit: Option<u32>, cursor: Option<String>) -> String {
-        with_query(
-            path,
-            [
-                ("source_id", self.source.clone()),
-                ("tenant_id", self.tenant.clone()),
-                ("since", self.since.map(|time| time.to_string())),
-                ("until", self.until.map(|time| time.to_string())),
-                ("reason", self.reason.clone()),
-                ("limit", limit.map(|limit| limit.to_string())),
-                ("cursor", cursor),
-            ],
-        )
     }
 }
 
@@ -162,75 +130,133 @@ pub(super) async fn run(
     client: &NodeClient,
     verb: &DlqVerb,
     json: bool,
-) -> Result<ExitCode, String> {
+) -> Result<ExitCode, CtlError> {
     match verb {
         DlqVerb::List { filter, page } => {
-            let target = filter.target("/v1/dlq", Some(page.limit), page.cursor.clone());
-            UntypedCall::get(target).shape(OutputShape::Rows("entries")).show(client, json).await
+            filter.list(page).show(client, OutputShape::Rows("entries"), json).await
+        }
+        DlqVerb::Replay(args) if args.dry_run => {
+            let matched = count_replay(client, &args.query()).await?;
+            let action = format!("replay {}", counted(matched, "dead letter"));
+            Ok(ActionPlan::new(action, json!({"matched": matched})).print(client, json))
         }
         DlqVerb::Replay(args) => {
-            let plan = async || args.plan(client).await;
-            if let Some(code) = ConfirmArgs::unasked(args.dry_run).check(client, json, plan).await?
-            {
-                return Ok(code);
-            }
-            let code =
-                chunked::run(client, chunked::REPLAY, |cursor| args.target(cursor), json).await?;
-            if let left @ 1.. = args.selection().unnamed_interactions(client).await {
-                print_error(format_args!(
-                    "note: left out {}, which only --id or --reason interactive sends",
-                    counted(left, "interactive hook")
-                ));
-            }
-            Ok(code)
+            Ok(render::print(&replay(client, &args.query(), "").await?, OutputShape::Facts, json))
         }
         DlqVerb::Purge { filter, confirm } => {
-            let bounded = DlqFilterArgs { until: confirm.end(filter.until), ..filter.clone() };
-            let plan = async || purge_plan(client, &bounded).await;
-            if let Some(code) = confirm.check(client, json, plan).await? {
-                return Ok(code);
-            }
-            purge(client, &bounded, json).await
+            purge(client, &filter.filter(confirm.end(filter.until)), confirm, json).await
         }
     }
 }
 
-/// Counts the dead letters that match. Only the purge itself checks which of them are archived.
-async fn purge_plan(client: &NodeClient, filter: &DlqFilterArgs) -> Result<ActionPlan, String> {
-    let matched = filter.selection().dead_letters(client).await?;
-    let letters = counted(matched, "dead letter");
-    let action = format!("delete {letters}, except those whose hooks are not archived");
-    Ok(ActionPlan::new(action, json!({"matched": matched})))
+pub(super) async fn list_on_all(
+    nodes: &[NodeClient],
+    filter: &DlqFilterArgs,
+    page: &PageArgs,
+    json: bool,
+) -> ExitCode {
+    if page.cursor.is_some() {
+        return usage("a cursor belongs to one node: use --cursor with that node's --url only");
+    }
+    NodeResults::of_call(nodes, &filter.list(page)).await.show(json, merged_table)
 }
 
-/// Repeats `DELETE /v1/dlq` until every matching dead letter has been checked.
+fn merged_table(pages: &NodeResults<'_, Reply<DeadLetterPage>>) -> String {
+    let total: u64 = pages.results().map(|(_, page)| page.total).sum();
+    let mut rows = pages.rows(|page| page.entries.as_slice());
+    rows.sort_by_key(|entry| Reverse(entry.row.dead_lettered_at));
+
+    let mut text = super::table("entries", &json!({"entries": rows, "total": total}));
+    for (node, page) in pages.results() {
+        if let Some(cursor) = &page.next_cursor {
+            text += &format!("next_cursor of {node}: {}\n", render::printable(cursor));
+        }
+    }
+    text
+}
+
+pub(super) async fn replay_on_all(nodes: &[NodeClient], args: &ReplayArgs, json: bool) -> ExitCode {
+    let query = args.query();
+    if args.dry_run {
+        let plan = async |node: &NodeClient| {
+            Ok(json!({"matched": count_replay(node, &query).await?, "dry_run": true}))
+        };
+        return NodeResults::of(nodes, plan).await.show(json, NodeResults::sections);
+    }
+    let replay = async |node: &NodeClient| replay(node, &query, &format!("{node}: ")).await;
+    NodeResults::of(nodes, replay).await.show(json, NodeResults::sections)
+}
+
+async fn replay_totals(
+    run: ChunkedRun<'_>,
+    query: &DlqReplayQuery,
+) -> Result<ReplayedDeadLetters, CtlError> {
+    run.totals(|step| {
+        ApiCall::<ReplayDeadLetters>::new().query(&DlqReplayQuery { step, ..query.clone() })
+    })
+    .await
+}
+
+/// Returns the number of dead letters that a replay would make pending again.
+pub(super) async fn count_replay(
+    client: &NodeClient,
+    query: &DlqReplayQuery,
+) -> Result<u64, CtlError> {
+    Ok(replay_totals(ChunkedRun::dry(client), query).await?.replayed.moved)
+}
+
+/// `label` names the node if there are several.
+async fn replay(
+    client: &NodeClient,
+    query: &DlqReplayQuery,
+    label: &str,
+) -> Result<Totals<ReplayedDeadLetters>, CtlError> {
+    let totals = replay_totals(ChunkedRun::real(client, label), query).await?;
+
+    if totals.progress().is_none() {
+        warn_of_no_effect(label, "dead letter");
+    }
+    if totals.replayed.skipped > 0 {
+        print_error(format_args!(
+            "warning: {label}skipped {}: unreadable, or with --sink, of a sink that was renamed or removed, \
+             or of the sink `*`, which needs a replay without --sink; \
+             see `ankusa ctl dlq list`",
+            counted(totals.replayed.skipped, "dead letter")
+        ));
+    }
+    if let Some(left) = totals.interactive {
+        print_error(format_args!(
+            "note: {label}left out {} of interactive hooks, which only --id or --reason interactive sends",
+            counted(left, "dead letter")
+        ));
+    }
+    Ok(Totals(totals))
+}
+
 async fn purge(
     client: &NodeClient,
-    filter: &DlqFilterArgs,
+    filter: &DeadLetterFilter,
+    confirm: &ConfirmArgs,
     json: bool,
-) -> Result<ExitCode, String> {
-    let mut deleted = 0;
-    let mut bytes = 0;
-    let mut unarchived = 0;
-    let mut cursor = None;
-    loop {
-        let target = filter.target("/v1/dlq", Some(REQUEST_ROWS), cursor);
-        let call = UntypedCall::new(Method::DELETE, target).timeout(LONG_TIMEOUT);
-        let response = call.object(client).await.map_err(|why| match deleted {
-            0 => why,
-            rows => format!("{why}; {rows} dead letters were deleted before that"),
-        })?;
-        deleted += number(&response, "deleted");
-        bytes += number(&response, "bytes");
-        unarchived += number(&response, "unarchived");
-
-        cursor = response.get("next_cursor").and_then(Value::as_str).map(str::to_owned);
-        if cursor.is_none() {
-            break;
+) -> Result<ExitCode, CtlError> {
+    let call = |step| {
+        let query = DlqPurgeQuery {
+            filter: filter.clone(),
+            tenant: None,
+            limit: Some(MAX_DELETE_LIMIT),
+            step,
+        };
+        ApiCall::<PurgeDeadLetters>::new().query(&query)
+    };
+    if confirm.needs_plan() {
+        let plan = purge_plan(&ChunkedRun::dry(client).totals(call).await?);
+        if let Some(code) = confirm.decide(client, json, plan) {
+            return Ok(code);
         }
-        print_error(format_args!("so far: {deleted} deleted, {unarchived} not archived"));
     }
 
+    let totals = ChunkedRun::real(client, "").totals(call).await?;
+    let PurgedDeadLetters { deleted, unarchived, .. } = totals;
     if deleted == 0 && unarchived == 0 {
         warn_of_no_effect("", "dead letter");
     }
@@ -241,12 +267,56 @@ async fn purge(
              --state dead`"
         ));
     }
+    Ok(render::print(&Totals(totals), OutputShape::Facts, json))
+}
 
-    let totals = json!({"deleted": deleted, "bytes": bytes, "unarchived": unarchived});
-    let text = if json {
-        with_newline(&totals.to_string())
-    } else {
-        render::response(OutputShape::Facts, &totals)
-    };
-    Ok(print_result(&text))
+fn purge_plan(totals: &PurgedDeadLetters) -> ActionPlan {
+    let PurgedDeadLetters { deleted, bytes, unarchived, .. } = *totals;
+    let mut action = format!("delete {}", counted(deleted, "dead letter"));
+    if unarchived > 0 {
+        action += &format!(", and keep {unarchived} whose hooks are not archived");
+    }
+    let matched = deleted + unarchived;
+    ActionPlan::new(
+        action,
+        json!({"matched": matched, "deleted": deleted, "bytes": bytes, "unarchived": unarchived}),
+    )
+}
+
+impl Chunked for ReplayedDeadLetters {
+    fn take_cursor(&mut self) -> Option<String> {
+        self.next_cursor.take()
+    }
+
+    fn add(&mut self, earlier: &Self) {
+        self.replayed.moved += earlier.replayed.moved;
+        self.replayed.skipped += earlier.replayed.skipped;
+        self.interactive =
+            self.interactive.into_iter().chain(earlier.interactive).reduce(u64::saturating_add);
+    }
+
+    fn progress(&self) -> Option<String> {
+        let (moved, skipped) = (self.replayed.moved, self.replayed.skipped);
+        (moved + skipped > 0)
+            .then(|| format!("{} replayed, {skipped} skipped", counted(moved, "dead letter")))
+    }
+}
+
+impl Chunked for PurgedDeadLetters {
+    fn take_cursor(&mut self) -> Option<String> {
+        self.next_cursor.take()
+    }
+
+    fn add(&mut self, earlier: &Self) {
+        self.deleted += earlier.deleted;
+        self.bytes += earlier.bytes;
+        self.unarchived += earlier.unarchived;
+    }
+
+    fn progress(&self) -> Option<String> {
+        let Self { deleted, unarchived, .. } = *self;
+        (deleted + unarchived > 0).then(|| {
+            format!("{} deleted, {unarchived} not archived", counted(deleted, "dead letter"))
+        })
+    }
 }

@@ -12,18 +12,15 @@ use serde_json::{Map, Value, json};
 
 use super::super::{print_error, print_result};
 use super::client::NodeClient;
-use super::count::{ReplayCount, ReplaySelection};
-use super::deliveries::{self, RetryArgs};
-use super::dlq::{DlqVerb, ReplayArgs};
+use super::dlq::{self, DlqVerb};
+use super::job_preview::{ReplayCount, ReplaySelection};
 use super::jobs::RequestFailed;
 use super::render::{self, OutputShape};
 use super::replays::{self, ReplaysVerb, StartArgs};
 use super::resend::{self, ResendArgs, ResendTarget};
 use super::untyped::UntypedCall;
 use super::verbs::CtlVerb;
-use super::{attention, chunked, count, other_nodes, search, sinks, status, usage};
-
-const NOT_FOUND: &str = "hook_not_found";
+use super::{attention, job_preview, other_nodes, retry, search, sinks, status, usage};
 
 type Object = Map<String, Value>;
 
@@ -47,16 +44,12 @@ pub(super) async fn run(
         CtlVerb::Export(args) => super::export::run(nodes, args).await,
         CtlVerb::Hook(args) => super::hooks::run_on_any(nodes, args, json).await,
         CtlVerb::Resend(args) => Ok(resend_on_all(nodes, args, json).await?),
-        CtlVerb::Retry(args) => Ok(retry(nodes, args, json).await),
+        CtlVerb::Retry(args) => Ok(retry::run_on_all(nodes, args, json).await),
         CtlVerb::Sinks(args) => sinks::run_on_all(nodes, args, json).await,
-        CtlVerb::Dlq(DlqVerb::List { page, .. }) if page.cursor.is_some() => {
-            Ok(usage("a cursor belongs to one node: use --cursor with that node's --url only"))
-        }
         CtlVerb::Dlq(DlqVerb::List { filter, page }) => {
-            let list = UntypedCall::get(filter.target("/v1/dlq", Some(page.limit), None));
-            Ok(NodeResponses::of_call(nodes, &list).await.show(json, NodeResponses::dead_letters))
+            Ok(dlq::list_on_all(nodes, filter, page, json).await)
         }
-        CtlVerb::Dlq(DlqVerb::Replay(args)) => Ok(replay_dead_letters(nodes, args, json).await),
+        CtlVerb::Dlq(DlqVerb::Replay(args)) => Ok(dlq::replay_on_all(nodes, args, json).await),
         CtlVerb::Replays(ReplaysVerb::List) => {
             let list = UntypedCall::get("/v1/replays");
             Ok(NodeResponses::of_call(nodes, &list).await.show(json, NodeResponses::replay_jobs))
@@ -96,17 +89,6 @@ async fn resend_on_all(
     Ok(NodeResponses(responses).show(json, NodeResponses::sections))
 }
 
-async fn replay_dead_letters(nodes: &[NodeClient], args: &ReplayArgs, json: bool) -> ExitCode {
-    if args.dry_run {
-        return dry_run(nodes, &args.selection(), None, json).await;
-    }
-    let target = |cursor| args.target(cursor);
-    let replay = async |node: &NodeClient| {
-        chunked::totals(node, chunked::REPLAY, target, &format!("{node}: ")).await
-    };
-    NodeResponses::of(nodes, replay).await.show(json, NodeResponses::sections)
-}
-
 async fn start_replays(
     nodes: &[NodeClient],
     args: &StartArgs,
@@ -121,24 +103,22 @@ async fn start_replays(
 
     let request = Value::Object(args.request());
     if args.job.confirm.is_dry_run() {
-        return Ok(dry_run(nodes, &ReplaySelection::of(&request)?, Some(&request), json).await);
+        return Ok(dry_run(nodes, &ReplaySelection::of(&request)?, &request, json).await);
     }
     let responses = NodeResponses::of_call(nodes, &replays::create(request)).await;
     responses.report_other_nodes();
     Ok(responses.show(json, NodeResponses::sections))
 }
 
-/// Prints the number of hooks that each node would replay. `job` is the request for a job, which each node also checks.
+/// Prints the number of hooks that each node would replay. Each node also checks the request.
 async fn dry_run(
     nodes: &[NodeClient],
     selection: &ReplaySelection,
-    job: Option<&Value>,
+    request: &Value,
     json: bool,
 ) -> ExitCode {
     let plan = async |node: &NodeClient| {
-        if let Some(request) = job {
-            count::check(node, request).await;
-        }
+        job_preview::check(node, request).await;
         let ReplayCount { matched, fleet } = selection.count(node).await?;
         let fields = [("matched", json!(matched)), ("dry_run", json!(true))];
         let fields = fields.into_iter().chain(fleet.map(|fleet| ("fleet", json!(fleet))));
@@ -147,24 +127,6 @@ async fn dry_run(
     let responses = NodeResponses::of(nodes, plan).await;
     responses.report_other_nodes();
     responses.show(json, NodeResponses::sections)
-}
-
-async fn retry(nodes: &[NodeClient], args: &RetryArgs, json: bool) -> ExitCode {
-    let retry = async |node: &NodeClient| {
-        let totals = deliveries::retry_totals(node, args, false, &format!("{node}: ")).await?;
-        Ok::<_, RequestFailed>(totals.unwrap_or_default())
-    };
-    let mut responses = NodeResponses::of(nodes, retry).await;
-
-    // With --id, only one node has the hook.
-    if responses.results().next().is_some() {
-        responses.0.retain(|(_, result)| !result.as_ref().is_err_and(is_not_found));
-    }
-    responses.show(json, NodeResponses::sections)
-}
-
-fn is_not_found(error: &RequestFailed) -> bool {
-    error.code.as_deref() == Some(NOT_FOUND)
 }
 
 fn heading(node: &NodeClient) -> String {
@@ -274,18 +236,6 @@ impl<'a> NodeResponses<'a> {
         let mut rows = self.rows(key);
         rows.sort_by_key(|row| Reverse(row.get(time).and_then(Value::as_u64)));
         rows
-    }
-
-    fn dead_letters(&self) -> String {
-        let total: u64 = self.results().filter_map(|(_, page)| page.get("total")?.as_u64()).sum();
-        let rows = self.merged("entries", "dead_lettered_at");
-        let mut text = super::table("entries", &json!({"entries": rows, "total": total}));
-        for (node, page) in self.results() {
-            if let Some(cursor) = page.get("next_cursor").filter(|cursor| !cursor.is_null()) {
-                text += &format!("next_cursor of {node}: {}\n", render::cell(cursor));
-            }
-        }
-        text
     }
 
     fn replay_jobs(&self) -> String {

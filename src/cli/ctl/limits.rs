@@ -1,8 +1,7 @@
-//! `ankusa ctl rate-limits` and `ankusa ctl quarantine`: the subcommands and their requests.
+//! `ankusa ctl rate-limits`.
 
 use std::process::ExitCode;
 
-use ankusa_actors::admin;
 use ankusa_actors::api::TenantPath;
 use ankusa_actors::api::limits::{DeleteRateLimit, GetRateLimit, ListRateLimits, SetRateLimit};
 use ankusa_actors::edge::LimitSource;
@@ -10,19 +9,13 @@ use ankusa_actors::model::gcra::Rate;
 use ankusa_actors::model::input::size_bytes;
 use ankusa_actors::model::rate_limit::{MAX_HOOKS, RateLimit, TenantLimit};
 use clap::{Args, Subcommand};
-use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::call::ApiCall;
 use super::client::NodeClient;
-use super::confirm::{ActionPlan, ConfirmArgs, counted};
+use super::confirm::{ActionPlan, ConfirmArgs};
 use super::error::CtlError;
-use super::named::SelectedNames;
 use super::render::OutputShape;
-use super::replays::{JobArgs, release};
-use super::time::TimeArg;
-use super::untyped::{UntypedCall, with_query};
-use super::warn_of_no_effect;
 use crate::config::per_second;
 
 #[derive(Debug, Subcommand)]
@@ -64,87 +57,6 @@ pub(super) struct SetArgs {
     /// The tenant's maximum share of the batcher capacity that other tenants are not using, in percent
     #[arg(long, value_name = "PERCENT")]
     share: Option<u32>,
-}
-
-#[derive(Debug, Subcommand)]
-pub(super) enum QuarantineVerb {
-    /// List quarantined hooks, newest first
-    List(QuarantineList),
-    /// Verify quarantined hooks again with the current secrets, deliver those that pass, and wait until that is done
-    Release(JobArgs),
-    /// Permanently delete quarantined hooks, oldest first
-    Purge {
-        #[command(flatten)]
-        filter: QuarantineFilter,
-        #[command(flatten)]
-        confirm: ConfirmArgs,
-    },
-}
-
-#[derive(Debug, Args)]
-pub(super) struct QuarantineList {
-    /// List only this source's
-    #[arg(long, value_name = "ID")]
-    source: Option<String>,
-    /// Select by the provider's event id, the hook id, or 6 or more characters of its start or end
-    #[arg(long, value_name = "ID")]
-    key: Option<String>,
-    /// List only hooks received at or after this time, such as 2026-12-25T10:00Z or 2h
-    #[arg(long, visible_alias = "from", value_name = "TIME", allow_hyphen_values = true)]
-    since: Option<TimeArg>,
-    /// List only hooks received up to this time
-    #[arg(long, visible_alias = "to", value_name = "TIME", allow_hyphen_values = true)]
-    until: Option<TimeArg>,
-    /// Maximum number of hooks to list
-    #[arg(long, default_value_t = 100, value_name = "N")]
-    limit: u32,
-}
-
-impl QuarantineList {
-    pub(super) fn named(&self) -> SelectedNames<'_> {
-        SelectedNames::of_hooks(self.source.as_deref(), None, None).during(self.since, self.until)
-    }
-
-    fn call(&self) -> UntypedCall {
-        let query = [
-            ("source_id", self.source.clone()),
-            ("key", self.key.clone()),
-            ("since", self.since.map(|time| time.to_string())),
-            ("until", self.until.map(|time| time.to_string())),
-            ("limit", Some(self.limit.to_string())),
-        ];
-        let call = UntypedCall::get(with_query("/v1/quarantine", query));
-        call.shape(OutputShape::Rows("entries")).verdict(warn_if_incomplete)
-    }
-}
-
-/// Reports a search of the quarantine that stopped early. It is a failure if it has found nothing.
-fn warn_if_incomplete(listed: &Value) -> Option<ExitCode> {
-    let listed: admin::QuarantineList = super::reply::read(listed).ok()?;
-    let at = listed.stopped_at?;
-    super::print_error(format_args!(
-        "incomplete: older hooks were not searched; continue with --until {at}"
-    ));
-    if listed.entries.is_empty() { Some(ExitCode::FAILURE) } else { None }
-}
-
-#[derive(Clone, Debug, Args)]
-pub(super) struct QuarantineFilter {
-    /// Match only this source
-    #[arg(long, value_name = "ID")]
-    source: Option<String>,
-    /// Match only the hook with this id, as `ctl quarantine list` shows it
-    #[arg(long, value_name = "ID")]
-    id: Option<String>,
-    /// Match only hooks received at or after this time: 2026-12-25T10:00:00Z, 2026-12-25, an age such as 1h, or Unix milliseconds
-    #[arg(long, visible_alias = "from", value_name = "TIME", allow_hyphen_values = true)]
-    since: Option<TimeArg>,
-    /// Match only hooks received up to this time, written like --since
-    #[arg(long, visible_alias = "to", value_name = "TIME", allow_hyphen_values = true)]
-    until: Option<TimeArg>,
-    /// Maximum number of hooks to delete
-    #[arg(long, default_value_t = 1_000, value_name = "N")]
-    limit: u32,
 }
 
 impl RateLimitsVerb {
@@ -211,55 +123,5 @@ impl SetArgs {
         let Self { rate, burst, bytes_rate, bytes_burst, share, .. } = *self;
         let limit = RateLimit { rate, burst, bytes_rate, bytes_burst };
         TenantLimit { limit, overload_share_percent: share }
-    }
-}
-
-impl QuarantineVerb {
-    pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
-        match self {
-            Self::List(args) => args.call().show(client, json).await,
-            Self::Release(job) => release(client, job, json).await,
-            Self::Purge { filter, confirm } => {
-                let filter =
-                    QuarantineFilter { until: confirm.end(filter.until), ..filter.clone() };
-                let plan = async || filter.plan(client).await;
-                if let Some(code) = confirm.check(client, json, plan).await? {
-                    return Ok(code);
-                }
-                filter.purge(false).verdict(warn_if_none_deleted).show(client, json).await
-            }
-        }
-    }
-}
-
-fn warn_if_none_deleted(purged: &Value) -> Option<ExitCode> {
-    if purged["deleted"] == 0 {
-        warn_of_no_effect("", "quarantined hook");
-    }
-    None
-}
-
-impl QuarantineFilter {
-    pub(super) fn named(&self) -> SelectedNames<'_> {
-        SelectedNames::of_hooks(self.source.as_deref(), None, None).during(self.since, self.until)
-    }
-
-    fn purge(&self, dry_run: bool) -> UntypedCall {
-        let query = [
-            ("source_id", self.source.clone()),
-            ("id", self.id.clone()),
-            ("since", self.since.map(|time| time.to_string())),
-            ("until", self.until.map(|time| time.to_string())),
-            ("limit", Some(self.limit.to_string())),
-            ("dry_run", dry_run.then(|| "true".to_owned())),
-        ];
-        UntypedCall::new(Method::DELETE, with_query("/v1/quarantine", query))
-    }
-
-    async fn plan(&self, client: &NodeClient) -> Result<ActionPlan, String> {
-        let found = Value::Object(self.purge(true).object(client).await?);
-        let hooks: u64 = super::reply::read(&found["deleted"])?;
-        let action = format!("permanently delete {}", counted(hooks, "quarantined hook"));
-        Ok(ActionPlan::new(action, json!({"matched": hooks, "bytes": found["bytes"]})))
     }
 }

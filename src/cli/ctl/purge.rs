@@ -2,21 +2,26 @@
 
 use std::process::ExitCode;
 
-use ankusa_actors::dispatch::Purgeable;
-use ankusa_actors::model::ids::DEFAULT_TENANT;
+use ankusa_actors::api::bulk::{
+    DeliveriesByState, PurgeDeliveries, PurgeQuery, PurgedDeliveries, StepQuery,
+};
+use ankusa_actors::api::deliveries::{ListSinks, SinksQuery};
+use ankusa_actors::api::hooks::{GetHook, HookMetadata, HookQuery};
+use ankusa_actors::api::{CommaList, HookPath, TenantPath};
+use ankusa_actors::model::bulk::{Purgeable, Unit};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-use super::chunked;
+use super::super::print_error;
+use super::call::ApiCall;
+use super::chunked::{Chunked, ChunkedRun, Totals};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
-use super::named::{SelectedNames, known_sinks, sinks_of};
-use super::reply::{elements, number};
-use super::untyped::{UntypedCall, in_path, of_tenant, with_query};
-
-/// The default of `--state`, which only `--id` has.
-const ALL_STATES: &str = "pending,inflight,dead";
+use super::error::CtlError;
+use super::named::SelectedNames;
+use super::render::{self, OutputShape};
+use super::warn_of_no_effect;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("narrowed").args(["source", "id"]).multiple(true)))]
@@ -49,177 +54,130 @@ impl PurgeArgs {
         )
     }
 
-    fn states(&self) -> &str {
-        self.state.as_deref().unwrap_or(ALL_STATES)
+    /// Only `--id` has a default.
+    fn states(&self) -> Result<Vec<Purgeable>, CtlError> {
+        let Some(names) = &self.state else { return Ok(Purgeable::ALL.into()) };
+        let states: Result<_, _> = names.split(',').map(str::parse::<Purgeable>).collect();
+        Ok(states.map_err(|unknown| format!("--state: {unknown}"))?)
     }
 }
 
 /// The deliveries that the arguments select, with the names that they leave out.
 struct PurgeScope {
     tenant: String,
-    source: Option<String>,
-    /// The description of the hook of `--id`.
-    hook: Option<Value>,
+    query: PurgeQuery,
 }
 
 impl PurgeScope {
-    async fn find(client: &NodeClient, args: &PurgeArgs) -> Result<Self, String> {
+    async fn find(client: &NodeClient, args: &PurgeArgs) -> Result<Self, CtlError> {
+        let mut query = PurgeQuery {
+            state: CommaList(args.states()?),
+            source_id: args.source.clone(),
+            sink: args.sink.clone(),
+            id: None,
+            step: StepQuery::default(),
+        };
         let Some(id) = &args.id else {
             let tenant = match &args.tenant {
                 Some(tenant) => tenant.clone(),
                 None => owner(client, args.source.clone()).await?,
             };
-            return Ok(Self { tenant, source: args.source.clone(), hook: None });
+            return Ok(Self { tenant, query });
         };
 
-        let hook = UntypedCall::get(format!("/v1/hooks/{}?with_source_id=true", in_path(id)))
-            .object(client)
-            .await?;
-        let hook = Value::from(hook);
-        let tenant = hook["tenant_id"].as_str().unwrap_or(DEFAULT_TENANT).to_owned();
-        let source = hook["source_id"].as_str().unwrap_or_default().to_owned();
+        let call = ApiCall::<GetHook>::at(&HookPath::new(id));
+        let call = call.query(&HookQuery { with_source_id: true, ..HookQuery::default() });
+        let HookMetadata { id, tenant_id, source_id, .. } =
+            call.fetch(client).await?.into_typed().metadata;
         for (noun, typed, actual) in
-            [("tenant", &args.tenant, &tenant), ("source", &args.source, &source)]
+            [("tenant", &args.tenant, &tenant_id), ("source", &args.source, &source_id)]
         {
             if typed.as_ref().is_some_and(|typed| typed != actual) {
-                return Err(format!("the hook belongs to the {noun} {actual}"));
+                return Err(format!("the hook belongs to the {noun} {actual}").into());
             }
         }
-        Ok(Self { tenant, source: Some(source), hook: Some(hook) })
+        query.id = Some(id);
+        query.source_id = Some(source_id);
+        Ok(Self { tenant: tenant_id, query })
     }
 
-    /// Returns the id of the sink of `--sink`. A sink that the node does not know keeps the name that was typed.
-    async fn sink_id(&self, client: &NodeClient, typed: Option<&String>) -> Option<String> {
-        let typed = typed?;
-        let known = known_sinks(client, self.source.as_deref()).await.unwrap_or_default();
-        let found = known.iter().find(|sink| sink.matches(&json!(typed)));
-        Some(found.map_or(typed, |sink| &sink.entry.sink).clone())
+    fn call(&self, step: StepQuery) -> ApiCall<PurgeDeliveries> {
+        ApiCall::at(&TenantPath::new(&self.tenant))
+            .query(&PurgeQuery { step, ..self.query.clone() })
     }
 
-    /// Returns the number of selected deliveries in each state.
-    async fn count(
-        &self,
-        client: &NodeClient,
-        args: &PurgeArgs,
-    ) -> Result<Map<String, Value>, String> {
-        if self.source.is_none() {
-            return UntypedCall::get(of_tenant(&self.tenant) + "/queue").object(client).await;
+    fn plan(&self, matched: DeliveriesByState) -> ActionPlan {
+        let Self { tenant, query: PurgeQuery { source_id, sink, id, .. } } = self;
+        let mut selection = format!("tenant {tenant}");
+        for (noun, name) in
+            [("source", source_id), ("sink", sink), ("hook", &id.map(|id| id.to_string()))]
+        {
+            selection.extend(name.as_ref().map(|name| format!(", {noun} {name}")));
         }
 
-        // The counters are those of the entire tenant, so count the listed rows.
-        let sink = self.sink_id(client, args.sink.as_ref()).await;
-        let mut counts = Map::new();
-        let mut add = |state: &str| {
-            counts.insert(state.to_owned(), json!(number(&counts, state) + 1));
-        };
-
-        if let Some(hook) = &self.hook {
-            states_of(hook, sink.as_deref()).into_iter().for_each(add);
-            return Ok(counts);
-        }
-
-        let mut cursor = None;
-        loop {
-            let query = [
-                ("tenant_id", Some(self.tenant.clone())),
-                ("source_id", self.source.clone()),
-                ("sink", sink.clone()),
-                ("limit", Some("1000".to_owned())),
-                ("cursor", cursor),
-            ];
-            let page = Value::from(
-                UntypedCall::get(with_query("/v1/deliveries", query)).object(client).await?,
-            );
-
-            for delivery in elements(&page["deliveries"]) {
-                add(delivery["state"].as_str().unwrap_or_default());
-            }
-            cursor = page["next_cursor"].as_str().map(str::to_owned);
-            if cursor.is_none() {
-                return Ok(counts);
-            }
-        }
+        let others = if id.is_some() { "" } else { " and any that reach these states meanwhile" };
+        let action =
+            format!("permanently delete deliveries of {selection} ({}){others}", by_state(matched));
+        ActionPlan::new(action, json!({"tenant_id": tenant, "matched": matched}))
     }
 }
 
-/// Returns the state of each unfinished or dead delivery of a hook, for all sinks or for one.
-fn states_of<'a>(hook: &'a Value, sink: Option<&str>) -> Vec<&'a str> {
-    let is_selected = |delivery: &&Value| sink.is_none_or(|sink| delivery["sink"] == sink);
-    let rows = || elements(&hook["deliveries"]).filter(is_selected);
-    let mut states: Vec<&str> = rows().filter_map(|row| row["state"].as_str()).collect();
-
-    // The deliveries of a replayed copy are only in the history.
-    for delivery in elements(&hook["history"]["deliveries"]).filter(is_selected) {
-        let is_counted = rows().any(|row| row["seq"] == delivery["seq"]);
-        match delivery["outcome"].as_str() {
-            Some("pending" | "retrying") if !is_counted => states.push("pending"),
-            Some("dead") if !is_counted => states.push("dead"),
-            Some(_) | None => {}
-        }
-    }
-    states
+/// Formats counts such as `0 pending, 2 dead`.
+fn by_state(counts: DeliveriesByState) -> String {
+    let listed = Purgeable::ALL
+        .into_iter()
+        .filter_map(|state| Some(format!("{} {state}", counts.of(state)?)));
+    Vec::from_iter(listed).join(", ")
 }
 
 /// Returns the tenant that owns a source.
-async fn owner(client: &NodeClient, source: Option<String>) -> Result<String, String> {
-    let sinks = UntypedCall::get(with_query("/v1/sinks", [("source_id", source)]));
-    let unknown = |why| format!("cannot find the owner of the source ({why}); give the TENANT too");
-    let sinks = sinks_of(sinks.fetch(client).await.map_err(unknown)?);
-    let owner = sinks.into_iter().next().map(|sink| sink.entry.tenant_id);
-    owner.ok_or_else(|| unknown("it has no sink".to_owned()))
+async fn owner(client: &NodeClient, source_id: Option<String>) -> Result<String, CtlError> {
+    let unknown =
+        |why: String| format!("cannot find the owner of the source ({why}); give the TENANT too");
+    let call = ApiCall::<ListSinks>::new().query(&SinksQuery { source_id, tenant_id: None });
+    let listed = call.fetch(client).await.map_err(|error| unknown(error.to_string()))?;
+    let owner = listed.sinks.first().map(|sink| sink.tenant_id.clone());
+    Ok(owner.ok_or_else(|| unknown("it has no sink".to_owned()))?)
 }
 
 pub(super) async fn run(
     client: &NodeClient,
     args: &PurgeArgs,
     json: bool,
-) -> Result<ExitCode, String> {
+) -> Result<ExitCode, CtlError> {
     let scope = PurgeScope::find(client, args).await?;
-    let plan = async || plan(client, args, &scope).await;
-    if let Some(code) = args.confirm.check(client, json, plan).await? {
-        return Ok(code);
+    let call = |step| scope.call(step);
+    if args.confirm.needs_plan() {
+        let plan = scope.plan(ChunkedRun::dry(client).totals(call).await?.purged);
+        if let Some(code) = args.confirm.decide(client, json, plan) {
+            return Ok(code);
+        }
     }
 
-    let path = of_tenant(&scope.tenant) + "/purge";
-    let target = |cursor| {
-        let query = [
-            ("state", Some(args.states().to_owned())),
-            ("source_id", scope.source.clone()),
-            ("sink", args.sink.clone()),
-            ("id", args.id.clone()),
-            ("cursor", cursor),
-        ];
-        with_query(&path, query)
-    };
-    chunked::run(client, chunked::PURGE, target, json).await
+    let totals = ChunkedRun::real(client, "").totals(call).await?;
+    if totals.purged.total() == 0 {
+        warn_of_no_effect("", "delivery");
+    }
+    if let Some(inflight @ 1..) = totals.purged.inflight {
+        print_error(format_args!("warning: {inflight} in flight may still have reached the sink"));
+    }
+    Ok(render::print(&Totals(totals), OutputShape::Facts, json))
 }
 
-async fn plan(
-    client: &NodeClient,
-    args: &PurgeArgs,
-    scope: &PurgeScope,
-) -> Result<ActionPlan, String> {
-    let counters = scope.count(client, args).await?;
-    let count = |name| number(&counters, name);
-    let mut rows = Map::new();
-    for name in args.states().split(',') {
-        let rows_in_state = match Purgeable::parse(name) {
-            Some(Purgeable::Pending) => count("pending") + count("scheduled"),
-            Some(Purgeable::Inflight) => count("inflight"),
-            Some(Purgeable::Dead) => count("dead"),
-            None => return Err(format!("--state: {name:?} is not pending, inflight or dead")),
-        };
-        rows.insert(name.to_owned(), json!(rows_in_state));
+impl Chunked for PurgedDeliveries {
+    fn take_cursor(&mut self) -> Option<String> {
+        self.next_cursor.take()
     }
 
-    let tenant = &scope.tenant;
-    let mut selection = format!("tenant {tenant}");
-    for (noun, name) in [("source", &scope.source), ("sink", &args.sink), ("hook", &args.id)] {
-        selection.extend(name.as_ref().map(|name| format!(", {noun} {name}")));
+    fn add(&mut self, earlier: &Self) {
+        let sum = |state| Some(self.purged.of(state)? + earlier.purged.of(state).unwrap_or(0));
+        self.purged = DeliveriesByState::from_fn(sum);
     }
-    let listed: Vec<String> = rows.iter().map(|(name, rows)| format!("{rows} {name}")).collect();
-    let others = if args.id.is_some() { "" } else { " and any that reach these states meanwhile" };
-    let action =
-        format!("permanently delete deliveries of {selection} ({}){others}", listed.join(", "));
-    Ok(ActionPlan::new(action, json!({"tenant_id": tenant, "matched": rows})))
+
+    fn progress(&self) -> Option<String> {
+        let total = self.purged.total();
+        (total > 0).then(|| {
+            format!("{} deleted ({})", Unit::Delivery.counted(total), by_state(self.purged))
+        })
+    }
 }

@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use super::super::{print_error, print_result};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
-use super::count::{ReplayCount, ReplaySelection};
+use super::job_preview::{ReplayCount, ReplaySelection};
 use super::jobs::show;
 use super::limits::hook_rate;
 use super::named::{SelectedNames, look_up};
@@ -27,7 +27,7 @@ use super::reply::{self, Reply, elements};
 use super::search::SearchCriteria;
 use super::time::TimeArg;
 use super::untyped::{UntypedCall, given_parameters, in_path, of_tenant, with_query};
-use super::{count, gaps, other_nodes, usage};
+use super::{gaps, job_preview, other_nodes, usage};
 
 /// The time between two requests of `--watch`.
 const POLL: Duration = Duration::from_millis(200);
@@ -368,7 +368,7 @@ async fn start(
     let is_forced = request.contains_key("force");
     let request = Value::Object(request);
     if confirm.is_dry_run() {
-        count::check(client, &request).await;
+        job_preview::check(client, &request).await;
     } else if request["filter"].is_string() {
         warn_of_filter(client, &request).await;
     }
@@ -434,16 +434,16 @@ async fn start_plan(
     is_forced: bool,
 ) -> Result<ActionPlan, String> {
     // The count needs a read scope, which the job does not.
-    let ReplayCount { matched, fleet } =
-        ReplaySelection::of(request)?.count(client).await.unwrap_or_else(|why| {
-            print_error(format_args!("warning: cannot count the matches: {why}"));
-            ReplayCount::default()
-        });
+    let selection = ReplaySelection::of(request)?;
+    let ReplayCount { matched, fleet } = selection.count(client).await.unwrap_or_else(|why| {
+        print_error(format_args!("warning: cannot count the matches: {why}"));
+        ReplayCount::default()
+    });
     other_nodes::report(fleet.as_slice());
 
     let mut action = format!("start the replay job {request}");
     if let Some(count) = matched {
-        action += &format!(" for {}", counted(count, "hook"));
+        action += &format!(" for {}", counted(count, selection.noun()));
     }
     if is_forced {
         action += ", which delivers hooks that failed verification";

@@ -19,19 +19,21 @@ use super::call::ApiCall;
 use super::catch_up::CatchUpArgs;
 use super::client::NodeClient;
 use super::crash;
-use super::deliveries::{self, DeliveriesArgs, RetryArgs};
+use super::deliveries::{self, DeliveriesArgs};
 use super::dlq::{self, DlqVerb};
 use super::error::CtlError;
 use super::export::{self, ExportArgs};
 use super::hooks::{self, HookArgs, HooksArgs};
-use super::limits::{QuarantineVerb, RateLimitsVerb};
+use super::limits::RateLimitsVerb;
 use super::named::SelectedNames;
 use super::node;
 use super::peers::{self, PeersArgs};
 use super::purge::{self, PurgeArgs};
+use super::quarantine::QuarantineVerb;
 use super::render::OutputShape;
 use super::replays::{self, ReplaysVerb};
 use super::resend::{self, ResendArgs};
+use super::retry::{self, RetryArgs};
 use super::routes::{self, RoutesVerb};
 use super::search::{self, SearchArgs};
 use super::secrets::{self, SecretsVerb};
@@ -197,9 +199,7 @@ impl CtlVerb {
             Self::Retry(args) => args.named(),
             Self::Dlq(verb) => verb.named(),
             Self::Replays(ReplaysVerb::Start(args)) => args.named(),
-            Self::Quarantine(QuarantineVerb::Release(job)) => job.named(),
-            Self::Quarantine(QuarantineVerb::List(args)) => args.named(),
-            Self::Quarantine(QuarantineVerb::Purge { filter, .. }) => filter.named(),
+            Self::Quarantine(verb) => verb.named(),
             _ => SelectedNames::default(),
         }
     }
@@ -237,8 +237,8 @@ impl CtlVerb {
             Self::Crash { child } => return Ok(crash::run(client, child, json).await?),
             Self::Stop(args) => return Ok(stop::run(client, args, json).await?),
             Self::RateLimits(verb) => return verb.run(client, json).await,
-            Self::Quarantine(verb) => return Ok(verb.run(client, json).await?),
-            Self::Purge(args) => return Ok(purge::run(client, args, json).await?),
+            Self::Quarantine(verb) => return verb.run(client, json).await,
+            Self::Purge(args) => return purge::run(client, args, json).await,
             Self::Tail(args) => return tail::run(client, args, json).await,
             Self::Tenants(args) => return Ok(tenants::run(client, args, json).await?),
             Self::Search(args) => return search::run(from_ref(client), args, json).await,
@@ -256,8 +256,8 @@ impl CtlVerb {
             Self::Blob(verb) => return Ok(blob::run(client, verb, json).await?),
             Self::Deliveries(args) => return deliveries::list(client, args, json).await,
             Self::Sinks(args) => return sinks::run(client, args, json).await,
-            Self::Retry(args) => return Ok(deliveries::retry(client, args, json).await?),
-            Self::Dlq(verb) => return Ok(dlq::run(client, verb, json).await?),
+            Self::Retry(args) => return retry::run(client, args, json).await,
+            Self::Dlq(verb) => return dlq::run(client, verb, json).await,
             Self::Replays(verb) => return Ok(replays::run(client, verb, json).await?),
             Self::Secrets(verb) => return secrets::run(client, verb, json).await,
             Self::Routes(verb) => return routes::run(client, verb, json).await,

@@ -12,6 +12,7 @@ use axum::handler::Handler;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 
+use super::gate::Access;
 use super::reply::error_response;
 use super::route_guard::RoutesApi;
 use super::router::{Api, Control};
@@ -57,32 +58,25 @@ impl HasAdmin for Control {
 #[derive(Clone)]
 pub(super) struct Acting<H> {
     handler: H,
-    /// The scope of an API operation, which a full audit backlog refuses. `None` for an operation of the node.
-    scope: Option<&'static str>,
+    /// `None` for an operation of the node, which a full audit backlog does not refuse.
+    access: Option<Access>,
 }
 
 /// Wraps a handler of the control socket. It is never refused.
 pub(super) fn acting<H>(handler: H) -> Acting<H> {
-    Acting { handler, scope: None }
+    Acting { handler, access: None }
 }
 
 impl<H> Acting<H> {
-    pub(super) fn with_scope(handler: H, scope: &'static str) -> Self {
-        Self { handler, scope: Some(scope) }
+    pub(super) fn with_access(handler: H, access: Access) -> Self {
+        Self { handler, access: Some(access) }
     }
 
-    /// Whether the request must be rejected while the audit backlog is full.
+    /// Whether the request must be rejected while the audit backlog is full. A reload may be needed to revoke a token.
     fn needs_audit_capacity(&self, request: &Request) -> bool {
-        match self.scope {
-            // A reload may be needed to revoke a token.
-            None | Some("config:write") => false,
-            Some("quarantine:write") => {
-                let query = request.uri().query().unwrap_or_default();
-                let is_dry_run = query.split('&').any(|pair| pair == "dry_run=true");
-                !is_dry_run
-            }
-            Some(_) => true,
-        }
+        self.access.is_some_and(|access| {
+            access.scope != "config:write" && access.scope_of_dry_run(request.uri()).is_none()
+        })
     }
 }
 

@@ -7,8 +7,8 @@ use ankusa_actors::secret_ids;
 use axum::Extension;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
-use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::{StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt};
@@ -23,13 +23,33 @@ use crate::front::http::listener::Origin;
 const NOT_TRUSTED: &str =
     "without admin.tokens, this port admits only root and the node's own user";
 
+/// The scopes that admit a request for an operation.
+#[derive(Clone, Copy)]
+pub(super) struct Access {
+    pub(super) scope: &'static str,
+    /// See [`Route::dry_run_scope`](ankusa_actors::api::Route::dry_run_scope).
+    pub(super) dry_run_scope: Option<&'static str>,
+}
+
+impl Access {
+    /// Returns `None` unless the request is a dry run. A second `dry_run` cannot undo that, because a repeated parameter is rejected.
+    pub(super) fn scope_of_dry_run(self, uri: &Uri) -> Option<&'static str> {
+        let mut pairs = uri.query().unwrap_or_default().split('&');
+        self.dry_run_scope.filter(|_| pairs.any(|pair| pair == "dry_run=true"))
+    }
+}
+
 pub(super) async fn guard(
-    State(scope): State<&'static str>,
+    State(access): State<Access>,
     Extension(authorizer): Extension<Authorizer>,
     request: Request,
     next: Next,
 ) -> Response {
-    serve(scope, authorizer, request, next).await.unwrap_or_else(|error| error_response(&error))
+    let of_dry_run = access.scope_of_dry_run(request.uri());
+    let granted = of_dry_run.filter(|scope| authorizer.check(request.headers(), scope).is_ok());
+    serve(granted.unwrap_or(access.scope), authorizer, request, next)
+        .await
+        .unwrap_or_else(|error| error_response(&error))
 }
 
 async fn serve(

@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 
 use super::auth::Authorizer;
 use super::caller::{Acting, HasAdmin, acting};
-use super::gate;
+use super::gate::{self, Access};
 use super::openapi::Described;
 use super::query_string::QueryReader;
 use super::reply::{Handled, Reply, error_response};
@@ -100,7 +100,10 @@ impl<S: HasAdmin> Table<S> {
 
         self.operations.push(described);
         match route.scope {
-            Some(scope) => self.row(verb, route.path, handler, scope, &statuses),
+            Some(scope) => {
+                let access = Access { scope, dry_run_scope: route.dry_run_scope };
+                self.guarded_row(verb, route.path, handler, access, &statuses)
+            }
             None if route.is_change() => {
                 self.local_row(verb, route.path, acting(handler), &statuses)
             }
@@ -110,23 +113,35 @@ impl<S: HasAdmin> Table<S> {
 
     /// Adds an operation. A GET row also serves HEAD. `statuses` omits 401 and 403, which follow from `scope`.
     pub(super) fn row<T: 'static>(
-        mut self,
-        Verb { name: method, filter }: Verb,
+        self,
+        verb: Verb,
         path: &'static str,
         handler: impl Handler<T, S>,
         scope: &'static str,
         statuses: &[u16],
     ) -> Self {
+        self.guarded_row(verb, path, handler, Access { scope, dry_run_scope: None }, statuses)
+    }
+
+    fn guarded_row<T: 'static>(
+        mut self,
+        Verb { name: method, filter }: Verb,
+        path: &'static str,
+        handler: impl Handler<T, S>,
+        access: Access,
+        statuses: &[u16],
+    ) -> Self {
+        let scope = access.scope;
         // An operation that changes something acts in its caller's name.
         let mut route = if method == "GET" || scope.ends_with(":read") {
             on(filter, handler)
         } else {
-            on(filter, Acting::with_scope(handler, scope))
+            on(filter, Acting::with_access(handler, access))
         };
 
         let mut statuses = statuses.to_vec();
         if scope != PUBLIC {
-            route = route.route_layer(middleware::from_fn_with_state(scope, gate::guard));
+            route = route.route_layer(middleware::from_fn_with_state(access, gate::guard));
             statuses.extend([401, 403]);
             statuses.sort_unstable();
         }

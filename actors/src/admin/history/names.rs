@@ -13,8 +13,8 @@ use crate::api::ApiError;
 use crate::dispatch::SinkRef;
 use crate::history::read::stored_tenants;
 use crate::history::{HistoryQuery, HookPlace, SelectedNames, UnknownName};
+use crate::model::bulk::Selection;
 use crate::model::ids::{DEFAULT_TENANT, Seq};
-use crate::model::quarantine::HeldFilter;
 use crate::sources::{Found, SourceSet};
 
 /// The time for the lookup in one place.
@@ -130,9 +130,9 @@ impl Admin {
     }
 
     async fn look_in_quarantine(&self, query: &HistoryQuery) -> Result<Lookup, ApiError> {
-        let filter = HeldFilter { source_id: query.source_id.clone(), ..HeldFilter::default() };
-        let listed = self.quarantine_matching(&filter, 1).await?;
-        Ok(if listed["entries"][0].is_null() { Lookup::Absent } else { Lookup::Found })
+        let selection = Selection { source_id: query.source_id.clone(), ..Selection::default() };
+        let listed = self.quarantine(&selection, 1).await?;
+        Ok(if listed.entries.is_empty() { Lookup::Absent } else { Lookup::Found })
     }
 
     async fn look_in_queue(&self, query: &HistoryQuery) -> Result<Lookup, ApiError> {

@@ -49,6 +49,8 @@ pub(crate) struct SinkLoad {
 pub(crate) struct GovernorState {
     /// See [`CircuitBreaker::state`].
     pub(crate) breaker: &'static str,
+    /// See [`CircuitBreaker::is_open`].
+    pub(crate) is_open: bool,
     /// The concurrency, if timeouts have reduced it.
     pub(crate) reduced_concurrency: Option<usize>,
 }
@@ -78,6 +80,7 @@ impl SinkGovernor {
     pub(crate) fn state(&self, now: Instant) -> GovernorState {
         GovernorState {
             breaker: self.breaker.state(),
+            is_open: self.breaker.is_open(),
             reduced_concurrency: self.overload.reduced_concurrency(now),
         }
     }

@@ -171,7 +171,7 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
     pub(crate) fn state(&self, key: &K, now: Instant) -> GovernorState {
         match self.sinks.get(key) {
             Some(sink) => sink.governor.state(now),
-            None => GovernorState { breaker: "closed", reduced_concurrency: None },
+            None => GovernorState { breaker: "closed", is_open: false, reduced_concurrency: None },
         }
     }
 

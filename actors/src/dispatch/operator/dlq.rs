@@ -1,8 +1,8 @@
-//! Lists dead letters for operators. Read-only: it runs in the caller's task, without the Dispatch actor.
+//! Selects dead letters, for a listing, a replay or an eviction. Read-only: it needs no Dispatch actor.
 //!
 //! A page is read newest first from the node's or a tenant's dead-letter index, and its cursor is the last row examined.
 //! Newer dead letters sort before the cursor and deletions do not shift it, so a client that follows the cursors sees every
-//! remaining row exactly once. A page examines a bounded number of rows, so with a selective filter it can be short or
+//! remaining row exactly once. A page examines a bounded number of rows, so with a narrow selection it can be short or
 //! empty and still have a next cursor.
 
 use std::collections::BTreeMap;
@@ -14,6 +14,8 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
+use crate::dispatch::rows::stored::read_hook;
+use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
 use crate::model::counters;
 use crate::model::counters::Field;
@@ -23,7 +25,7 @@ use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{
     CounterKey, DeadByTenantKey, DeadKey, DeadValue, HookKey, TenantKey, TenantNameKey, is_sentinel,
 };
-use crate::model::reason::{INTERACTIVE, ReasonClass, TRANSFORM, class_name};
+use crate::model::reason::class_name;
 use crate::ports::{Direction, KvError, Moment, Pair, Scan};
 use crate::store::damage::read_each;
 use crate::store::{StoreHandle, after, scan};
@@ -37,52 +39,9 @@ const MAX_SCANNED: usize = 8_192;
 /// Entries whose hooks are in memory at a time.
 const CHUNK_ENTRIES: usize = 16;
 
-/// Selects the dead letters that match all of the given fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DeadFilter {
-    pub source_id: Option<String>,
-    pub tenant_id: Option<String>,
-    /// Dead-lettered at or after this time, in Unix milliseconds.
-    pub since_ms: Option<u64>,
-    /// Dead-lettered at or before this time, in Unix milliseconds.
-    pub until_ms: Option<u64>,
-    pub class: Option<ReasonClass>,
-}
-
-/// The classes that narrow [`ReasonClass::Sink`]. Neither the filter nor the class can grow, so a filter has such a name at the
-/// start of its `source_id`, after a NUL, which no source has in its id.
-const NARROW_CLASSES: [&str; 2] = [TRANSFORM, INTERACTIVE];
-
-impl DeadFilter {
-    /// Selects the class of reasons with this name, which can also be `transform` or `interactive`. Returns `None` for an
-    /// unknown name.
-    pub fn with_reason(self, name: &str) -> Option<Self> {
-        if !NARROW_CLASSES.contains(&name) {
-            return Some(Self { class: Some(ReasonClass::parse(name)?), ..self });
-        }
-        let source = self.source_id.map(|id| format!(":{id}")).unwrap_or_default();
-        let source_id = Some(format!("\0{name}{source}"));
-        Some(Self { source_id, class: Some(ReasonClass::Sink), ..self })
-    }
-
-    /// Returns the selected source, and the name of the selected class.
-    pub(crate) fn source_and_class(&self) -> (Option<&str>, Option<&'static str>) {
-        let source_id = self.source_id.as_deref();
-        for name in NARROW_CLASSES {
-            if self.class == Some(ReasonClass::Sink)
-                && let Some(rest) =
-                    source_id.and_then(|id| id.strip_prefix('\0')?.strip_prefix(name))
-            {
-                return (rest.strip_prefix(':'), Some(name));
-            }
-        }
-        (source_id, self.class.map(ReasonClass::as_str))
-    }
-}
-
 /// The row after which the next page starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DeadCursor(pub(super) DeadKey);
+pub struct DeadCursor(pub(in crate::dispatch) DeadKey);
 
 impl fmt::Display for DeadCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -117,7 +76,7 @@ fn parse_dead_key(text: &str) -> Option<DeadKey> {
 /// A page of dead letters, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetters {
-    /// The number of dead letters on the node, or of the filter's tenant. Other filter fields do not affect it.
+    /// The number of dead letters on the node, or of the selection's tenant. Other selection fields do not affect it.
     pub total: u64,
     pub entries: Vec<DeadEntry>,
     /// The cursor of the next page; `None` on the last page.
@@ -144,17 +103,17 @@ pub struct DeadEntry {
     pub reason: String,
 }
 
-/// Up to `limit` of the dead letters that match the filter, after `after`. The total and the entries come from one snapshot.
+/// Up to `limit` of the dead letters that match the selection, after `after`. The total and the entries come from one snapshot.
 ///
 /// # Errors
 /// The store cannot be read.
 pub async fn dead(
     store: &StoreHandle,
-    filter: &DeadFilter,
+    selection: &Selection,
     after: Option<DeadCursor>,
     limit: usize,
 ) -> Result<DeadLetters, KvError> {
-    Ok(dead_with_rows(store, filter, after, limit, |_| None).await?.0)
+    Ok(dead_with_rows(store, selection, after, limit, |_| None).await?.0)
 }
 
 /// The sink index of a dead letter, its delivery row if that can be read, and its hook's event type.
@@ -163,23 +122,23 @@ pub(crate) type DeadRow = (u16, Option<DeliveryRow>, Option<String>);
 /// Like [`dead`], and also returns the row of each entry.
 pub(crate) async fn dead_with_rows(
     store: &StoreHandle,
-    filter: &DeadFilter,
+    selection: &Selection,
     after: Option<DeadCursor>,
     limit: usize,
     event_type: impl Fn(&Envelope) -> Option<String> + Send + 'static,
 ) -> Result<(DeadLetters, Vec<DeadRow>), KvError> {
-    let filter = filter.clone();
-    store.read_snapshot(move |store| list(store, &filter, after, limit, &event_type)).await
+    let selection = selection.clone();
+    store.read_snapshot(move |store| list(store, &selection, after, limit, &event_type)).await
 }
 
 fn list(
     store: &dyn Moment,
-    filter: &DeadFilter,
+    selection: &Selection,
     after: Option<DeadCursor>,
     limit: usize,
     event_type: &dyn Fn(&Envelope) -> Option<String>,
 ) -> Result<(DeadLetters, Vec<DeadRow>), KvError> {
-    let Some(search) = DeadLetterSearch::new(store, filter, Direction::Reverse)? else {
+    let Some(search) = DeadLetterSearch::new(store, selection, Direction::Reverse)? else {
         return Ok(Default::default());
     };
 
@@ -187,7 +146,7 @@ fn list(
     let total = store.get(Cf::Counters, &key.encode())?;
     let total = total.and_then(|total| counters::read(&total)).unwrap_or(0);
 
-    let (found, next) = search.page(after, limit)?;
+    let DeadPage { found, next, .. } = search.page(after, limit)?;
     let mut entries = Vec::with_capacity(found.len());
     for chunk in found.chunks(CHUNK_ENTRIES) {
         entries.extend(read_entries(store, chunk, event_type)?);
@@ -196,20 +155,38 @@ fn list(
     Ok((DeadLetters { total: u64::try_from(total).unwrap_or(0), entries, next }, rows))
 }
 
-/// One page of the index, read without a snapshot, and the cursor of the next.
+/// The matches among some rows of the index.
+#[derive(Default)]
+pub(crate) struct DeadPage {
+    pub(crate) found: Vec<DeadIndexEntry>,
+    /// The number of rows that were examined, and the last of them.
+    pub(crate) examined: u64,
+    pub(crate) last: Option<DeadCursor>,
+    /// The same as `last`, if rows may follow it.
+    pub(crate) next: Option<DeadCursor>,
+}
+
+/// Up to `limit` matches after `after`, read without a snapshot. The selection's sinks are left to the caller, which has the sources.
 pub(crate) async fn find(
     store: &StoreHandle,
-    filter: &DeadFilter,
+    selection: &Selection,
     direction: Direction,
     after: Option<DeadCursor>,
     limit: usize,
-) -> Result<(Vec<DeadIndexEntry>, Option<DeadCursor>), KvError> {
-    let filter = filter.clone();
-    let page = move |store: &dyn Moment| match DeadLetterSearch::new(store, &filter, direction)? {
+) -> Result<DeadPage, KvError> {
+    let selection = selection.clone();
+    let page = move |store: &dyn Moment| match DeadLetterSearch::new(store, &selection, direction)?
+    {
         Some(search) => search.page(after, limit),
-        None => Ok((Vec::new(), None)),
+        None => Ok(DeadPage::default()),
     };
     store.read_live(page).await
+}
+
+/// The time of the newest dead letter, which bounds a replay. The current time would be wrong if the clock has been set back since.
+pub(crate) async fn newest_ms(store: &StoreHandle) -> Result<u64, KvError> {
+    let newest = find(store, &Selection::default(), Direction::Reverse, None, 1).await?;
+    Ok(newest.found.first().map_or(0, |dead| dead.key.at_ms))
 }
 
 /// The index entry of a dead letter.
@@ -241,10 +218,10 @@ impl DeadIndexEntry {
     }
 }
 
-/// A scan of the dead letters that match a filter.
+/// A scan of the dead letters that match a selection.
 struct DeadLetterSearch<'a> {
     store: &'a dyn Moment,
-    filter: &'a DeadFilter,
+    selection: &'a Selection,
     /// The tenant whose index is read; `None` for the node's index.
     tenant: Option<TenantOrd>,
     /// Forward is oldest first.
@@ -255,33 +232,29 @@ impl<'a> DeadLetterSearch<'a> {
     /// Returns `None` for a tenant without an ordinal, which has never had a hook.
     fn new(
         store: &'a dyn Moment,
-        filter: &'a DeadFilter,
+        selection: &'a Selection,
         direction: Direction,
     ) -> Result<Option<Self>, KvError> {
         let mut tenant = None;
-        if let Some(id) = &filter.tenant_id {
+        if let Some(id) = &selection.tenant_id {
             let stored = store.get(Cf::Tenants, &TenantNameKey(id).encode())?;
             tenant = stored.as_deref().and_then(TenantNameKey::read_value);
             if tenant.is_none() {
                 return Ok(None);
             }
         }
-        Ok(Some(Self { store, filter, tenant, direction }))
+        Ok(Some(Self { store, selection, tenant, direction }))
     }
 
-    /// Returns up to `limit` rows, and a cursor if rows remain after the last one examined.
-    fn page(
-        &self,
-        after: Option<DeadCursor>,
-        limit: usize,
-    ) -> Result<(Vec<DeadIndexEntry>, Option<DeadCursor>), KvError> {
-        let mut found = Vec::new();
-        let mut last_examined = after;
+    /// Returns up to `limit` matches.
+    fn page(&self, after: Option<DeadCursor>, limit: usize) -> Result<DeadPage, KvError> {
+        let mut result = DeadPage { last: after, ..DeadPage::default() };
         let mut range = self.range(after);
         let mut scanned = 0;
-        while found.len() < limit && scanned < MAX_SCANNED {
+        while result.found.len() < limit && scanned < MAX_SCANNED {
             // If every row matches, read no more than are needed.
-            let max_rows = if self.is_selective() { CHUNK } else { CHUNK.min(limit - found.len()) };
+            let wanted = limit - result.found.len();
+            let max_rows = if self.is_selective() { CHUNK } else { CHUNK.min(wanted) };
             let forward = scan(Cf::Index, range.clone(), max_rows);
             let page = self.store.scan(Scan { direction: self.direction, ..forward })?;
             scanned += page.pairs.len();
@@ -289,32 +262,33 @@ impl<'a> DeadLetterSearch<'a> {
             let rows = self.decode(&page.pairs)?;
             let matches = self.matches(&rows)?;
             for (row, is_match) in rows.into_iter().zip(matches) {
-                if found.len() == limit {
-                    return Ok((found, last_examined));
+                if result.found.len() == limit {
+                    return Ok(DeadPage { next: result.last, ..result });
                 }
-                last_examined = Some(row.cursor());
+                result.examined += 1;
+                result.last = Some(row.cursor());
                 if is_match {
-                    found.push(row);
+                    result.found.push(row);
                 }
             }
 
             match page.pairs.last() {
                 Some((last, _)) if page.more => self.narrow_past(&mut range, last),
-                Some(_) | None => return Ok((found, None)),
+                Some(_) | None => return Ok(result),
             }
         }
-        Ok((found, last_examined))
+        Ok(DeadPage { next: result.last, ..result })
     }
 
-    /// Whether the filter can reject rows within the key range.
+    /// Whether the selection can reject rows within the key range.
     fn is_selective(&self) -> bool {
-        self.filter.source_id.is_some() || self.filter.class.is_some()
+        let Selection { source_id, reason, ids, .. } = self.selection;
+        source_id.is_some() || reason.is_some() || !ids.is_empty()
     }
 
-    /// The key range of the rows after `after` that are within the filter's time range.
+    /// The key range of the rows after `after` that are within the selection's time range.
     fn range(&self, after: Option<DeadCursor>) -> Range<Vec<u8>> {
-        let from_ms = self.filter.since_ms.unwrap_or(0);
-        let until_ms = self.filter.until_ms.unwrap_or(u64::MAX);
+        let (from_ms, until_ms) = self.selection.times().into_inner();
         let mut range = match self.tenant {
             None => DeadKey::died_between(from_ms, until_ms),
             Some(tenant) => DeadByTenantKey::died_between(tenant, from_ms, until_ms),
@@ -359,13 +333,14 @@ impl<'a> DeadLetterSearch<'a> {
             .collect())
     }
 
-    /// Whether each row matches the filter's source and class.
+    /// Whether each row matches the selection's source, ids and reason.
     fn matches(&self, rows: &[DeadIndexEntry]) -> Result<Vec<bool>, KvError> {
-        let (source_id, class) = self.filter.source_and_class();
-        let of_source =
-            |row: &DeadIndexEntry| source_id.is_none_or(|source_id| source_id == row.source_id);
-        let mut matches: Vec<bool> = rows.iter().map(of_source).collect();
-        let Some(class) = class else { return Ok(matches) };
+        let mut matches = Vec::with_capacity(rows.len());
+        for row in rows {
+            matches
+                .push(self.selection.admits_source(&row.source_id) && self.has_selected_id(row)?);
+        }
+        let Some(class) = self.selection.reason else { return Ok(matches) };
 
         // The reason is only in the delivery row, which is read for the rows that still match.
         let candidates = rows.iter().zip(&matches).filter(|(_, is_match)| **is_match);
@@ -376,6 +351,15 @@ impl<'a> DeadLetterSearch<'a> {
             *is_match = class_name(&reason(row)) == class;
         }
         Ok(matches)
+    }
+
+    fn has_selected_id(&self, row: &DeadIndexEntry) -> Result<bool, KvError> {
+        if self.selection.ids.is_empty() || !row.hook_id.is_empty() {
+            return Ok(self.selection.admits_id(&row.hook_id));
+        }
+        // The entry of a hook that was unreadable has no id, but a restore may have repaired the hook since.
+        let hook = read_hook(self.store, row.key.seq)?;
+        Ok(hook.is_some_and(|hook| self.selection.admits_id(hook.id.as_str())))
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
+use super::dlq::DeadIndexEntry;
 use super::purge::{hook_size, tenant_id};
 use crate::audit::AuditHandle;
 use crate::dispatch::inspect::backlog::is_dismissed;
@@ -166,10 +167,7 @@ impl<'a> EvictionBatch<'a> {
             if !is_purge {
                 self.record_loss(key, dead.source_id, &row)?;
             }
-            let bytes = match DeliveryRow::decode(&row) {
-                Ok(row) => row.size,
-                Err(_unreadable) => hook_size(self.store, key.seq)?,
-            };
+            let bytes = stored_size(self.store, key, &row)?;
             self.markers.push(self.ops.purge_dead(&key, tenant, bytes));
             size.bytes = u64::from(bytes);
         } else {
@@ -212,6 +210,25 @@ impl<'a> EvictionBatch<'a> {
         }
         Ok(())
     }
+}
+
+/// The size of a dead letter's hook.
+fn stored_size(store: &StoreHandle, key: DeadKey, row: &[u8]) -> Result<u32, KvError> {
+    DeliveryRow::decode(row)
+        .map_or_else(|_unreadable| hook_size(store, key.seq), |row| Ok(row.size))
+}
+
+/// The bytes that the eviction of each dead letter would report.
+pub(crate) async fn dead_sizes(
+    store: &StoreHandle,
+    entries: &[DeadIndexEntry],
+) -> Result<Vec<u64>, KvError> {
+    let keys = || entries.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+    let rows = store.read_each(Cf::Deliveries, keys).await?;
+    let size = |(dead, row): (&DeadIndexEntry, Option<Vec<u8>>)| {
+        row.map_or(Ok(0), |row| stored_size(store, dead.key, &row).map(u64::from))
+    };
+    entries.iter().zip(rows).map(size).collect()
 }
 
 /// Writes the batch, with an fsync only if it has a trail, and returns what it deleted.

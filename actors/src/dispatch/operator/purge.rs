@@ -1,4 +1,4 @@
-//! Purges a tenant's rows on an operator's request, one chunk at a time, interleaved with other work.
+//! Selects the rows of a tenant's purge, and builds the batch that deletes them.
 //!
 //! The purge runs in Dispatch, because Dispatch is the only actor that moves rows: between a scan and the batch that
 //! deletes its results, no row can be claimed, settled or dead-lettered. A claim is dropped from memory before its row is
@@ -20,21 +20,16 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use super::purge_cursor::{PurgeCursor, Purgeable, ranges};
-use super::retry::SinkSelection;
-use crate::audit::AuditHandle;
-use crate::dispatch::attempt::runner::AttemptRunner;
-use crate::dispatch::lanes::OrderingLanes;
-use crate::dispatch::pull::leases::PullLeases;
+use super::purge_cursor::{PurgeCursor, ranges};
+use crate::bulk::{BulkChunk, BulkCounts, BulkOptions, BulkPage, BulkStep, Decision};
 use crate::dispatch::rows::due::DueRow;
-use crate::dispatch::rows::inflight::InflightRows;
 use crate::dispatch::rows::lane_index::{heads_of, lane_of_head};
-use crate::dispatch::rows::sink_ref::is_of_sink;
+use crate::dispatch::rows::sink_ref::SinkMatch;
 use crate::dispatch::rows::stored::{decode_row, read_hook, source_of};
 use crate::model::audit::Entry;
+use crate::model::bulk::{Action, Place, Purgeable, Selection};
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
-use crate::model::erase::Erased;
 use crate::model::history::{End, Ending};
 use crate::model::ids::{HookId, Seq, TenantOrd};
 use crate::model::keys::{
@@ -43,7 +38,6 @@ use crate::model::keys::{
 use crate::model::ops::{Claimed, Member, Ops};
 use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Moment};
-use crate::queue::closed_through;
 use crate::queue::received_through;
 use crate::queue::reclaim::Owed;
 use crate::sources::SourceSet;
@@ -60,181 +54,150 @@ const MAX_SCANS: usize = 8;
 const CHANGES_PER_ROW: usize = 6;
 const BYTES_PER_ROW: usize = 160;
 
-/// A request for one chunk.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PurgeStep {
+/// Its selection needs at least one state. Its time is that at which a hook was received.
+pub type PurgeStep = BulkStep<PurgeOptions>;
+pub type PurgeChunk = BulkChunk<PurgeCursor>;
+
+/// The keys under which the store has the selection's tenant and hooks.
+#[derive(Clone, Debug)]
+pub struct PurgeOptions {
     pub tenant: TenantOrd,
-    pub states: BTreeSet<Purgeable>,
-    /// The cursor that the previous chunk returned; `None` starts a purge.
-    pub cursor: Option<PurgeCursor>,
+    /// The seqs that the selected ids may have. A replay from the archive stores a copy under a new seq.
+    pub seqs: BTreeSet<Seq>,
 }
 
-/// Rows removed, by the state they were in.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Purged {
-    pub pending: u64,
-    pub inflight: u64,
-    pub dead: u64,
+impl BulkOptions for PurgeOptions {
+    const PLACE: Place = Place::Queue;
+    const ACTION: Action = Action::Purge;
+    type Cursor = PurgeCursor;
 }
 
-/// The result of one chunk.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PurgeChunk {
-    pub purged: Purged,
-    /// `None` once the purge is complete.
-    pub next: Option<PurgeCursor>,
+impl PurgeStep {
+    /// Starts a purge of a tenant's rows in these states.
+    pub fn of_tenant(tenant: TenantOrd, states: BTreeSet<Purgeable>) -> Self {
+        let options = PurgeOptions { tenant, seqs: BTreeSet::new() };
+        Self::new(Selection { states, ..Selection::default() }, options)
+    }
+
+    /// The audit entry, with the count for each selected state.
+    pub(crate) fn entry(&self, tenant_id: &str, counts: &BulkCounts) -> Entry {
+        let Selection { states, source_id, sinks, ids, .. } = self.audited();
+        let deleted = states.iter().map(|state| (state.as_str(), counts.deleted(*state)));
+        let named = json!({"source_id": source_id, "sink": sinks.first(), "id": ids.first()});
+        Entry::new("queue.purge", "queue").tenant(tenant_id).detail(deleted.collect()).detail(named)
+    }
 }
 
-impl Purged {
-    pub(crate) const fn of(&self, state: Purgeable) -> u64 {
+/// The index entry of a selected row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum IndexedRow {
+    Due(DueRow),
+    Member(Member),
+    Claimed(Claimed),
+    Dead(DeadByTenantKey),
+}
+
+impl IndexedRow {
+    /// An undecodable entry is left in place, for a full check of the store to find.
+    fn decode(state: Purgeable, key: &[u8], value: &[u8]) -> Option<Self> {
         match state {
-            Purgeable::Pending => self.pending,
-            Purgeable::Inflight => self.inflight,
-            Purgeable::Dead => self.dead,
+            // The key is a due key or a lane member's, so at most one of these decodes it.
+            Purgeable::Pending => DueRow::decode(key, value)
+                .map(Self::Due)
+                .or_else(|| Member::decode(key, value).map(Self::Member)),
+            Purgeable::Inflight => Some(Self::Claimed(Claimed::new(
+                ClaimedKey::decode(key)?,
+                SizeValue::decode(value)?,
+            ))),
+            Purgeable::Dead => DeadByTenantKey::decode(key).map(Self::Dead),
         }
     }
 
-    pub const fn total(&self) -> u64 {
-        self.pending + self.inflight + self.dead
+    fn row(&self) -> DeliveryKey {
+        match self {
+            Self::Due(due) => due.key.row(),
+            Self::Member(member) => member.key.row(),
+            Self::Claimed(claimed) => claimed.row(),
+            Self::Dead(key) => key.dead().row(),
+        }
     }
 
-    pub fn add(&mut self, other: &Self) {
-        self.pending += other.pending;
-        self.inflight += other.inflight;
-        self.dead += other.dead;
+    /// A purge deletes every row that it selects.
+    pub(crate) const fn decide(&self) -> Decision {
+        Decision::Delete(match self {
+            Self::Due(_) | Self::Member(_) => Purgeable::Pending,
+            Self::Claimed(_) => Purgeable::Inflight,
+            Self::Dead(_) => Purgeable::Dead,
+        })
     }
 
-    /// The audit entry, with the count for each of `states`, and the source, the sink and the hook if the purge names them.
-    pub(crate) fn entry(
-        &self,
-        tenant_id: &str,
-        states: &BTreeSet<Purgeable>,
-        sinks: Option<&SinkSelection>,
-        hook_id: Option<HookId>,
-    ) -> Entry {
-        let mut detail: Vec<_> =
-            states.iter().map(|state| (state.as_str(), json!(self.of(*state)))).collect();
-        if let Some(sinks) = sinks {
-            for (key, name) in [("source_id", &sinks.source_id), ("sink", &sinks.sink_id)] {
-                if !name.is_empty() {
-                    detail.push((key, json!(name)));
-                }
+    /// The key of a row that may be the head of a lane. A head is either due or claimed.
+    fn as_head(&self) -> Option<ClaimedKey> {
+        match self {
+            Self::Due(DueRow { key, value }) if value.kind.is_lane_head() => {
+                Some(ClaimedKey { tenant: key.tenant, seq: key.seq, sink: key.sink })
             }
+            Self::Claimed(claimed) => Some(claimed.key()),
+            Self::Due(_) | Self::Member(_) | Self::Dead(_) => None,
         }
-        detail.extend(hook_id.map(|id| ("id", json!(id.as_str()))));
-        Entry::new("queue.purge", "queue").tenant(tenant_id).detail(detail.into_iter().collect())
+    }
+
+    /// Deletes the row, whose hook has `size` bytes. If the row is missing, it has no size, and only its index key is deleted.
+    fn delete(&self, tenant: TenantOrd, size: Option<u32>, ops: &mut Ops) -> Option<ClearedKey> {
+        match (self, size) {
+            (Self::Due(due), Some(_)) => return Some(ops.purge_due(&due.key, due.value)),
+            (Self::Member(member), Some(_)) => return Some(ops.drop_member(*member)),
+            (Self::Claimed(claimed), Some(_)) => return Some(ops.purge_claimed(claimed)),
+            (Self::Dead(key), Some(size)) => {
+                return Some(ops.purge_dead(&key.dead(), tenant, size));
+            }
+            (Self::Due(due), None) => ops.drop_due(&due.key, due.value),
+            (Self::Member(member), None) => ops.drop_member_key(*member),
+            (Self::Claimed(claimed), None) => ops.drop_claim(claimed),
+            (Self::Dead(key), None) => ops.drop_dead(&key.dead(), tenant),
+        }
+        None
     }
 }
 
-/// The parts of dispatch that a purge works on. Every outcome must have been written first.
-pub(crate) struct Purger<'a> {
-    pub(crate) writer: &'a mut RowWriter,
-    pub(crate) audit: Option<&'a AuditHandle>,
-    pub(crate) inflight: &'a mut InflightRows,
-    pub(crate) leases: &'a mut PullLeases,
-    pub(crate) attempts: &'a AttemptRunner,
-    pub(crate) lanes: &'a mut OrderingLanes,
-    pub(crate) sources: Arc<SourceSet>,
-    /// The synced mark. Rows above it are not purged, because a fence may still roll them back.
-    pub(crate) mark: Seq,
-    pub(crate) now_ms: u64,
-    /// The same time by the wall clock.
-    pub(crate) shown_ms: u64,
-}
+/// Selects the next rows of a purge. No row above `mark` is selected, because a fence may still roll it back.
+pub(crate) async fn select_rows(
+    store: &StoreHandle,
+    sources: Arc<SourceSet>,
+    step: &PurgeStep,
+    mark: Seq,
+    now_ms: u64,
+) -> Result<BulkPage<IndexedRow, PurgeCursor>, KvError> {
+    let PurgeStep { selection, options: PurgeOptions { tenant, .. }, .. } = step;
+    let Some(&first) = selection.states.first() else {
+        return Ok(BulkPage { found: Vec::new(), next: None });
+    };
 
-impl Purger<'_> {
-    /// Removes one chunk.
-    ///
-    /// # Errors
-    /// The batch may have been applied. Claims that were dropped from memory but are still stored become due again when
-    /// dispatch resynchronizes with the store.
-    pub(crate) async fn step(&mut self, step: &PurgeStep) -> Result<PurgeChunk, KvError> {
-        let Some(first) = step.states.first().copied() else { return Ok(PurgeChunk::default()) };
-        let began = PurgeCursor::begin(step.tenant, first, self.mark, self.now_ms);
-        let mut cursor = step.cursor.clone().unwrap_or(began);
-        cursor.through = cursor.through.min(self.mark);
-        // The clock may have been set back across a restart. Rows rescheduled since then must not be skipped.
-        cursor.began_ms = cursor.began_ms.min(self.now_ms);
-        let starts_round = cursor.is_at_start_of(step.tenant, first);
+    // A round of a narrow purge may remove nothing while a row moves behind its cursor, so a second one always follows the first.
+    let is_narrow = selection.source_id.is_some() || !selection.ids.is_empty();
+    let began =
+        PurgeCursor { removed: is_narrow, ..PurgeCursor::begin(*tenant, first, mark, now_ms) };
+    let mut cursor = step.cursor.clone().unwrap_or(began);
+    cursor.through = cursor.through.min(mark);
+    // The clock may have been set back across a restart. Rows rescheduled since then must not be skipped.
+    cursor.began_ms = cursor.began_ms.min(now_ms);
+    let starts_round = cursor.is_at_start_of(*tenant, first);
 
-        let (mut chosen, resume_at) = choose(self.writer.store(), step, &cursor).await?;
-        if let Some(sinks) = cursor.sinks.clone() {
-            self.keep_only_sinks(&mut chosen, sinks).await?;
-        }
-        let purged = self.remove(step, chosen, &cursor).await?;
-
-        // A round is repeated if rows can have moved behind its cursor: it has removed some, and had several chunks.
-        let removed = cursor.removed || purged.total() > 0;
-        let next = match resume_at {
-            Some(ScanPosition { state, from }) => {
-                Some(PurgeCursor { removed, state, from, ..cursor })
-            }
-            None if starts_round || !removed => None,
-            None => Some(cursor.next_round(step.tenant, first)),
-        };
-        Ok(PurgeChunk { purged, next })
+    let (mut found, resume_at) = select_by_hook(store, step, &cursor).await?;
+    if selection.source_id.is_some() || selection.has_sinks() {
+        let selection = selection.clone();
+        found = store.read_live(move |store| of_sinks(store, found, &selection, &sources)).await?;
     }
 
-    async fn keep_only_sinks(
-        &self,
-        chosen: &mut ChosenRows,
-        sinks: SinkSelection,
-    ) -> Result<(), KvError> {
-        let rows = chosen.rows().collect();
-        let sources = Arc::clone(&self.sources);
-        let store = self.writer.store();
-        let kept = store.read_live(move |store| of_sinks(store, rows, &sinks, &sources)).await?;
-        chosen.retain(|row| kept.contains(&row));
-        Ok(())
-    }
-
-    /// Deletes the chosen rows in one batch, with their audit entry.
-    async fn remove(
-        &mut self,
-        step: &PurgeStep,
-        chosen: ChosenRows,
-        cursor: &PurgeCursor,
-    ) -> Result<Purged, KvError> {
-        if chosen.len() == 0 {
-            return Ok(Purged::default());
-        }
-
-        // A hook is deleted with its last obligation.
-        let seqs: BTreeSet<Seq> = chosen.rows().map(|row| row.seq).collect();
-        let store = self.writer.store();
-        let rows = ExistingRows::read(store, &chosen).await?;
-        let obligations = Owed::look(store, &seqs).await?;
-        let mut ops = Ops::with_capacity(CHUNK * CHANGES_PER_ROW, CHUNK * BYTES_PER_ROW);
-        let markers = chosen.remove(step.tenant, &rows, &mut ops);
-        obligations.clear(&chosen.rows().collect(), markers, &mut ops);
-
-        // The history records the end of each row, except in an erase, which deletes the history too.
-        let tenant_id = tenant_id(store, step.tenant)?;
-        if store.keeps_history && closed_through(store, &tenant_id)? != Some(Erased::EVERYTHING) {
-            let ids = hook_ids(store, seqs).await?;
-            let end = End { ending: Ending::Purged, at_ms: self.shown_ms };
-            for row in rows.sizes.keys() {
-                if let Some(id) = ids.get(&row.seq) {
-                    end.write(*id, *row, ops.batch_mut());
-                }
-            }
-        }
-
-        // Drop the claims before the write, so that no result of theirs is settled from here on.
-        let keys: BTreeSet<ClaimedKey> = chosen.claimed.iter().map(Claimed::key).collect();
-        self.attempts.take_queued(&keys);
-        for claimed in &chosen.claimed {
-            self.inflight.remove(claimed);
-            self.leases.remove(claimed.row());
-        }
-
-        let hook_id = cursor.hook.as_ref().map(|hook| hook.id);
-        let entry = chosen.counts().entry(&tenant_id, &step.states, cursor.sinks.as_ref(), hook_id);
-        self.writer.commit_or_apply(self.audit, ops.finish(), vec![entry]).await?;
-        obligations.recheck(self.writer).await;
-        self.lanes.queue_check(rows.lanes);
-        Ok(chosen.counts())
-    }
+    // A round is repeated if rows can have moved behind its cursor: it has removed some, and had several chunks. After a dry run,
+    // the next round would count the same rows again.
+    let removed = cursor.removed || !found.is_empty();
+    let next = match resume_at {
+        Some(ScanPosition { state, from }) => Some(PurgeCursor { removed, state, from, ..cursor }),
+        None if starts_round || !removed || step.is_dry_run => None,
+        None => Some(cursor.next_round(*tenant, first)),
+    };
+    Ok(BulkPage { found, next })
 }
 
 /// The position at which the scan of a round continues.
@@ -244,136 +207,74 @@ struct ScanPosition {
     from: Vec<u8>,
 }
 
-/// The index entries of the rows to remove.
-#[derive(Debug, Default)]
-struct ChosenRows {
-    due: Vec<DueRow>,
-    members: Vec<Member>,
-    claimed: Vec<Claimed>,
-    dead: Vec<DeadByTenantKey>,
+/// The batch that deletes some rows, and each hook whose last obligation they are.
+pub(crate) struct RowDeletion {
+    pub(crate) ops: Ops,
+    /// To be rechecked after the write.
+    pub(crate) obligations: Owed,
+    /// The lanes that lose their heads.
+    pub(crate) lanes: Vec<LaneKey>,
+    /// The rows that exist in the store.
+    existing: Vec<DeliveryKey>,
 }
 
-impl ChosenRows {
-    fn len(&self) -> usize {
-        self.due.len() + self.members.len() + self.claimed.len() + self.dead.len()
-    }
-
-    fn rows(&self) -> impl Iterator<Item = DeliveryKey> {
-        let due = self.due.iter().map(|due| due.key.row());
-        let claimed = self.claimed.iter().map(Claimed::row);
-        let members = self.members.iter().map(|member| member.key.row());
-        due.chain(members).chain(claimed).chain(self.dead.iter().map(|key| key.dead().row()))
-    }
-
-    fn retain(&mut self, keeps: impl Fn(DeliveryKey) -> bool) {
-        self.due.retain(|due| keeps(due.key.row()));
-        self.members.retain(|member| keeps(member.key.row()));
-        self.claimed.retain(|claimed| keeps(claimed.row()));
-        self.dead.retain(|key| keeps(key.dead().row()));
-    }
-
-    fn counts(&self) -> Purged {
-        let count = |rows: usize| u64::try_from(rows).unwrap_or(u64::MAX);
-        Purged {
-            pending: count(self.due.len() + self.members.len()),
-            inflight: count(self.claimed.len()),
-            dead: count(self.dead.len()),
-        }
-    }
-
-    /// Adds the row unless its hook is newer than the purge. An undecodable entry is left in place, for a full check of the
-    /// store to find.
-    fn take(&mut self, state: Purgeable, key: &[u8], value: &[u8], through: Seq) {
-        match state {
-            Purgeable::Pending => {
-                // The key is a due key or a lane member's, so at most one of these decodes it.
-                let due = DueRow::decode(key, value);
-                self.due.extend(due.filter(|due| due.key.seq <= through));
-                let member = Member::decode(key, value);
-                self.members.extend(member.filter(|member| member.key.seq <= through));
-            }
-            Purgeable::Inflight => {
-                if let (Some(key), Some(size)) = (ClaimedKey::decode(key), SizeValue::decode(value))
-                    && key.seq <= through
-                {
-                    self.claimed.push(Claimed::new(key, size));
-                }
-            }
-            Purgeable::Dead => {
-                let row = DeadByTenantKey::decode(key).filter(|key| key.seq <= through);
-                self.dead.extend(row);
-            }
-        }
-    }
-
-    /// Adds the deletions to `ops`. If a row is missing, only its index key is deleted.
-    fn remove(&self, tenant: TenantOrd, rows: &ExistingRows, ops: &mut Ops) -> Vec<ClearedKey> {
-        let mut markers = Vec::with_capacity(self.len());
-        for DueRow { key, value } in &self.due {
-            if rows.sizes.contains_key(&key.row()) {
-                markers.push(ops.purge_due(key, *value));
-            } else {
-                ops.drop_due(key, *value);
-            }
-        }
-        for member in &self.members {
-            if rows.sizes.contains_key(&member.key.row()) {
-                markers.push(ops.drop_member(*member));
-            } else {
-                ops.drop_member_key(*member);
-            }
-        }
-        for claimed in &self.claimed {
-            if rows.sizes.contains_key(&claimed.row()) {
-                markers.push(ops.purge_claimed(claimed));
-            } else {
-                ops.drop_claim(claimed);
-            }
-        }
-        for key in &self.dead {
-            match rows.sizes.get(&key.dead().row()) {
-                Some(size) => markers.push(ops.purge_dead(&key.dead(), tenant, *size)),
-                None => ops.drop_dead(&key.dead(), tenant),
-            }
-        }
-
-        // A lane that loses its head gets a marker, so that its next member is promoted.
-        for lane in &rows.lanes {
-            ops.end_lane(*lane);
-            ops.mark_lane(*lane);
-        }
-        markers
-    }
-}
-
-/// The chosen rows that exist in the store.
-struct ExistingRows {
-    /// The size of each row's hook.
-    sizes: BTreeMap<DeliveryKey, u32>,
-    /// Lanes whose heads are among them.
-    lanes: Vec<LaneKey>,
-}
-
-impl ExistingRows {
-    async fn read(store: &StoreHandle, chosen: &ChosenRows) -> Result<Self, KvError> {
-        let keys: Vec<DeliveryKey> = chosen.rows().collect();
+impl RowDeletion {
+    pub(crate) async fn build(
+        store: &StoreHandle,
+        tenant: TenantOrd,
+        rows: &[IndexedRow],
+    ) -> Result<Self, KvError> {
+        let keys: Vec<DeliveryKey> = rows.iter().map(IndexedRow::row).collect();
         let encoded = || keys.iter().map(|key| key.encode().to_vec()).collect();
-        let rows = store.read_each(Cf::Deliveries, encoded).await?;
+        let stored = store.read_each(Cf::Deliveries, encoded).await?;
 
         let mut sizes = BTreeMap::new();
-        let mut lanes = BTreeMap::new();
-        for (key, row) in keys.into_iter().zip(rows) {
+        let mut stored_lanes = BTreeMap::new();
+        for (key, row) in keys.iter().zip(stored) {
             let Some(row) = row else { continue };
             let size = match DeliveryRow::decode(&row) {
                 Ok(row) => {
-                    lanes.insert(key, row.lane);
+                    stored_lanes.insert(*key, row.lane);
                     row.size
                 }
                 Err(_unreadable) => hook_size(store, key.seq)?,
             };
-            sizes.insert(key, size);
+            sizes.insert(*key, size);
         }
-        Ok(Self { sizes, lanes: lanes_of(store, chosen, &lanes).await? })
+        let lanes = lanes_of(store, rows, &stored_lanes).await?;
+        let seqs: BTreeSet<Seq> = keys.iter().map(|key| key.seq).collect();
+        let obligations = Owed::look(store, &seqs).await?;
+
+        let mut ops = Ops::with_capacity(CHUNK * CHANGES_PER_ROW, CHUNK * BYTES_PER_ROW);
+        let mut markers = Vec::with_capacity(rows.len());
+        for row in rows {
+            markers.extend(row.delete(tenant, sizes.get(&row.row()).copied(), &mut ops));
+        }
+
+        // A lane that loses its head gets a marker, so that its next member is promoted.
+        for lane in &lanes {
+            ops.end_lane(*lane);
+            ops.mark_lane(*lane);
+        }
+        obligations.clear(&keys.into_iter().collect(), markers, &mut ops);
+        Ok(Self { ops, obligations, lanes, existing: sizes.into_keys().collect() })
+    }
+
+    /// Records the end of each row in the history.
+    pub(crate) async fn record_ends(
+        &mut self,
+        store: &StoreHandle,
+        at_ms: u64,
+    ) -> Result<(), KvError> {
+        let seqs: BTreeSet<Seq> = self.existing.iter().map(|row| row.seq).collect();
+        let ids = hook_ids(store, seqs).await?;
+        let end = End { ending: Ending::Purged, at_ms };
+        for row in &self.existing {
+            if let Some(id) = ids.get(&row.seq) {
+                end.write(*id, *row, self.ops.batch_mut());
+            }
+        }
+        Ok(())
     }
 }
 
@@ -394,21 +295,24 @@ async fn hook_ids(
     store.read_live(read).await
 }
 
-/// Returns those of `rows` that belong to `sinks`. A sink that no longer exists is selected by the id that it had.
+/// Keeps the rows of the selected source and sinks. A sink that no longer exists is selected by the id that it had.
 fn of_sinks(
     store: &dyn Moment,
-    rows: Vec<DeliveryKey>,
-    sinks: &SinkSelection,
+    rows: Vec<IndexedRow>,
+    selection: &Selection,
     sources: &SourceSet,
-) -> Result<BTreeSet<DeliveryKey>, KvError> {
-    let keys: Vec<_> = rows.iter().map(|key| key.encode().to_vec()).collect();
-    let mut selected = BTreeSet::new();
-    for (key, row) in rows.into_iter().zip(read_each(store, Cf::Deliveries, &keys)?) {
+) -> Result<Vec<IndexedRow>, KvError> {
+    let keys: Vec<_> = rows.iter().map(|row| row.row().encode().to_vec()).collect();
+    let mut selected = Vec::new();
+    for (indexed, row) in rows.into_iter().zip(read_each(store, Cf::Deliveries, &keys)?) {
+        let key = indexed.row();
         let row = decode_row(&row.unwrap_or_default());
-        if source_of(store, key.seq, &row)? == sinks.source_id
-            && is_of_sink(sources, &sinks.source_id, RowSink::of(key.sink, &row), &sinks.sink_id)
+        let source_id = source_of(store, key.seq, &row)?;
+        let sink = SinkMatch::of(selection, sources, &source_id, RowSink::of(key.sink, &row));
+        if selection.admits_source(&source_id)
+            && matches!(sink, SinkMatch::Selected | SinkMatch::SelectedButGone)
         {
-            selected.insert(key);
+            selected.push(indexed);
         }
     }
     Ok(selected)
@@ -429,18 +333,12 @@ pub(crate) fn hook_size(store: &StoreHandle, seq: Seq) -> Result<u32, KvError> {
 /// The lanes whose heads are chosen. `stored_lanes` contains the lane field of each decodable row.
 async fn lanes_of(
     store: &StoreHandle,
-    chosen: &ChosenRows,
+    chosen: &[IndexedRow],
     stored_lanes: &BTreeMap<DeliveryKey, Option<u128>>,
 ) -> Result<Vec<LaneKey>, KvError> {
-    // A head is either due or claimed.
-    let due_heads = chosen
-        .due
-        .iter()
-        .filter(|due| due.value.kind.is_lane_head())
-        .map(|due| ClaimedKey { tenant: due.key.tenant, seq: due.key.seq, sink: due.key.sink });
     let mut lanes = Vec::new();
     let mut rows = Vec::new();
-    for key in due_heads.chain(chosen.claimed.iter().map(Claimed::key)) {
+    for key in chosen.iter().filter_map(IndexedRow::as_head).collect::<Vec<_>>() {
         let lane = match stored_lanes.get(&key.row()) {
             Some(lane) => lane.map(|lane| LaneKey { tenant: key.tenant, lane }),
             None => lane_of_head(store, key).await?,
@@ -477,45 +375,51 @@ fn range_from(
     (start..range.end, left.next().map(|next| next.start))
 }
 
-/// Returns up to a chunk of rows and the position to resume at, which is `None` at the end of the last state.
-async fn choose(
+/// Like [`next_rows`], and keeps only the rows of the selected ids and receive times.
+async fn select_by_hook(
     store: &StoreHandle,
     step: &PurgeStep,
     cursor: &PurgeCursor,
-) -> Result<(ChosenRows, Option<ScanPosition>), KvError> {
-    let (mut chosen, resume_at) = next_rows(store, step, cursor).await?;
-    if let Some(hook) = &cursor.hook {
+) -> Result<(Vec<IndexedRow>, Option<ScanPosition>), KvError> {
+    let PurgeStep { selection, options, .. } = step;
+    let (mut found, resume_at) = next_rows(store, step, cursor).await?;
+    let seqs = |rows: &[IndexedRow]| Vec::from_iter(rows.iter().map(|row| row.row().seq));
+
+    if !selection.ids.is_empty() {
         // The seqs spare the reads of all other hooks, but only the stored id is proof.
-        let candidates = chosen.rows().map(|row| row.seq).filter(|seq| hook.seqs.contains(seq));
-        let candidates: BTreeSet<Seq> = candidates.collect();
-        let ids = hook_ids(store, candidates).await?;
-        chosen.retain(|row| ids.get(&row.seq) == Some(&hook.id));
+        found.retain(|row| options.seqs.contains(&row.row().seq));
+        let ids = hook_ids(store, BTreeSet::from_iter(seqs(&found))).await?;
+        found.retain(|row| {
+            ids.get(&row.row().seq).is_some_and(|id| selection.admits_id(id.as_str()))
+        });
     }
-    if let Some(at_ms) = cursor.received_through_ms {
-        let seqs = chosen.rows().map(|row| row.seq).collect();
-        let received = received_through(store, seqs, at_ms).await?;
-        chosen.retain(|row| received.contains(&row.seq));
+    if let Some(until_ms) = selection.until_ms {
+        let received = received_through(store, seqs(&found), until_ms).await?;
+        found.retain(|row| received.contains(&row.row().seq));
     }
-    Ok((chosen, resume_at))
+    Ok((found, resume_at))
 }
 
-/// Like [`choose`], without the filters on the hook and on receive times.
+/// Returns up to a chunk of rows and the position to resume at, which is `None` at the end of the last state.
 async fn next_rows(
     store: &StoreHandle,
     step: &PurgeStep,
     cursor: &PurgeCursor,
-) -> Result<(ChosenRows, Option<ScanPosition>), KvError> {
-    let mut chosen = ChosenRows::default();
+) -> Result<(Vec<IndexedRow>, Option<ScanPosition>), KvError> {
+    let tenant = step.options.tenant;
+    let mut found = Vec::new();
     let mut position = ScanPosition { state: cursor.state, from: cursor.from.clone() };
     for _ in 0..MAX_SCANS {
-        let (range, next_range_start) = range_from(step.tenant, position.state, &position.from);
+        let (range, next_range_start) = range_from(tenant, position.state, &position.from);
         position.from.clone_from(&range.start);
         let page = store.scan(scan(Cf::Index, range, CHUNK)).await?;
         for (key, value) in &page.pairs {
-            if chosen.len() >= CHUNK {
-                return Ok((chosen, Some(position)));
+            if found.len() >= CHUNK.min(step.limit) {
+                return Ok((found, Some(position)));
             }
-            chosen.take(position.state, key, value, cursor.through);
+            // The rows of hooks that are newer than the purge stay.
+            let row = IndexedRow::decode(position.state, key, value);
+            found.extend(row.filter(|row| row.row().seq <= cursor.through));
             position.from = after(key);
         }
         if page.more {
@@ -523,42 +427,38 @@ async fn next_rows(
         }
 
         // This range is complete. Continue with the state's next range, or else with the next state.
+        let next_state = step.selection.states.iter().find(|state| **state > position.state);
         if let Some(start) = next_range_start {
             position.from = start;
-        } else if let Some(&state) = step.states.iter().find(|state| **state > position.state) {
-            position = ScanPosition { state, from: cursor.start_of(step.tenant, state) };
+        } else if let Some(&state) = next_state {
+            position = ScanPosition { state, from: cursor.start_of(tenant, state) };
         } else {
-            return Ok((chosen, None));
+            return Ok((found, None));
         }
     }
-    Ok((chosen, Some(position)))
+    Ok((found, Some(position)))
 }
 
 /// Removes one chunk of the rows of hooks up to `through`, without an fsync, on a node without the role `dispatch`, where no
-/// row is claimed or moved meanwhile.
+/// row is claimed or moved meanwhile. Only an erase uses it, which selects no source and has no dry run.
 pub(crate) async fn purge_without_dispatch(
     writer: &mut RowWriter,
     step: &PurgeStep,
     through: Seq,
 ) -> Result<PurgeChunk, KvError> {
-    let Some(first) = step.states.first().copied() else { return Ok(PurgeChunk::default()) };
-    let began = || PurgeCursor::begin(step.tenant, first, through, 0);
-    let mut cursor = step.cursor.clone().unwrap_or_else(began);
-    cursor.through = through;
-    let store = writer.store();
-    let (chosen, resume_at) = choose(store, step, &cursor).await?;
+    let tenant = step.options.tenant;
+    let began = PurgeCursor::begin(tenant, Purgeable::Pending, through, 0);
+    let cursor = PurgeCursor { through, ..step.cursor.clone().unwrap_or(began) };
+    let (found, resume_at) = select_by_hook(writer.store(), step, &cursor).await?;
 
-    // A hook is deleted with its last obligation.
-    let seqs: BTreeSet<Seq> = chosen.rows().map(|row| row.seq).collect();
-    let rows = ExistingRows::read(store, &chosen).await?;
-    let obligations = Owed::look(store, &seqs).await?;
-    let mut ops = Ops::default();
-    let markers = chosen.remove(step.tenant, &rows, &mut ops);
-    obligations.clear(&chosen.rows().collect(), markers, &mut ops);
+    let RowDeletion { ops, obligations, .. } =
+        RowDeletion::build(writer.store(), tenant, &found).await?;
     writer.apply(ops.finish()).await?;
     obligations.recheck(writer).await;
 
+    let mut counts = BulkCounts::default();
+    found.iter().for_each(|row| counts.count(row.decide(), 0));
     // No row moves, so one round is enough.
     let next = resume_at.map(|ScanPosition { state, from }| PurgeCursor { state, from, ..cursor });
-    Ok(PurgeChunk { purged: chosen.counts(), next })
+    Ok(BulkChunk { counts, replay_id: None, next })
 }

@@ -1,51 +1,15 @@
 //! The position of a purge, which the caller keeps as an opaque string.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
-use super::retry::SinkSelection;
-use crate::model::ids::{HookId, Seq, TenantOrd};
+use crate::model::bulk::Purgeable;
+use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ClaimedKey, DeadByTenantKey, DueKey, LaneMemberKey};
 
 /// The length of the longest index key in a cursor, plus a margin.
 const MAX_KEY_BYTES: usize = 64;
-
-/// The row states that an operator can purge, in purge order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Purgeable {
-    /// Waiting for a first attempt or a retry.
-    Pending,
-    /// Claimed by dispatch.
-    Inflight,
-    /// In the dead-letter queue.
-    Dead,
-}
-
-impl Purgeable {
-    pub const ALL: [Self; 3] = [Self::Pending, Self::Inflight, Self::Dead];
-
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Inflight => "inflight",
-            Self::Dead => "dead",
-        }
-    }
-
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|state| state.as_str() == name)
-    }
-}
-
-/// The only hook whose rows a purge deletes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SelectedHook {
-    pub(crate) id: HookId,
-    /// The seqs under which it may be stored. A replay from the archive stores a copy under a new seq.
-    pub(crate) seqs: BTreeSet<Seq>,
-}
 
 /// The position between two chunks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,12 +25,6 @@ pub struct PurgeCursor {
     pub(super) state: Purgeable,
     /// The first index key that has not been examined.
     pub(super) from: Vec<u8>,
-    /// Rows of hooks received later are kept. Only an erase sets it, so it is not part of the string.
-    pub(super) received_through_ms: Option<u64>,
-    /// The rows of other sinks are kept. Each request names the sinks, so they are not part of the string.
-    pub(crate) sinks: Option<SinkSelection>,
-    /// The rows of other hooks are kept. It is not part of the string either.
-    pub(crate) hook: Option<SelectedHook>,
 }
 
 impl PurgeCursor {
@@ -78,22 +36,7 @@ impl PurgeCursor {
             removed: false,
             state: first,
             from: start(tenant, first),
-            received_through_ms: None,
-            sinks: None,
-            hook: None,
         }
-    }
-
-    /// Starts a purge, in all states, of the hooks received up to `at_ms`.
-    pub(crate) fn received_through(tenant: TenantOrd, at_ms: u64) -> Self {
-        let all = Self::begin(tenant, Purgeable::Pending, Seq(u64::MAX), u64::MAX);
-        Self { received_through_ms: Some(at_ms), ..all }
-    }
-
-    /// Starts a purge of some of a tenant's rows, which the caller selects with `sinks` and `hook`.
-    pub(crate) fn selective(tenant: TenantOrd, first: Purgeable) -> Self {
-        // A round may remove nothing while a row moves behind its cursor, so a second one always follows the first.
-        Self { removed: true, ..Self::begin(tenant, first, Seq(u64::MAX), u64::MAX) }
     }
 
     pub(super) fn next_round(self, tenant: TenantOrd, first: Purgeable) -> Self {
@@ -173,11 +116,8 @@ fn parse_cursor(text: &str) -> Option<PurgeCursor> {
         began_ms: parts.next()?.parse().ok()?,
         is_later_round: parse_flag(parts.next()?)?,
         removed: parse_flag(parts.next()?)?,
-        state: Purgeable::parse(parts.next()?)?,
+        state: parts.next()?.parse().ok()?,
         from: parse_key(parts.next()?)?,
-        received_through_ms: None,
-        sinks: None,
-        hook: None,
     };
 
     // Accept only the canonical form.

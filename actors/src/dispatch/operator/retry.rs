@@ -1,4 +1,4 @@
-//! Finds the waiting rows that a retry request, a resume or the removal of a sink makes due now, one chunk at a time.
+//! Selects the waiting rows that a retry request, a resume or the removal of a sink makes due now, and decides for each.
 //!
 //! The walk is in seq order. In order of due time it would meet a row again after that row has failed, and use up its
 //! attempts.
@@ -6,10 +6,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::end_delay::{DelayFinder, DelayedRow};
+use crate::bulk::{BulkChunk, BulkOptions, BulkPage, BulkStep, Decision, KeepReason};
 use crate::dispatch::rows::due::DueRow;
 use crate::dispatch::rows::pauses::Pauses;
 use crate::dispatch::rows::sink_ref::{SinkRef, is_of_removed_sink};
 use crate::dispatch::rows::stored::{RowCursor, next_seq, read_hook, source_of, tenant_of};
+use crate::model::bulk::{Action, Place, Selection};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::ids::{Seq, TenantOrd};
@@ -21,42 +24,29 @@ use crate::sources::SourceSet;
 /// The size of the hooks after which a chunk ends early, in bytes. A hook is read only to learn its tenant.
 const CHUNK_HOOK_BYTES: u64 = 16 << 20;
 
-/// The sinks that an operator's request applies to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SinkSelection {
-    pub source_id: String,
-    /// Empty for every sink of the source.
-    pub sink_id: String,
-}
+/// Its selection needs a source. The first step closes the circuit breakers of the selected sinks.
+pub type RetryStep = BulkStep<RetryOptions>;
+pub type RetryChunk = BulkChunk<RowCursor>;
 
-/// A request for one chunk of a retry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RetryStep {
-    pub sinks: SinkSelection,
-    /// Only the rows of this hook.
+#[derive(Clone, Debug, Default)]
+pub struct RetryOptions {
+    /// Only the rows of this hook, whose delays end too. A retry of many hooks leaves delays alone, because it follows the repair
+    /// of a worker, and the newest hooks must still not outrun what they wait for.
     pub hook: Option<Seq>,
-    /// The cursor that the previous chunk returned; `None` starts a retry and closes the circuit breakers.
-    pub cursor: Option<RowCursor>,
 }
 
-/// The result of one chunk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RetryChunk {
-    pub breakers_closed: u64,
-    pub made_due: u64,
-    /// Rows that keep waiting, because their sinks are paused.
-    pub paused: u64,
-    /// Dead letters, which only a replay delivers.
-    pub dead: u64,
-    /// `None` after the last chunk.
-    pub next: Option<RowCursor>,
+impl BulkOptions for RetryOptions {
+    const PLACE: Place = Place::Queue;
+    const ACTION: Action = Action::Retry;
+    type Cursor = RowCursor;
 }
 
 /// The sinks whose rows become due.
+#[derive(Clone)]
 pub(crate) enum SelectedSinks {
-    Requested(SinkSelection),
+    Requested(Selection),
     /// A sink that works again. Its rows that wait for a slow repeat get their early run, unless they have had it.
-    Recovered(SinkSelection),
+    Recovered(Selection),
     /// Those whose pauses have ended.
     Resumed,
     /// Those that no longer exist. Their claim makes the rows dead letters.
@@ -72,10 +62,31 @@ impl SelectedSinks {
     }
 }
 
-/// A row that waits for its retry.
-pub(crate) struct WaitingRow {
-    pub(crate) due: DueRow,
+/// A row of a selected sink.
+pub(crate) struct FoundDelivery {
+    pub(crate) key: DeliveryKey,
     pub(crate) row: DeliveryRow,
+    is_paused: bool,
+    /// Its due key, if it waits for a retry.
+    pub(crate) retry: Option<DueRow>,
+    /// Set if it has a delay left, and the request names its hook.
+    pub(crate) delay: Option<DelayedRow>,
+}
+
+impl FoundDelivery {
+    pub(crate) fn decide(&self) -> Decision {
+        if self.row.state == RowState::Dead {
+            Decision::Keep(KeepReason::Dead)
+        } else if self.is_paused {
+            Decision::Keep(KeepReason::Paused)
+        } else if self.delay.is_some() {
+            Decision::EndDelay
+        } else if self.retry.is_some() {
+            Decision::MakeDue
+        } else {
+            Decision::Keep(KeepReason::NotWaiting)
+        }
+    }
 }
 
 /// The inputs of a chunk.
@@ -84,25 +95,24 @@ pub(crate) struct RetryFinder {
     pub(crate) sources: Arc<SourceSet>,
     pub(crate) pauses: Arc<Pauses>,
     pub(crate) now_ms: u64,
+    pub(crate) delays: Option<DelayFinder>,
 }
 
 impl RetryFinder {
-    /// Returns the rows to make due. Without a cursor it starts at the first row.
+    /// Without a cursor it starts at the first row.
     pub(crate) fn find(
         &self,
         store: &dyn Moment,
         cursor: Option<RowCursor>,
-    ) -> Result<(Vec<WaitingRow>, RetryChunk), KvError> {
+    ) -> Result<BulkPage<FoundDelivery, RowCursor>, KvError> {
         let cursor = cursor.unwrap_or(RowCursor::over(Seq::FIRST..next_seq(store)?));
         let (rows, next) = cursor.read_past_damage(store)?;
 
         let mut found = Vec::new();
-        let mut chunk = RetryChunk { next, ..RetryChunk::default() };
         let mut keys = DueKeyFinder::default();
         for (key, row) in rows {
             if keys.hook_bytes >= CHUNK_HOOK_BYTES {
-                chunk.next = Some(cursor.at(key));
-                break;
+                return Ok(BulkPage { found, next: Some(cursor.at(key)) });
             }
             let source_id = source_of(store, key.seq, &row)?;
             let stored = RowSink::of(key.sink, &row);
@@ -113,20 +123,27 @@ impl RetryFinder {
                 continue;
             }
 
-            // Only dispatch writes an error or the end of a delay, so a row that has one is synced.
-            let ends_delay =
-                matches!(self.sinks, SelectedSinks::Removed) && row.delay_end_ms().is_some();
-            let waits = row.at_ms > self.now_ms && (row.error.is_some() || ends_delay);
-            if row.state == RowState::Dead {
-                chunk.dead += 1;
-            } else if self.is_held_by_pause(sink) {
-                chunk.paused += 1;
-            } else if waits && let Some(due) = keys.find(store, key, &row)? {
-                chunk.made_due += 1;
-                found.push(WaitingRow { due, row });
+            // The lookups are spared for a row that stays in any case.
+            let is_paused = self.is_held_by_pause(sink);
+            let (mut retry, mut delay) = (None, None);
+            if row.state != RowState::Dead && !is_paused {
+                if self.waits(&row) {
+                    retry = keys.find(store, key, &row)?;
+                }
+                if let Some(delays) = &self.delays {
+                    delay = delays.find(store, key, &row, sink)?;
+                }
             }
+            found.push(FoundDelivery { key, row, is_paused, retry, delay });
         }
-        Ok((found, chunk))
+        Ok(BulkPage { found, next })
+    }
+
+    /// Only dispatch writes an error or the end of a delay, so a row that has one is synced.
+    fn waits(&self, row: &DeliveryRow) -> bool {
+        let ends_delay =
+            matches!(self.sinks, SelectedSinks::Removed) && row.delay_end_ms().is_some();
+        row.at_ms > self.now_ms && (row.error.is_some() || ends_delay)
     }
 
     fn is_held_by_pause(&self, sink: Option<SinkRef<'_>>) -> bool {
@@ -137,8 +154,8 @@ impl RetryFinder {
     fn selects(&self, source_id: &str, stored: RowSink<'_>, sink: Option<SinkRef<'_>>) -> bool {
         match &self.sinks {
             SelectedSinks::Requested(only) | SelectedSinks::Recovered(only) => {
-                only.source_id == source_id
-                    && sink.map_or(only.sink_id.is_empty(), |sink| sink.matches(&only.sink_id))
+                only.admits_source(source_id)
+                    && sink.map_or(!only.has_sinks(), |sink| sink.is_in(only))
             }
             SelectedSinks::Resumed => self.pauses.is_resuming(source_id, sink),
             SelectedSinks::Removed => is_of_removed_sink(&self.sources, source_id, stored),

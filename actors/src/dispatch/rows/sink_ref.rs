@@ -1,5 +1,6 @@
 //! Identifies sinks for operators. A *sink id* is the sink's name, or without one its type and position: `http:0`.
 
+use crate::model::bulk::Selection;
 use crate::model::ops::UNROUTED_SINK;
 use crate::model::replay::ReplayJob;
 use crate::model::sink_binding::RowSink;
@@ -77,6 +78,51 @@ impl<'a> SinkRef<'a> {
     /// a name.
     pub(crate) fn matches(&self, id: &str) -> bool {
         id.is_empty() || self.sink.name() == Some(id) || self.positional_id() == id
+    }
+
+    /// Whether the selection has this sink, or no sinks at all. The source is not compared.
+    pub(crate) fn is_in(&self, selection: &Selection) -> bool {
+        !selection.has_sinks()
+            || selection.sinks.iter().any(|id| self.matches(id))
+            || selection.sink_indexes.contains(&(self.index as u64))
+    }
+}
+
+/// The sinks that a pause applies to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SinkSelection {
+    pub source_id: String,
+    /// Empty for every sink of the source.
+    pub sink_id: String,
+}
+
+/// How the sink of a row relates to the sinks of a selection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SinkMatch {
+    Selected,
+    Other,
+    /// The sink no longer exists, and the selection has the id that it had.
+    SelectedButGone,
+    /// The sink no longer exists. It may have been renamed to a selected one.
+    Gone,
+}
+
+impl SinkMatch {
+    pub(crate) fn of(
+        selection: &Selection,
+        sources: &SourceSet,
+        source_id: &str,
+        row: RowSink<'_>,
+    ) -> Self {
+        if !selection.has_sinks() {
+            return Self::Selected;
+        }
+        match SinkRef::of_row(sources, source_id, row) {
+            Some(sink) if sink.is_in(selection) => Self::Selected,
+            Some(_) => Self::Other,
+            None if selection.sinks.contains(&stored_sink_id(row)) => Self::SelectedButGone,
+            None => Self::Gone,
+        }
     }
 }
 

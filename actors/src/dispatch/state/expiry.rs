@@ -390,8 +390,9 @@ impl DispatchState {
         let expiring = self.pull.by_id.values().filter(|queue| queue.expires());
         let names = expiring.map(|queue| (queue.target.source.id.clone(), queue.target.id.clone()));
         let sinks = SelectedSinks::Expiring(names.collect());
-        let (found, chunk) = self.waiting_for_retry(sinks, cursor).await?;
-        let mut dues: Vec<DueRow> = found.into_iter().map(|waiting| waiting.due).collect();
+        let chunk = self.find_waiting(sinks, None, cursor).await?;
+        let mut dues: Vec<DueRow> =
+            chunk.found.into_iter().filter_map(|found| found.retry).collect();
 
         let is_small = dues.len() < SMALL_QUEUE_ROWS
             && dues.iter().map(DueRow::bytes).sum::<usize>() < SMALL_QUEUE_BYTES;

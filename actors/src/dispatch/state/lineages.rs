@@ -200,9 +200,9 @@ impl DispatchState {
             self.flush().await?;
         }
 
-        let (chunk, mut batch) = self.make_retries_due(SelectedSinks::Removed, cursor).await?;
+        let (next, mut batch) = self.make_retries_due(SelectedSinks::Removed, cursor).await?;
         self.lineages.needs_walk &= cursor.is_some();
-        self.lineages.walk = chunk.next;
+        self.lineages.walk = next;
         if !self.lineages.is_walking() {
             batch.delete(Cf::Default, META_SINK_REMOVED);
         }

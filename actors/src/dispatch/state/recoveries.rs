@@ -12,13 +12,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::DispatchState;
-use crate::dispatch::operator::retry::{SelectedSinks, SinkSelection};
+use crate::dispatch::operator::retry::SelectedSinks;
 use crate::dispatch::rows::failure::RetryPlan;
 use crate::dispatch::rows::job::{AttemptResult, FinishedAttempt};
 use crate::dispatch::rows::stored::RowCursor;
 use crate::dispatch::rows::targets::SinkTarget;
 use crate::dispatch::rows::timing::Timing;
 use crate::model::batch::Batch;
+use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::meta::META_FAILING_SINKS;
@@ -42,7 +43,7 @@ struct FailingPeriod {
 
 /// The rest of a walk over the rows of a failing period.
 struct RecoveryWalk {
-    sink: SinkSelection,
+    sink: Selection,
     queue: QueueId,
     oldest: Seq,
     cursor: RowCursor,
@@ -131,8 +132,7 @@ impl DispatchState {
                 self.recoveries.failing.remove(&queue)
                 && Instant::now() >= counts_from
             {
-                let source_id = target.source.id.clone();
-                let sink = SinkSelection { source_id, sink_id: target.id.clone() };
+                let sink = Selection::of_sink(&target.source.id, &target.id);
                 let cursor = RowCursor::over(oldest..self.args.mark.get().plus(1));
                 self.recoveries.walks.push_back(RecoveryWalk { sink, queue, oldest, cursor });
             }
@@ -168,10 +168,10 @@ impl DispatchState {
 
         // The walk has to find the last failures in the store.
         self.flush().await?;
-        let (chunk, batch) = self.make_retries_due(sinks, Some(cursor)).await?;
+        let (next, batch) = self.make_retries_due(sinks, Some(cursor)).await?;
         self.writer.apply(batch).await?;
 
-        match (chunk.next, self.recoveries.walks.front_mut()) {
+        match (next, self.recoveries.walks.front_mut()) {
             (Some(next), Some(walk)) => walk.cursor = next,
             _ => _ = self.recoveries.walks.pop_front(),
         }

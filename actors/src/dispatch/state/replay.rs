@@ -1,16 +1,88 @@
-//! Serves the requests of replays between the other turns of dispatch.
+//! Runs the steps of replays between the other turns of dispatch.
 
-use ractor::RpcReplyPort;
 use serde_json::json;
 
 use super::DispatchState;
-use crate::dispatch::operator::replay::{ReplayBuilder, ReplayScope, RevivedChunk};
-use crate::dispatch::{ReplayChunk, ReplayReport, ReplayRequest, ReplayStep};
+use crate::bulk::{BulkChunk, BulkCounts, BulkPage, BulkStages, Decision, KeepReason, run_stages};
+use crate::dispatch::dlq::{DeadCursor, DeadPage, find, newest_ms};
+use crate::dispatch::operator::replay::{CHUNK, FoundDeadLetter, RevivedRows, Reviver};
+use crate::dispatch::{ReplayChunk, ReplayCursor, ReplayReport, ReplayRequest, ReplayStep};
 use crate::model::audit::Entry;
+use crate::model::bulk::Selection;
 use crate::model::ids::HookId;
-use crate::model::reason::INTERACTIVE;
-use crate::model::replay::ReplayJob;
-use crate::ports::{Event, KvError};
+use crate::model::keys::DeadKey;
+use crate::model::replay::{JobCursor, JobStatus, ReplayJob, SkipReason};
+use crate::ports::{Direction, Event, KvError};
+
+/// One step of a replay.
+struct ReplayStages<'a> {
+    state: &'a mut DispatchState,
+    reviver: Reviver,
+    after: Option<DeadCursor>,
+    limit: usize,
+    record: ReplayRecord<'a>,
+    /// The rows that the step has examined, without its matches.
+    page: DeadPage,
+}
+
+/// What is written in the same batch as the rows.
+enum ReplayRecord<'a> {
+    /// The audit row of this request.
+    Audit(&'a ReplayStep),
+    /// The job, with its new cursor and counts.
+    Job(&'a mut ReplayJob),
+}
+
+impl BulkStages for ReplayStages<'_> {
+    type Found = FoundDeadLetter;
+    type Cursor = DeadCursor;
+    type Error = KvError;
+
+    async fn select(&mut self) -> Result<BulkPage<FoundDeadLetter, DeadCursor>, KvError> {
+        let Reviver { store, selection, .. } = &self.reviver;
+        let limit = self.limit.min(CHUNK);
+        self.page = find(store, selection, Direction::Forward, self.after, limit).await?;
+        let found = self.reviver.examine(std::mem::take(&mut self.page.found)).await?;
+        Ok(BulkPage { found, next: self.page.next })
+    }
+
+    fn decide(&self, found: &FoundDeadLetter) -> Decision {
+        self.reviver.decide(found)
+    }
+
+    async fn apply(
+        &mut self,
+        decided: Vec<(Decision, FoundDeadLetter)>,
+        counts: &mut BulkCounts,
+    ) -> Result<(), KvError> {
+        let state = &mut *self.state;
+        let now_ms = state.clock.now_ms();
+        let RevivedRows { mut ops, tenants } =
+            self.reviver.batch(decided, now_ms, state.args.version);
+
+        let mut entries = Vec::new();
+        match &mut self.record {
+            // The audit trail gets the first step of a replay, and each later one that has found rows.
+            ReplayRecord::Audit(step) => {
+                if step.cursor.is_none() || counts.revived() + counts.skipped() > 0 {
+                    entries.push(audit_entry(step, self.reviver.replay_id, counts));
+                }
+            }
+            ReplayRecord::Job(job) => {
+                advance(job, &self.page, counts, state.clock.shown_ms(now_ms));
+                job.put(ops.batch_mut());
+            }
+        }
+
+        // Record this before the write: a write that fails may still have been applied.
+        state.lanes.rejoined(ops.marked_lanes());
+        state.record_due_now(tenants, now_ms);
+
+        state.writer.commit_or_apply(state.audit.as_ref(), ops.finish(), entries).await?;
+        state.args.events.emit(&Event::Replayed { rows: counts.revived() });
+        Ok(())
+    }
+}
 
 impl DispatchState {
     pub(in crate::dispatch) async fn serve_replay(&mut self, request: ReplayRequest) {
@@ -25,38 +97,26 @@ impl DispatchState {
         }
     }
 
-    /// Replays a chunk, responds, and starts the deliveries that are then due.
-    pub(in crate::dispatch) async fn serve_chunk(
-        &mut self,
-        step: &ReplayStep,
-        scope: &ReplayScope,
-        reply: RpcReplyPort<Result<ReplayChunk, KvError>>,
-    ) {
-        let _ = reply.send(self.replay(step, scope).await);
-        self.turn().await;
-    }
-
     /// Makes a chunk of dead letters pending again.
-    async fn replay(
+    pub(in crate::dispatch) async fn replay(
         &mut self,
         step: &ReplayStep,
-        scope: &ReplayScope,
     ) -> Result<ReplayChunk, KvError> {
-        let now_ms = self.time_of_replay().await?;
-        let new_id = HookId::v7(self.clock.shown_ms(now_ms), self.args.entropy.bits());
-        let (_, class) = step.filter.source_and_class();
-        let is_named = scope.hook_id.is_some() && !scope.is_one_of_many;
-        let is_by_hand = is_named || class == Some(INTERACTIVE);
-        let (to_sink, moves_unrouted) = (scope.to_sink.as_deref(), scope.moves_unrouted);
-        let builder =
-            ReplayBuilder { to_sink, moves_unrouted, is_by_hand, ..self.replay_builder(now_ms) };
-        let revived = builder.step(step, scope.hook_id, scope.sink_id.as_deref(), new_id).await?;
+        self.require_resync().await?;
+        let new_id = HookId::v7(self.clock.shown_ms(self.clock.now_ms()), self.args.entropy.bits());
 
-        // The audit trail gets the first chunk of a replay, and each later one that has found rows.
-        let chunk = revived.chunk;
-        let is_audited = step.cursor.is_none() || chunk.moved + chunk.skipped > 0;
-        let entry = is_audited.then(|| audit_entry(step, scope, chunk));
-        self.write_revived(revived, entry, now_ms).await
+        // A new replay ends at the newest dead letter, so that it terminates.
+        let (id, until_ms, after) = match step.cursor {
+            Some(ReplayCursor { id, until_ms, after }) => (id, until_ms, Some(after)),
+            None => (new_id, newest_ms(self.writer.store()).await?, None),
+        };
+        let bounded =
+            ReplayStep { selection: step.selection.clone().up_to(until_ms), ..step.clone() };
+
+        let BulkChunk { counts, next, .. } =
+            self.revive(bounded, id, after, ReplayRecord::Audit(step)).await?;
+        let next = next.map(|after| ReplayCursor { id, until_ms, after });
+        Ok(BulkChunk { counts, replay_id: Some(id), next })
     }
 
     /// Makes up to `limit` dead letters of a job pending again, and stores its new cursor in the same batch.
@@ -65,48 +125,32 @@ impl DispatchState {
         mut job: ReplayJob,
         limit: usize,
     ) -> Result<ReplayJob, KvError> {
-        let now_ms = self.time_of_replay().await?;
-        let is_by_hand = job.filter.id.is_some();
-        let builder = ReplayBuilder { is_by_hand, ..self.replay_builder(now_ms) };
-        let revived = builder.step_job(&mut job, limit).await?;
-        self.write_revived(revived, None, now_ms).await.map(|_| job)
-    }
-
-    /// Returns the current time, once the outcome of every earlier write is known.
-    async fn time_of_replay(&mut self) -> Result<u64, KvError> {
         self.require_resync().await?;
-        Ok(self.clock.now_ms())
+        let after = match &job.cursor {
+            JobCursor::After(key) => DeadKey::decode(key).map(DeadCursor),
+            JobCursor::Start | JobCursor::Segment { .. } => None,
+        };
+
+        let step = ReplayStep { limit: limit.max(1), ..ReplayStep::of(Selection::of_job(&job)) };
+        self.revive(step, job.id, after, ReplayRecord::Job(&mut job)).await?;
+        Ok(job)
     }
 
-    fn replay_builder(&self, now_ms: u64) -> ReplayBuilder<'_> {
-        ReplayBuilder {
-            store: self.writer.store(),
-            sources: &self.args.sources,
-            version: self.args.version,
-            now_ms,
-            shown_ms: self.clock.shown_ms(now_ms),
-            to_sink: None,
-            moves_unrouted: false,
-            is_by_hand: false,
-        }
-    }
+    async fn revive<'a>(
+        &'a mut self,
+        step: ReplayStep,
+        replay_id: HookId,
+        after: Option<DeadCursor>,
+        record: ReplayRecord<'a>,
+    ) -> Result<BulkChunk<DeadCursor>, KvError> {
+        let ReplayStep { selection, options, limit, is_dry_run, .. } = step;
+        let store = self.writer.store().clone();
+        let sources = self.args.sources.now();
+        let reviver = Reviver { store, sources, selection, options, replay_id };
 
-    async fn write_revived(
-        &mut self,
-        revived: RevivedChunk,
-        entry: Option<Entry>,
-        now_ms: u64,
-    ) -> Result<ReplayChunk, KvError> {
-        let RevivedChunk { chunk, ops, tenants } = revived;
-
-        // Record this before the write: a write that fails may still have been applied.
-        self.lanes.rejoined(ops.marked_lanes());
-        self.record_due_now(tenants, now_ms);
-
-        let entries = Vec::from_iter(entry);
-        self.writer.commit_or_apply(self.audit.as_ref(), ops.finish(), entries).await?;
-        self.args.events.emit(&Event::Replayed { rows: chunk.moved });
-        Ok(chunk)
+        let page = DeadPage::default();
+        let mut stages = ReplayStages { state: self, reviver, after, limit, record, page };
+        run_stages(&mut stages, is_dry_run).await
     }
 
     fn replay_report(&mut self) -> ReplayReport {
@@ -119,21 +163,33 @@ impl DispatchState {
     }
 }
 
-fn audit_entry(step: &ReplayStep, scope: &ReplayScope, chunk: ReplayChunk) -> Entry {
-    let filter = &step.filter;
-    let (source_id, class) = filter.source_and_class();
-    let mut detail = json!({
-        "id": scope.hook_id.map(|id| id.to_string()),
-        "source_id": source_id,
-        "sink": scope.sink_id,
-        "since": filter.since_ms,
-        "until": filter.until_ms,
-        "class": class,
-        "moved": chunk.moved,
-        "skipped": chunk.skipped,
-    });
-    if let Some(to_sink) = &scope.to_sink {
-        detail["to_sink"] = json!(to_sink);
+/// Moves a job past the rows that a step has examined.
+fn advance(job: &mut ReplayJob, page: &DeadPage, counts: &BulkCounts, shown_ms: u64) {
+    if let Some(DeadCursor(key)) = page.last {
+        job.cursor = JobCursor::After(key.encode().to_vec());
     }
-    Entry::new("dlq.replay", chunk.id.as_str()).tenant_if(filter.tenant_id.as_ref()).detail(detail)
+    if page.next.is_none() {
+        job.set_state(JobStatus::Done, shown_ms);
+    }
+
+    job.counts.scanned += page.examined;
+    job.counts.moved += counts.revived();
+    job.counts.skip(SkipReason::Unreadable, counts.unreadable());
+    job.counts.skip(SkipReason::NoSink, counts.kept(KeepReason::NoSink));
+}
+
+fn audit_entry(step: &ReplayStep, replay_id: HookId, counts: &BulkCounts) -> Entry {
+    let selection = step.audited();
+    let detail = json!({
+        "id": selection.ids.first(),
+        "source_id": selection.source_id,
+        "sink": selection.sinks.first(),
+        "since": selection.since_ms,
+        "until": selection.until_ms,
+        "class": selection.reason,
+        "moved": counts.revived(),
+        "skipped": counts.skipped(),
+        "to_sink": step.options.to_sink,
+    });
+    Entry::new("dlq.replay", replay_id.as_str()).tenant_if(selection.tenant_id).detail(detail)
 }

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::DispatchState;
+use crate::dispatch::attempt::governor::GovernorState;
 use crate::dispatch::health::SinkHealth;
 use crate::dispatch::replies::DroppedReplies;
 use crate::dispatch::rows::job::FinishedAttempt;
@@ -96,12 +97,16 @@ impl DispatchState {
         self.targets.all().map(|target| entry(target)).collect()
     }
 
-    fn health_of(&self, target: &SinkTarget) -> SinkHealth {
-        // The governor of a pull sink is in its queue, and that of any other sink is in the scheduler.
-        let governor = match target.queue.and_then(|id| self.pull.by_id.get(&id)) {
+    /// The governor of a pull sink is in its queue, and that of any other sink is in the scheduler.
+    pub(super) fn governor_of(&self, target: &SinkTarget) -> GovernorState {
+        match target.queue.and_then(|id| self.pull.by_id.get(&id)) {
             Some(queue) => queue.governor.state(Instant::now()),
             None => self.attempts.state(target),
-        };
+        }
+    }
+
+    fn health_of(&self, target: &SinkTarget) -> SinkHealth {
+        let governor = self.governor_of(target);
         let mut recorded = self.health.of(&target.source.id, &target.id);
         if !target.replies() {
             recorded.dropped_replies = DroppedReplies::default();

@@ -1,22 +1,18 @@
-//! Runs an operator's requests for sinks: retry, pause and resume.
+//! Pauses and resumes sinks, and closes their circuit breakers.
 
 use std::sync::Arc;
 
 use serde_json::json;
 
 use super::DispatchState;
-use crate::dispatch::operator::end_delay::DelayEnder;
-use crate::dispatch::operator::retry::{
-    RetryChunk, RetryFinder, RetryStep, SelectedSinks, SinkSelection, WaitingRow,
-};
+use crate::dispatch::operator::retry::SelectedSinks;
 use crate::dispatch::rows::pauses::Pauses;
+use crate::dispatch::rows::sink_ref::SinkSelection;
 use crate::dispatch::rows::stored::RowCursor;
+use crate::dispatch::rows::targets::SinkTarget;
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
-use crate::model::cf::Cf;
-use crate::model::delivery::DeliveryRow;
-use crate::model::ids::Seq;
-use crate::model::ops::Ops;
+use crate::model::bulk::Selection;
 use crate::model::pause::PauseKey;
 use crate::ports::KvError;
 
@@ -29,68 +25,6 @@ pub(super) enum ResumeWalk {
 }
 
 impl DispatchState {
-    /// Makes a chunk of waiting rows due now.
-    pub(in crate::dispatch) async fn retry(
-        &mut self,
-        step: RetryStep,
-    ) -> Result<RetryChunk, KvError> {
-        self.write_outcomes().await?;
-        self.adopt_sources();
-        let RetryStep { sinks, hook, cursor } = step;
-        let is_first_chunk = cursor.is_none();
-        let breakers_closed = if is_first_chunk { self.close_breakers(&sinks) } else { 0 };
-
-        let entry = self.audit_entry("deliveries.retry", &sinks);
-        let delays_ended = match hook {
-            Some(seq) => self.end_delays(seq, &sinks).await?,
-            None => 0,
-        };
-        let cursor = cursor.or(hook.map(RowCursor::of_hook));
-        let (mut chunk, batch) =
-            self.make_retries_due(SelectedSinks::Requested(sinks), cursor).await?;
-        chunk.made_due += delays_ended;
-
-        // The audit trail gets the first chunk, and each later one that changes rows.
-        let mut entries = Vec::new();
-        if is_first_chunk || chunk.made_due > 0 {
-            entries.push(entry.detail(json!({
-                "hook_seq": hook.map(|seq| seq.0),
-                "made_due": chunk.made_due,
-                "breakers_closed": breakers_closed,
-            })));
-        }
-        self.writer.commit_or_apply(self.audit.as_ref(), batch, entries).await?;
-        Ok(RetryChunk { breakers_closed, ..chunk })
-    }
-
-    /// Ends the delays of a hook's rows, and returns their number. A retry of many hooks leaves delays alone, because it follows
-    /// the repair of a worker, and the newest hooks must still not outrun what they wait for.
-    async fn end_delays(&mut self, seq: Seq, sinks: &SinkSelection) -> Result<u64, KvError> {
-        // A fence finds the due keys of an unsynced hook through its rows, and does not wait for this actor.
-        if seq > self.args.mark.get() {
-            return Ok(0);
-        }
-        let now = self.rules.both_clocks(self.clock.now_ms());
-        let ender = DelayEnder {
-            seq,
-            sinks: sinks.clone(),
-            sources: self.args.sources.now(),
-            pauses: Arc::clone(&self.targets.pauses),
-            now,
-            version: self.rules.version,
-        };
-        let Some(ended) = self.writer.store().read_live(move |store| ender.end(store)).await?
-        else {
-            return Ok(0);
-        };
-
-        // Record this before the write: a write that fails may still have been applied. The copies of new rows are now outdated.
-        self.claims.recent.clear();
-        self.record_due_now([ended.tenant].into(), now.steady_ms);
-        self.writer.apply(ended.ops.finish()).await?;
-        Ok(ended.rows)
-    }
-
     /// Pauses or resumes sinks.
     pub(in crate::dispatch) async fn set_paused(
         &mut self,
@@ -114,10 +48,12 @@ impl DispatchState {
             return Ok(());
         }
 
-        let entry = self.audit_entry(if is_paused { "sinks.pause" } else { "sinks.resume" }, sinks);
+        let selection = Selection::of_sink(key.source_id, key.sink_id);
+        let entry =
+            self.sinks_entry(if is_paused { "sinks.pause" } else { "sinks.resume" }, &selection);
         self.writer.commit_or_apply(self.audit.as_ref(), batch, vec![entry]).await?;
         if !is_paused {
-            self.close_breakers(sinks);
+            self.close_breakers(&selection);
         }
         self.adopt_pauses(pauses);
         Ok(())
@@ -140,9 +76,9 @@ impl DispatchState {
             self.flush().await?;
         }
 
-        let (chunk, batch) = self.make_retries_due(SelectedSinks::Resumed, cursor).await?;
+        let (next, batch) = self.make_retries_due(SelectedSinks::Resumed, cursor).await?;
         self.writer.apply(batch).await?;
-        if let Some(next) = chunk.next {
+        if let Some(next) = next {
             self.resuming = ResumeWalk::From(Some(next));
             return Ok(());
         }
@@ -158,74 +94,41 @@ impl DispatchState {
     }
 
     /// Writes all outcomes, so that the store has the due time of every row that is not being attempted or queued.
-    async fn write_outcomes(&mut self) -> Result<(), KvError> {
+    pub(super) async fn write_outcomes(&mut self) -> Result<(), KvError> {
         self.require_resync().await?;
         self.flush().await
     }
 
-    /// Returns the number of breakers that were open.
-    fn close_breakers(&mut self, sinks: &SinkSelection) -> u64 {
-        let targets = self.targets.of_source(&sinks.source_id).iter();
-        let selected = targets.filter(|target| target.sink_ref().matches(&sinks.sink_id));
-        let selected: Vec<_> = selected.map(Arc::clone).collect();
-        let mut closed = 0;
-        for target in &selected {
-            if self.attempts.reset(target) || self.close_pull_breaker(target) {
-                closed += 1;
+    fn selected_targets(&self, selection: &Selection) -> Vec<Arc<SinkTarget>> {
+        let of_source = self.targets.of_source(selection.source_id.as_deref().unwrap_or_default());
+        of_source.iter().filter(|target| target.sink_ref().is_in(selection)).cloned().collect()
+    }
+
+    /// The number of the selected sinks whose circuit breaker is open.
+    pub(super) fn open_breakers(&self, selection: &Selection) -> u64 {
+        let targets = self.selected_targets(selection);
+        targets.iter().filter(|target| self.governor_of(target).is_open).count() as u64
+    }
+
+    pub(super) fn close_breakers(&mut self, selection: &Selection) {
+        for target in &self.selected_targets(selection) {
+            if !self.attempts.reset(target) {
+                self.close_pull_breaker(target);
             }
         }
 
         // The rows that have waited for those breakers can move again.
         self.pull.wake_all();
         self.schedule.request_scan();
-        closed
     }
 
-    fn audit_entry(&self, action: &'static str, sinks: &SinkSelection) -> Entry {
+    /// The audit entry of an action on the sinks of one source.
+    pub(super) fn sinks_entry(&self, action: &'static str, selection: &Selection) -> Entry {
+        let source_id = selection.source_id.as_deref().unwrap_or_default();
         let set = self.args.sources.now();
-        let owner = set.sources.get(&sinks.source_id).map(|source| &source.tenant);
-        let sink = Some(&sinks.sink_id).filter(|id| !id.is_empty());
-        Entry::new(action, &sinks.source_id).tenant_if(owner).detail(json!({"sink": sink}))
-    }
-
-    /// Returns the batch that makes a chunk of the rows that wait for a retry due now. The caller writes it.
-    pub(super) async fn make_retries_due(
-        &mut self,
-        sinks: SelectedSinks,
-        cursor: Option<RowCursor>,
-    ) -> Result<(RetryChunk, Batch), KvError> {
-        let is_early_run = sinks.run_early();
-        let (found, chunk) = self.waiting_for_retry(sinks, cursor).await?;
-        let tenants = found.iter().map(|waiting| waiting.due.key.tenant).collect();
-
-        let now_ms = self.clock.now_ms();
-        let mut ops = Ops::default();
-        for WaitingRow { due, row } in found {
-            ops.move_due(&due.key, due.value, now_ms);
-            if is_early_run {
-                let row = DeliveryRow { regular_run_ms: Some(due.key.at_ms), ..row }
-                    .encode(self.rules.version);
-                ops.batch_mut().put(Cf::Deliveries, &due.key.row().encode(), &row);
-            }
-        }
-
-        // Record this before the write: a write that fails may still have been applied.
-        self.record_due_now(tenants, now_ms);
-        Ok((chunk, ops.finish()))
-    }
-
-    /// Returns a chunk of the rows that wait for a retry.
-    pub(super) async fn waiting_for_retry(
-        &self,
-        sinks: SelectedSinks,
-        cursor: Option<RowCursor>,
-    ) -> Result<(Vec<WaitingRow>, RetryChunk), KvError> {
-        let finder = RetryFinder {
-            sinks,
-            now_ms: self.clock.now_ms(),
-            pauses: Arc::clone(&self.targets.pauses),
-            sources: Arc::clone(self.targets.set()),
-        };
-        self.writer.store().read_live(move |store| finder.find(store, cursor)).await
+        let owner = set.sources.get(source_id).map(|source| &source.tenant);
+        Entry::new(action, source_id)
+            .tenant_if(owner)
+            .detail(json!({"sink": selection.sinks.first()}))
     }
 }

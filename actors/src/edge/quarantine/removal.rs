@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::{QuarantineMsg, QuarantineState};
 use crate::audit::AuditHandle;
-use crate::edge::quarantine_handle::RETENTION;
+use crate::edge::quarantine_purge::RETENTION;
 use crate::edge::quarantine_usage::{PenSize, QuarantineUsage};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;

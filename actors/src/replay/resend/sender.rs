@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use super::copy::{CopyError, CopyRequest, CopySender};
 use super::decision::{CopyReason, EVERY_SINK, HookState, LeaveReason, ResendAction, SinkDecision};
 use crate::audit::AuditHandle;
+use crate::bulk::KeepReason;
 use crate::dispatch::{
-    DispatchHandle, ReplayScope, ReplayStep, RetryStep, RowCursor, SinkChoice, SinkSelection,
+    DispatchHandle, ReplayCursor, ReplayOptions, ReplayStep, RetryOptions, RetryStep, RowCursor,
+    SinkChoice,
 };
+use crate::model::bulk::Selection;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
 use crate::model::replay::SkipReason;
@@ -58,8 +61,7 @@ impl ResendSender<'_> {
 
         for SinkDecision { sink, action } in &*decisions {
             if let ResendAction::EndSuperseded { from_sink, dead_at_ms } = action {
-                let step = ReplayStep::of_job(self.replay_id, *dead_at_ms);
-                self.replay(step, from_sink, sink).await?;
+                self.replay(*dead_at_ms, from_sink, sink).await?;
             }
         }
 
@@ -92,8 +94,7 @@ impl ResendSender<'_> {
         }
 
         if let ResendAction::Replay { from_sink, dead_at_ms, .. } = action {
-            let step = ReplayStep::of_job(self.replay_id, *dead_at_ms);
-            if let Some(reason) = self.replay(step, from_sink, sink).await? {
+            if let Some(reason) = self.replay(*dead_at_ms, from_sink, sink).await? {
                 *action = ResendAction::Leave(LeaveReason::Skipped(reason));
             }
         }
@@ -105,13 +106,13 @@ impl ResendSender<'_> {
         self.audit.map_or_else(|| dispatch.clone(), |audit| dispatch.on_behalf_of(audit))
     }
 
-    fn selection(&self, sink_id: &str) -> SinkSelection {
-        SinkSelection { source_id: self.state.source.id.clone(), sink_id: sink_id.to_owned() }
+    fn selection(&self, sink_id: &str) -> Selection {
+        Selection::of_sink(&self.state.source.id, sink_id)
     }
 
     /// The first chunk of a retry closes the breaker. No hook has the seq 0, so this one moves no row.
     async fn close_breaker(&self, sink: &str) -> Result<(), StepBlocked> {
-        let step = RetryStep { sinks: self.selection(sink), hook: Some(Seq(0)), cursor: None };
+        let step = RetryStep::new(self.selection(sink), RetryOptions { hook: Some(Seq(0)) });
         self.args.dispatch.retry(step).await.map(drop).map_err(StepBlocked::by)
     }
 
@@ -124,39 +125,43 @@ impl ResendSender<'_> {
         // Only the empty id selects the row of a sink that is gone.
         let is_gone = self.state.sink(sink).is_none();
         let sinks = self.selection(if is_gone { "" } else { sink });
-        let step = RetryStep {
-            sinks,
-            hook: self.ends_delay.then_some(seq),
-            cursor: Some(RowCursor::of_hook(seq)),
-        };
+        let options = RetryOptions { hook: self.ends_delay.then_some(seq) };
+        let cursor = Some(RowCursor::of_hook(seq));
+        let step = RetryStep { cursor, ..RetryStep::new(sinks, options) };
 
         let chunk = self.dispatch().retry(step).await.map_err(StepBlocked::by)?;
-        Ok(if chunk.dead > 0 && !is_gone { RetryResult::HasDied } else { RetryResult::IsDue })
+        let has_died = chunk.counts.kept(KeepReason::Dead) > 0;
+        Ok(if has_died && !is_gone { RetryResult::HasDied } else { RetryResult::IsDue })
     }
 
     /// Makes a dead letter of `from_sink` pending for `to_sink`. Returns the reason if that is impossible.
     async fn replay(
         &self,
-        mut step: ReplayStep,
+        dead_at_ms: Option<u64>,
         from_sink: &str,
         to_sink: &str,
     ) -> Result<Option<SkipReason>, StepBlocked> {
-        let scope = ReplayScope {
-            hook_id: Some(self.state.entry.id),
-            sink_id: (to_sink != EVERY_SINK).then(|| from_sink.to_owned()),
+        let selection = Selection {
+            ids: vec![self.state.entry.id.to_string()],
+            sinks: Vec::from_iter((to_sink != EVERY_SINK).then(|| from_sink.to_owned())),
+            ..Selection::default()
+        };
+        let options = ReplayOptions {
             to_sink: (to_sink != from_sink).then(|| to_sink.to_owned()),
             is_one_of_many: !self.is_by_hand,
             moves_unrouted: true,
         };
+        let cursor = Some(ReplayCursor::of_job(self.replay_id, dead_at_ms));
+        let mut step = ReplayStep { cursor, ..ReplayStep::new(selection, options) };
+
         let dispatch = self.dispatch();
         loop {
-            let chunk = dispatch.replay_within(step.clone(), scope.clone()).await;
-            let chunk = chunk.map_err(StepBlocked::by)?;
-            if chunk.moved > 0 {
+            let chunk = dispatch.replay(step.clone()).await.map_err(StepBlocked::by)?;
+            if chunk.counts.revived() > 0 {
                 return Ok(None);
             }
             if chunk.next.is_none() {
-                let is_without_sink = chunk.skipped > 0;
+                let is_without_sink = chunk.counts.skipped() > 0;
                 return Ok(Some(if is_without_sink {
                     SkipReason::NoSink
                 } else {

@@ -11,6 +11,7 @@ pub mod seeds;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_actors::model::bulk::{Purgeable, Selection};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::filter::Selector;
@@ -35,6 +36,12 @@ use tokio::task::JoinHandle;
 
 pub const HTTP: &str = "Elixir.Ankusa.Sink.Http";
 pub const EPOCH_MS: u64 = NodeBuilder::EPOCH_MS;
+
+/// Selects a tenant's deliveries in these states.
+pub fn of_tenant(tenant: &str, states: impl IntoIterator<Item = Purgeable>) -> Selection {
+    let states = states.into_iter().collect();
+    Selection { tenant_id: Some(tenant.to_owned()), states, ..Selection::default() }
+}
 
 /// The configuration of a node under test. At the end of the test, the rows on its disk must satisfy the invariants.
 pub struct Bench {

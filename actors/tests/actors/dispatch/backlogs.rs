@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ankusa_actors::dispatch::Purgeable;
+use ankusa_actors::model::bulk::Purgeable;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::Outcome;

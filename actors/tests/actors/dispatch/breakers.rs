@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use ankusa_actors::dispatch::{RetryStep, SinkSelection};
+use ankusa_actors::dispatch::RetryStep;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::http_answer::status_reason;
 use ankusa_actors::ports::Outcome;
@@ -199,8 +200,7 @@ async fn after_a_retry_or_a_restart_a_queued_hook_passes_one_that_keeps_getting_
         if is_restart {
             assert!(node.addresses().board.crash("dispatch"));
         } else {
-            let sinks = SinkSelection { source_id: "s0".to_owned(), sink_id: String::new() };
-            let step = RetryStep { sinks, hook: None, cursor: None };
+            let step = RetryStep::of(Selection::of_source("s0"));
             node.addresses().dispatch.retry(step).await.unwrap();
         }
         secs(2).await;

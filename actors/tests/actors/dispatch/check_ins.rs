@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::claim_check::{ClaimCheckSettings, ClaimStore, ClaimStores};
-use ankusa_actors::dispatch::{Purgeable, ReplayStep};
+use ankusa_actors::dispatch::ReplayStep;
+use ankusa_actors::model::bulk::Purgeable;
 use ankusa_actors::model::claim::pack::Pack;
 use ankusa_actors::model::claim::{ClaimRef, KeyLayout, PackId, RefKeys};
 use ankusa_actors::model::counters::Field;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::dispatch::{RetryConfig, RetryStep, SinkSelection, Verdict};
+use ankusa_actors::dispatch::{RetryConfig, RetryOptions, RetryStep, SinkSelection, Verdict};
 use ankusa_actors::drain::{Drain, DrainScope};
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::pull::{PULL_MODULE, PullPolicy, QueueName};
@@ -59,8 +60,8 @@ fn all_sinks() -> SinkSelection {
 
 /// Returns the number of rows that became due.
 async fn retry_now(node: &Node, hook: Option<Seq>) -> u64 {
-    let step = RetryStep { sinks: all_sinks(), hook, cursor: None };
-    node.addresses().dispatch.retry(step).await.unwrap().made_due
+    let step = RetryStep::new(Selection::of_source("s0"), RetryOptions { hook });
+    node.addresses().dispatch.retry(step).await.unwrap().counts.made_due()
 }
 
 async fn restart(world: &World, node: Node) -> (World, Node) {

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ankusa_actors::dispatch::dlq::{DeadCursor, DeadEntry, DeadFilter, DeadLetters, dead};
+use ankusa_actors::dispatch::dlq::{DeadCursor, DeadEntry, DeadLetters, dead};
 use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::{HookId, Seq, TenantOrd};
 use ankusa_actors::model::keys::{
@@ -34,12 +35,12 @@ async fn six() -> (World, Node) {
     (world, node)
 }
 
-async fn list(node: &Node, filter: DeadFilter, limit: usize) -> DeadLetters {
+async fn list(node: &Node, filter: Selection, limit: usize) -> DeadLetters {
     dead(&node.addresses().store, &filter, None, limit).await.unwrap()
 }
 
 /// Fetches all pages, with up to `limit` entries each.
-async fn pages(node: &Node, filter: &DeadFilter, limit: usize) -> Vec<DeadLetters> {
+async fn pages(node: &Node, filter: &Selection, limit: usize) -> Vec<DeadLetters> {
     let (mut after, mut pages) = (None, Vec::new());
     loop {
         let page = dead(&node.addresses().store, filter, after, limit).await.unwrap();
@@ -59,7 +60,7 @@ fn reasons(dead: &DeadLetters) -> Vec<&str> {
 #[tokio::test(start_paused = true)]
 async fn the_newest_come_first_with_everything_but_the_body() {
     let (_world, node) = six().await;
-    let dead = list(&node, DeadFilter::default(), 2).await;
+    let dead = list(&node, Selection::default(), 2).await;
     let newest = DeadEntry {
         id: HookId::v7(EPOCH_MS + 5_000, 6).to_string(),
         source_id: "s1".to_owned(),
@@ -80,8 +81,8 @@ async fn the_newest_come_first_with_everything_but_the_body() {
 #[tokio::test(start_paused = true)]
 async fn a_source_a_time_and_a_limit_narrow_the_list_and_not_the_total() {
     let (_world, node) = six().await;
-    let filter = |change: fn(&mut DeadFilter)| {
-        let mut filter = DeadFilter::default();
+    let filter = |change: fn(&mut Selection)| {
+        let mut filter = Selection::default();
         change(&mut filter);
         filter
     };
@@ -99,7 +100,7 @@ async fn a_source_a_time_and_a_limit_narrow_the_list_and_not_the_total() {
     let none = filter(|filter| filter.source_id = Some("nobody".to_owned()));
     assert_eq!(reasons(&list(&node, none, 100).await), Vec::<&str>::new());
     assert_eq!(
-        list(&node, DeadFilter::default(), 0).await,
+        list(&node, Selection::default(), 0).await,
         DeadLetters { total: 6, entries: vec![], next: None }
     );
     stop(node).await;
@@ -113,7 +114,7 @@ async fn what_cannot_be_read_is_listed_with_what_is_known() {
     batch.put(Cf::Deliveries, &DeliveryKey { seq: Seq(6), sink: 0 }.encode(), b"AD\x09\x83");
     batch.delete(Cf::Deliveries, &DeliveryKey { seq: Seq(5), sink: 0 }.encode());
     world.write(&node, batch).await;
-    let dead = list(&node, DeadFilter::default(), 2).await;
+    let dead = list(&node, Selection::default(), 2).await;
     let newest = DeadEntry {
         id: HookId::v7(EPOCH_MS + 5_000, 6).to_string(),
         source_id: "s1".to_owned(),
@@ -139,7 +140,7 @@ async fn a_long_list_is_read_to_its_end() {
     world.probe().script.answer_otherwise(Outcome::Permanent("no".to_owned()));
     world.send_many(&node, 0, "acme", 1_500).await;
     secs(10).await;
-    let dead = list(&node, DeadFilter::default(), 10_000).await;
+    let dead = list(&node, Selection::default(), 10_000).await;
     let mut seqs: Vec<u64> = dead.entries.iter().map(|entry| entry.seq.0).collect();
     seqs.sort_unstable();
     assert_eq!((dead.total, seqs), (1_500, (1..=1_500).collect()));
@@ -150,10 +151,10 @@ async fn a_long_list_is_read_to_its_end() {
 async fn a_tenant_has_a_list_and_a_total_of_its_own() {
     let (_world, node) = six().await;
     let of =
-        |tenant: &str| DeadFilter { tenant_id: Some(tenant.to_owned()), ..DeadFilter::default() };
+        |tenant: &str| Selection { tenant_id: Some(tenant.to_owned()), ..Selection::default() };
     let dead = list(&node, of("other"), 100).await;
     assert_eq!((dead.total, reasons(&dead), dead.next), (3, vec!["no 5", "no 4", "no 3"], None));
-    let both = DeadFilter {
+    let both = Selection {
         source_id: Some("s1".to_owned()),
         until_ms: Some(EPOCH_MS + 4_999),
         ..of("other")
@@ -184,8 +185,8 @@ async fn a_class_of_reasons_narrows_the_list() {
         (ReasonClass::Timeout, vec![]),
     ] {
         for tenant_id in [None, Some("acme".to_owned())] {
-            let class = Some(class);
-            let filter = DeadFilter { class, tenant_id, ..DeadFilter::default() };
+            let reason = Some(class.as_str());
+            let filter = Selection { reason, tenant_id, ..Selection::default() };
             assert_eq!(reasons(&list(&node, filter, 100).await), expected, "{class:?}");
         }
     }
@@ -199,16 +200,16 @@ async fn pages_go_on_where_the_last_one_ended_and_say_when_there_is_no_other() {
         let page = |page: &DeadLetters| reasons(page).into_iter().map(str::to_owned).collect();
         pages.iter().map(page).collect()
     };
-    let all = DeadFilter::default();
+    let all = Selection::default();
     assert_eq!(
         told(&pages(&node, &all, 4).await),
         [vec!["no 5", "no 4", "no 3", "no 2"], vec!["no 1", "no 0"]]
     );
     assert_eq!(told(&pages(&node, &all, 3).await).len(), 2, "no page for nothing");
     assert_eq!(told(&pages(&node, &all, 1).await).len(), 6);
-    let filter = DeadFilter { source_id: Some("s0".to_owned()), ..all };
+    let filter = Selection { source_id: Some("s0".to_owned()), ..all };
     assert_eq!(told(&pages(&node, &filter, 2).await)[0], ["no 4", "no 2"]);
-    let first = list(&node, DeadFilter::default(), 2).await.next.unwrap();
+    let first = list(&node, Selection::default(), 2).await.next.unwrap();
     assert_eq!(first.to_string(), format!("{}.5.0", EPOCH_MS + 4_000));
     stop(node).await;
 }
@@ -247,7 +248,7 @@ async fn a_page_with_a_filter_looks_at_so_many_rows_and_no_more_and_says_where_t
     index_of_dead(&world, &node, 20_000).await;
     for tenant_id in [None, Some("acme".to_owned())] {
         let filter =
-            DeadFilter { source_id: Some("rare".to_owned()), tenant_id, ..DeadFilter::default() };
+            Selection { source_id: Some("rare".to_owned()), tenant_id, ..Selection::default() };
         let before = world.disk.counts().reads;
         let first = list(&node, filter.clone(), 10).await;
         // At most one scan and one lookup for each of 16 chunks, plus a few reads for the matches.
@@ -258,7 +259,7 @@ async fn a_page_with_a_filter_looks_at_so_many_rows_and_no_more_and_says_where_t
             all.iter().flat_map(|page| &page.entries).map(|entry| entry.seq.0).collect();
         assert_eq!(found, [16_007, 11_007, 6_007, 1_007]);
         assert_eq!(all.len(), 3);
-        let nobody = DeadFilter { source_id: Some("nobody".to_owned()), ..filter };
+        let nobody = Selection { source_id: Some("nobody".to_owned()), ..filter };
         let empty = list(&node, nobody, 10).await;
         assert!(empty.entries.is_empty() && empty.next.is_some());
     }
@@ -278,7 +279,7 @@ impl Draw {
 
 /// Follows the cursors while dead letters are added and removed. Every row that exists throughout must be returned
 /// exactly once, no row twice, and the newest first.
-async fn follow(seed: u64, filter: &DeadFilter) {
+async fn follow(seed: u64, filter: &Selection) {
     let world = World::new(&[1]);
     let node = world.start().await;
     let mut draw = Draw(seed);
@@ -346,11 +347,11 @@ async fn follow(seed: u64, filter: &DeadFilter) {
 #[tokio::test(start_paused = true)]
 async fn the_cursor_reaches_every_row_once_while_rows_come_and_go() {
     for seed in seeds::range(40) {
-        follow(seed, &DeadFilter::default()).await;
-        follow(seed, &DeadFilter { tenant_id: Some("acme".to_owned()), ..DeadFilter::default() })
+        follow(seed, &Selection::default()).await;
+        follow(seed, &Selection { tenant_id: Some("acme".to_owned()), ..Selection::default() })
             .await;
-        let class = Some(ReasonClass::Unreadable);
-        follow(seed, &DeadFilter { class, ..DeadFilter::default() }).await;
+        let reason = Some(ReasonClass::Unreadable.as_str());
+        follow(seed, &Selection { reason, ..Selection::default() }).await;
     }
 }
 
@@ -363,11 +364,11 @@ async fn the_total_matches_the_entries_when_a_row_dies_during_the_listing() {
     world.send(&node, "one").await;
     secs(1).await;
     world.disk.slow(SimOp::Read, Duration::from_secs(5));
-    let (during, ()) = tokio::join!(biased; list(&node, DeadFilter::default(), 10), async {
+    let (during, ()) = tokio::join!(biased; list(&node, Selection::default(), 10), async {
         // Only the read that the listing has already started is slow.
         world.disk.heal();
     });
-    let after = list(&node, DeadFilter::default(), 10).await;
+    let after = list(&node, Selection::default(), 10).await;
     assert_eq!([during, after].map(|dead| (dead.total, dead.entries.len())), [(0, 0), (1, 1)]);
     stop(node).await;
 }

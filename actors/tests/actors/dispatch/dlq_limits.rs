@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
-use ankusa_actors::dispatch::dlq::{DeadFilter, dead};
-use ankusa_actors::dispatch::{Purgeable, ReplayStep};
+use ankusa_actors::dispatch::ReplayStep;
+use ankusa_actors::dispatch::dlq::dead;
+use ankusa_actors::model::bulk::{Purgeable, Selection};
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::Outcome;
 use ankusa_actors::ports::sim::SimBlob;
 use ankusa_actors::queue::{CommitAnswer, Refusal};
-use ankusa_actors::upkeep::Unevictable;
+use ankusa_actors::upkeep::{DlqPurgeStep, Unevictable};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::world::{World, millis, secs, stop};
+use crate::common::of_tenant;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -43,7 +45,7 @@ async fn flush(node: &Node) {
 
 /// Returns the seqs of the dead letters, oldest first.
 async fn dead_seqs(node: &Node) -> Vec<u64> {
-    let dead = dead(&node.addresses().store, &DeadFilter::default(), None, 1_000).await.unwrap();
+    let dead = dead(&node.addresses().store, &Selection::default(), None, 1_000).await.unwrap();
     dead.entries.iter().rev().map(|entry| entry.seq.0).collect()
 }
 
@@ -215,7 +217,7 @@ async fn without_an_archive_the_queue_stays_full_across_restarts_until_an_operat
     for remedy in ["node.roles", "ctl resend --outcome dead", "ctl purge"] {
         assert!(ready["advice"].as_str().unwrap().contains(remedy), "{ready}");
     }
-    admin.purge("acme", &[Purgeable::Dead].into(), None).await.unwrap();
+    admin.purge(of_tenant("acme", [Purgeable::Dead]), None, false).await.unwrap();
     secs(2).await;
     assert!(admin.ready().await.is_ready());
     world.send(&node, "one").await;
@@ -230,15 +232,12 @@ async fn rows_replayed_while_their_index_is_read_are_delivered_and_not_evicted()
     flush(&node).await;
     blob.slow(Duration::from_secs(2));
     world.probe().script.slow(Duration::from_secs(5));
-    let (admin, filter) = (admin(&node), DeadFilter::default());
-    let (purged, replayed) = tokio::join!(admin.purge_dlq(&filter, None, 10), async {
+    let admin = admin(&node);
+    let (purged, replayed) = tokio::join!(admin.purge_dlq(DlqPurgeStep::default()), async {
         secs(1).await;
         admin.replay(ReplayStep::default()).await
     });
-    assert_eq!(
-        (&purged.unwrap()["deleted"], &replayed.unwrap()["replayed"]["moved"]),
-        (&json!(0), &json!(2))
-    );
+    assert_eq!((purged.unwrap().deleted, replayed.unwrap().replayed.moved), (0, 2));
     assert_eq!(world.count(Field::Inflight), 2);
     world.is_sound();
     stop(node).await;
@@ -252,14 +251,15 @@ async fn a_purge_follows_its_filter_limit_and_cursor_and_is_durable() {
     kill(&world, &node, "acme", 3).await;
     flush(&node).await;
     let admin = admin(&node);
-    let filter = DeadFilter { tenant_id: Some("acme".to_owned()), ..DeadFilter::default() };
+    let filter = Selection { tenant_id: Some("acme".to_owned()), ..Selection::default() };
     let counts = |purged: &Value| json!([purged["deleted"], purged["unarchived"], purged["more"]]);
     let bytes = world.count(Field::DeadBytes);
-    let first = admin.purge_dlq(&filter, None, 2).await.unwrap();
+    let step = DlqPurgeStep { limit: 2, ..DlqPurgeStep::of(filter) };
+    let first = json!(admin.purge_dlq(step.clone()).await.unwrap());
     assert_eq!((counts(&first), world.disk.unsynced_batches()), (json!([2, 3, true]), 0));
     assert_eq!(first["bytes"], bytes - world.count(Field::DeadBytes));
     let cursor = first["next_cursor"].as_str().unwrap().parse().ok();
-    let second = admin.purge_dlq(&filter, cursor, 2).await.unwrap();
+    let second = json!(admin.purge_dlq(DlqPurgeStep { cursor, ..step }).await.unwrap());
     assert_eq!((counts(&second), dead_seqs(&node).await), (json!([1, 0, false]), vec![1, 2, 3, 4]));
     world.is_sound();
     stop(node).await;

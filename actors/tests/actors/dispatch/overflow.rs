@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::dispatch::{Purgeable, SinkSelection};
+use ankusa_actors::model::bulk::{Purgeable, Selection};
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::Node;
 use serde_json::json;
@@ -101,11 +101,12 @@ async fn a_purge_of_one_sink_deletes_its_overflow_and_keeps_the_rows_of_the_othe
     world.send_to(&node, 1, "acme", "other").await;
     secs(1).await;
     for (sink_id, rows) in [("http:1", 0), ("http:0", BACKLOG)] {
-        let sinks = SinkSelection { source_id: "s0".to_owned(), sink_id: sink_id.to_owned() };
-        let purged = admin(&node)
-            .purge_sinks("acme", &Purgeable::ALL.into(), Some(sinks), None)
-            .await
-            .unwrap();
+        let selection = Selection {
+            source_id: Some("s0".to_owned()),
+            sinks: vec![sink_id.to_owned()],
+            ..of_tenant("acme", Purgeable::ALL)
+        };
+        let purged = json!(admin(&node).purge(selection, None, false).await.unwrap());
         let count = |state: &str| purged["purged"][state].as_u64().unwrap();
         assert_eq!(
             (count("pending") + count("inflight"), &purged["next_cursor"]),

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use ankusa_actors::dispatch::RetryStep;
 use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::{Delivery, Outcome, Sink};
@@ -12,7 +11,7 @@ use async_trait::async_trait;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::dispatch::sinks::{admin, of_s0};
+use crate::dispatch::sinks::{admin, retry_step};
 use crate::dispatch::world::{HTTP, World, millis, retry, secs, stop};
 
 const NO_ANSWER: &str = "no answer from the worker";
@@ -344,7 +343,7 @@ async fn a_single_process_that_needs_45_seconds_runs_each_hook_of_a_burst_once()
 async fn an_operator_can_end_the_limit() {
     let rig = Rig::new(1, |_| 300, 5_000).await;
     rig.burst(50).await;
-    let step = RetryStep { sinks: of_s0(""), hook: None, cursor: None };
+    let step = retry_step("", None);
     assert!(rig.limit().await.is_some());
     admin(&rig.node).retry(step).await.unwrap();
     assert_eq!(rig.limit().await, None);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ankusa_actors::dispatch::ReplayStep;
-use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::ports::Outcome;
 use ankusa_actors::queue::BatcherConfig;
 use tokio::time::Instant;
@@ -73,7 +72,7 @@ async fn replayed_deliveries_that_are_behind_are_no_reason() {
     world.send_many(&node, 1, "blue", 2_000).await;
     secs(1).await;
     replayed.slow(Duration::from_millis(5));
-    let mut step = ReplayStep { filter: DeadFilter::default(), cursor: None };
+    let mut step = ReplayStep::default();
     while let Some(next) = node.addresses().dispatch.replay(step.clone()).await.unwrap().next {
         step.cursor = Some(next);
     }

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ankusa_actors::dispatch::{
-    DispatchError, PurgeChunk, PurgeCursor, PurgeStep, Purgeable, Purged,
-};
+use ankusa_actors::dispatch::{DispatchError, PurgeChunk, PurgeCursor, PurgeStep};
+use ankusa_actors::model::bulk::Purgeable;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::{self, Field};
 use ankusa_actors::model::failure::FailureClass;
@@ -20,6 +19,21 @@ use ankusa_actors::queue::CommitAnswer;
 use crate::dispatch::world::{HTTP, World, for_each_seed, millis, rest, retry, secs, stop};
 
 use Purgeable::{Dead, Inflight, Pending};
+
+/// The rows that a chunk has removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Purged {
+    pending: u64,
+    inflight: u64,
+    dead: u64,
+}
+
+impl Purged {
+    fn of(chunk: &PurgeChunk) -> Self {
+        let [pending, inflight, dead] = Purgeable::ALL.map(|state| chunk.counts.deleted(state));
+        Self { pending, inflight, dead }
+    }
+}
 
 fn ord(world: &World, tenant: &str) -> Option<TenantOrd> {
     let key = TenantNameKey(tenant).encode();
@@ -48,7 +62,7 @@ async fn chunk(
     cursor: Option<PurgeCursor>,
 ) -> Result<PurgeChunk, DispatchError> {
     let states: BTreeSet<Purgeable> = states.iter().copied().collect();
-    let step = PurgeStep { tenant: ord(world, tenant).unwrap(), states, cursor };
+    let step = PurgeStep { cursor, ..PurgeStep::of_tenant(ord(world, tenant).unwrap(), states) };
     node.addresses().dispatch.purge(step).await
 }
 
@@ -62,8 +76,8 @@ pub(crate) async fn purge(
     let (mut cursor, mut removed) = (None, Vec::new());
     for _ in 0..10_000 {
         let done = chunk(world, node, tenant, states, cursor).await.unwrap();
-        if done.purged.total() > 0 {
-            removed.push(done.purged);
+        if done.counts.changed() > 0 {
+            removed.push(Purged::of(&done));
         }
         let Some(next) = done.next else { return removed };
         // Round-trip the cursor through its text form, as a client does.
@@ -73,9 +87,12 @@ pub(crate) async fn purge(
 }
 
 fn sum(chunks: &[Purged]) -> Purged {
-    let mut sum = Purged::default();
-    chunks.iter().for_each(|chunk| sum.add(chunk));
-    sum
+    let sum = |rows: fn(&Purged) -> u64| chunks.iter().map(rows).sum();
+    Purged {
+        pending: sum(|it| it.pending),
+        inflight: sum(|it| it.inflight),
+        dead: sum(|it| it.dead),
+    }
 }
 
 /// Gives both `acme` and `other` rows in each state: dead, retrying, running, queued in memory and pending in the store.
@@ -230,7 +247,7 @@ async fn chunks_are_of_500_with_deliveries_in_between_and_younger_hooks_stay() {
     let mut claimed = 0;
     loop {
         let done = chunk(&world, &node, "acme", &[Pending], cursor).await.unwrap();
-        sizes.push(done.purged.pending);
+        sizes.push(done.counts.deleted(Pending));
         // New hooks arrive and are delivered during the purge.
         let body = format!("young {}", sizes.len());
         world.send_to(&node, 1, "other", &body).await;
@@ -266,7 +283,7 @@ async fn a_row_that_moves_on_during_the_purge_is_caught_in_the_next_round() {
     // The first chunk removes only part of the pending rows. Meanwhile the claimed row becomes due again, at a position
     // that the purge has not reached yet, and another row is claimed.
     let first = chunk(&world, &node, "acme", &Purgeable::ALL, None).await.unwrap();
-    assert_eq!(first.purged, Purged { pending: 500, inflight: 0, dead: 0 });
+    assert_eq!(Purged::of(&first), Purged { pending: 500, inflight: 0, dead: 0 });
     secs(4).await;
     assert_eq!(counts(&world, "acme")[1..3], [1, 1]);
     let mut cursor = first.next;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{ReplayChunk, ReplayCursor, ReplayStep};
 use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::failure::FailureClass;
@@ -33,11 +33,11 @@ async fn with_dead(world: &World, count: usize) -> Node {
 }
 
 /// Runs a replay to completion, round-tripping every cursor through its text form.
-async fn replay(node: &Node, filter: DeadFilter) -> Vec<ReplayChunk> {
-    let (mut step, mut chunks) = (ReplayStep { filter, cursor: None }, Vec::new());
+async fn replay(node: &Node, filter: Selection) -> Vec<ReplayChunk> {
+    let (mut step, mut chunks) = (ReplayStep::of(filter), Vec::new());
     loop {
         let chunk = node.addresses().dispatch.replay(step.clone()).await.unwrap();
-        chunks.push(chunk);
+        chunks.push(chunk.clone());
         assert!(chunks.len() < 10, "it does not end");
         let Some(next) = chunk.next else { return chunks };
         step.cursor = Some(next.to_string().parse().unwrap());
@@ -46,19 +46,22 @@ async fn replay(node: &Node, filter: DeadFilter) -> Vec<ReplayChunk> {
 }
 
 fn moved(chunks: &[ReplayChunk]) -> Vec<u64> {
-    chunks.iter().map(|chunk| chunk.moved).collect()
+    chunks.iter().map(|chunk| chunk.counts.revived()).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_is_delivered_as_the_hook_it_was_with_the_id_of_the_replay() {
     let world = World::new(&[1]);
     let node = with_dead(&world, 1).await;
-    let chunks = replay(&node, DeadFilter::default()).await;
+    let chunks = replay(&node, Selection::default()).await;
     world.is_sound();
     millis(5).await;
     let [first, again] = &world.probe().script.deliveries()[..] else { panic!("not twice") };
     assert_eq!((again.envelope.id, again.attempt), (first.envelope.id, 1));
-    assert_eq!((&first.replay_id, &again.replay_id), (&None, &Some(chunks[0].id.to_string())));
+    assert_eq!(
+        (&first.replay_id, &again.replay_id),
+        (&None, &chunks[0].replay_id.map(|id| id.to_string()))
+    );
     rest().await;
     is_empty(&world);
     stop(node).await;
@@ -70,7 +73,7 @@ async fn a_live_hook_overtakes_the_replayed_ones_that_wait_for_its_sink() {
     world.dispatch.sink_concurrency = Some(1);
     let node = with_dead(&world, 3).await;
     world.probe().script.slow(Duration::from_millis(500));
-    replay(&node, DeadFilter::default()).await;
+    replay(&node, Selection::default()).await;
     millis(100).await;
     world.send(&node, "live").await;
     rest().await;
@@ -81,14 +84,14 @@ async fn a_live_hook_overtakes_the_replayed_ones_that_wait_for_its_sink() {
 
 #[tokio::test(start_paused = true)]
 async fn only_what_the_filter_takes_is_replayed() {
-    let (all, text) = (DeadFilter::default, |text: &str| Some(text.to_owned()));
+    let (all, text) = (Selection::default, |text: &str| Some(text.to_owned()));
     for (filter, expected) in [
-        (DeadFilter { tenant_id: text("blue"), ..all() }, "b"),
-        (DeadFilter { tenant_id: text("nobody"), ..all() }, ""),
-        (DeadFilter { source_id: text("s1"), ..all() }, "c"),
-        (DeadFilter { since_ms: Some(EPOCH_MS + 500), ..all() }, "bc"),
-        (DeadFilter { until_ms: Some(EPOCH_MS + 500), ..all() }, "a"),
-        (DeadFilter { class: Some(ReasonClass::Timeout), ..all() }, ""),
+        (Selection { tenant_id: text("blue"), ..all() }, "b"),
+        (Selection { tenant_id: text("nobody"), ..all() }, ""),
+        (Selection { source_id: text("s1"), ..all() }, "c"),
+        (Selection { since_ms: Some(EPOCH_MS + 500), ..all() }, "bc"),
+        (Selection { until_ms: Some(EPOCH_MS + 500), ..all() }, "a"),
+        (Selection { reason: Some(ReasonClass::Timeout.as_str()), ..all() }, ""),
         (all(), "abc"),
     ] {
         let world = World::new(&[1, 1]);
@@ -123,9 +126,9 @@ async fn a_replay_ends_although_its_rows_die_again_even_behind_a_clock_that_was_
         let next = world.next_life(&[vec![HTTP]]);
         next.probe().script.answer_otherwise(never());
         let node = next.start().await;
-        let chunks = replay(&node, DeadFilter::default()).await;
+        let chunks = replay(&node, Selection::default()).await;
         rest().await;
-        assert!(chunks.iter().all(|chunk| chunk.id == chunks[0].id));
+        assert!(chunks.iter().all(|chunk| chunk.replay_id == chunks[0].replay_id));
         assert_eq!((next.probe().asked().len(), next.count(Field::Dead)), (1_101, 1_101));
         next.is_sound();
         stop(node).await;
@@ -137,7 +140,7 @@ async fn the_dead_of_a_lane_are_replayed_in_order_and_one_at_a_time() {
     let world = by_source();
     let node = with_dead(&world, 600).await;
     world.probe().script.slow(Duration::from_millis(1));
-    assert_eq!(moved(&replay(&node, DeadFilter::default()).await), [500, 100]);
+    assert_eq!(moved(&replay(&node, Selection::default()).await), [500, 100]);
     rest().await;
     let attempts = world.probe().attempts();
     assert_eq!(attempts[600..], attempts[..600]);
@@ -155,7 +158,7 @@ async fn a_replayed_row_waits_for_the_head_goes_before_the_members_and_promotes_
         world.probe().script.answer([Outcome::Ok, outcome]);
         world.send_all(&node, &["head", "member"]).await;
         secs(1).await;
-        replay(&node, DeadFilter::default()).await;
+        replay(&node, Selection::default()).await;
         assert_eq!((world.count(Field::Lanes), world.count(Field::LaneMembers)), (1, 2));
         world.is_sound();
         rest().await;
@@ -177,7 +180,7 @@ async fn a_replay_whose_write_failed_is_asked_for_again_and_delivers_once() {
             world.disk.fail(fault.on(Lane::Background));
             node.addresses().dispatch.replay(ReplayStep::default()).await.unwrap_err();
             rest().await;
-            replay(&node, DeadFilter::default()).await;
+            replay(&node, Selection::default()).await;
             rest().await;
             assert_eq!(world.probe().attempts()[2..], ["acme0 #1", "acme1 #1"], "{fault:?}");
             is_empty(&world);
@@ -198,8 +201,8 @@ async fn what_cannot_be_read_is_skipped_and_stays() {
     world.write(&node, damage).await;
     // The corrupt hook is detected when it is claimed; the keys of the missing row are deleted immediately.
     for expected in [(1, 2), (0, 2)] {
-        let chunk = replay(&node, DeadFilter::default()).await[0];
-        assert_eq!((chunk.moved, chunk.skipped), expected);
+        let chunk = replay(&node, Selection::default()).await.remove(0);
+        assert_eq!((chunk.counts.revived(), chunk.counts.skipped()), expected);
         rest().await;
         assert_eq!((world.count(Field::Dead), world.probe().asked().len()), (2, 3));
     }

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::api::ErrorCode;
-use ankusa_actors::dispatch::{DeliveryFilter, DeliveryStatus, RetryStep, SinkSelection};
+use ankusa_actors::dispatch::{
+    DeliveryFilter, DeliveryStatus, RetryOptions, RetryStep, SinkSelection,
+};
 use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::Seq;
@@ -28,8 +31,8 @@ pub(super) fn of_s0(sink_id: &str) -> SinkSelection {
     SinkSelection { source_id: "s0".to_owned(), sink_id: sink_id.to_owned() }
 }
 
-fn retry_step(sink_id: &str, hook: Option<Seq>) -> RetryStep {
-    RetryStep { sinks: of_s0(sink_id), hook, cursor: None }
+pub(super) fn retry_step(sink_id: &str, hook: Option<Seq>) -> RetryStep {
+    RetryStep::new(Selection::of_sink("s0", sink_id), RetryOptions { hook })
 }
 
 fn attempts(world: &World) -> Vec<usize> {
@@ -69,7 +72,7 @@ async fn a_retry_attempts_each_selected_row_exactly_once() {
 
     let retried = admin(&node).retry(retry_step("http:1", None)).await.unwrap();
     secs(5).await;
-    assert_eq!((&retried["made_due"], attempts(&world)), (&json!(1_500), vec![1_500, 3_000, 1]));
+    assert_eq!((retried.made_due, attempts(&world)), (1_500, vec![1_500, 3_000, 1]));
 
     admin(&node).retry(retry_step("", Some(Seq(700)))).await.unwrap();
     secs(5).await;
@@ -92,7 +95,7 @@ async fn a_retry_closes_the_breaker_and_the_health_shows_the_outage_and_the_reco
     world.probe().script.answer_otherwise(Outcome::Ok);
     let retried = admin(&node).retry(retry_step("", None)).await.unwrap();
     secs(2).await;
-    assert_eq!((&retried["breakers_closed"], world.hooks()), (&json!(1), 0));
+    assert_eq!((retried.breakers_closed, world.hooks()), (1, 0));
     let sinks = json!(admin(&node).sinks(None, None).await.unwrap());
     assert_eq!(fields(&sinks["sinks"], &names), json!([["ok", "closed", 0, "down"]]));
     stop(node).await;

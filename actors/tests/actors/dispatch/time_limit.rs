@@ -1,6 +1,5 @@
 //! `retry.max_elapsed_ms`: the time from a delivery's first failure to its last attempt.
 
-use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{ReplayStep, RetryConfig};
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ordering::OrderBy;
@@ -31,7 +30,7 @@ async fn the_first_failure_after_the_limit_is_the_last_and_a_replay_starts_again
     assert_eq!(world.probe().times(), [0, 10_000, 20_000, 30_000]);
     assert_eq!((world.count(Field::Dead), world.rows()[0].error.as_deref()), (1, Some("down")));
 
-    let step = ReplayStep { filter: DeadFilter::default(), cursor: None };
+    let step = ReplayStep::default();
     node.addresses().dispatch.replay(step).await.unwrap();
     secs(100).await;
     assert_eq!(world.probe().attempts(), ["a #1", "a #2", "a #3", "a #4"].repeat(2));

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::claim_check::{ClaimCheckSettings, ClaimStore, ClaimStores};
-use ankusa_actors::dispatch::RetryStep;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::gcra::{Gcra, Rate};
 use ankusa_actors::model::http_answer::status_reason;
@@ -20,7 +19,7 @@ use ankusa_actors::ports::{Events, Outcome, Sink};
 use ankusa_actors::sources::Source;
 
 use self::Step::{Do, Erase, Pause, RemoveSource, Resume, Send, SendToOther, Sleep, Stop};
-use crate::dispatch::sinks::of_s0;
+use crate::dispatch::sinks::{of_s0, retry_step};
 use crate::dispatch::world::{REFUSED, World, millis, retry};
 use serde_json::json;
 
@@ -442,7 +441,7 @@ impl Scene {
             self.take(&Resume).await;
         } else if sentence.contains("ctl retry") {
             let hook = sentence.contains("--id").then(|| self.last());
-            let step = RetryStep { sinks: of_s0("http:0"), hook, cursor: None };
+            let step = retry_step("http:0", hook);
             self.admin.retry(step).await.unwrap();
         } else {
             return false;

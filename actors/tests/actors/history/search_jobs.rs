@@ -1,8 +1,10 @@
 //! Jobs of the kind `search`: the hooks that they send, and those that they leave alone.
 
+use ankusa_actors::model::bulk::Purgeable;
 use ankusa_actors::ports::Clock;
 
 use super::*;
+use crate::common::of_tenant;
 
 /// Runs a job for the only sink to its end, and returns it.
 async fn run(admin: &Admin, mut request: Value) -> Value {
@@ -61,7 +63,7 @@ async fn a_job_does_not_undo_a_purge() {
     push(&node, "1").await;
     node.addresses().archive.flush(&watch::Sender::default()).await.unwrap();
     let searched_at = rig.bench.clock.now_ms();
-    admin.purge("acme", &[Purgeable::Pending].into(), None).await.unwrap();
+    admin.purge(of_tenant("acme", [Purgeable::Pending]), None, false).await.unwrap();
     rig.sink.answer_otherwise(Outcome::Ok);
 
     let job = run(&admin, json!({"searched_at": searched_at})).await;

@@ -1,10 +1,12 @@
 //! One queue, consumer or worker does not affect another, and a backlog can move between sinks.
 
+use ankusa_actors::dispatch::ReplayOptions;
+use ankusa_actors::model::bulk::{Purgeable, Selection};
 use ankusa_actors::ports::Delivery;
 use async_trait::async_trait;
 
 use super::*;
-use crate::common::{HTTP, attention};
+use crate::common::{HTTP, attention, of_tenant};
 
 const MIB: u64 = 1 << 20;
 
@@ -145,7 +147,7 @@ async fn a_reported_throttle_pauses_the_queue_and_a_purged_probe_is_replaced() {
     }
     secs(2).await;
     rig.one().await;
-    rig.admin.purge("acme", &[Purgeable::Inflight].into(), None).await.unwrap();
+    rig.admin.purge(of_tenant("acme", [Purgeable::Inflight]), None, false).await.unwrap();
     assert_eq!(rig.poll().await.len(), 1);
 }
 
@@ -265,13 +267,14 @@ async fn dead_letters_of_a_removed_sink_can_be_replayed_to_another_and_join_its_
     rig.send("acme", &["a1", "a2", "b1"]).await;
     rig.change_to(ordered(POLICY));
     secs(5).await;
-    let filter = DeadFilter { source_id: Some("src".to_owned()), ..DeadFilter::default() };
-    let step = ReplayStep { filter, cursor: None };
-    assert!(
-        rig.admin.replay_as(step.clone(), None, Some("old"), Some("missing"), true).await.is_err()
-    );
-    let replayed = rig.admin.replay_as(step, None, Some("old"), Some("jobs"), true).await.unwrap();
-    assert_eq!((&replayed["replayed"]["moved"], rig.dead().await.len()), (&json!(3), 3));
+    let step = |to_sink: &str| {
+        let options =
+            ReplayOptions { to_sink: Some(to_sink.to_owned()), ..ReplayOptions::default() };
+        ReplayStep::new(Selection::of_sink("src", "old"), options)
+    };
+    assert!(rig.admin.replay(step("missing")).await.is_err());
+    let replayed = rig.admin.replay(step("jobs")).await.unwrap();
+    assert_eq!((replayed.replayed.moved, rig.dead().await.len()), (3, 3));
     let heads = rig.poll().await;
     assert_eq!(lines(&heads), ["a1 #1", "b1 #1"]);
     rig.decide(&heads[0], Verdict::Delete).await.unwrap();

@@ -6,16 +6,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::dispatch::dlq::DeadFilter;
-use ankusa_actors::dispatch::{Purgeable, ReplayStep};
-use ankusa_actors::edge::{RouteChange, SourceChange};
+use ankusa_actors::dispatch::ReplayStep;
+use ankusa_actors::edge::{QuarantinePurgeStep, RouteChange, SourceChange};
 use ankusa_actors::model::audit::{Entry, Usage};
+use ankusa_actors::model::bulk::{Purgeable, Selection};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass::IoError;
 use ankusa_actors::model::keys::{
     DeadKey, META_AUDIT_USAGE, RateLimitKey, RouteKey, SourceKey, SourceRevisionKey, read_tolerant,
 };
-use ankusa_actors::model::quarantine::HeldFilter;
 use ankusa_actors::model::route::{self, RouteFields, RouteSpec};
 use ankusa_actors::model::stored_source::SourceName;
 use ankusa_actors::ports::Pair;
@@ -24,7 +23,7 @@ use serde_json::{Value, from_value, json};
 
 use super::{World, limit, trail};
 use crate::common::harsh::Harshness;
-use crate::common::{millis, seeds};
+use crate::common::{millis, of_tenant, seeds};
 use crate::simulation::Chance;
 
 const DEAD: u64 = 40;
@@ -61,16 +60,21 @@ async fn request(admin: Admin, kind: u64, n: u64) -> bool {
         5 => admin.set_rate_limit(&name, limit(n + 1)).await.is_ok(),
         6 => admin.delete_rate_limit(&name).await.is_ok(),
         7 => {
-            let purged = admin.purge(&tenant, &[Purgeable::Dead].into(), None).await;
-            purged.is_ok_and(|purged| purged["purged"]["dead"] != 0)
+            let purged = admin.purge(of_tenant(&tenant, [Purgeable::Dead]), None, false).await;
+            purged.is_ok_and(|purged| purged.purged.total() != 0)
         }
         8 => {
-            let filter = DeadFilter { tenant_id: Some(tenant), ..DeadFilter::default() };
-            admin.replay(ReplayStep { filter, cursor: None }).await.is_ok()
+            let filter = Selection { tenant_id: Some(tenant), ..Selection::default() };
+            admin.replay(ReplayStep::of(filter)).await.is_ok()
         }
         9 => {
-            let purged = admin.purge_quarantine(&HeldFilter::default(), 1).await;
-            purged.is_ok_and(|purged| purged["deleted"] != 0)
+            let purged = admin
+                .purge_quarantine(QuarantinePurgeStep {
+                    limit: 1,
+                    ..QuarantinePurgeStep::default()
+                })
+                .await;
+            purged.is_ok_and(|purged| purged.deleted != 0)
         }
         _ => {
             let pending = admin.audit.begin(Entry::new("blob.put", name)).await;

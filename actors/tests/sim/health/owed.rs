@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use ankusa_actors::dispatch::dlq::DeadFilter;
-use ankusa_actors::dispatch::{Purgeable, ReplayStep, SinkSelection};
+use ankusa_actors::dispatch::ReplayStep;
+use ankusa_actors::edge::QuarantinePurgeStep;
 use ankusa_actors::health::{Item, Severity};
-use ankusa_actors::model::quarantine::HeldFilter;
+use ankusa_actors::model::bulk::{Purgeable, Selection};
 use ankusa_actors::ports::Outcome;
 use serde_json::json;
 
@@ -112,7 +112,7 @@ impl Run {
             }
             State::Waiting => self.world.ledger.set_mood(source, Mood::Accepts),
             State::Dead => {
-                let step = ReplayStep { filter: dead_of(source), cursor: None };
+                let step = ReplayStep::of(Selection::of_source(source));
                 self.world.admin().replay(step).await.unwrap();
                 self.settle("replayed", source, state, true);
             }
@@ -122,15 +122,16 @@ impl Run {
     async fn purge(&mut self, source: &'static str, state: State) {
         let admin = self.world.admin();
         if state == State::Quarantined {
-            admin.purge_quarantine(&HeldFilter::default(), 1_000).await.unwrap();
+            admin.purge_quarantine(QuarantinePurgeStep::default()).await.unwrap();
         } else {
             let states = if state == State::Dead {
-                [Purgeable::Dead].into()
+                vec![Purgeable::Dead]
             } else {
-                [Purgeable::Pending, Purgeable::Inflight].into()
+                vec![Purgeable::Pending, Purgeable::Inflight]
             };
-            let only = SinkSelection { source_id: source.to_owned(), sink_id: String::new() };
-            admin.purge_sinks("default", &states, Some(only), None).await.unwrap();
+            let only =
+                Selection { source_id: Some(source.to_owned()), ..of_tenant("default", states) };
+            admin.purge(only, None, false).await.unwrap();
         }
         self.settle("purged", source, state, false);
     }
@@ -239,10 +240,6 @@ impl Run {
             _ => {}
         }
     }
-}
-
-fn dead_of(source: &str) -> DeadFilter {
-    DeadFilter { source_id: Some(source.to_owned()), ..DeadFilter::default() }
 }
 
 #[test]

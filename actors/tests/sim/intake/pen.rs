@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use ankusa_actors::edge::QuarantinePurgeStep;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass::IoError;
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::intake::Producer;
-use ankusa_actors::model::quarantine::HeldFilter;
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::model::verify::VerifySpec;
@@ -42,7 +43,7 @@ impl World {
     }
 
     async fn pen(&self) -> Value {
-        self.admin().quarantine(100).await.unwrap()["entries"].clone()
+        json!(self.admin().quarantine(&Selection::default(), 100).await.unwrap().entries)
     }
 
     async fn release_all(&self) -> Value {
@@ -65,7 +66,7 @@ async fn a_quarantined_hook_survives_its_host_unless_it_was_released() {
     assert_eq!((world.pen().await, pen.as_array().unwrap().len()), (pen.clone(), 1));
     assert_eq!(world.delivered(), ["released", "released"]);
 
-    world.admin().purge_quarantine(&HeldFilter::default(), 10).await.unwrap();
+    world.admin().purge_quarantine(QuarantinePurgeStep::default()).await.unwrap();
     world.end(SimDisk::kill).await;
     world.boot().await;
     assert_eq!(world.pen().await, json!([]));

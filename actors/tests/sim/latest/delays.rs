@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ankusa_actors::dispatch::{RetryStep, SinkSelection};
+use ankusa_actors::dispatch::{RetryOptions, RetryStep, SinkSelection};
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::ports::sim::SimDisk;
@@ -22,6 +23,10 @@ use crate::common::{HTTP, attention, millis, secs, seeds};
 
 /// The first attempt of each hook that has a `number`, in the order of those attempts.
 type Starts = Arc<Mutex<Vec<(u64, Instant)>>>;
+
+fn retry_step(sinks: &SinkSelection, hook: Option<Seq>) -> RetryStep {
+    RetryStep::new(Selection::of_sink(&sinks.source_id, &sinks.sink_id), RetryOptions { hook })
+}
 
 struct DelayedWorker {
     worker: Arc<Worker>,
@@ -247,12 +252,12 @@ impl Timeline {
                 }
             }
             3 => _ = world.admin().set_paused(sinks, rng.one_in(3)).await,
-            4 => _ = world.admin().retry(RetryStep { sinks, hook: None, cursor: None }).await,
+            4 => _ = world.admin().retry(retry_step(&sinks, None)).await,
             _ => {
                 let stored = world.bench.durable();
                 let Some((seq, body)) = stored.get(rng.below(stored.len())) else { return };
                 self.hastened.insert(number(&body.parse().unwrap()));
-                let step = RetryStep { sinks, hook: Some(Seq(*seq)), cursor: None };
+                let step = retry_step(&sinks, Some(Seq(*seq)));
                 _ = world.admin().retry(step).await;
             }
         }
@@ -302,7 +307,7 @@ impl Timeline {
 /// Broken hooks open the circuit breaker again and again, so this keeps closing it.
 async fn settle(world: &World) {
     for _ in 0..15 {
-        let step = RetryStep { sinks: all_sinks(), hook: None, cursor: None };
+        let step = retry_step(&all_sinks(), None);
         world.admin().retry(step).await.unwrap();
         secs(30).await;
     }

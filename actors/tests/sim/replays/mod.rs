@@ -1,6 +1,7 @@
 //! Replay jobs in a complete node: a seeded simulation with faults, and directed scenarios.
 
 mod codec;
+mod dry_runs;
 mod faults;
 mod jobs;
 mod payloads;

@@ -61,6 +61,6 @@ async fn the_dead_letter_of_a_copy_can_be_evicted() {
     let range = world.archive("a", &bodies("archived", 3)).await;
     world.answer(&Outcome::Permanent("no".to_owned()));
     assert_eq!(counts(&world.run(&range).await), [3, 0, 0, 6]);
-    let purged = world.admin().purge_dlq(&Default::default(), None, 100).await.unwrap();
-    assert_eq!((&purged["deleted"], &purged["unarchived"]), (&json!(6), &json!(0)));
+    let purged = world.admin().purge_dlq(Default::default()).await.unwrap();
+    assert_eq!((purged.deleted, purged.unarchived), (6, 0));
 }

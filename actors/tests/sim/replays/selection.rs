@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ankusa_actors::dispatch::ReplayStep;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::ports::sim::{BlobFault, SimSink};
 use ankusa_actors::ports::{BlobError, BlobVerb, Delivery, Outcome, Sink};
 use async_trait::async_trait;
@@ -71,8 +73,9 @@ async fn the_dead_letters_of_a_renamed_sink_are_counted_as_skipped() {
     set_sinks(&mut world, [("billing", 0), ("new", 1)]).await;
     let job = world.run(&json!({"kind": "dlq", "source_id": "a", "sinks": ["new"]})).await;
     assert_eq!((counts(&job), &job["skipped_by"]), ([0, 3, 0, 0], &json!({"no_sink": 3})));
-    let replay = world.admin().replay_to(Default::default(), None, Some("new")).await.unwrap();
-    assert_eq!(replay["replayed"], json!({"moved": 0, "skipped": 3}));
+    let replay =
+        world.admin().replay(ReplayStep::of(Selection::of_sink("a", "new"))).await.unwrap();
+    assert_eq!(json!(replay.replayed), json!({"moved": 0, "skipped": 3}));
 }
 
 #[tokio::test(start_paused = true)]

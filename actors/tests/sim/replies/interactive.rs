@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{DispatchMsg, ReplayStep, SinkSelection};
 use ankusa_actors::drain::{Drain, DrainScope};
 use ankusa_actors::health::Severity;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::ports::Sink;
@@ -40,15 +40,15 @@ pub fn interactive_source(id: &str, worker: Arc<dyn Sink>, keys: Value) -> Sourc
     }
 }
 
-fn of_reason() -> DeadFilter {
-    DeadFilter::default().with_reason("interactive").unwrap()
+fn of_reason() -> Selection {
+    Selection { reason: Some("interactive"), ..Selection::default() }
 }
 
 impl World {
     /// Returns one member of each dead letter of an interactive hook, newest first.
     async fn dead_interactions(&self, member: &str) -> Vec<String> {
         secs(2).await;
-        let page = self.admin().dlq(&of_reason(), None, 1_000).await.unwrap();
+        let page = json!(self.admin().dlq(&of_reason(), None, 1_000).await.unwrap());
         let entries = page["entries"].as_array().unwrap().iter();
         entries.map(|entry| entry[member].as_str().unwrap().to_owned()).collect()
     }
@@ -192,12 +192,11 @@ async fn only_its_id_or_its_reason_sends_it_again_and_then_once() {
     world.set_down(false);
 
     let newest = HookId::parse(&world.dead_interactions("id").await[0]);
-    for (filter, id, runs) in [
-        (DeadFilter::default(), None, 0),
-        (DeadFilter::default(), newest, 1),
-        (of_reason(), None, 3),
-    ] {
-        world.admin().replay_matching(ReplayStep { filter, cursor: None }, id).await.unwrap();
+    for (filter, id, runs) in
+        [(Selection::default(), None, 0), (Selection::default(), newest, 1), (of_reason(), None, 3)]
+    {
+        let ids = Vec::from_iter(id.map(|id: HookId| id.to_string()));
+        world.admin().replay(ReplayStep::of(Selection { ids, ..filter })).await.unwrap();
         secs(60).await;
         assert_eq!(world.worker.runs.lock().unwrap().len(), runs);
     }

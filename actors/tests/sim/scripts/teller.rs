@@ -3,13 +3,15 @@
 use std::error::Error;
 use std::time::Duration;
 
-use ankusa_actors::dispatch::{DispatchConfig, Purgeable, ReplayStep, RetryConfig};
+use ankusa_actors::dispatch::{DispatchConfig, ReplayStep, RetryConfig};
+use ankusa_actors::model::bulk::Purgeable;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::Outcome;
 use ankusa_actors::ports::sim::SimOp;
 use serde_json::{Map, Value, json};
 use tokio::runtime::Runtime;
 
+use crate::common::of_tenant;
 use crate::scripts::show;
 use crate::scripts::stage::{Mood, Stage};
 use crate::simulation::plan::{How, Lasts, On, Settings, Trouble};
@@ -225,12 +227,12 @@ async fn say(stage: &mut Stage, word: &Word) -> Result<Vec<String>, Box<dyn Erro
         Word::Reopen => return Ok(vec![stage.reopen().await?]),
         Word::Replay => {
             let told = stage.admin()?.replay(ReplayStep::default()).await?;
-            return Ok(vec![format!("{} replayed", told["replayed"]["moved"])]);
+            return Ok(vec![format!("{} replayed", told.replayed.moved)]);
         }
         Word::Purge(tenant, state) => {
-            let states = [Purgeable::parse(state).ok_or("no such state")?].into();
-            let told = stage.admin()?.purge(tenant, &states, None).await?;
-            return Ok(vec![format!("{} purged", told["purged"][state])]);
+            let states = [state.parse::<Purgeable>()?];
+            let told = stage.admin()?.purge(of_tenant(tenant, states), None, false).await?;
+            return Ok(vec![format!("{} purged", told.purged.total())]);
         }
         Word::Fault { op, class, how, times, after, on } => {
             let (how, on) = (how.as_deref(), on.as_deref());

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::ArchiveSetup;
-use ankusa_actors::dispatch::dlq::DeadFilter;
-use ankusa_actors::dispatch::{Purgeable, ReplayStep};
+use ankusa_actors::dispatch::ReplayStep;
 use ankusa_actors::edge::RequestHead;
 use ankusa_actors::history::HistoryConfig;
+use ankusa_actors::model::bulk::Purgeable;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::gcra::Gcra;
@@ -29,7 +29,7 @@ use ankusa_actors::ports::{
 };
 use ankusa_actors::queue::{CommitAnswer, NewHook};
 use ankusa_actors::sources::{LaneRules, Source, Sources};
-use ankusa_actors::upkeep::DlqConfig;
+use ankusa_actors::upkeep::{DlqConfig, DlqPurgeStep};
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -44,7 +44,7 @@ use super::filters::{self, FilteredHook};
 use super::judge::{Judge, LANE_HEADER, LASTING_SINKS, LASTING_TTL_MS, ORDERED_SINK, TTL_MS};
 use super::plan::{Mood, Plan, Rolling, Step};
 use crate::common::harsh::{Pauses, delay_commits, delay_writes};
-use crate::common::{Bench, HTTP, open_source};
+use crate::common::{Bench, HTTP, of_tenant, open_source};
 
 const TENANTS: [&str; 2] = ["acme", "blue"];
 
@@ -394,7 +394,8 @@ impl World {
     fn purge_dlq(&self) {
         let (Some(admin), respond) = (self.admin(), self.responder()) else { return };
         tokio::spawn(async move {
-            let purged = admin.purge_dlq(&DeadFilter::default(), None, 5).await;
+            let purged =
+                admin.purge_dlq(DlqPurgeStep { limit: 5, ..DlqPurgeStep::default() }).await;
             respond(format!("dead letters purged: {purged:?}"));
         });
     }
@@ -646,7 +647,7 @@ impl World {
         let respond = self.responder();
         tokio::spawn(async move {
             let acked = judge.purge_begins(&tenant);
-            let purged = admin.purge(&tenant, &Purgeable::ALL.into(), None).await;
+            let purged = admin.purge(of_tenant(&tenant, Purgeable::ALL), None, false).await;
             respond(format!("purged: {purged:?}"));
             judge.purge_ends(&tenant, if purged.is_ok() { &acked } else { &[] });
         });

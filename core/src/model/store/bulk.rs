@@ -91,7 +91,7 @@ pub struct BulkKind {
 
 pub const BULK_KINDS: [BulkKind; 11] = {
     use Action::{Purge, Redeliver, Release, Replay, Resend, Retry};
-    use Criterion::{Filter, Ids, Reason, Search, Sinks, Source, States, Tenant, Time};
+    use Criterion::{Filter, Ids, Reason, Search, Since, Sinks, Source, States, Tenant, Until};
     use Place::{Archive, DeadLetters, History, Lifecycle, Quarantine, Queue};
     use Unit::{Delivery, Event, Hook};
 
@@ -100,16 +100,16 @@ pub const BULK_KINDS: [BulkKind; 11] = {
     }
     [
         kind(Queue, Retry, Delivery, &[Source, Sinks]),
-        kind(Queue, Purge, Delivery, &[Ids, Tenant, Source, Sinks, Time, States]),
-        kind(Queue, Resend, Hook, &[Ids, Tenant, Source, Sinks, Time, Search]),
-        kind(DeadLetters, Replay, Delivery, &[Ids, Tenant, Source, Sinks, Time, Reason]),
-        kind(DeadLetters, Purge, Delivery, &[Ids, Tenant, Source, Time, Reason]),
-        kind(Quarantine, Release, Hook, &[Ids, Source, Time]),
-        kind(Quarantine, Purge, Hook, &[Ids, Source, Time]),
-        kind(Archive, Redeliver, Hook, &[Source, Sinks, Time, Filter]),
-        kind(History, Resend, Hook, &[Ids, Tenant, Source, Sinks, Time, Search, Filter]),
-        kind(History, Redeliver, Hook, &[Ids, Tenant, Source, Sinks, Time, Search, Filter]),
-        kind(Lifecycle, Redeliver, Event, &[Tenant, Time]),
+        kind(Queue, Purge, Delivery, &[Ids, Tenant, Source, Sinks, Until, States]),
+        kind(Queue, Resend, Hook, &[Ids, Tenant, Source, Sinks, Since, Until, Search]),
+        kind(DeadLetters, Replay, Delivery, &[Ids, Tenant, Source, Sinks, Since, Until, Reason]),
+        kind(DeadLetters, Purge, Delivery, &[Ids, Tenant, Source, Since, Until, Reason]),
+        kind(Quarantine, Release, Hook, &[Ids, Source, Since, Until]),
+        kind(Quarantine, Purge, Hook, &[Ids, Source, Since, Until]),
+        kind(Archive, Redeliver, Hook, &[Source, Sinks, Since, Until, Filter]),
+        kind(History, Resend, Hook, &[Ids, Tenant, Source, Sinks, Since, Until, Search, Filter]),
+        kind(History, Redeliver, Hook, &[Ids, Tenant, Source, Sinks, Since, Until, Search, Filter]),
+        kind(Lifecycle, Redeliver, Event, &[Tenant, Since, Until]),
     ]
 };
 

@@ -4,10 +4,12 @@
 
 mod early;
 
+use std::fmt;
+use std::str::FromStr;
+
 use bytes::Bytes;
 
 pub use self::early::EarlyHook;
-use super::audit::Entry;
 use super::batch::Batch;
 use super::cf::Cf;
 use super::envelope::Envelope;
@@ -91,6 +93,25 @@ impl HeldKey {
     pub fn put(&self, summary: &[u8], envelope: Bytes, batch: &mut Batch) {
         batch.put(Cf::Quarantine, &self.of(QuarantinePart::Summary), summary);
         batch.put_shared(Cf::Quarantine, &self.of(QuarantinePart::Body), envelope);
+    }
+}
+
+/// The form of a cursor.
+impl fmt::Display for HeldKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.received_at_ms, hex::encode(&self.id))
+    }
+}
+
+impl FromStr for HeldKey {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (at_ms, id) = text.split_once('.').ok_or(())?;
+        Ok(Self {
+            received_at_ms: at_ms.parse().map_err(drop)?,
+            id: hex::decode(id).map_err(drop)?,
+        })
     }
 }
 
@@ -241,40 +262,6 @@ pub fn size_of(value: &[u8]) -> u64 {
     }
 }
 
-/// Selects quarantined hooks. The default matches all.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HeldFilter {
-    pub source_id: Option<String>,
-    pub id: Option<String>,
-    /// The earliest receive time, inclusive, in Unix milliseconds.
-    pub since_ms: Option<u64>,
-    /// The latest receive time, inclusive.
-    pub until_ms: Option<u64>,
-}
-
-impl HeldFilter {
-    /// The audit entry of a purge with this filter, without its counts.
-    pub fn purge_entry(&self, limit: usize) -> Entry {
-        let Self { source_id, id, since_ms, until_ms } = self;
-        let filter = serde_json::json!({"source_id": source_id, "id": id, "since": since_ms, "until": until_ms});
-        Entry::new("quarantine.purge", "quarantine")
-            .detail(serde_json::json!({"filter": filter, "limit": limit}))
-    }
-
-    pub fn takes(&self, summary: &StoredSummary) -> bool {
-        let Self { source_id, id, since_ms, until_ms } = self;
-        source_id.as_ref().is_none_or(|wanted| *wanted == summary.source_id)
-            && id.as_ref().is_none_or(|wanted| *wanted == summary.id)
-            && since_ms.is_none_or(|since| summary.received_at_ms >= since)
-            && until_ms.is_none_or(|until| summary.received_at_ms <= until)
-    }
-
-    /// Whether it filters only by time. Such a filter also matches unreadable summaries.
-    pub const fn is_by_time(&self) -> bool {
-        self.source_id.is_none() && self.id.is_none()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -364,26 +351,5 @@ mod tests {
         }
         assert_eq!(size_of(b"rot"), 3);
         assert!(Term::decode(&stored).is_ok());
-    }
-
-    #[test]
-    fn a_filter_takes_what_all_of_it_says() {
-        let stored = StoredSummary::decode(&summary().encode(0).0).unwrap();
-        let at = stored.received_at_ms;
-        let all = HeldFilter::default;
-        let table = [
-            (all(), true),
-            (HeldFilter { source_id: Some("github".to_owned()), ..all() }, true),
-            (HeldFilter { source_id: Some("stripe".to_owned()), ..all() }, false),
-            (HeldFilter { id: Some(stored.id.clone()), ..all() }, true),
-            (HeldFilter { id: Some("other".to_owned()), ..all() }, false),
-            (HeldFilter { since_ms: Some(at), until_ms: Some(at), ..all() }, true),
-            (HeldFilter { since_ms: Some(at + 1), ..all() }, false),
-            (HeldFilter { until_ms: Some(at - 1), ..all() }, false),
-        ];
-        for (filter, takes) in table {
-            assert_eq!(filter.takes(&stored), takes, "{filter:?}");
-        }
-        assert!(all().is_by_time());
     }
 }

@@ -26,6 +26,11 @@ pub fn class_name(reason: &str) -> &'static str {
     }
 }
 
+/// Every result of [`class_name`].
+pub fn class_names() -> impl Iterator<Item = &'static str> {
+    ReasonClass::ALL.into_iter().map(ReasonClass::as_str).chain([TRANSFORM, INTERACTIVE])
+}
+
 /// A class of reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReasonClass {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ankusa_actors::dispatch::dlq::{DeadFilter, dead};
+use ankusa_actors::dispatch::dlq::dead;
+use ankusa_actors::model::bulk::Selection;
 use ankusa_actors::model::reason::ReasonClass;
 use ankusa_actors::node::Roles;
 use serde::{Deserialize, Serialize};
@@ -327,10 +328,11 @@ async fn dead_letters(directory: &Path, times: u64) -> Result<Figures, CannotInj
     let tree = Tree::start(directory, roles).await?;
     let (mut page_ms, mut filtered_ms, mut total) = (Vec::new(), Vec::new(), 0);
     // No dead letter matches this filter, so each page scans the maximum number of rows.
-    let filtered = DeadFilter { class: Some(ReasonClass::Panicked), ..DeadFilter::default() };
+    let filtered =
+        Selection { reason: Some(ReasonClass::Panicked.as_str()), ..Selection::default() };
     for _ in 0..times {
         for (filter, into) in
-            [(DeadFilter::default(), &mut page_ms), (filtered.clone(), &mut filtered_ms)]
+            [(Selection::default(), &mut page_ms), (filtered.clone(), &mut filtered_ms)]
         {
             let begun = Instant::now();
             let page = dead(tree.store(), &filter, None, PAGE).await;

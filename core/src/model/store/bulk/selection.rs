@@ -8,6 +8,7 @@ use std::str::FromStr;
 use serde_json::Value;
 
 use super::Action;
+use crate::model::replay::ReplayJob;
 
 /// Selects what matches all of the given fields. The default matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +53,8 @@ pub enum Criterion {
     Tenant,
     Source,
     Sinks,
-    Time,
+    Since,
+    Until,
     States,
     Reason,
     Search,
@@ -67,7 +69,8 @@ impl Criterion {
             Self::Tenant => "tenant_id",
             Self::Source => "source_id",
             Self::Sinks => "sink",
-            Self::Time => "since",
+            Self::Since => "since",
+            Self::Until => "until",
             Self::States => "state",
             Self::Reason => "reason",
             Self::Search => "search",
@@ -85,6 +88,20 @@ impl Selection {
     pub fn of_sink(source_id: &str, sink_id: &str) -> Self {
         let sinks = if sink_id.is_empty() { Vec::new() } else { vec![sink_id.to_owned()] };
         Self { sinks, ..Self::of_source(source_id) }
+    }
+
+    /// The dead letters or the quarantined hooks of a job.
+    pub fn of_job(job: &ReplayJob) -> Self {
+        let by_index = job.filter.sinks.clone().filter(|_| job.sink_ids.is_none());
+        Self {
+            ids: job.filter.id.iter().cloned().collect(),
+            source_id: job.filter.source_id.clone(),
+            sinks: job.sink_ids.clone().unwrap_or_default(),
+            sink_indexes: by_index.unwrap_or_default(),
+            since_ms: job.filter.since,
+            until_ms: Some(job.until_ms()),
+            ..Self::default()
+        }
     }
 
     pub fn times(&self) -> RangeInclusive<u64> {
@@ -117,7 +134,8 @@ impl Selection {
             (Criterion::Tenant, tenant_id.is_some()),
             (Criterion::Source, source_id.is_some()),
             (Criterion::Sinks, self.has_sinks()),
-            (Criterion::Time, self.since_ms.is_some() || self.until_ms.is_some()),
+            (Criterion::Since, self.since_ms.is_some()),
+            (Criterion::Until, self.until_ms.is_some()),
             (Criterion::States, !states.is_empty()),
             (Criterion::Reason, reason.is_some()),
             (Criterion::Search, *search != SearchTerms::default()),
@@ -136,7 +154,8 @@ impl Selection {
                 Criterion::Tenant => kept.tenant_id = None,
                 Criterion::Source => kept.source_id = None,
                 Criterion::Sinks => (kept.sinks, kept.sink_indexes) = (Vec::new(), Vec::new()),
-                Criterion::Time => (kept.since_ms, kept.until_ms) = (None, None),
+                Criterion::Since => kept.since_ms = None,
+                Criterion::Until => kept.until_ms = None,
                 Criterion::States => kept.states.clear(),
                 Criterion::Reason => kept.reason = None,
                 Criterion::Search => kept.search = SearchTerms::default(),
