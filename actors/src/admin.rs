@@ -30,6 +30,7 @@ mod reload;
 mod replays;
 mod resend;
 mod retry;
+mod scrub;
 mod sinks;
 mod source_rows;
 mod sources;
@@ -65,7 +66,6 @@ use crate::supervision::Board;
 use crate::upkeep::backlog_counter::BacklogHandle;
 use crate::upkeep::{DlqHandle, RecountHandle, ScrubHandle};
 
-pub use backup::describe_run;
 pub use drain::Remaining;
 pub use drain::Unreleased;
 pub use dump::{Dump, DumpCursor};

@@ -4,6 +4,7 @@
 //! a description in the documents, so it is written for the API's users.
 
 mod error;
+mod job_end;
 mod operation;
 mod parameters;
 
@@ -21,6 +22,7 @@ pub mod history;
 pub mod hooks;
 pub mod limits;
 pub mod node;
+pub mod process;
 pub mod quarantine;
 pub mod queue;
 pub mod replays;
@@ -28,12 +30,14 @@ pub mod route_guard;
 pub mod source_health;
 pub mod sources;
 pub mod status;
+pub mod store;
 pub mod tail;
 pub mod tenants;
 pub mod traffic;
 pub mod trial;
 
 pub use error::{ApiError, BlobFailure, ErrorCode};
+pub use job_end::JobEnd;
 pub use operation::{Content, Header, Json, Lines, Listener, Method, Operation, Raw, Route, Text};
 pub use parameters::{
     CommaList, HookPath, Paging, TenantName, TenantPath, TimeRange, TimeText, parse_field,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ankusa_actors::backup::{
-    BackupError, Progress, Target, TargetName, TargetReply, Verification, list_backups,
-    verification_report,
+    BackupError, BackupList, BackupVerifications, Progress, Target, TargetFailure, TargetName,
+    TargetReply, Verification, list_backups,
 };
 use ankusa_actors::intake::recovery::RecoverySummary;
 use ankusa_actors::model::backup::lineage::Fallback;
@@ -21,7 +21,6 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::ctl::reply::{self, Reply};
 use super::node_user::Opens;
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_error, print_result, run_offline};
 use crate::config::sections::backup::on_store_disk;
@@ -91,8 +90,7 @@ pub(super) fn run(args: &BackupArgs) -> ExitCode {
     match command {
         BackupCommand::List => {
             with_session(common, Needs::Backups, Opens::Nothing, async |session| {
-                show_list(&list_backups(&session.targets).await, common.json)
-                    .map_err(CommandError::Report)
+                Ok(show_list(&list_backups(&session.targets).await, common.json))
             })
         }
         BackupCommand::Verify => {
@@ -103,8 +101,7 @@ pub(super) fn run(args: &BackupArgs) -> ExitCode {
                     verifications.push(session.with_bar("verifying", verification).await);
                 }
                 session.warn(None).await;
-                show_verification(&verification_report(&verifications), common.json)
-                    .map_err(CommandError::Report)
+                Ok(show_verification(&BackupVerifications::of(&verifications), common.json))
             })
         }
         BackupCommand::Rehearse { scratch } => {
@@ -434,32 +431,30 @@ pub(super) fn show(report: &Value, json: bool) -> ExitCode {
     print_result(&if json { format!("{report}\n") } else { ctl::facts(report) })
 }
 
-/// Prints the result of [`list_backups`]. A target that cannot be listed is a failure.
-pub(super) fn show_list(report: &Value, json: bool) -> Result<ExitCode, String> {
-    let rows = || json!({"backups": report["backups"]});
-    let printed =
-        print_result(&if json { format!("{report}\n") } else { ctl::table("backups", &rows()) });
-    Ok(fail_on(reply::read(&report["errors"])?, printed))
+/// A target that cannot be listed is a failure.
+pub(super) fn show_list(list: &BackupList, json: bool) -> ExitCode {
+    let table = || ctl::table("backups", &json!({"backups": list.backups}));
+    let printed = print_result(&if json { format!("{}\n", json!(list)) } else { table() });
+    fail_on(&list.errors, printed)
 }
 
-/// Prints the result of [`verification_report`]. A target without a valid backup is a failure.
-pub(super) fn show_verification(report: &Value, json: bool) -> Result<ExitCode, String> {
-    let targets: Vec<Reply<TargetReply>> = reply::read(&report["targets"])?;
-    let is_verified = |reply: &TargetReply| matches!(reply, TargetReply::Verified { .. });
-    let verified: Vec<_> = targets.iter().filter(|reply| is_verified(reply)).collect();
+/// A target without a valid backup is a failure.
+pub(super) fn show_verification(results: &BackupVerifications, json: bool) -> ExitCode {
+    let verified = Vec::from_iter(results.targets.iter().filter_map(TargetReply::verified));
     let table = || ctl::table("verified backups", &json!({"verified backups": verified}));
-    let printed = print_result(&if json { format!("{report}\n") } else { table() });
-    Ok(fail_on(targets, printed))
+    let printed = print_result(&if json { format!("{}\n", json!(results)) } else { table() });
+    fail_on(results.targets.iter().filter_map(TargetReply::failure), printed)
 }
 
-/// Prints the error of each target that has failed. Returns `otherwise` if there is none.
-fn fail_on(targets: Vec<Reply<TargetReply>>, otherwise: ExitCode) -> ExitCode {
+/// Prints each failure. Returns `otherwise` if there is none.
+fn fail_on<'a>(
+    failures: impl IntoIterator<Item = &'a TargetFailure>,
+    otherwise: ExitCode,
+) -> ExitCode {
     let mut code = otherwise;
-    for reply in &targets {
-        if let TargetReply::Failed { target, message, .. } = &**reply {
-            print_error(ctl::cell(&format!("{target}: {message}").into()));
-            code = ExitCode::FAILURE;
-        }
+    for TargetFailure { target, message, .. } in failures {
+        print_error(ctl::cell(&format!("{}: {message}", target.as_str()).into()));
+        code = ExitCode::FAILURE;
     }
     code
 }

@@ -8,6 +8,7 @@ use ankusa_actors::admin::recounted;
 use ankusa_actors::migrate::{Plan, Step};
 use ankusa_actors::store::{OfflineError, OfflineRecount, recount_offline};
 use clap::Args;
+use serde_json::json;
 
 use super::node_user::Opens;
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print_error, print_result, run_offline};
@@ -47,7 +48,7 @@ pub(super) fn run(args: &RecountArgs) -> ExitCode {
         }
     };
 
-    let value = recounted(&report.counted, report.repaired, &report.names);
+    let value = json!(recounted(&report.counted, report.repaired, &report.names));
     let text = if args.json { format!("{value}\n") } else { ctl::table("miscounts", &value) };
     let printed = print_result(&text);
     if report.is_right() {

@@ -80,8 +80,6 @@ pub(crate) enum CommandError {
         "{source}. A replacement would start from backup {id}; run `ankusa ctl backup verify`, and then `ankusa ctl backup now`"
     )]
     WouldFallBack { id: BackupId, source: Box<BackupError> },
-    #[error("{0}")]
-    Report(String),
 
     // `drain`.
     #[error("the node is running; stop it first")]

@@ -191,7 +191,8 @@ async fn what_is_not_there_and_what_makes_no_sense_is_said_so() {
     assert!(!node.path("copy").exists() && !node.path("copy.part").exists());
     let said = blob(&node, &["stat", "key", "--store", "claims", "--json"]).await;
     let expected = json!({"error": "not_found", "message": null, "advice": advice});
-    assert_eq!((said.code, said.value(), said.err.as_str()), (Some(10), expected, ""));
+    assert_eq!((said.code, said.value()), (Some(10), expected));
+    assert_eq!(said.err, format!("not_found\n{advice}\n"));
 
     // A prefix of another key is not an object.
     let source = file(&node, "source", b"x");
@@ -202,11 +203,15 @@ async fn what_is_not_there_and_what_makes_no_sense_is_said_so() {
     let why = "invalid_filter (field=key, message=no part of a key may be empty, '.' or '..', and a key \
      must not begin or end with '/')\n";
     assert_eq!(said, told(2, "", why));
-    for store in ["tapes", "claims[1]", "claims[x]", "Segments", ""] {
+    for store in ["tapes", "claims[1]", "claims[x]", "Segments"] {
         let said = blob(&node, &["ls", "--store", store]).await;
         let why = "invalid_filter (field=store, message=this node has segments, backup, claims[0] to claims[0])\n";
         assert_eq!(said, told(2, "", why), "{store:?}");
     }
+    assert_eq!(
+        blob(&node, &["ls", "--store", ""]).await,
+        told(2, "", "invalid_filter (field=store)\n")
+    );
     assert_eq!(blob(&node, &["ls"]).await.code, Some(2));
     let said = blob(&node, &["put", "key", "/does/not/exist", "--store", "segments"]).await;
     let why = "/does/not/exist: No such file or directory (os error 2)\n";
@@ -281,7 +286,12 @@ async fn an_object_that_would_take_the_room_of_hooks_is_refused() {
 async fn what_a_bucket_refuses_has_an_exit_code_and_says_what_to_do() {
     let xml = |code: &str| format!("<Error><Code>{code}</Code><Message>no</Message></Error>");
     for (answer, code, begins, advice) in [
-        (Answer::status(403).body(xml("AccessDenied")), 16, "forbidden: ", "check the credentials"),
+        (
+            Answer::status(403).body(xml("AccessDenied")),
+            16,
+            "access_denied: ",
+            "check the credentials",
+        ),
         (
             Answer::status(404).body(xml("NoSuchBucket")),
             19,

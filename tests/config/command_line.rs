@@ -117,8 +117,6 @@ fn every_verb_is_its_documented_request() {
             vec!["purge", "acme", "--state", "pending,dead"],
             "POST /v1/tenants/acme/purge?state=pending%2Cdead HTTP/1.1",
         ),
-        (vec!["recount"], "POST /v1/recount?repair=false HTTP/1.1"),
-        (vec!["recount", "--repair"], "POST /v1/recount?repair=true HTTP/1.1"),
         (vec!["dump"], "GET /v1/dump HTTP/1.1"),
         (vec!["store", "reopen"], "POST /v1/store/reopen HTTP/1.1"),
         (vec!["stop"], "POST /v1/stop HTTP/1.1"),
@@ -181,9 +179,10 @@ fn people_get_tables_and_scripts_the_nodes_own_json() {
 
 #[test]
 fn a_purge_goes_on_until_nothing_is_left_and_says_how_far_it_has_come() {
+    let left = serde_json::json!(ankusa_actors::api::queue::QueueCounters::default());
     let page = |pending: u32, next: &str| {
         let body = format!(
-            r#"{{"tenant_id":"acme","purged":{{"dead":1,"pending":{pending}}},"left":{{"dead":0}},"next_cursor":{next}}}"#
+            r#"{{"tenant_id":"acme","purged":{{"dead":1,"pending":{pending}}},"left":{left},"next_cursor":{next}}}"#
         );
         json("200 OK", &body)
     };
@@ -205,8 +204,11 @@ fn a_purge_goes_on_until_nothing_is_left_and_says_how_far_it_has_come() {
         (code, err.as_str()),
         (Some(0), "so far: 501 deliveries deleted (500 pending, 1 dead)\n")
     );
-    let table = "tenant_id       acme\npurged.pending  520\npurged.dead     2\nleft.dead       0\n";
-    assert_eq!(out, table);
+    let words = Vec::from_iter(out.split_whitespace()).join(" ");
+    assert!(
+        words.starts_with("tenant_id acme purged.pending 520 purged.dead 2 left.pending 0 "),
+        "{out}"
+    );
     let stopped = json("503 Service Unavailable", r#"{"error":"dispatch_unavailable"}"#);
     let (_, (code, out, err)) = purge([page(500, r#""7.7.0""#), stopped]);
     assert_eq!((code, out.as_str()), (Some(1), ""));
@@ -222,7 +224,7 @@ fn a_purge_goes_on_until_nothing_is_left_and_says_how_far_it_has_come() {
 fn a_recount_exits_with_3_when_counters_are_wrong_and_left_so() {
     let counted = |wrong: u32, repaired: bool| {
         let body = format!(
-            r#"{{"rows":4,"miscounts":[],"wrong_counters":{wrong},"repaired":{repaired}}}"#
+            r#"{{"rows":4,"miscounts":[],"wrong_counters":{wrong},"repaired":{repaired},"took_ms":1,"quarantine":null}}"#
         );
         let code = |args: &[&str]| ctl(args, json("200 OK", &body)).1.0;
         [code(&["recount"]), code(&["recount", "--json"])]
@@ -231,7 +233,13 @@ fn a_recount_exits_with_3_when_counters_are_wrong_and_left_so() {
     assert_eq!(counted(2, false), [Some(3); 2]);
     assert_eq!(counted(2, true), [Some(0); 2]);
     let refused = json("503 Service Unavailable", r#"{"error":"store_unavailable"}"#);
-    assert_eq!(ctl(&["recount"], refused).1.0, Some(1));
+    for (args, request) in [
+        (&["recount"][..], "POST /v1/recount HTTP/1.1"),
+        (&["recount", "--repair"], "POST /v1/recount?repair=true HTTP/1.1"),
+    ] {
+        let (asked, (code, ..)) = ctl(args, refused.clone());
+        assert_eq!((asked.as_str(), code), (request, Some(1)));
+    }
 }
 
 #[test]

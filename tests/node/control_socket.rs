@@ -437,7 +437,7 @@ async fn what_cannot_be_asked_is_404_and_says_so() {
     let nobody = node.control("POST", "/v1/crash?child=nobody%20%22at%22%20all").await.unwrap();
     let expected = r#"{"error":"no_such_child","child":"nobody \"at\" all"}"#;
     assert_eq!(nobody.sorted(), Answer::json(404, expected, &[]));
-    assert_eq!(node.control("POST", "/v1/crash").await.unwrap().status, 404);
+    assert_eq!(node.control("POST", "/v1/crash").await.unwrap().status, 400);
     let told = node.ctl(&["crash", "nobody"]).await;
     let start = "no_such_child (child=nobody)\nthe actors of this node are: node, core, store, ";
     assert!(told.code == Some(1) && told.out.is_empty() && told.err.starts_with(start), "{told:?}");

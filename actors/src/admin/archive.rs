@@ -1,10 +1,9 @@
 //! `GET /v1/archive`, and the role checks of the archive's jobs.
 
-use serde_json::{Value, json};
-
 use super::Admin;
 use crate::api::ApiError;
-use crate::archive::Archive;
+use crate::api::archive::{ArchiveStatus, LastSegment};
+use crate::archive::{Archive, ArchiveTrim};
 use crate::model::counters::Field;
 use crate::model::units::millis;
 
@@ -35,7 +34,7 @@ impl Admin {
     }
 
     /// The hooks that the archive has deleted for disk space. `None` if there are none, or while the store is closed.
-    pub(super) fn archive_trim(&self) -> Option<Value> {
+    pub(super) fn archive_trim(&self) -> Option<ArchiveTrim> {
         self.archive().ok()?.trim_report().ok().flatten()
     }
 
@@ -43,22 +42,26 @@ impl Admin {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub fn archive_status(&self) -> Result<Value, ApiError> {
+    pub fn archive_status(&self) -> Result<ArchiveStatus, ApiError> {
         let status = self.archive.status();
         let config = self.archive().ok().map(Archive::config);
-        let last_segment = status.last_segment.map(|(row, at)| {
-            json!({"key": row.key, "hooks": row.count, "bytes": row.bytes, "ago_ms": millis(at.elapsed())})
+        let last_segment = status.last_segment.map(|(row, at)| LastSegment {
+            key: row.key,
+            hooks: row.count,
+            bytes: row.bytes,
+            ago_ms: millis(at.elapsed()),
         });
-        Ok(json!({
-            "enabled": self.writable_archive().is_ok(),
-            "node": config.map(|config| &config.node),
-            "key_prefix": config.map(|config| &config.key_prefix),
-            "pending": self.counter(Field::ArchivePending)?,
-            "oldest_unarchived_age_ms": self.oldest_unarchived_age_ms(),
-            "last_segment": last_segment,
-            "failures": status.failures,
-            "last_error": status.last_error,
-            "trimmed": self.archive_trim(),
-        }))
+
+        Ok(ArchiveStatus {
+            enabled: self.writable_archive().is_ok(),
+            node: config.map(|config| config.node.clone()),
+            key_prefix: config.map(|config| config.key_prefix.clone()),
+            pending: self.counter(Field::ArchivePending)?,
+            oldest_unarchived_age_ms: self.oldest_unarchived_age_ms(),
+            last_segment,
+            failures: status.failures,
+            last_error: status.last_error,
+            trimmed: self.archive_trim(),
+        })
     }
 }

@@ -2,11 +2,23 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Admin;
-use crate::catch_up::{CatchUpStatus, RunError, RunOptions};
+use crate::api::ApiError;
+use crate::catch_up::{CatchUpResult, CatchUpStatus, RunError, RunOptions};
 use crate::model::audit::Entry;
+
+impl From<RunError> for ApiError {
+    fn from(error: RunError) -> Self {
+        match error {
+            RunError::NotConfigured => Self::CatchUpNotConfigured { message: error.to_string() },
+            RunError::Conflict(message) => Self::CatchUpConflict { message },
+            RunError::GitHub(message) => Self::ProviderFailed { message },
+            RunError::Unavailable(message) => Self::CatchUpUnavailable { message },
+        }
+    }
+}
 
 impl Admin {
     /// The status of each source that has `catch_up`, in id order.
@@ -18,7 +30,11 @@ impl Admin {
     ///
     /// # Errors
     /// This node does not poll for the source, or the listing failed.
-    pub async fn catch_up(&self, source_id: &str, options: RunOptions) -> Result<Value, RunError> {
+    pub async fn catch_up(
+        &self,
+        source_id: &str,
+        options: RunOptions,
+    ) -> Result<CatchUpResult, RunError> {
         if !self.settings.roles.edge {
             return Err(RunError::Conflict("catch-up requires the role edge".to_owned()));
         }

@@ -2,10 +2,9 @@
 //!
 //! Read in pages, so it is consistent only while nothing writes: drills let the queue drain first.
 
-use std::fmt::Write;
-
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::store::{DumpEnd, DumpLine, DumpRow};
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
 use crate::ports::{Direction, Scan};
@@ -47,12 +46,10 @@ impl Admin {
         let scan = Scan { cf, range, direction, max_rows: PAGE_ROWS, max_bytes: PAGE_BYTES };
         let page = self.store.scan(scan).await?;
 
-        let name = cf.name();
         let mut lines = String::with_capacity(page.pairs.len() * 256);
         for (key, value) in &page.pairs {
-            let key = hex(key);
-            let value = hex(value);
-            let _ = writeln!(lines, r#"{{"cf":"{name}","key":"{key}","value":"{value}"}}"#);
+            let row = DumpRow { cf: cf.name(), key: hex(key), value: hex(value) };
+            lines += &line_text(&DumpLine { row: Some(row), end: None });
             cursor.rows += 1;
         }
 
@@ -67,11 +64,13 @@ impl Admin {
     }
 
     fn last_line(&self, rows: u64) -> Result<String, ApiError> {
-        let mark = self.mark.get();
-        let next_seq = self.next_seq()?;
-        Ok(format!(
-            "{{\"end\":true,\"rows\":{rows},\"synced_through\":{},\"next_seq\":{}}}\n",
-            mark.0, next_seq.0
-        ))
+        let synced_through = self.mark.get().0;
+        let end = DumpEnd { end: true, rows, synced_through, next_seq: self.next_seq()?.0 };
+        Ok(line_text(&DumpLine { row: None, end: Some(end) }))
     }
+}
+
+fn line_text(line: &DumpLine) -> String {
+    // Strings and integers always serialize.
+    serde_json::to_string(line).unwrap_or_default() + "\n"
 }

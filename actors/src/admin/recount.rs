@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
 use super::Admin;
 use crate::api::ApiError;
-use crate::edge::PenSize;
+use crate::api::store::{CounterCheck, QuarantineRecount, RecountResult, WrongCounter};
 use crate::model::cf::Cf;
 use crate::model::counters;
 use crate::model::ids::TenantOrd;
@@ -23,7 +21,7 @@ impl Admin {
     ///
     /// # Errors
     /// `store_unavailable`. A repair may still have been applied; count again to find out.
-    pub async fn recount(&self, repair: bool) -> Result<Value, ApiError> {
+    pub async fn recount(&self, repair: bool) -> Result<RecountResult, ApiError> {
         let report = self.recount.recount(repair).await?;
 
         let mut names = BTreeMap::new();
@@ -33,20 +31,20 @@ impl Admin {
             }
         }
 
-        let mut response = recounted(&report.counted, report.repaired, &names);
-        response["took_ms"] = json!(millis(report.took));
-        response["quarantine"] = self.recount_quarantine().await?;
-        Ok(response)
+        Ok(RecountResult {
+            counters: recounted(&report.counted, report.repaired, &names),
+            took_ms: millis(report.took),
+            quarantine: self.recount_quarantine().await?,
+        })
     }
 
-    /// Recounts the quarantine and corrects its size. Returns the old and new sizes, or null without the role `edge`.
-    async fn recount_quarantine(&self) -> Result<Value, ApiError> {
+    /// Recounts the quarantine and corrects its size. Returns `None` without the role `edge`.
+    async fn recount_quarantine(&self) -> Result<Option<QuarantineRecount>, ApiError> {
         if !self.settings.roles.edge {
-            return Ok(Value::Null);
+            return Ok(None);
         }
-        let (before, counted) = self.quarantine.recount().await?;
-        let describe = |size: PenSize| json!({"entries": size.entries, "bytes": size.bytes});
-        Ok(json!({"stored": describe(before), "recounted": describe(counted)}))
+        let (stored, recounted) = self.quarantine.recount().await?;
+        Ok(Some(QuarantineRecount { stored, recounted }))
     }
 }
 
@@ -54,26 +52,23 @@ fn reported(counted: &Recounted) -> impl Iterator<Item = &Miscount> {
     counted.wrong.iter().take(MAX_REPORTED)
 }
 
-/// A recount as JSON: up to `MAX_REPORTED` of the wrong counters, and their total number.
+/// Describes a recount: up to `MAX_REPORTED` of the wrong counters, and their total number.
 pub fn recounted(
     counted: &Recounted,
     repaired: bool,
     names: &BTreeMap<TenantOrd, String>,
-) -> Value {
-    let wrong = reported(counted).map(|Miscount { key, stored, recounted }| {
-        // The node's totals have no tenant id.
-        json!({
-            "tenant_id": names.get(&key.tenant),
-            "ordinal": key.tenant.0,
-            "field": key.field.as_str(),
-            "stored": stored.map(counters::clamped),
-            "recounted": recounted,
-        })
+) -> CounterCheck {
+    let wrong = reported(counted).map(|Miscount { key, stored, recounted }| WrongCounter {
+        tenant_id: names.get(&key.tenant).cloned(),
+        ordinal: key.tenant.0,
+        field: key.field.as_str().to_owned(),
+        stored: stored.map(counters::clamped),
+        recounted: *recounted,
     });
-    json!({
-        "rows": counted.rows,
-        "miscounts": wrong.collect::<Vec<_>>(),
-        "wrong_counters": counted.wrong.len(),
-        "repaired": repaired,
-    })
+    CounterCheck {
+        rows: counted.rows,
+        miscounts: wrong.collect(),
+        wrong_counters: counted.wrong.len(),
+        repaired,
+    }
 }

@@ -1,11 +1,9 @@
 //! `ctl status` and `ctl tree`.
 
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Admin;
 use super::VERSION;
-use crate::api::ApiError;
 use crate::api::node::{SupervisionTree, TreeChild};
 use crate::api::status::{
     DirectReport, DispatchReport, LastStoreFailure, LostWritesReport, NodeStatus, StatusCounters,
@@ -37,7 +35,7 @@ impl Admin {
                 recount: describe_recount(opened.recount),
                 cut: opened.cut.map(describe_cut),
             },
-            scrub: json!(self.scrub()),
+            scrub: self.scrub(),
             next_seq: self.next_seq().ok().map(|seq| seq.0),
             synced_through: synced.0,
             unsynced_groups: self.ledger.open_groups(),
@@ -45,15 +43,15 @@ impl Admin {
             buffered_hooks: self.batchers.iter().map(|batcher| batcher.admission().records()).sum(),
             queue,
             dispatch: self.settings.roles.dispatch.then(|| self.dispatch_status()),
-            backup: json!(self.backup_summary()),
+            backup: self.backup_summary(),
             claims: self.claims(),
             lifecycle: self.lifecycle(),
-            restore: json!(self.restore_report()),
-            new_store: json!(self.new_store()),
+            restore: self.restore_report(),
+            new_store: self.new_store(),
             intake: self.intake_report(),
             skipped_deliveries: self.skipped_deliveries(),
-            archive_move: moving.and_then(|moving| Some(json!(moving.ok()??.report()))),
-            archive_trimmed: self.archive_trim().map(|trimmed| json!(trimmed)),
+            archive_move: moving.and_then(|moving| Some(moving.ok()??.report())),
+            archive_trimmed: self.archive_trim(),
             direct: self.direct.as_ref().map(|direct| DirectReport {
                 inflight: direct.inflight(),
                 inflight_bytes: direct.inflight_bytes(),
@@ -79,12 +77,6 @@ impl Admin {
         }
     }
 
-    /// The report of the store's last restore. `None` if it was never restored and its intake log has no gap, or while it is
-    /// closed.
-    pub fn restore_report(&self) -> Option<Value> {
-        crate::restore::report(&self.store).ok().flatten()
-    }
-
     fn dispatch_status(&self) -> DispatchReport {
         let shown = self.dispatch.snapshot();
         let busy_delay = shown.linger.map(|linger| linger.longest(Instant::now()));
@@ -95,44 +87,6 @@ impl Admin {
             backlogs_resting: shown.resting,
             busy_delay_ms: millis(busy_delay.unwrap_or_default()),
         }
-    }
-
-    /// The progress and findings of the scrub.
-    pub fn scrub(&self) -> Value {
-        let scrub = self.scrub.snapshot();
-        let findings = scrub.findings.iter().map(|found| {
-            json!({"family": found.family.name(), "file": found.file, "detail": found.detail})
-        });
-        let last = scrub.last.map(|last| {
-            json!({
-                "took_ms": millis(last.took),
-                "rows": last.rows,
-                "bytes": last.bytes,
-                "findings": last.findings,
-            })
-        });
-        json!({
-            "reading": scrub.reading.map(crate::model::cf::Cf::name),
-            "rows": scrub.rows,
-            "bytes": scrub.bytes,
-            "disk_bytes": scrub.disk_bytes,
-            "findings": findings.collect::<Vec<_>>(),
-            "last": last,
-        })
-    }
-
-    /// Starts a round of the scrub, unless one is in progress.
-    ///
-    /// # Errors
-    /// `scrub_disabled` if `store.scrub_bytes_per_s` is 0.
-    pub fn begin_scrub(&self) -> Result<(), ApiError> {
-        if self.settings.store.scrub_bytes_per_s == 0 {
-            return Err(ApiError::ScrubDisabled {
-                message: "store.scrub_bytes_per_s is 0".to_owned(),
-            });
-        }
-        self.scrub.begin();
-        Ok(())
     }
 
     pub fn tree(&self) -> SupervisionTree {

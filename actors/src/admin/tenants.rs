@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use serde_json::{Map, Value, json};
-
 use super::Admin;
 use crate::api::ApiError;
+use crate::api::queue::{NodeQueue, QueueCounters, TenantQueue, TenantQueuePage};
 use crate::model::cf::Cf;
 use crate::model::counters::{self, Field};
 use crate::model::ids::TenantOrd;
@@ -50,7 +49,7 @@ impl FromStr for TenantCursor {
 
 impl Admin {
     /// `GET /v1/queue`: the node's totals.
-    pub async fn queue(&self) -> Result<Value, ApiError> {
+    pub async fn queue(&self) -> Result<NodeQueue, ApiError> {
         // The next seq and the next ordinal only grow. Read last, they cover everything that the mark and the counters show.
         let synced = self.mark.get();
         let counters = self.counters(TenantOrd::NODE).await?;
@@ -58,16 +57,16 @@ impl Admin {
         let next_seq = self.next_seq()?;
         let next_ord = self.next_ordinal()?;
 
-        Ok(json!({
-            "instance": self.settings.instance,
-            "next_seq": next_seq.0,
-            "synced_through": synced.0,
-            "hooks": stats.hooks,
-            "deliveries": stats.deliveries,
-            "disk_bytes": stats.disk_bytes,
-            "tenants": next_ord.saturating_sub(TenantOrd::FIRST.0.into()),
-            "queue": counters,
-        }))
+        Ok(NodeQueue {
+            instance: self.settings.instance.to_string(),
+            next_seq: next_seq.0,
+            synced_through: synced.0,
+            hooks: stats.hooks,
+            deliveries: stats.deliveries,
+            disk_bytes: stats.disk_bytes,
+            tenants: next_ord.saturating_sub(TenantOrd::FIRST.0.into()),
+            queue: counters,
+        })
     }
 
     /// `GET /v1/queue/tenants`: the counters of each tenant, in the order of their first hooks; at most `limit` (clamped to
@@ -76,7 +75,7 @@ impl Admin {
         &self,
         after: Option<TenantCursor>,
         limit: usize,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<TenantQueuePage, ApiError> {
         let from = match after {
             Some(TenantCursor(last)) => TenantOrd(last.0.saturating_add(1)),
             None => TenantOrd::FIRST,
@@ -104,20 +103,19 @@ impl Admin {
         let mut entries = Vec::new();
         // The ordinal of an erased tenant has no id.
         for (tenant, id) in tenants.into_iter().filter(|(_, id)| !id.is_empty()) {
-            let fields = counted.remove(&tenant).unwrap_or_default();
-            entries.push(describe_tenant(&id, tenant, counters_by_name(&fields)));
+            let counters = named(&counted.remove(&tenant).unwrap_or_default());
+            entries.push(TenantQueue { tenant_id: id, ordinal: tenant.0, counters });
         }
 
         let next = if page.more { last.map(|last| TenantCursor(last).to_string()) } else { None };
-        Ok(json!({"tenants": entries, "next_cursor": next}))
+        Ok(TenantQueuePage { tenants: entries, next_cursor: next })
     }
 
     /// `GET /v1/tenants/{tenant}/queue`: the counters of one tenant.
-    pub async fn tenant_queue(&self, tenant_id: &str) -> Result<Value, ApiError> {
+    pub async fn tenant_queue(&self, tenant_id: &str) -> Result<TenantQueue, ApiError> {
         let tenant = self.tenant(tenant_id)?;
-        let counted = self.read_counters(tenant, tenant).await?;
-        let fields = counted.get(&tenant).cloned().unwrap_or_default();
-        Ok(describe_tenant(tenant_id, tenant, counters_by_name(&fields)))
+        let counters = self.counters(tenant).await?;
+        Ok(TenantQueue { tenant_id: tenant_id.to_owned(), ordinal: tenant.0, counters })
     }
 
     /// The ordinal of a tenant.
@@ -170,9 +168,9 @@ impl Admin {
     }
 
     /// Every counter of one tenant, or of the node.
-    pub(super) async fn counters(&self, tenant: TenantOrd) -> Result<Value, ApiError> {
+    pub(super) async fn counters(&self, tenant: TenantOrd) -> Result<QueueCounters, ApiError> {
         let counted = self.read_counters(tenant, tenant).await?;
-        Ok(Value::Object(counters_by_name(&counted.get(&tenant).cloned().unwrap_or_default())))
+        Ok(counted.get(&tenant).map(named).unwrap_or_default())
     }
 
     /// The counters of the tenants `first` to `last`. A counter that has never changed is not stored. The
@@ -206,19 +204,20 @@ impl Admin {
     }
 }
 
-/// A tenant's id, ordinal and counters, as one object.
-fn describe_tenant(id: &str, tenant: TenantOrd, counters: Map<String, Value>) -> Value {
-    let mut object = Map::new();
-    object.insert("tenant_id".to_owned(), json!(id));
-    object.insert("ordinal".to_owned(), json!(tenant.0));
-    object.extend(counters);
-    Value::Object(object)
-}
-
-/// All counters by name, in the order of `Field::ALL`.
-fn counters_by_name(counts: &BTreeMap<Field, i64>) -> Map<String, Value> {
-    let fields = Field::ALL
-        .into_iter()
-        .map(|field| (field.as_str().to_owned(), json!(counts.get(&field).copied().unwrap_or(0))));
-    fields.collect()
+fn named(counts: &BTreeMap<Field, i64>) -> QueueCounters {
+    let count = |field| counts.get(&field).copied().unwrap_or(0);
+    QueueCounters {
+        pending: count(Field::Pending),
+        scheduled: count(Field::Scheduled),
+        inflight: count(Field::Inflight),
+        dead: count(Field::Dead),
+        bytes: count(Field::Bytes),
+        archive_pending: count(Field::ArchivePending),
+        dedupe: count(Field::Dedupe),
+        dead_bytes: count(Field::DeadBytes),
+        claim_leases: count(Field::ClaimLeases),
+        lanes: count(Field::Lanes),
+        lanes_blocked: count(Field::LanesBlocked),
+        lane_members: count(Field::LaneMembers),
+    }
 }

@@ -5,12 +5,12 @@ use std::str::FromStr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value as QueueCounters;
 
 use super::ErrorCode::{
     DispatchUnavailable, HookNotFound, InvalidTenant, RoleNotEnabled, SinkNotFound, SinkPaused,
     SourceNotFound, StoreUnavailable, TenantNotFound,
 };
+use super::queue::QueueCounters;
 use super::{ApiError, CommaList, Json, Method, Operation, Route, TenantPath, parse_field};
 use crate::bulk::{BulkOptions, BulkStep};
 use crate::model::bulk::{Purgeable, Selection};

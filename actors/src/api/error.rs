@@ -257,7 +257,13 @@ errors! {
     /// The port has no tokens, and the node cannot find the client's user.
     503 UnknownUser { message: String },
     /// The object store throttles requests.
-    503 Throttled(BlobFailure),
+    503 Throttled {
+        #[serde(flatten)]
+        failure: BlobFailure,
+        /// The pause that the object store requires. It is sent as `Retry-After`.
+        #[serde(skip)]
+        retry_after_s: u64,
+    },
     /// The circuit breaker of the object store is open.
     503 BreakerOpen(BlobFailure),
 

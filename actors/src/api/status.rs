@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
+use super::backup::BackupSummary;
+use super::store::ScrubStatus;
 use super::{Json, Listener, Method, Operation, Route};
+use crate::archive::{ArchiveMove, ArchiveTrim};
 use crate::lifecycle::LifecycleSinkStatus;
+use crate::store::{NewStoreReport, RestoreReport};
 
 /// Get the node's status.
 #[derive(JsonSchema)]
@@ -49,7 +52,7 @@ pub struct NodeStatus {
     pub draining: bool,
     pub store: StoreReport,
     pub opened: StoreOpening,
-    pub scrub: Value,
+    pub scrub: ScrubStatus,
     pub next_seq: Option<u64>,
     /// Every hook up to this seq is on disk.
     pub synced_through: u64,
@@ -63,14 +66,15 @@ pub struct NodeStatus {
     /// Null without the role `dispatch`.
     pub dispatch: Option<DispatchReport>,
     /// Null if backups are disabled.
-    pub backup: Value,
+    pub backup: Option<BackupSummary>,
     /// Null without claim stores.
     pub claims: Option<ClaimsReport>,
     /// Null if lifecycle events are off.
     pub lifecycle: Option<LifecycleReport>,
     /// Null if the store was never restored and its intake log has no gap.
-    pub restore: Value,
-    pub new_store: Value,
+    pub restore: Option<RestoreReport>,
+    /// Set for seven days after a start that found neither a store nor a backup.
+    pub new_store: Option<NewStoreReport>,
     /// Present with `wal.type: dual`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub intake: Option<IntakeReport>,
@@ -78,10 +82,10 @@ pub struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped_deliveries: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub archive_move: Option<Value>,
+    pub archive_move: Option<ArchiveMove>,
     /// Present if the archive has deleted hooks for disk space.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub archive_trimmed: Option<Value>,
+    pub archive_trimmed: Option<ArchiveTrim>,
     /// Present in direct mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub direct: Option<DirectReport>,

@@ -24,8 +24,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -80,13 +80,27 @@ impl MoveRecord {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum MovePhase {
+#[schemars(rename = "ArchiveMovePhase")]
+pub enum MovePhase {
     #[default]
     Copying,
     BackingUp,
     Deleting,
+}
+
+/// The move of the archive from the data directory to a bucket.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveMove {
+    pub phase: MovePhase,
+    pub segments: u64,
+    /// The segments that the phase has finished.
+    pub segments_done: u64,
+    pub last_error: Option<String>,
+    pub message: String,
 }
 
 /// The progress of a move since the start of the node.
@@ -126,14 +140,14 @@ impl MoveStatus {
     }
 
     /// Returns the member `archive_move` of the node's status.
-    pub(crate) fn report(&self) -> Value {
-        json!({
-            "phase": self.phase,
-            "segments": self.segments,
-            "segments_done": self.done,
-            "last_error": self.error.as_ref().map(|error| &error.text),
-            "message": self.message(),
-        })
+    pub(crate) fn report(&self) -> ArchiveMove {
+        ArchiveMove {
+            phase: self.phase,
+            segments: self.segments,
+            segments_done: self.done,
+            last_error: self.error.as_ref().map(|error| error.text.clone()),
+            message: self.message(),
+        }
     }
 }
 

@@ -83,12 +83,12 @@ impl Archive {
         let object = if self.is_under_prefix(row) {
             match unless_corrupt(self.check_objects(row).await)? {
                 Err(ArchiveError::Corrupt { key, reason }) => {
-                    BadObject { key, reason: reason.as_str() }
+                    BadObject { key, reason: reason.as_str().to_owned() }
                 }
                 Ok(()) | Err(_) => return Ok(None),
             }
         } else {
-            BadObject { key: row.key.clone(), reason: EARLIER_PREFIX }
+            BadObject { key: row.key.clone(), reason: EARLIER_PREFIX.to_owned() }
         };
 
         // Retention, a prune or a trim may have deleted the segment since its row was read.

@@ -57,7 +57,8 @@ pub use error::ArchiveError;
 pub use fetch::{Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalSearch};
 pub(crate) use handle::Searcher;
 pub use handle::{ArchiveHandle, CompactorStatus, FlushReport};
-pub(crate) use local_move::{MovePhase, MoveStatus};
+pub(crate) use local_move::MoveStatus;
+pub use local_move::{ArchiveMove, MovePhase};
 pub(crate) use matcher::HookMatcher;
 pub(crate) use peers::{ArchiveRevision, InheritedArchive, PeerArchive, PeerReader};
 pub(crate) use read_ahead::ReadAhead;
@@ -66,6 +67,7 @@ pub(crate) use replaced::Protection;
 pub use retention::{Prune, PruneReport};
 pub(crate) use selection::SelectedSegment;
 pub(crate) use survey::{CatalogueSurvey, SegmentRank, SurveyedSegment};
+pub use trim::ArchiveTrim;
 pub(crate) use unseen::{ArchivedHook, KnownHooks, WantedHooks};
 pub use verify::{BadObject, VerifyReport};
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -37,8 +38,9 @@ pub enum NodeFilter {
 }
 
 /// Totals of a reconcile, in segments.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReconcileReport {
+    /// Added to the catalogue.
     pub catalogued: u64,
     /// Already catalogued.
     pub present: u64,
@@ -46,9 +48,10 @@ pub struct ReconcileReport {
     pub conflicts: u64,
     /// Not catalogued because the segment or its index is missing, corrupt or unreadable.
     pub skipped: u64,
-    /// Catalogued, but not complete in the configured place. Only [`Archive::check_complete`] counts these.
+    /// Catalogued, but not complete in the configured place. A reconcile of a named node does not count these.
     pub missing: u64,
     /// An object of each of the first missing segments.
+    #[serde(skip)]
     pub bad: Vec<BadObject>,
     pub days_done: usize,
     pub days: usize,

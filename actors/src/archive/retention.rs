@@ -1,6 +1,7 @@
 //! Deletes expired catalogue rows and, with `archive.retention_days`, their objects. A prune deletes both on request.
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -34,13 +35,13 @@ pub struct Prune {
 }
 
 /// Totals of a prune.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PruneReport {
-    segments: u64,
-    hooks: u64,
-    bytes: u64,
+    pub segments: u64,
+    pub hooks: u64,
+    pub bytes: u64,
     /// The selected segments that a delivery or a replay still needs.
-    kept: u64,
+    pub kept: u64,
 }
 
 /// The key of a segment's [`FailedDeletes`].

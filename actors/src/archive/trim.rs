@@ -4,7 +4,8 @@
 //! first. The others follow if that is not enough, because the store has each hook that still waits or is dead. A segment that
 //! may have the only copy of an undelivered hook always stays.
 
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use super::retention::{is_own, is_wanted_by};
@@ -28,6 +29,14 @@ const NOT_ENDED: u64 = u64::MAX;
 enum TrimPass {
     WithoutDeliveries,
     All,
+}
+
+/// The hooks that the archive has deleted because disk space was short.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveTrim {
+    /// The receive time of the newest of those hooks.
+    pub until: String,
+    pub message: String,
 }
 
 impl Archive {
@@ -135,7 +144,7 @@ impl Archive {
     }
 
     /// Describes the trim for the status, while the archive lacks hooks that its retention would have kept.
-    pub(crate) fn trim_report(&self) -> Result<Option<Value>, ArchiveError> {
+    pub(crate) fn trim_report(&self) -> Result<Option<ArchiveTrim>, ArchiveError> {
         let until_ms = self.trimmed_until_ms()?;
         let Some(until_ms) = until_ms.filter(|ms| *ms >= self.retained_since_ms()) else {
             return Ok(None);
@@ -146,6 +155,6 @@ impl Archive {
             "Disk space was short, so the archive has deleted its copies of hooks that arrived until {until}. Waiting hooks and \
              dead letters are unaffected. A larger volume or a bucket keeps more."
         );
-        Ok(Some(json!({"until": until, "message": message})))
+        Ok(Some(ArchiveTrim { until, message }))
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::bucket::ListedSegment;
@@ -16,25 +17,27 @@ use crate::model::archive::{
 const INDEX_SLACK_BYTES: u64 = 1_024;
 
 /// An object that failed verification.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BadObject {
     pub key: String,
-    /// A [`FormatError`] code, `unknown_codec`, or `unreadable` for an object that the store does not serve, such as one in
-    /// cold storage.
-    pub reason: &'static str,
+    /// The code of a defect, `unknown_codec`, or `unreadable` for an object that the store does not serve, such as one in cold
+    /// storage.
+    pub reason: String,
 }
 
 /// Totals of a verification.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VerifyReport {
     pub segments: u64,
-    /// Hooks and bytes of the segments that passed.
+    /// The hooks in the segments that passed.
     pub hooks: u64,
+    /// The size of the segments that passed.
     pub bytes: u64,
     /// Segments whose upload has not finished. Their hooks are still in their node's local store.
     pub incomplete: u64,
     pub days_done: usize,
     pub days: usize,
+    #[serde(skip)]
     pub bad: Vec<BadObject>,
 }
 
@@ -104,8 +107,8 @@ impl ArchiveVerifier<'_> {
             ) => {
                 let reason =
                     if error.is_unknown_codec() { UnknownCodec::CODE } else { "unreadable" };
-                let key = key.clone();
-                self.report.send_modify(|report| report.bad.push(BadObject { key, reason }));
+                let bad = BadObject { key: key.clone(), reason: reason.to_owned() };
+                self.report.send_modify(|report| report.bad.push(bad));
             }
             Err(error) => return Err(error),
         }
@@ -113,8 +116,8 @@ impl ArchiveVerifier<'_> {
     }
 
     fn report_bad(&self, key: String, reason: FormatError) {
-        self.report
-            .send_modify(|report| report.bad.push(BadObject { key, reason: reason.as_str() }));
+        let bad = BadObject { key, reason: reason.as_str().to_owned() };
+        self.report.send_modify(|report| report.bad.push(bad));
     }
 
     /// Verifies the segments of a directory, and then its manifest.

@@ -2,14 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::head::TargetHead;
 use super::retention::{Mark, MarkedBackups};
 use super::target::manifest_key;
-use super::{BackupError, BackupHandle, Target};
+use super::{BackupError, BackupHandle, Target, TargetName};
 use crate::model::backup::BackupId;
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DiscardedBackup {
+    pub target: TargetName,
+    pub id: BackupId,
+}
 
 impl Target {
     /// Returns every backup, and those that have diverged from the current store. The latest is never among these.
@@ -40,12 +47,11 @@ fn is_diverged_by_record(head: &TargetHead, id: BackupId) -> bool {
 }
 
 impl BackupHandle {
-    /// Deletes the diverged backups among `ids` from every target, or all of them if there are no `ids`. Returns the
-    /// `target` and `id` of each.
+    /// Deletes the diverged backups among `ids` from every target, or all of them if there are no `ids`.
     ///
     /// # Errors
     /// A backup or a delete failed. A store that is not current deletes nothing.
-    pub async fn discard(&self, ids: &[BackupId]) -> Result<Vec<Value>, BackupError> {
+    pub async fn discard(&self, ids: &[BackupId]) -> Result<Vec<DiscardedBackup>, BackupError> {
         // Proves that this store is current, and puts its ancestors in the records.
         self.run_extra().await?;
 
@@ -55,7 +61,7 @@ impl BackupHandle {
             for id in diverged.into_iter().filter(|id| ids.is_empty() || ids.contains(id)) {
                 target.delete(&manifest_key(id)).await?;
                 warn!(target = target.name.as_str(), %id, "discarded a diverged backup");
-                discarded.push(json!({"target": target.name.as_str(), "id": id}));
+                discarded.push(DiscardedBackup { target: target.name, id });
             }
         }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, stream};
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -20,7 +21,7 @@ const RESTORE_CONCURRENCY: usize = 8;
 const MAX_RESTARTS: u32 = 5;
 
 /// The progress of a transfer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Progress {
     pub bytes_done: u64,
     pub bytes_total: u64,

@@ -1,7 +1,5 @@
 //! Why a backup, a verification or a restore failed.
 
-use serde_json::{Value, json};
-
 use crate::last_error::LastError;
 use crate::model::backup::{BackupId, ManifestError};
 use crate::model::ops::STORE_FORMAT;
@@ -64,10 +62,8 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// The code as `error`, and the full text as `message`.
-    pub fn to_json(&self) -> Value {
-        let message = self.to_string();
-        json!({"error": message.split(':').next(), "message": message})
+    pub fn code(&self) -> String {
+        self.to_string().split(':').next().unwrap_or_default().to_owned()
     }
 
     pub(super) fn to_last_error(&self) -> LastError {

@@ -51,6 +51,7 @@ pub(crate) use access::TargetAccess;
 pub(crate) use checkpoint::CheckpointSource;
 pub(crate) use clock::compare_clock;
 pub use config::{BackupSettings, BackupSetup};
+pub use diverged::DiscardedBackup;
 pub use download::Progress;
 pub use error::BackupError;
 pub(crate) use fallback::{CurrentStore, erase_digest, fallback_to};
@@ -58,8 +59,10 @@ pub(crate) use fork::{ForkKind, has_had_backup, open_forks, record_start};
 pub use handle::BackupHandle;
 pub(crate) use handle::NOT_CURRENT;
 pub use latest::LatestInTarget;
-pub use report::TargetReply;
-pub use report::{Verification, list_backups, verification_report};
+pub use report::{
+    BackupList, BackupVerifications, TargetFailure, TargetReply, Verification, VerifiedBackup,
+    list_backups,
+};
 pub use restore_order::restore_order;
 pub(crate) use restored_lineage::descend_from;
 pub(crate) use status::BackupPublisher;

@@ -1,7 +1,7 @@
-//! Listings and verifications of every target as JSON, the same with and without a running node.
+//! Listings and verifications of every target, the same with and without a running node.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::retention::Mark;
@@ -23,13 +23,13 @@ impl Verification {
 
     pub(super) fn reply(&self) -> TargetReply {
         match &self.result {
-            Ok(backup) => TargetReply::Verified {
-                target: self.target.as_str().to_owned(),
+            Ok(backup) => TargetReply::Verified(VerifiedBackup {
+                target: self.target,
                 id: backup.id,
                 files: backup.files.len(),
                 bytes: backup.bytes(),
-            },
-            Err(error) => TargetReply::failed(self.target, error, false),
+            }),
+            Err(error) => TargetReply::Failed(TargetFailure::new(self.target, error)),
         }
     }
 }
@@ -49,64 +49,90 @@ async fn verify_latest(
     Ok(backup)
 }
 
-/// The result for one target, in a response and in [`BackupStatus::verified`](super::BackupStatus::verified).
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BackupVerifications {
+    /// The result for each backup store.
+    pub targets: Vec<TargetReply>,
+}
+
+impl BackupVerifications {
+    pub fn of(verifications: &[Verification]) -> Self {
+        Self { targets: verifications.iter().map(Verification::reply).collect() }
+    }
+}
+
+/// The result of the verification of one backup store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
+#[schemars(inline)]
 pub enum TargetReply {
-    Failed {
-        error: String,
-        message: String,
-        target: String,
-        /// The target could not be read, and the verifier tries again.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        outage: bool,
-    },
-    Verified {
-        target: String,
-        id: BackupId,
-        files: usize,
-        bytes: u64,
-    },
+    Failed(TargetFailure),
+    Verified(VerifiedBackup),
 }
 
 impl TargetReply {
-    pub(super) fn failed(target: TargetName, error: &BackupError, outage: bool) -> Self {
-        let message = error.to_string();
-        let code = message.split(':').next().unwrap_or_default().to_owned();
-        Self::Failed { error: code, message, target: target.as_str().to_owned(), outage }
+    pub const fn failure(&self) -> Option<&TargetFailure> {
+        if let Self::Failed(failure) = self { Some(failure) } else { None }
     }
 
-    /// Reads a result that the status holds. Returns `None` for a verification that passed in an earlier process.
-    pub(crate) fn of(result: &Value) -> Option<Self> {
-        Self::deserialize(result).ok()
+    pub const fn verified(&self) -> Option<&VerifiedBackup> {
+        if let Self::Verified(backup) = self { Some(backup) } else { None }
     }
 }
 
-pub fn verification_report(verifications: &[Verification]) -> Value {
-    json!({"targets": verifications.iter().map(Verification::reply).collect::<Vec<_>>()})
+/// A backup whose signature and checksums are correct.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VerifiedBackup {
+    pub target: TargetName,
+    pub id: BackupId,
+    pub files: usize,
+    pub bytes: u64,
 }
 
-/// The `backups` of every target, and the `errors` of the targets that cannot be listed.
-pub async fn list_backups(targets: &[Target]) -> Value {
-    let mut backups = Vec::new();
-    let mut errors = Vec::new();
+/// The failure of a listing or a verification.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BackupTargetFailure")]
+pub struct TargetFailure {
+    /// A code, such as `no_backup`.
+    pub error: String,
+    pub message: String,
+    pub target: TargetName,
+    /// The target could not be read, and the verifier tries again.
+    #[serde(skip)]
+    pub(crate) is_outage: bool,
+}
+
+impl TargetFailure {
+    pub(super) fn new(target: TargetName, error: &BackupError) -> Self {
+        Self { error: error.code(), message: error.to_string(), target, is_outage: false }
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct BackupList {
+    /// The backups of each backup store, newest first.
+    pub backups: Vec<ListedBackup>,
+    /// The backup stores that could not be listed.
+    pub errors: Vec<TargetFailure>,
+}
+
+pub async fn list_backups(targets: &[Target]) -> BackupList {
+    let mut all = BackupList::default();
     for target in targets {
         match list(target).await {
-            Ok(listed) => backups.extend(listed),
-            Err(error) => errors.push(TargetReply::failed(target.name, &error, false)),
+            Ok(listed) => all.backups.extend(listed),
+            Err(error) => all.errors.push(TargetFailure::new(target.name, &error)),
         }
     }
-    json!({"backups": backups, "errors": errors})
+    all
 }
 
-async fn list(target: &Target) -> Result<Vec<Value>, BackupError> {
-    let listed = target.list().await?;
+async fn list(target: &Target) -> Result<Vec<ListedBackup>, BackupError> {
+    let mut listed = target.list().await?;
     let (backups, diverged) = target.diverged().await?;
-    let row = |backup: &ListedBackup| {
-        let mut row = json!(backup);
-        row["diverged"] = json!(diverged.contains(&backup.id));
-        row["kept_as"] = json!(backups.describe(backup.id));
-        row
-    };
-    Ok(listed.iter().map(row).collect())
+    for backup in &mut listed {
+        backup.diverged = diverged.contains(&backup.id);
+        backup.kept_as = backups.describe(backup.id);
+    }
+    Ok(listed)
 }

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{BackupError, NOT_CURRENT, Progress, Target, TargetName, TargetReply};
+use super::{BackupError, NOT_CURRENT, Progress, Target, TargetFailure, TargetName, TargetReply};
 use crate::last_error::LastError;
 use crate::model::backup::BackupId;
 use crate::model::backup::lineage::Lineage;
@@ -40,8 +39,8 @@ pub struct BackupStatus {
     pub(crate) error: Option<LastError>,
     /// The targets that this process has published a backup to.
     pub published: BTreeSet<TargetName>,
-    /// When each target was last verified, and the result.
-    pub verified: BTreeMap<TargetName, (Instant, Value)>,
+    /// When each target was last verified, and the result. `None` if it has passed in an earlier process.
+    pub verified: BTreeMap<TargetName, (Instant, Option<TargetReply>)>,
 }
 
 impl BackupStatus {
@@ -82,9 +81,9 @@ pub(super) struct StoreStanding {
 #[derive(Clone, Debug)]
 pub(crate) enum VerificationResult {
     /// The backup has passed or failed.
-    Decided(Value),
+    Decided(TargetReply),
     /// The target could not be read.
-    Outage(Value),
+    Outage(TargetFailure),
     /// The backup has passed at this time, in an earlier process.
     PassedEarlier(Instant),
 }
@@ -194,15 +193,17 @@ impl BackupPublisher {
     pub(super) fn verified(&self, target: TargetName, result: VerificationResult) {
         self.status.send_modify(|status| {
             let last = status.verified.get(&target);
-            let last_reply = last.and_then(|(_, reply)| TargetReply::of(reply));
-            let is_corrupt = matches!(last_reply, Some(TargetReply::Failed { outage: false, .. }));
+            let last_failure = last.and_then(|(_, reply)| reply.as_ref()?.failure());
+            let is_corrupt = last_failure.is_some_and(|failure| !failure.is_outage);
             let latest = match result {
                 VerificationResult::Outage(_) if is_corrupt => return,
                 VerificationResult::PassedEarlier(_) if last.is_some() => return,
-                VerificationResult::Decided(reply) | VerificationResult::Outage(reply) => {
-                    (Instant::now(), reply)
+                VerificationResult::Decided(reply) => (Instant::now(), Some(reply)),
+                VerificationResult::Outage(failure) => {
+                    let outage = TargetFailure { is_outage: true, ..failure };
+                    (Instant::now(), Some(TargetReply::Failed(outage)))
                 }
-                VerificationResult::PassedEarlier(at) => (at, Value::Null),
+                VerificationResult::PassedEarlier(at) => (at, None),
             };
             status.verified.insert(target, latest);
         });

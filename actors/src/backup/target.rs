@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join3;
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 
@@ -34,10 +35,10 @@ pub struct Target {
     timeout: Duration,
 }
 
-/// One row of `backup list`. The optional members are absent if the manifest is invalid.
-#[derive(Clone, Debug, Serialize)]
+/// One backup. The facts from its manifest are null if that is invalid.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ListedBackup {
-    pub target: &'static str,
+    pub target: TargetName,
     pub id: BackupId,
     pub latest: bool,
     pub created_at_ms: Option<u64>,
@@ -46,6 +47,10 @@ pub struct ListedBackup {
     pub store_id: Option<String>,
     /// Why this backup cannot be restored with the present configuration.
     pub error: Option<String>,
+    /// The current store does not descend from this backup. No purge deletes it.
+    pub diverged: bool,
+    /// Why the backup is kept: `scheduled` or `extra`, followed by `hourly`, `daily`, `until` a time, or `damaged`.
+    pub kept_as: Option<String>,
 }
 
 /// The size of every object of a target, by relative key.
@@ -270,7 +275,7 @@ impl Target {
         is_latest: bool,
     ) -> Result<ListedBackup, BackupError> {
         let mut row = ListedBackup {
-            target: self.name.as_str(),
+            target: self.name,
             id,
             latest: is_latest,
             created_at_ms: None,
@@ -278,6 +283,8 @@ impl Target {
             bytes: None,
             store_id: None,
             error: None,
+            diverged: false,
+            kept_as: None,
         };
         match self.manifest(id).await {
             Ok(parsed) => {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -65,8 +64,7 @@ impl BackupHandle {
 
     /// Reports the result of a verification, and requests the repair of a corrupt file.
     async fn record(&self, verification: &Verification) {
-        self.report(verification.target, VerificationResult::Decided(json!(verification.reply())))
-            .await;
+        self.report(verification.target, VerificationResult::Decided(verification.reply())).await;
 
         let target = verification.target.as_str();
         let ok = verification.result.is_ok();

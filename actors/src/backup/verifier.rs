@@ -9,13 +9,12 @@
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::status::VerificationResult;
 use super::verification::VerifyOutcome;
-use super::{BackupHandle, BackupStatus, TargetReply};
+use super::{BackupHandle, BackupStatus, TargetFailure};
 use crate::store::Schedule;
 use crate::supervision::{Crash, told_to_crash};
 
@@ -113,8 +112,8 @@ async fn round(backup: &BackupHandle, schedule: &Schedule, interval: Duration) -
                 VerifyOutcome::Decided(verification) => all_passed &= verification.result.is_ok(),
                 VerifyOutcome::Outage(verification) => {
                     if let Err(error) = &verification.result {
-                        let reply = json!(TargetReply::failed(target.name, error, true));
-                        backup.report(target.name, VerificationResult::Outage(reply)).await;
+                        let failure = TargetFailure::new(target.name, error);
+                        backup.report(target.name, VerificationResult::Outage(failure)).await;
                     }
                     let bytes_read = progress.borrow().bytes_done;
                     reread_delay += Duration::from_secs(bytes_read / RETRY_BYTES_PER_SECOND);

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
 use tokio::sync::{oneshot, watch};
 
-use super::CatchUpMsg;
+use super::{CatchUpMsg, CatchUpResult};
 use crate::ports::GitHubApi;
 use crate::supervision::Slot;
 
@@ -32,7 +32,7 @@ impl fmt::Debug for CatchUpSetup {
 }
 
 /// The activity of catch-up for one source.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum CatchUpActivity {
@@ -51,7 +51,7 @@ pub enum CatchUpActivity {
 }
 
 /// The status of one source. Times are Unix milliseconds by GitHub's clock.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct CatchUpStatus {
     pub source_id: String,
@@ -62,7 +62,7 @@ pub struct CatchUpStatus {
     pub missing: u64,
     #[serde(skip)]
     pub(crate) last_missing_ms: u64,
-    /// Those of them whose redelivery has also failed.
+    /// The missing hooks whose redelivery has also failed.
     pub failed_again: u64,
     /// The redeliveries that GitHub has accepted since the start.
     pub requested: u64,
@@ -70,8 +70,9 @@ pub struct CatchUpStatus {
     pub abandoned: u64,
     #[serde(skip)]
     pub(crate) last_abandoned_ms: u64,
-    /// A period that could not be listed, for a day after it was found.
+    /// The start of a period that could not be checked, for a day after it was found.
     pub gap_from_at: Option<u64>,
+    /// The end of that period.
     pub gap_to_at: Option<u64>,
     pub error: Option<String>,
 }
@@ -104,7 +105,7 @@ pub enum RunError {
 
 pub(crate) struct OperatorRun {
     pub(super) options: RunOptions,
-    pub(super) reply: oneshot::Sender<Result<Value, RunError>>,
+    pub(super) reply: oneshot::Sender<Result<CatchUpResult, RunError>>,
 }
 
 #[derive(Clone, Default)]
@@ -119,7 +120,7 @@ impl CatchUpHandle {
         &self,
         source_id: &str,
         options: RunOptions,
-    ) -> Result<Value, RunError> {
+    ) -> Result<CatchUpResult, RunError> {
         let (reply, replied) = oneshot::channel();
         self.slot.cast(CatchUpMsg::Run(source_id.to_owned(), OperatorRun { options, reply }));
         let interrupted = "catch-up is restarting, or the source was changed".to_owned();

@@ -38,6 +38,7 @@ pub(crate) use handle::CatchUpHandle;
 use handle::OperatorRun;
 pub use handle::{CatchUpActivity, CatchUpSetup, CatchUpStatus, RunError, RunOptions};
 use poller::{Poller, RequestKind};
+pub use report::{CatchUpHook, CatchUpResult, UncheckedPeriod};
 
 use crate::fleet::FleetHandle;
 use crate::model::catch_up::ApiError;

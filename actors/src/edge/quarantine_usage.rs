@@ -6,10 +6,14 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use crate::model::quarantine::{StoredSummary, size_of};
 
 /// The size of the quarantine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "QuarantineSize")]
 pub struct PenSize {
     pub entries: u64,
     pub bytes: u64,

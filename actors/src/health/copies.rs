@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::HealthReader;
 use crate::archive::{Archive, CompactorStatus, MoveStatus};
-use crate::backup::{BackupStatus, TargetReply};
+use crate::backup::BackupStatus;
 use crate::dispatch::rows::stored::read_hook;
 use crate::last_error::LastError;
 use crate::model::backup::BackupId;
@@ -128,10 +128,8 @@ impl BackupHealth {
         is_outage: bool,
     ) -> impl Iterator<Item = (&'static str, String)> {
         self.status.verified.iter().filter_map(move |(target, (_, result))| {
-            let TargetReply::Failed { message, outage, .. } = TargetReply::of(result)? else {
-                return None;
-            };
-            (outage == is_outage).then_some((target.as_str(), message))
+            let failure = result.as_ref()?.failure()?;
+            (failure.is_outage == is_outage).then(|| (target.as_str(), failure.message.clone()))
         })
     }
 }

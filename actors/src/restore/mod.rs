@@ -21,7 +21,6 @@ pub(crate) mod search;
 pub(crate) mod skips;
 pub(crate) mod watcher;
 
-use serde_json::Value;
 use tracing::warn;
 
 use crate::archive::Archive;
@@ -32,11 +31,11 @@ use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::meta::{AtRestore, MetaRow};
 use crate::ports::KvError;
-use crate::store::StoreHandle;
 use crate::store::restore_record::{ArchiveSearch, LogFacts, RestoreRecord};
+use crate::store::{RestoreReport, StoreHandle};
 
 /// Returns the report; `None` if the store was never restored and its log has no gap.
-pub(crate) fn report(store: &StoreHandle) -> Result<Option<Value>, KvError> {
+pub(crate) fn report(store: &StoreHandle) -> Result<Option<RestoreReport>, KvError> {
     Ok(RestoreRecord::read(store)?.report(&LogFacts::read(store)?))
 }
 

@@ -363,6 +363,7 @@ impl RestoreWatcherState {
 
         let log = LogFacts::read(store)?;
         let Some(report) = record.report(&log) else { return Ok(()) };
+        let report = serde_json::json!(report);
         let digest = sha256_hex(report.to_string().as_bytes());
         if digest == record.audited {
             return Ok(());

@@ -1,7 +1,7 @@
 //! The row `m:new_store`: where a store that started empty found no backup, and the evidence of an earlier store.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tracing::warn;
 
 use super::StoreHandle;
@@ -32,6 +32,19 @@ pub(crate) struct NewStore {
     pub(crate) is_partial: bool,
     /// A sentence without its full stop.
     pub(crate) evidence: Option<String>,
+}
+
+/// A start that found neither a store nor a backup.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NewStoreReport {
+    /// The time of that start.
+    pub created_at: String,
+    /// The places that had no backup.
+    pub searched: Vec<String>,
+    /// The evidence of an earlier store, which raises `store_replaced`.
+    pub evidence: Option<String>,
+    /// The text that `ankusa ctl status` shows.
+    pub message: String,
 }
 
 impl NewStore {
@@ -84,13 +97,13 @@ impl NewStore {
     }
 
     /// Returns the member `new_store` of the status; `None` once the store is old or has been restored.
-    pub(crate) fn report(store: &StoreHandle, now_ms: u64) -> Option<Value> {
+    pub(crate) fn report(store: &StoreHandle, now_ms: u64) -> Option<NewStoreReport> {
         let is_restored = RestoreRecord::read(store).ok()?.backup_id.is_some();
         let new = Self::read(store).ok().flatten()?;
         if is_restored { None } else { new.describe(now_ms) }
     }
 
-    fn describe(&self, now_ms: u64) -> Option<Value> {
+    fn describe(&self, now_ms: u64) -> Option<NewStoreReport> {
         if now_ms.saturating_sub(self.created_at_ms) >= SHOWN_FOR_MS {
             return None;
         }
@@ -103,9 +116,12 @@ impl NewStore {
         if self.is_partial {
             message += " The node could not check every other prefix.";
         }
-        Some(
-            json!({"created_at": created_at, "searched": self.searched, "evidence": self.evidence, "message": message}),
-        )
+        Some(NewStoreReport {
+            created_at,
+            searched: self.searched.clone(),
+            evidence: self.evidence.clone(),
+            message,
+        })
     }
 }
 
@@ -121,7 +137,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&new).unwrap(), GOLDEN.trim_end());
         assert!(NewStore::decode(br#"{"v":2}"#).is_none());
         let after = |days: u64| new.describe(new.created_at_ms + days * DAY_MS);
-        assert!(after(6).unwrap().to_string().contains("could not check every other prefix"));
+        assert!(after(6).unwrap().message.contains("could not check every other prefix"));
         assert_eq!(after(7), None);
     }
 }

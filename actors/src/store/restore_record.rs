@@ -1,9 +1,8 @@
 //! The record of a store's last restore, and the report that operators read. Both rows are JSON.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::StoreHandle;
+use super::{RestoreArchiveState, RestoreLogState, RestoreReport, RestoreWindow, StoreHandle};
 use crate::model::backup::lineage::{Fallback, Fork};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -54,9 +53,9 @@ impl Window {
         format!("from {} to {}", format_instant(self.from_ms), format_instant(self.to_ms))
     }
 
-    fn describe(self) -> Value {
+    fn describe(self) -> RestoreWindow {
         let Self { from_ms, to_ms } = self;
-        json!({"from": format_instant(from_ms), "to": format_instant(to_ms), "from_ms": from_ms, "to_ms": to_ms})
+        RestoreWindow { from: format_instant(from_ms), to: format_instant(to_ms), from_ms, to_ms }
     }
 }
 
@@ -382,50 +381,47 @@ impl RestoreRecord {
     }
 
     /// Returns the report; `None` if the store was never restored and its log has no gap.
-    pub(crate) fn report(&self, log: &LogFacts) -> Option<Value> {
+    pub(crate) fn report(&self, log: &LogFacts) -> Option<RestoreReport> {
         if !self.has_report(log) {
             return None;
         }
 
         let search = self.search.as_ref();
         let archive = match search {
-            Some(search) if search.is_complete => "read",
-            Some(_) => "pending",
-            None => "none",
+            Some(search) if search.is_complete => RestoreArchiveState::Read,
+            Some(_) => RestoreArchiveState::Pending,
+            None => RestoreArchiveState::None,
         };
         let log_state = if log.gap.is_some() {
-            "gap"
+            RestoreLogState::Gap
         } else if log.is_replaying {
-            "pending"
+            RestoreLogState::Pending
         } else if log.is_replayed {
-            "replayed"
+            RestoreLogState::Replayed
         } else if self.was_logged {
-            "pending"
+            RestoreLogState::Pending
         } else {
-            "none"
+            RestoreLogState::None
         };
 
-        let mut report = json!({
-            "backup_id": self.backup_id,
-            "backup_at": self.backup_at_ms.map(format_instant),
-            "target": self.target,
-            "restored_at": self.restored_at_ms.map(format_instant),
-            "hooks_from_archive": self.hooks_from_archive,
-            "hooks_from_log": log.hooks,
-            "unsure_deliveries": self.unsure_deliveries + log.unsure_deliveries,
-            "archive": archive,
-            "unread_segments": search.map_or(0, |search| search.unread),
-            "unread_keys": search.map(|search| search.unread_keys.as_slice()).unwrap_or_default(),
-            "log": log_state,
-            "resend": self.resend(log).map(Window::describe),
-            "earlier": self.earlier.iter().map(|window| window.describe()).collect::<Vec<_>>(),
-            "unconfirmed": self.unconfirmed(log).into_iter().map(Window::describe).collect::<Vec<_>>(),
-            "advice": self.advice(log),
-        });
-        if let Some(fallback) = self.fallback {
-            report["corrupt_backup_id"] = json!(fallback.latest);
-        }
-        Some(report)
+        Some(RestoreReport {
+            backup_id: self.backup_id.clone(),
+            backup_at: self.backup_at_ms.map(format_instant),
+            target: self.target.clone(),
+            restored_at: self.restored_at_ms.map(format_instant),
+            hooks_from_archive: self.hooks_from_archive,
+            hooks_from_log: log.hooks,
+            unsure_deliveries: self.unsure_deliveries + log.unsure_deliveries,
+            archive,
+            unread_segments: search.map_or(0, |search| search.unread),
+            unread_keys: search.map(|search| search.unread_keys.clone()).unwrap_or_default(),
+            log: log_state,
+            resend: self.resend(log).map(Window::describe),
+            earlier: self.earlier.iter().copied().map(Window::describe).collect(),
+            unconfirmed: self.unconfirmed(log).into_iter().map(Window::describe).collect(),
+            advice: self.advice(log),
+            corrupt_backup_id: self.fallback.map(|fallback| fallback.latest),
+        })
     }
 }
 
@@ -482,6 +478,8 @@ impl RestoreHealth {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     const HOUR_MS: u64 = 3_600_000;

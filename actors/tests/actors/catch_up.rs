@@ -198,7 +198,7 @@ async fn a_long_listing_delays_no_hook_and_continues_after_a_crash() {
     secs(15).await;
     assert_eq!(github.redelivered(), "newest");
     let run = admin(&node).catch_up("src", RunOptions::default()).await.unwrap();
-    assert!(run["unchecked"].is_object(), "{run}");
+    assert!(run.unchecked.is_some(), "{run:?}");
     github.send_hooks(&[("meanwhile", 502)]);
     secs(NEXT_LISTING_S).await;
     assert_eq!((&*github.redelivered(), status(&node).listed_at), ("newest meanwhile", None));
@@ -349,7 +349,7 @@ async fn a_hook_is_abandoned_after_three_days_or_a_413_until_an_operator_retries
 
     github.log().outcome = Some(201);
     let result = admin(&node).catch_up("src", since(EPOCH_MS)).await.unwrap();
-    assert_eq!(result["total"], 2);
+    assert_eq!(result.total, 2);
     secs(NEXT_LISTING_S).await;
     let CatchUpStatus { missing, abandoned, requested, .. } = status(&node);
     assert_eq!((missing, abandoned, requested), (0, 0, 10));
@@ -363,7 +363,7 @@ async fn abandoned_hooks_and_gaps_stay_listed_after_their_rows_have_aged_out() {
     secs(60).await;
     github.skip_hours(100);
     let result = admin(&node).catch_up("src", RunOptions::default()).await.unwrap();
-    assert!(result["unchecked"]["from_at"].is_u64(), "{result}");
+    assert!(result.unchecked.is_some(), "{result:?}");
     github.skip_hours(30);
     secs(NEXT_LISTING_S).await;
     let CatchUpStatus { abandoned, gap_to_at, .. } = status(&node);
@@ -420,7 +420,7 @@ async fn a_dry_run_lists_accepted_hooks_without_a_key_and_a_run_requests_them() 
     let (admin, mut options) = (admin(&node), since(EPOCH_MS));
     (options.includes_accepted, options.is_dry_run) = (true, true);
     let result = admin.catch_up("src", options).await.unwrap();
-    assert_eq!((&result["total"], &result["hooks"][0]["guid"]), (&json!(1), &json!("lost")));
+    assert_eq!((result.total, result.hooks[0].guid.as_str()), (1, "lost"));
     secs(60).await;
     assert_eq!(github.redelivered(), "");
 

@@ -146,7 +146,7 @@ async fn a_local_backup_is_written_only_if_hooks_keep_their_space_or_it_is_small
     bench.acked(&node, "acme", &body().repeat(4)).await;
     resize(&bench, 34).await;
     let before = blob.keys();
-    assert_eq!(backup.run_now().await.unwrap_err().to_json()["error"], "no_space");
+    assert_eq!(backup.run_now().await.unwrap_err().code(), "no_space");
     assert_eq!(blob.keys(), before);
     resize(&bench, 40).await;
     backup.run_now().await.unwrap();

@@ -491,7 +491,7 @@ async fn rows_on_their_way_to_a_sink_that_is_changed_go_to_what_it_is_now() {
     secs(20).await;
     assert_eq!(world.sink("slow").deliveries().len(), 1);
     let counters = admin(&node).queue().await.unwrap();
-    assert_eq!((&counters["queue"]["inflight"], &counters["hooks"]), (&json!(0), &json!(0)));
+    assert_eq!((counters.queue.inflight, counters.hooks), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -528,8 +528,8 @@ async fn a_source_with_deliveries_is_kept_unless_they_are_to_die() {
         let expected: Vec<_> = seqs.iter().map(gone).collect();
         assert_eq!(dead(&node).await, expected, "ordered: {ordered}");
         assert_eq!(refusal(&node, "acme.a"), Some(Answer::unknown_source()));
-        let queue = admin.queue().await.unwrap()["queue"].clone();
-        assert_eq!((&queue["scheduled"], &queue["lane_members"]), (&json!(4), &json!(0)));
+        let queue = admin.queue().await.unwrap().queue;
+        assert_eq!((queue.scheduled, queue.lane_members), (4, 0));
         let missing = admin.delete_source(name("a"), None, None).await;
         assert_eq!(missing, Err(ApiError::SourceNotFound { message: None }));
     }

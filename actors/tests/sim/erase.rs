@@ -251,8 +251,8 @@ async fn an_erase_leaves_only_the_tombstone_whichever_roles_run() {
         });
         let world = world.await;
         let counters = async || {
-            let queue = world.admin().tenant_queue(KEPT).await.unwrap();
-            ["bytes", "dead", "archive_pending", "dedupe"].map(|name| queue[name].clone())
+            let queue = world.admin().tenant_queue(KEPT).await.unwrap().counters;
+            [queue.bytes, queue.dead, queue.archive_pending, queue.dedupe]
         };
         let (before, counted) = (world.rows_of_kept(), counters().await);
         world.erase().await;
@@ -263,7 +263,7 @@ async fn an_erase_leaves_only_the_tombstone_whichever_roles_run() {
         assert_eq!(world.fetch(gone).await, Fetched::Gone);
         assert!(matches!(world.fetch(kept).await, Fetched::Found(_)));
         let listed = world.admin().tenants(None, 9).await.unwrap();
-        assert_eq!(listed["tenants"].as_array().unwrap().len(), 1, "{listed}");
+        assert_eq!(listed.tenants.len(), 1, "{listed:?}");
         let counts = Value::Object(world.audited("tenant.delete").pop().unwrap().detail);
         let count = |kind: &str| counts[kind].as_u64().unwrap();
         assert_eq!(count("pending") + count("inflight"), 520, "{counts}");
@@ -327,7 +327,7 @@ async fn a_closed_tenant_is_rejected_and_the_tombstone_waits_for_the_segment_in_
 
     millis(5).await;
     let again = world.accept(GONE, 10).await;
-    assert_eq!(world.admin().tenant_queue(GONE).await.unwrap()["ordinal"], 3);
+    assert_eq!(world.admin().tenant_queue(GONE).await.unwrap().ordinal, 3);
     assert_eq!(world.forge(GONE).await.status(), Some(202));
     world.flush().await;
     assert!(matches!(world.fetch(again).await, Fetched::Found(_)));
@@ -360,7 +360,7 @@ async fn an_upload_that_failed_is_planned_again_without_the_tenant() {
     world.blob.heal();
     world.flush().await;
     assert_eq!(world.segments_with("acme:2"), uploaded);
-    assert_eq!(world.admin().tenant_queue(KEPT).await.unwrap()["archive_pending"], 0);
+    assert_eq!(world.admin().tenant_queue(KEPT).await.unwrap().counters.archive_pending, 0);
     world.assert_no_trace();
 }
 

@@ -2,21 +2,28 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::api::JobEnd;
+use ankusa_actors::api::archive::{
+    ArchivePruneLine, FlushArchive, GetArchive, PruneArchive, PruneQuery, ReconcileArchive,
+    ReconcileQuery, VerifyArchive, VerifyArchiveQuery,
+};
+use ankusa_actors::archive::{BadObject, PruneReport, ReconcileReport};
 use ankusa_actors::model::archive::Day;
 use clap::Subcommand;
-use hyper::{Method, Response, StatusCode};
+use hyper::StatusCode;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use reqwest::Body;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use super::super::{print_error, print_remark};
+use super::call::ApiCall;
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
-use super::jobs::{last_line, object, request, show};
-use super::render;
-use super::reply::number;
+use super::error::CtlError;
+use super::job_lines::last_line;
+use super::render::{self, OutputShape};
+use super::reply::Reply;
 use super::time::TimeArg;
-use super::untyped::with_query;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ArchiveVerb {
@@ -54,172 +61,203 @@ pub(super) async fn run(
     client: &NodeClient,
     verb: &ArchiveVerb,
     json: bool,
-) -> Result<ExitCode, String> {
+) -> Result<ExitCode, CtlError> {
     match verb {
-        ArchiveVerb::Status => match request(client, Method::GET, "/v1/archive", json).await? {
-            Some(response) => Ok(show(object(response).await?, json)),
-            None => Ok(ExitCode::FAILURE),
-        },
-        ArchiveVerb::Flush => {
-            // The number of pending hooks is the length of the progress bar.
-            let mut pending = None;
-            if let Some(status) = request(client, Method::GET, "/v1/archive", false).await? {
-                pending = object(status).await?.get("pending").and_then(Value::as_u64);
-            }
-            run_job(client, "/v1/archive/flush", pending, json, |_| {}).await
+        ArchiveVerb::Status => {
+            ApiCall::<GetArchive>::new().show(client, OutputShape::Facts, json).await
         }
-        ArchiveVerb::Prune { until, confirm } => {
-            let target = with_query("/v1/archive/prune", [("until", Some(until.to_string()))]);
-            let plan = async || prune_plan(client, &target).await;
-            if let Some(code) = confirm.check(client, json, plan).await? {
-                return Ok(code);
-            }
-            run_job(client, &target, None, json, warn_after_prune).await
-        }
+        ArchiveVerb::Flush => flush(client, json).await,
+        ArchiveVerb::Prune { until, confirm } => prune(client, *until, confirm, json).await,
         ArchiveVerb::Reconcile { node, all } => {
-            let fields = [("node", node.clone()), ("all", Some(all.to_string()))];
-            let target = with_query("/v1/archive/reconcile", fields);
-            let warn = |report: &Map<String, Value>| warn_after_reconcile(report, node.as_deref());
-            run_job(client, &target, None, json, warn).await
+            reconcile(client, &ReconcileQuery { node: node.clone(), all: *all }, json).await
         }
-        ArchiveVerb::Verify { day } => {
-            let target =
-                with_query("/v1/archive/verify", [("day", day.map(|day| day.to_string()))]);
-            run_job(client, &target, None, json, |_| {}).await
-        }
+        ArchiveVerb::Verify { day } => verify(client, *day, json).await,
     }
 }
 
-/// Starts a job, [follows](follow) it, and prints its report after passing that to `warn`.
-async fn run_job(
+async fn flush(client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
+    let pending = ApiCall::<GetArchive>::new().fetch(client).await?.pending;
+    let pending = u64::try_from(pending).unwrap_or(0);
+
+    let bar = SegmentBar::new("hooks");
+    let call = ApiCall::<FlushArchive>::new();
+    let last = last_line(
+        client,
+        call,
+        |line| &line.end,
+        move |line| {
+            bar.draw(line.totals.hooks, pending, line.totals.segments);
+        },
+    );
+    let last = last.await?;
+    Ok(finish(&last, &last.end, &last.totals, json))
+}
+
+async fn prune(
     client: &NodeClient,
-    target: &str,
-    pending: Option<u64>,
+    until: TimeArg,
+    confirm: &ConfirmArgs,
     json: bool,
-    warn: impl FnOnce(&Map<String, Value>),
-) -> Result<ExitCode, String> {
-    let Some(response) = request(client, Method::POST, target, json).await? else {
-        return Ok(ExitCode::FAILURE);
-    };
-    let report = follow(response, pending).await?;
-    warn(&report);
-    Ok(finish(report, json))
+) -> Result<ExitCode, CtlError> {
+    if confirm.needs_plan() {
+        let counted = run_prune(client, &PruneQuery { until: until.text(), dry_run: true }).await?;
+        if !counted.end.done {
+            return Err(error_text(&counted.end).into());
+        }
+        if let Some(code) = confirm.decide(client, json, prune_plan(&counted.totals)) {
+            return Ok(code);
+        }
+    }
+
+    let last = run_prune(client, &PruneQuery { until: until.text(), dry_run: false }).await?;
+    let PruneReport { segments, kept, .. } = last.totals;
+    if kept > 0 {
+        print_error(format_args!(
+            "warning: deliveries or replays still need {}; `ankusa ctl resend --outcome dead` and `dlq purge` end dead letters",
+            counted(kept, "segment")
+        ));
+    } else if last.end.done && segments == 0 {
+        super::warn_of_no_effect("", "segment");
+    }
+    Ok(finish(&last, &last.end, &last.totals, json))
 }
 
-/// Whether the job has finished, and each of these counts is 0.
-fn has_found_none(report: &Map<String, Value>, counts: &[&str]) -> bool {
-    report.contains_key("done") && counts.iter().all(|name| report.get(*name) == Some(&json!(0)))
+async fn run_prune(
+    client: &NodeClient,
+    query: &PruneQuery,
+) -> Result<Reply<ArchivePruneLine>, CtlError> {
+    let bar = SegmentBar::new("days");
+    let call = ApiCall::<PruneArchive>::new().query(query);
+    last_line(client, call, |line| &line.end, |line| bar.draw(0, 0, line.totals.segments)).await
 }
 
-fn warn_after_reconcile(report: &Map<String, Value>, node: Option<&str>) {
-    if let Some(node) = node
-        && has_found_none(report, &["catalogued", "present", "conflicts", "skipped"])
+fn prune_plan(totals: &PruneReport) -> ActionPlan {
+    let segments = counted(totals.segments, "archive segment");
+    let hooks = counted(totals.hooks, "hook");
+    let mut action =
+        format!("permanently delete {segments} of {} bytes, with {hooks}", totals.bytes);
+    if totals.kept > 0 {
+        let kept = counted(totals.kept, "segment");
+        action += &format!(", and keep {kept} that deliveries or replays need");
+    }
+    ActionPlan::new(action, json!(totals))
+}
+
+async fn reconcile(
+    client: &NodeClient,
+    query: &ReconcileQuery,
+    json: bool,
+) -> Result<ExitCode, CtlError> {
+    let bar = SegmentBar::new("days");
+    let call = ApiCall::<ReconcileArchive>::new().query(query);
+    let last = last_line(
+        client,
+        call,
+        |line| &line.end,
+        move |line| {
+            let totals = &line.totals;
+            bar.draw(totals.days_done as u64, totals.days as u64, segments_read(totals));
+        },
+    );
+    let last = last.await?;
+    let ReconcileReport { skipped, missing, .. } = last.totals;
+    let bad = last.bad.as_deref().unwrap_or_default();
+
+    if let Some(node) = &query.node
+        && last.end.done
+        && segments_read(&last.totals) == 0
     {
         print_error(format_args!(
             "warning: the archive has no segment of the node {node:?}; its name is its intake.node_id, or else its host name"
         ));
     }
-}
-
-fn warn_after_prune(report: &Map<String, Value>) {
-    if has_found_none(report, &["segments", "kept"]) {
-        super::warn_of_no_effect("", "segment");
-    } else if let Some(kept) = kept_segments(report) {
-        print_error(format_args!(
-            "warning: deliveries or replays still need {kept}; `ankusa ctl resend --outcome dead` and `dlq purge` end dead letters"
-        ));
-    }
-}
-
-fn kept_segments(report: &Map<String, Value>) -> Option<String> {
-    match number(report, "kept") {
-        0 => None,
-        kept => Some(counted(kept, "segment")),
-    }
-}
-
-async fn prune_plan(client: &NodeClient, target: &str) -> Result<ActionPlan, String> {
-    let response = request(client, Method::POST, &format!("{target}&dry_run=true"), false).await?;
-    let mut report = follow(response.ok_or("cannot count the segments")?, None).await?;
-    // A last line without `done` is an error.
-    if report.shift_remove("done").is_none() {
-        return Err(render::error_response(StatusCode::OK, &report.into()));
-    }
-
-    let segments = counted(number(&report, "segments"), "archive segment");
-    let hooks = counted(number(&report, "hooks"), "hook");
-    let bytes = number(&report, "bytes");
-    let mut action = format!("permanently delete {segments} of {bytes} bytes, with {hooks}");
-    if let Some(kept) = kept_segments(&report) {
-        action += &format!(", and keep {kept} that deliveries or replays need");
-    }
-    Ok(ActionPlan::new(action, report.into()))
-}
-
-/// Reads a job's progress lines, draws a bar if standard error is a terminal, and returns the last line. A flush counts
-/// hooks up to `pending`; the other jobs count days.
-async fn follow(
-    response: Response<Body>,
-    pending: Option<u64>,
-) -> Result<Map<String, Value>, String> {
-    let unit = if pending.is_some() { "hooks" } else { "days" };
-    let position_field = if pending.is_some() { "hooks" } else { "days_done" };
-    let template = format!("[{{bar:30}}] {{pos}}/{{len}} {unit}, {{msg}} {{elapsed}}");
-    let style = ProgressStyle::with_template(&template).map_err(|error| error.to_string())?;
-    let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
-
-    let draw = |line: &Map<String, Value>| {
-        // The jobs count their segments under different names.
-        let counts = ["segments", "catalogued", "present", "conflicts", "skipped"];
-        let segments: u64 = counts.iter().map(|name| number(line, name)).sum();
-        bar.set_length(pending.unwrap_or_else(|| number(line, "days")));
-        bar.set_position(number(line, position_field));
-        bar.set_message(format!("{segments} segments"));
-    };
-    last_line(response, draw).await
-}
-
-/// Prints a job's last line. An error, a bad object or a skipped segment is a failure.
-fn finish(mut report: Map<String, Value>, json: bool) -> ExitCode {
-    let bad = report.get("bad").and_then(Value::as_array).cloned().unwrap_or_default();
-    let skipped = number(&report, "skipped");
-    let succeeded = report.contains_key("done") && bad.is_empty() && skipped == 0;
-
     if !json {
-        // Print the problems separately, and leave only the counts in the report.
-        let error =
-            ["error", "key", "reason", "message"].map(|name| report.shift_remove_entry(name));
-        let error: Map<String, Value> = error.into_iter().flatten().collect();
-        if !error.is_empty() {
-            print_error(render::error_response(StatusCode::OK, &error.into()));
-        }
         if skipped > 0 {
             print_error(
                 "some segments are unreadable; `ctl archive verify` lists them. If it lists none, they wait for the search that follows a restore or `ctl backup take-over`",
             );
         }
-        for object in &bad {
-            print_remark(&format!(
-                "bad: {}: {}\n",
-                render::cell(&object["key"]),
-                render::cell(&object["reason"])
-            ));
-        }
-        if let missing @ 1.. = number(&report, "missing") {
+        print_bad(bad);
+        if missing > 0 {
             print_error(format_args!(
                 "the configured place of the archive lacks {} of its catalogue. Keep the originals, copy them there, and repeat this command",
                 counted(missing, "segment")
             ));
         }
-
-        // A reconcile names only the first of its `missing` segments.
-        if report.contains_key("missing") {
-            report.shift_remove("bad");
-        }
-        report.retain(|name, _| name != "done" && name != "days_done");
-        report.entry("bad").and_modify(|list| *list = bad.len().into());
     }
 
-    let printed = show(report, json);
-    if succeeded { printed } else { ExitCode::FAILURE }
+    let printed = finish(&last, &last.end, &last.totals, json);
+    Ok(if bad.is_empty() && skipped == 0 { printed } else { ExitCode::FAILURE })
+}
+
+fn segments_read(totals: &ReconcileReport) -> u64 {
+    totals.catalogued + totals.present + totals.conflicts + totals.skipped
+}
+
+async fn verify(client: &NodeClient, day: Option<Day>, json: bool) -> Result<ExitCode, CtlError> {
+    let bar = SegmentBar::new("days");
+    let query = VerifyArchiveQuery { day: day.map(|day| day.to_string()) };
+    let call = ApiCall::<VerifyArchive>::new().query(&query);
+    let last = last_line(
+        client,
+        call,
+        |line| &line.end,
+        move |line| {
+            let totals = &line.totals;
+            bar.draw(totals.days_done as u64, totals.days as u64, totals.segments);
+        },
+    );
+    let last = last.await?;
+    let bad = last.bad.as_deref().unwrap_or_default();
+
+    if !json {
+        print_bad(bad);
+    }
+    let mut counts = json!(last.totals);
+    counts["bad"] = bad.len().into();
+    let printed = finish(&last, &last.end, &counts, json);
+    Ok(if bad.is_empty() { printed } else { ExitCode::FAILURE })
+}
+
+fn print_bad(objects: &[BadObject]) {
+    for BadObject { key, reason } in objects {
+        print_remark(&format!("bad: {}: {}\n", render::printable(key), render::printable(reason)));
+    }
+}
+
+/// Prints a job's last line: unchanged with `json`, and otherwise as its error and its `counts`. An error is a failure.
+fn finish<Line>(last: &Reply<Line>, end: &JobEnd, counts: &impl Serialize, json: bool) -> ExitCode {
+    let printed = if json {
+        last.print(OutputShape::Facts, json)
+    } else {
+        if !end.done {
+            print_error(error_text(end));
+        }
+        let mut counts = json!(counts);
+        counts.as_object_mut().and_then(|counts| counts.shift_remove("days_done"));
+        render::print(&counts, OutputShape::Facts, json)
+    };
+    if end.done { printed } else { ExitCode::FAILURE }
+}
+
+fn error_text(end: &JobEnd) -> String {
+    render::error_response(StatusCode::OK, &json!(end))
+}
+
+/// The progress of a job, on standard error. It is hidden unless that is a terminal, and cleared when it is dropped.
+struct SegmentBar(ProgressBar);
+
+impl SegmentBar {
+    fn new(unit: &str) -> Self {
+        let template = format!("[{{bar:30}}] {{pos}}/{{len}} {unit}, {{msg}} {{elapsed}}");
+        let style = ProgressStyle::with_template(&template)
+            .unwrap_or_else(|_| ProgressStyle::default_bar());
+        Self(ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear))
+    }
+
+    fn draw(&self, position: u64, length: u64, segments: u64) {
+        self.0.set_length(length);
+        self.0.set_position(position);
+        self.0.set_message(format!("{segments} segments"));
+    }
 }

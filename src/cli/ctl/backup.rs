@@ -2,21 +2,26 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::api::backup::{
+    BackUpNow, BackUpNowQuery, BackupRunLine, DiscardBackups, DiscardBackupsQuery, GetBackup,
+    ListBackups, MAX_KEEP_MS, TakeOverBackups, VerifyBackups,
+};
+use ankusa_actors::api::{JobEnd, Lines, Operation};
+use ankusa_actors::backup::{BackupList, ListedBackup, Progress};
 use ankusa_actors::model::backup::BackupId;
 use ankusa_actors::model::input::duration_ms;
 use clap::Subcommand;
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use indicatif::ProgressBar;
+use serde_json::json;
 
-use super::super::backup::{bytes_bar, parse_id, show, show_list, show_verification};
-use super::super::{print_remark, print_result};
+use super::super::backup::{bytes_bar, parse_id, show_list, show_verification};
+use super::super::print_remark;
+use super::call::{ApiCall, JOB_TIMEOUT};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs, counted};
-use super::jobs::{last_line, object, request};
-use super::render;
-use super::reply::{self, Reply, number};
-use crate::config::sections::backup::MAX_KEEP_MS;
+use super::error::CtlError;
+use super::job_lines::last_line;
+use super::render::{self, OutputShape};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupVerb {
@@ -50,14 +55,6 @@ pub(super) enum BackupVerb {
     },
 }
 
-/// A row of `/v1/backup/list`.
-#[derive(Deserialize)]
-struct Listed {
-    id: BackupId,
-    #[serde(default)]
-    diverged: bool,
-}
-
 fn parse_keep(text: &str) -> Result<u64, String> {
     let keep_ms = duration_ms(text)?;
     if !(1..=MAX_KEEP_MS).contains(&keep_ms) {
@@ -66,121 +63,111 @@ fn parse_keep(text: &str) -> Result<u64, String> {
     Ok(keep_ms)
 }
 
-impl BackupVerb {
-    /// Returns the method and the target of the verb's request.
-    fn request(&self) -> (Method, String) {
-        match self {
-            Self::Now { keep: None } => (Method::POST, "/v1/backup/now".to_owned()),
-            Self::Now { keep: Some(keep_ms) } => {
-                (Method::POST, format!("/v1/backup/now?keep_ms={keep_ms}"))
-            }
-            Self::Status => (Method::GET, "/v1/backup".to_owned()),
-            Self::List => (Method::GET, "/v1/backup/list".to_owned()),
-            Self::Verify => (Method::POST, "/v1/backup/verify".to_owned()),
-            Self::TakeOver { .. } => (Method::POST, "/v1/backup/take-over".to_owned()),
-            Self::Discard { ids, all, .. } => {
-                let ids = ids.iter().map(BackupId::to_string).collect::<Vec<_>>().join(",");
-                let ids = if *all { "all" } else { &ids };
-                (Method::POST, format!("/v1/backup/discard?ids={ids}"))
-            }
-        }
-    }
-
-    /// Returns the label of the progress bar, if the response is the lines of a job.
-    const fn activity(&self) -> Option<&'static str> {
-        match self {
-            Self::Now { .. } | Self::TakeOver { .. } | Self::Discard { .. } => Some("uploading"),
-            Self::Verify => Some("verifying"),
-            Self::Status | Self::List => None,
-        }
-    }
-}
-
-/// Returns the exit code if the verb must not proceed.
-async fn confirm(
-    client: &NodeClient,
-    verb: &BackupVerb,
-    json: bool,
-) -> Result<Option<ExitCode>, String> {
-    match verb {
-        BackupVerb::TakeOver { confirm } => {
-            let action =
-                "make this store the current one, and end the backups of every other copy of it";
-            confirm.check(client, json, async || Ok(ActionPlan::new(action, json!({})))).await
-        }
-        BackupVerb::Discard { ids, confirm, .. } => {
-            let Some(listed) = request(client, Method::GET, "/v1/backup/list", json).await? else {
-                return Ok(Some(ExitCode::FAILURE));
-            };
-            // The plan is made also if it is not shown, because it checks the ids.
-            let plan = discard_plan(&Value::Object(object(listed).await?), ids)?;
-            confirm.check(client, json, async || Ok(plan)).await
-        }
-        BackupVerb::Now { .. } | BackupVerb::Status | BackupVerb::List | BackupVerb::Verify => {
-            Ok(None)
-        }
-    }
-}
-
-/// Selects the backups to discard from the list. Without `ids`, it is every diverged one.
-fn discard_plan(listed: &Value, ids: &[BackupId]) -> Result<ActionPlan, String> {
-    let mut diverged: Vec<Reply<Listed>> = reply::read(&listed["backups"])?;
-    diverged.retain(|row| row.diverged && (ids.is_empty() || ids.contains(&row.id)));
-    if let Some(id) = ids.iter().find(|id| diverged.iter().all(|row| row.id != **id)) {
-        return Err(format!(
-            "{id} is not a diverged backup in a target that can be listed, so nothing was deleted; \
-             see `ankusa ctl backup list`"
-        ));
-    }
-
-    let action = format!("delete {}", counted(diverged.len() as u64, "diverged backup"));
-    Ok(ActionPlan::new(action, json!({"backups": diverged})))
-}
-
 pub(super) async fn run(
     client: &NodeClient,
     verb: &BackupVerb,
     json: bool,
-) -> Result<ExitCode, String> {
-    if let Some(code) = confirm(client, verb, json).await? {
+) -> Result<ExitCode, CtlError> {
+    match verb {
+        BackupVerb::Now { keep } => {
+            let call = ApiCall::<BackUpNow>::new().query(&BackUpNowQuery { keep_ms: *keep });
+            back_up(client, call, json).await
+        }
+        BackupVerb::Status => {
+            ApiCall::<GetBackup>::new().show(client, OutputShape::Facts, json).await
+        }
+        BackupVerb::List => Ok(show_list(&list(client).await?, json)),
+        BackupVerb::Verify => verify(client, json).await,
+        BackupVerb::TakeOver { confirm } => {
+            let action =
+                "make this store the current one, and end the backups of every other copy of it";
+            if confirm.needs_plan()
+                && let Some(code) = confirm.decide(client, json, ActionPlan::new(action, json!({})))
+            {
+                return Ok(code);
+            }
+            back_up(client, ApiCall::<TakeOverBackups>::new(), json).await
+        }
+        BackupVerb::Discard { ids, confirm, .. } => discard(client, ids, confirm, json).await,
+    }
+}
+
+async fn list(client: &NodeClient) -> Result<BackupList, CtlError> {
+    Ok(ApiCall::<ListBackups>::new().timeout(JOB_TIMEOUT).fetch(client).await?.into_typed())
+}
+
+async fn back_up<O: Operation<Response = Lines<BackupRunLine>>>(
+    client: &NodeClient,
+    call: ApiCall<O>,
+    json: bool,
+) -> Result<ExitCode, CtlError> {
+    let bar = bytes_bar("uploading");
+    let last = last_line(client, call, |line| &line.end, move |line| draw(&bar, line.progress));
+    let last = last.await?;
+
+    let run = last.run.as_ref().ok_or_else(|| failure(&last.end, json))?;
+    Ok(render::print(run, OutputShape::Facts, json))
+}
+
+async fn verify(client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
+    let bar = bytes_bar("verifying");
+    let call = ApiCall::<VerifyBackups>::new();
+    let last = last_line(client, call, |line| &line.end, move |line| draw(&bar, line.progress));
+    let last = last.await?;
+
+    let results = last.results.as_ref().ok_or_else(|| failure(&last.end, json))?;
+    Ok(show_verification(results, json))
+}
+
+/// Without `ids`, it discards every diverged backup.
+async fn discard(
+    client: &NodeClient,
+    ids: &[BackupId],
+    confirm: &ConfirmArgs,
+    json: bool,
+) -> Result<ExitCode, CtlError> {
+    // The plan is made also if it is not shown, because it checks the ids.
+    let plan = discard_plan(list(client).await?.backups, ids)?;
+    if confirm.needs_plan()
+        && let Some(code) = confirm.decide(client, json, plan)
+    {
         return Ok(code);
     }
 
-    let (method, target) = verb.request();
-    let Some(response) = request(client, method, &target, json).await? else {
-        return Ok(ExitCode::FAILURE);
-    };
-    let mut report = match verb.activity().map(bytes_bar) {
-        None => object(response).await?,
-        Some(bar) => {
-            let draw = |line: &Map<String, Value>| {
-                bar.set_length(number(line, "bytes_total"));
-                bar.set_position(number(line, "bytes_done"));
-            };
-            last_line(response, draw).await?
-        }
-    };
-    report.retain(|name, _| !["bytes_done", "bytes_total", "done"].contains(&name.as_str()));
-    let report = Value::Object(report);
+    let named = Vec::from_iter(ids.iter().map(BackupId::to_string)).join(",");
+    let query = DiscardBackupsQuery { ids: if ids.is_empty() { "all".to_owned() } else { named } };
+    let call = ApiCall::<DiscardBackups>::new().query(&query);
+    let bar = bytes_bar("uploading");
+    let last = last_line(client, call, |line| &line.end, move |line| draw(&bar, line.progress));
+    let last = last.await?;
 
-    // A job reports a failure in its last line, after the status has been sent.
-    if report.get("error").is_some() {
-        if json {
-            print_remark(&format!("{report}\n"));
-        }
-        return Err(render::cell(&report["message"]));
+    let discarded = last.discarded.as_ref().ok_or_else(|| failure(&last.end, json))?;
+    let key = if json { "discarded" } else { "discarded backups" };
+    Ok(render::print(&json!({key: discarded}), OutputShape::Rows(key), json))
+}
+
+fn discard_plan(mut backups: Vec<ListedBackup>, ids: &[BackupId]) -> Result<ActionPlan, CtlError> {
+    backups.retain(|backup| backup.diverged && (ids.is_empty() || ids.contains(&backup.id)));
+    if let Some(id) = ids.iter().find(|id| backups.iter().all(|backup| backup.id != **id)) {
+        return Err(CtlError::Other(format!(
+            "{id} is not a diverged backup in a target that can be listed, so nothing was deleted; \
+             see `ankusa ctl backup list`"
+        )));
     }
 
-    Ok(match verb {
-        BackupVerb::Discard { .. } if !json => print_result(&super::table(
-            "discarded backups",
-            &json!({"discarded backups": report["discarded"]}),
-        )),
-        BackupVerb::Now { .. }
-        | BackupVerb::Status
-        | BackupVerb::TakeOver { .. }
-        | BackupVerb::Discard { .. } => show(&report, json),
-        BackupVerb::List => show_list(&report, json)?,
-        BackupVerb::Verify => show_verification(&report, json)?,
-    })
+    let action = format!("delete {}", counted(backups.len() as u64, "diverged backup"));
+    Ok(ActionPlan::new(action, json!({"backups": backups})))
+}
+
+fn draw(bar: &ProgressBar, progress: Progress) {
+    bar.set_length(progress.bytes_total);
+    bar.set_position(progress.bytes_done);
+}
+
+/// Returns the error in a job's last line. With `json`, it is also printed as the result.
+fn failure(end: &JobEnd, json: bool) -> CtlError {
+    if json {
+        print_remark(&format!("{}\n", json!(end)));
+    }
+    render::printable(end.message.as_deref().unwrap_or_default()).into()
 }

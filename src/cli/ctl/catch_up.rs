@@ -1,19 +1,17 @@
 //! `ankusa ctl catch-up`.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
+use ankusa_actors::api::catch_up::{ListCatchUp, RunCatchUp, RunCatchUpQuery};
 use ankusa_actors::model::input::format_instant;
 use clap::Args;
-use serde_json::Value;
 
 use super::super::print_error;
-use super::render::OutputShape;
+use super::call::{ApiCall, JOB_TIMEOUT};
+use super::client::NodeClient;
+use super::error::CtlError;
+use super::render::OutputShape::Rows;
 use super::time::TimeArg;
-use super::untyped::{UntypedCall, with_query};
-
-/// The timeout for a listing, which reads 100 deliveries per second.
-const LISTING_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Args)]
 pub(super) struct CatchUpArgs {
@@ -30,35 +28,33 @@ pub(super) struct CatchUpArgs {
     dry_run: bool,
 }
 
-impl CatchUpArgs {
-    pub(super) fn call(&self) -> UntypedCall {
-        if self.source.is_none() {
-            return UntypedCall::get("/v1/catch-up").shape(OutputShape::Rows("sources"));
-        }
+pub(super) async fn run(
+    client: &NodeClient,
+    args: &CatchUpArgs,
+    json: bool,
+) -> Result<ExitCode, CtlError> {
+    let Some(source_id) = args.source.clone() else {
+        return ApiCall::<ListCatchUp>::new().show(client, Rows("sources"), json).await;
+    };
 
-        let query = [
-            ("source_id", self.source.clone()),
-            ("since", self.since.map(|since| since.to_string())),
-            ("include_accepted", Some(self.include_accepted.to_string())),
-            ("dry_run", Some(self.dry_run.to_string())),
-        ];
-        let call = UntypedCall::post(with_query("/v1/catch-up", query));
-        call.shape(OutputShape::Rows("hooks")).timeout(LISTING_TIMEOUT).verdict(fail_if_incomplete)
-    }
-}
+    let query = RunCatchUpQuery {
+        source_id,
+        since: args.since.map(TimeArg::text),
+        include_accepted: args.include_accepted,
+        dry_run: args.dry_run,
+    };
+    let call = ApiCall::<RunCatchUp>::new().query(&query).timeout(JOB_TIMEOUT);
+    let result = call.fetch(client).await?;
+    let printed = result.print(Rows("hooks"), json);
 
-fn fail_if_incomplete(result: &Value) -> Option<ExitCode> {
-    if let Some(since) = result["retained_since"].as_u64().map(format_instant) {
+    if let Some(since) = result.retained_since.map(format_instant) {
         print_error(format_args!(
             "warning: GitHub keeps no deliveries from before {since}, so those were not checked"
         ));
     }
-
-    // A complete result has no unchecked range.
-    let from = format_instant(result["unchecked"]["from_at"].as_u64()?);
-    let to = format_instant(result["unchecked"]["to_at"].as_u64()?);
-    print_error(format_args!(
+    let Some(unchecked) = &result.unchecked else { return Ok(printed) };
+    let [from, to] = [unchecked.from_at, unchecked.to_at].map(format_instant);
+    Err(CtlError::Other(format!(
         "incomplete: the deliveries from {from} to {to} were not checked: a listing has not reached them yet, there are too many, or GitHub no longer has them"
-    ));
-    Some(ExitCode::FAILURE)
+    )))
 }

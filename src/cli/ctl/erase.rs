@@ -3,10 +3,11 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ankusa_actors::api::TenantPath;
+use ankusa_actors::api::queue::{GetTenantQueue, QueueCounters};
 use ankusa_actors::api::tenants::{
     EraseQuery, EraseState, EraseStatus, EraseTenant, GetErase, RunningErase,
 };
+use ankusa_actors::api::{ApiError, TenantPath};
 use clap::Args;
 use hyper::StatusCode;
 use serde_json::json;
@@ -19,8 +20,7 @@ use super::confirm::{ActionPlan, ConfirmArgs};
 use super::error::{ClientError, CtlError};
 use super::named::SelectedNames;
 use super::render::{self, OutputShape};
-use super::reply::{Reply, number};
-use super::untyped::{UntypedCall, of_tenant};
+use super::reply::Reply;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -100,13 +100,17 @@ async fn plan(client: &NodeClient, tenant: &str) -> Result<ActionPlan, CtlError>
         return Err(conflict.into());
     }
 
-    let counters = UntypedCall::get(of_tenant(tenant) + "/queue");
-    // A tenant without hooks can still have sources.
-    let has_hooks = counters.send(client).await?.status() != StatusCode::NOT_FOUND;
-    let counters = if has_hooks { counters.object(client).await? } else { Default::default() };
-    let count = |name| number(&counters, name);
-    let unfinished = count("pending") + count("scheduled") + count("inflight");
-    let dead = count("dead");
+    let counters = match ApiCall::<GetTenantQueue>::at(&TenantPath::new(tenant)).fetch(client).await
+    {
+        Ok(queue) => queue.counters,
+        // A tenant without hooks can still have sources.
+        Err(error) if matches!(error.api(), Some(ApiError::TenantNotFound { .. })) => {
+            QueueCounters::default()
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let unfinished = counters.pending + counters.scheduled + counters.inflight;
+    let dead = counters.dead;
 
     let action = format!(
         "permanently erase tenant {tenant}: its sources, routes, rate limit, dedupe keys, quarantined hooks and \

@@ -2,12 +2,11 @@
 
 use std::process::ExitCode;
 
-use http_body_util::BodyExt;
 use hyper::{Method, Response};
 use reqwest::Body;
 use serde_json::{Map, Value};
 
-use super::super::http::{RequestError, read_body};
+use super::super::http::read_body;
 use super::super::{print_remark, print_result};
 use super::client::NodeClient;
 use super::render::OutputShape;
@@ -80,26 +79,4 @@ pub(super) fn show(object: Map<String, Value>, json: bool) -> ExitCode {
     } else {
         render::response(OutputShape::Facts, &value)
     })
-}
-
-/// Reads a job's lines and returns the last, which has `done` or `error`. `draw` gets each earlier line.
-pub(super) async fn last_line(
-    response: Response<Body>,
-    draw: impl Fn(&Map<String, Value>),
-) -> Result<Map<String, Value>, String> {
-    let mut body = response.into_body();
-    let mut buffer = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| RequestError::broken(&error).to_string())?;
-        buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-
-        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-            let line = parse(buffer.drain(..=end).as_slice())?;
-            if line.contains_key("done") || line.contains_key("error") {
-                return Ok(line);
-            }
-            draw(&line);
-        }
-    }
-    Err("the node stopped before the job finished".to_owned())
 }

@@ -5,18 +5,19 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::api::process::StopNode;
 use ankusa_actors::model::input::duration_ms;
 use clap::Args;
 use rustix::io::Errno;
 use rustix::process::{FlockType, Pid, fcntl_getlk, test_kill_process};
-use serde_json::json;
+use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::super::print_result;
+use super::call::{ApiCall, LONG_TIMEOUT};
 use super::client::NodeClient;
+use super::error::CtlError;
+use super::render::{self, OutputShape};
 use super::socket;
-use super::sources::render_value;
-use super::untyped::{LONG_TIMEOUT, UntypedCall};
 use crate::cli::print_error;
 use crate::node::stop_report::{final_backup_error_file, only_local_file};
 
@@ -32,15 +33,25 @@ pub(super) struct StopArgs {
     timeout: Option<u64>,
 }
 
+/// The result of a stop that the command has waited for.
+#[derive(Serialize)]
+struct Stopped {
+    status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    final_backup_error: Option<String>,
+}
+
 pub(super) async fn run(
     client: &NodeClient,
     args: &StopArgs,
     json: bool,
-) -> Result<ExitCode, String> {
-    let stop = UntypedCall::post("/v1/stop").timeout(LONG_TIMEOUT);
+) -> Result<ExitCode, CtlError> {
+    let stop = ApiCall::<StopNode>::new().timeout(LONG_TIMEOUT);
     let path = match client {
         NodeClient::Socket(path) if args.wait => path,
-        NodeClient::Socket(_) | NodeClient::Remote(_) => return stop.show(client, json).await,
+        NodeClient::Socket(_) | NodeClient::Remote(_) => {
+            return stop.show(client, OutputShape::Facts, json).await;
+        }
     };
 
     // Identify the process before it stops listening. The kernel reports 0 for a process in another PID namespace.
@@ -52,27 +63,25 @@ pub(super) async fn run(
         None => holds_files(path),
     };
 
-    stop.object(client).await?;
+    stop.send(client).await?;
     while is_alive() {
         if let Some(ms) = args.timeout
             && started.elapsed().as_millis() >= ms.into()
         {
-            return Err(format!("the node is still stopping after {ms} ms"));
+            return Err(format!("the node is still stopping after {ms} ms").into());
         }
         sleep(POLL_INTERVAL).await;
     }
 
-    let mut result = json!({"status": "stopped"});
-    if let Ok(error) = fs::read_to_string(final_backup_error_file(path)) {
+    let backup_error = fs::read_to_string(final_backup_error_file(path)).ok();
+    if let Some(error) = &backup_error {
         print_error(format_args!("warning: the final backup failed, so keep the volume: {error}"));
-        if json {
-            result["final_backup_error"] = json!(error);
-        }
     }
 
-    let printed = print_result(&render_value(&result, json));
+    let stopped = Stopped { status: "stopped", final_backup_error: backup_error.filter(|_| json) };
+    let printed = render::print(&stopped, OutputShape::Facts, json);
     match fs::read_to_string(only_local_file(path)) {
-        Ok(message) => Err(message),
+        Ok(message) => Err(message.into()),
         Err(_no_file) => Ok(printed),
     }
 }

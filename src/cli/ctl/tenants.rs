@@ -2,13 +2,14 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::api::queue::ListTenants;
 use clap::{Args, Subcommand};
 
+use super::call::{ApiCall, PageArgs};
 use super::client::NodeClient;
 use super::erase::{self, EraseArgs};
 use super::error::CtlError;
 use super::render::OutputShape;
-use super::untyped::{PageArgs, UntypedCall, with_query};
 
 #[derive(Debug, Args)]
 pub(super) struct TenantsArgs {
@@ -37,17 +38,15 @@ pub(super) async fn run(
     args: &TenantsArgs,
     json: bool,
 ) -> Result<ExitCode, CtlError> {
-    let list = |PageArgs { limit, cursor }: &PageArgs| {
-        let query = [("limit", Some(limit.to_string())), ("cursor", cursor.clone())];
-        UntypedCall::get(with_query("/v1/queue/tenants", query)).shape(OutputShape::Rows("tenants"))
-    };
-    let call = match &args.verb {
-        None => list(&args.page),
-        Some(TenantsVerb::List(page)) => list(page),
-        Some(TenantsVerb::Erase(args)) => return erase::run(client, args, json).await,
-        Some(TenantsVerb::EraseStatus { tenant }) => {
-            return erase::show_status(client, tenant, json).await;
-        }
-    };
-    Ok(call.show(client, json).await?)
+    match &args.verb {
+        None => list(client, &args.page, json).await,
+        Some(TenantsVerb::List(page)) => list(client, page, json).await,
+        Some(TenantsVerb::Erase(args)) => erase::run(client, args, json).await,
+        Some(TenantsVerb::EraseStatus { tenant }) => erase::show_status(client, tenant, json).await,
+    }
+}
+
+async fn list(client: &NodeClient, page: &PageArgs, json: bool) -> Result<ExitCode, CtlError> {
+    let call = ApiCall::<ListTenants>::new().query(&page.paging());
+    call.show(client, OutputShape::Rows("tenants"), json).await
 }

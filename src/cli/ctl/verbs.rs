@@ -2,21 +2,18 @@
 
 use std::process::ExitCode;
 use std::slice::from_ref;
-use std::time::Duration;
 
 use ankusa_actors::api::config::ReloadConfig;
 use ankusa_actors::api::sources::ForceQuery;
 use clap::Subcommand;
-use serde_json::Value;
 
-use super::super::EXIT_WRONG_COUNTERS;
 use super::archive::{self, ArchiveVerb};
 use super::attention::{self, AttentionArgs};
 use super::audit::{self, AuditArgs};
 use super::backup::{self, BackupVerb};
 use super::blob::{self, BlobVerb};
-use super::call::ApiCall;
-use super::catch_up::CatchUpArgs;
+use super::call::{ApiCall, LONG_TIMEOUT};
+use super::catch_up::{self, CatchUpArgs};
 use super::client::NodeClient;
 use super::crash;
 use super::deliveries::{self, DeliveriesArgs};
@@ -42,13 +39,10 @@ use super::source_health;
 use super::sources::{self, SourcesVerb};
 use super::status::{self, StatusArgs};
 use super::stop::{self, StopArgs};
+use super::store;
 use super::tail::{self, TailArgs};
 use super::tenants::{self, TenantsArgs};
 use super::trial::{self, TryArgs};
-use super::untyped::{LONG_TIMEOUT, UntypedCall, of_tenant, with_query};
-
-/// The timeout for a recount, which reads every row and may have to wait for an earlier recount.
-const RECOUNT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CtlVerb {
@@ -204,72 +198,52 @@ impl CtlVerb {
         }
     }
 
-    /// Runs the subcommand. Most are one request; the others have a module of their own.
+    /// Runs the subcommand on one node.
     pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
-        let call = match self {
-            Self::Stats { tenant: None } => UntypedCall::get("/v1/queue"),
-            Self::Stats { tenant: Some(tenant) } => UntypedCall::get(of_tenant(tenant) + "/queue"),
-            Self::Recount { repair } => {
-                UntypedCall::post(with_query("/v1/recount", [("repair", Some(repair.to_string()))]))
-                    .shape(OutputShape::Rows("miscounts"))
-                    .timeout(RECOUNT_TIMEOUT)
-                    .verdict(recount_verdict)
-            }
-            Self::CatchUp(args) => args.call(),
-            Self::Dump => UntypedCall::get("/v1/dump").shape(OutputShape::Lines),
-            Self::Store(StoreVerb::Reopen) => {
-                UntypedCall::post("/v1/store/reopen").timeout(LONG_TIMEOUT)
-            }
-            Self::Scrub { now: false } => UntypedCall::get("/v1/scrub"),
-            Self::Scrub { now: true } => UntypedCall::post("/v1/scrub"),
+        match self {
+            Self::Stats { tenant } => store::stats(client, tenant.as_deref(), json).await,
+            Self::Recount { repair } => store::recount(client, *repair, json).await,
+            Self::CatchUp(args) => catch_up::run(client, args, json).await,
+            Self::Dump => store::dump(client).await,
+            Self::Store(StoreVerb::Reopen) => store::reopen(client, json).await,
+            Self::Scrub { now } => store::scrub(client, *now, json).await,
             Self::Reload { force } => {
                 let call = ApiCall::<ReloadConfig>::new().query(&ForceQuery { force: *force });
-                return call.timeout(LONG_TIMEOUT).show(client, OutputShape::Facts, json).await;
+                call.timeout(LONG_TIMEOUT).show(client, OutputShape::Facts, json).await
             }
-
-            Self::Tree => return node::tree(client, json).await,
-            Self::Ready => return node::ready(client, json).await,
-            Self::Metrics => return node::metrics(client).await,
-            Self::Traffic => return node::traffic(client, json).await,
-            Self::Status(args) => return status::run(client, args, json).await,
-            Self::Attention(args) => return attention::run(client, args, json).await,
-            Self::Peers(args) => return peers::run(client, args, json).await,
-            Self::Crash { child } => return Ok(crash::run(client, child, json).await?),
-            Self::Stop(args) => return Ok(stop::run(client, args, json).await?),
-            Self::RateLimits(verb) => return verb.run(client, json).await,
-            Self::Quarantine(verb) => return verb.run(client, json).await,
-            Self::Purge(args) => return purge::run(client, args, json).await,
-            Self::Tail(args) => return tail::run(client, args, json).await,
-            Self::Tenants(args) => return Ok(tenants::run(client, args, json).await?),
-            Self::Search(args) => return search::run(from_ref(client), args, json).await,
-            Self::Hooks(args) => return hooks::list(client, args, json).await,
-            Self::Hook(args) => return hooks::run(client, args, json).await,
-            Self::Resend(args) => return Ok(resend::run(from_ref(client), args, json).await?),
-            Self::Try(args) => return trial::run(client, args, json).await,
-            Self::Rejections { source } => {
-                return source_health::rejections(client, source, json).await;
-            }
-            Self::Archive(verb) => return Ok(archive::run(client, verb, json).await?),
-            Self::Audit(args) => return Ok(audit::list(client, args, json).await?),
-            Self::Export(args) => return export::run(from_ref(client), args).await,
-            Self::Backup(verb) => return Ok(backup::run(client, verb, json).await?),
-            Self::Blob(verb) => return Ok(blob::run(client, verb, json).await?),
-            Self::Deliveries(args) => return deliveries::list(client, args, json).await,
-            Self::Sinks(args) => return sinks::run(client, args, json).await,
-            Self::Retry(args) => return retry::run(client, args, json).await,
-            Self::Dlq(verb) => return dlq::run(client, verb, json).await,
-            Self::Replays(verb) => return Ok(replays::run(client, verb, json).await?),
-            Self::Secrets(verb) => return secrets::run(client, verb, json).await,
-            Self::Routes(verb) => return routes::run(client, verb, json).await,
-            Self::Sources(verb) => return sources::run(client, verb, json).await,
-        };
-        Ok(call.show(client, json).await?)
+            Self::Tree => node::tree(client, json).await,
+            Self::Ready => node::ready(client, json).await,
+            Self::Metrics => node::metrics(client).await,
+            Self::Traffic => node::traffic(client, json).await,
+            Self::Status(args) => status::run(client, args, json).await,
+            Self::Attention(args) => attention::run(client, args, json).await,
+            Self::Peers(args) => peers::run(client, args, json).await,
+            Self::Crash { child } => crash::run(client, child, json).await,
+            Self::Stop(args) => stop::run(client, args, json).await,
+            Self::RateLimits(verb) => verb.run(client, json).await,
+            Self::Quarantine(verb) => verb.run(client, json).await,
+            Self::Purge(args) => purge::run(client, args, json).await,
+            Self::Tail(args) => tail::run(client, args, json).await,
+            Self::Tenants(args) => tenants::run(client, args, json).await,
+            Self::Search(args) => search::run(from_ref(client), args, json).await,
+            Self::Hooks(args) => hooks::list(client, args, json).await,
+            Self::Hook(args) => hooks::run(client, args, json).await,
+            Self::Resend(args) => Ok(resend::run(from_ref(client), args, json).await?),
+            Self::Try(args) => trial::run(client, args, json).await,
+            Self::Rejections { source } => source_health::rejections(client, source, json).await,
+            Self::Archive(verb) => archive::run(client, verb, json).await,
+            Self::Audit(args) => audit::list(client, args, json).await,
+            Self::Export(args) => export::run(from_ref(client), args).await,
+            Self::Backup(verb) => backup::run(client, verb, json).await,
+            Self::Blob(verb) => Ok(blob::run(client, verb, json).await),
+            Self::Deliveries(args) => deliveries::list(client, args, json).await,
+            Self::Sinks(args) => sinks::run(client, args, json).await,
+            Self::Retry(args) => retry::run(client, args, json).await,
+            Self::Dlq(verb) => dlq::run(client, verb, json).await,
+            Self::Replays(verb) => Ok(replays::run(client, verb, json).await?),
+            Self::Secrets(verb) => secrets::run(client, verb, json).await,
+            Self::Routes(verb) => routes::run(client, verb, json).await,
+            Self::Sources(verb) => sources::run(client, verb, json).await,
+        }
     }
-}
-
-/// Returns the exit code of a recount that found wrong counters and did not repair them.
-fn recount_verdict(report: &Value) -> Option<ExitCode> {
-    let wrong = report["wrong_counters"].as_u64().unwrap_or(0);
-    let is_unrepaired = wrong > 0 && report["repaired"] != true;
-    if is_unrepaired { Some(ExitCode::from(EXIT_WRONG_COUNTERS)) } else { None }
 }

@@ -15,9 +15,6 @@ use crate::config::key::element;
 use crate::config::schema::{Kind, MAX_MS, MS, over_zero};
 use crate::config::{Config, ConfigError, NamedStore, ObjectStore, Role, SECONDARY, Secret};
 
-/// The longest time for which a backup is kept: 1,000 days.
-pub(crate) const MAX_KEEP_MS: u64 = 1_000 * 86_400_000;
-
 /// The keys are described at [`BackupSettings`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

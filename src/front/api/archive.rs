@@ -1,149 +1,147 @@
 //! Admin routes for the archive.
 
-use ankusa_actors::api::ApiError;
+use ankusa_actors::api::archive::{
+    ArchiveFlushLine, ArchivePruneLine, ArchiveReconcileLine, ArchiveVerifyLine, FlushArchive,
+    GetArchive, PruneArchive, PruneQuery, ReconcileArchive, ReconcileQuery, VerifyArchive,
+};
+use ankusa_actors::api::{ApiError, Lines, parse_field};
 use ankusa_actors::archive::{ArchiveError, NodeFilter, Prune};
 use ankusa_actors::health::Probe;
-use ankusa_actors::model::archive::{Day, node_name};
+use ankusa_actors::model::archive::node_name;
 use ankusa_actors::model::audit::Entry;
-use axum::Json;
-use axum::extract::{RawQuery, State};
-use axum::http::StatusCode;
-use axum::response::Response;
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::watch;
 
-use super::caller::acting;
-use super::jobs;
-use super::query::{Fields, InvalidFilter};
-use super::queue::Answer;
-use super::refusal::Refusal;
-use super::router::{Api, Control, failed};
-use super::table::{GET, POST, Table};
+use super::jobs::{self, JobSnapshot};
+use super::reply::{Handled, Reply};
+use super::request::ApiRequest;
+use super::router::{Api, Control};
+use super::table::Table;
 use crate::blob::advice::what_to_do;
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().row(GET, "/v1/archive", status, "archive:read", &[200, 400, 503])
+    Table::new().add(status)
 }
 
-/// Routes for jobs that can read or write the entire archive. They are served on the control socket only.
 pub(super) fn control_routes() -> Table<Control> {
-    Table::new()
-        .local_row(POST, "/v1/archive/flush", acting(flush), &[200, 400, 409])
-        .local_row(POST, "/v1/archive/prune", acting(prune), &[200, 400, 409])
-        .local_row(POST, "/v1/archive/reconcile", acting(reconcile), &[200, 400, 409])
-        .local_row(POST, "/v1/archive/verify", verify, &[200, 400, 409])
+    Table::new().add(flush).add(prune).add(reconcile).add(verify)
 }
 
-async fn status(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
-    Fields::read(query.as_deref(), &[])?;
-    Ok(Json(api.admin.archive_status().map_err(failed)?))
+async fn status(api: Api, _: ApiRequest<GetArchive>) -> Handled<GetArchive> {
+    Ok(Reply::json(api.admin.archive_status()?))
 }
 
-async fn flush(
-    State(Control { api, .. }): State<Control>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, Refusal> {
-    Fields::read(query.as_deref(), &[])?;
-    api.admin.writable_archive().map_err(failed)?;
-    Ok(stream_job(|report| async move {
-        let admin = &api.admin;
+async fn flush(Control { api, .. }: Control, _: ApiRequest<FlushArchive>) -> Handled<FlushArchive> {
+    api.admin.writable_archive()?;
+
+    let job = |report| async move {
         let entry = Entry::new("archive.flush", "archive");
-        admin.audit.run(entry, admin.archive.flush(&report)).await
+        api.admin.audit.run(entry, api.admin.archive.flush(&report)).await
+    };
+    Ok(stream_job(job, |JobSnapshot { progress, end, .. }| ArchiveFlushLine {
+        totals: progress,
+        end,
     }))
 }
 
 async fn prune(
-    State(Control { api, .. }): State<Control>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, Refusal> {
-    let fields = Fields::read(query.as_deref(), &["until", "dry_run"])?;
-    let until_ms = fields.instant("until")?.ok_or_else(|| InvalidFilter::of("until"))?;
-    let is_dry_run = fields.flag("dry_run")?;
+    Control { api, .. }: Control,
+    request: ApiRequest<PruneArchive>,
+) -> Handled<PruneArchive> {
+    let PruneQuery { until, dry_run: is_dry_run } = request.query;
+    let until_ms = until.resolve("until", request.now_ms)?;
     // `until` is inclusive.
     let before_ms = until_ms.saturating_add(1);
 
     // A prune cannot be undone, so reject one that may delete a segment that is still needed.
-    api.admin.writable_archive().map_err(failed)?;
+    api.admin.writable_archive()?;
     if api.admin.backup.is_superseded() {
         let message =
             "this store does not know which segments the current one needs; prune on that node";
-        let body = json!({"error": "not_current", "message": message});
-        return Err(Refusal::new(StatusCode::CONFLICT, &body));
+        return Err(ApiError::NotCurrent { message: message.to_owned() });
     }
-    let health = api.admin.check(Probe::Write).await;
-    if health.needs_archive_before(before_ms) {
+    if api.admin.check(Probe::Write).await.needs_archive_before(before_ms) {
         let message = "the archive has the only copy of evicted dead letters, of skipped deliveries, or of hooks that a filter \
                        does not fit; resend them, or dismiss their item in `ankusa ctl attention`";
-        let body = json!({"error": "only_copy", "message": message});
-        return Err(Refusal::new(StatusCode::CONFLICT, &body));
+        return Err(ApiError::OnlyCopy { message: message.to_owned() });
     }
 
-    Ok(stream_job(|report| async move {
-        let admin = &api.admin;
-        let pruned = admin.archive.prune(Prune { before_ms, is_dry_run, report });
+    let job = |report| async move {
+        let pruned = api.admin.archive.prune(Prune { before_ms, is_dry_run, report });
         let entry = Entry::new("archive.prune", "archive").detail(json!({"until": until_ms}));
-        if is_dry_run { pruned.await } else { admin.audit.run(entry, pruned).await }
+        if is_dry_run { pruned.await } else { api.admin.audit.run(entry, pruned).await }
+    };
+    Ok(stream_job(job, |JobSnapshot { progress, end, .. }| ArchivePruneLine {
+        totals: progress,
+        end,
     }))
 }
 
 async fn reconcile(
-    State(Control { api, .. }): State<Control>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, Refusal> {
-    let fields = Fields::read(query.as_deref(), &["node", "all"])?;
-    let filter = match (fields.text("node"), fields.flag("all")?) {
+    Control { api, .. }: Control,
+    request: ApiRequest<ReconcileArchive>,
+) -> Handled<ReconcileArchive> {
+    let ReconcileQuery { node, all } = request.query;
+    let filter = match (&node, all) {
         (None, false) => NodeFilter::Own,
         (None, true) => NodeFilter::All,
         // An alternate directory, `<node>~2`, belongs to its node.
-        (Some(node), false) if !node.is_empty() => {
-            NodeFilter::Named(node_name(node.split('~').next().unwrap_or(node)))
-        }
-        (Some(_), _) => return Err(InvalidFilter::of("node").into()),
+        (Some(node), false) => NodeFilter::Named(node_name(node.split('~').next().unwrap_or(node))),
+        (Some(_), true) => return Err(ApiError::invalid("node")),
     };
+    let archive = api.admin.writable_archive()?.clone();
 
-    let archive = api.admin.writable_archive().map_err(failed)?.clone();
-    let detail = json!({"node": fields.text("node"), "all": matches!(filter, NodeFilter::All)});
-    let entry = Entry::new("archive.reconcile", "archive").detail(detail);
-    Ok(stream_job(|report| async move {
-        let admin = &api.admin;
-        let job = async {
-            archive.reconcile(&admin.archive, &filter, &report).await?;
+    let entry =
+        Entry::new("archive.reconcile", "archive").detail(json!({"node": node, "all": all}));
+    let job = |report| async move {
+        let reconciled = async {
+            archive.reconcile(&api.admin.archive, &filter, &report).await?;
             match filter {
                 NodeFilter::Own | NodeFilter::All => archive.check_complete(&report).await,
                 NodeFilter::Named(_) => Ok(()),
             }
         };
-        admin.audit.run(entry, job).await
+        api.admin.audit.run(entry, reconciled).await
+    };
+    Ok(stream_job(job, |JobSnapshot { progress, end, .. }| {
+        let bad = end.is_last_line().then(|| progress.bad.clone());
+        ArchiveReconcileLine { totals: progress, bad, end }
     }))
 }
 
 async fn verify(
-    State(Control { api, .. }): State<Control>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, Refusal> {
-    let day: Option<Day> = Fields::read(query.as_deref(), &["day"])?.read_as("day")?;
-    let archive = api.admin.archive().map_err(failed)?.clone();
-    Ok(stream_job(|report| async move { archive.verify(day, &report).await }))
+    Control { api, .. }: Control,
+    request: ApiRequest<VerifyArchive>,
+) -> Handled<VerifyArchive> {
+    let day = parse_field("day", request.query.day.as_deref())?;
+    let archive = api.admin.archive()?.clone();
+
+    let job = |report| async move { archive.verify(day, &report).await };
+    Ok(stream_job(job, |JobSnapshot { progress, end, .. }| {
+        let bad = end.is_last_line().then(|| progress.bad.clone());
+        ArchiveVerifyLine { totals: progress, bad, end }
+    }))
 }
 
 /// Runs a job and streams its report.
-fn stream_job<R, F>(job: impl FnOnce(watch::Sender<R>) -> F) -> Response
+fn stream_job<Report, Job, Line>(
+    job: impl FnOnce(watch::Sender<Report>) -> Job,
+    line: fn(JobSnapshot<Report, ()>) -> Line,
+) -> Reply<Lines<Line>>
 where
-    R: Default + Serialize + Send + Sync + 'static,
-    F: Future<Output = Result<(), ArchiveError>> + Send + 'static,
+    Report: Clone + Default + Send + Sync + 'static,
+    Job: Future<Output = Result<(), ArchiveError>> + Send + 'static,
+    Line: Serialize + JsonSchema + 'static,
 {
-    let (sender, report) = watch::channel(R::default());
-    let job = job(sender);
-    let job = async {
-        match job.await {
-            Ok(()) => json!({"done": true}),
-            Err(error) => json!(archive_error(error)),
-        }
-    };
-    jobs::stream(report, job, || json!(archive_error(ArchiveError::Interrupted("the job failed"))))
+    let (report, progress) = watch::channel(Report::default());
+    let job = job(report);
+    let panicked = || archive_error(ArchiveError::Interrupted("the job failed"));
+    jobs::stream(progress, async { job.await.map_err(archive_error) }, panicked, line)
 }
 
+/// This is not a `From`, because the advice belongs to the adapters of the object stores.
 pub(super) fn archive_error(error: ArchiveError) -> ApiError {
     let text = error.to_string();
     match error {

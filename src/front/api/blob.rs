@@ -3,186 +3,148 @@
 //! A large object is never fully in memory: an upload is spooled to a file until it is stored, and the client requests a
 //! download in ranges.
 
-use std::fmt::Write;
 use std::time::Duration;
 
+use ankusa_actors::api::blob::{
+    DeleteObject, DeletedObject, GetObject, GetObjectQuery, ListObjects, ListObjectsQuery,
+    ObjectListLine, ObjectQuery, PutObject, PutObjectQuery, RANGE_MAX_BYTES, StatObject,
+    StoredObject, VERSION_HEADER,
+};
+use ankusa_actors::api::{ApiError, BlobFailure};
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::ports::{Blob, BlobEntry, BlobError, BlobKey, BlobStores};
 use axum::body::Body;
-use axum::extract::{RawQuery, Request, State};
-use axum::http::header::{CONTENT_TYPE, EXPECT, RETRY_AFTER};
-use axum::http::{HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
-use futures_util::stream;
+use axum::http::header::EXPECT;
+use axum::http::{HeaderName, HeaderValue};
+use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use tracing::info;
 
-use super::caller::acting;
-use super::query::Fields;
-use super::refusal::Refusal;
-use super::router::{Control, refuse};
+use super::reply::{Handled, Reply};
+use super::request::ApiRequest;
+use super::router::Control;
 use super::spool::SpoolError;
-use super::table::{DELETE, GET, PUT, Table};
+use super::table::Table;
 use crate::blob::advice::what_to_do;
-
-/// Maximum size of one range read, in bytes.
-pub(crate) const RANGE_MAX_BYTES: u64 = 8 << 20;
-
-/// The header in which `stat` returns an object's version, for the `version` parameter of a range read.
-pub(crate) const VERSION_HEADER: &str = "ankusa-object-version";
 
 /// Lines of a listing per write.
 const LINES_PER_WRITE: usize = 1_000;
 
-type Answer = Result<Response, Refusal>;
-
 pub(super) fn control_routes() -> Table<Control> {
-    let statuses = [200, 400, 404, 502, 503, 504];
-    let of_write = [200, 400, 404, 409, 500, 502, 503, 504, 507];
-    Table::new()
-        .local_row(GET, "/v1/blob/list", list, &statuses)
-        .local_row(GET, "/v1/blob/stat", stat, &statuses)
-        .local_row(GET, "/v1/blob/object", read, &statuses)
-        .local_row(PUT, "/v1/blob/object", acting(write), &of_write)
-        .local_row(DELETE, "/v1/blob/object", acting(remove), &statuses)
+    Table::new().add(list).add(stat).add(read).add(write).add(remove)
 }
 
 /// Returns the store called `name`: `segments`, `backup`, `claims` or, if there are several, `claims[1]`.
-fn store_by_name<'a>(stores: &'a BlobStores, name: &str) -> Option<&'a dyn Blob> {
+fn store_by_name<'a>(stores: &'a BlobStores, name: &str) -> Result<&'a dyn Blob, ApiError> {
     let found = match name {
         "segments" => Some(&stores.segments),
         "backup" => Some(&stores.backup),
         "claims" => stores.claims.first(),
         other => {
-            let at = other.strip_circumfix("claims[", ']')?;
-            at.parse().ok().and_then(|at: usize| stores.claims.get(at))
+            let index = other.strip_circumfix("claims[", ']').and_then(|index| index.parse().ok());
+            index.and_then(|index: usize| stores.claims.get(index))
         }
     };
-    found.map(AsRef::as_ref)
+
+    found.map(AsRef::as_ref).ok_or_else(|| {
+        let last = stores.claims.len().saturating_sub(1);
+        let known = format!("this node has segments, backup, claims[0] to claims[{last}]");
+        ApiError::invalid_because("store", known)
+    })
 }
 
 /// The store and object that a request addresses.
 struct ObjectRef<'a> {
-    name: String,
+    store_name: String,
     store: &'a dyn Blob,
     key: BlobKey,
 }
 
-fn store<'a>(control: &'a Control, fields: &Fields) -> Result<(String, &'a dyn Blob), Refusal> {
-    let name = fields.text("store").unwrap_or_default();
-    match store_by_name(&control.stores, name) {
-        Some(store) => Ok((name.to_owned(), store)),
-        None => {
-            let claims = control.stores.claims.len();
-            let known = format!("segments, backup, claims[0] to claims[{}]", claims.max(1) - 1);
-            Err(invalid("store", &format!("this node has {known}")))
-        }
+impl<'a> ObjectRef<'a> {
+    fn of(stores: &'a BlobStores, query: ObjectQuery) -> Result<Self, ApiError> {
+        let store = store_by_name(stores, &query.store)?;
+        let key = BlobKey::new(query.key.as_str())
+            .map_err(|why| ApiError::invalid_because("key", why))?;
+        Ok(Self { store_name: query.store, store, key })
     }
 }
 
-fn object_ref<'a>(control: &'a Control, fields: &Fields) -> Result<ObjectRef<'a>, Refusal> {
-    let (name, store) = store(control, fields)?;
-    let key = BlobKey::new(fields.text("key").unwrap_or_default());
-    let key = key.map_err(|error| invalid("key", &error.to_string()))?;
-    Ok(ObjectRef { name, store, key })
-}
-
-fn invalid(field: &str, message: &str) -> Refusal {
-    let body = json!({"error": "invalid_filter", "field": field, "message": message});
-    Refusal::new(StatusCode::BAD_REQUEST, &body)
-}
-
-/// Lists objects as JSON lines. The last line has the totals, so a client can detect a truncated listing by its absence.
-async fn list(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["store", "prefix"])?;
-    let (_, store) = store(&control, &fields)?;
-    let listed = store.list(fields.text("prefix").unwrap_or_default(), None).await;
-    let listed = listed.map_err(|error| failed(&error))?;
+async fn list(control: Control, request: ApiRequest<ListObjects>) -> Handled<ListObjects> {
+    let ListObjectsQuery { store, prefix } = request.query;
+    let store = store_by_name(&control.stores, &store)?;
+    let listed = store.list(&prefix.unwrap_or_default(), None).await.map_err(store_error)?;
 
     let bytes = listed.iter().fold(0, |sum: u64, entry| sum.saturating_add(entry.bytes));
-    let totals = json!({"end": true, "objects": listed.len(), "bytes": bytes});
+    let totals = ObjectListLine { key: None, end: true, objects: Some(listed.len()), bytes };
+    let objects = listed.into_iter().map(|BlobEntry { key, bytes }| ObjectListLine {
+        key: Some(key),
+        bytes,
+        ..ObjectListLine::default()
+    });
 
     // Each piece is formatted only when the connection takes it.
-    let mut left = listed.into_iter();
-    let pieces = std::iter::from_fn(move || {
-        let mut text = String::new();
-        for BlobEntry { key, bytes } in left.by_ref().take(LINES_PER_WRITE) {
-            // Writing to a string does not fail.
-            let _ = writeln!(text, "{}", json!({"key": key, "bytes": bytes}));
-        }
-        if text.is_empty() { None } else { Some(text) }
+    let pieces = stream::iter(objects.chain([totals])).chunks(LINES_PER_WRITE).map(|lines| {
+        let texts = lines.iter().map(|line| serde_json::to_string(line).map(|json| json + "\n"));
+        texts.collect::<Result<String, _>>()
     });
-    let pages = stream::iter(pieces.chain([format!("{totals}\n")]).map(Ok::<_, !>));
-    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(pages)).into_response())
+    Ok(Reply::lines(Body::from_stream(pieces)))
 }
 
-async fn stat(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["store", "key"])?;
-    let ObjectRef { name, store, key } = object_ref(&control, &fields)?;
-    let meta = store.head(&key, None).await.map_err(|error| failed(&error))?;
+async fn stat(control: Control, request: ApiRequest<StatObject>) -> Handled<StatObject> {
+    let ObjectRef { store_name, store, key } = ObjectRef::of(&control.stores, request.query)?;
+    let meta = store.head(&key, None).await.map_err(store_error)?;
 
-    let found = json!({"store": name, "key": key.as_str(), "bytes": meta.bytes});
-    let mut answer = axum::Json(found).into_response();
-    if let Some(version) = meta.version.and_then(|version| HeaderValue::try_from(version).ok()) {
-        answer.headers_mut().insert(VERSION_HEADER, version);
-    }
-    Ok(answer)
+    let reply = Reply::json(StoredObject {
+        store: store_name,
+        key: key.as_str().to_owned(),
+        bytes: meta.bytes,
+    });
+    Ok(match meta.version.and_then(|version| HeaderValue::try_from(version).ok()) {
+        Some(version) => reply.header(HeaderName::from_static(VERSION_HEADER), version),
+        None => reply,
+    })
 }
 
-/// Returns the entire object, checked against its digest, or a range. With `version`, a range of another version is an
-/// error.
-async fn read(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["store", "key", "offset", "length", "version"])?;
-    let ObjectRef { store, key, .. } = object_ref(&control, &fields)?;
-    let offset: Option<u64> = fields.read_as("offset")?;
-    let length: Option<u64> = fields.read_as("length")?;
+async fn read(control: Control, request: ApiRequest<GetObject>) -> Handled<GetObject> {
+    let GetObjectQuery { object, offset, length, version } = request.query;
+    let ObjectRef { store, key, .. } = ObjectRef::of(&control.stores, object)?;
     if length.is_some_and(|length| length > RANGE_MAX_BYTES) {
-        return Err(invalid("length", &format!("must be at most {RANGE_MAX_BYTES}")));
+        return Err(ApiError::invalid_because(
+            "length",
+            format!("must be at most {RANGE_MAX_BYTES}"),
+        ));
     }
 
     let is_whole = offset.is_none() && length.is_none();
     let offset = offset.unwrap_or(0);
     let length = length.unwrap_or(RANGE_MAX_BYTES);
-    let read = match fields.text("version") {
-        Some(_) if is_whole => return Err(invalid("version", "requires offset or length")),
+    let read = match version.as_deref() {
+        Some(_) if is_whole => {
+            return Err(ApiError::invalid_because("version", "requires offset or length"));
+        }
         Some(version) => store.get_range_of(&key, version, offset, length, None).await,
         None if is_whole => store.get(&key, None).await,
         None => store.get_range(&key, offset, length, None).await,
     };
-
-    let bytes = read.map_err(|error| failed(&error))?;
-    Ok(([(CONTENT_TYPE, "application/octet-stream")], bytes).into_response())
+    Ok(Reply::raw(read.map_err(store_error)?.into()))
 }
 
-struct WriteTarget<'a> {
-    object: ObjectRef<'a>,
-    /// The object must not exist yet.
-    if_absent: bool,
-}
+async fn write(control: Control, request: ApiRequest<PutObject>) -> Handled<PutObject> {
+    let PutObjectQuery { object, if_absent } = request.query;
 
-fn write_target<'a>(control: &'a Control, query: Option<&str>) -> Result<WriteTarget<'a>, Refusal> {
-    let fields = Fields::read(query, &["store", "key", "if_absent"])?;
-    Ok(WriteTarget { object: object_ref(control, &fields)?, if_absent: fields.flag("if_absent")? })
-}
-
-async fn write(
-    State(control): State<Control>,
-    RawQuery(query): RawQuery,
-    request: Request,
-) -> Answer {
     // A client that waits for `100 Continue` can be rejected before it sends the body.
-    let target = match write_target(&control, query.as_deref()) {
-        Err(refusal) if request.headers().contains_key(EXPECT) => return Err(refusal),
-        target => target,
+    let object = match ObjectRef::of(&control.stores, object) {
+        Err(error) if request.head.headers.contains_key(EXPECT) => return Err(error),
+        object => object,
     };
 
     // Read the body before any other error: a client that is still sending does not read the response.
-    let body = control.spool.take(request.into_body()).await;
-    let WriteTarget { object: ObjectRef { name, store, key }, if_absent } = target?;
-    let body = body.map_err(|why| spool_failed(&why))?;
+    let body = control.spool.take(request.body).await;
+    let ObjectRef { store_name, store, key } = object?;
+    let body = body?;
 
     let bytes = body.bytes();
-    let detail = json!({"store": name, "bytes": bytes, "if_absent": if_absent});
+    let detail = json!({"store": store_name, "bytes": bytes, "if_absent": if_absent});
     let entry = Entry::new("blob.put", key.as_str()).detail(detail);
     let pending = control.api.admin.audit.begin(entry).await;
 
@@ -194,59 +156,60 @@ async fn write(
     };
     pending.finish(put.is_ok(), Value::Null).await;
 
-    put.map_err(|error| failed(&error))?;
-    info!(store = name, %key, bytes, if_absent, "object written");
-    Ok(axum::Json(json!({"store": name, "key": key.as_str(), "bytes": bytes})).into_response())
+    put.map_err(store_error)?;
+    info!(store = store_name, %key, bytes, if_absent, "object written");
+    Ok(Reply::json(StoredObject { store: store_name, key: key.as_str().to_owned(), bytes }))
 }
 
-async fn remove(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["store", "key"])?;
-    let ObjectRef { name, store, key } = object_ref(&control, &fields)?;
+async fn remove(control: Control, request: ApiRequest<DeleteObject>) -> Handled<DeleteObject> {
+    let ObjectRef { store_name, store, key } = ObjectRef::of(&control.stores, request.query)?;
 
-    let entry = Entry::new("blob.delete", key.as_str()).detail(json!({"store": name}));
+    let entry = Entry::new("blob.delete", key.as_str()).detail(json!({"store": store_name}));
     let deleted = control.api.admin.audit.run(entry, store.delete(&key, None)).await;
-    deleted.map_err(|error| failed(&error))?;
-    info!(store = name, %key, "object deleted");
-    Ok(axum::Json(json!({"store": name, "removed": key.as_str()})).into_response())
+    deleted.map_err(store_error)?;
+    info!(store = store_name, %key, "object deleted");
+    Ok(Reply::json(DeletedObject { store: store_name, removed: key.as_str().to_owned() }))
 }
 
-fn spool_failed(why: &SpoolError) -> Refusal {
-    let (status, error, message) = match why {
-        SpoolError::Broken(why) => (StatusCode::BAD_REQUEST, "body_read_failed", why.clone()),
-        SpoolError::NoRoom => (
-            StatusCode::INSUFFICIENT_STORAGE,
-            "no_space",
-            "not enough free disk space to spool the upload; the remaining space is reserved for hooks"
-                .to_owned(),
-        ),
-        SpoolError::Disk(error) => (StatusCode::INTERNAL_SERVER_ERROR, "io_error", error.to_string()),
-    };
-    Refusal::new(status, &json!({"error": error, "message": message}))
-}
-
-/// Converts an object store error to a response with its code, message and advice.
-fn failed(error: &BlobError) -> Refusal {
-    let status = match error {
-        BlobError::NotFound => StatusCode::NOT_FOUND,
-        BlobError::AlreadyExists => StatusCode::CONFLICT,
-        BlobError::Throttled { .. } | BlobError::BreakerOpen => StatusCode::SERVICE_UNAVAILABLE,
-        BlobError::Deadline => StatusCode::GATEWAY_TIMEOUT,
-        BlobError::Integrity(_)
-        | BlobError::Forbidden(_)
-        | BlobError::ClockSkew { .. }
-        | BlobError::WrongRegion { .. }
-        | BlobError::Misconfigured(_)
-        | BlobError::Transport(_) => StatusCode::BAD_GATEWAY,
-    };
-
-    // The error's text begins with its code, which the message omits.
-    let code = error.as_str();
-    let text = error.to_string();
-    let message = text.strip_prefix(code).and_then(|rest| rest.strip_prefix(": "));
-    let mut answer =
-        refuse(status, &json!({"error": code, "message": message, "advice": what_to_do(error)}));
-    if let BlobError::Throttled { seconds } = error {
-        answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from(*seconds));
+impl From<SpoolError> for ApiError {
+    fn from(error: SpoolError) -> Self {
+        match error {
+            SpoolError::Broken(why) => Self::BodyReadFailed { reason: None, message: Some(why) },
+            SpoolError::NoRoom => {
+                let message = "not enough free disk space to spool the upload; the remaining space is reserved for hooks";
+                Self::NoSpace { message: message.to_owned() }
+            }
+            SpoolError::Disk(error) => Self::IoError { message: error.to_string() },
+        }
     }
-    answer.into()
+}
+
+fn store_error(error: BlobError) -> ApiError {
+    // The error's text begins with its name, which the message omits.
+    let text = error.to_string();
+    let message = text.split_once(": ").map(|(_name, message)| message.to_owned());
+    let failure = BlobFailure { message, advice: what_to_do(&error).to_owned() };
+
+    match error {
+        BlobError::NotFound => ApiError::NotFound { failure: Some(failure) },
+        BlobError::AlreadyExists => ApiError::AlreadyExists(failure),
+        BlobError::Integrity(_) => ApiError::Integrity(failure),
+        BlobError::Throttled { seconds } => ApiError::Throttled { failure, retry_after_s: seconds },
+        BlobError::Deadline => ApiError::Deadline(failure),
+        BlobError::BreakerOpen => ApiError::BreakerOpen(failure),
+        // `forbidden` means that the caller's token lacks a scope.
+        BlobError::Forbidden(_) => ApiError::AccessDenied(failure),
+        BlobError::ClockSkew { .. } => ApiError::ClockSkew(failure),
+        BlobError::WrongRegion { .. } => ApiError::WrongRegion(failure),
+        BlobError::Misconfigured(_) => ApiError::Misconfigured(failure),
+        BlobError::Transport(_) => ApiError::Transport(failure),
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_throttled_request_gets_the_pause_that_the_object_store_requires() {
+    let response = super::reply::error_response(&store_error(BlobError::Throttled { seconds: 7 }));
+    assert_eq!(response.status(), 503);
+    assert_eq!(response.headers()["retry-after"], "7");
 }

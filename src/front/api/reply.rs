@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use ankusa_actors::api::{ApiError, Content, ErrorCode, Json, Lines, Operation, Raw, Text};
+use ankusa_actors::api::{ApiError, Content, Json, Lines, Operation, Raw, Text};
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
@@ -74,13 +74,22 @@ impl Reply<Text> {
 }
 
 pub(super) fn error_response(error: &ApiError) -> Response {
-    let code = error.code();
-    let status = StatusCode::from_u16(code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let status =
+        StatusCode::from_u16(error.code().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let header = match status {
-        StatusCode::UNAUTHORIZED => Some([(WWW_AUTHENTICATE, "Bearer")]),
-        _ if code == ErrorCode::AuditBacklog => Some([(RETRY_AFTER, "60")]),
-        StatusCode::SERVICE_UNAVAILABLE => Some([(RETRY_AFTER, "1")]),
+        StatusCode::UNAUTHORIZED => Some([(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))]),
+        StatusCode::SERVICE_UNAVAILABLE => Some([(RETRY_AFTER, retry_after_s(error).into())]),
         _ => None,
     };
     (status, header, axum::Json(error)).into_response()
+}
+
+fn retry_after_s(error: &ApiError) -> u64 {
+    if let ApiError::Throttled { retry_after_s, .. } = error {
+        *retry_after_s
+    } else if let ApiError::AuditBacklog { .. } = error {
+        60
+    } else {
+        1
+    }
 }

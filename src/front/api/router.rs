@@ -5,17 +5,14 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::admin::{Admin, DumpCursor};
+use ankusa_actors::admin::Admin;
 use ankusa_actors::api::ApiError;
-use ankusa_actors::model::audit::Entry;
 use ankusa_actors::ports::BlobStores;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use futures_util::stream;
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -26,8 +23,6 @@ use super::audit;
 use super::auth::Authorizer;
 use super::backup;
 use super::blob;
-use super::caller::acting;
-use super::crash;
 use super::deliveries;
 use super::erase;
 use super::limits;
@@ -40,7 +35,7 @@ use super::socket_document;
 use super::sources::{self, SourcesApi};
 use super::spool::Spool;
 use super::storeless;
-use super::table::{Endpoint, GET, POST, PUBLIC, Table};
+use super::table::{Endpoint, GET, PUBLIC, Table};
 use crate::front::console;
 use crate::front::http::listener::{Origin, Serve};
 use crate::telemetry::metrics::Metrics;
@@ -155,14 +150,9 @@ pub fn control_endpoints() -> Vec<Endpoint> {
 fn local_table() -> Table<Control> {
     Table::new()
         .local_row(GET, "/generated.json", generated, &[200])
-        .local_row(GET, "/v1/dump", dump, &[200])
-        .local_row(GET, "/v1/scrub", scrub, &[200])
-        .local_row(POST, "/v1/scrub", acting(begin_scrub), &[200, 409])
-        .local_row(POST, "/v1/store/reopen", acting(reopen), &[200, 503])
-        .local_row(POST, "/v1/stop", acting(stop), &[200])
         .merge(super::node::control_routes())
-        .merge(crash::control_routes())
-        .merge(queue::control_routes())
+        .merge(super::store::control_routes())
+        .merge(super::process::control_routes())
         .merge(archive::control_routes())
         .merge(backup::control_routes())
         .merge(secrets::control_routes())
@@ -183,49 +173,6 @@ pub(super) async fn not_found() -> Response {
 /// Builds an error response.
 pub(super) fn refuse(status: StatusCode, body: &Value) -> Response {
     (status, Json(body.clone())).into_response()
-}
-
-async fn scrub(State(control): State<Control>) -> Json<Value> {
-    Json(control.api.admin.scrub())
-}
-
-async fn begin_scrub(State(control): State<Control>) -> Response {
-    match control.api.admin.begin_scrub() {
-        Ok(()) => {
-            control.api.admin.audit.record(Entry::new("store.scrub", "store")).await;
-            Json(json!({"status": "scrubbing"})).into_response()
-        }
-        Err(error) => failed(error),
-    }
-}
-
-/// Streams the dump, which is never held in memory. An error aborts the connection, so that a truncated dump cannot be
-/// mistaken for a complete one, whose last line contains `end`.
-async fn dump(State(control): State<Control>) -> Response {
-    let admin = control.api.admin;
-    let pages = stream::try_unfold(Some(DumpCursor::default()), move |cursor| {
-        let admin = admin.clone();
-        async move {
-            let Some(cursor) = cursor else { return Ok::<_, ApiError>(None) };
-            let page = admin.dump(cursor).await?;
-            Ok(Some((page.lines, page.next)))
-        }
-    });
-    ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(pages)).into_response()
-}
-
-async fn reopen(State(control): State<Control>) -> Response {
-    let admin = &control.api.admin;
-    match admin.audit.run(Entry::new("store.reopen", "store"), admin.store.reopen()).await {
-        Ok(()) => Json(json!({"status": "reopened"})).into_response(),
-        Err(why) => failed(ApiError::StoreUnavailable { message: why }),
-    }
-}
-
-async fn stop(State(control): State<Control>) -> Json<Value> {
-    control.api.admin.audit.record(Entry::new("node.stop", "node")).await;
-    control.stop.send_replace(true);
-    Json(json!({"status": "stopping"}))
 }
 
 /// Converts an error to its response.

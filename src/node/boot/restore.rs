@@ -279,7 +279,7 @@ async fn warn_of_unnamed_backups(targets: &[Target]) -> Result<(), RestoreError>
     for target in targets {
         let listed = target.list().await?;
         if let Some(newest) = listed.first() {
-            let target = newest.target;
+            let target = newest.target.as_str();
             let id = newest.id;
             warn!(target, %id, "a backup exists, but no LATEST names it; `ankusa restore --backup ID` can restore it");
         }

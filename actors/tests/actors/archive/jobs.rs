@@ -30,7 +30,7 @@ async fn verify(rig: &Rig, day: Option<&str>) -> VerifyReport {
     report.borrow().clone()
 }
 
-async fn bad(rig: &Rig) -> Vec<(String, &'static str)> {
+async fn bad(rig: &Rig) -> Vec<(String, String)> {
     verify(rig, None).await.bad.into_iter().map(|bad| (bad.key, bad.reason)).collect()
 }
 
@@ -128,7 +128,7 @@ async fn verify_names_every_bad_object() {
         (names[5].key(), "missing"),
         (names[5].index_key(), "missing"),
     ];
-    assert_eq!(bad(&rig).await, expected);
+    assert_eq!(serde_json::json!(bad(&rig).await), serde_json::json!(expected));
     let one_day = verify(&rig, Some("2023-11-15")).await;
     assert_eq!((one_day.segments, one_day.bad), (1, vec![]));
 }
@@ -150,7 +150,7 @@ async fn verify_detects_every_change_to_a_manifest() {
         );
     }
     rig.blob.lose(&key);
-    assert_eq!(bad(&rig).await, [(key, "missing")]);
+    assert_eq!(bad(&rig).await, [(key, "missing".to_owned())]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -191,5 +191,8 @@ async fn an_object_in_cold_storage_ends_neither_a_reconcile_nor_a_verification()
         a.blob.fail(fault.below(&cold).until_healed());
     }
     assert_eq!(a.beside("b").await.reconcile(NodeFilter::All).await, [2, 0, 0, 1]);
-    assert_eq!((bad(&a).await, verify(&a, None).await.hooks), (vec![(cold, "unreadable")], 2));
+    assert_eq!(
+        (bad(&a).await, verify(&a, None).await.hooks),
+        (vec![(cold, "unreadable".to_owned())], 2)
+    );
 }

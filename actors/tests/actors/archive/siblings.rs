@@ -104,11 +104,11 @@ async fn a_copy_under_a_new_prefix_replaces_an_original_that_still_exists() {
 }
 
 /// Reconciles as an operator does, and returns the reason for each segment that the configured place lacks.
-async fn missing(rig: &Rig) -> Vec<&'static str> {
+async fn missing(rig: &Rig) -> Vec<String> {
     rig.reconcile(NodeFilter::Own).await;
     let report = watch::Sender::default();
     rig.archive().check_complete(&report).await.unwrap();
-    report.borrow().bad.iter().map(|object| object.reason).collect()
+    report.borrow().bad.iter().map(|object| object.reason.clone()).collect()
 }
 
 #[tokio::test(start_paused = true)]

@@ -73,8 +73,7 @@ async fn readiness(rig: &Rig) -> (bool, String) {
 
 pub(super) async fn diverged(rig: &Rig) -> Vec<BackupId> {
     let listed = list_backups(rig.backup().targets()).await;
-    let rows = listed["backups"].as_array().unwrap().iter().filter(|row| row["diverged"] == true);
-    rows.map(|row| row["id"].as_str().unwrap().parse().unwrap()).collect()
+    listed.backups.iter().filter(|backup| backup.diverged).map(|backup| backup.id).collect()
 }
 
 /// Publishes a copy of the latest backup as a release without records does.

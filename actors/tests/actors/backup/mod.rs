@@ -55,10 +55,7 @@ fn shared_uploads(blob: &SimBlob) -> usize {
 }
 
 fn code<T>(result: &Result<T, BackupError>) -> String {
-    result.as_ref().map_or_else(
-        |error| error.to_json()["error"].as_str().unwrap().to_owned(),
-        |_| "ok".to_owned(),
-    )
+    result.as_ref().map_or_else(BackupError::code, |_| "ok".to_owned())
 }
 
 impl Rig {
@@ -118,12 +115,10 @@ impl Rig {
     /// The id and the column `kept_as` of each backup, newest first.
     async fn kept(&self) -> Vec<(String, String)> {
         let listed = list_backups(self.backup().targets()).await;
-        let text = |row: &serde_json::Value, name| row[name].as_str().unwrap().to_owned();
-        listed["backups"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|row| (text(row, "id"), text(row, "kept_as")))
+        listed
+            .backups
+            .into_iter()
+            .map(|backup| (backup.id.to_string(), backup.kept_as.unwrap()))
             .collect()
     }
 

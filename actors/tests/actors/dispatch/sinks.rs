@@ -208,7 +208,7 @@ async fn lane_members_are_pending_and_keep_their_order_through_a_pause() {
         json!([["scheduled", 1, null], ["pending", 0, "lane"], ["pending", 0, "lane"]])
     );
     assert_eq!(admin.counter(Field::Pending), Ok(2));
-    assert_eq!(admin.tenant_queue("acme").await.unwrap()["pending"], 2);
+    assert_eq!(admin.tenant_queue("acme").await.unwrap().counters.pending, 2);
 
     admin.set_paused(of_s0(""), true).await.unwrap();
     secs(700).await;

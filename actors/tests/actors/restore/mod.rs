@@ -163,7 +163,7 @@ impl Host {
     }
 
     fn report(&self) -> Value {
-        self.admin().restore_report().unwrap()
+        serde_json::json!(self.admin().restore_report().unwrap())
     }
 
     async fn send(&self, body: &str) -> CommitAnswer {

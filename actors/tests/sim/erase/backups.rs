@@ -63,8 +63,8 @@ impl World {
         self.until("state", "erased").await;
         assert_eq!(self.stored_of_gone(), ["acme:1000"]);
         let counters = async |tenant| {
-            let queue = self.admin().tenant_queue(tenant).await.unwrap();
-            ["dead", "archive_pending", "dedupe"].map(|name| queue[name].as_u64().unwrap())
+            let queue = self.admin().tenant_queue(tenant).await.unwrap().counters;
+            [queue.dead, queue.archive_pending, queue.dedupe]
         };
         secs(5).await;
         assert_eq!((counters(GONE).await, counters(KEPT).await), ([1, 1, 1], [521, 520, 521]));

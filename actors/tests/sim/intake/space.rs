@@ -39,7 +39,7 @@ async fn the_running_node_replays_what_did_not_fit_before_it_accepts_new_hooks()
         world.accept("d").await;
         secs(1).await;
         assert_eq!(world.delivered(), ["a", "b", "c", "d"]);
-        let advice = world.admin().restore_report().unwrap()["advice"].to_string();
+        let advice = world.admin().restore_report().unwrap().advice;
         assert!(advice.contains("No hook is known to be lost"), "{advice}");
     }
 }

@@ -465,7 +465,7 @@ impl Cluster for SimCluster {
             )
             .await
         });
-        Ok(listed["backups"].as_array().unwrap().clone())
+        Ok(listed.backups.iter().map(|backup| serde_json::json!(backup)).collect())
     }
 
     fn objects(&mut self, bucket: Link, below: &str) -> Result<Vec<(String, Vec<u8>)>, String> {

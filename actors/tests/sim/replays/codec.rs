@@ -91,7 +91,7 @@ impl World {
         let error = self.fetch(ids[3]).await.unwrap_err();
         assert!(error.is_unknown_codec() && error.to_string().ends_with(message), "{error}");
         assert_eq!(self.search().await, (hooks[..2].to_vec(), vec![error.to_string()]));
-        let reasons: Vec<_> = self.verify().await.bad.iter().map(|bad| bad.reason).collect();
+        let reasons: Vec<_> = self.verify().await.bad.into_iter().map(|bad| bad.reason).collect();
         assert_eq!(reasons, ["unknown_codec"]);
 
         let job = self.run(&json!({"kind": "archive", "from": 0, "to": self.now_ms()})).await;

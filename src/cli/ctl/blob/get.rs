@@ -9,24 +9,28 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ankusa_actors::api::blob::{GetObject, GetObjectQuery, RANGE_MAX_BYTES, VERSION_HEADER};
 use bytes::Bytes;
-use hyper::Method;
-use serde_json::Value;
 
+use super::super::super::http::read_body;
 use super::super::super::output::Stdout;
+use super::super::call::ApiCall;
 use super::super::client::NodeClient;
+use super::super::error::{ClientError, CtlError};
+use super::super::render::OutputShape;
 use super::progress::TransferProgress;
-use super::{BlobFailure, GetArgs, ObjectArgs, ObjectStat, bytes, send_checked, show, stat};
-use crate::front::api::blob::RANGE_MAX_BYTES;
+use super::{GetArgs, ObjectArgs, RESPONSE_TIMEOUT, read_description};
 
 pub(super) async fn run(
     client: &NodeClient,
     args: &GetArgs,
     json: bool,
-) -> Result<ExitCode, BlobFailure> {
-    let ObjectStat { description, version } = stat(client, &args.object).await?;
-    let size = description.get("bytes").and_then(Value::as_u64);
-    let size = size.ok_or_else(|| "the node did not report the object's size".to_owned())?;
+) -> Result<ExitCode, CtlError> {
+    let response = args.object.stat().send(client).await?;
+    let version = response.headers().get(VERSION_HEADER).and_then(|version| version.to_str().ok());
+    let version = version.map(str::to_owned);
+    let description = read_description(response).await?;
+    let size = description.bytes;
 
     let mut to = Destination::open(&args.file)?;
     let progress = TransferProgress::of("reading", Some(size));
@@ -41,7 +45,7 @@ pub(super) async fn run(
     }
 
     // If the object goes to standard output, nothing else may be printed there.
-    Ok(if to.is_stdout() { ExitCode::SUCCESS } else { show(&description, json) })
+    Ok(if to.is_stdout() { ExitCode::SUCCESS } else { description.print(OutputShape::Facts, json) })
 }
 
 async fn copy(
@@ -51,24 +55,24 @@ async fn copy(
     version: Option<String>,
     to: &mut Destination,
     progress: &TransferProgress,
-) -> Result<(), BlobFailure> {
+) -> Result<(), CtlError> {
+    let mut query =
+        GetObjectQuery { object: object.query(), offset: None, length: None, version: None };
     if size <= RANGE_MAX_BYTES {
-        let whole = read(client, &object.path_and_query([])).await?;
+        let whole = read(client, &query).await?;
         progress.add(whole.len());
         return to.write(&whole);
     }
 
+    query.version = version;
     let mut offset = 0;
     while offset < size {
         let length = RANGE_MAX_BYTES.min(size - offset);
-        let target = object.path_and_query([
-            ("offset", Some(offset.to_string())),
-            ("length", Some(length.to_string())),
-            ("version", version.clone()),
-        ]);
-        let range = read(client, &target).await?;
+        query.offset = Some(offset);
+        query.length = Some(length);
+        let range = read(client, &query).await?;
         if u64::try_from(range.len()) != Ok(length) {
-            return Err("the object was replaced while it was being read".to_owned().into());
+            return Err("the object was replaced while it was being read".into());
         }
 
         progress.add(range.len());
@@ -78,8 +82,10 @@ async fn copy(
     Ok(())
 }
 
-async fn read(client: &NodeClient, target: &str) -> Result<Bytes, BlobFailure> {
-    bytes(send_checked(client, Method::GET, target).await?).await
+async fn read(client: &NodeClient, query: &GetObjectQuery) -> Result<Bytes, ClientError> {
+    let call = ApiCall::<GetObject>::new().query(query).timeout(RESPONSE_TIMEOUT);
+    let (_, bytes) = read_body(call.send(client).await?).await?;
+    Ok(bytes)
 }
 
 /// The destination of a download.
@@ -94,7 +100,7 @@ enum Destination {
 }
 
 impl Destination {
-    fn open(path: &Path) -> Result<Self, BlobFailure> {
+    fn open(path: &Path) -> Result<Self, CtlError> {
         if path == Path::new("-") {
             return Ok(Self::Stdout(Stdout::new()));
         }
@@ -109,7 +115,7 @@ impl Destination {
         matches!(self, Self::Stdout(_))
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), BlobFailure> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), CtlError> {
         let written = match self {
             Self::Stdout(out) => out.write_all(bytes),
             Self::File { file, .. } => file.write_all(bytes),
@@ -117,7 +123,7 @@ impl Destination {
         Ok(written.map_err(|error| self.named(&error))?)
     }
 
-    fn keep(&mut self) -> Result<(), BlobFailure> {
+    fn keep(&mut self) -> Result<(), CtlError> {
         let kept = match self {
             Self::Stdout(out) => out.flush(),
             Self::File { file, part, path } => {

@@ -5,17 +5,19 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::ExitCode;
 
+use ankusa_actors::api::blob::{PutObject, PutObjectQuery};
 use bytes::Bytes;
 use futures_util::stream;
-use hyper::header::CONTENT_LENGTH;
-use hyper::{Method, Request};
 use reqwest::Body;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use super::super::call::ApiCall;
 use super::super::client::NodeClient;
+use super::super::error::CtlError;
+use super::super::render::OutputShape;
 use super::progress::TransferProgress;
-use super::{BlobFailure, PutArgs, RESPONSE_TIMEOUT, check_status, read_json, show};
+use super::{PutArgs, RESPONSE_TIMEOUT, read_description};
 
 /// The size of each read from the file.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -26,26 +28,22 @@ pub(super) async fn run(
     client: &NodeClient,
     args: &PutArgs,
     json: bool,
-) -> Result<ExitCode, BlobFailure> {
+) -> Result<ExitCode, CtlError> {
     let (source, bytes) = open(&args.file).await?;
-    let target = args.object.path_and_query([("if_absent", Some(args.if_absent.to_string()))]);
-    let mut request = Request::builder().method(Method::PUT).uri(target);
+    let query = PutObjectQuery { object: args.object.query(), if_absent: args.if_absent };
+    let mut call = ApiCall::<PutObject>::new().query(&query).timeout(RESPONSE_TIMEOUT);
     if let Some(bytes) = bytes {
-        request = request.header(CONTENT_LENGTH, bytes);
+        call = call.header("content-length", &bytes.to_string());
     }
 
     let progress = TransferProgress::of("writing", bytes);
-    let body = request_body(source, bytes, progress.clone());
-    let request = request.body(body).map_err(|error| error.to_string())?;
-    let response = client.send(request, RESPONSE_TIMEOUT).await;
+    let response = call.upload(client, request_body(source, bytes, progress.clone())).await;
     progress.done();
-
-    let response = check_status(response?).await?;
-    Ok(show(&read_json(response).await?, json))
+    Ok(read_description(response?).await?.print(OutputShape::Facts, json))
 }
 
 /// Opens the input and returns it with its size, if known.
-async fn open(file: &Path) -> Result<(UploadSource, Option<u64>), BlobFailure> {
+async fn open(file: &Path) -> Result<(UploadSource, Option<u64>), CtlError> {
     if file == Path::new("-") {
         let input = io::stdin().as_fd().try_clone_to_owned();
         let input = input.map_err(|error| format!("standard input: {error}"))?;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
@@ -17,8 +18,9 @@ const TIME_SHIFT: u32 = 80;
 const RANDOM_SHIFT: u32 = 16;
 
 /// A ULID: 48 bits of Unix milliseconds, 64 random bits and 16 zero bits. Ids sort by time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BackupId(u128);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
+#[schemars(inline, description = "")]
+pub struct BackupId(#[schemars(with = "String")] u128);
 
 impl BackupId {
     /// The time in the id, in Unix milliseconds.

@@ -1,8 +1,16 @@
 //! The names of the targets, and the origin of a restored store.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use super::BackupId;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// One of the two object stores that can receive backups.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "BackupTarget")]
 pub enum TargetName {
     Primary,
     Secondary,
